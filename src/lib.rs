@@ -1,25 +1,51 @@
-//! CrabCache: what a single node does; the crate `cluster` holds what nodes agree on. Rooms are
-//! listed from upper to lower; `tests/tidy.rs` defines which rooms each may use.
+//! CrabCache as a library. These modules are offered to other programs:
+//!
+//! - [`node`] starts and runs a node.
+//! - [`config`] loads its settings.
+//! - [`engine`] stores items and executes commands, without a network.
+//! - [`command`] parses commands and builds replies.
+//! - [`resp`] decodes and encodes the Redis protocol.
+//!
+//! Slots and the ring are in `slot` and `ring` of the crate `crabcache-cluster`. `tests/api.rs` has
+//! an example of each, which keeps compiling in later releases. All other modules are public only
+//! for the project's own tests and benchmarks, and may change in any release.
 
-pub mod cli;
-pub mod clock;
 pub mod command;
 pub mod config;
-pub mod control;
 pub mod engine;
-pub mod folder;
-pub mod http;
-pub mod limits;
-pub mod messages;
-pub mod metrics;
 pub mod node;
-pub mod peer;
-pub mod replication;
 pub mod resp;
+
+#[doc(hidden)]
+pub mod cli;
+#[doc(hidden)]
+pub mod clock;
+#[doc(hidden)]
+pub mod control;
+#[doc(hidden)]
+pub mod folder;
+#[doc(hidden)]
+pub mod http;
+#[doc(hidden)]
+pub mod limits;
+#[doc(hidden)]
+pub mod messages;
+#[doc(hidden)]
+pub mod metrics;
+#[doc(hidden)]
+pub mod peer;
+#[doc(hidden)]
+pub mod replication;
+#[doc(hidden)]
 pub mod script;
+#[doc(hidden)]
 pub mod security;
+#[doc(hidden)]
 pub mod server;
 mod spare;
+#[doc(hidden)]
 pub mod vitals;
+#[doc(hidden)]
 pub mod wal;
+#[doc(hidden)]
 pub mod worker;
