@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster::topology::NodeId;
 use common::{Cell, Options, Report, Table};
 use crabcache::clock;
-use crabcache::peer::{Answer, Endpoint, Handler, Options as PeerOptions, Plane, Receiver};
+use crabcache::peer::{Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use crabcache::security::{Authority, Identity, Peer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ fn measure(options: &Options, identities: &[Identity; 2], gso: bool, table: &mut
 
 fn endpoint(identity: &Identity, gso: bool, ended: mpsc::Sender<u64>) -> (Runtime, Endpoint) {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let mut options = PeerOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Plane::Data);
+    let mut options = EndpointOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Plane::Data);
     options.gso = gso;
     let bind = async { Endpoint::bind(&options, identity, Arc::new(Other { ended })) };
     let endpoint = runtime.block_on(bind).expect("an endpoint");

@@ -7,14 +7,14 @@ mod error;
 mod files;
 pub mod forward;
 mod functions;
-mod lacking;
+mod handovers;
+mod incomplete;
 mod last_save;
 mod listen;
 mod memory;
 mod messages;
 mod neighbours;
 mod returned;
-mod settling;
 mod signals;
 mod storage;
 mod vote;
@@ -34,7 +34,7 @@ use crate::wal::log::Log;
 use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{
     self, Buffers, Clients, DemandMeter, Elastic, Entrance, HotKeys, Inboxes, Latency, Load,
-    NodeStatus, Others, Pressure, Settings, Shared, Slowlog, Views, WorkerOptions,
+    NodeStatus, Others, Settings, Shared, Slowlog, Views, WorkerOptions, WriteDelay,
 };
 use ::cluster::node::Protocols;
 use cluster::{Cluster, Membership};
@@ -60,8 +60,8 @@ pub const CONTROL_FOLDER: &str = "control";
 /// See [`limits::SIGNAL_REPEAT_MS`].
 const SIGNAL_REPEAT: Duration = Duration::from_millis(limits::SIGNAL_REPEAT_MS);
 
-/// What a node is run with beside its settings. Tests give it something else than the system has.
-pub struct Around {
+/// What a node needs besides its settings. Tests replace parts of it.
+pub struct Environment {
     /// File system for log and snapshots.
     pub files: Arc<dyn Files>,
     /// Whether the node has the listeners of a cluster.
@@ -71,11 +71,14 @@ pub struct Around {
     pub protocols: Protocols,
 }
 
-impl Around {
+/// The earlier name of [`Environment`].
+pub type Around = Environment;
+
+impl Environment {
     /// The real environment.
     #[must_use]
-    pub fn new(config: &Config) -> Around {
-        Around {
+    pub fn new(config: &Config) -> Environment {
+        Environment {
             files: Arc::new(SystemFiles),
             clustered: config.cluster.enabled,
             protocols: cluster::PROTOCOLS,
@@ -88,8 +91,8 @@ impl Around {
 /// # Errors
 /// Why it did not start, or ended otherwise.
 pub fn run(config: Config, file: Option<&Path>) -> Result<(), NodeError> {
-    let around = Around::new(&config);
-    run_with(config, file, around, |_, _| {})
+    let environment = Environment::new(&config);
+    run_with(config, file, environment, |_, _| {})
 }
 
 /// Runs a node within another program, for tests. `prepared` receives the workers' shared state and
@@ -100,10 +103,10 @@ pub fn run(config: Config, file: Option<&Path>) -> Result<(), NodeError> {
 pub fn run_with(
     mut config: Config,
     file: Option<&Path>,
-    around: Around,
+    environment: Environment,
     prepared: impl FnOnce(&Arc<Shared>, &[SocketAddr]),
 ) -> Result<(), NodeError> {
-    let Around { files, clustered, protocols } = around;
+    let Environment { files, clustered, protocols } = environment;
     let workers = config.server.worker_count();
     let budget = files::divide(&mut config, clustered, workers)?;
     let doors = listen::open(&config, clustered, workers)?;
@@ -200,7 +203,7 @@ impl Parts {
         }
         // A control plane whose disk is slow may take long to end: the data is closed beside it.
         let control = self.cluster.map(Cluster::stop_data);
-        self.log.iter().for_each(Running::unsettle);
+        self.log.iter().for_each(Running::cancel_waits);
         self.snapshots.iter().for_each(|snapshots| snapshots.stop());
         let kept = self.log.is_none_or(Running::stop);
         let refused = control.and_then(cluster::Parted::stop);
@@ -309,7 +312,7 @@ fn share(config: &Config, workers: usize, entrances: Arc<[Entrance]>, hash_seed:
         entrances,
         views: Views::default(),
         others: Others::default(),
-        pressure: Pressure::default(),
+        pressure: WriteDelay::default(),
         waiters: Arc::default(),
         scripting,
     }

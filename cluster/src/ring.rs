@@ -10,14 +10,14 @@ use std::hash::{BuildHasher, Hash, Hasher};
 /// same node: that makes the runs of slots that clients are told.
 #[derive(Clone, Debug)]
 pub struct Ring {
-    ring: HashRing<Place, Placed>,
+    ring: HashRing<RingPosition, Placed>,
     /// The points in the order of their places.
-    points: Vec<Place>,
+    points: Vec<RingPosition>,
 }
 
 /// A place on the ring: a node's point, or where a group lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct RingPosition {
     at: u64,
     node: Option<NodeId>,
 }
@@ -34,13 +34,13 @@ impl Ring {
     /// The ring with `virtual_nodes` points for each node; another seed, another ring.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>, virtual_nodes: u16, seed: u64) -> Ring {
         let points = nodes.into_iter().flat_map(|node| {
-            (0..virtual_nodes).map(move |number| Place {
+            (0..virtual_nodes).map(move |number| RingPosition {
                 at: mixed(mixed(mixed(seed) ^ node.number()) ^ u64::from(number)),
                 node: Some(node),
             })
         });
         let mut ring = HashRing::with_hasher(Placed::default());
-        let mut points: Vec<Place> = points.collect();
+        let mut points: Vec<RingPosition> = points.collect();
         ring.batch_add(points.clone());
         points.sort_by_key(|point| point.at);
         Ring { ring, points }
@@ -48,12 +48,12 @@ impl Ring {
 
     /// Whom the group meets first.
     pub fn owner(&self, group: Group) -> Option<NodeId> {
-        self.ring.get(&Place::of(group))?.node
+        self.ring.get(&RingPosition::of(group))?.node
     }
 
     /// Everybody, in the order in which the group meets them; each once.
     pub fn walk(&self, group: Group) -> Vec<NodeId> {
-        let start = self.points.partition_point(|point| point.at < Place::of(group).at);
+        let start = self.points.partition_point(|point| point.at < RingPosition::of(group).at);
         let (before, behind) = self.points.split_at(start);
         let mut met = Vec::new();
         for node in behind.iter().chain(before).filter_map(|point| point.node) {
@@ -65,13 +65,13 @@ impl Ring {
     }
 }
 
-impl Place {
-    fn of(group: Group) -> Place {
-        Place { at: u64::from(group.number()) * PLACES_PER_GROUP, node: None }
+impl RingPosition {
+    fn of(group: Group) -> RingPosition {
+        RingPosition { at: u64::from(group.number()) * PLACES_PER_GROUP, node: None }
     }
 }
 
-impl Hash for Place {
+impl Hash for RingPosition {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.at);
     }

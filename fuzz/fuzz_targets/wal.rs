@@ -199,7 +199,7 @@ fuzz_target!(|input: &[u8]| {
         assert!(fs::write(wal.join(Sort::Segment.name(2)), next).is_ok());
     }
     if let Ok(outcome) = recover(&wal, 1, &Nobody, &|_| ()) {
-        assert!(outcome.settle().is_ok());
+        assert!(outcome.cut_tails().is_ok());
         let again = recover(&wal, 2, &Nobody, &|_| ());
         assert!(again.is_ok_and(|again| again.applied == outcome.applied && again.cut.is_none()));
     }

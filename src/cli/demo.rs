@@ -22,14 +22,14 @@ use std::process::ExitCode;
 /// Size and place of a demo.
 #[derive(Args, Clone, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Options {
+pub(super) struct DemoOptions {
     #[command(subcommand)]
     more: Option<More>,
     /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = node_count())]
     nodes: u64,
     #[command(flatten)]
-    place: Place,
+    place: DemoSite,
     /// Memory limit for the data of each node [default: 256MiB].
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
@@ -48,12 +48,12 @@ fn node_count() -> clap::builder::RangedU64ValueParser {
 #[derive(Clone, Debug, Subcommand)]
 enum More {
     /// Add a node to a running demo.
-    Add(Place),
+    Add(DemoSite),
 }
 
 /// Identifies a demo by folder and ports.
 #[derive(Args, Clone, Debug)]
-struct Place {
+struct DemoSite {
     /// Folder for certificates, data and logs, which is kept. Without it, a temporary folder that
     /// is removed at the end.
     #[arg(long, value_name = "DIR")]
@@ -64,7 +64,7 @@ struct Place {
     port_base: u16,
 }
 
-impl Place {
+impl DemoSite {
     fn dir(&self) -> PathBuf {
         let usual = || std::env::temp_dir().join(format!("crabcache-demo-{}", self.port_base));
         self.dir.clone().unwrap_or_else(usual)
@@ -77,7 +77,7 @@ impl Place {
 }
 
 /// Runs the demo until a signal ends it.
-pub(super) fn run(options: &Options) -> ExitCode {
+pub(super) fn run(options: &DemoOptions) -> ExitCode {
     let done = match &options.more {
         Some(More::Add(place)) => add::run(place),
         None => demo(options),
@@ -91,7 +91,7 @@ pub(super) fn run(options: &Options) -> ExitCode {
     }
 }
 
-fn demo(options: &Options) -> Result<(), CallError> {
+fn demo(options: &DemoOptions) -> Result<(), CallError> {
     let place = &options.place;
     let mut ids = Vec::new();
     for number in 1..=options.nodes {
@@ -127,7 +127,7 @@ fn demo(options: &Options) -> Result<(), CallError> {
 
 /// Explains how these options contradict an earlier demo in this folder, if they do. Its nodes keep
 /// their settings, and know each other by them.
-fn differs(dir: &Path, options: &Options) -> Option<String> {
+fn differs(dir: &Path, options: &DemoOptions) -> Option<String> {
     let path = dir.join("node-1").join(NODE_FILE);
     let table: toml::Table = fs::read_to_string(&path).ok()?.parse().ok()?;
     let setting = |room: &str, name: &str| table.get(room)?.get(name);
@@ -183,7 +183,11 @@ fn was_removed(dir: &Path, number: u64) -> bool {
 }
 
 /// The nodes that were added to an earlier demo in this folder, with their settings.
-fn added(place: &Place, dir: &Path, first: u64) -> Result<Vec<(u64, Ports, PathBuf)>, CallError> {
+fn added(
+    place: &DemoSite,
+    dir: &Path,
+    first: u64,
+) -> Result<Vec<(u64, Ports, PathBuf)>, CallError> {
     let mut found = Vec::new();
     for number in first + 1..=DEMO_NODES_MAX {
         let path = dir.join(format!("node-{number}")).join(NODE_FILE);
@@ -252,7 +256,7 @@ fn was_kept(dir: &Path) -> bool {
 
 /// Creates the authority, the certificates and the settings, except those that exist.
 fn make(
-    options: &Options,
+    options: &DemoOptions,
     dir: &Path,
     ids: &[(u64, Ports)],
     durable: bool,
@@ -286,12 +290,12 @@ fn make(
 
 #[cfg(test)]
 mod tests {
-    use super::{Folder, NODE_FILE, Options, Place, differs, prepare, was_kept};
+    use super::{DemoOptions, DemoSite, Folder, NODE_FILE, differs, prepare, was_kept};
     use std::fs;
 
-    fn options() -> Options {
-        let place = Place { dir: None, port_base: 7000 };
-        Options { more: None, nodes: 3, place, memory: None, factor: None, keep: false }
+    fn options() -> DemoOptions {
+        let place = DemoSite { dir: None, port_base: 7000 };
+        DemoOptions { more: None, nodes: 3, place, memory: None, factor: None, keep: false }
     }
 
     #[test]
@@ -328,14 +332,14 @@ mod tests {
                         seeds = [\"a:1\", \"b:1\", \"c:1\"]\nreplication_factor = 3\n";
         fs::write(node.join(NODE_FILE), settings).expect("written");
         assert_eq!(differs(dir.path(), &options()), None);
-        let same = Options { memory: Some("32MiB".into()), factor: Some(3), ..options() };
+        let same = DemoOptions { memory: Some("32MiB".into()), factor: Some(3), ..options() };
         assert_eq!(differs(dir.path(), &same), None);
-        let place = Place { dir: None, port_base: 18_000 };
+        let place = DemoSite { dir: None, port_base: 18_000 };
         for (other, reason) in [
-            (Options { place, ..options() }, "uses other ports: --port-base 7000"),
-            (Options { nodes: 4, ..options() }, "--nodes 3;"),
-            (Options { factor: Some(2), ..options() }, "set replication_factor=COPIES"),
-            (Options { memory: Some("64MiB".into()), ..options() }, "memory.max_memory in "),
+            (DemoOptions { place, ..options() }, "uses other ports: --port-base 7000"),
+            (DemoOptions { nodes: 4, ..options() }, "--nodes 3;"),
+            (DemoOptions { factor: Some(2), ..options() }, "set replication_factor=COPIES"),
+            (DemoOptions { memory: Some("64MiB".into()), ..options() }, "memory.max_memory in "),
         ] {
             let told = differs(dir.path(), &other).expect("a reason");
             assert!(told.contains(reason), "{told}");

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Options of `healthcheck`.
 #[derive(Args, Clone, Debug)]
-pub(super) struct Options {
+pub(super) struct HealthOptions {
     /// Ask whether the node takes commands, not only whether it is alive.
     #[arg(long)]
     pub(super) ready: bool,
@@ -25,7 +25,7 @@ pub(super) struct Options {
 }
 
 /// Asks the node that runs with `config`: prints its answer, ends with 0 if it is well.
-pub(super) fn run(config: &Config, options: &Options) -> ExitCode {
+pub(super) fn run(config: &Config, options: &HealthOptions) -> ExitCode {
     if config.http.port == 0 {
         eprintln!("crabcache: http.port is 0, so the node has no health endpoint");
         return ExitCode::FAILURE;

@@ -34,23 +34,23 @@ enum Command {
     /// Run a node (the default).
     Server(Settings),
     /// Run a cluster of several processes on this machine, to try it.
-    Demo(demo::Options),
+    Demo(demo::DemoOptions),
     /// Generate load and measure: throughput, latency, hit ratio.
-    Bench(Box<bench::Options>),
+    Bench(Box<bench::BenchOptions>),
     /// Check the health of a node on this machine; the exit code is the result.
-    Healthcheck(healthcheck::Options),
+    Healthcheck(healthcheck::HealthOptions),
     /// Copy all items of a running node to a file and verify it.
     Backup(backup::BackupOptions),
     /// Verify a backup, and create a data folder from it that a node can start on.
     Restore(backup::RestoreOptions),
     /// Copy all keys of a running Redis, Valkey, Dragonfly or CrabCache to a running CrabCache.
-    Migrate(migrate::Options),
+    Migrate(migrate::MigrateOptions),
     /// Inspect, check and repair the log of a stopped node.
     #[command(subcommand)]
-    Wal(wal::Options),
+    Wal(wal::WalCommand),
     /// Create, inspect and change a cluster.
     #[command(subcommand)]
-    Cluster(cluster::Options),
+    Cluster(cluster::ClusterCommand),
 }
 
 /// Sources of settings. Later ones override earlier ones: defaults, file, environment

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 /// What to do with the log.
 #[derive(Debug, Subcommand)]
-pub(super) enum Options {
+pub(super) enum WalCommand {
     /// Print the frames and records of one file. Changes nothing.
     Inspect {
         /// A .wal or .snap file.
@@ -56,13 +56,13 @@ pub(super) struct RepairOptions {
 }
 
 /// Runs the subcommand; the exit code is 0 if nothing is wrong.
-pub(super) fn run(options: Options) -> ExitCode {
+pub(super) fn run(options: WalCommand) -> ExitCode {
     let done = match options {
-        Options::Inspect { file } => {
+        WalCommand::Inspect { file } => {
             inspect(&file, &mut io::stdout().lock()).map(|()| ExitCode::SUCCESS)
         }
-        Options::Verify(options) => check(&options),
-        Options::Repair(options) => mend(&options),
+        WalCommand::Verify(options) => check(&options),
+        WalCommand::Repair(options) => mend(&options),
     };
     done.unwrap_or_else(|error| {
         eprintln!("crabcache: {error}");

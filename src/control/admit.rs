@@ -3,10 +3,10 @@
 
 use super::core::Core;
 use super::forming::{Answer, Decision, decide};
-use super::message::{Iam, Join, Joined, Kind, Layout, Standing};
+use super::message::{Affiliation, Iam, Join, Joined, Kind, Layout};
 use super::pulse::now;
 use super::refusal::{ignored, told};
-use super::types::Seat;
+use super::types::MemberStore;
 use super::{ControlError, codec};
 use crate::clock;
 use crate::limits::{CONTROL_LOST_MS, CONTROL_PROPOSAL_MS_MAX, CONTROL_SEEK_MS, CONTROL_UNLED_MS};
@@ -207,7 +207,7 @@ impl Core {
         let answers = asked.join_all().await;
         let mut twin = None;
         for (at, iam) in answers.iter().filter_map(|(at, iam)| Some((at, iam.as_ref().ok()?))) {
-            if let Standing::Member { nodes, .. } = &iam.standing {
+            if let Affiliation::Member { nodes, .. } = &iam.affiliation {
                 nodes.iter().for_each(|(node, address)| self.suppose(*node, address));
             }
             if iam.registration.node != self.me() {
@@ -247,7 +247,7 @@ impl Core {
     /// is one.
     async fn join(&self, ask: Vec<NodeId>) -> Option<String> {
         let transport = self.transport()?;
-        let seat = Seat { store: self.store };
+        let seat = MemberStore { store: self.store };
         let (layout, token) = (self.layout(), self.options.token);
         let join = Join { seat, registration: self.registration.clone(), layout, token };
         let body = bytes::Bytes::from(codec::encode(&join).ok()?);
@@ -287,7 +287,7 @@ impl Core {
 fn members(answers: &[Answer]) -> Vec<NodeId> {
     let mut found = Vec::new();
     for iam in answers.iter().filter_map(|(_, iam)| iam.as_ref().ok()) {
-        if let Standing::Member { leader, .. } = &iam.standing {
+        if let Affiliation::Member { leader, .. } = &iam.affiliation {
             found.extend(*leader);
             found.push(iam.registration.node);
         }

@@ -1,12 +1,12 @@
 //! One run of the control plane: what its tasks share, and what it answers to others. Knows who
 //! asks what; what follows is decided in the files of the tasks.
 
-use super::disk::Held;
+use super::disk::StoredState;
 use super::election::Signs;
 use super::log::Log;
 use super::machine::{Applied, Watcher};
 use super::message::{
-    AskPositions, Iam, Join, Joined, Kind, Layout, Positions, Proposal, Proposed, Standing, Who,
+    Affiliation, AskPositions, Iam, Join, Joined, Kind, Layout, Positions, Proposal, Proposed, Who,
 };
 use super::pace::Pace;
 use super::publish::{Published, Shared};
@@ -34,7 +34,7 @@ const NOT_ITSELF: &str = "the request is in the name of another node, or uses an
 pub(super) struct Core {
     pub(super) options: Arc<ControlOptions>,
     pub(super) registration: Registration,
-    /// Which store this is: see [`super::types::Seat`].
+    /// Which store this is: see [`super::types::MemberStore`].
     pub(super) store: u64,
     /// Whether this store replaced a damaged one: the node belongs to a cluster, and forms none.
     pub(super) replaced: bool,
@@ -91,7 +91,7 @@ impl Core {
     pub(super) fn new(
         options: Arc<ControlOptions>,
         registration: Registration,
-        held: &Held,
+        held: &StoredState,
         log: Log,
         shared: Arc<Shared>,
     ) -> Core {
@@ -226,16 +226,20 @@ impl Core {
 
     pub(super) fn iam(&self) -> Iam {
         let published = self.shared.get();
-        let standing = if self.log.is_blank() && !self.replaced {
-            Standing::Blank { seeds: self.options.seeds.clone() }
+        let affiliation = if self.log.is_blank() && !self.replaced {
+            Affiliation::Blank { seeds: self.options.seeds.clone() }
         } else {
             let known = published.state.nodes.iter().filter(|(_, node)| node.is_member());
             let nodes = known.map(|(id, node)| (*id, node.addresses.control.clone())).collect();
-            Standing::Member { cluster: published.state.cluster, leader: published.leader, nodes }
+            Affiliation::Member {
+                cluster: published.state.cluster,
+                leader: published.leader,
+                nodes,
+            }
         };
         let (registration, layout) = (self.registration.clone(), self.layout());
         let registered = published.me.is_some();
-        Iam { registration, layout, store: self.store, standing, registered }
+        Iam { registration, layout, store: self.store, affiliation, registered }
     }
 
     async fn answer(self: Arc<Core>, caller: Caller, kind: u8, body: Bytes) -> Bytes {

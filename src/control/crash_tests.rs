@@ -2,12 +2,12 @@
 //! that were begun, flipped bits, and files of earlier versions. Knows no cluster.
 
 use super::codec;
-use super::disk::{Disk, DiskError, Held, Place, Row, Write};
+use super::disk::{Disk, DiskError, Row, StoreLocation, StoredState, Write};
 use super::inspect::inspect;
 use super::log::Log;
 use super::machine::Machine;
 use super::store_tests::{Nobody, Open, block, entry, folder, id};
-use super::types::{Group, Membership as Stored, Raft, Seat, SnapshotMeta, Vote};
+use super::types::{Group, MemberStore, Membership as Stored, Raft, SnapshotMeta, Vote};
 use cluster::control::{ControlCommand, ControlState};
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, Unreachable};
 use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
@@ -58,21 +58,21 @@ impl StorageBackend for Recorder {
 }
 
 /// Opens the bytes of a file as a node does that starts.
-fn reopened(bytes: Vec<u8>) -> Result<Place, DiskError> {
+fn reopened(bytes: Vec<u8>) -> Result<StoreLocation, DiskError> {
     reopened_on(InMemoryBackend::new(), bytes)
 }
 
-fn reopened_on(disk: impl StorageBackend, mut bytes: Vec<u8>) -> Result<Place, DiskError> {
+fn reopened_on(disk: impl StorageBackend, mut bytes: Vec<u8>) -> Result<StoreLocation, DiskError> {
     let header = inspect(bytes.clone())?;
     bytes[..header.len()].copy_from_slice(&header);
     disk.set_len(bytes.len() as u64).and_then(|()| disk.write(0, &bytes)).unwrap();
-    Ok(Place::Made(Database::builder().create_with_backend(disk)?))
+    Ok(StoreLocation::Made(Database::builder().create_with_backend(disk)?))
 }
 
 /// Other nodes, which never answer.
 struct Silence;
 
-type Failed<E = RaftError<u64>> = RPCError<u64, Seat, E>;
+type Failed<E = RaftError<u64>> = RPCError<u64, MemberStore, E>;
 
 fn silence<E: std::error::Error>() -> Failed<E> {
     RPCError::Unreachable(Unreachable::new(&io::Error::other("silence")))
@@ -81,7 +81,7 @@ fn silence<E: std::error::Error>() -> Failed<E> {
 impl RaftNetworkFactory<Group> for Silence {
     type Network = Silence;
 
-    async fn new_client(&mut self, _: u64, _: &Seat) -> Silence {
+    async fn new_client(&mut self, _: u64, _: &MemberStore) -> Silence {
         Silence
     }
 }
@@ -142,7 +142,7 @@ impl Follower {
     }
 
     async fn install(&self) {
-        let seats = [1, 7, 9].map(|node| (node, Seat { store: node }));
+        let seats = [1, 7, 9].map(|node| (node, MemberStore { store: node }));
         let members = Membership::new(vec![BTreeSet::from([1, 7, 9])], BTreeMap::from(seats));
         let meta = SnapshotMeta {
             last_log_id: Some(id(1, SNAPSHOT)),
@@ -176,7 +176,7 @@ fn dies_while_it_gets_a_snapshot(entries_before: u64) {
     let recorder = Recorder::default();
     block(async {
         let database = Database::builder().create_with_backend(recorder.clone()).unwrap();
-        let follower = Follower::start(Open::at(Place::Made(database))).await;
+        let follower = Follower::start(Open::at(StoreLocation::Made(database))).await;
         if entries_before > 0 {
             follower.append(0, entries_before).await;
             follower.applied(entries_before - 1).await;
@@ -203,7 +203,7 @@ fn a_node_may_die_again_while_it_opens_its_store() {
     let recorder = Recorder::default();
     block(async {
         let database = Database::builder().create_with_backend(recorder.clone()).unwrap();
-        let mut open = Open::at(Place::Made(database));
+        let mut open = Open::at(StoreLocation::Made(database));
         open.log.blocking_append((0..60).map(entry)).await.unwrap();
         open.log.save_vote(&Vote::new(3, 7)).await.unwrap();
         open.close();
@@ -281,7 +281,7 @@ fn a_file_that_was_only_begun_is_made_again() {
 }
 
 /// What a store holds, without who it is.
-fn held(place: Place) -> Held {
+fn held(place: StoreLocation) -> StoredState {
     let (disk, held, thread) = Disk::open(place, 7).unwrap();
     drop(disk);
     thread.join().unwrap();

@@ -29,7 +29,7 @@ const ROWS: TableDefinition<&str, &[u8]> = TableDefinition::new("rows");
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 
 /// Where a store is.
-pub(super) enum Place {
+pub(super) enum StoreLocation {
     /// A file, which is made if need be.
     File(Location),
     /// Memory: gone with the process, so that the node comes back as a blank one.
@@ -71,15 +71,15 @@ struct Job {
     synced: bool,
     /// Whether the thread ends after this job.
     last: bool,
-    done: Done,
+    done: OnWritten,
 }
 
 /// Called when the changes are on disk, or failed.
-type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+type OnWritten = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// What the file held when it was opened.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct StoredState {
     /// Chance, drawn when the file was made: two stores never have the same. Never 0.
     pub(super) store: u64,
     /// Whether it replaced a damaged one, so that its node belongs to a cluster already.
@@ -122,23 +122,23 @@ pub(super) struct Disk {
     sync_ms: Arc<AtomicU64>,
 }
 
-impl Place {
-    pub(super) fn of(store: &Store) -> Place {
+impl StoreLocation {
+    pub(super) fn of(store: &Store) -> StoreLocation {
         match store {
-            Store::Folder(folder) => Place::folder(folder),
-            Store::Memory => Place::Memory,
+            Store::Folder(folder) => StoreLocation::folder(folder),
+            Store::Memory => StoreLocation::Memory,
             Store::Fillable(folder, full) => {
                 let disk = BadDisk { full: full.clone(), ..BadDisk::default() };
-                Place::File(Location { folder: folder.clone(), disk: Some(disk) })
+                StoreLocation::File(Location { folder: folder.clone(), disk: Some(disk) })
             }
             Store::Bad(folder, disk) => {
-                Place::File(Location { folder: folder.clone(), disk: Some(disk.clone()) })
+                StoreLocation::File(Location { folder: folder.clone(), disk: Some(disk.clone()) })
             }
         }
     }
 
-    pub(super) fn folder(folder: &Path) -> Place {
-        Place::File(Location { folder: folder.to_owned(), disk: None })
+    pub(super) fn folder(folder: &Path) -> StoreLocation {
+        StoreLocation::File(Location { folder: folder.to_owned(), disk: None })
     }
 
     /// Puts an empty store of this node in place of a damaged one. Whether there is a place for it.
@@ -146,7 +146,7 @@ impl Place {
     /// # Errors
     /// The system's; the damaged one is then where it was.
     pub(super) fn replace(&self, node: u64) -> Result<bool, DiskError> {
-        let Place::File(location) = self else { return Ok(false) };
+        let StoreLocation::File(location) = self else { return Ok(false) };
         location.replace(|database| claim(database, node, true).map(drop))?;
         Ok(true)
     }
@@ -157,17 +157,20 @@ impl Disk {
     ///
     /// # Errors
     /// When it is in use, another node's, of another layout or damaged, or the system refuses.
-    pub(super) fn open(place: Place, node: u64) -> Result<(Disk, Held, JoinHandle<()>), DiskError> {
+    pub(super) fn open(
+        place: StoreLocation,
+        node: u64,
+    ) -> Result<(Disk, StoredState, JoinHandle<()>), DiskError> {
         let database = match place {
-            Place::File(location) => {
+            StoreLocation::File(location) => {
                 location.open(|database| claim(database, node, false).map(drop))?
             }
-            Place::Memory => {
+            StoreLocation::Memory => {
                 let made = Database::builder().create_with_backend(InMemoryBackend::new());
                 made.map_err(DiskError::from)?
             }
             #[cfg(test)]
-            Place::Made(database) => database,
+            StoreLocation::Made(database) => database,
         };
         let held = claim(&database, node, false).and_then(|facts| read(&database, facts))?;
         let (jobs, queue) = mpsc::channel(CONTROL_DISK_JOBS_MAX);
@@ -188,7 +191,7 @@ impl Disk {
     ///
     /// # Errors
     /// When the thread is gone; `done` is then not called.
-    pub(super) async fn write_then(&self, writes: Vec<Write>, done: Done) -> io::Result<()> {
+    pub(super) async fn write_then(&self, writes: Vec<Write>, done: OnWritten) -> io::Result<()> {
         self.send(Job { writes, synced: true, last: false, done }).await
     }
 
@@ -276,7 +279,7 @@ fn claim(database: &Database, node: u64, replaces: bool) -> Result<Facts, DiskEr
     Ok(found)
 }
 
-fn read(database: &Database, facts: Facts) -> Result<Held, DiskError> {
+fn read(database: &Database, facts: Facts) -> Result<StoredState, DiskError> {
     let read = database.begin_read().map_err(bad)?;
     let rows = read.open_table(ROWS).map_err(bad)?;
     let row = |row: Row| {
@@ -289,7 +292,7 @@ fn read(database: &Database, facts: Facts) -> Result<Held, DiskError> {
         let (index, bytes) = entry.map_err(bad)?;
         entries.push((index.value(), bytes.value().to_vec()));
     }
-    Ok(Held {
+    Ok(StoredState {
         store: facts.store,
         replaced: facts.replaced,
         vote: row(Row::Vote)?,

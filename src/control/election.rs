@@ -41,7 +41,7 @@ struct Lost {
 }
 
 /// Stands for election whenever it is time, for ever.
-pub(super) async fn stand(core: Arc<Core>) {
+pub(super) async fn run_elections(core: Arc<Core>) {
     let mut changes = core.shared.changes();
     let mut lost: Option<Lost> = None;
     let (mut tries, mut chance, mut is_outvoted) = (0, clock::random_u64(), false);

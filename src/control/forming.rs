@@ -1,8 +1,8 @@
 //! Decides what a node without a cluster does: form one, join one, or wait, depending on the
 //! answers of its seeds. Pure: knows no network.
 
-use super::message::{Iam, Standing};
-use super::types::Seat;
+use super::message::{Affiliation, Iam};
+use super::types::MemberStore;
 use cluster::control::VOTERS_MAX;
 use cluster::node::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     /// Form a cluster with these voters, of which this node is the first.
-    Initialise(BTreeMap<u64, Seat>),
+    Initialise(BTreeMap<u64, MemberStore>),
     /// A cluster exists: ask these nodes to join it.
     Join(Vec<NodeId>),
     /// Wait.
@@ -50,7 +50,7 @@ pub(super) fn decide(
     let mut clusters = BTreeSet::new();
     let mut members = Vec::new();
     for iam in answers.iter().filter_map(|(_, iam)| iam.as_ref().ok()) {
-        if let Standing::Member { cluster, leader, .. } = &iam.standing {
+        if let Affiliation::Member { cluster, leader, .. } = &iam.affiliation {
             // A cluster that is being formed has no ID yet.
             clusters.extend(Some(*cluster).filter(|cluster| cluster.0 != 0));
             members.extend(*leader);
@@ -87,7 +87,8 @@ fn initialise(
     }
     let mut found: BTreeMap<NodeId, &String> = BTreeMap::new();
     for (seed, iam) in &blank {
-        let same = matches!(&iam.standing, Standing::Blank { seeds: theirs } if theirs == seeds);
+        let same =
+            matches!(&iam.affiliation, Affiliation::Blank { seeds: theirs } if theirs == seeds);
         if !same {
             return Err(Wait::OtherSeeds((*seed).clone()));
         }
@@ -101,7 +102,8 @@ fn initialise(
     }
     match blank.first() {
         Some((_, first)) if first.registration.node == me => {
-            let seat = |iam: &Iam| (iam.registration.node.number(), Seat { store: iam.store });
+            let seat =
+                |iam: &Iam| (iam.registration.node.number(), MemberStore { store: iam.store });
             Ok(Decision::Initialise(blank.iter().take(VOTERS_MAX).map(|(_, i)| seat(i)).collect()))
         }
         Some((first, _)) => Err(Wait::First((*first).clone())),
@@ -137,8 +139,8 @@ impl fmt::Display for Wait {
 
 #[cfg(test)]
 mod tests {
-    use super::super::message::{Iam, Layout, Standing};
-    use super::super::types::Seat;
+    use super::super::message::{Affiliation, Iam, Layout};
+    use super::super::types::MemberStore;
     use super::{Answer, Decision, Wait, decide};
     use cluster::node::{ClusterId, NodeId, Registration};
     use std::collections::{BTreeMap, BTreeSet};
@@ -151,20 +153,21 @@ mod tests {
         ["a", "b", "c"].map(String::from).to_vec()
     }
 
-    fn answer(seed: &str, number: u64, standing: Standing) -> Answer {
+    fn answer(seed: &str, number: u64, affiliation: Affiliation) -> Answer {
         let registration = Registration::new(node(number), 1);
         let (layout, store) = (Layout::new(0), number * 10);
-        (seed.to_owned(), Ok(Iam { registration, layout, store, standing, registered: false }))
+        (seed.to_owned(), Ok(Iam { registration, layout, store, affiliation, registered: false }))
     }
 
     fn blank(seed: &str, number: u64) -> Answer {
-        answer(seed, number, Standing::Blank { seeds: seeds() })
+        answer(seed, number, Affiliation::Blank { seeds: seeds() })
     }
 
     fn member(seed: &str, number: u64, cluster: u128) -> Answer {
         let leader = Some(node(9));
-        let standing = Standing::Member { cluster: ClusterId(cluster), leader, nodes: vec![] };
-        answer(seed, number, standing)
+        let affiliation =
+            Affiliation::Member { cluster: ClusterId(cluster), leader, nodes: vec![] };
+        answer(seed, number, affiliation)
     }
 
     fn silent(seed: &str) -> Answer {
@@ -178,7 +181,7 @@ mod tests {
     #[test]
     fn the_first_of_all_blank_seeds_begins() {
         let all = [blank("a", 5), blank("b", 2), blank("c", 3)];
-        let voters = [(2, 20), (3, 30), (5, 50)].map(|(n, store)| (n, Seat { store }));
+        let voters = [(2, 20), (3, 30), (5, 50)].map(|(n, store)| (n, MemberStore { store }));
         assert_eq!(decided(5, &all), Decision::Initialise(BTreeMap::from(voters)));
         assert_eq!(decided(2, &all), Decision::Wait(Wait::First("a".into())));
         // Not a seed itself.
@@ -194,7 +197,7 @@ mod tests {
         assert!(told.ends_with("; b: silence; c: silence"), "{told}");
         assert_eq!(decided(1, &some), Decision::Wait(Wait::Missing(missing)));
         let without = BTreeSet::from(["b".to_owned(), "c".to_owned()]);
-        let voters = BTreeMap::from([(1, Seat { store: 10 })]);
+        let voters = BTreeMap::from([(1, MemberStore { store: 10 })]);
         let decision = decide(node(1), &seeds(), &some, &without);
         assert_eq!(decision, Decision::Initialise(voters));
     }
@@ -211,7 +214,7 @@ mod tests {
 
     #[test]
     fn lists_that_differ_and_nodes_that_do_not_are_named() {
-        let other = answer("b", 2, Standing::Blank { seeds: vec!["b".into()] });
+        let other = answer("b", 2, Affiliation::Blank { seeds: vec!["b".into()] });
         let all = [blank("a", 1), other, blank("c", 3)];
         assert_eq!(decided(1, &all), Decision::Wait(Wait::OtherSeeds("b".into())));
         let mut odd = [blank("a", 1), blank("b", 2), blank("c", 3)];

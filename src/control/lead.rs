@@ -179,7 +179,7 @@ impl Core {
                 None => drop(health.up.insert(node)),
             }
             if liveness.is_pressed(node) {
-                health.pressure.insert(node);
+                health.refuses_replicas.insert(node);
             }
         }
         Some(health)

@@ -2,7 +2,7 @@
 //! interpret the commands.
 
 use super::codec::{self, CodecError};
-use super::disk::{Disk, Held, Row, Write};
+use super::disk::{Disk, Row, StoredState, Write};
 use super::types::{Entry, Group, LogId, StorageError, Vote};
 use crate::limits::RAFT_PAYLOAD_ENTRIES_MAX;
 use cluster::control::{ControlCommand, FUNCTIONS_CHANGE_BYTES_MAX, change_bytes};
@@ -45,7 +45,7 @@ impl Log {
     ///
     /// # Errors
     /// When something in it is not readable.
-    pub(super) fn new(disk: Disk, held: &Held) -> Result<Log, CodecError> {
+    pub(super) fn new(disk: Disk, held: &StoredState) -> Result<Log, CodecError> {
         let mut kept = Kept {
             vote: held.vote.as_deref().map(codec::decode).transpose()?,
             committed: match &held.committed {

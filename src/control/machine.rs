@@ -2,7 +2,7 @@
 //! nothing: `ControlState::apply` does.
 
 use super::codec::{self, CodecError};
-use super::disk::Held;
+use super::disk::StoredState;
 use super::log::{Log, bytes, failed};
 use super::types::{
     Answer, Entry, Group, LogId, Membership, Snapshot, SnapshotMeta, StorageError, node,
@@ -71,7 +71,7 @@ impl Machine {
     /// When the snapshot is not readable.
     pub(super) fn new(
         log: Log,
-        held: &Held,
+        held: &StoredState,
         watcher: Box<dyn Watcher>,
     ) -> Result<Option<Machine>, CodecError> {
         let stored: Option<Stored> = held.snapshot.as_deref().map(codec::decode).transpose()?;

@@ -4,7 +4,7 @@ use super::core::{Core, leader};
 use super::message::{Join, Joined, Layout, Proposed};
 use super::pulse::now;
 use super::refusal::{NO_TOKEN, told};
-use super::types::{Metrics, Raft, Seat, node};
+use super::types::{MemberStore, Metrics, Raft, node};
 use crate::clock;
 use crate::limits::{CONTROL_WRITE_MS_MAX, VOTER_LAG_ENTRIES_MAX};
 use cluster::control::{
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-type Change = ChangeMembers<u64, Seat>;
+type Change = ChangeMembers<u64, MemberStore>;
 
 impl Core {
     /// Gives a node a seat for its store, and has it admitted and registered. A node that lost its
@@ -140,7 +140,7 @@ impl Core {
     /// A store was set back to an earlier state. What it voted and acknowledged since does not
     /// count once it has left its seat; in the new one it gets what it lacks like any other.
     async fn seat_again(&self, raft: &Raft, metrics: &Metrics, (id, store): (u64, u64)) {
-        let seat = Seat { store };
+        let seat = MemberStore { store };
         if metrics.membership_config.membership().get_node(&id) != Some(&seat) {
             self.acknowledged.forget((id, store));
             return;
@@ -233,7 +233,7 @@ async fn change(raft: &Raft, change: Change, retain: bool) -> Result<(), String>
 
 #[cfg(test)]
 mod tests {
-    use super::{Change, Metrics, Seat, step};
+    use super::{Change, MemberStore, Metrics, step};
     use crate::control::types::{LogId, Membership};
     use cluster::control::{ControlCommand, ControlState, Settings};
     use cluster::node::{ClusterId, NodeId, Registration};
@@ -252,7 +252,8 @@ mod tests {
 
     /// What the leader, node 1, sees when these vote and these have its whole log.
     fn metrics(voters: &[u64], reached: &[u64]) -> Metrics {
-        let seats: BTreeMap<u64, Seat> = (1..=3).map(|id| (id, Seat { store: id })).collect();
+        let seats: BTreeMap<u64, MemberStore> =
+            (1..=3).map(|id| (id, MemberStore { store: id })).collect();
         let voters = vec![voters.iter().copied().collect::<BTreeSet<_>>()];
         let end = LogId::new(CommittedLeaderId::new(1, 1), 40);
         let mut metrics = Metrics::new_initial(1);

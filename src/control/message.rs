@@ -1,6 +1,6 @@
 //! What control planes ask each other, and the answers. Holds types only.
 
-use super::types::{Group, Seat, Vote};
+use super::types::{Group, MemberStore, Vote};
 use cluster::control::{ControlCommand, Outcome, TokenHash};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::record::{Epoch, Seq};
@@ -124,14 +124,14 @@ pub(super) struct Iam {
     pub(super) registration: Registration,
     pub(super) layout: Layout,
     pub(super) store: u64,
-    pub(super) standing: Standing,
+    pub(super) affiliation: Affiliation,
     /// Whether the cluster knows this process of the node.
     pub(super) registered: bool,
 }
 
 /// What a node belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Standing {
+pub(super) enum Affiliation {
     /// No cluster; these are its seeds.
     Blank { seeds: Vec<String> },
     /// The cluster with this ID (0 while it is being formed), and the known addresses of its nodes.
@@ -141,7 +141,7 @@ pub(super) enum Standing {
 /// Request of a node to the leader to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Join {
-    pub(super) seat: Seat,
+    pub(super) seat: MemberStore,
     pub(super) registration: Registration,
     pub(super) layout: Layout,
     pub(super) token: Option<TokenHash>,

@@ -252,8 +252,8 @@ impl Control {
     ///
     /// # Errors
     /// When it is busy or stopped.
-    pub fn set_pressure(&self, pressure: bool) -> Result<(), ControlError> {
-        self.requests.try_send(Request::Pressure(pressure)).map_err(refused)
+    pub fn set_refuses_replicas(&self, refuses_replicas: bool) -> Result<(), ControlError> {
+        self.requests.try_send(Request::RefusesReplicas(refuses_replicas)).map_err(refused)
     }
 
     /// Notes that another node is about to end, or continues to run after all. One that ends does

@@ -7,7 +7,7 @@ use super::message::{Kind, RaftAnswer, RaftAsk, RaftCall};
 use super::pulse::now;
 use super::setback::Acknowledged;
 use super::transport::{CallError, Transport};
-use super::types::{Group, Raft, Seat, node};
+use super::types::{Group, MemberStore, Raft, node};
 use crate::limits::{CONTROL_MESSAGE_BYTES_MAX, RAFT_CALL_MS_MAX, RAFT_RETRY_MS};
 use bytes::Bytes;
 use cluster::node::NodeId;
@@ -38,12 +38,12 @@ pub(super) struct Way {
     store: u64,
 }
 
-type Failed<E = RaftError<u64>> = RPCError<u64, Seat, E>;
+type Failed<E = RaftError<u64>> = RPCError<u64, MemberStore, E>;
 
 impl RaftNetworkFactory<Group> for Ways {
     type Network = Way;
 
-    async fn new_client(&mut self, target: u64, seat: &Seat) -> Way {
+    async fn new_client(&mut self, target: u64, seat: &MemberStore) -> Way {
         Way {
             transport: self.transport.clone(),
             core: self.core.clone(),

@@ -2,7 +2,7 @@
 //! not interpret messages.
 
 use super::transport::{Bind, Boxed, CallError, Caller, Handler, Transport};
-use crate::peer::{self, Answer, Endpoint, Options, PeerError, Receiver};
+use crate::peer::{self, Answer, Endpoint, EndpointOptions, PeerError, Receiver};
 use crate::security::{Identity, Peer};
 use bytes::Bytes;
 use cluster::node::NodeId;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Creates the transport with this identity when the control plane starts.
-pub fn bind(options: Options, identity: impl Into<Arc<Identity>>) -> Bind {
+pub fn bind(options: EndpointOptions, identity: impl Into<Arc<Identity>>) -> Bind {
     let options = Arc::new((options, identity.into()));
     Box::new(move |handler| {
         let options = options.clone();

@@ -2,7 +2,7 @@
 //! node that was cut off at that moment, or for a moment too long, has to ask.
 
 use super::core::Core;
-use super::message::{Proposed, Standing};
+use super::message::{Affiliation, Proposed};
 use cluster::control::{ControlCommand, ControlState, Outcome, Rejection};
 use cluster::node::{NodeId, Phase};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl Core {
                 continue;
             }
             let Ok(iam) = self.who(&address).await else { continue };
-            if let Standing::Member { cluster: its, leader, nodes } = iam.standing
+            if let Affiliation::Member { cluster: its, leader, nodes } = iam.affiliation
                 && its == cluster
             {
                 let is_missing = !nodes.iter().any(|(member, _)| *member == self.me());

@@ -1,7 +1,7 @@
 //! The control thread: opens the store, runs the tasks, and restarts them if the store fails.
 
 use super::core::{Applier, Core, leader};
-use super::disk::{Disk, Held, Place};
+use super::disk::{Disk, StoreLocation, StoredState};
 use super::log::Log;
 use super::machine::Machine;
 use super::network::Ways;
@@ -38,7 +38,7 @@ const NO_OTHERS: &str = "Nothing was changed. If there are other nodes in the cl
 pub(super) enum Request {
     Propose(ControlCommand, oneshot::Sender<Result<Outcome, ControlError>>),
     Without(Vec<String>),
-    Pressure(bool),
+    RefusesReplicas(bool),
 }
 
 /// Why a run ended.
@@ -55,7 +55,7 @@ struct Opened {
 }
 
 /// State that remains between runs.
-struct Around {
+struct Surviving {
     options: Arc<ControlOptions>,
     registration: Registration,
     shared: Arc<Shared>,
@@ -72,7 +72,7 @@ pub(super) fn run(
     stopped: watch::Receiver<bool>,
     started: &SyncSender<Result<(), StartError>>,
 ) {
-    let mut around = Around { options: Arc::new(options), registration, shared, queue, stopped };
+    let mut around = Surviving { options: Arc::new(options), registration, shared, queue, stopped };
     let mut first = true;
     loop {
         let end = match around.begin(first) {
@@ -124,7 +124,7 @@ fn config() -> Config {
     }
 }
 
-impl Around {
+impl Surviving {
     /// Opens everything. At the start of the node a damaged store is given up where other nodes
     /// have what was in it: the node leaves its seat and joins again, as if it had lost its disk.
     fn begin(&self, first: bool) -> Result<(Runtime, Opened), StartError> {
@@ -140,7 +140,7 @@ impl Around {
             let reason = format!("{damage}. Started again, this node joins its cluster anew");
             return Err(StartError::Disk(DiskError::Damaged(reason)));
         }
-        let place = Place::of(&self.options.store);
+        let place = StoreLocation::of(&self.options.store);
         if place.replace(self.options.node.number()).map_err(StartError::Disk)? {
             tracing::error!(
                 damage,
@@ -152,7 +152,7 @@ impl Around {
     }
 
     fn begin_with_store(&self) -> Result<(Runtime, Opened), StartError> {
-        let place = Place::of(&self.options.store);
+        let place = StoreLocation::of(&self.options.store);
         let number = self.options.node.number();
         let (disk, held, thread) = Disk::open(place, number).map_err(StartError::Disk)?;
         let runtime = peer::runtime().map_err(|error| system(&error))?;
@@ -160,7 +160,7 @@ impl Around {
         Ok((runtime, Opened { core, disk, thread }))
     }
 
-    async fn open(&self, disk: &Disk, held: &Held) -> Result<Arc<Core>, StartError> {
+    async fn open(&self, disk: &Disk, held: &StoredState) -> Result<Arc<Core>, StartError> {
         let damaged = |error: super::codec::CodecError| StartError::Store(error.to_string());
         let log = Log::new(disk.clone(), held).map_err(damaged)?;
         let (options, registration) = (self.options.clone(), self.registration.clone());
@@ -226,7 +226,7 @@ impl Around {
         tasks.spawn(admit::keep(core.clone()));
         tasks.spawn(pulse::beat(core.clone()));
         tasks.spawn(lead::lead(core.clone()));
-        tasks.spawn(election::stand(core.clone()));
+        tasks.spawn(election::run_elections(core.clone()));
         tasks.spawn(watch_leader(core.clone(), raft.clone()));
         let mut proposals = JoinSet::new();
         let mut metrics = raft.metrics();
@@ -262,7 +262,7 @@ impl Around {
                         Some(Request::Propose(_, tell)) => {
                             let _ = tell.send(Err(ControlError::NoLeader(reason.to_owned())));
                         }
-                        Some(Request::Without(_) | Request::Pressure(_)) => {}
+                        Some(Request::Without(_) | Request::RefusesReplicas(_)) => {}
                         None => return,
                     },
                 }
@@ -285,7 +285,9 @@ fn take(core: &Arc<Core>, request: Request, proposals: &mut JoinSet<()>) {
             });
         }
         Request::Without(seeds) => core.without.lock().extend(seeds),
-        Request::Pressure(pressure) => core.live(&Input::Pressure(pressure)),
+        Request::RefusesReplicas(refuses_replicas) => {
+            core.live(&Input::RefusesReplicas(refuses_replicas))
+        }
     }
 }
 

@@ -6,12 +6,12 @@ use super::types::{LogId, Vote};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
-/// A store of a node: see [`super::types::Seat`].
-pub(super) type Place = (u64, u64);
+/// A store of a node: see [`super::types::MemberStore`].
+pub(super) type StoreId = (u64, u64);
 
 /// What the stores have acknowledged in this node's last term as the leader.
 #[derive(Default)]
-pub(super) struct Acknowledged(Mutex<BTreeMap<Place, Seen>>);
+pub(super) struct Acknowledged(Mutex<BTreeMap<StoreId, Seen>>);
 
 #[derive(Clone, Copy)]
 struct Seen {
@@ -23,12 +23,12 @@ struct Seen {
 
 impl Acknowledged {
     /// The last entry that a store has acknowledged in this term.
-    pub(super) fn last(&self, place: Place, vote: &Vote) -> Option<LogId> {
+    pub(super) fn last(&self, place: StoreId, vote: &Vote) -> Option<LogId> {
         self.0.lock().get(&place).filter(|seen| seen.vote == *vote)?.last
     }
 
     /// A store has everything up to this entry.
-    pub(super) fn note(&self, place: Place, vote: &Vote, last: Option<LogId>) {
+    pub(super) fn note(&self, place: StoreId, vote: &Vote, last: Option<LogId>) {
         let mut all = self.0.lock();
         let new = Seen { vote: *vote, last: None, set_back: false };
         let seen = all.entry(place).or_insert(new);
@@ -40,7 +40,12 @@ impl Acknowledged {
 
     /// A store lacks this entry. Whether it had acknowledged it before it was asked: `before` is
     /// what [`Acknowledged::last`] returned then.
-    pub(super) fn lacks(&self, place: Place, entry: Option<LogId>, before: Option<LogId>) -> bool {
+    pub(super) fn lacks(
+        &self,
+        place: StoreId,
+        entry: Option<LogId>,
+        before: Option<LogId>,
+    ) -> bool {
         let set_back = entry.is_some() && entry <= before;
         if set_back && let Some(seen) = self.0.lock().get_mut(&place) {
             seen.set_back = true;
@@ -49,12 +54,12 @@ impl Acknowledged {
     }
 
     /// One of the stores that were set back.
-    pub(super) fn set_back(&self) -> Option<Place> {
+    pub(super) fn set_back(&self) -> Option<StoreId> {
         self.0.lock().iter().find(|(_, seen)| seen.set_back).map(|(place, _)| *place)
     }
 
     /// A store has left its seat: it begins again, or is gone.
-    pub(super) fn forget(&self, place: Place) {
+    pub(super) fn forget(&self, place: StoreId) {
         self.0.lock().remove(&place);
     }
 }

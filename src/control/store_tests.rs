@@ -2,10 +2,10 @@
 //! that fails, and the bytes of what is stored. Knows no cluster.
 
 use super::codec;
-use super::disk::{Disk, DiskError, Held, Place};
+use super::disk::{Disk, DiskError, StoreLocation, StoredState};
 use super::log::Log;
 use super::machine::{Applied, Machine, Watcher, decoded, encoded};
-use super::types::{Entry, Group, LogId, Seat, StorageError, Vote};
+use super::types::{Entry, Group, LogId, MemberStore, StorageError, Vote};
 use cluster::control::{
     ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Source,
 };
@@ -39,7 +39,7 @@ pub(super) struct Open {
 }
 
 impl Open {
-    pub(super) fn at(place: Place) -> Open {
+    pub(super) fn at(place: StoreLocation) -> Open {
         let (disk, held, thread) = Disk::open(place, 7).expect("a store");
         let log = Log::new(disk, &held).expect("a log");
         let machine = Machine::new(log.clone(), &held, Box::new(Nobody)).expect("a machine");
@@ -53,8 +53,8 @@ impl Open {
     }
 }
 
-pub(super) fn folder(folder: &Path) -> Place {
-    Place::folder(folder)
+pub(super) fn folder(folder: &Path) -> StoreLocation {
+    StoreLocation::folder(folder)
 }
 
 /// Runs on a runtime of its own.
@@ -125,7 +125,7 @@ fn everything_is_there_again_after_closing() {
 #[test]
 fn an_older_snapshot_does_not_replace_a_newer_one() {
     block(async {
-        let mut open = Open::at(Place::Memory);
+        let mut open = Open::at(StoreLocation::Memory);
         open.machine.apply((1..=2).map(entry)).await.unwrap();
         let mut early = open.machine.get_snapshot_builder().await;
         open.machine.apply((3..=4).map(entry)).await.unwrap();
@@ -161,11 +161,11 @@ fn what_is_damaged_is_refused_and_not_forgotten() {
     std::fs::write(dir.path().join("raft.redb"), b"not a store").unwrap();
     let refused = Disk::open(folder(dir.path()), 7).map(drop);
     assert!(matches!(refused, Err(DiskError::Damaged(_) | DiskError::Io(_))), "{refused:?}");
-    let (disk, _, _) = Disk::open(Place::Memory, 7).unwrap();
-    let held = Held { vote: Some(vec![1]), ..Held::default() };
+    let (disk, _, _) = Disk::open(StoreLocation::Memory, 7).unwrap();
+    let held = StoredState { vote: Some(vec![1]), ..StoredState::default() };
     assert!(Log::new(disk.clone(), &held).is_err());
     let hole = [1, 3].map(|index| (index, codec::encode(&entry(index)).unwrap()));
-    let held = Held { log: hole.to_vec(), ..Held::default() };
+    let held = StoredState { log: hole.to_vec(), ..StoredState::default() };
     assert!(!Log::new(disk, &held).unwrap().join(Some(id(1, 0))), "entry 2 is missing");
 }
 
@@ -209,8 +209,9 @@ impl StorageBackend for Full {
 fn a_full_disk_acknowledges_nothing_any_more() {
     let full = Full(Arc::new(InMemoryBackend::new()), Arc::default());
     block(async {
-        let mut open =
-            Open::at(Place::Made(Database::builder().create_with_backend(full.clone()).unwrap()));
+        let mut open = Open::at(StoreLocation::Made(
+            Database::builder().create_with_backend(full.clone()).unwrap(),
+        ));
         open.log.blocking_append((1..=3).map(entry)).await.unwrap();
         full.1.store(true, Ordering::Relaxed);
         assert!(open.log.save_vote(&Vote::new(9, 7)).await.is_err());
@@ -240,8 +241,8 @@ fn stored_bytes_do_not_change() {
     // As commit dead436 wrote it, until there are libraries.
     let state = ControlState::blank();
     assert_eq!(encoded(&state).unwrap(), codec::encode(&state).unwrap());
-    let nodes = BTreeMap::from([(1, Seat { store: 9 }), (2, Seat { store: 8 })]);
-    let members: Membership<u64, Seat> = Membership::new(vec![BTreeSet::from([1])], nodes);
+    let nodes = BTreeMap::from([(1, MemberStore { store: 9 }), (2, MemberStore { store: 8 })]);
+    let members: Membership<u64, MemberStore> = Membership::new(vec![BTreeSet::from([1])], nodes);
     let mut membership = blank;
     membership.payload = openraft::EntryPayload::Membership(members);
     assert_eq!(hex(codec::encode(&membership).unwrap()), "03010705020101010201090208");
@@ -287,7 +288,7 @@ fn a_message_to_a_follower_has_libraries_of_bounded_size() {
         entry
     };
     block(async {
-        let mut open = Open::at(Place::Memory);
+        let mut open = Open::at(StoreLocation::Memory);
         open.log.blocking_append([entry(1), large(2), large(3), large(4)]).await.unwrap();
         let mut count = async |from| open.log.limited_get_log_entries(from, 9).await.unwrap().len();
         assert_eq!([count(1).await, count(3).await, count(4).await], [2, 1, 1]);

@@ -12,7 +12,7 @@ openraft::declare_raft_types!(
         D = ControlCommand,
         R = Answer,
         NodeId = u64,
-        Node = Seat,
+        Node = MemberStore,
         Entry = openraft::Entry<Group>,
         SnapshotData = Cursor<Vec<u8>>,
         AsyncRuntime = PatientRuntime,
@@ -26,8 +26,8 @@ pub(super) struct Answer(pub(super) Option<Outcome>);
 /// and join again. It does not receive messages for the lost store, so that it cannot vote twice in
 /// one term or forget what it acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Seat {
-    /// ID of the store; see [`super::disk::Held::store`].
+pub(super) struct MemberStore {
+    /// ID of the store; see [`super::disk::StoredState::store`].
     pub(super) store: u64,
 }
 
@@ -35,11 +35,11 @@ pub(super) type Raft = openraft::Raft<Group>;
 pub(super) type Entry = openraft::Entry<Group>;
 pub(super) type LogId = openraft::LogId<u64>;
 pub(super) type Vote = openraft::Vote<u64>;
-pub(super) type Membership = openraft::StoredMembership<u64, Seat>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, Seat>;
+pub(super) type Membership = openraft::StoredMembership<u64, MemberStore>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, MemberStore>;
 pub(super) type Snapshot = openraft::Snapshot<Group>;
 pub(super) type StorageError = openraft::StorageError<u64>;
-pub(super) type Metrics = openraft::RaftMetrics<u64, Seat>;
+pub(super) type Metrics = openraft::RaftMetrics<u64, MemberStore>;
 
 /// The node with this ID from a topology; `None` for 0, which no node has.
 pub(super) fn node(number: u64) -> Option<NodeId> {

@@ -33,7 +33,7 @@ pub(in crate::engine) struct Journal {
     touched: Vec<u16>,
     time: GroupTime,
     /// Records of a command that locks several shards; they go into one frame when it is complete.
-    aside: Option<Vec<Aside>>,
+    deferred: Option<Vec<Deferred>>,
     /// Whether what waits becomes one record for each group.
     merging: bool,
     /// Whether records of different groups get separate frames.
@@ -61,7 +61,7 @@ struct GroupLog {
     followed: bool,
     /// Whether items were dropped without being recorded, so that other nodes with the same log
     /// position have more.
-    lacks: bool,
+    is_incomplete: bool,
 }
 
 /// A change that takes several records.
@@ -72,7 +72,7 @@ pub(super) struct Parts {
 
 /// A record that waits for the others of its command.
 #[derive(Debug)]
-pub(super) struct Aside {
+pub(super) struct Deferred {
     header: Header,
     payload: Vec<u8>,
     /// Values that are stored separately, in order.
@@ -113,7 +113,7 @@ impl Journal {
             walked: false,
             expired: false,
             followed: false,
-            lacks: false,
+            is_incomplete: false,
         };
         let groups = usize::from(cluster::slot::GROUPS) >> shard_bits;
         Journal {
@@ -126,7 +126,7 @@ impl Journal {
             open: None,
             touched: Vec::new(),
             time: GroupTime(0),
-            aside: None,
+            deferred: None,
             merging: false,
             apart: false,
             walks: Vec::new(),
@@ -167,18 +167,18 @@ impl Journal {
     /// An item of a group is about to be evicted.
     #[inline]
     pub(super) fn gives_up(&mut self, local: usize) {
-        self.groups[local].lacks |= self.mode == Mode::Off;
+        self.groups[local].is_incomplete |= self.mode == Mode::Off;
     }
 
     /// Marks a group as incomplete, because items did not fit while data was loaded.
-    pub(super) fn set_lacks(&mut self, group: Group) {
+    pub(super) fn set_incomplete(&mut self, group: Group) {
         let local = self.local(group);
-        self.groups[local].lacks = true;
+        self.groups[local].is_incomplete = true;
     }
 
     /// Whether the group is incomplete, because items did not fit while data was loaded.
-    pub(super) fn lacks(&self, group: Group) -> bool {
-        self.groups[self.local(group)].lacks
+    pub(super) fn is_incomplete(&self, group: Group) -> bool {
+        self.groups[self.local(group)].is_incomplete
     }
 
     #[inline]
@@ -212,8 +212,8 @@ impl Journal {
         if self.groups[local].walked {
             self.forward(header.group, effect, scope);
         }
-        if self.aside.is_some() {
-            return self.put_aside(header, effect, scope);
+        if self.deferred.is_some() {
+            return self.put_deferred(header, effect, scope);
         }
         self.push(&header, effect.encoded_bytes());
         match scope {
@@ -382,9 +382,9 @@ impl Journal {
     /// Begins a change that takes several records: they share a frame, so that they count together.
     /// Returns what [`Journal::end_parts`] needs.
     pub(super) fn begin_parts(&mut self) -> Parts {
-        let is_alone = self.aside.is_none() && self.mode == Mode::Record;
+        let is_alone = self.deferred.is_none() && self.mode == Mode::Record;
         if is_alone {
-            self.set_aside();
+            self.defer();
         }
         Parts { is_alone }
     }
@@ -392,15 +392,15 @@ impl Journal {
     /// Ends a change that took several records.
     pub(super) fn end_parts(&mut self, parts: Parts) {
         if parts.is_alone {
-            let records = self.take_aside();
+            let records = self.take_deferred();
             self.join(records, false);
         }
     }
 
-    /// Keeps records until [`Journal::take_aside`] is called, unless groups are recorded
+    /// Keeps records until [`Journal::take_deferred`] is called, unless groups are recorded
     /// separately.
-    pub(super) fn set_aside(&mut self) {
-        self.aside = (!self.apart).then(Vec::new);
+    pub(super) fn defer(&mut self) {
+        self.deferred = (!self.apart).then(Vec::new);
     }
 
     /// From now on, records of different groups never share a frame.
@@ -411,28 +411,28 @@ impl Journal {
     /// Takes the waiting records. The shard's current frame ends before them: a frame counts as a
     /// whole, and if it contained records from before and after them, it would have to wait for
     /// their frame, and theirs for it.
-    pub(super) fn take_aside(&mut self) -> Vec<Aside> {
+    pub(super) fn take_deferred(&mut self) -> Vec<Deferred> {
         self.merging = false;
-        let records = self.aside.take().unwrap_or_default();
+        let records = self.deferred.take().unwrap_or_default();
         if !records.is_empty() {
             self.close();
         }
         records
     }
 
-    fn put_aside(&mut self, header: Header, effect: &Effect<'_>, scope: Scope<'_>) {
+    fn put_deferred(&mut self, header: Header, effect: &Effect<'_>, scope: Scope<'_>) {
         if self.merging && self.merge(&header, effect, scope) {
             return;
         }
-        let Some(aside) = &mut self.aside else { return };
+        let Some(deferred) = &mut self.deferred else { return };
         let payload = Vec::with_capacity(effect.encoded_bytes());
-        let mut record = Aside { header, payload, values: Vec::new() };
+        let mut record = Deferred { header, payload, values: Vec::new() };
         record.add(effect, scope);
-        aside.push(record);
+        deferred.push(record);
     }
 
     /// Writes the records of one command, from this and other shards, as one frame.
-    pub(super) fn join(&mut self, records: Vec<Aside>, spans_shards: bool) {
+    pub(super) fn join(&mut self, records: Vec<Deferred>, spans_shards: bool) {
         if records.is_empty() {
             return;
         }

@@ -4,7 +4,7 @@
 mod lcs;
 pub(super) mod mset;
 
-use mset::Those;
+use mset::MsetMode;
 
 use super::execute::{Access, Held, Target, write_done};
 use super::long::{self, Rest};
@@ -26,15 +26,15 @@ pub(super) fn execute<W: ReplyWriter>(
     match *op {
         KeysOp::MGet(names) => return long::values(engine, names, 0, when, out),
         KeysOp::MSet(pairs) => {
-            let done = mset::mset(engine, pairs, Those::ALL, when)?;
+            let done = mset::mset(engine, pairs, MsetMode::ALL, when)?;
             write_done(done.map(|_| ()), out);
         }
         KeysOp::MSetNx(pairs) => {
-            mset::write_set(mset::mset(engine, pairs, Those::ABSENT, when)?, out);
+            mset::write_set(mset::mset(engine, pairs, MsetMode::ABSENT, when)?, out);
         }
         KeysOp::MSetEx { pairs, condition, expiry } => {
-            let those = Those::of(condition, expiry);
-            mset::write_set(mset::mset(engine, pairs, those, when)?, out);
+            let mode = MsetMode::of(condition, expiry);
+            mset::write_set(mset::mset(engine, pairs, mode, when)?, out);
         }
         KeysOp::Delete(_) | KeysOp::Exists(_) | KeysOp::Touch(_) => {
             execute_locked(&mut Locked::new(engine, op.keys(), when)?, op, out);
@@ -86,11 +86,11 @@ pub(super) fn execute_locked<W: ReplyWriter>(
             (0..locked.len()).for_each(|i| long::write_found(locked.at(i).get(), out));
         }
         KeysOp::MSet(pairs) => {
-            write_done(mset::set(locked, pairs, Those::ALL).map(|_| ()), out);
+            write_done(mset::set(locked, pairs, MsetMode::ALL).map(|_| ()), out);
         }
-        KeysOp::MSetNx(pairs) => mset::write_set(mset::set(locked, pairs, Those::ABSENT), out),
+        KeysOp::MSetNx(pairs) => mset::write_set(mset::set(locked, pairs, MsetMode::ABSENT), out),
         KeysOp::MSetEx { pairs, condition, expiry } => {
-            mset::write_set(mset::set(locked, pairs, Those::of(condition, expiry)), out);
+            mset::write_set(mset::set(locked, pairs, MsetMode::of(condition, expiry)), out);
         }
         KeysOp::Delete(_) => out.integer(locked.count(|mut at| at.remove())),
         KeysOp::Exists(_) => out.integer(locked.count(|at| at.peek().is_some())),
@@ -160,7 +160,7 @@ impl<'e, 'k> Locked<'e, 'k> {
             let guard = guards[engine.shard_of(key)].as_ref();
             guard.map_or(Ok(()), |shard| when.duty.check(shard, key.group()))?;
         }
-        log::set_aside(guards.iter_mut().flatten(), when.now);
+        log::defer(guards.iter_mut().flatten(), when.now);
         Ok(Locked { engine, guards, keys, when, waits: None })
     }
 
@@ -274,7 +274,7 @@ impl<'e, 'k> Locked<'e, 'k> {
 
 impl Drop for Locked<'_, '_> {
     fn drop(&mut self) {
-        log::join_aside(self.guards.iter_mut().flatten());
+        log::join_deferred(self.guards.iter_mut().flatten());
     }
 }
 

@@ -20,7 +20,7 @@ pub struct LogPiece {
     pub(super) bytes: Vec<u8>,
     /// Large values with their positions in `bytes`, in order.
     pub(super) splices: Vec<(usize, Bytes)>,
-    frames: Vec<Frame>,
+    frames: Vec<FrameSpan>,
     /// The records of each group in the piece.
     pub(super) marks: Vec<Mark>,
     /// Groups whose logs restart in the piece, repeated for each restart.
@@ -28,7 +28,7 @@ pub struct LogPiece {
 }
 
 #[derive(Clone, Debug)]
-struct Frame {
+struct FrameSpan {
     bytes: Range<usize>,
     splices: Range<usize>,
     total_bytes: usize,
@@ -46,7 +46,7 @@ pub(super) struct LogShared {
     /// For each group, the number of log restarts that are not on disk yet.
     restarts: Box<[AtomicU32]>,
     /// For each group, whether its log has ever restarted.
-    began_anew: Box<[AtomicBool]>,
+    has_restarted: Box<[AtomicBool]>,
     /// Called when there are records to collect after there were none.
     nudge: OnceLock<Nudge>,
 }
@@ -68,7 +68,7 @@ impl LogShared {
             joints: AtomicU64::new(0),
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             restarts: Group::all().map(|_| AtomicU32::new(0)).collect(),
-            began_anew: Group::all().map(|_| AtomicBool::new(false)).collect(),
+            has_restarted: Group::all().map(|_| AtomicBool::new(false)).collect(),
             nudge: OnceLock::new(),
         }
     }
@@ -76,7 +76,7 @@ impl LogShared {
     /// A group's log restarts, so its sequence numbers may go back.
     pub(super) fn restart(&self, group: Group) {
         let group = usize::from(group.number());
-        self.began_anew[group].store(true, Ordering::Release);
+        self.has_restarted[group].store(true, Ordering::Release);
         self.restarts[group].fetch_add(1, Ordering::AcqRel);
     }
 
@@ -102,7 +102,7 @@ impl LogPiece {
     pub(super) fn end_frame(&mut self, start: usize, total_bytes: usize) {
         let splices_from = self.frames.last().map_or(0, |f| f.splices.end);
         let splices = splices_from..self.splices.len();
-        self.frames.push(Frame { bytes: start..self.bytes.len(), splices, total_bytes });
+        self.frames.push(FrameSpan { bytes: start..self.bytes.len(), splices, total_bytes });
     }
 
     /// Removes all content, but keeps the usual amount of memory.
@@ -143,7 +143,7 @@ impl LogPiece {
     /// Adds salt and checksum to a frame and passes its bytes to `put` in order. The piece does not
     /// change, so that others can seal it for their own files or streams.
     pub fn seal(&self, frame: usize, salt: Salt, mut put: impl FnMut(&[u8])) {
-        let Frame { bytes, splices, .. } = &self.frames[frame];
+        let FrameSpan { bytes, splices, .. } = &self.frames[frame];
         let (length, body) = self.bytes[bytes.clone()].split_at(HEAD_BYTES);
         let mut head = [0; HEAD_BYTES];
         head.copy_from_slice(length);
@@ -254,15 +254,15 @@ impl Engine {
 
     /// Whether items of a group did not fit while data was loaded. Other nodes with the same log
     /// position then have more items than this one.
-    pub fn lacks(&self, group: Group) -> bool {
-        let mut lacks = false;
-        self.with_journal(group, |journal| lacks = journal.lacks(group));
-        lacks
+    pub fn is_incomplete(&self, group: Group) -> bool {
+        let mut is_incomplete = false;
+        self.with_journal(group, |journal| is_incomplete = journal.is_incomplete(group));
+        is_incomplete
     }
 
     /// Marks a group as incomplete until a new copy has arrived or this node leads it.
-    pub fn set_lacks(&self, group: Group) {
-        self.with_journal(group, |journal| journal.set_lacks(group));
+    pub fn set_incomplete(&self, group: Group) {
+        self.with_journal(group, |journal| journal.set_incomplete(group));
     }
 
     /// Number of bytes to collect, accurate to one frame per shard.
@@ -286,8 +286,8 @@ impl Engine {
 
     /// Whether a group's log has restarted since the node started.
     #[inline]
-    pub fn log_began_anew(&self, group: Group) -> bool {
-        self.log.began_anew[usize::from(group.number())].load(Ordering::Acquire)
+    pub fn log_has_restarted(&self, group: Group) -> bool {
+        self.log.has_restarted[usize::from(group.number())].load(Ordering::Acquire)
     }
 
     /// Reports that the restarts of these logs are on disk.
@@ -359,25 +359,27 @@ impl Engine {
 }
 
 /// Begins a command that locks these shards, whose records go into one frame.
-pub(super) fn set_aside<'g, 'e: 'g>(
+pub(super) fn defer<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
     now: crate::command::Time,
 ) {
     for guard in guards {
         if let Some(journal) = guard.store().journal() {
             journal.begin(now);
-            journal.set_aside();
+            journal.defer();
         }
     }
 }
 
 /// Ends such a command and writes its records to the log of the first shard.
-pub(super) fn join_aside<'g, 'e: 'g>(guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>) {
+pub(super) fn join_deferred<'g, 'e: 'g>(
+    guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
+) {
     let mut journals: Vec<&mut Journal> =
         guards.filter_map(|guard| guard.store().journal()).collect();
     let mut records = Vec::new();
     for journal in &mut journals {
-        records.append(&mut journal.take_aside());
+        records.append(&mut journal.take_deferred());
     }
     let spans_shards = journals.len() > 1;
     if let Some(journal) = journals.first_mut() {
@@ -393,7 +395,7 @@ pub(super) fn begin_together<'g, 'e: 'g>(
     for guard in guards {
         if let Some(journal) = guard.store().journal() {
             journal.begin(now);
-            journal.set_aside_together();
+            journal.defer_together();
         }
     }
 }
@@ -409,9 +411,9 @@ pub(super) fn end_together<'g, 'e: 'g>(
     };
     // Records that are written one after the other share a frame.
     if guards.len() > 1 && !guards.iter_mut().any(apart) {
-        return join_aside(guards.into_iter());
+        return join_deferred(guards.into_iter());
     }
     for journal in guards.into_iter().filter_map(|guard| guard.store().journal()) {
-        journal.write_aside();
+        journal.write_deferred();
     }
 }

@@ -38,7 +38,7 @@ pub use names::Found;
 pub use peek::ShardPeek;
 pub use policy::Policy;
 pub use replica::{Count, FollowError, Followed};
-pub use room::{Landing, Room};
+pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};
 pub(crate) use store::prefetch;
 pub use store::{Full, Garbage, Item, ItemValue, Role, Store, StoreStats};

@@ -25,14 +25,14 @@ pub(super) struct Aside {
     /// What a single command may use of it, if that is more than all others may use together.
     own_bytes: AtomicU64,
     /// Values that shards are about to store.
-    landings: Mutex<Vec<Land>>,
+    reservations: Mutex<Vec<Reserved>>,
     /// Last result of the ceiling on led groups, with the replicas beside them; 0: none.
     ceiling_bytes: AtomicU64,
 }
 
 /// Values that a shard is about to store, or must keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Land {
+struct Reserved {
     shard: usize,
     bytes: u64,
     from: From,
@@ -53,29 +53,29 @@ enum From {
 /// dropped, after they were stored or given up.
 #[must_use = "to be dropped when the command is done"]
 #[derive(Debug)]
-pub struct Landing<'a> {
+pub struct Reservation<'a> {
     aside: &'a Aside,
-    land: Land,
+    reserved: Reserved,
 }
 
-impl<'a> Landing<'a> {
-    fn new(aside: &'a Aside, land: Land) -> Landing<'a> {
-        aside.landings.lock().push(land);
-        Landing { aside, land }
+impl<'a> Reservation<'a> {
+    fn new(aside: &'a Aside, reserved: Reserved) -> Reservation<'a> {
+        aside.reservations.lock().push(reserved);
+        Reservation { aside, reserved }
     }
 }
 
-impl Drop for Landing<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        if self.land.from == From::Here {
+        if self.reserved.from == From::Here {
             // The shard has received this space for them.
-            let less = |bytes: u64| Some(bytes.saturating_sub(self.land.bytes));
+            let less = |bytes: u64| Some(bytes.saturating_sub(self.reserved.bytes));
             let room = &self.aside.loose_bytes;
             let _ = room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
         }
-        let mut landings = self.aside.landings.lock();
-        if let Some(at) = landings.iter().position(|land| *land == self.land) {
-            landings.swap_remove(at);
+        let mut reservations = self.aside.reservations.lock();
+        if let Some(at) = reservations.iter().position(|reserved| *reserved == self.reserved) {
+            reservations.swap_remove(at);
         }
     }
 }
@@ -232,9 +232,9 @@ impl Engine {
             uses.push(shard.store().uses());
             *giants = shard.store().giant_bytes(giant_from);
         }
-        let landings = self.aside.landings.lock().clone();
+        let reservations = self.aside.reservations.lock().clone();
         let (mut aside, mut kept) = (vec![0; count], vec![0; count]);
-        for &Land { shard, bytes, from } in &landings {
+        for &Reserved { shard, bytes, from } in &reservations {
             match from {
                 From::Here => {}
                 From::Nowhere if bytes < giant_from => uses[shard].memory.held += bytes,
@@ -266,7 +266,7 @@ impl Engine {
                     used.set_aside(*giants);
                     *aside += giants;
                 }
-                let loose = self.set_aside(loose, max, &landings, &mut aside);
+                let loose = self.set_aside(loose, max, &reservations, &mut aside);
                 let left = max.saturating_sub(loose + aside.iter().sum::<u64>());
                 let parts = budget::divide(left, uses.iter().map(|u| u.memory));
                 parts.iter().zip(&aside).map(|(part, aside)| part + aside).collect()
@@ -286,7 +286,7 @@ impl Engine {
     /// Computes what is set aside from `max`, in addition to very large values, before the rest is
     /// divided: for values outside of the shards, which is returned, and for shards that are about
     /// to store something.
-    fn set_aside(&self, loose: u64, max: u64, landings: &[Land], aside: &mut [u64]) -> u64 {
+    fn set_aside(&self, loose: u64, max: u64, reservations: &[Reserved], aside: &mut [u64]) -> u64 {
         if loose <= max / LOOSE_PART {
             self.aside.own_bytes.store(0, Ordering::Relaxed);
         }
@@ -295,12 +295,12 @@ impl Engine {
         let ahead = (max / LOOSE_AHEAD_PART).min(LOOSE_AHEAD_BYTES_MAX);
         let mut left = if loose > 0 { loose.min(most) + ahead } else { 0 };
         self.aside.loose_bytes.store(left, Ordering::Relaxed);
-        let here = landings.iter().filter(|land| land.from == From::Here);
+        let here = reservations.iter().filter(|reserved| reserved.from == From::Here);
         let count = here.clone().count() as u64;
-        for land in here {
+        for reserved in here {
             // Together with blocks that are in use but not full.
-            let bytes = (land.bytes + ahead / count).min(left);
-            aside[land.shard] += bytes;
+            let bytes = (reserved.bytes + ahead / count).min(left);
+            aside[reserved.shard] += bytes;
             left -= bytes;
         }
         left
@@ -319,8 +319,8 @@ impl Engine {
     }
 
     /// Ensures that a shard keeps the large value of a key.
-    pub(super) fn keep_in(&self, shard: usize, bytes: u64) -> Landing<'_> {
-        Landing::new(&self.aside, Land { shard, bytes, from: From::Shard })
+    pub(super) fn keep_in(&self, shard: usize, bytes: u64) -> Reservation<'_> {
+        Reservation::new(&self.aside, Reserved { shard, bytes, from: From::Shard })
     }
 
     /// Prevents others from dividing the limits while it is held. Take it before locking any shard.
@@ -358,35 +358,35 @@ impl Engine {
         bytes: u64,
         here: u64,
         now: Time,
-    ) -> Option<Landing<'_>> {
+    ) -> Option<Reservation<'_>> {
         let max = self.bound();
         if max == u64::MAX || bytes < SHARED_VALUE_BYTES_MIN as u64 {
             return None;
         }
         // Small values need no such precision.
-        let land = |bytes, from| {
+        let reserved = |bytes, from| {
             let follow = bytes > max / LOOSE_AHEAD_PART;
-            follow.then(|| Landing::new(&self.aside, Land { shard, bytes, from }))
+            follow.then(|| Reservation::new(&self.aside, Reserved { shard, bytes, from }))
         };
-        let mut landing = land(here, From::Here);
-        let mut granted = landing.is_some();
+        let mut reservation = reserved(here, From::Here);
+        let mut granted = reservation.is_some();
         if granted {
             self.divide(None);
         } else {
-            landing = land(bytes, From::Nowhere);
+            reservation = reserved(bytes, From::Nowhere);
         }
         for _ in 0..ROOM_STEPS_MAX {
             let room = self.lock(shard).store().big_room_step(bytes, granted, now);
             match room {
                 BigRoom::Going => {}
-                BigRoom::Enough | BigRoom::Full => return landing,
+                BigRoom::Enough | BigRoom::Full => return reservation,
                 BigRoom::LimitTooSmall => {
                     granted = true;
-                    let land = Land { shard, bytes, from: From::Nowhere };
-                    landing.get_or_insert_with(|| Landing::new(&self.aside, land));
+                    let reserved = Reserved { shard, bytes, from: From::Nowhere };
+                    reservation.get_or_insert_with(|| Reservation::new(&self.aside, reserved));
                     self.divide(None);
                     if here == 0 && !self.others_made_room(shard, bytes, now) {
-                        drop(landing);
+                        drop(reservation);
                         self.divide(None);
                         return None;
                     }
@@ -394,7 +394,7 @@ impl Engine {
             }
         }
         // The caller that stores it will report the lack of space.
-        landing
+        reservation
     }
 }
 

@@ -81,9 +81,9 @@ fn flush(engine: &Engine, duty: Duty, now: Time) -> Result<(), Unserved> {
     for group in Group::all().filter(|_| duty != Duty::Any) {
         duty.check(&guards[engine.shard_of_group(group)], group)?;
     }
-    log::set_aside(guards.iter_mut(), now);
+    log::defer(guards.iter_mut(), now);
     guards.iter_mut().for_each(|guard| guard.store().clear());
-    log::join_aside(guards.iter_mut());
+    log::join_deferred(guards.iter_mut());
     Ok(())
 }
 

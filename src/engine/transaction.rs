@@ -2,7 +2,7 @@
 //! neither clients nor whoever has the log. Knows no connection and no command by name.
 
 use super::keys::{Locked, When, execute_locked, mset};
-use super::{Duty, Engine, Key, Landing, ShardGuard, Unserved, Watch, execute, log, space};
+use super::{Duty, Engine, Key, Reservation, ShardGuard, Unserved, Watch, execute, log, space};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::SeveralOp;
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
@@ -145,7 +145,7 @@ impl Engine {
         &self,
         pairs: impl Iterator<Item = (&'v [u8], Value<'v>)> + Clone,
         now: Time,
-    ) -> Vec<Landing<'_>> {
+    ) -> Vec<Reservation<'_>> {
         mset::make_room(self, pairs, now)
     }
 
@@ -291,7 +291,7 @@ impl Transaction<'_> {
 /// Whether the commands so far have written more to a shard than its log may hold.
 fn has_logged_too_much(guard: &mut ShardGuard<'_>) -> bool {
     let journal = guard.store().journal();
-    journal.is_some_and(|journal| journal.aside_bytes() > TRANSACTION_LOG_BYTES_MAX)
+    journal.is_some_and(|journal| journal.deferred_bytes() > TRANSACTION_LOG_BYTES_MAX)
 }
 
 #[cfg(test)]

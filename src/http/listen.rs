@@ -1,7 +1,7 @@
 //! The HTTP listener's thread, with a limited number of connections and limited waits. Knows no
 //! page.
 
-use super::seats::{Seats, Taken};
+use super::connections::{OpenConnections, Taken};
 use super::{HttpState, router};
 use crate::limits::{
     ACCEPT_RETRY_MS, HTTP_CONNECTION_MS_MAX, HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX,
@@ -104,15 +104,15 @@ async fn accept(
 ) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let places = Arc::new(Semaphore::new(connections));
-    let seats = Arc::new(Seats::default());
+    let open = Arc::new(OpenConnections::default());
     loop {
         let next = tokio::select! {
-            next = next(&listener, &spare, &places, &seats) => next,
+            next = next(&listener, &spare, &places, &open) => next,
             _ = stopped.changed() => break,
         };
         match next {
             Ok((stream, place)) => {
-                let place = (place, seats.take());
+                let place = (place, open.take());
                 tokio::spawn(connection(stream, router.clone(), stopped.clone(), place));
             }
             Err(error) => {
@@ -134,11 +134,11 @@ async fn next(
     listener: &tokio::net::TcpListener,
     spare: &Spare,
     places: &Arc<Semaphore>,
-    seats: &Seats,
+    open: &OpenConnections,
 ) -> io::Result<(TcpStream, OwnedSemaphorePermit)> {
     let Accepted { stream, is_last, .. } = spare.accept(listener).await?;
     if is_last || places.available_permits() == 0 {
-        seats.ask_idlest_to_leave();
+        open.ask_idlest_to_leave();
     }
     let place = Arc::clone(places).acquire_owned().await.map_err(io::Error::other)?;
     Ok((stream, place))
@@ -151,14 +151,14 @@ async fn connection(
     mut stopped: watch::Receiver<bool>,
     place: (OwnedSemaphorePermit, Taken),
 ) {
-    let seat = &place.1.0;
+    let activity = &place.1.0;
     let pages = TowerToHyperService::new(router);
     let service = service_fn(|request| {
-        seat.begin();
+        activity.begin();
         let answer = pages.call(request);
         async move {
             let answer = answer.await;
-            seat.end();
+            activity.end();
             answer
         }
     });
@@ -176,7 +176,7 @@ async fn connection(
             connection.await
         }
         () = sleep(Duration::from_millis(HTTP_CONNECTION_MS_MAX)) => return,
-        () = seat.left() => return,
+        () = activity.left() => return,
     };
     if let Err(error) = result {
         tracing::debug!(%error, "an HTTP connection ended");

@@ -4,10 +4,10 @@
 mod board;
 mod collector;
 mod compat;
+mod connections;
 mod families;
 mod health;
 mod listen;
-mod seats;
 
 pub use listen::{HttpServer, serve, serve_at_most};
 

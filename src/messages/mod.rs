@@ -14,7 +14,7 @@ pub use channels::{Channels, Full, Kind, Subscriber};
 pub use events::Events;
 pub use message::{Message, Parts};
 pub use survey::{Selection, Subscribers, Survey, put, take};
-pub use tracking::{Options, Remote, Target, Tracked, Tracker, Tracking, Who};
+pub use tracking::{Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who};
 
 use std::fmt::Debug;
 

@@ -28,7 +28,7 @@ pub enum Who {
 
 /// The options of CLIENT TRACKING.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Options {
+pub struct TrackingOptions {
     /// BCAST: report all changes of keys with these prefixes, without registering reads. An empty
     /// prefix stands for all keys.
     pub broadcast: Option<Vec<Bytes>>,
@@ -73,7 +73,7 @@ pub enum Target {
 pub struct Tracker {
     who: Who,
     /// What the client asked for.
-    pub options: Options,
+    pub options: TrackingOptions,
     target: Target,
 }
 
@@ -100,7 +100,7 @@ impl Drop for Tracked {
 
 impl Tracked {
     /// The options.
-    pub fn options(&self) -> &Options {
+    pub fn options(&self) -> &TrackingOptions {
         &self.tracker.options
     }
 
@@ -202,7 +202,12 @@ impl Tracking {
     }
 
     /// Begins to track for someone who does not track yet, until the returned value is dropped.
-    pub fn begin(self: &Arc<Tracking>, who: Who, options: Options, target: Target) -> Tracked {
+    pub fn begin(
+        self: &Arc<Tracking>,
+        who: Who,
+        options: TrackingOptions,
+        target: Target,
+    ) -> Tracked {
         let tracker = Arc::new(Tracker { who, options, target });
         let tracked = Tracked { tracking: self.clone(), tracker: tracker.clone(), caching: None };
         let mut trackers = self.trackers.write();
@@ -413,7 +418,7 @@ impl Listener for Tracking {
 
 impl Tracker {
     fn registers(&self, caching: Option<bool>) -> bool {
-        let Options { broadcast, opt_in, opt_out, .. } = &self.options;
+        let TrackingOptions { broadcast, opt_in, opt_out, .. } = &self.options;
         broadcast.is_none()
             && (!opt_in || caching == Some(true))
             && (!opt_out || caching != Some(false))
@@ -468,7 +473,7 @@ impl Target {
 
 #[cfg(test)]
 mod tests {
-    use super::{Options, Remote, Target, Tracking, Who};
+    use super::{Remote, Target, Tracking, TrackingOptions, Who};
     use crate::engine::{Engine, EngineOptions};
     use crate::messages::{Inbox, Message};
     use cluster::node::NodeId;
@@ -500,10 +505,16 @@ mod tests {
         let tracking = Arc::new(Tracking::new(engine, 0));
         let (client, node) = (Arc::new(Told::default()), Arc::new(Told::default()));
         let number = NodeId::new(2).expect("not 0");
-        let own =
-            tracking.begin(Who::Client(1), Options::default(), Target::Client(client.clone()));
-        let other =
-            tracking.begin(Who::Node(number), Options::default(), Target::Node(node.clone()));
+        let own = tracking.begin(
+            Who::Client(1),
+            TrackingOptions::default(),
+            Target::Client(client.clone()),
+        );
+        let other = tracking.begin(
+            Who::Node(number),
+            TrackingOptions::default(),
+            Target::Node(node.clone()),
+        );
         own.remember(b"a");
         own.remember(b"b");
         other.remember(b"b");

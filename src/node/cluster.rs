@@ -5,10 +5,10 @@ use super::admin::Admin;
 use super::copies::{self, COPIES_CALL, FAREWELL_CALL, Heard, Known, LAGS_CALL};
 use super::forward;
 use super::functions::{FUNCTIONS_CALL, Functions};
+use super::handovers::{self, Handovers, VIEW_CALL};
 use super::messages::{MESSAGES_CALL, Post, SUBSCRIBERS_CALL, TRACK_CALL};
 use super::neighbours::{self, BOARD_CALL, Neighbourhood};
 use super::returned::Returned;
-use super::settling::{self, Settling, VIEW_CALL};
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
@@ -16,7 +16,7 @@ use crate::control::{self, Control, ControlOptions, Published, Store, quic};
 use crate::limits;
 use crate::peer::{self, Plane};
 use crate::replication::forward::{FORWARD_CALL, Here};
-use crate::replication::{Calls, Followers, Options, Replicator, SaveCopy, World};
+use crate::replication::{Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, World};
 use crate::security::{Identity, JoinToken};
 use crate::server::Server;
 use crate::wal::log::LogState;
@@ -120,10 +120,10 @@ impl Cluster {
         let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
         let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
         let (asked, here) = (snapshots.cloned(), forward::here(shared));
-        let (stirred, pressed, post) = (shared.clone(), shared.clone(), Post::new(shared));
+        let (notified, pressed, post) = (shared.clone(), shared.clone(), Post::new(shared));
         let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
         let told = (followers.clone(), heard.clone());
-        let replicator = Replicator::start(Options {
+        let replicator = Replicator::start(ReplicatorOptions {
             endpoint: data_endpoint(config),
             identity: membership.identity,
             engine: shared.engine.clone(),
@@ -131,7 +131,7 @@ impl Cluster {
             restored,
             worlds: world,
             propose: proposing(propose),
-            on_roles: Box::new(move || stirred.views.stir()),
+            on_roles: Box::new(move || notified.views.notify_changed()),
             save_copy: save_copy(shared, snapshots),
             on_copied: Box::new(move || {
                 // If a snapshot is being written, another one will follow.
@@ -163,7 +163,7 @@ impl Cluster {
             ready: ready.clone(),
             copies: known,
             told_index: Cell::new(0),
-            settling: RefCell::default(),
+            handovers: RefCell::default(),
             refused: refused.clone(),
             server,
             served: Cell::new(false),
@@ -264,7 +264,7 @@ fn calls(
         MESSAGES_CALL => post.receive(body),
         SUBSCRIBERS_CALL => post.answer(body),
         TRACK_CALL => post.track(from, body),
-        VIEW_CALL => settling::answer(shared.clone(), body),
+        VIEW_CALL => handovers::answer(shared.clone(), body),
         BOARD_CALL => neighbours::answer(board.clone(), body),
         FUNCTIONS_CALL => functions.answer(body),
         // Of a later version.
@@ -281,9 +281,9 @@ fn restored(shared: &Shared) -> Vec<(Group, Position)> {
     Group::all().filter_map(position).collect()
 }
 
-fn data_endpoint(config: &Config) -> peer::Options {
+fn data_endpoint(config: &Config) -> peer::EndpointOptions {
     let at = SocketAddr::new(config.cluster.bind, config.cluster.data_port);
-    let mut endpoint = peer::Options::new(at, Plane::Data);
+    let mut endpoint = peer::EndpointOptions::new(at, Plane::Data);
     endpoint.gso = config.cluster.gso;
     endpoint
 }
@@ -306,7 +306,7 @@ fn start_control(
     let addresses =
         Addresses { control: named(cluster.port), data: named(cluster.data_port), clients };
     let settings = Settings { hash_seed: membership.hash_seed, ..cluster.settings() };
-    let mut endpoint = peer::Options::new(at(cluster.port), Plane::Control);
+    let mut endpoint = peer::EndpointOptions::new(at(cluster.port), Plane::Control);
     endpoint.gso = cluster.gso;
     let folder = &config.data.dir;
     let engine = shared.engine.clone();
@@ -330,7 +330,7 @@ fn start_control(
             let position = |group: &Group| {
                 let (epoch, seq, _) = engine.log_position(*group);
                 // An incomplete replica ranks after complete ones at the same log position.
-                let seq = Seq(seq.0.saturating_sub(u64::from(engine.lacks(*group))));
+                let seq = Seq(seq.0.saturating_sub(u64::from(engine.is_incomplete(*group))));
                 engine.is_whole(*group).then_some((*group, Position { epoch, seq }))
             };
             groups.iter().filter_map(position).collect()
@@ -361,7 +361,7 @@ struct Glue {
     /// The entry of the control log by which the workers act.
     told_index: Cell<u64>,
     /// Groups that were handed over but to which clients are not redirected yet.
-    settling: RefCell<Settling>,
+    handovers: RefCell<Handovers>,
     refused: Arc<OnceLock<String>>,
     server: Arc<Server>,
     /// Whether this node is of a cluster whose slots are all served by somebody.
@@ -415,7 +415,7 @@ impl Glue {
                 }
                 _ = tells.tick() => {
                     self.copies.tell();
-                    self.tell_pressure();
+                    self.report_refusal();
                     self.look_at_copies(&self.control.published());
                 }
                 Ok(()) = changes.changed() => {
@@ -426,11 +426,11 @@ impl Glue {
                     self.end_if_refused(&published);
                     let version = published.topology.version();
                     for node in self.follow(&published) {
-                        asked.spawn(settling::ask(self.copies.endpoint.clone(), node, version));
+                        asked.spawn(handovers::ask(self.copies.endpoint.clone(), node, version));
                     }
                     self.extend_lease(lease);
                 }
-                Some(Ok((node, version))) = asked.join_next() => self.settle(node, version),
+                Some(Ok((node, version))) = asked.join_next() => self.confirm_handover(node, version),
                 Some(changes) = proposals.recv() => {
                     tokio::spawn(propose(self.control.clone(), changes));
                 }
@@ -440,9 +440,9 @@ impl Glue {
 
     /// Reports whether the node can store replicas, which is impossible while the log cannot be
     /// written.
-    fn tell_pressure(&self) {
+    fn report_refusal(&self) {
         let refuses = self.shared.status.flags().is_refusing();
-        if (refuses || self.pressed.get()) && self.control.set_pressure(refuses).is_ok() {
+        if (refuses || self.pressed.get()) && self.control.set_refuses_replicas(refuses).is_ok() {
             self.pressed.set(refuses);
         }
     }
@@ -468,7 +468,7 @@ impl Glue {
             let led = |group| view.topology().holders(group).epoch;
             let was_taken = |group| state.group(group).taken_over > led(group);
             let topologies = (view.topology(), &*published.topology);
-            self.settling.borrow_mut().note(self.me, topologies, was_taken)
+            self.handovers.borrow_mut().note(self.me, topologies, was_taken)
         });
         let moved = self.shared.views.get().map(|view| moved(view.topology(), &published.topology));
         // Record takeovers first, so that anyone who learns of one, or wrote just before it, finds
@@ -492,7 +492,7 @@ impl Glue {
         self.shared.views.publish(Some(Arc::new(ClusterView::new(ViewParts {
             me: self.me,
             published: published.clone(),
-            settling: self.settling.borrow().groups(),
+            handovers: self.handovers.borrow().groups(),
             lease: self.lease.clone(),
             entrances,
             announce_replicas: self.announce_replicas,
@@ -513,11 +513,11 @@ impl Glue {
     }
 
     /// Sends clients after what went to a node that knows of it.
-    fn settle(&self, node: NodeId, version: u64) {
+    fn confirm_handover(&self, node: NodeId, version: u64) {
         let Some(view) = self.shared.views.get() else { return };
-        let mut settling = self.settling.borrow_mut();
-        if settling.settle(node, version) {
-            self.shared.views.publish(Some(Arc::new(view.settled(settling.groups()))));
+        let mut handovers = self.handovers.borrow_mut();
+        if handovers.confirm_handover(node, version) {
+            self.shared.views.publish(Some(Arc::new(view.with_handovers(handovers.groups()))));
         }
     }
 

@@ -285,7 +285,7 @@ impl Known {
     fn is_telling(&self, ms: u64) -> bool {
         let Some(view) = self.shared.views.get() else { return false };
         let serves = |group| self.shared.engine.serves(group);
-        match view.settling().is_empty() {
+        match view.handovers().is_empty() {
             true => ms < HANDOVER_DECIDED_MS_MAX && !view.primary_of().iter().all(serves),
             false => ms < HANDOVER_MS_MAX,
         }

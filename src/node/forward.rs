@@ -5,7 +5,7 @@ use crate::config::Validation;
 use crate::engine::Watch;
 use crate::metrics::CommandIndex;
 use crate::peer::Endpoint;
-use crate::replication::forward::{Course, Exchange, Here, Outlook, Ran, Sight};
+use crate::replication::forward::{ClusterAccess, ClusterSnapshot, Course, Exchange, Here, Ran};
 use crate::resp::{Forwarding, Version};
 use crate::worker::{self, Admission, Asker, Forwarder, Later, Shared};
 use cluster::message::Undone;
@@ -55,11 +55,11 @@ impl Known {
     }
 }
 
-impl Outlook for Known {
-    fn look(&self) -> Option<Sight> {
+impl ClusterAccess for Known {
+    fn look(&self) -> Option<ClusterSnapshot> {
         let view = self.0.views.get()?;
         let (me, topology, leased) = (view.me(), view.topology_kept(), view.is_leased());
-        Some(Sight { me, topology, leased })
+        Some(ClusterSnapshot { me, topology, leased })
     }
 
     fn was_leased_since(&self, nanos: u64) -> bool {

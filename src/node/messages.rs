@@ -20,7 +20,7 @@ use crate::limits::{
     SHARED_VALUE_BYTES_MIN, SUBSCRIBERS_CALL_MS_MAX, TRACK_LOOK_MS,
 };
 use crate::messages::{
-    Kind, Options, Remote, Subscribers, Survey, Target, Tracked, Who, put, take,
+    Kind, Remote, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put, take,
 };
 use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::{Messenger, Shared};
@@ -135,7 +135,7 @@ impl Post {
         let mut tracked = self.tracked.lock();
         let tracked = tracked.entry(node).or_insert_with(|| {
             let target = Target::Node(Arc::new(Line(queue)));
-            self.shared.tracking.begin(Who::Node(node), Options::default(), target)
+            self.shared.tracking.begin(Who::Node(node), TrackingOptions::default(), target)
         });
         while let Some(key) = take(&mut keys) {
             tracked.remember(&key);

@@ -2,7 +2,7 @@
 //! Cold; the parts are in the room `wal`.
 
 use super::NodeError;
-use super::{lacking, last_save};
+use super::{incomplete, last_save};
 use crate::clock;
 use crate::command::Time;
 use crate::config::{Config, OnError, WalPolicy};
@@ -139,7 +139,7 @@ impl Storage {
         if config.cluster.enabled {
             // Nothing is recorded that is not its primary's.
             engine.follow_all();
-            lacking::keep(&self.folder, engine).map_err(|error| refused(error.to_string()))?;
+            incomplete::keep(&self.folder, engine).map_err(|error| refused(error.to_string()))?;
         }
         let Some(log) = shared.log.clone().filter(|_| config.wal.policy != WalPolicy::None) else {
             engine.count_only();
@@ -257,7 +257,7 @@ impl Storage {
         }
         if found.is_sound() {
             let unsaved: GroupSet = found.unsaved.iter().copied().collect();
-            return self.settle(found).map(|found| (found, unsaved, refused));
+            return self.prepare_files(found).map(|found| (found, unsaved, refused));
         }
         let damaged = found.corrupt.iter().map(|corrupt| corrupt.group);
         let damaged: GroupSet = damaged.chain(found.unsaved.iter().copied()).collect();
@@ -266,7 +266,7 @@ impl Storage {
         if !found.is_sound() {
             return Err(told_damage(&self.folder, &found));
         }
-        self.settle(found).map(|found| (found, damaged, refused))
+        self.prepare_files(found).map(|found| (found, damaged, refused))
     }
 
     /// Renames damaged files and drops what was loaded.
@@ -329,8 +329,8 @@ impl Storage {
     }
 
     /// Removes what a crash left at the end of the log.
-    fn settle(&self, found: Outcome) -> Result<Outcome, String> {
-        found.settle().map_err(|error| error.to_string())?;
+    fn prepare_files(&self, found: Outcome) -> Result<Outcome, String> {
+        found.cut_tails().map_err(|error| error.to_string())?;
         for path in found.blank.iter().filter(|path| !path.exists()) {
             let path = path.display();
             tracing::warn!(%path, "removed or renamed an unused last file");
@@ -367,7 +367,7 @@ impl Storage {
         let folder = self.folder.join(snapshot::FOLDER);
         let newest = fs::read_dir(&folder).into_iter().flatten().flatten();
         let last_save_ms = newest.filter_map(|file| modified_ms(&file.path())).max();
-        let (settling, saving) = (shared.log.clone(), shared.log.clone());
+        let (waiting, saving) = (shared.log.clone(), shared.log.clone());
         let numbering = shared.log.clone();
         let options = SnapshotterOptions {
             engine: shared.engine.clone(),
@@ -375,7 +375,9 @@ impl Storage {
             folder,
             rate: config.wal.snapshot_rate,
             last_save_ms,
-            settle: Box::new(move |groups| settling.as_ref().map_or(Ok(()), |l| l.settle(groups))),
+            wait_durable: Box::new(move |groups| {
+                waiting.as_ref().map_or(Ok(()), |l| l.wait_durable(groups))
+            }),
             on_saved: Box::new(move |done| {
                 saving.iter().for_each(|log| log.saved(done.log_from));
             }),
@@ -495,8 +497,8 @@ impl Target for Loader<'_> {
 
 impl Running {
     /// Ends all waiting for the disk, which may not recover.
-    pub(super) fn unsettle(&self) {
-        self.log.unsettle();
+    pub(super) fn cancel_waits(&self) {
+        self.log.cancel_waits();
     }
 
     /// Writes and syncs everything, ends the thread, and returns whether all of it is on disk.

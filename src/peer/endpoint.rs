@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 /// Settings of an endpoint.
 #[derive(Debug)]
-pub struct Options {
+pub struct EndpointOptions {
     /// Address to listen on and to dial from; port 0: any free one.
     pub address: SocketAddr,
     /// The purpose of its connections.
@@ -36,10 +36,10 @@ pub struct Options {
     pub message_bytes_max: usize,
 }
 
-impl Options {
+impl EndpointOptions {
     /// The usual settings of a plane on this address.
-    pub fn new(address: SocketAddr, plane: Plane) -> Options {
-        Options { address, plane, gso: true, message_bytes_max: plane.message_bytes_max() }
+    pub fn new(address: SocketAddr, plane: Plane) -> EndpointOptions {
+        EndpointOptions { address, plane, gso: true, message_bytes_max: plane.message_bytes_max() }
     }
 }
 
@@ -99,7 +99,7 @@ impl Endpoint {
     /// # Errors
     /// What the system says, or what is wrong with the identity.
     pub fn bind(
-        options: &Options,
+        options: &EndpointOptions,
         identity: &Identity,
         handler: Arc<dyn Handler>,
     ) -> io::Result<Endpoint> {

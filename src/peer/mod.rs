@@ -17,7 +17,7 @@ mod runtime;
 mod sender;
 mod transport;
 
-pub use endpoint::{Endpoint, LinkReport, Options};
+pub use endpoint::{Endpoint, EndpointOptions, LinkReport};
 pub use error::PeerError;
 pub use receiver::Receiver;
 pub use runtime::runtime;

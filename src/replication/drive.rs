@@ -7,7 +7,7 @@ use super::resync;
 use super::source::Source;
 use super::staging::Staging;
 use super::streams::{AllStreams, RECORDS, RESYNC};
-use super::{Event, Options, Watched, World};
+use super::{Event, ReplicatorOptions, Watched, World};
 use crate::clock;
 use crate::command::Time;
 use crate::config::machine;
@@ -38,7 +38,7 @@ pub(super) type ResyncId = (NodeId, Group, u64);
 impl Drive {
     /// Takes the engine over: it serves nothing, and keeps what was restored.
     pub(super) fn new(
-        options: Options,
+        options: ReplicatorOptions,
         endpoint: Endpoint,
         watched: Watched,
         grown: &Arc<Notify>,
@@ -89,10 +89,11 @@ impl Drive {
         let known = inner.world.as_ref().map(|world| world.me);
         if known != Some(world.me) {
             let restored = std::mem::take(&mut inner.restored);
-            let lacking = restored.iter().map(|(group, _)| *group);
-            let lacking: Vec<_> = lacking.filter(|group| inner.engine.lacks(*group)).collect();
+            let incomplete = restored.iter().map(|(group, _)| *group);
+            let incomplete: Vec<_> =
+                incomplete.filter(|group| inner.engine.is_incomplete(*group)).collect();
             let mut core = Replication::new(world.me, restored, inner.backlog_bytes);
-            lacking.into_iter().for_each(|group| core.lacks(group));
+            incomplete.into_iter().for_each(|group| core.set_incomplete(group));
             inner.core = Some(core);
         }
         let others = world.state.nodes.iter().filter(|(id, _)| **id != world.me.node);
@@ -103,7 +104,7 @@ impl Drive {
         let state = world.state.clone();
         let before = inner.world.replace(world).map(|world| world.state);
         inner.handle(Input::Applied(&state));
-        inner.settle_roles();
+        inner.apply_roles();
         match before {
             Some(before) => state.changed_since(&before).for_each(|group| inner.note_acked(group)),
             None => Group::all().for_each(|group| inner.note_acked(group)),

@@ -354,7 +354,7 @@ impl Inner {
         all.into_iter().for_each(|fed| self.logged(fed));
         for (group, position) in ends {
             self.handle(Input::Stopped(group, position));
-            self.settle_role(group);
+            self.apply_role(group);
         }
         (self.on_roles)();
     }
@@ -413,11 +413,11 @@ impl Inner {
     }
 
     /// Turns groups into replicas that this node no longer leads, or that were loaded from disk.
-    pub(super) fn settle_roles(&mut self) {
-        Group::all().for_each(|group| self.settle_role(group));
+    pub(super) fn apply_roles(&mut self) {
+        Group::all().for_each(|group| self.apply_role(group));
     }
 
-    pub(super) fn settle_role(&mut self, group: Group) {
+    pub(super) fn apply_role(&mut self, group: Group) {
         let (Some(core), Some(world)) = (&self.core, &self.world) else { return };
         let role = self.roles[usize::from(group.number())];
         let config = world.state.group(group);

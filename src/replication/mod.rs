@@ -52,13 +52,13 @@ pub struct World {
 /// Answers calls of other nodes on the data plane.
 pub type Calls = Arc<dyn Fn(NodeId, u8, Bytes) -> Answer + Send + Sync>;
 
-/// Saves a received copy; see [`Options::save_copy`].
+/// Saves a received copy; see [`ReplicatorOptions::save_copy`].
 pub type SaveCopy = Box<dyn Fn(Group) -> Option<oneshot::Receiver<bool>> + Send>;
 
 /// Settings of replication.
-pub struct Options {
+pub struct ReplicatorOptions {
     /// Settings of the data plane's endpoint.
-    pub endpoint: peer::Options,
+    pub endpoint: peer::EndpointOptions,
     /// Identity of this node.
     pub identity: Arc<Identity>,
     /// The data.
@@ -203,7 +203,7 @@ impl Replicator {
     ///
     /// # Errors
     /// When the system refuses a thread or the address.
-    pub fn start(mut options: Options) -> io::Result<Replicator> {
+    pub fn start(mut options: ReplicatorOptions) -> io::Result<Replicator> {
         let (events, inbox) = mpsc::channel(limits::REPLICATION_EVENTS_MAX);
         let (calls, worlds) = (options.calls.clone(), options.worlds.clone());
         let handler = Arc::new(Incoming { events, calls, worlds });
@@ -311,7 +311,7 @@ struct Inputs {
 
 /// Runs the thread.
 async fn run(
-    options: Options,
+    options: ReplicatorOptions,
     endpoint: Endpoint,
     watched: Watched,
     Inputs { mut inbox, mut stopped, mut leaving, hands_over }: Inputs,

@@ -1,6 +1,6 @@
 //! What takes the place of scripts in a build without them: all their commands are refused.
 
-use super::{Call, Done, SessionCommands};
+use super::{Call, RunReport, SessionCommands};
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{FunctionOp, RunOp, ScriptOp};
@@ -119,9 +119,9 @@ impl Runner {
         _call: Call<'_>,
         _session: &mut dyn SessionCommands,
         out: &mut W,
-    ) -> Result<Done, Unserved> {
+    ) -> Result<RunReport, Unserved> {
         out.error(ABSENT);
-        Ok(Done::default())
+        Ok(RunReport::default())
     }
 
     /// Nothing runs that writes nothing.
@@ -140,8 +140,8 @@ impl Runner {
         _call: (Call<'_>, u64),
         _session: &mut dyn SessionCommands,
         out: &mut W,
-    ) -> Done {
+    ) -> RunReport {
         out.error(ABSENT);
-        Done::default()
+        RunReport::default()
     }
 }

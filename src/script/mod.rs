@@ -55,7 +55,7 @@ pub struct Call<'a> {
 
 /// What a run did.
 #[derive(Clone, Debug, Default)]
-pub struct Done {
+pub struct RunReport {
     /// Groups whose keys it used.
     pub used: GroupSet,
     /// Whether it may have written something.

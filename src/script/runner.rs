@@ -6,7 +6,7 @@ use super::libraries::Found;
 use super::reach::uses_only_keys;
 use super::replies::{self, Collector};
 use super::running::{Run, What};
-use super::{Call, Done, Scripting, SessionCommands};
+use super::{Call, RunReport, Scripting, SessionCommands};
 use crate::clock;
 use crate::command::Args;
 use crate::command::parse::number;
@@ -77,13 +77,13 @@ impl Runner {
         call: Call<'_>,
         session: &mut dyn SessionCommands,
         out: &mut W,
-    ) -> Result<Done, Unserved> {
+    ) -> Result<RunReport, Unserved> {
         let found = self.find(scripting, call).and_then(|found| has_room(found, session));
         let (count, program) = match found {
             Ok(found) => found,
             Err(text) => {
                 out.error(&text);
-                return Ok(Done::default());
+                return Ok(RunReport::default());
             }
         };
         let (keys, rest) = (call.args.from(3).take(count), call.args.from(3 + count));
@@ -144,7 +144,7 @@ impl Runner {
         (call, since): (Call<'_>, u64),
         session: &mut dyn SessionCommands,
         out: &mut W,
-    ) -> Done {
+    ) -> RunReport {
         let found = match self.run.refusal(since) {
             Some(reason) => Err(format!("ERR {reason}")),
             None => self.find(scripting, call).and_then(|found| has_room(found, session)),
@@ -153,7 +153,7 @@ impl Runner {
             Ok(found) => found,
             Err(text) => {
                 out.error(&text);
-                return Done::default();
+                return RunReport::default();
             }
         };
         let keys: Vec<&[u8]> = call.args.from(3).take(count).iter().collect();
@@ -219,7 +219,7 @@ impl Started<'_> {
         &self,
         engine: &Engine,
         session: &mut dyn SessionCommands,
-    ) -> Result<(Reply, Done), Unserved> {
+    ) -> Result<(Reply, RunReport), Unserved> {
         let modest = match self.program {
             Program::Script(script) => self.runner.is_modest(script),
             Program::Function(_) => false,
@@ -245,7 +245,7 @@ impl Started<'_> {
         engine: &Engine,
         reach: Reach<'_>,
         session: &mut dyn SessionCommands,
-    ) -> Result<(Reply, Done, bool), Unserved> {
+    ) -> Result<(Reply, RunReport, bool), Unserved> {
         engine.transact(reach, self.call.when, |transaction| {
             self.run_within(transaction, clock::monotonic_nanos(), session)
         })
@@ -258,7 +258,7 @@ impl Started<'_> {
         transaction: &mut Transaction<'_>,
         since: u64,
         session: &mut dyn SessionCommands,
-    ) -> (Reply, Done, bool) {
+    ) -> (Reply, RunReport, bool) {
         let Runner { run, late, .. } = self.runner;
         let flags = self.program.flags().unwrap_or_default();
         run.begin(matches!(self.program, Program::Function(_)), self.what(), since);
@@ -292,7 +292,7 @@ impl Started<'_> {
         if let (true, Program::Script(script)) = (host.was_outside, self.program) {
             self.runner.modest.borrow_mut().insert(script.sha1, false);
         }
-        (reply, Done { used: host.used, wrote: host.wrote }, host.was_outside)
+        (reply, RunReport { used: host.used, wrote: host.wrote }, host.was_outside)
     }
 
     /// What others may learn about the run. Scripts have no name.

@@ -5,7 +5,7 @@ use super::Server;
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
-use crate::messages::{Options, Target, Tracked, Who};
+use crate::messages::{Target, Tracked, TrackingOptions, Who};
 use crate::worker::{Answer, Session};
 use bytes::Bytes;
 
@@ -48,8 +48,8 @@ impl Server {
         out.simple("OK");
     }
 
-    fn options(&self, args: Args<'_>) -> Result<Options, String> {
-        let (mut options, mut prefixes) = (Options::default(), Vec::new());
+    fn options(&self, args: Args<'_>) -> Result<TrackingOptions, String> {
+        let (mut options, mut prefixes) = (TrackingOptions::default(), Vec::new());
         let mut is_broadcast = false;
         let mut i = 0;
         while i < args.len() {
@@ -152,7 +152,10 @@ pub(super) fn caching(word: &[u8], session: &mut Session, out: &mut Answer<'_>) 
 }
 
 /// The options after CLIENT TRACKING ON, if they may follow those of before.
-fn changed(before: Option<&Tracked>, mut options: Options) -> Result<Options, String> {
+fn changed(
+    before: Option<&Tracked>,
+    mut options: TrackingOptions,
+) -> Result<TrackingOptions, String> {
     let is_broadcast = options.broadcast.is_some();
     if is_broadcast && (options.opt_in || options.opt_out) {
         return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".into());

@@ -1,7 +1,7 @@
 //! How much memory the data may take while the control group of a node is nearly full: better a
 //! smaller cache than a node that the system ends.
 
-use super::Pressure;
+use super::CgroupMemory;
 use crate::limits::board::{
     DATA_LIMIT_BACK_PART, DATA_LIMIT_LEAST_PART, DATA_LIMIT_STEP_PART, MEMORY_GROUP_PERCENT_MAX,
     MEMORY_GROUP_PERCENT_WELL, MEMORY_STALL_PERCENT_MAX,
@@ -21,21 +21,21 @@ impl DataLimit {
 
     /// Looks at the control group again. The data uses `used_bytes` of the `max_bytes` that the
     /// settings allow. Call it every `limits::board::PULSE_MS`.
-    pub fn look(&mut self, pressure: Option<Pressure>, used_bytes: u64, max_bytes: u64) {
+    pub fn look(&mut self, cgroup: Option<CgroupMemory>, used_bytes: u64, max_bytes: u64) {
         let now = self.lowered_bytes.unwrap_or(max_bytes).min(max_bytes);
-        let next = match pressure {
-            Some(pressure) if pressure.is_high() => {
+        let next = match cgroup {
+            Some(cgroup) if cgroup.is_high() => {
                 let lower = now.min(used_bytes).saturating_sub(max_bytes / DATA_LIMIT_STEP_PART);
                 lower.max(max_bytes / DATA_LIMIT_LEAST_PART).min(now)
             }
-            Some(pressure) if !pressure.is_low() => now,
+            Some(cgroup) if !cgroup.is_low() => now,
             _ => now.saturating_add((max_bytes / DATA_LIMIT_BACK_PART).max(1)),
         };
         self.lowered_bytes = Some(next).filter(|next| *next < max_bytes);
     }
 }
 
-impl Pressure {
+impl CgroupMemory {
     /// Part of the limit that is used, in percent; 0 without a limit.
     pub(super) fn percent(self) -> u64 {
         self.used_bytes.saturating_mul(100).checked_div(self.max_bytes).unwrap_or(0)
@@ -55,10 +55,10 @@ impl Pressure {
 
 #[cfg(test)]
 mod tests {
-    use super::{DataLimit, Pressure};
+    use super::{CgroupMemory, DataLimit};
 
-    fn group(used_bytes: u64) -> Option<Pressure> {
-        Some(Pressure { used_bytes, max_bytes: 1000, stall_percent: 0.0 })
+    fn group(used_bytes: u64) -> Option<CgroupMemory> {
+        Some(CgroupMemory { used_bytes, max_bytes: 1000, stall_percent: 0.0 })
     }
 
     #[test]
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn half_of_the_data_stays_whatever_others_use() {
         let stall_percent = 50.0;
-        let waits = Some(Pressure { used_bytes: 1, max_bytes: 1000, stall_percent });
+        let waits = Some(CgroupMemory { used_bytes: 1, max_bytes: 1000, stall_percent });
         let mut limit = DataLimit::default();
         for _ in 0..100 {
             limit.look(waits, limit.lowered_bytes().unwrap_or(700), 800);

@@ -16,4 +16,4 @@ pub use finding::{CODES, Finding, Level, Since, headline};
 pub use history::{History, Pulse, Series, Totals};
 pub use node::{Lines, Overview, Row, Vitals, overview};
 pub use question::{Board, Later, Neighbours, Question, Reply};
-pub use signs::{Disk, Pressure, Signs};
+pub use signs::{CgroupMemory, Disk, Signs};

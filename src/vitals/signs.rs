@@ -24,7 +24,7 @@ pub struct Signs<'a> {
     /// The disk with its data, if there is one.
     pub disk: Option<Disk>,
     /// The memory of its control group, if there is one.
-    pub pressure: Option<Pressure>,
+    pub cgroup: Option<CgroupMemory>,
     /// Memory limit of the data, if it is lower than that of the settings for now.
     pub lowered_bytes: Option<u64>,
 }
@@ -44,7 +44,7 @@ pub struct Disk {
 
 /// The memory of a control group.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Pressure {
+pub struct CgroupMemory {
     /// What it uses, without files that can be dropped.
     pub used_bytes: u64,
     /// Its limit; 0: none.
@@ -142,13 +142,13 @@ impl Signs<'_> {
     }
 
     fn memory_pressure(&self) -> Option<Finding> {
-        let why = |pressure: Pressure| match pressure.percent() {
+        let why = |cgroup: CgroupMemory| match cgroup.percent() {
             percent if percent >= MEMORY_GROUP_PERCENT_MAX => {
-                format!("it uses {percent} % of its limit, {} MiB", mib(pressure.max_bytes))
+                format!("it uses {percent} % of its limit, {} MiB", mib(cgroup.max_bytes))
             }
-            _ => format!("it waits for memory {:.0} % of the time", pressure.stall_percent),
+            _ => format!("it waits for memory {:.0} % of the time", cgroup.stall_percent),
         };
-        let why = self.pressure.filter(|pressure| pressure.is_high()).map(why);
+        let why = self.cgroup.filter(|cgroup| cgroup.is_high()).map(why);
         let title = match why {
             Some(_) => "may be killed for its memory",
             None => "has little memory",
@@ -186,7 +186,7 @@ fn span(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Disk, Pressure, Signs};
+    use super::{CgroupMemory, Disk, Signs};
     use crate::metrics::{LogHealth, NodeFacts};
     use crate::vitals::{History, Pulse, Series};
 
@@ -200,7 +200,7 @@ mod tests {
             clients: 1,
             files,
             disk: None,
-            pressure: None,
+            cgroup: None,
             lowered_bytes: None,
         };
         change(&mut signs);
@@ -222,9 +222,9 @@ mod tests {
     fn a_node_that_is_well_says_nothing() {
         assert!(lines(&facts(), &History::default(), |_| ()).is_empty());
         let (used_bytes, max_bytes) = (90, 100);
-        let pressure = Some(Pressure { used_bytes, max_bytes, stall_percent: 5.0 });
+        let cgroup = Some(CgroupMemory { used_bytes, max_bytes, stall_percent: 5.0 });
         let disk = Some(Disk { free_bytes: 9, needed_bytes: 8, ..Disk::default() });
-        let few = |signs: &mut Signs<'_>| (signs.pressure, signs.disk) = (pressure, disk);
+        let few = |signs: &mut Signs<'_>| (signs.cgroup, signs.disk) = (cgroup, disk);
         assert!(lines(&facts(), &minutes(Series::P99, 80.0), few).is_empty());
     }
 
@@ -238,10 +238,10 @@ mod tests {
             full_in_seconds: Some(7_300),
             ..Disk::default()
         });
-        let pressure = Some(Pressure { used_bytes: 96, max_bytes: 100, stall_percent: 0.0 });
+        let cgroup = Some(CgroupMemory { used_bytes: 96, max_bytes: 100, stall_percent: 0.0 });
         let told = lines(&facts, &minutes(Series::Refused, 12.0), |signs| {
             (signs.stalled, signs.clients) = (1, 86);
-            (signs.disk, signs.pressure) = (disk, pressure);
+            (signs.disk, signs.cgroup) = (disk, cgroup);
         });
         assert_eq!(
             told,

@@ -72,7 +72,7 @@ struct Segment {
     /// The last such offset recorded in the file itself; 0: none.
     noted: u64,
     /// End of the last sync marker if nothing follows it; 0: none.
-    settled: u64,
+    marked: u64,
     /// Everything before this offset was written at least once; a multiple of a block.
     filled: u64,
 }
@@ -222,8 +222,8 @@ impl Lane {
         if self.position() == self.segment.synced {
             return Ok(());
         }
-        let Segment { synced, noted, settled, .. } = self.segment;
-        if noted != synced && settled != synced {
+        let Segment { synced, noted, marked, .. } = self.segment;
+        if noted != synced && marked != synced {
             self.note()?;
         }
         self.write_through()
@@ -235,16 +235,16 @@ impl Lane {
     ///
     /// # Errors
     /// When writing or syncing fails: the segment is given up.
-    pub fn settle(&mut self) -> Result<(), LaneError> {
+    pub fn mark_synced(&mut self) -> Result<(), LaneError> {
         self.check()?;
-        let (position, Segment { synced, settled, bytes, .. }) = (self.position(), &self.segment);
-        let nothing = position == HEADER_BYTES as u64 || position == *settled;
+        let (position, Segment { synced, marked, bytes, .. }) = (self.position(), &self.segment);
+        let nothing = position == HEADER_BYTES as u64 || position == *marked;
         if nothing || position != *synced || position + NOTE_BYTES_MAX > *bytes {
             return Ok(());
         }
         self.note()?;
         self.write_through()?;
-        self.segment.settled = self.segment.synced;
+        self.segment.marked = self.segment.synced;
         Ok(())
     }
 
@@ -384,7 +384,7 @@ impl Segment {
         let Taken { file, path, written } = pool.take(&header, bytes)?;
         let synced = HEADER_BYTES as u64;
         let filled = if written { bytes } else { synced };
-        Ok(Segment { file, path, header, bytes, synced, noted: 0, settled: 0, filled })
+        Ok(Segment { file, path, header, bytes, synced, noted: 0, marked: 0, filled })
     }
 }
 

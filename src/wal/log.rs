@@ -75,12 +75,12 @@ pub struct Log {
     figures: Figures,
     /// First segment needed by the last snapshot, until the log's thread has read it.
     saved: Mutex<Option<u64>>,
-    /// Whether waiting in [`Log::settle`] has been disabled.
-    unsettled: AtomicBool,
+    /// Whether waiting in [`Log::wait_durable`] has been disabled.
+    waits_cancelled: AtomicBool,
     /// Number of the current segment.
     segment: AtomicU64,
     /// Notified after each round.
-    settled: Condvar,
+    became_durable: Condvar,
     /// Also receives all pieces of the log.
     tap: OnceLock<Tap>,
 }
@@ -106,9 +106,9 @@ impl Log {
             asked: AtomicBool::new(false),
             figures: Figures::default(),
             saved: Mutex::default(),
-            unsettled: AtomicBool::new(false),
+            waits_cancelled: AtomicBool::new(false),
             segment: AtomicU64::new(0),
-            settled: Condvar::new(),
+            became_durable: Condvar::new(),
             tap: OnceLock::new(),
         }
     }
@@ -132,15 +132,15 @@ impl Log {
         self.engine.each_log_position(|group, seq| all.push((group, Epoch(0), seq)));
         let until = clock::monotonic_nanos() + limits::log::WAL_NUMBER_MS_MAX * 1_000_000;
         // With a lower number, more of the log is kept for now.
-        let _ = self.settle_until(&all, until);
+        let _ = self.wait_durable_until(&all, until);
         self.segment.load(Ordering::Acquire)
     }
 
-    /// Ends and prevents all waiting in [`Log::settle`], because the node is stopping and may write
+    /// Ends and prevents all waiting in [`Log::wait_durable`], because the node is stopping and may write
     /// nothing more.
-    pub fn unsettle(&self) {
-        self.unsettled.store(true, Ordering::Release);
-        self.settled.notify_all();
+    pub fn cancel_waits(&self) {
+        self.waits_cancelled.store(true, Ordering::Release);
+        self.became_durable.notify_all();
     }
 
     /// Whether replies wait for the disk: `wal.policy = sync`.
@@ -310,7 +310,7 @@ impl Writer {
             self.round(ending);
             if ending {
                 self.log.ended.store(true, Ordering::Release);
-                self.log.settled.notify_all();
+                self.log.became_durable.notify_all();
                 return;
             }
             while !self.failing {
@@ -354,7 +354,7 @@ impl Writer {
         if !self.failing {
             self.collect();
         }
-        self.log.settled.notify_all();
+        self.log.became_durable.notify_all();
         self.log.rounds.end();
     }
 
@@ -408,7 +408,7 @@ impl Writer {
         if self.unsynced.is_empty() {
             let idle = now.saturating_sub(self.synced_nanos) >= limits::WAL_IDLE_MS * 1_000_000;
             if idle || ending {
-                self.lane.settle()?;
+                self.lane.mark_synced()?;
             }
             self.well();
             return Ok(());
@@ -441,7 +441,7 @@ impl Writer {
         self.log.figures.unsynced_bytes.store(0, Ordering::Relaxed);
         self.well();
         if ending {
-            self.lane.settle()?;
+            self.lane.mark_synced()?;
         }
         Ok(())
     }

@@ -72,7 +72,7 @@ pub trait Host {
     ///
     /// # Errors
     /// When the log cannot be written; the snapshot then does not come to be.
-    fn settle(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()>;
+    fn wait_durable(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()>;
 
     /// Number of the current log segment. A snapshot of all groups that begins now contains all
     /// records of earlier segments. 0 if unknown, or if there is no log.
@@ -170,7 +170,7 @@ fn write_unfinished(
         }
     }
     if !skipped.is_empty() {
-        host.settle(&skipped).map_err(SnapshotError::Log)?;
+        host.wait_durable(&skipped).map_err(SnapshotError::Log)?;
     }
     done.bytes = file.finish(log_from).map_err(failed)?;
     Ok(done)
@@ -190,7 +190,7 @@ fn finish(
         move |error| SnapshotError::File(path, error)
     };
     files.truncate(path, done.bytes).map_err(failed(path))?;
-    host.settle(&done.groups).map_err(SnapshotError::Log)?;
+    host.wait_durable(&done.groups).map_err(SnapshotError::Log)?;
     files.rename(path, &named).map_err(failed(path))?;
     if let Err(error) = files.sync_dir(target.folder) {
         // The file is complete, but its name may not be durable.

@@ -27,7 +27,7 @@ pub type OnSaved = Box<dyn Fn(&SnapshotDone) + Send + Sync>;
 /// Returns the number of the current log segment; 0 if there is no log.
 pub type LogNumber = Box<dyn Fn() -> u64 + Send + Sync>;
 /// Returns when the log is on disk up to these records, or an error.
-pub type Settle = Box<dyn Fn(&[(Group, Epoch, Seq)]) -> io::Result<()> + Send + Sync>;
+pub type WaitDurable = Box<dyn Fn(&[(Group, Epoch, Seq)]) -> io::Result<()> + Send + Sync>;
 
 /// Settings of a [`Snapshotter`].
 pub struct SnapshotterOptions {
@@ -41,8 +41,8 @@ pub struct SnapshotterOptions {
     pub rate: u64,
     /// Time of the snapshot that was loaded at the start, in milliseconds since the Unix epoch.
     pub last_save_ms: Option<u64>,
-    /// Waits for the log; see [`Settle`].
-    pub settle: Settle,
+    /// Waits for the log; see [`WaitDurable`].
+    pub wait_durable: WaitDurable,
     /// Called after each snapshot; see [`OnSaved`].
     pub on_saved: OnSaved,
     /// Returns the current log segment; see [`LogNumber`].
@@ -458,8 +458,8 @@ impl Host for Pacer<'_> {
         }
     }
 
-    fn settle(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
-        (self.options.settle)(groups)
+    fn wait_durable(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
+        (self.options.wait_durable)(groups)
     }
 
     fn log_number(&self) -> u64 {

@@ -26,7 +26,7 @@ pub enum Asker {
         /// Whether it has authenticated, or need not.
         authenticated: bool,
         /// Where its command is executed.
-        place: Place,
+        place: ExecutedAt,
     },
     /// Another node, for a client of its own. This node executes the command.
     Node,
@@ -34,7 +34,7 @@ pub enum Asker {
 
 /// Where a client's command is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ExecutedAt {
     /// On this node.
     Here,
     /// On other nodes, to which it is forwarded.
@@ -89,7 +89,7 @@ impl NodeState {
 
 /// Decides about the command with this row.
 pub fn admission(node: &NodeState, spec: &Spec, asker: Asker) -> Admission {
-    let mut place = Place::Here;
+    let mut place = ExecutedAt::Here;
     if let Asker::Client { authenticated, place: its_place } = asker {
         if !authenticated && !spec.flags.contains(Flag::NoAuth) {
             return Admission::Refuse("NOAUTH Authentication required.".into());
@@ -97,9 +97,9 @@ pub fn admission(node: &NodeState, spec: &Spec, asker: Asker) -> Admission {
         place = its_place;
     }
     let waits = match place {
-        Place::Nowhere => false,
-        Place::Forwarded => is_paused(node.paused, spec),
-        Place::Here => {
+        ExecutedAt::Nowhere => false,
+        ExecutedAt::Forwarded => is_paused(node.paused, spec),
+        ExecutedAt::Here => {
             if let Some(text) = node.refuses(spec, asker) {
                 return Admission::Refuse(text);
             }
@@ -122,13 +122,13 @@ fn is_paused(paused: PausedCommands, spec: &Spec) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Admission, Asker, NodeState, Place, admission};
+    use super::{Admission, Asker, ExecutedAt, NodeState, admission};
     use crate::command::spec::lookup_full;
     use crate::worker::PausedCommands;
 
-    const CLIENT: Asker = client(Place::Here);
+    const CLIENT: Asker = client(ExecutedAt::Here);
 
-    const fn client(place: Place) -> Asker {
+    const fn client(place: ExecutedAt) -> Asker {
         Asker::Client { authenticated: true, place }
     }
 
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_client_authenticates_first() {
         let node = NodeState { is_loading: true, ..NodeState::default() };
-        let asker = Asker::Client { authenticated: false, place: Place::Here };
+        let asker = Asker::Client { authenticated: false, place: ExecutedAt::Here };
         assert_eq!(decide(&node, "get", asker), "NOAUTH");
         assert_eq!(decide(&node, "hello", asker), "run");
     }
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(decide(&node, "get", CLIENT), "LOADING");
         assert_eq!(decide(&node, "get", Asker::Node), "LOADING");
         assert_eq!(decide(&node, "info", CLIENT), "run");
-        assert_eq!(decide(&node, "get", client(Place::Forwarded)), "run");
+        assert_eq!(decide(&node, "get", client(ExecutedAt::Forwarded)), "run");
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
             assert_eq!(decide(&node, "set", asker), "MISCONF");
             assert_eq!(decide(&node, "get", asker), "run");
         }
-        assert_eq!(decide(&node, "set", client(Place::Forwarded)), "run");
+        assert_eq!(decide(&node, "set", client(ExecutedAt::Forwarded)), "run");
     }
 
     #[test]
@@ -192,7 +192,7 @@ mod tests {
     fn a_pause_ends_by_client_commands() {
         let paused = |paused| NodeState { paused, ..NodeState::default() };
         let (writes, all) = (paused(PausedCommands::Writes), paused(PausedCommands::All));
-        for asker in [CLIENT, Asker::Node, client(Place::Forwarded)] {
+        for asker in [CLIENT, Asker::Node, client(ExecutedAt::Forwarded)] {
             assert_eq!(decide(&writes, "set", asker), "wait");
             assert_eq!(decide(&writes, "get", asker), "run");
             assert_eq!(decide(&all, "get", asker), "wait");
@@ -200,7 +200,7 @@ mod tests {
         for command in ["client|unpause", "client|help", "shutdown"] {
             assert_eq!(decide(&all, command, CLIENT), "run");
         }
-        assert_eq!(decide(&all, "get", client(Place::Nowhere)), "run");
+        assert_eq!(decide(&all, "get", client(ExecutedAt::Nowhere)), "run");
     }
 
     #[test]
@@ -209,6 +209,6 @@ mod tests {
         assert_eq!(decide(&node, "set", CLIENT), "wait");
         assert_eq!(decide(&node, "set", Asker::Node), "LOADING");
         assert_eq!(decide(&node, "get", Asker::Node), "run");
-        assert_eq!(decide(&node, "set", client(Place::Forwarded)), "run");
+        assert_eq!(decide(&node, "set", client(ExecutedAt::Forwarded)), "run");
     }
 }

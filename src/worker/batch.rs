@@ -29,7 +29,7 @@ use std::ops::Range;
 #[derive(Default)]
 pub(super) struct Tools {
     args: Vec<Arg>,
-    frames: Vec<Frame>,
+    spans: Vec<CommandSpan>,
     plans: Vec<Plan<'static>>,
     tally: Tally,
     /// Records that the replies depend on and that are not on disk yet.
@@ -40,7 +40,7 @@ pub(super) struct Tools {
 
 /// Position of a command.
 #[derive(Clone, Copy, Debug)]
-struct Frame {
+struct CommandSpan {
     /// Index of its first argument.
     args_from: usize,
     /// Index after its last argument. Without arguments, it stands for a command that was skipped
@@ -57,39 +57,39 @@ pub(super) struct Commands<'a> {
     args: &'a [Arg],
     /// Position of the first command.
     at: usize,
-    frames: &'a [Frame],
+    spans: &'a [CommandSpan],
 }
 
 impl<'a> Commands<'a> {
     /// Arguments of the `i`-th command; none if there are fewer.
     pub(super) fn args(self, i: usize) -> Args<'a> {
         let nothing = Args::new(self.buffer, &[]);
-        self.frames.get(i).map_or(nothing, |frame| self.args_of(*frame))
+        self.spans.get(i).map_or(nothing, |span| self.args_of(*span))
     }
 
     /// The commands from the `i`-th on.
     pub(super) fn from(self, i: usize) -> Commands<'a> {
-        let frames = self.frames.get(i..).unwrap_or_default();
-        Commands { at: self.end(i), frames, ..self }
+        let spans = self.spans.get(i..).unwrap_or_default();
+        Commands { at: self.end(i), spans, ..self }
     }
 
     /// Bytes, arguments and position of the first command.
     pub(super) fn first(self) -> Option<(&'a [u8], &'a [Arg], usize)> {
-        let frame = self.frames.first()?;
-        let args = self.args.get(frame.args_from..frame.args_to)?;
-        Some((self.buffer.get(self.at..frame.end)?, args, self.at))
+        let span = self.spans.first()?;
+        let args = self.args.get(span.args_from..span.args_to)?;
+        Some((self.buffer.get(self.at..span.end)?, args, self.at))
     }
 
     /// Position after the first `count` commands.
     #[inline]
     fn end(self, count: usize) -> usize {
-        let last = count.checked_sub(1).and_then(|last| self.frames.get(last));
-        last.map_or(self.at, |frame| frame.end)
+        let last = count.checked_sub(1).and_then(|last| self.spans.get(last));
+        last.map_or(self.at, |span| span.end)
     }
 
     #[inline]
-    fn args_of(self, frame: Frame) -> Args<'a> {
-        Args::new(self.buffer, self.args.get(frame.args_from..frame.args_to).unwrap_or_default())
+    fn args_of(self, span: CommandSpan) -> Args<'a> {
+        Args::new(self.buffer, self.args.get(span.args_from..span.args_to).unwrap_or_default())
     }
 }
 
@@ -129,7 +129,7 @@ pub(super) fn process(
             return Processed::paused(at, Pause::Close);
         }
         let mut end = decode(state, tools, buffer, at);
-        if !tools.frames.is_empty() {
+        if !tools.spans.is_empty() {
             let done = run_batch(worker, tools, state, (buffer, at), out, batch_began);
             batch_began = done.ended_nanos;
             at = done.at;
@@ -166,8 +166,8 @@ fn resume(
     }
     let (bytes, args) = postponed.into_parts();
     state.look(worker);
-    tools.frames.clear();
-    tools.frames.push(Frame { args_from: 0, args_to: args.len(), end: bytes.len() });
+    tools.spans.clear();
+    tools.spans.push(CommandSpan { args_from: 0, args_to: args.len(), end: bytes.len() });
     tools.args = args;
     run_batch(worker, tools, state, (&bytes, 0), out, clock::monotonic_nanos()).pause
 }
@@ -183,19 +183,19 @@ fn decode(
 ) -> Option<Processed> {
     tools.args.clear();
     tools.args.shrink_to(limits::BATCH_ARGS_KEPT_MAX);
-    tools.frames.clear();
+    tools.spans.clear();
     let mut empty_left = limits::EMPTY_COMMANDS_MAX;
-    while tools.frames.len() < usize::from(state.commands_max) {
+    while tools.spans.len() < usize::from(state.commands_max) {
         let args_from = tools.args.len();
         let next = match state.decoder.decode(buffer, at, &mut tools.args) {
             Ok(Step::Command { used }) => {
                 at += used;
-                tools.frames.push(Frame { args_from, args_to: tools.args.len(), end: at });
+                tools.spans.push(CommandSpan { args_from, args_to: tools.args.len(), end: at });
                 continue;
             }
             Ok(Step::Refused { used }) => {
                 at += used;
-                tools.frames.push(Frame { args_from, args_to: args_from, end: at });
+                tools.spans.push(CommandSpan { args_from, args_to: args_from, end: at });
                 continue;
             }
             Ok(Step::Empty { used }) => {
@@ -216,7 +216,7 @@ fn decode(
 }
 
 /// The result of a batch.
-struct Done {
+struct BatchEnd {
     /// Position of the next command.
     at: usize,
     /// Whether all decoded commands were executed.
@@ -234,11 +234,11 @@ fn run_batch(
     (buffer, at): (&[u8], usize),
     out: &mut Output,
     began: u64,
-) -> Done {
+) -> BatchEnd {
     let now = clock::at(began);
-    let Tools { args, frames, plans, tally, waits, blocked } = tools;
+    let Tools { args, spans, plans, tally, waits, blocked } = tools;
     let blocked = blocked.take();
-    let commands = Commands { buffer, args, at, frames };
+    let commands = Commands { buffer, args, at, spans };
     let view = worker.shared.views.load();
     let view = view.as_ref().and_then(|view| view.as_deref());
 
@@ -285,8 +285,8 @@ fn run_batch(
     let last = executed.checked_sub(1).and_then(|i| planned.get(i));
     state.pace(matches!(last, Some(Plan::Session { .. })), pause == Some(Pause::Primary));
     *plans = recycled(planned);
-    let is_complete = executed == commands.frames.len();
-    Done { at: commands.end(executed), is_complete, pause, ended_nanos }
+    let is_complete = executed == commands.spans.len();
+    BatchEnd { at: commands.end(executed), is_complete, pause, ended_nanos }
 }
 
 /// Keeps what is left of the commands until the connection goes on. Returns how many are done with
@@ -344,8 +344,8 @@ fn make_plans<'a>(
     plans: &mut Vec<Plan<'a>>,
 ) {
     let engine = &*worker.shared.engine;
-    for frame in commands.frames {
-        let args = commands.args_of(*frame);
+    for span in commands.spans {
+        let args = commands.args_of(*span);
         let plan = plan(engine, rule, args, now, clock::random_u64());
         plans.push(match &router {
             None => plan,

@@ -2,7 +2,7 @@
 //! MULTI, and for clients that want no replies or whose accesses do not count. The cold counterpart
 //! of `batch`.
 
-use super::admission::{Admission, Asker, Place, admission};
+use super::admission::{Admission, Asker, ExecutedAt, admission};
 use super::batch::Commands;
 use super::connection_state::ConnectionState;
 use super::execute::Batch;
@@ -113,10 +113,10 @@ fn admitted(
 ) -> Admission {
     let place = match plan {
         Plan::Refused(_) => return Admission::Run,
-        Plan::Key { .. } | Plan::Data { .. } | Plan::Session { .. } => Place::Here,
-        Plan::Elsewhere { elsewhere: Elsewhere::Forward(_), .. } => Place::Forwarded,
+        Plan::Key { .. } | Plan::Data { .. } | Plan::Session { .. } => ExecutedAt::Here,
+        Plan::Elsewhere { elsewhere: Elsewhere::Forward(_), .. } => ExecutedAt::Forwarded,
         Plan::Elsewhere { elsewhere: Elsewhere::Refused(_) | Elsewhere::NoPrimary(_), .. } => {
-            Place::Nowhere
+            ExecutedAt::Nowhere
         }
     };
     if state.session.only_subscribes() && !is_allowed_among_subscriptions(spec) {

@@ -174,7 +174,7 @@ impl Client {
     }
 
     /// Enough replicas have everything that the connection wrote.
-    pub(super) fn settled(&self) {
+    pub(super) fn forget_writes(&self) {
         let words = self.wrote.get().into_iter().flat_map(|words| words.iter());
         words.for_each(|word| word.store(0, Ordering::Relaxed));
         self.wrote_nanos.store(0, Ordering::Relaxed);

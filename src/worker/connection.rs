@@ -8,7 +8,7 @@ use super::batch::{Processed, process};
 use super::big::Big;
 use super::clients::{Client, Entry};
 use super::connection_state::ConnectionState;
-use super::gate::{Fate, Held};
+use super::gate::{Fate, GatedReplies};
 use super::handover;
 use super::pause::{Next, Pause};
 use super::send::Sender;
@@ -37,8 +37,8 @@ pub(super) struct Connection {
     /// A large value being received.
     big: Option<Box<Big>>,
     /// Replies that wait for the disk.
-    held: Option<Box<Held>>,
-    place: Place,
+    held: Option<Box<GatedReplies>>,
+    place: Registration,
     /// Its entry in the list of clients.
     entry: Entry,
     /// Its index in the list of its worker.
@@ -49,7 +49,7 @@ pub(super) struct Connection {
 
 /// A connection's place on its worker, which is released when it ends or moves. It has none while
 /// it moves.
-struct Place {
+struct Registration {
     worker: Rc<Worker>,
     /// Bytes of its buffers in the metrics.
     noted_bytes: u64,
@@ -70,7 +70,7 @@ impl Connection {
             socket: Socket::new(stream),
             index: worker.connections.reserve() as u32,
             gate_round: 0,
-            place: Place::new(&worker),
+            place: Registration::new(&worker),
             entry,
             worker,
             state: ConnectionState::new(session, settings),
@@ -241,7 +241,7 @@ impl Connection {
     fn hold(&mut self, desk: &mut Desk, next: Next, worker: &Worker) {
         self.sender.hold(&mut desk.out, &self.state);
         let began_nanos = self.client().heard_nanos.get();
-        self.held = Some(Box::new(Held::new(&mut desk.tools.waits, next, began_nanos)));
+        self.held = Some(Box::new(GatedReplies::new(&mut desk.tools.waits, next, began_nanos)));
         worker.gate.ask();
     }
 
@@ -265,7 +265,7 @@ impl Connection {
             Fate::Lost => return Break(Pause::Gone),
             Fate::Go => {}
         }
-        let Held { next, began_nanos, .. } = **held;
+        let GatedReplies { next, began_nanos, .. } = **held;
         self.held = None;
         Sender::release(&self.state);
         let view = worker.shared.views.load();
@@ -420,10 +420,10 @@ fn received(read: Poll<io::Result<usize>>) -> ControlFlow<Pause, usize> {
     }
 }
 
-impl Place {
-    fn new(worker: &Rc<Worker>) -> Place {
+impl Registration {
+    fn new(worker: &Rc<Worker>) -> Registration {
         worker.metrics().connections_open.add(1);
-        Place { worker: worker.clone(), noted_bytes: 0, counted_bytes: 0 }
+        Registration { worker: worker.clone(), noted_bytes: 0, counted_bytes: 0 }
     }
 
     /// Whether its buffers contained anything when they were last counted.
@@ -439,7 +439,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.count(0);
         let metrics = self.worker.metrics();

@@ -20,7 +20,7 @@ use crate::engine::{Access, Duty, Watch, When};
 use crate::limits::{FORWARD_WAIT_MS_MAX, VALUE_BYTES_MAX_RELAXED};
 use crate::metrics::CommandIndex;
 use crate::resp::{DecodeLimits, Decoder, Output, Step, Version};
-use crate::script::{Call, Done};
+use crate::script::{Call, RunReport};
 use cluster::message::Undone;
 use tokio::sync::oneshot;
 
@@ -37,7 +37,7 @@ pub(super) struct Errand {
     readonly: bool,
     /// Monotonic nanoseconds when it came.
     since: u64,
-    done: oneshot::Sender<Result<(Vec<u8>, Done), Undone>>,
+    done: oneshot::Sender<Result<(Vec<u8>, RunReport), Undone>>,
 }
 
 impl Shared {
@@ -51,7 +51,7 @@ impl Shared {
         (request, watches): (Vec<u8>, Vec<Watch>),
         version: Version,
         readonly: bool,
-    ) -> Result<(Vec<u8>, Done), Undone> {
+    ) -> Result<(Vec<u8>, RunReport), Undone> {
         let ((done, told), since) = (oneshot::channel(), clock::monotonic_nanos());
         let errand = Errand { request, watches, version, readonly, since, done };
         let active = self.load.active().max(1) as u64;
@@ -75,7 +75,11 @@ impl Errand {
         let _ = self.done.send(result);
     }
 
-    fn execute(&self, worker: &Worker, watches: Vec<Watch>) -> Result<(Vec<u8>, Done), Undone> {
+    fn execute(
+        &self,
+        worker: &Worker,
+        watches: Vec<Watch>,
+    ) -> Result<(Vec<u8>, RunReport), Undone> {
         let mut output = Output::new();
         let mut answer = Answer::new(&mut output, self.version, worker.metrics());
         let mut words = Vec::new();
@@ -102,7 +106,7 @@ impl Errand {
         queue: &[Args<'_>],
         watches: Vec<Watch>,
         mut answer: Answer<'_>,
-    ) -> Result<Done, Undone> {
+    ) -> Result<RunReport, Undone> {
         let (shared, began) = (&worker.shared, clock::monotonic_nanos());
         let Some(transaction) = Transaction::of_other_node(queue, watches) else {
             return Ok(refuse(&mut answer, NO_SCRIPT));
@@ -137,7 +141,7 @@ impl Errand {
         {
             shared.metrics.of_others(CommandIndex(spec.id.index() as u16), nanos, false);
         }
-        Ok(Done { used: waits.iter().map(|(group, _)| *group).collect(), wrote })
+        Ok(RunReport { used: waits.iter().map(|(group, _)| *group).collect(), wrote })
     }
 
     fn run_script(
@@ -146,7 +150,7 @@ impl Errand {
         spec: &'static Spec,
         (op, args): (RunOp, Args<'_>),
         answer: &mut Answer<'_>,
-    ) -> Result<Done, Undone> {
+    ) -> Result<RunReport, Undone> {
         let (shared, began) = (&worker.shared, clock::monotonic_nanos());
         if let Some(refused) = refusal(shared, spec, answer) {
             return refused;
@@ -185,13 +189,17 @@ impl Errand {
 }
 
 /// Writes an error instead of executing anything.
-fn refuse(answer: &mut Answer<'_>, text: &str) -> Done {
+fn refuse(answer: &mut Answer<'_>, text: &str) -> RunReport {
     answer.error(text);
-    Done::default()
+    RunReport::default()
 }
 
 /// What comes of a command that may not run now; `None` if it may.
-fn refusal(shared: &Shared, spec: &Spec, answer: &mut Answer<'_>) -> Option<Result<Done, Undone>> {
+fn refusal(
+    shared: &Shared,
+    spec: &Spec,
+    answer: &mut Answer<'_>,
+) -> Option<Result<RunReport, Undone>> {
     match admission(&shared.node_state(shared.status.flags()), spec, Asker::Node) {
         Admission::Run => None,
         Admission::Wait => Some(Err(Undone::Paused)),

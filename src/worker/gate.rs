@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Waker};
 
 /// Replies that wait for the disk, and how the connection continues afterwards.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct GatedReplies {
     waits: Vec<(Group, Seq)>,
     /// What the connection does after them.
     pub(super) next: Next,
@@ -53,10 +53,10 @@ struct Waiting {
     connection: usize,
 }
 
-impl Held {
+impl GatedReplies {
     /// Creates replies that depend on `waits`, which is cleared.
-    pub(super) fn new(waits: &mut Vec<(Group, Seq)>, next: Next, began_nanos: u64) -> Held {
-        Held { waits: std::mem::take(waits), next, began_nanos }
+    pub(super) fn new(waits: &mut Vec<(Group, Seq)>, next: Next, began_nanos: u64) -> GatedReplies {
+        GatedReplies { waits: std::mem::take(waits), next, began_nanos }
     }
 
     fn look(&mut self, log: &Log) -> Fate {
@@ -74,7 +74,7 @@ impl Held {
 
 impl Gate {
     /// Checks what happens to held replies.
-    pub(super) fn look(&self, held: &mut Held, log: &Log) -> Fate {
+    pub(super) fn look(&self, held: &mut GatedReplies, log: &Log) -> Fate {
         self.looked.set(log.rounds());
         held.look(log)
     }

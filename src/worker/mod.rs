@@ -56,7 +56,7 @@ mod waiting_tasks;
 
 pub use accept::{check_free, listen};
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
-pub use admission::{Admission, Asker, NodeState, Place, admission};
+pub use admission::{Admission, Asker, ExecutedAt, NodeState, admission};
 pub use buffers::{Buffers, Left};
 pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use demand::DemandMeter;
@@ -67,7 +67,7 @@ pub use load::{Elastic, Load};
 pub use mail::Mail;
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings};
 pub use pause::Pause;
-pub use pressure::Pressure;
+pub use pressure::WriteDelay;
 pub use route::{Copies, Forwarder, Later, Messenger, Others, encoded};
 pub use session::{Answer, Call, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, Slowlog};
@@ -137,7 +137,7 @@ pub struct Shared {
     /// Services of other nodes.
     pub others: Others,
     /// Delay of writers.
-    pub pressure: Pressure,
+    pub pressure: WriteDelay,
     /// Who waits for a key.
     pub waiters: Arc<Waiters>,
     /// Scripts and functions.

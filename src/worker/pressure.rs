@@ -8,11 +8,11 @@ use std::time::Duration;
 
 /// The delay between a write and the next command of its connection.
 #[derive(Debug, Default)]
-pub struct Pressure {
+pub struct WriteDelay {
     delay_ms: AtomicU64,
 }
 
-impl Pressure {
+impl WriteDelay {
     /// Sets the delay in milliseconds.
     pub fn set(&self, delay_ms: u64) {
         self.delay_ms.store(delay_ms, Ordering::Relaxed);

@@ -210,7 +210,7 @@ impl<'a> Router<'a> {
         {
             return None;
         }
-        if view.settling().contains(group) {
+        if view.handovers().contains(group) {
             return Some(Elsewhere::NoPrimary(HANDED_OVER));
         }
         let Some(owner) = view.topology().owner(group) else {

@@ -129,7 +129,7 @@ pub(super) fn run(
     session: &mut Session,
     call: script::Call<'_>,
     answer: &mut Answer<'_>,
-) -> Result<script::Done, Unserved> {
+) -> Result<script::RunReport, Unserved> {
     let shared = &worker.shared;
     let mut commands = Commands::new(worker, session, call);
     worker.scripts.run(&shared.scripting, &shared.engine, call, &mut commands, answer)

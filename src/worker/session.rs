@@ -162,7 +162,7 @@ impl Session {
         groups.for_each(|group| self.note_write(group));
     }
 
-    /// Groups written since [`Session::settled`]; `None` if there are none.
+    /// Groups written since [`Session::forget_writes`]; `None` if there are none.
     pub fn wrote(&self) -> Option<GroupSet> {
         let words = self.client.wrote.get()?;
         let word = |i: usize| words[i].load(Ordering::Relaxed);
@@ -171,14 +171,14 @@ impl Session {
     }
 
     /// Enough replicas have everything that the connection wrote.
-    pub fn settled(&mut self) {
-        self.client.settled();
+    pub fn forget_writes(&mut self) {
+        self.client.forget_writes();
     }
 
-    /// Returns a function that does the same as [`Session::settled`], for a later reply.
-    pub fn settles(&self) -> impl FnOnce() + Send + 'static {
+    /// Returns a function that does the same as [`Session::forget_writes`], for a later reply.
+    pub fn forget_writes_later(&self) -> impl FnOnce() + Send + 'static {
         let client = self.client.clone();
-        move || client.settled()
+        move || client.forget_writes()
     }
 
     /// Sets the future reply to the current command: one value in the protocol of the connection.

@@ -6,7 +6,7 @@ mod errand;
 mod exec;
 mod remote;
 
-use super::admission::Place;
+use super::admission::ExecutedAt;
 use super::checked::changes_subscriptions;
 use super::execute::Batch;
 use super::pause::Pause;
@@ -48,7 +48,7 @@ struct Queue {
     /// Index after the last argument of each command.
     ends: Vec<usize>,
     /// Whether a command was refused, so that EXEC refuses all.
-    is_spoilt: bool,
+    is_aborted: bool,
     /// Whether a command writes.
     writes: bool,
     /// Whether a command is on data, or a script.
@@ -92,16 +92,16 @@ impl Transaction {
     }
 
     /// The row of a command that may run whenever EXEC may, and where it would be executed.
-    pub(super) fn stands_for(&self, view: Option<&ClusterView>) -> (&'static Spec, Place) {
+    pub(super) fn stands_for(&self, view: Option<&ClusterView>) -> (&'static Spec, ExecutedAt) {
         const GET: CommandId = spec::id_of("get");
         const SET: CommandId = spec::id_of("set");
         if !self.queue.as_ref().is_some_and(|queue| queue.has_data) {
-            return (spec::by_id(EXEC), Place::Here);
+            return (spec::by_id(EXEC), ExecutedAt::Here);
         }
         let writes = self.queue.as_ref().is_some_and(|queue| queue.writes);
         let slot = self.queue.as_ref().and_then(|queue| queue.slot);
         let is_here = |slot: Slot| view.is_none_or(|v| v.primary_of().contains(slot.group()));
-        let place = if slot.is_none_or(is_here) { Place::Here } else { Place::Forwarded };
+        let place = if slot.is_none_or(is_here) { ExecutedAt::Here } else { ExecutedAt::Forwarded };
         (spec::by_id(if writes { SET } else { GET }), place)
     }
 
@@ -152,14 +152,14 @@ impl Queue {
     }
 
     /// EXEC will refuse all commands, so they are not needed.
-    fn spoil(&mut self) {
-        *self = Queue { is_spoilt: true, ..Queue::default() };
+    fn abort(&mut self) {
+        *self = Queue { is_aborted: true, ..Queue::default() };
     }
 
     /// Copies a command to the end. Returns false if there are too many, or if they would take
     /// more than `bytes_max`.
     fn push(&mut self, args: Args<'_>, bytes_max: usize) -> bool {
-        if self.is_spoilt {
+        if self.is_aborted {
             return true;
         }
         let new: usize = args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum();
@@ -244,7 +244,7 @@ impl Batch<'_, '_> {
             // As in Redis, EXEC reports wrong arguments.
             Plan::Refused(refusal) if self.has_wrong_arguments(refusal, args) => None,
             Plan::Refused(refusal) => {
-                queue.spoil();
+                queue.abort();
                 if refusal.spec.is_some_and(|spec| spec.id == EXEC) {
                     session.end_transaction();
                     let why = refusal.text.strip_prefix("ERR ").unwrap_or(&refusal.text);
@@ -275,7 +275,7 @@ impl Batch<'_, '_> {
             refusal => refusal,
         };
         if let Some(text) = refusal {
-            queue.spoil();
+            queue.abort();
             self.refuse(spec, text);
             return None;
         }

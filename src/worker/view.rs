@@ -55,7 +55,7 @@ pub struct ViewParts {
     pub published: Arc<Published>,
     /// Groups that this node has handed over to nodes that may not know it yet. Their clients wait
     /// instead of being redirected.
-    pub settling: GroupSet,
+    pub handovers: GroupSet,
     /// Lease of this node.
     pub lease: Lease,
     /// Listeners of this node, in order.
@@ -136,12 +136,12 @@ impl Views {
         let is_on = view.is_some();
         self.view.store(view);
         self.is_on.store(is_on, Ordering::Release);
-        self.stir();
+        self.notify_changed();
     }
 
     /// Lets everyone check again who waits for a primary. Call it also when this node serves a
     /// group again.
-    pub fn stir(&self) {
+    pub fn notify_changed(&self) {
         self.changes.notify_waiters();
     }
 
@@ -196,8 +196,8 @@ impl ClusterView {
     }
 
     /// A copy of the view in which these groups are being handed over.
-    pub fn settled(&self, settling: GroupSet) -> ClusterView {
-        ClusterView::new(ViewParts { settling, ..self.parts.clone() })
+    pub fn with_handovers(&self, handovers: GroupSet) -> ClusterView {
+        ClusterView::new(ViewParts { handovers, ..self.parts.clone() })
     }
 
     /// This node.
@@ -266,8 +266,8 @@ impl ClusterView {
     }
 
     /// Groups that this node has handed over to nodes that may not know it yet.
-    pub fn settling(&self) -> &GroupSet {
-        &self.parts.settling
+    pub fn handovers(&self) -> &GroupSet {
+        &self.parts.handovers
     }
 
     /// Groups of which this node has a complete copy.

@@ -137,7 +137,7 @@ impl Desk {
         local.shared.views.publish(Some(Arc::new(ClusterView::new(ViewParts {
             me: node(1),
             published: Arc::new(Published { down, ..Published::of(state.clone()) }),
-            settling: GroupSet::default(),
+            handovers: GroupSet::default(),
             lease: local.lease.clone(),
             entrances: local.shared.entrances.clone(),
             announce_replicas: false,

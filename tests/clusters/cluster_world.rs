@@ -13,7 +13,7 @@ use cluster::topology::{Holders, Topology};
 use crabcache::clock::monotonic_nanos;
 use crabcache::config::Config;
 use crabcache::limits::FORWARD_WAIT_MS_MAX;
-use crabcache::node::{self, Around};
+use crabcache::node::{self, Environment};
 use crabcache::wal::files::{Files, SystemFiles};
 use crabcache::worker::{ClusterView, Lease, Shared, ViewParts};
 use std::cell::Cell;
@@ -112,7 +112,7 @@ impl World {
             let mut parts = ViewParts {
                 me: node.id,
                 published: published.clone(),
-                settling: GroupSet::default(),
+                handovers: GroupSet::default(),
                 lease: node.lease.clone(),
                 entrances: node.shared.entrances.clone(),
                 announce_replicas: node.config.clients.announce_replicas,
@@ -143,8 +143,8 @@ impl Local {
             let tell = |shared: &Arc<Shared>, addresses: &[SocketAddr]| {
                 prepared.send((shared.clone(), addresses.to_vec())).expect("somebody waits");
             };
-            let around = Around { files, clustered: true, ..Around::new(&given) };
-            node::run_with(given, None, around, tell).expect("a node that ends well");
+            let environment = Environment { files, clustered: true, ..Environment::new(&given) };
+            node::run_with(given, None, environment, tell).expect("a node that ends well");
         });
         let (shared, addresses) = is_prepared.recv().expect("a node");
         let id = NodeId::new(0xC0FFEE + i as u64).expect("not 0");

@@ -11,7 +11,7 @@ use cluster_world::{Value, World, ask, in_time, reply};
 use common::{Client, eventually};
 use crabcache::clock::monotonic_nanos;
 use crabcache::node;
-use crabcache::peer::{Address, Answer, Endpoint, Handler, Options, Plane, Receiver};
+use crabcache::peer::{Address, Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use crabcache::replication::forward::{FORWARD_CALL, Here};
 use crabcache::security::{Authority, Peer};
 use std::collections::BTreeSet;
@@ -74,7 +74,7 @@ impl Link {
                 let here = node::forward::here(&shared);
                 let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
                 let handler = Asked { here: here.clone(), silent: asked.0, calls: asked.1 };
-                let options = Options::new(any, Plane::Data);
+                let options = EndpointOptions::new(any, Plane::Data);
                 let endpoint = Endpoint::bind(&options, &identity, Arc::new(handler));
                 let endpoint = endpoint.expect("an endpoint");
                 node::forward::start(&shared, here, endpoint.clone());

@@ -123,7 +123,7 @@ fn nobody_is_sent_to_a_new_primary_that_has_not_been_heard_of() {
         let world = World::start(2, &[]);
         let halves = |group: cluster::slot::Group| vec![usize::from(group.number() >= GROUPS / 2)];
         let of_foo = Slot::of(HIGH.as_bytes()).group();
-        world.publish_with(&halves, |parts| parts.settling.insert(of_foo));
+        world.publish_with(&halves, |parts| parts.handovers.insert(of_foo));
         let (mut client, mut other) = (world.connect(0), world.connect(0));
         client.send_command(&["GET", HIGH]);
         eventually("a client that waits", || {

@@ -6,7 +6,7 @@ use crate::cluster_nodes;
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster_nodes::{Nodes, check_answered, within};
-use crabcache::peer::{Answer, Endpoint, Handler, Options, Plane, Receiver};
+use crabcache::peer::{Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use crabcache::security::{Authority, Identity, Peer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -38,7 +38,7 @@ fn identity(ca: &Path, folder: &Path) -> Identity {
 /// Somebody with this certificate, who knows the data plane of node 1.
 fn endpoint(nodes: &Nodes, identity: &Identity) -> Endpoint {
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let options = Options::new(any, Plane::Data);
+    let options = EndpointOptions::new(any, Plane::Data);
     let endpoint = Endpoint::bind(&options, identity, Arc::new(Mute)).expect("an endpoint");
     endpoint.set_peers(vec![(id(1), nodes.data_address(1))]);
     endpoint

@@ -7,7 +7,7 @@ use crate::ports;
 use cluster::node::Protocols;
 use cluster_nodes::{Nodes, check_answered, within};
 use crabcache::config::Config;
-use crabcache::node::{Around, NodeError, run_with};
+use crabcache::node::{Environment, NodeError, run_with};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
@@ -27,8 +27,9 @@ impl World {
         // The one before holds its port until this process ends.
         settings.push(format!("cluster.data_port={}", ports::free_port()));
         let config = Config::load(None, std::iter::empty(), &settings).expect("settings");
-        let around = Around { protocols: Protocols { min, max }, ..Around::new(&config) };
-        let run = move || run_with(config, None, around, |_, _| {});
+        let environment =
+            Environment { protocols: Protocols { min, max }, ..Environment::new(&config) };
+        let run = move || run_with(config, None, environment, |_, _| {});
         self.running.insert(number, thread::spawn(run));
     }
 

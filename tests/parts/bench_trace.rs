@@ -5,7 +5,7 @@ use crate::bench_server;
 
 use bench_server::{Manners, Server};
 use clap::Parser;
-use crabcache::cli::bench::{Failure, Options, measure};
+use crabcache::cli::bench::{BenchOptions, Failure, measure};
 use serde_json::Value;
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 #[derive(Parser)]
 struct Line {
     #[command(flatten)]
-    options: Options,
+    options: BenchOptions,
 }
 
 /// Replays a trace; gives the JSON or why it failed.

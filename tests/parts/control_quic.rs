@@ -7,7 +7,7 @@ use cluster::node::{Addresses, NodeId, Protocols};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use crabcache::control::{Control, ControlOptions, Published, Store, quic};
-use crabcache::peer::{Options, Plane};
+use crabcache::peer::{EndpointOptions, Plane};
 use crabcache::security::Authority;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ fn wait(control: &Control, what: &str, wanted: impl Fn(&Published) -> bool) {
 
 fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<Control> {
     let at = addresses[number - 1];
-    let options = Options::new(at, Plane::Control);
+    let options = EndpointOptions::new(at, Plane::Control);
     let identity = authority.identity(node(number)).expect("an identity");
     let complete = |groups: &[Group]| {
         let at = Position { epoch: Epoch(1), seq: Seq(1) };

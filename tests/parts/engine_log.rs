@@ -345,14 +345,14 @@ fn groups_of_which_not_all_had_room_are_known_to_lack_items() {
                 some.iter().zip(bytes.iter().map(Vec::as_slice)).map(payload).collect();
             engine.apply(&payloads, &mut Vec::new()).expect("good");
         }
-        let lacking = Group::all().filter(|group| engine.lacks(*group)).count();
-        assert_eq!(lacking > 0, is_bounded, "{policy:?}: {lacking}");
+        let incomplete = Group::all().filter(|group| engine.is_incomplete(*group)).count();
+        assert_eq!(incomplete > 0, is_bounded, "{policy:?}: {incomplete}");
         // Every key that is not there is of a group that is known to lack some.
         for key in keys.iter().map(|key| engine.key(key)) {
             let mut shard = engine.lock(engine.shard_of(&key));
             let there = shard.store().get(&key, Time(START_MS)).is_some();
             drop(shard);
-            assert!(there || engine.lacks(key.group()), "{policy:?}");
+            assert!(there || engine.is_incomplete(key.group()), "{policy:?}");
         }
     }
 }

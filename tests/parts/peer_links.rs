@@ -212,7 +212,7 @@ fn a_node_that_comes_back_is_found_at_once() {
 /// The socket goes when the last task of the endpoint before has gone.
 async fn bind_again(
     identity: &crabcache::security::Identity,
-    options: &crabcache::peer::Options,
+    options: &crabcache::peer::EndpointOptions,
 ) -> Node {
     while std::net::UdpSocket::bind(options.address).is_err() {
         tokio::task::yield_now().await;

@@ -3,7 +3,9 @@
 
 use bytes::Bytes;
 use cluster::topology::NodeId;
-use crabcache::peer::{Answer, Endpoint, Handler, Options, PeerError, Plane, Receiver, Sender};
+use crabcache::peer::{
+    Answer, Endpoint, EndpointOptions, Handler, PeerError, Plane, Receiver, Sender,
+};
 use crabcache::security::{Authority, Identity, Peer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -92,8 +94,8 @@ pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("a number from 1 on")
 }
 
-pub(crate) fn any_port() -> Options {
-    Options::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Plane::Data)
+pub(crate) fn any_port() -> EndpointOptions {
+    EndpointOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Plane::Data)
 }
 
 impl Node {
@@ -101,7 +103,7 @@ impl Node {
         Node::with(&authority.identity(id(number)).expect("an identity"), &any_port())
     }
 
-    pub(crate) fn with(identity: &Identity, options: &Options) -> Node {
+    pub(crate) fn with(identity: &Identity, options: &EndpointOptions) -> Node {
         let (sender, events) = unbounded_channel();
         let refused = Arc::new(Mutex::new(Vec::new()));
         let me = identity.name().node;

@@ -15,7 +15,7 @@ use crabcache::clock;
 use crabcache::command::reply::Reply;
 use crabcache::engine::{Engine, EngineOptions};
 use crabcache::peer::{Receiver, Sender};
-use crabcache::replication::{Followers, Options, Replicator, World};
+use crabcache::replication::{Followers, Replicator, ReplicatorOptions, World};
 use crabcache::security::Authority;
 use peer_world::{LONG, Node, any_port, id, run};
 use std::net::UdpSocket;
@@ -53,10 +53,10 @@ fn replicator_with(
     authority: &Authority,
     engine: &Arc<Engine>,
     world: World,
-    change: impl FnOnce(&mut Options),
+    change: impl FnOnce(&mut ReplicatorOptions),
 ) -> Replicator {
     let (told, worlds) = watch::channel(None);
-    let mut options = Options {
+    let mut options = ReplicatorOptions {
         endpoint: any_port(),
         identity: Arc::new(authority.identity(world.me.node).expect("an identity")),
         engine: engine.clone(),

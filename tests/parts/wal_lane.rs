@@ -45,17 +45,17 @@ fn what_is_synced_is_read_back_across_segments() {
 fn the_last_sync_is_noted_once_when_nothing_comes() {
     let world = World::new(Vec::new());
     let mut lane = world.open(1, 1).expect("a lane");
-    lane.settle().expect("nothing to do");
+    lane.mark_synced().expect("nothing to do");
     assert_eq!(lane.position(), HEADER_BYTES as u64);
     for seq in 1..=3 {
         put(&mut lane, seq).expect("a frame");
-        lane.settle().expect("not yet");
+        lane.mark_synced().expect("not yet");
         lane.sync().expect("a sync");
         let synced = lane.synced_offset();
-        lane.settle().expect("noted");
+        lane.mark_synced().expect("noted");
         let (position, syncs) = (lane.position(), world.files.calls(Call::Sync));
         assert_eq!(lane.synced_offset(), position);
-        lane.settle().expect("nothing to do");
+        lane.mark_synced().expect("nothing to do");
         lane.sync().expect("nothing to do");
         assert_eq!((lane.position(), world.files.calls(Call::Sync)), (position, syncs));
         let notes = world.segments()[0].notes.clone();

@@ -42,7 +42,7 @@ fn nobody_waits_for_records_of_a_log_that_has_begun_anew() {
     let (epoch, seq, _) = engine.log_position(group);
     let waits = |groups: Vec<(Group, Epoch, Seq)>| {
         let (log, (tell, told)) = (log.clone(), mpsc::channel());
-        std::thread::spawn(move || tell.send(log.settle(&groups).is_ok()));
+        std::thread::spawn(move || tell.send(log.wait_durable(&groups).is_ok()));
         told.recv_timeout(Duration::from_secs(60))
     };
     assert_eq!(waits(vec![(group, epoch, seq)]), Ok(true));

@@ -159,7 +159,7 @@ fn a_tear_at_every_byte_leaves_the_whole_frames_before_it() {
         let whole = file.ends.iter().filter(|end| **end <= torn).count() as u64;
         assert_eq!(found, model(&[(3, 1..=whole.div_ceil(2)), (4, 1..=whole / 2)]), "{torn}");
         assert!(outcome.is_sound(), "{torn}: {outcome:?}");
-        outcome.settle().expect("settled");
+        outcome.cut_tails().expect("settled");
         let end = file.ends.iter().rfind(|end| **end <= torn).copied();
         let end = end.unwrap_or(HEADER_BYTES as usize);
         let left = fs::metadata(disk.path(Sort::Segment, 1)).map(|facts| facts.len() as usize);

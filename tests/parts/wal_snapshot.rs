@@ -62,8 +62,8 @@ struct Busily<'a> {
     steps: std::slice::Iter<'a, Step>,
     each: usize,
     now: Cell<u64>,
-    settled: usize,
-    settle_fails: bool,
+    waited_for: usize,
+    wait_fails: bool,
     stop_after: usize,
 }
 
@@ -75,8 +75,8 @@ impl<'a> Busily<'a> {
             steps: steps.iter(),
             each,
             now,
-            settled: 0,
-            settle_fails: false,
+            waited_for: 0,
+            wait_fails: false,
             stop_after,
         }
     }
@@ -109,9 +109,9 @@ impl Host for Busily<'_> {
         if self.stop_after == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
-    fn settle(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
-        self.settled = groups.len();
-        if self.settle_fails { Err(io::Error::other("no log")) } else { Ok(()) }
+    fn wait_durable(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
+        self.waited_for = groups.len();
+        if self.wait_fails { Err(io::Error::other("no log")) } else { Ok(()) }
     }
 }
 
@@ -191,7 +191,7 @@ fn check(before: &[Step], during: &[Step], each: usize) {
     let mut host = Busily::new(&engine, during, each);
     before.iter().for_each(|step| host.step(step));
     let done = write(&SystemFiles, dir.path(), &mut host).expect("a snapshot");
-    assert_eq!((done.number, done.groups.len(), host.settled), (7, 1024, 1024));
+    assert_eq!((done.number, done.groups.len(), host.waited_for), (7, 1024, 1024));
     let path = dir.path().join(snapshot::file_name(7));
     assert_eq!(SystemFiles.list(dir.path()).expect("a folder").len(), 1);
     assert_eq!(std::fs::metadata(&path).expect("a file").len(), done.bytes);
@@ -285,7 +285,7 @@ impl Host for Flood<'_> {
         ControlFlow::Continue(())
     }
 
-    fn settle(&mut self, _: &[(Group, Epoch, Seq)]) -> io::Result<()> {
+    fn wait_durable(&mut self, _: &[(Group, Epoch, Seq)]) -> io::Result<()> {
         Ok(())
     }
 }
@@ -390,7 +390,7 @@ fn a_log_that_fails_and_a_stop_leave_nothing() {
     set_group(&engine);
     let dir = tempfile::tempdir().expect("a directory");
     let mut host = Busily::new(&engine, &[], 0);
-    host.settle_fails = true;
+    host.wait_fails = true;
     let written = write(&SystemFiles, dir.path(), &mut host);
     assert!(matches!(written, Err(SnapshotError::Log(_))), "{written:?}");
     let paces = usize::MAX - host.stop_after;
@@ -407,9 +407,9 @@ fn a_log_that_fails_and_a_stop_leave_nothing() {
 fn start(
     folder: &Path,
     files: Arc<dyn Files>,
-    settle: impl Fn() -> io::Result<()> + Send + Sync + 'static,
+    wait_durable: impl Fn() -> io::Result<()> + Send + Sync + 'static,
 ) -> (Snapshotter, Arc<Mutex<Vec<usize>>>) {
-    start_at(1 << 20, folder, files, settle)
+    start_at(1 << 20, folder, files, wait_durable)
 }
 
 /// The same, which writes so many bytes a second.
@@ -417,7 +417,7 @@ fn start_at(
     rate: u64,
     folder: &Path,
     files: Arc<dyn Files>,
-    settle: impl Fn() -> io::Result<()> + Send + Sync + 'static,
+    wait_durable: impl Fn() -> io::Result<()> + Send + Sync + 'static,
 ) -> (Snapshotter, Arc<Mutex<Vec<usize>>>) {
     let engine = Arc::new(recording(4));
     set_many(&engine, 1000);
@@ -429,7 +429,7 @@ fn start_at(
         folder: folder.to_owned(),
         rate,
         last_save_ms: Some(5_000),
-        settle: Box::new(move |_| settle()),
+        wait_durable: Box::new(move |_| wait_durable()),
         on_saved: Box::new(move |done| told.lock().push(done.groups.len())),
         log_number: Box::new(|| 0),
     };

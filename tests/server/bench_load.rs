@@ -5,14 +5,14 @@ use crate::bench_server;
 
 use bench_server::{Command, Manners, Server};
 use clap::Parser;
-use crabcache::cli::bench::{Failure, Options, measure};
+use crabcache::cli::bench::{BenchOptions, Failure, measure};
 use serde_json::Value;
 use std::collections::HashSet;
 
 #[derive(Parser)]
 struct Line {
     #[command(flatten)]
-    options: Options,
+    options: BenchOptions,
 }
 
 /// Runs `bench ARGS --json` against a server; gives the JSON, and why it failed if it did.

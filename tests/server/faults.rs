@@ -7,7 +7,7 @@ use crate::ports;
 
 use common::{Client, Node};
 use crabcache::config::Config;
-use crabcache::node::{Around, NodeError, run_with};
+use crabcache::node::{Environment, NodeError, run_with};
 use crabcache::wal::files::{Call, Fault, FaultyFiles, Outcome, SystemFiles};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -45,8 +45,8 @@ impl Site {
         ]);
         let config = Config::load(None, std::iter::empty(), &all).expect("good settings");
         let of_node: Arc<FaultyFiles> = Arc::new(files.clone());
-        let around = Around { files: of_node, ..Around::new(&config) };
-        let thread = std::thread::spawn(move || run_with(config, None, around, |_, _| {}));
+        let environment = Environment { files: of_node, ..Environment::new(&config) };
+        let thread = std::thread::spawn(move || run_with(config, None, environment, |_, _| {}));
         let mut thread = Some(thread);
         common::eventually("its data is loaded", || {
             if let Some(ended) = thread.take_if(|thread| thread.is_finished()) {

@@ -15,7 +15,7 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-type Done = Result<Outcome, Rejection>;
+type Decision = Result<Outcome, Rejection>;
 
 impl ControlState {
     /// Takes the next entry of the control log. Every node does so in the same order and comes to
@@ -62,13 +62,13 @@ impl ControlState {
     }
 
     /// Counts a command that changed something.
-    fn touch(&mut self, changed: bool) -> Done {
+    fn touch(&mut self, changed: bool) -> Decision {
         self.version += u64::from(changed);
         Ok(Outcome::Done)
     }
 
     /// The same for what operators ask for.
-    fn revise(&mut self, changed: bool) -> Done {
+    fn revise(&mut self, changed: bool) -> Decision {
         self.revision += u64::from(changed);
         self.touch(changed)
     }
@@ -77,7 +77,12 @@ impl ControlState {
         at.is_none_or(|at| at == self.revision).then_some(()).ok_or(Rejection::Revision)
     }
 
-    fn form(&mut self, cluster: ClusterId, settings: &Settings, nodes: &[Registration]) -> Done {
+    fn form(
+        &mut self,
+        cluster: ClusterId,
+        settings: &Settings,
+        nodes: &[Registration],
+    ) -> Decision {
         if self.is_formed() {
             return Err(Rejection::AlreadyFormed);
         }
@@ -122,7 +127,7 @@ impl ControlState {
         placed.into_iter().map(begin).collect()
     }
 
-    fn register(&mut self, registration: &Registration) -> Done {
+    fn register(&mut self, registration: &Registration) -> Decision {
         let known = self.nodes.get(&registration.node).ok_or(Rejection::UnknownNode)?;
         if !known.is_member() {
             return Err(Rejection::Forgotten);
@@ -182,7 +187,7 @@ impl ControlState {
         self.protocol = self.protocol.max(common.unwrap_or(0));
     }
 
-    fn join(&mut self, registration: &Registration, credential: Credential) -> Done {
+    fn join(&mut self, registration: &Registration, credential: Credential) -> Decision {
         let known = self.nodes.get(&registration.node);
         if known.is_some_and(Node::is_member) {
             return self.register(registration);
@@ -208,7 +213,7 @@ impl ControlState {
         self.register(registration)
     }
 
-    fn set_phase(&mut self, id: NodeId, phase: Phase) -> Done {
+    fn set_phase(&mut self, id: NodeId, phase: Phase) -> Decision {
         let from = self.nodes.get(&id).ok_or(Rejection::UnknownNode)?.phase;
         match (from, phase) {
             (Phase::Gone, Phase::Gone) => return Ok(Outcome::Done),
@@ -249,14 +254,14 @@ impl ControlState {
         }
     }
 
-    fn set_settings(&mut self, settings: &Settings) -> Done {
+    fn set_settings(&mut self, settings: &Settings) -> Decision {
         settings.check_change(&self.settings).map_err(Rejection::Settings)?;
         let changed = self.settings != *settings;
         self.settings = settings.clone();
         self.revise(changed)
     }
 
-    fn add_token(&mut self, hash: TokenHash, token: Token) -> Done {
+    fn add_token(&mut self, hash: TokenHash, token: Token) -> Decision {
         let before = self.tokens.insert(hash, token);
         if self.tokens.len() > TOKENS_MAX {
             let first = self.tokens.iter().min_by_key(|(_, token)| token.expires_at_ms);
@@ -266,7 +271,7 @@ impl ControlState {
         self.touch(before != Some(token))
     }
 
-    fn set_functions(&mut self, at: u64, change: &FunctionsChange) -> Done {
+    fn set_functions(&mut self, at: u64, change: &FunctionsChange) -> Decision {
         if self.protocol < FUNCTIONS_PROTOCOL {
             return Err(Rejection::Protocol);
         }
@@ -281,7 +286,7 @@ impl ControlState {
         self.touch(changes)
     }
 
-    fn set_voters(&mut self, nodes: &[NodeId]) -> Done {
+    fn set_voters(&mut self, nodes: &[NodeId]) -> Decision {
         let member = |node| self.nodes.get(node).is_some_and(Node::is_member);
         if nodes.is_empty() || nodes.len() > VOTERS_MAX || !nodes.iter().all(member) {
             return Err(Rejection::Nodes);

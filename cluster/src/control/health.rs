@@ -28,7 +28,7 @@ pub struct Health {
     /// The answers: complete copies only, of the groups that were asked for.
     pub positions: BTreeMap<(NodeId, Group), Position>,
     /// Who cannot take another copy.
-    pub pressure: BTreeSet<NodeId>,
+    pub refuses_replicas: BTreeSet<NodeId>,
     /// Who is about to end, and says so.
     pub ending: BTreeSet<NodeId>,
 }

@@ -94,7 +94,7 @@ impl ControlState {
     /// Whether the node may be given another copy now.
     fn has_room(&self, node: NodeId, health: &Health) -> bool {
         let takes = self.nodes.get(&node).is_some_and(|known| known.takes_copies());
-        takes && health.is_up(node) && !health.pressure.contains(&node)
+        takes && health.is_up(node) && !health.refuses_replicas.contains(&node)
     }
 }
 

@@ -40,7 +40,7 @@ pub enum Input<'a> {
     /// The control state as it is after this entry of its log.
     Applied(u64, &'a ControlState),
     /// Whether this node can take another copy, from now on.
-    Pressure(bool),
+    RefusesReplicas(bool),
 }
 
 /// What a [`Liveness`] wants sent, as datagrams.
@@ -59,9 +59,9 @@ pub struct Liveness {
     heartbeat_ms: u64,
     lease_ms: u64,
     applied_index: u64,
-    pressure: bool,
+    refuses_replicas: bool,
     voters: BTreeSet<NodeId>,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerHealth>,
     grants: Grants,
     beat_at: Millis,
     /// When it was last found that this node had been asleep.
@@ -75,7 +75,7 @@ pub struct Liveness {
 
 /// What is known of another node.
 #[derive(Clone, Debug)]
-struct Peer {
+struct PeerHealth {
     incarnation: Incarnation,
     /// When this start of it became known.
     since: Millis,
@@ -90,7 +90,7 @@ struct Peer {
     /// Since when it is down, by the evidence there is here.
     down: Option<Millis>,
     silent: BTreeSet<NodeId>,
-    pressure: bool,
+    refuses_replicas: bool,
     /// The longest recent time between a heartbeat and its answer.
     round_trip_ms: u64,
 }
@@ -104,7 +104,7 @@ impl Liveness {
             heartbeat_ms: u64::from(settings.heartbeat_ms),
             lease_ms: u64::from(settings.lease_ms),
             applied_index: 0,
-            pressure: false,
+            refuses_replicas: false,
             voters: BTreeSet::new(),
             peers: BTreeMap::new(),
             grants: Grants::default(),
@@ -127,7 +127,7 @@ impl Liveness {
             Input::Heartbeat(heartbeat) => self.heard(heartbeat, now),
             Input::Ack(ack) => self.answered(&ack, now),
             Input::Applied(index, state) => self.applied(index, state, now),
-            Input::Pressure(pressure) => self.pressure = pressure,
+            Input::RefusesReplicas(refuses_replicas) => self.refuses_replicas = refuses_replicas,
         }
     }
 
@@ -179,7 +179,7 @@ impl Liveness {
 
     /// Whom this node has not heard for several heartbeats.
     pub fn silent(&self, now: Millis) -> impl Iterator<Item = NodeId> {
-        let is_silent = move |peer: &Peer| self.is_silent(peer, now);
+        let is_silent = move |peer: &PeerHealth| self.is_silent(peer, now);
         self.peers.iter().filter(move |(_, peer)| is_silent(peer)).map(|(node, _)| *node)
     }
 
@@ -218,7 +218,7 @@ impl Liveness {
             return others().next().is_some() && !self.voters.iter().eq([&self.me.node]);
         }
         // A node that has just started does not know yet who is silent, so a dead node stays dead.
-        let is_new = |other: &Peer| now.since(other.since) < 2 * self.silent_ms();
+        let is_new = |other: &PeerHealth| now.since(other.since) < 2 * self.silent_ms();
         if peer.down.is_some() && witnesses().all(is_new) {
             return false;
         }
@@ -239,8 +239,8 @@ impl Liveness {
     /// Whether the node says that it cannot take another copy.
     pub fn is_pressed(&self, node: NodeId) -> bool {
         match self.peers.get(&node) {
-            Some(peer) => peer.pressure,
-            None => node == self.me.node && self.pressure,
+            Some(peer) => peer.refuses_replicas,
+            None => node == self.me.node && self.refuses_replicas,
         }
     }
 
@@ -248,7 +248,7 @@ impl Liveness {
         self.heartbeat_ms * SILENT_HEARTBEATS
     }
 
-    fn is_silent(&self, peer: &Peer, now: Millis) -> bool {
+    fn is_silent(&self, peer: &PeerHealth, now: Millis) -> bool {
         let heartbeats = if peer.is_met { SILENT_HEARTBEATS } else { UNHEARD_HEARTBEATS };
         now.since(peer.heard) >= self.heartbeat_ms * heartbeats
     }
@@ -309,7 +309,7 @@ impl Liveness {
                 applied_index: self.applied_index,
                 hears_you: peer.answered.is_some_and(|at| now.since(at) < answer_ms),
                 lease_ok,
-                pressure: self.pressure,
+                refuses_replicas: self.refuses_replicas,
                 silent: silent.clone(),
             };
             self.outputs.push_back(Output::Heartbeat(node, heartbeat));
@@ -334,7 +334,7 @@ impl Liveness {
         let silent = heartbeat.silent.into_iter().collect();
         let is_news = peer.silent != silent;
         peer.silent = silent;
-        peer.pressure = heartbeat.pressure;
+        peer.refuses_replicas = heartbeat.refuses_replicas;
         let ack = HeartbeatAck {
             from: self.me,
             echo_sent: heartbeat.sent,
@@ -377,9 +377,9 @@ impl Liveness {
             state.nodes.keys().filter_map(member).map(|m| (m.node, m.incarnation)).collect();
         self.peers.retain(|node, _| members.contains_key(node));
         for (node, incarnation) in members {
-            let peer = self.peers.entry(node).or_insert_with(|| Peer::new(incarnation, now));
+            let peer = self.peers.entry(node).or_insert_with(|| PeerHealth::new(incarnation, now));
             if peer.incarnation < incarnation {
-                *peer = Peer::new(incarnation, now);
+                *peer = PeerHealth::new(incarnation, now);
             }
         }
         self.grants.applied(self.applied_index);
@@ -387,9 +387,9 @@ impl Liveness {
     }
 }
 
-impl Peer {
-    fn new(incarnation: Incarnation, now: Millis) -> Peer {
-        Peer {
+impl PeerHealth {
+    fn new(incarnation: Incarnation, now: Millis) -> PeerHealth {
+        PeerHealth {
             incarnation,
             since: now,
             heard: now,
@@ -398,7 +398,7 @@ impl Peer {
             leaseless: None,
             down: None,
             silent: BTreeSet::new(),
-            pressure: false,
+            refuses_replicas: false,
             round_trip_ms: 0,
         }
     }

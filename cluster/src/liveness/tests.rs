@@ -58,7 +58,7 @@ fn beat(it: &mut Liveness, from: u64, silent: &[u64], lease_ok: bool, now: u64) 
         applied_index: 5,
         hears_you: true,
         lease_ok,
-        pressure: false,
+        refuses_replicas: false,
         silent: silent.iter().map(|&n| id(n)).collect(),
     };
     it.handle(Input::Heartbeat(heartbeat), Millis(now));
@@ -147,7 +147,7 @@ fn a_dead_node_stays_dead_when_another_returns() {
             applied_index: 6,
             hears_you: true,
             lease_ok: true,
-            pressure: false,
+            refuses_replicas: false,
             silent: Vec::new(),
         };
         it.handle(Input::Heartbeat(heartbeat), Millis(now));

@@ -42,7 +42,7 @@ pub struct Heartbeat {
     /// Whether the sender has the lease of a majority of the voters.
     pub lease_ok: bool,
     /// Whether it cannot take another copy.
-    pub pressure: bool,
+    pub refuses_replicas: bool,
     /// Whom the sender does not hear.
     pub silent: Vec<NodeId>,
 }
@@ -94,7 +94,7 @@ impl Heartbeat {
         to.u64(self.applied_index);
         to.flag(self.hears_you);
         to.flag(self.lease_ok);
-        to.flag(self.pressure);
+        to.flag(self.refuses_replicas);
         to.list(&self.silent, |to, node| to.node(*node));
     }
 
@@ -105,7 +105,7 @@ impl Heartbeat {
             applied_index: from.u64()?,
             hears_you: from.flag()?,
             lease_ok: from.flag()?,
-            pressure: from.flag()?,
+            refuses_replicas: from.flag()?,
             silent: from.list(NODES_MAX, Reader::node)?,
         })
     }

@@ -43,7 +43,7 @@ pub struct Backlog<P> {
     bytes_pushed: u64,
     bytes_dropped: u64,
     bytes_max: u64,
-    places: Box<[VecDeque<Place>]>,
+    places: Box<[VecDeque<RecordRange>]>,
 }
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ struct Kept<P> {
 
 /// Where records of a group are.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct RecordRange {
     first: Seq,
     last: Seq,
     piece: u64,
@@ -97,7 +97,7 @@ impl<P: Piece> Backlog<P> {
             if places.back().is_some_and(|place| place.last.next() != mark.first) {
                 places.clear();
             }
-            places.push_back(Place { first: mark.first, last: mark.last, piece: number });
+            places.push_back(RecordRange { first: mark.first, last: mark.last, piece: number });
         }
         let bytes_before = self.bytes_pushed;
         self.bytes_pushed += piece.bytes() as u64;

@@ -34,7 +34,7 @@ use crate::record::{Epoch, Seq};
 use crate::slot::{GROUPS, Group};
 use crate::time::Millis;
 use led::{Leads, Link, LinkState};
-use replica::Held;
+use replica::ReplicaState;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Most resyncs that a node sends at once; and most that one node gets and has not on its disk yet.
@@ -156,14 +156,14 @@ pub enum Output {
 pub struct Replication<P> {
     me: Member,
     in_sync_timeout_ms: u64,
-    groups: Box<[Held]>,
+    groups: Box<[ReplicaState]>,
     led: Leads,
     /// The groups led of which something is still to be done, or to be acknowledged; maybe others.
     restless: GroupSet,
     /// The groups that this node is to lead and has lost its copy of, and when it last proposed
     /// that another leads them.
     vacant: BTreeMap<Group, Option<Millis>>,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerState>,
     incarnations: BTreeMap<NodeId, Incarnation>,
     refusing: BTreeSet<NodeId>,
     /// Whether this node ends soon.
@@ -199,7 +199,7 @@ pub struct Lag {
 
 /// What there is of another node.
 #[derive(Debug, Default)]
-struct Peer {
+struct PeerState {
     up: Option<Incarnation>,
     /// One for each group; empty while none was needed.
     links: Vec<Link>,
@@ -223,7 +223,8 @@ impl<P: Piece> Replication<P> {
         restored: impl IntoIterator<Item = (Group, Position)>,
         backlog_bytes_max: u64,
     ) -> Replication<P> {
-        let mut groups: Box<[Held]> = (0..GROUPS).map(|_| Held::default()).collect();
+        let mut groups: Box<[ReplicaState]> =
+            (0..GROUPS).map(|_| ReplicaState::default()).collect();
         for (group, position) in restored {
             groups[usize::from(group.number())].position = Some(position);
         }
@@ -253,8 +254,8 @@ impl<P: Piece> Replication<P> {
 
     /// What this node has of a group lacks items, and its log does not say so. Should it lead the
     /// group, the others get copies: a key that is deleted then must not be left anywhere.
-    pub fn lacks(&mut self, group: Group) {
-        self.held_mut(group).lacks = true;
+    pub fn set_incomplete(&mut self, group: Group) {
+        self.held_mut(group).is_incomplete = true;
     }
 
     /// These other nodes end soon: nothing is handed over to them.
@@ -345,11 +346,11 @@ impl<P: Piece> Replication<P> {
         Group::all().filter_map(|group| Some(self.led.get(group)?.last.0)).sum()
     }
 
-    fn held(&self, group: Group) -> &Held {
+    fn held(&self, group: Group) -> &ReplicaState {
         &self.groups[usize::from(group.number())]
     }
 
-    fn held_mut(&mut self, group: Group) -> &mut Held {
+    fn held_mut(&mut self, group: Group) -> &mut ReplicaState {
         &mut self.groups[usize::from(group.number())]
     }
 

@@ -124,7 +124,7 @@ impl<P: Piece> Replication<P> {
             // Deposed and back before it was heard of: its own log goes on, wherever it ends.
             Some(led) => (None, led.last, now, led.position()),
             None => {
-                let is_exact = !self.held(group).lacks;
+                let is_exact = !self.held(group).is_incomplete;
                 let position = self.unfollow(group).unwrap_or_default();
                 (is_exact.then_some(position), position.seq, now, position)
             }
@@ -432,7 +432,7 @@ impl<P: Piece> Replication<P> {
     }
 }
 
-impl super::Peer {
+impl super::PeerState {
     /// From now on there is a link for each group; records are looked at from piece `end` on.
     fn open_links(&mut self, end: u64, now: Millis) {
         if self.links.is_empty() {

@@ -12,7 +12,7 @@ use crate::time::Millis;
 
 /// What a node keeps of a group that it does not lead.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Held {
+pub(super) struct ReplicaState {
     /// The version of the configuration that was applied last.
     pub(super) version: u64,
     /// Whether this node should have a copy.
@@ -27,7 +27,7 @@ pub(super) struct Held {
     /// When the primary was last asked for what is missing.
     asked: Option<Millis>,
     /// Whether others who stand there have more.
-    pub(super) lacks: bool,
+    pub(super) is_incomplete: bool,
 }
 
 /// What is under way with the replica of a group.
@@ -53,7 +53,7 @@ enum Fit {
     Foreign,
 }
 
-impl Held {
+impl ReplicaState {
     pub(super) fn follows(&self, node: NodeId) -> bool {
         self.keeps && self.primary == Some(node) && self.transfer != Transfer::Stopping
     }
@@ -83,7 +83,7 @@ impl Held {
         let is_idle = matches!(self.transfer, Transfer::Idle | Transfer::Receiving { .. });
         let ready = self.keeps && self.primary.is_some() && is_idle;
         // Who lacks something asks for all of it.
-        let position = self.position.filter(|_| !self.lacks);
+        let position = self.position.filter(|_| !self.is_incomplete);
         ready.then_some(Have { group, epoch: self.epoch, position })
     }
 
@@ -224,7 +224,7 @@ impl<P: Piece> Replication<P> {
             return;
         }
         held.transfer = Transfer::Idle;
-        held.lacks = false;
+        held.is_incomplete = false;
         held.position = matches.then_some(end.position);
         if matches {
             held.transfer = Transfer::Saving { id: end.id, abandoned: false };
@@ -244,7 +244,7 @@ impl<P: Piece> Replication<P> {
         held.transfer = Transfer::Idle;
         let Some(primary) = held.primary else { return };
         if abandoned {
-            held.lacks |= !written;
+            held.is_incomplete |= !written;
             self.ask(group);
         } else {
             let done = ResyncDone { group, id, complete: written };
@@ -322,7 +322,7 @@ impl<P: Piece> Replication<P> {
     pub(super) fn unfollow(&mut self, group: Group) -> Option<Position> {
         let held = self.held_mut(group);
         let position = held.position.take();
-        *held = Held { version: held.version, ..Held::default() };
+        *held = ReplicaState { version: held.version, ..ReplicaState::default() };
         position
     }
 }

@@ -32,8 +32,9 @@ fn planned(state: &ControlState) -> Vec<Vec<GroupChange>> {
 
 /// The same, where one node can take no copies.
 fn planned_without(state: &ControlState, pressed: Option<NodeId>) -> Vec<Vec<GroupChange>> {
-    let (up, pressure) = (state.nodes.keys().copied().collect(), pressed.into_iter().collect());
-    let commands = plan(state, &Health { up, pressure, ..Health::default() }, Millis(0));
+    let (up, refuses_replicas) =
+        (state.nodes.keys().copied().collect(), pressed.into_iter().collect());
+    let commands = plan(state, &Health { up, refuses_replicas, ..Health::default() }, Millis(0));
     let changes = |command| match command {
         ControlCommand::Change(changes) => Some(changes),
         _ => None,

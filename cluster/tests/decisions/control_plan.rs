@@ -140,7 +140,7 @@ impl World {
     }
 
     /// The leader asks and plans, everything it proposes is applied, the primaries act; to rest.
-    fn settle(&mut self) {
+    fn converge(&mut self) {
         for round in 0.. {
             assert!(round < 5000, "the plan does not come to rest: {:?}", self.planned());
             let mut moved = self.lead();
@@ -275,7 +275,7 @@ enum Event {
     Wait(u64),
     /// The leader acts once, and nobody waits for the end of it.
     Step,
-    Settle,
+    Converge,
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
@@ -294,7 +294,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         2 => (0..8usize, any::<bool>()).prop_map(|(at, restored)| Event::Restart(at, restored)),
         2 => prop_oneof![Just(1_000), Just(40_000), Just(400_000)].prop_map(Event::Wait),
         4 => Just(Event::Step),
-        3 => Just(Event::Settle),
+        3 => Just(Event::Converge),
     ];
     prop::collection::vec(event, 1..14)
 }
@@ -332,7 +332,7 @@ fn happen(world: &mut World, event: Event, zones: u64) {
         Event::Step => {
             world.lead();
         }
-        Event::Settle => world.settle(),
+        Event::Converge => world.converge(),
     }
 }
 
@@ -342,7 +342,7 @@ fn a_node_that_is_emptied_on_its_way_to_lead_comes_to_rest() {
     for event in [Event::Phase(6, Phase::Draining), Event::Step, Event::Phase(2, Phase::Draining)] {
         happen(&mut world, event, 1);
     }
-    world.settle();
+    world.converge();
 }
 
 proptest! {
@@ -365,9 +365,9 @@ proptest! {
                 world.start(id, zones, true);
             }
         }
-        world.settle();
+        world.converge();
         world.wait(40_000);
-        world.settle();
+        world.converge();
         world.check_rest();
     }
 }
@@ -385,12 +385,12 @@ fn a_dead_node_costs_a_handful_of_commands_and_its_return_brings_everything_back
     };
     assert_eq!(planned.len(), 1);
     assert!((341..=342).contains(&planned.iter().map(failovers).sum::<usize>()));
-    world.settle();
+    world.converge();
     let after = world.state.topology();
     assert!(Group::all().all(|group| after.owner(group) != Some(node(2))));
     assert!(Group::all().all(|group| after.owner(group).is_some()));
     world.start(node(2), 1, false);
-    world.settle();
+    world.converge();
     world.check_rest();
     let back = world.state.topology();
     assert!(Group::all().all(|group| back.owner(group) == before.owner(group)));
@@ -400,7 +400,7 @@ fn a_dead_node_costs_a_handful_of_commands_and_its_return_brings_everything_back
 fn a_lost_node_is_rebuilt_elsewhere_and_few_groups_move_at_a_time() {
     let mut world = World::form(4, 3, 1);
     world.kill(node(4));
-    world.settle();
+    world.converge();
     world.wait(world.state.settings.down_to_lost_ms - 1);
     assert!(world.planned().is_empty());
     world.wait(1);
@@ -410,7 +410,7 @@ fn a_lost_node_is_rebuilt_elsewhere_and_few_groups_move_at_a_time() {
     };
     let moved: usize = world.planned().iter().map(|command| targets(command).len()).sum();
     assert_eq!(moved, usize::from(world.state.settings.moves_max));
-    world.settle();
+    world.converge();
     world.check_rest();
 }
 
@@ -423,14 +423,14 @@ fn what_every_holder_lost_begins_anew_at_once_and_what_one_kept_does_not() {
     world.start(node(1), 1, false);
     assert!(!world.lead(), "the other may come back");
     world.start(node(2), 1, false);
-    world.settle();
+    world.converge();
     assert_eq!((world.lost, world.state.groups_lost), (1024, 1024));
     for id in [1, 2] {
         world.kill(node(id));
     }
     world.start(node(1), 1, true);
     world.start(node(2), 1, false);
-    world.settle();
+    world.converge();
     assert_eq!(world.state.groups_lost, 1024);
     world.check_rest();
 }
@@ -446,10 +446,10 @@ fn a_group_whose_holders_stay_away_is_given_up_after_a_while() {
     };
     let lost = orphans(&world);
     assert!(lost > 0);
-    world.settle();
+    world.converge();
     assert_eq!(world.state.groups_lost, 0);
     world.wait(world.state.settings.lost_group_after_ms);
-    world.settle();
+    world.converge();
     assert_eq!(world.state.groups_lost, lost);
 }
 
@@ -459,15 +459,15 @@ fn a_copy_that_fell_behind_is_waited_for_where_no_other_is_left() {
     let given_up_after_ms = world.state.settings.lost_group_after_ms;
     for (away_ms, lost) in [(given_up_after_ms - 1, 0), (given_up_after_ms, u64::from(GROUPS))] {
         world.kill(node(1));
-        world.settle();
+        world.converge();
         world.kill(node(2));
         world.start(node(2), 1, false);
         world.wait(away_ms);
-        world.settle();
+        world.converge();
         assert_eq!(world.state.groups_lost, lost);
         // It was out of reach, and is the same start.
         world.health.up.insert(node(1));
-        world.settle();
+        world.converge();
     }
     world.check_rest();
 }
@@ -475,7 +475,7 @@ fn a_copy_that_fell_behind_is_waited_for_where_no_other_is_left() {
 #[test]
 fn a_fresh_leader_that_has_heard_of_nobody_deposes_nobody() {
     let mut world = World::form(3, 8, 1);
-    world.settle();
+    world.converge();
     let health = Health::default();
     let nothing = |command: &ControlCommand| !matches!(command, ControlCommand::Change(_));
     assert!(plan(&world.state, &health, Millis(0)).iter().all(nothing));
@@ -488,7 +488,7 @@ fn a_drained_node_is_emptied_without_failover_and_comes_back() {
     let mut world = World::form(3, 21, 1);
     for phase in [Phase::Draining, Phase::Active, Phase::Leaving] {
         world.apply(&ControlCommand::SetPhase { node: node(3), phase, at: None });
-        world.settle();
+        world.converge();
         world.check_rest();
         let keeps = world.state.groups().any(|(_, config)| config.is_holder(node(3)));
         assert_eq!(keeps, phase == Phase::Active);

@@ -73,7 +73,7 @@ impl<'a> Deal<'a> {
             applied_index: self.number(),
             hears_you: self.flag(),
             lease_ok: self.flag(),
-            pressure: self.flag(),
+            refuses_replicas: self.flag(),
             silent: self.list(Deal::node),
         }
     }

@@ -60,8 +60,8 @@ impl Pair {
         let group = state.groups().find(|(_, config)| leads(config)).unwrap().0;
         let there = has.map(|(position, _)| (group, position));
         let mut primary = Replication::new(member(1), there, 1000);
-        if has.is_some_and(|(_, lacks)| lacks) {
-            primary.lacks(group);
+        if has.is_some_and(|(_, is_incomplete)| is_incomplete) {
+            primary.set_incomplete(group);
         }
         let now = Millis(1000);
         primary.handle(Input::Applied(&state), now);
@@ -213,12 +213,12 @@ fn records_that_nobody_kept_are_missed_by_who_lacks_them() {
 #[test]
 fn who_begins_to_lead_with_less_than_its_log_says_gives_everybody_a_copy() {
     let position = Position { epoch: Epoch(0), seq: Seq(7) };
-    for lacks in [false, true] {
-        let (mut pair, outputs) = Pair::restored(Some((position, lacks)));
+    for is_incomplete in [false, true] {
+        let (mut pair, outputs) = Pair::restored(Some((position, is_incomplete)));
         let lead = Output::Lead(pair.group, Epoch(1), Some(position));
         assert!(outputs.iter().any(|output| format!("{output:?}") == format!("{lead:?}")));
         pair.has(Some(position));
-        assert_eq!(pair.resyncs(), usize::from(lacks), "{lacks}");
+        assert_eq!(pair.resyncs(), usize::from(is_incomplete), "{is_incomplete}");
     }
 }
 
@@ -393,7 +393,7 @@ fn who_lacks_items_asks_for_all_of_them_and_counts_meanwhile() {
             _ => None,
         })
     };
-    copy.replica.lacks(group);
+    copy.replica.set_incomplete(group);
     assert_eq!(asked(&mut copy).expect("it asks").position, None);
     assert_eq!(copy.replica.position(group), Some(at(1, 7)));
     copy.begins(3);

@@ -24,7 +24,7 @@ pub(crate) struct Checks {
     /// Acknowledged writes of each group, in the order of their acknowledgements.
     writes: BTreeMap<Group, Vec<u64>>,
     /// How many of these were in two complete copies at least, and when that was seen last.
-    settled: BTreeMap<Group, (usize, Millis)>,
+    replicated: BTreeMap<Group, (usize, Millis)>,
     /// Those that were lost in a way that is documented.
     excused: BTreeSet<u64>,
     /// How many of these nobody had in the end.
@@ -150,7 +150,7 @@ impl World {
             process.filter(whole).is_some_and(|process| process.engine.has(group, *key))
         };
         let acked = self.checks.writes.get(&group).cloned().unwrap_or_default();
-        let (settled, at) = self.checks.settled.get(&group).copied().unwrap_or_default();
+        let (replicated, at) = self.checks.replicated.get(&group).copied().unwrap_or_default();
         let struck: Vec<_> = self.strikes.iter().filter(|(until, _)| *until >= at).collect();
         for (i, key) in acked.into_iter().enumerate() {
             let stays = has(&to, &key) && !anew;
@@ -163,7 +163,7 @@ impl World {
                 "{group:?} went to {to:?} without {key}, which one has: {old:?}"
             );
             // Who empties all other nodes is left with one copy.
-            let excuse = i >= settled || struck.len() > 1 || old.target.len() < 2;
+            let excuse = i >= replicated || struck.len() > 1 || old.target.len() < 2;
             assert!(excuse, "{group:?} went to {to:?} without {key}, which two had: {struck:?}");
             self.checks.excused.insert(key);
         }
@@ -180,11 +180,11 @@ impl World {
                 let (other, same) = *copies.entry(at).or_insert((node, digest));
                 assert_eq!(same, digest, "{group:?} at {at:?} differs on {node:?} and {other:?}");
             }
-            self.settle(group);
+            self.check_replicated(group);
         }
     }
 
-    fn settle(&mut self, group: Group) {
+    fn check_replicated(&mut self, group: Group) {
         let state = self.raft.state();
         let config = state.group(group);
         let at = |member: &Member| {
@@ -198,12 +198,12 @@ impl World {
             return;
         };
         let acked = self.checks.writes.get(&group).map_or(&[][..], Vec::as_slice);
-        let before = self.checks.settled.get(&group).map_or(0, |(count, _)| *count);
+        let before = self.checks.replicated.get(&group).map_or(0, |(count, _)| *count);
         for key in acked[before..].iter().filter(|key| !self.checks.excused.contains(key)) {
             let there = self.processes[&primary.node].engine.has(group, *key);
             assert!(there, "{key} of {group:?} was acknowledged and its primary lacks it");
         }
-        self.checks.settled.insert(group, (acked.len(), self.now));
+        self.checks.replicated.insert(group, (acked.len(), self.now));
     }
 
     /// What is not as it should be yet.

@@ -29,7 +29,7 @@ mod error;
 mod watchdog;
 
 pub use keys::{Distribution, KeyChooser, KeyText};
-pub use options::Options;
+pub use options::BenchOptions;
 pub use random::Random;
 pub use trace::{Access, Format, Trace, TraceError};
 
@@ -55,7 +55,7 @@ pub enum Failure {
 
 /// Runs a benchmark and prints what it found on standard output. Fails when the benchmark could
 /// not be run to its end; errors the server answered with are part of the result.
-pub fn run(options: Options) -> ExitCode {
+pub fn run(options: BenchOptions) -> ExitCode {
     let (code, text) = match measure(&options, &mut std::io::stdout()) {
         Ok(()) => return ExitCode::SUCCESS,
         Err(Failure::Usage(text)) => (ExitCode::from(EXIT_USAGE), text),
@@ -67,7 +67,7 @@ pub fn run(options: Options) -> ExitCode {
 }
 
 /// Runs a benchmark and writes what it found to `out`, as `run` prints it.
-pub fn measure(options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
+pub fn measure(options: &BenchOptions, out: &mut dyn Write) -> Result<(), Failure> {
     let report = bench(options)?;
     let text = if options.json() {
         serde_json::to_string_pretty(&report).map(|text| text + "\n")
@@ -93,7 +93,7 @@ impl From<BenchError> for Failure {
     }
 }
 
-fn bench(options: &Options) -> Result<Report, BenchError> {
+fn bench(options: &BenchOptions) -> Result<Report, BenchError> {
     let target = options.target()?;
     let job = options.job(target.clone())?;
     if options.flush() {

@@ -28,7 +28,7 @@ const TTL_SECONDS_MAX: u64 = 100 * 365 * 24 * 3600;
 
 /// Measures a server that speaks the Redis protocol under load.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Options {
+pub struct BenchOptions {
     /// Host of the server
     #[arg(long, default_value = "127.0.0.1")]
     host: String,
@@ -132,7 +132,7 @@ pub(super) enum Job {
     Replay(ReplayPlan),
 }
 
-impl Options {
+impl BenchOptions {
     /// Whether the result is wanted as JSON.
     pub(super) fn json(&self) -> bool {
         self.json
@@ -285,10 +285,10 @@ mod tests {
     #[derive(Parser)]
     struct Command {
         #[command(flatten)]
-        options: Options,
+        options: BenchOptions,
     }
 
-    fn options(args: &str) -> Result<Options, String> {
+    fn options(args: &str) -> Result<BenchOptions, String> {
         let args = std::iter::once("bench").chain(args.split_whitespace());
         Command::try_parse_from(args).map(|c| c.options).map_err(|error| error.to_string())
     }

@@ -2,12 +2,12 @@
 //! start it, and waits until it has its share.
 
 use super::call::{CallError, Target};
-use super::change::{say, settled};
+use super::change::{say, until_balanced};
 use super::document::{Node, Status};
 use super::node_file::{NODE_FILE, NewNode, certified};
-use super::place::{Place, host};
+use super::ports::{NodePorts, host};
 use super::wait::{Progress, Watch};
-use super::{Done, Waiting, print};
+use super::{CallResult, Waiting, print};
 use crate::cli::Settings;
 use crate::config::host_and_port;
 use crate::security::{Authority, JoinToken, check_listeners};
@@ -19,7 +19,7 @@ use std::process::Command;
 
 /// Options of `add`.
 #[derive(Args, Clone, Debug)]
-pub(in crate::cli) struct Options {
+pub(in crate::cli) struct AddOptions {
     /// Folder of the cluster's certificate authority (ca.crt, ca.key).
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
@@ -56,7 +56,7 @@ pub(in crate::cli) struct ForNode {
     target: Target,
 }
 
-pub(super) fn run(options: &Options) -> Done {
+pub(super) fn run(options: &AddOptions) -> CallResult {
     let status = Status::of(&options.target)?;
     let authority = Authority::load(&options.ca).map_err(|e| CallError::Other(e.to_string()))?;
     if status.cluster != Some(authority.cluster().to_string()) {
@@ -107,7 +107,7 @@ pub(super) fn run(options: &Options) -> Done {
 /// ID and folder of the new node, and whether the folder already has its certificate. Without
 /// `--node`, the certificate in the folder decides, so that a repeated command means the same node.
 fn which(
-    options: &Options,
+    options: &AddOptions,
     status: &Status,
     authority: &Authority,
 ) -> Result<(u64, PathBuf, bool), CallError> {
@@ -134,7 +134,7 @@ fn which(
 }
 
 /// Reports a node that has joined since the command was first run, and waits for it.
-fn again(options: &Options, node: &Node, file: &Path) -> Done {
+fn again(options: &AddOptions, node: &Node, file: &Path) -> CallResult {
     let id = node.id;
     if options.start {
         return Err(CallError::Other(format!("node {id} is already in the cluster and running")));
@@ -159,7 +159,7 @@ fn again(options: &Options, node: &Node, file: &Path) -> Done {
 }
 
 /// Waits until the node has joined and has its share.
-fn wait(options: &Options, id: u64) -> Done {
+fn wait(options: &AddOptions, id: u64) -> CallResult {
     if options.waiting.no_wait {
         return Ok(());
     }
@@ -175,7 +175,7 @@ fn wait(options: &Options, id: u64) -> Done {
             )),
         }
     })?;
-    settled(&mut watch, &options.target).map(drop)
+    until_balanced(&mut watch, &options.target).map(drop)
 }
 
 /// Creates a token for a new node and registers it with the cluster, which receives only its
@@ -194,7 +194,7 @@ pub(in crate::cli) fn token(
 }
 
 /// Prints a token for a node whose settings are made elsewhere.
-pub(super) fn print_token(options: &ForNode) -> Done {
+pub(super) fn print_token(options: &ForNode) -> CallResult {
     let wrong = || CallError::Other("node numbers start at 1".into());
     let node = NodeId::new(options.node).ok_or_else(wrong)?;
     let token = token(&options.target, node, options.seconds)?;
@@ -202,11 +202,11 @@ pub(super) fn print_token(options: &ForNode) -> Done {
     Ok(())
 }
 
-fn new_node(options: &Options, status: &Status, number: u64) -> Result<NewNode, CallError> {
+fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNode, CallError> {
     let wrong = || CallError::Other("node numbers start at 1".into());
     let id = NodeId::new(number).ok_or_else(wrong)?;
-    let place = Place::of(options.host.as_deref(), &options.target, status, number)?;
-    let Place { host, bind, ports } = place;
+    let place = NodePorts::of(options.host.as_deref(), &options.target, status, number)?;
+    let NodePorts { host, bind, ports } = place;
     // The nodes of a cluster should be alike.
     let max_memory = options.target.setting("memory.max_memory")?;
     let policy = options.target.setting("wal.policy")?;

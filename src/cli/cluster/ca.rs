@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 /// What to create.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Options {
+pub(in crate::cli) enum CaCommand {
     /// Create a certificate authority, and with it a new cluster.
     Init {
         /// Folder for ca.crt and ca.key; created if missing.
@@ -43,11 +43,11 @@ pub(in crate::cli) enum Options {
 }
 
 /// Runs the subcommand; the exit code is 0 on success.
-pub(super) fn run(options: &Options) -> ExitCode {
+pub(super) fn run(options: &CaCommand) -> ExitCode {
     let made = match options {
-        Options::Init { dir } => init(dir),
-        Options::Prepare { dir, nodes } => prepare(dir, *nodes),
-        Options::Issue { dir, node, out } => issue(dir, *node, out),
+        CaCommand::Init { dir } => init(dir),
+        CaCommand::Prepare { dir, nodes } => prepare(dir, *nodes),
+        CaCommand::Issue { dir, node, out } => issue(dir, *node, out),
     };
     match made {
         Ok(told) => {

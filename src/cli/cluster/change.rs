@@ -5,7 +5,7 @@ use super::call::{CallError, Target};
 use super::document::{Plan, Settings, Status, Wished, read};
 use super::show;
 use super::wait::{Progress, Watch, pause};
-use super::{Done, Waiting, print};
+use super::{CallResult, Waiting, print};
 use crate::clock;
 use crate::config::{parse_duration, plural};
 use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_POLL_MS};
@@ -105,12 +105,12 @@ pub(in crate::cli) struct Form {
 }
 
 /// Requests a change and prints the node's answer.
-fn wish(target: &Target, words: &[&str]) -> Done {
+fn wish(target: &Target, words: &[&str]) -> CallResult {
     tell(target, &target.ask(words)?)
 }
 
 /// Requests a change that is made group by group, and repeats it for groups that changed meanwhile.
-fn wish_all(target: &Target, words: &[&str]) -> Done {
+fn wish_all(target: &Target, words: &[&str]) -> CallResult {
     let mut asks = 0;
     loop {
         asks += 1;
@@ -139,7 +139,7 @@ fn wish_all(target: &Target, words: &[&str]) -> Done {
     }
 }
 
-fn tell(target: &Target, answer: &str) -> Done {
+fn tell(target: &Target, answer: &str) -> CallResult {
     if target.json {
         print(&format!("{answer}\n"));
     } else {
@@ -156,7 +156,7 @@ pub(super) fn say(target: &Target, text: &str) {
     }
 }
 
-pub(super) fn drain(options: &Node) -> Done {
+pub(super) fn drain(options: &Node) -> CallResult {
     let id = options.node;
     wish(&options.target, &["DRAIN", &id.to_string()])?;
     if options.waiting.no_wait {
@@ -207,21 +207,21 @@ fn abandon(watch: &mut Watch<'_>, id: u64) -> Result<Status, CallError> {
     })
 }
 
-pub(super) fn undrain(options: &Node) -> Done {
+pub(super) fn undrain(options: &Node) -> CallResult {
     wish(&options.target, &["UNDRAIN", &options.node.to_string()])?;
-    settle(&options.target, &options.waiting)
+    wait_if_asked(&options.target, &options.waiting)
 }
 
 /// Waits until no group is left to move.
-pub(super) fn settle(target: &Target, waiting: &Waiting) -> Done {
+pub(super) fn wait_if_asked(target: &Target, waiting: &Waiting) -> CallResult {
     if waiting.no_wait {
         return Ok(());
     }
-    settled(&mut Watch::new(target, waiting), target).map(drop)
+    until_balanced(&mut Watch::new(target, waiting), target).map(drop)
 }
 
 /// Waits until no group is left to move and returns the cluster's status.
-pub(super) fn settled(watch: &mut Watch<'_>, target: &Target) -> Result<Status, CallError> {
+pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<Status, CallError> {
     let status = watch.until_asked(|watch, status| {
         let groups = |count: u32| plural(count.into(), "group", "groups");
         if status.groups.moving > 0 {
@@ -239,7 +239,7 @@ pub(super) fn settled(watch: &mut Watch<'_>, target: &Target) -> Result<Status, 
     Ok(status)
 }
 
-pub(super) fn remove(options: &Remove) -> Done {
+pub(super) fn remove(options: &Remove) -> CallResult {
     let Remove { node: Node { node: id, waiting, target }, force } = options;
     let number = id.to_string();
     let mut words = vec!["REMOVE", &number];
@@ -271,7 +271,7 @@ pub(super) fn remove(options: &Remove) -> Done {
 
 /// Waits while a removed node still serves clients: until they are gone, or for the time in
 /// `linger`.
-fn linger(watch: &mut Watch<'_>, target: &Target, id: u64) -> Done {
+fn linger(watch: &mut Watch<'_>, target: &Target, id: u64) -> CallResult {
     let settings: Settings = read(&watch.ask(&["SETTINGS"])?)?;
     let linger = settings.settings.get("linger").and_then(|text| parse_duration(text));
     let now_ms = || clock::monotonic_nanos() / 1_000_000;
@@ -301,9 +301,9 @@ fn clients(target: &Target) -> Option<u64> {
     line.trim().parse::<u64>().ok().map(|count| count.saturating_sub(1))
 }
 
-pub(super) fn rebalance(options: &Rebalance) -> Done {
+pub(super) fn rebalance(options: &Rebalance) -> CallResult {
     if !options.plan {
-        return settle(&options.target, &options.waiting);
+        return wait_if_asked(&options.target, &options.waiting);
     }
     let answer = options.target.ask(&["PLAN"])?;
     if options.target.json {
@@ -315,14 +315,14 @@ pub(super) fn rebalance(options: &Rebalance) -> Done {
     Ok(())
 }
 
-pub(super) fn move_slots(options: &Move) -> Done {
+pub(super) fn move_slots(options: &Move) -> CallResult {
     let Move { slots, to, waiting, target } = options;
     let (first, last) = slots.split_once('-').unwrap_or((slots, slots));
     wish_all(target, &["MOVE", first, last, &to.to_string()])?;
     if waiting.no_wait {
         return Ok(());
     }
-    let status = settled(&mut Watch::new(target, waiting), target)?;
+    let status = until_balanced(&mut Watch::new(target, waiting), target)?;
     let (Ok(first), Ok(last)) = (first.parse::<u16>(), last.parse()) else { return Ok(()) };
     match status.node(*to).map_or(0, |node| node.lacks(first..=last)) {
         0 => Ok(()),
@@ -333,14 +333,14 @@ pub(super) fn move_slots(options: &Move) -> Done {
     }
 }
 
-pub(super) fn forced(verb: &str, options: &Forced) -> Done {
+pub(super) fn forced(verb: &str, options: &Forced) -> CallResult {
     let number = options.node.to_string();
     let mut words = vec![verb, &number];
     words.extend(options.force.then_some("FORCE"));
     wish_all(&options.target, &words)
 }
 
-pub(super) fn config(options: &Config) -> Done {
+pub(super) fn config(options: &Config) -> CallResult {
     match options {
         Config::Get { names, target } => {
             let answer = target.ask(&["SETTINGS"])?;
@@ -372,7 +372,7 @@ pub(super) fn config(options: &Config) -> Done {
     }
 }
 
-pub(super) fn form(options: &Form) -> Done {
+pub(super) fn form(options: &Form) -> CallResult {
     let seeds: Vec<&str> = options.without.iter().map(String::as_str).collect();
     wish(&options.target, &[&["FORM"], &seeds[..]].concat())
 }

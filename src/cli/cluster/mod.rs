@@ -7,7 +7,7 @@ pub(super) mod call;
 mod change;
 pub(super) mod document;
 pub(super) mod node_file;
-mod place;
+mod ports;
 mod show;
 pub(super) mod wait;
 
@@ -18,11 +18,11 @@ use std::process::ExitCode;
 
 /// What to do with the cluster.
 #[derive(Debug, Subcommand)]
-pub(super) enum Options {
+pub(super) enum ClusterCommand {
     /// Show nodes, slots and moves; exits with 1 if something is wrong.
     Status(Target),
     /// Prepare a new node, and wait until it has its share.
-    Add(add::Options),
+    Add(add::AddOptions),
     /// Print a one-time token for a new node; `add` creates one by itself.
     Token(add::ForNode),
     /// Move everything off a node, wait until its clients are gone, and remove it.
@@ -46,7 +46,7 @@ pub(super) enum Options {
     Form(change::Form),
     /// Create the cluster's certificate authority and certificates for its nodes.
     #[command(subcommand)]
-    Ca(ca::Options),
+    Ca(ca::CaCommand),
 }
 
 /// Whether to wait for a change, and how long.
@@ -61,24 +61,24 @@ pub(in crate::cli) struct Waiting {
 }
 
 /// Runs the subcommand. The exit code of `status` is 1 if the cluster has a problem.
-pub(super) fn run(options: &Options) -> ExitCode {
+pub(super) fn run(options: &ClusterCommand) -> ExitCode {
     let done = match options {
-        Options::Ca(options) => return ca::run(options),
-        Options::Status(target) => match show::status(target) {
+        ClusterCommand::Ca(options) => return ca::run(options),
+        ClusterCommand::Status(target) => match show::status(target) {
             Ok(false) => return ExitCode::FAILURE,
             done => done.map(drop),
         },
-        Options::Add(options) => add::run(options),
-        Options::Token(options) => add::print_token(options),
-        Options::Remove(options) => change::remove(options),
-        Options::Drain(options) => change::drain(options),
-        Options::Undrain(options) => change::undrain(options),
-        Options::Rebalance(options) => change::rebalance(options),
-        Options::Move(options) => change::move_slots(options),
-        Options::Failover(options) => change::forced("FAILOVER", options),
-        Options::Forget(options) => change::forced("FORGET", options),
-        Options::Config(options) => change::config(options),
-        Options::Form(options) => change::form(options),
+        ClusterCommand::Add(options) => add::run(options),
+        ClusterCommand::Token(options) => add::print_token(options),
+        ClusterCommand::Remove(options) => change::remove(options),
+        ClusterCommand::Drain(options) => change::drain(options),
+        ClusterCommand::Undrain(options) => change::undrain(options),
+        ClusterCommand::Rebalance(options) => change::rebalance(options),
+        ClusterCommand::Move(options) => change::move_slots(options),
+        ClusterCommand::Failover(options) => change::forced("FAILOVER", options),
+        ClusterCommand::Forget(options) => change::forced("FORGET", options),
+        ClusterCommand::Config(options) => change::config(options),
+        ClusterCommand::Form(options) => change::form(options),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -95,4 +95,4 @@ pub(super) fn print(text: &str) {
     let _ = io::stdout().flush();
 }
 
-type Done = Result<(), CallError>;
+type CallResult = Result<(), CallError>;

@@ -1,7 +1,7 @@
 //! `crabcache demo add`: adds a node to a running demo, in the foreground.
 
 use super::nodes::{Ending, Nodes, check_ports, outside, target};
-use super::{MARK, Place};
+use super::{DemoSite, MARK};
 use crate::cli::cluster::add::token;
 use crate::cli::cluster::call::CallError;
 use crate::cli::cluster::document::Status;
@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 /// Starts the node, waits until it has joined, and runs it until it or the demo ends.
-pub(super) fn run(place: &Place) -> Result<(), CallError> {
+pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
     let dir = place.dir();
     if !dir.join(MARK).exists() {
         let dir = dir.display();
@@ -69,7 +69,7 @@ pub(super) fn run(place: &Place) -> Result<(), CallError> {
 }
 
 /// The first of the demo's nodes that has a majority: its port and its status.
-fn who_answers(place: &Place, dir: &Path) -> Result<(u16, Status), CallError> {
+fn who_answers(place: &DemoSite, dir: &Path) -> Result<(u16, Status), CallError> {
     let mut why = None;
     for number in 1..=DEMO_NODES_MAX {
         if !dir.join(format!("node-{number}")).join(NODE_FILE).exists() {

@@ -1,6 +1,6 @@
 //! The text that a demo prints when it is ready: addresses, and commands to try. Pure.
 
-use super::{Place, Ports};
+use super::{DemoSite, Ports};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -10,7 +10,7 @@ pub(super) fn ready(
     ids: &[(u64, Ports)],
     ms: u64,
     keep: bool,
-    place: &Place,
+    place: &DemoSite,
     process: u32,
 ) -> String {
     let mut text = match ids.len() {

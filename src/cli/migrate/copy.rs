@@ -5,7 +5,7 @@ use super::check::{Sample, compare};
 use super::decide::{Found, Outcome, Window, found};
 use super::source::{self, forwards};
 use super::tally::Tally;
-use super::{Failed, Options};
+use super::{Failed, MigrateOptions};
 use crate::cli::backup::pace;
 use crate::cli::client::{Answer, Client, ClientError};
 use crate::cli::cluster::wait::{Line, pause};
@@ -15,7 +15,7 @@ use crate::limits::operators::{
 };
 
 /// Copies all keys and compares some of them.
-pub(super) fn all(options: &Options, tally: &mut Tally) -> Result<(), Failed> {
+pub(super) fn all(options: &MigrateOptions, tally: &mut Tally) -> Result<(), Failed> {
     let mut sources = source::connect(options)?;
     let mut target = connect_target(options)?;
     if run_id(&mut sources[0])?.is_some_and(|id| run_id(&mut target).is_ok_and(|t| t == Some(id))) {
@@ -42,7 +42,7 @@ pub(super) fn all(options: &Options, tally: &mut Tally) -> Result<(), Failed> {
     Ok(())
 }
 
-fn connect_target(options: &Options) -> Result<Client, Failed> {
+fn connect_target(options: &MigrateOptions) -> Result<Client, Failed> {
     let target = options.target();
     let mut client = Client::connect(&target.address())?;
     let token = target.token().map_err(|error| Failed::Usage(error.to_string()))?;
@@ -73,7 +73,7 @@ fn run_id(client: &mut Client) -> Result<Option<Vec<u8>>, ClientError> {
 }
 
 struct Copier<'a> {
-    options: &'a Options,
+    options: &'a MigrateOptions,
     target: Client,
     tally: &'a mut Tally,
     window: Window,
@@ -172,13 +172,13 @@ impl Copier<'_> {
         }
         let mut stopped = None;
         for (key, kind, outcome) in ended {
-            stopped = stopped.or(self.settle(key, kind, outcome, later));
+            stopped = stopped.or(self.record_outcome(key, kind, outcome, later));
         }
         stopped.map_or(Ok(()), |reason| Err(Failed::Stopped(format!("a server refuses: {reason}"))))
     }
 
     /// Counts what became of a key. Returns a reason if nothing more can be copied.
-    fn settle(
+    fn record_outcome(
         &mut self,
         key: &[u8],
         kind: String,

@@ -19,7 +19,7 @@ use tally::Tally;
 
 /// Options of `migrate`.
 #[derive(Args, Debug)]
-pub(super) struct Options {
+pub(super) struct MigrateOptions {
     /// Server to copy from: Redis, Valkey, Dragonfly or CrabCache. Of a cluster, any node.
     #[arg(long, value_name = "HOST:PORT")]
     from: String,
@@ -56,7 +56,7 @@ pub(super) struct Options {
     quiet: bool,
 }
 
-impl Options {
+impl MigrateOptions {
     /// The target, as operators' commands name it.
     fn target(&self) -> Target {
         Target { address: self.to.clone(), token_file: self.token_file.clone(), json: true }
@@ -86,7 +86,7 @@ impl From<ClientError> for Failed {
 }
 
 /// Migrates; the exit code is 0 if the target then has all keys that were asked for.
-pub(super) fn run(options: &Options) -> ExitCode {
+pub(super) fn run(options: &MigrateOptions) -> ExitCode {
     let mut tally = Tally::default();
     let ended = copy::all(options, &mut tally);
     if !options.quiet && tally.seen() > 0 {

@@ -1,6 +1,6 @@
 //! Finds the servers that hold the source's keys: itself, or the primaries of its cluster.
 
-use super::{Failed, Options};
+use super::{Failed, MigrateOptions};
 use crate::cli::client::{Answer, Client, ClientError};
 use crate::config::{Secret, Text};
 
@@ -9,7 +9,7 @@ const USER_VARIABLE: &str = "CRABCACHE_FROM_USER";
 const PASSWORD_VARIABLE: &str = "CRABCACHE_FROM_PASSWORD";
 
 /// Connections to all servers that hold keys of the source.
-pub(super) fn connect(options: &Options) -> Result<Vec<Client>, Failed> {
+pub(super) fn connect(options: &MigrateOptions) -> Result<Vec<Client>, Failed> {
     let (user, password) = (user(options), password(options)?);
     let open = |address: &str| -> Result<Client, Failed> {
         let mut client = Client::connect(address)?;
@@ -51,7 +51,7 @@ pub(super) fn forwards(client: &mut Client) -> Result<bool, ClientError> {
     }
 }
 
-fn find(client: &mut Client, options: &Options) -> Result<Vec<String>, Failed> {
+fn find(client: &mut Client, options: &MigrateOptions) -> Result<Vec<String>, Failed> {
     let host = options.from.rsplit_once(':').map_or(options.from.as_str(), |(host, _)| host);
     match client.ask(&[b"CLUSTER", b"SLOTS"]) {
         Ok(slots) => primaries(slots, host).ok_or_else(|| ClientError::Protocol.into()),
@@ -83,11 +83,11 @@ fn primaries(slots: Answer, host: &str) -> Option<Vec<String>> {
     Some(found)
 }
 
-fn user(options: &Options) -> Option<String> {
+fn user(options: &MigrateOptions) -> Option<String> {
     options.from_user.clone().or_else(|| std::env::var(USER_VARIABLE).ok())
 }
 
-fn password(options: &Options) -> Result<Option<Secret>, Failed> {
+fn password(options: &MigrateOptions) -> Result<Option<Secret>, Failed> {
     let Some(path) = &options.from_password_file else {
         return Ok(std::env::var(PASSWORD_VARIABLE).ok().map(Secret::new));
     };

@@ -83,7 +83,7 @@ fn pairs(call: Call<'_>) -> Result<Args<'_>, Cow<'static, str>> {
 }
 
 pub(in crate::command) fn set(call: Call<'_>) -> Parsed<'_> {
-    let mut options = Options::default();
+    let mut options = SetOptions::default();
     let mut i = 3;
     while i < call.args.len() {
         i = options.read_set(call.args, i)?;
@@ -109,7 +109,7 @@ pub(in crate::command) fn msetex(call: Call<'_>) -> Parsed<'_> {
     if call.args.len() - 2 < words {
         return Err("ERR wrong number of key-value pairs".into());
     }
-    let (mut options, mut i) = (Options::default(), words + 2);
+    let (mut options, mut i) = (SetOptions::default(), words + 2);
     while i < call.args.len() {
         i = options.read_set(call.args, i)?;
     }
@@ -126,7 +126,7 @@ pub(in crate::command) fn msetex(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn getex(call: Call<'_>) -> Parsed<'_> {
-    let mut options = Options::default();
+    let mut options = SetOptions::default();
     let mut i = 2;
     while i < call.args.len() {
         i = options.read_getex(call.args, i)?;
@@ -173,7 +173,7 @@ fn plain_set<'a>(value: Value<'a>, expiry: SetExpiry) -> KeyOp<'a> {
 }
 
 /// The options of SET and GETEX.
-struct Options<'a> {
+struct SetOptions<'a> {
     condition: SetCondition,
     get: bool,
     keep: bool,
@@ -182,9 +182,9 @@ struct Options<'a> {
     compare: Option<(Compare, &'a [u8])>,
 }
 
-impl Default for Options<'_> {
+impl Default for SetOptions<'_> {
     fn default() -> Self {
-        Options {
+        SetOptions {
             condition: SetCondition::Always,
             get: false,
             keep: false,
@@ -195,7 +195,7 @@ impl Default for Options<'_> {
     }
 }
 
-impl<'a> Options<'a> {
+impl<'a> SetOptions<'a> {
     /// Parses the SET option at `i` and returns the position of the next one.
     fn read_set(&mut self, args: Args<'a>, i: usize) -> Result<usize, Cow<'static, str>> {
         let word = args.get(i);

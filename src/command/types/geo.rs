@@ -224,7 +224,7 @@ impl<'a> SearchArgs<'a> {
             (shape, metres) = (Some(circle(args.get(i))?), unit(args.get(i + 1))?);
             i += 2;
         }
-        let mut options = Options::default();
+        let mut options = SearchOptions::default();
         while i < args.len() {
             let left = args.len() - i - 1;
             i += match args.get(i).to_ascii_lowercase().as_slice() {
@@ -274,7 +274,7 @@ fn circle(radius: &[u8]) -> Result<Shape, Refused> {
 
 /// The options that all searches have.
 #[derive(Default)]
-struct Options<'a> {
+struct SearchOptions<'a> {
     is_descending: Option<bool>,
     count: Option<usize>,
     any: bool,
@@ -283,7 +283,7 @@ struct Options<'a> {
     store: Option<&'a [u8]>,
 }
 
-impl<'a> Options<'a> {
+impl<'a> SearchOptions<'a> {
     /// Reads the first option, and returns how many words it has.
     fn read(
         &mut self,

@@ -39,7 +39,7 @@ impl Journal {
     /// Records that this node begins an epoch as primary.
     pub(in crate::engine) fn begin_epoch(&mut self, group: Group, epoch: Epoch) {
         let local = self.local(group);
-        (self.groups[local].epoch, self.groups[local].lacks) = (epoch, false);
+        (self.groups[local].epoch, self.groups[local].is_incomplete) = (epoch, false);
         let header = self.next_header(local, Kind::EpochStart);
         if self.mode == Mode::Record {
             self.write(&header, &Bytes::new());
@@ -55,7 +55,7 @@ impl Journal {
         (epoch, seq, time): (Epoch, Seq, GroupTime),
     ) {
         let local = self.local(group);
-        self.groups[local].lacks = false;
+        self.groups[local].is_incomplete = false;
         if self.mode == Mode::Record {
             self.shared.restart(group);
             self.note_touched(local);

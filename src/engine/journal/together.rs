@@ -1,7 +1,7 @@
 //! Changes of several commands that belong together: one record for each group, so that nobody who
 //! has the log can see a part of them.
 
-use super::{Aside, Journal, Scope};
+use super::{Deferred, Journal, Scope};
 use crate::command::effect::Effect;
 use bytes::Bytes;
 use cluster::record::Header;
@@ -22,7 +22,7 @@ pub(in crate::engine) struct Apart {
     value: Bytes,
 }
 
-impl Aside {
+impl Deferred {
     /// Adds an effect behind the others.
     pub(super) fn add(&mut self, effect: &Effect<'_>, scope: Scope<'_>) {
         let from = self.payload.len();
@@ -63,10 +63,10 @@ impl Aside {
 }
 
 impl Journal {
-    /// Keeps all changes until [`Journal::take_aside`] or [`Journal::write_aside`] is called, and
+    /// Keeps all changes until [`Journal::take_deferred`] or [`Journal::write_deferred`] is called, and
     /// makes one record of those of a group.
-    pub(in crate::engine) fn set_aside_together(&mut self) {
-        (self.aside, self.merging) = (Some(Vec::new()), true);
+    pub(in crate::engine) fn defer_together(&mut self) {
+        (self.deferred, self.merging) = (Some(Vec::new()), true);
     }
 
     /// Whether records of different groups must not share a frame.
@@ -75,14 +75,14 @@ impl Journal {
     }
 
     /// Bytes that wait, without large values.
-    pub(in crate::engine) fn aside_bytes(&self) -> usize {
-        self.aside.iter().flatten().map(|record| record.payload.len()).sum()
+    pub(in crate::engine) fn deferred_bytes(&self) -> usize {
+        self.deferred.iter().flatten().map(|record| record.payload.len()).sum()
     }
 
     /// Adds an effect to the record of its group that waits, if there is one. `header` is the one
     /// it would have had.
     pub(super) fn merge(&mut self, header: &Header, effect: &Effect<'_>, scope: Scope<'_>) -> bool {
-        let records = self.aside.iter_mut().flatten();
+        let records = self.deferred.iter_mut().flatten();
         let Some(record) = records.rev().find(|record| record.header.group == header.group) else {
             return false;
         };
@@ -100,12 +100,12 @@ impl Journal {
     }
 
     /// Writes what waits to this shard's log, behind what is there.
-    pub(in crate::engine) fn write_aside(&mut self) {
+    pub(in crate::engine) fn write_deferred(&mut self) {
         self.merging = false;
-        self.aside.take().into_iter().flatten().for_each(|record| self.write_record(record));
+        self.deferred.take().into_iter().flatten().for_each(|record| self.write_record(record));
     }
 
-    pub(super) fn write_record(&mut self, record: Aside) {
+    pub(super) fn write_record(&mut self, record: Deferred) {
         self.push(&record.header, record.bytes());
         let start = self.piece.bytes.len();
         self.piece.bytes.extend_from_slice(&record.payload);

@@ -5,24 +5,24 @@ use super::{Locked, When};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{Args, SetCondition, SetExpiry, Time, Value};
 use crate::engine::store::{Needs, SeveralRoom};
-use crate::engine::{Engine, Full, Landing, ShardGuard, Unserved};
+use crate::engine::{Engine, Full, Reservation, ShardGuard, Unserved};
 use crate::limits::SHARED_VALUE_BYTES_MIN;
 
 /// Under which condition keys are set, and what happens to their deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Those {
+pub(super) struct MsetMode {
     condition: SetCondition,
     expiry: SetExpiry,
 }
 
-impl Those {
+impl MsetMode {
     /// Replaces existing keys.
-    pub(super) const ALL: Those = Those::of(SetCondition::Always, SetExpiry::Clear);
+    pub(super) const ALL: MsetMode = MsetMode::of(SetCondition::Always, SetExpiry::Clear);
     /// If any key exists, sets none.
-    pub(super) const ABSENT: Those = Those::of(SetCondition::IfAbsent, SetExpiry::Clear);
+    pub(super) const ABSENT: MsetMode = MsetMode::of(SetCondition::IfAbsent, SetExpiry::Clear);
 
-    pub(super) const fn of(condition: SetCondition, expiry: SetExpiry) -> Those {
-        Those { condition, expiry }
+    pub(super) const fn of(condition: SetCondition, expiry: SetExpiry) -> MsetMode {
+        MsetMode { condition, expiry }
     }
 }
 
@@ -31,14 +31,14 @@ impl Those {
 pub(super) fn mset(
     engine: &Engine,
     pairs: Args<'_>,
-    those: Those,
+    mode: MsetMode,
     when: When,
 ) -> Result<Result<bool, Full>, Unserved> {
-    let landings = make_room(engine, each(pairs), when.now);
+    let reservations = make_room(engine, each(pairs), when.now);
     let mut locked = Locked::new(engine, pairs.iter().step_by(2), when)?;
-    let done = set(&mut locked, pairs, those);
+    let done = set(&mut locked, pairs, mode);
     drop(locked);
-    drop(landings);
+    drop(reservations);
     Ok(done)
 }
 
@@ -46,14 +46,14 @@ pub(super) fn mset(
 pub(super) fn set(
     locked: &mut Locked<'_, '_>,
     pairs: Args<'_>,
-    those: Those,
+    mode: MsetMode,
 ) -> Result<bool, Full> {
-    let is_wanted = match those.condition {
+    let is_wanted = match mode.condition {
         SetCondition::Always => true,
         SetCondition::IfAbsent => locked.count(|at| at.peek().is_some()) == 0,
         SetCondition::IfPresent => locked.count(|at| at.peek().is_none()) == 0,
     };
-    if is_wanted { set_all(locked, pairs, those.expiry).map(|()| true) } else { Ok(false) }
+    if is_wanted { set_all(locked, pairs, mode.expiry).map(|()| true) } else { Ok(false) }
 }
 
 /// Writes the reply of MSETNX.
@@ -69,7 +69,7 @@ pub(in crate::engine) fn make_room<'e, 'v>(
     engine: &'e Engine,
     pairs: impl Iterator<Item = (&'v [u8], Value<'v>)> + Clone,
     now: Time,
-) -> Vec<Landing<'e>> {
+) -> Vec<Reservation<'e>> {
     if engine.max_memory().is_none() || total(pairs.clone()) < SHARED_VALUE_BYTES_MIN as u64 {
         return Vec::new();
     }

@@ -1,7 +1,7 @@
 //! Prepares a command before its shard is locked: makes space for a large value, and assembles
 //! values that APPEND or SETRANGE create.
 
-use super::Landing;
+use super::Reservation;
 use crate::command::{KeyOp, Stores, Time, Value};
 use crate::engine::execute::{Change, Held, prepared};
 use crate::engine::{Engine, Full, ItemValue, Key, ShardGuard};
@@ -11,8 +11,8 @@ use bytes::Bytes;
 /// Space for the value of a command, reserved until this is dropped.
 #[must_use = "to be dropped when the command is done"]
 pub struct Room<'a> {
-    _landing: Option<Landing<'a>>,
-    _kept: Option<Landing<'a>>,
+    _reservation: Option<Reservation<'a>>,
+    _kept: Option<Reservation<'a>>,
     _pinned: Option<Pinned<'a>>,
 }
 
@@ -64,8 +64,8 @@ impl Engine {
     fn make_room_for_value(&self, coming: Coming<'_>, value: Value<'_>) -> Option<Room<'_>> {
         let bytes = self.extents.value_bytes_of(value.bytes().len());
         let here = if self.is_ours(value) { bytes } else { 0 };
-        let landing = self.reserve(coming.shard, bytes, here, coming.now)?;
-        Some(Room { _landing: Some(landing), _kept: None, _pinned: None })
+        let reservation = self.reserve(coming.shard, bytes, here, coming.now)?;
+        Some(Room { _reservation: Some(reservation), _kept: None, _pinned: None })
     }
 
     /// Makes space for a value that a key will receive from another one, before their shards are
@@ -93,8 +93,8 @@ impl Engine {
             return None;
         }
         let kept = Some(self.keep_in(shard, bytes));
-        let landing = self.reserve(target, bytes, 0, now);
-        Some(Room { _landing: landing, _kept: kept, _pinned: Some(pinned) })
+        let reservation = self.reserve(target, bytes, 0, now);
+        Some(Room { _reservation: reservation, _kept: kept, _pinned: Some(pinned) })
     }
 
     /// Assembles the result of APPEND or SETRANGE if it is long, and makes space for it. Until then
@@ -127,12 +127,12 @@ impl Engine {
         let pinned = self.pin(shard, &mut locked, key);
         drop(locked);
         let new = self.put_together(len, old.as_ref(), change, now);
-        let landing = match new {
+        let reservation = match new {
             Ok(_) => self.reserve(shard, bytes, bytes, now),
             Err(Full) => None,
         };
         prepared::keep(old, change, new);
-        Some(Room { _landing: landing, _kept: None, _pinned: Some(pinned) })
+        Some(Room { _reservation: reservation, _kept: None, _pinned: Some(pinned) })
     }
 
     fn put_together(

@@ -44,18 +44,18 @@ pub(super) fn flush(engine: &Engine, groups: &GroupSet, now: Time) -> Result<(),
         }
         let others = of_shard(engine, shard).filter(|group| !groups.contains(*group));
         if others.map(|group| guard.store().count(group)).sum::<u64>() == 0 {
-            log::set_aside(std::iter::once(&mut guard), now);
+            log::defer(std::iter::once(&mut guard), now);
             guard.store().clear();
-            log::join_aside(std::iter::once(&mut guard));
+            log::join_deferred(std::iter::once(&mut guard));
             continue;
         }
         drop(guard);
         for group in of_shard(engine, shard).filter(|group| groups.contains(*group)) {
             let mut guard = engine.lock(shard);
             Duty::Primary.check(&guard, group)?;
-            log::set_aside(std::iter::once(&mut guard), now);
+            log::defer(std::iter::once(&mut guard), now);
             guard.store().flush_group(group);
-            log::join_aside(std::iter::once(&mut guard));
+            log::join_deferred(std::iter::once(&mut guard));
         }
     }
     Ok(())

@@ -74,7 +74,7 @@ impl Store {
 
     /// Evicts items until a large value of `bytes` fits.
     pub(super) fn make_room_for_big(&mut self, bytes: u64, now: Time) -> Result<(), Full> {
-        if self.limit_bytes == u64::MAX || self.roomy {
+        if self.limit_bytes == u64::MAX || self.unlimited {
             return Ok(());
         }
         if bytes > self.limit_bytes {

@@ -79,7 +79,7 @@ pub struct Store {
     tracking: bool,
     /// The bound is not asked now: room was made for all that is written, or what is written goes
     /// away elsewhere.
-    roomy: bool,
+    unlimited: bool,
     /// Records of a log are carried out: they change what is there, dead or not.
     replaying: bool,
     index: Index,
@@ -140,7 +140,7 @@ impl Store {
             limit_bytes: u64::MAX,
             limit_items: u64::MAX,
             anchor: u64::MAX,
-            roomy: false,
+            unlimited: false,
             replaying: false,
             value_bytes_max: VALUE_BYTES_MAX,
             tracking: false,

@@ -61,7 +61,7 @@ impl Store {
     ) -> Result<bool, Full> {
         self.segments.begin_step();
         let mut changed = false;
-        if is_new && self.len() >= self.limit_items && !self.roomy {
+        if is_new && self.len() >= self.limit_items && !self.unlimited {
             changed |= self.free_items(now)?;
         }
         if self.limit_bytes != u64::MAX {
@@ -140,7 +140,7 @@ impl Store {
     /// [`Store::shrink_step`] do the rest.
     #[cold]
     pub(super) fn free_blocks(&mut self, blocks: u64, now: Time) -> Result<bool, Full> {
-        if self.roomy {
+        if self.unlimited {
             return Ok(false);
         }
         let bytes = blocks * self.arena.block_bytes() as u64;
@@ -272,9 +272,9 @@ impl Store {
 
     /// Calls `write` without checking the limit, to store a value that is removed elsewhere.
     pub(in crate::engine) fn moving_in<T>(&mut self, write: impl FnOnce(&mut Store) -> T) -> T {
-        let roomy = std::mem::replace(&mut self.roomy, true);
+        let unlimited = std::mem::replace(&mut self.unlimited, true);
         let done = write(self);
-        self.roomy = roomy;
+        self.unlimited = unlimited;
         done
     }
 

@@ -159,13 +159,13 @@ impl Store {
             return Ok(SeveralRoom::Changed);
         }
         // The limit is ignored from here on, so that nothing unforeseen interrupts the operation.
-        self.roomy = true;
+        self.unlimited = true;
         Ok(SeveralRoom::Enough)
     }
 
     /// Ends the operation after the items were stored.
     pub(in crate::engine) fn end_all(&mut self) {
-        self.roomy = false;
+        self.unlimited = false;
     }
 
     fn has_room_for_all(&self, needs: &Needs) -> bool {

@@ -6,7 +6,7 @@ use super::keys::{BrokenOff, Values};
 use super::queue::{LOG_FULL, NodeQueue, Ticket, undone, unsent};
 use super::server::{Here, Job, Waits, is_script, put};
 use super::space::Names;
-use super::{NO_ANSWER, NotDone, Outcome, Sight, error};
+use super::{ClusterSnapshot, NO_ANSWER, NotDone, Outcome, error};
 use crate::clock;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::limits::{
@@ -59,7 +59,7 @@ enum Sent {
 }
 
 /// How long something is retried.
-pub(super) struct Patience(u64);
+pub(super) struct RetryDeadline(u64);
 
 const NO_CLUSTER: &str = "CLUSTERDOWN This node does not know its cluster yet";
 const TOO_MUCH: &str = "TRYAGAIN Too much waits for the node that keeps the slot";
@@ -103,8 +103,8 @@ impl Exchange {
     }
 
     /// Sends commands that may be executed twice, until they are done or the time is over.
-    pub(super) async fn settle(&self, unit: Unit<'_>) -> Bytes {
-        let mut patience = Patience::new();
+    pub(super) async fn forward_until_done(&self, unit: Unit<'_>) -> Bytes {
+        let mut patience = RetryDeadline::new();
         loop {
             let outcome = self.round(std::slice::from_ref(&unit)).await.pop();
             match outcome.unwrap_or_else(|| Err(NotDone::failed(NONSENSE))).or_else(harmless) {
@@ -117,13 +117,13 @@ impl Exchange {
 
     /// Waits for a change of the cluster for a while, and returns whether there is time for another
     /// round.
-    pub(super) async fn pause(&self, patience: &mut Patience) -> bool {
+    pub(super) async fn pause(&self, patience: &mut RetryDeadline) -> bool {
         let Some(step) = patience.step() else { return false };
         let _ = timeout(step, self.here.outlook.changed()).await;
         true
     }
 
-    pub(super) fn look(&self) -> Option<Sight> {
+    pub(super) fn look(&self) -> Option<ClusterSnapshot> {
         self.here.outlook.look()
     }
 
@@ -145,7 +145,7 @@ impl Exchange {
         outcomes
     }
 
-    fn send(&self, unit: &Unit<'_>, sight: &Sight) -> Sent {
+    fn send(&self, unit: &Unit<'_>, sight: &ClusterSnapshot) -> Sent {
         let first = unit.groups.iter().next();
         let Some(owner) = first.and_then(|group| sight.topology.owner(group)) else {
             return Sent::Over(Err(NotDone::again(NOT_SERVED)));
@@ -209,8 +209,8 @@ impl Exchange {
                 Err(why) => Err(undone(why)),
             });
         }
-        let settled = self.here.settle(waits).await;
-        if !settled || !wrote.is_empty() && !self.here.outlook.was_leased_since(began) {
+        let durable = self.here.wait_durable(waits).await;
+        if !durable || !wrote.is_empty() && !self.here.outlook.was_leased_since(began) {
             for i in wrote {
                 sent[i] = Sent::Over(Err(NotDone::unknown("this node has lost its lease")));
             }
@@ -250,9 +250,9 @@ impl Exchange {
     }
 }
 
-impl Patience {
-    pub(super) fn new() -> Patience {
-        Patience(clock::monotonic_nanos())
+impl RetryDeadline {
+    pub(super) fn new() -> RetryDeadline {
+        RetryDeadline(clock::monotonic_nanos())
     }
 
     /// Time to wait before the next round; `None` if the time is over. Short at first, because
@@ -357,7 +357,7 @@ impl Exchange {
     /// Executes commands with one group each, until all are answered or the next replies reach
     /// `most` bytes. Returns these replies.
     pub(super) async fn on_groups(&self, course: &mut Course, most: usize) -> Bytes {
-        let mut patience = Patience::new();
+        let mut patience = RetryDeadline::new();
         loop {
             let Course { commands, states, open, .. } = &mut *course;
             let loads = commands.loads(self.look().as_ref(), open);
@@ -383,7 +383,7 @@ impl Exchange {
                 return course.take_ready();
             }
             if more {
-                patience = Patience::new();
+                patience = RetryDeadline::new();
             } else if !self.pause(&mut patience).await {
                 return course.give_up();
             }
@@ -408,7 +408,7 @@ impl Forwarding {
 
     /// Distributes the commands in `open` to nodes. Those on the same group stay together, in
     /// order.
-    fn loads(&self, sight: Option<&Sight>, open: &[usize]) -> Vec<Load<'_>> {
+    fn loads(&self, sight: Option<&ClusterSnapshot>, open: &[usize]) -> Vec<Load<'_>> {
         let owner = |place: usize| sight?.topology.owner(self.group(place)?);
         let first = open.first().and_then(|place| owner(*place));
         if self.requests.len() < FORWARD_CALL_BYTES_MAX

@@ -90,7 +90,7 @@ fn error(text: &str) -> Bytes {
 
 /// The cluster as seen by this node at one time.
 #[derive(Clone, Debug)]
-pub struct Sight {
+pub struct ClusterSnapshot {
     /// This node.
     pub me: NodeId,
     /// Map from groups to nodes.
@@ -111,9 +111,9 @@ pub struct Ran {
 }
 
 /// Provides forwarding with the state of this node.
-pub trait Outlook: Send + Sync + 'static {
+pub trait ClusterAccess: Send + Sync + 'static {
     /// The current state; `None` without a cluster.
-    fn look(&self) -> Option<Sight>;
+    fn look(&self) -> Option<ClusterSnapshot>;
 
     /// Whether this node has had a lease without interruption since this time of
     /// [`monotonic_nanos`](crate::clock::monotonic_nanos).

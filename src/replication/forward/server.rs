@@ -9,7 +9,7 @@
 //! long is copied while a shard is locked.
 
 use super::transaction::Tickets;
-use super::{Outlook, Sight};
+use super::{ClusterAccess, ClusterSnapshot};
 use crate::command::parse::{self, Action, Refusal, Request};
 use crate::command::reply::ReplyWriter;
 use crate::command::{Arg, Args, Command, KeyOp, ScanOp, SpaceOp, Time};
@@ -38,7 +38,7 @@ use tokio::sync::Semaphore;
 pub struct Here {
     pub(super) engine: Arc<Engine>,
     log: Option<Arc<Log>>,
-    pub(super) outlook: Arc<dyn Outlook>,
+    pub(super) outlook: Arc<dyn ClusterAccess>,
     pub(super) spaces: Semaphore,
     pub(super) tickets: Arc<Tickets>,
 }
@@ -65,7 +65,11 @@ pub(super) const NOT_FORWARDED: &str = "ERR This command is not forwarded";
 
 impl Here {
     /// Creates it for this engine and log.
-    pub fn new(engine: Arc<Engine>, log: Option<Arc<Log>>, outlook: Arc<dyn Outlook>) -> Here {
+    pub fn new(
+        engine: Arc<Engine>,
+        log: Option<Arc<Log>>,
+        outlook: Arc<dyn ClusterAccess>,
+    ) -> Here {
         let spaces = Semaphore::new(FORWARD_SPACES_MAX);
         Here { engine, log, outlook, spaces, tickets: Tickets::new() }
     }
@@ -133,9 +137,9 @@ impl Here {
 
     /// Waits for a limited time until replies may be sent, because everything they depend on is on
     /// disk. Returns whether they may.
-    pub(super) async fn settle(&self, mut waits: Waits) -> bool {
+    pub(super) async fn wait_durable(&self, mut waits: Waits) -> bool {
         let Some(log) = self.log.as_deref().filter(|_| !waits.is_empty()) else { return true };
-        let settled = async {
+        let durable = async {
             loop {
                 let round = log.rounds();
                 waits.retain(|&(group, seq)| log.is_gating() && !log.is_durable(group, seq));
@@ -150,7 +154,7 @@ impl Here {
             }
         };
         let longest = Duration::from_millis(FORWARD_CALL_MS_MAX);
-        tokio::time::timeout(longest, settled).await.unwrap_or(false)
+        tokio::time::timeout(longest, durable).await.unwrap_or(false)
     }
 
     /// Waits for a limited time until the log accepts more, and returns whether it does.
@@ -201,7 +205,7 @@ impl Here {
 /// A job being executed.
 pub(super) struct Work<'a> {
     pub(super) here: &'a Here,
-    sight: &'a Sight,
+    sight: &'a ClusterSnapshot,
     pub(super) duty: Duty,
     /// Why reads, and writes, are refused now.
     refused: [Option<String>; 2],
@@ -340,7 +344,7 @@ impl Work<'_> {
 
     /// Whether this node has the required role for the group, as far as it knows.
     pub(super) fn keeps(&self, group: Group) -> Result<(), Unserved> {
-        let Sight { me, topology, .. } = self.sight;
+        let ClusterSnapshot { me, topology, .. } = self.sight;
         let kept = topology.owner(group) == Some(*me)
             || self.duty == Duty::Copy && topology.holders(group).nodes().any(|node| node == *me);
         if kept { Ok(()) } else { Err(Unserved(group)) }
@@ -450,8 +454,8 @@ impl Here {
         if let Some(time) = self.outlook.slowed().filter(|_| wrote) {
             time.await;
         }
-        let settled = self.settle(waits).await;
-        (settled && (!wrote || self.outlook.was_leased_since(began))).then(|| out.into())
+        let durable = self.wait_durable(waits).await;
+        (durable && (!wrote || self.outlook.was_leased_since(began))).then(|| out.into())
     }
 
     /// Runs a script, or a transaction with scripts. Otherwise like [`Here::execute`].

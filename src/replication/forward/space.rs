@@ -2,9 +2,9 @@
 //! groups in order, wherever they are. KEYS collects the names in steps, as SCAN does, because its
 //! reply begins with their number.
 
-use super::client::{Exchange, NONSENSE, Patience, Unit, harmless};
+use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
 use super::keys::sum;
-use super::{Sight, error};
+use super::{ClusterSnapshot, error};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
@@ -37,7 +37,7 @@ impl Exchange {
     /// Replies of all primaries, each for its own groups, or an error if there is one.
     async fn everywhere(&self, command: &Forwarding) -> Result<Vec<Bytes>, Bytes> {
         let (mut left, mut replies) = (Group::all().collect::<GroupSet>(), Vec::new());
-        let mut patience = Patience::new();
+        let mut patience = RetryDeadline::new();
         loop {
             let owned = self.look().map(|sight| by_owner(&sight, &left)).unwrap_or_default();
             let units: Vec<Unit<'_>> = owned.into_iter().map(|(_, g)| unit(command, g)).collect();
@@ -93,7 +93,7 @@ impl Exchange {
         request: Vec<u8>,
         group: Group,
     ) -> (Bytes, Group) {
-        let mut patience = Patience::new();
+        let mut patience = RetryDeadline::new();
         loop {
             let groups = self.look().map(|sight| run_from(&sight, group)).unwrap_or_default();
             let last = groups.iter().last().unwrap_or(group);
@@ -120,7 +120,7 @@ impl Exchange {
         }
         let mut answer = error(NOT_SERVED);
         for (_, groups) in owned {
-            answer = self.settle(unit(command, groups)).await;
+            answer = self.forward_until_done(unit(command, groups)).await;
             if number(&answer, 0, b'$').is_some_and(|(len, _)| len >= 0) {
                 return answer;
             }
@@ -142,7 +142,7 @@ fn unit(command: &Forwarding, groups: GroupSet) -> Unit<'_> {
 }
 
 /// The groups that have a primary, by primary.
-fn by_owner(sight: &Sight, groups: &GroupSet) -> Vec<(NodeId, GroupSet)> {
+fn by_owner(sight: &ClusterSnapshot, groups: &GroupSet) -> Vec<(NodeId, GroupSet)> {
     let mut owned: BTreeMap<NodeId, GroupSet> = BTreeMap::new();
     for group in groups.iter() {
         if let Some(owner) = sight.topology.owner(group) {
@@ -153,7 +153,7 @@ fn by_owner(sight: &Sight, groups: &GroupSet) -> Vec<(NodeId, GroupSet)> {
 }
 
 /// This group and the following ones, up to the last with the same primary.
-fn run_from(sight: &Sight, first: Group) -> GroupSet {
+fn run_from(sight: &ClusterSnapshot, first: Group) -> GroupSet {
     let owner = sight.topology.owner(first);
     let behind = (first.number()..).map_while(Group::new);
     behind.take_while(|group| sight.topology.owner(*group) == owner).collect()

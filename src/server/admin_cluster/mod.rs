@@ -52,8 +52,8 @@ impl Server {
             }
         };
         match self.do_asked(admin.as_ref(), &asked) {
-            Ok(Done::Now(text)) => out.bulk(text.as_bytes()),
-            Ok(Done::Later(text)) => {
+            Ok(Completed::Now(text)) => out.bulk(text.as_bytes()),
+            Ok(Completed::Later(text)) => {
                 let version = session.version;
                 session.answer_later(async move {
                     let text = text.await;
@@ -61,7 +61,7 @@ impl Server {
                 });
                 return Some(Pause::Reply);
             }
-            Ok(Done::Ordered(order)) => {
+            Ok(Completed::Ordered(order)) => {
                 let (shared, version) = (self.shared.clone(), session.version);
                 session.answer_later(async move {
                     let answer = order.carried_out(&shared, &asked).await;
@@ -77,7 +77,7 @@ impl Server {
         None
     }
 
-    fn do_asked(&self, admin: &dyn ClusterAdmin, asked: &Asked) -> Result<Done, String> {
+    fn do_asked(&self, admin: &dyn ClusterAdmin, asked: &Asked) -> Result<Completed, String> {
         if let Asked::Form { without } = asked {
             if admin.published().state.is_formed() {
                 return Err(
@@ -86,19 +86,19 @@ impl Server {
             }
             admin.form_without(without.clone()).map_err(|error| format!("ERR {error}"))?;
             let told = format!("no longer waiting for {}", without.join(", "));
-            return Ok(Done::Now(message(true, &told, 0)));
+            return Ok(Completed::Now(message(true, &told, 0)));
         }
         let seen = self.seen_cluster(admin);
         let Seen { published, up, .. } = &seen;
         match asked {
-            Asked::Status => return Ok(Done::Later(Box::pin(self.status(seen)))),
+            Asked::Status => return Ok(Completed::Later(Box::pin(self.status(seen)))),
             _ if !published.state.is_formed() => {
                 let reason = published.trouble.as_deref().unwrap_or("the cluster is being formed");
                 return Err(format!("ERR there is no cluster yet: {reason}"));
             }
-            Asked::Plan => return Ok(Done::Now(plan::json(&published.state, up))),
+            Asked::Plan => return Ok(Completed::Now(plan::json(&published.state, up))),
             Asked::Settings(pairs) if pairs.is_empty() => {
-                return Ok(Done::Now(settings::json(&published.state)));
+                return Ok(Completed::Now(settings::json(&published.state)));
             }
             Asked::Settings(_)
             | Asked::Node { .. }
@@ -138,7 +138,7 @@ fn up(shared: &Shared, published: &Published) -> BTreeSet<NodeId> {
 }
 
 /// The result of a request.
-enum Done {
+enum Completed {
     /// A reply that is available now.
     Now(String),
     /// A reply that waits for other nodes.
@@ -165,14 +165,14 @@ impl Order {
         asked: &Asked,
         state: &ControlState,
         up: &BTreeSet<NodeId>,
-    ) -> Result<Done, String> {
+    ) -> Result<Completed, String> {
         let (command, told, left) = match changes::change(asked, state, up)? {
-            Change::Nothing(told) => return Ok(Done::Now(message(false, &told, 0))),
+            Change::Nothing(told) => return Ok(Completed::Now(message(false, &told, 0))),
             Change::Order(command, told) => (command, told, 0),
             Change::Part(command, told, left) => (command, told, left),
         };
         let outcome = admin.propose(*command);
-        Ok(Done::Ordered(Order { outcome, revision: state.revision, told, left }))
+        Ok(Completed::Ordered(Order { outcome, revision: state.revision, told, left }))
     }
 
     /// Waits for the result. This node may not have heard of the last change yet, which may have
@@ -187,9 +187,9 @@ impl Order {
             let Some(admin) = admin else { return outcome_of(outcome, &self.told, self.left) };
             let published = newer(admin.as_ref(), self.revision).await;
             match Order::of(admin.as_ref(), asked, &published.state, &up(shared, &published))? {
-                Done::Now(text) => return Ok(text),
-                Done::Later(text) => return Ok(text.await),
-                Done::Ordered(order) => self = order,
+                Completed::Now(text) => return Ok(text),
+                Completed::Later(text) => return Ok(text.await),
+                Completed::Ordered(order) => self = order,
             }
         }
         Err(format!("ERR {}", changes::explain(Rejection::Revision)))

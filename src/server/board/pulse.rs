@@ -10,7 +10,7 @@ use crate::config::{Config, machine};
 use crate::limits::board::{DISK_RATE_NANOS, EVENTS_MAX};
 use crate::limits::{MAX_MEMORY_BYTES_MIN, WORKER_STALL_MS_MAX, board};
 use crate::metrics::{Distribution, NodeFacts, Process, PulseTotals, shard_stats};
-use crate::vitals::{ClusterFacts, Disk, Finding, Pressure, Pulse, Series, Signs, Totals};
+use crate::vitals::{CgroupMemory, ClusterFacts, Disk, Finding, Pulse, Series, Signs, Totals};
 use std::path::PathBuf;
 
 /// Error codes of commands that a node could not serve.
@@ -23,7 +23,7 @@ pub(super) struct Counted {
     totals: Totals,
     traffic: PulseTotals,
     syncs: Distribution,
-    around: Around,
+    around: SystemReadings,
     /// Number of looks.
     looks: u64,
     /// Number of items.
@@ -32,7 +32,7 @@ pub(super) struct Counted {
 
 /// What the system says about the process, its disk and its control group.
 #[derive(Clone, Copy, Debug, Default)]
-struct Around {
+struct SystemReadings {
     process: Process,
     disk: Option<Disk>,
     /// Free space of the disk at an earlier time, in monotonic nanoseconds.
@@ -40,25 +40,29 @@ struct Around {
 }
 
 /// Where the data is, and the size of a file of the log.
-struct Place {
+struct DataFolder {
     folder: PathBuf,
     file_bytes: u64,
 }
 
-impl Place {
-    fn of(config: &Config) -> Place {
-        Place { folder: config.data.dir.clone(), file_bytes: config.wal.segment_bytes }
+impl DataFolder {
+    fn of(config: &Config) -> DataFolder {
+        DataFolder { folder: config.data.dir.clone(), file_bytes: config.wal.segment_bytes }
     }
 }
 
-impl Around {
-    fn now(place: &Place, facts: &NodeFacts, before: Option<&Around>) -> Around {
+impl SystemReadings {
+    fn now(
+        place: &DataFolder,
+        facts: &NodeFacts,
+        before: Option<&SystemReadings>,
+    ) -> SystemReadings {
         let has_disk = !place.folder.as_os_str().is_empty();
         let disk = has_disk.then(|| machine::disk_bytes(&place.folder)).flatten();
         let now = clock::monotonic_nanos();
         let (nanos, free_before) = before.map_or((now, 0), |before| before.free_before);
         let is_old = free_before == 0 || now - nanos > DISK_RATE_NANOS;
-        Around {
+        SystemReadings {
             process: Process::now(),
             disk: disk.map(|(free_bytes, total_bytes)| Disk {
                 free_bytes,
@@ -75,9 +79,9 @@ impl Around {
 }
 
 /// The fullest control group of this process.
-fn pressure() -> Option<Pressure> {
+fn cgroup() -> Option<CgroupMemory> {
     let machine::GroupMemory { used_bytes, max_bytes, stall_percent } = machine::group_memory()?;
-    Some(Pressure { used_bytes, max_bytes, stall_percent })
+    Some(CgroupMemory { used_bytes, max_bytes, stall_percent })
 }
 
 /// Seconds until a disk is full that had so much space free before and has less now.
@@ -93,12 +97,12 @@ impl Server {
         let counted = self.shared.metrics.pulse();
         let shards = shard_stats(&self.shared.engine);
         let seen = self.seen();
-        let place = Place::of(&self.current.lock().config);
-        let pressure = pressure();
+        let place = DataFolder::of(&self.current.lock().config);
+        let cgroup = cgroup();
         let sum = |number: fn(&crate::engine::StoreStats) -> u64| -> u64 {
             shards.iter().map(number).sum()
         };
-        let lowered_bytes = self.limit_data(pressure, sum(|shard| shard.used_bytes));
+        let lowered_bytes = self.limit_data(cgroup, sum(|shard| shard.used_bytes));
         let mut inner = self.board.inner.lock();
         let before = inner.counted.take();
         let looks = before.as_ref().map_or(0, |before| before.looks + 1);
@@ -107,7 +111,7 @@ impl Server {
             Some(before) if !looks.is_multiple_of(board::PULSES_PER_POINT as u64) => before.around,
             _ => {
                 self.shared.hot.glance(facts.monotonic_nanos);
-                Around::now(&place, &facts, before.as_ref().map(|before| &before.around))
+                SystemReadings::now(&place, &facts, before.as_ref().map(|before| &before.around))
             }
         };
         let process = around.process;
@@ -136,7 +140,7 @@ impl Server {
             clients: counted.connections,
             files: (process.open_files, process.open_files_max),
             disk: around.disk,
-            pressure,
+            cgroup,
             lowered_bytes,
         };
         let own = signs.findings();
@@ -150,14 +154,14 @@ impl Server {
 
     /// Lowers the memory limit of the data while the control group is nearly full, and returns it
     /// if it is lower than that of the settings.
-    fn limit_data(&self, pressure: Option<Pressure>, used_bytes: u64) -> Option<u64> {
+    fn limit_data(&self, cgroup: Option<CgroupMemory>, used_bytes: u64) -> Option<u64> {
         let (current, engine) = (self.current.lock(), &self.shared.engine);
         let memory = &current.config.memory;
         let max_bytes = memory.max_bytes().filter(|bytes| *bytes >= MAX_MEMORY_BYTES_MIN)?;
         let least_bytes = engine.max_memory_min();
         let mut limit = self.board.data_limit.lock();
         let was_lower = limit.lowered_bytes().is_some();
-        limit.look(pressure, used_bytes, max_bytes);
+        limit.look(cgroup, used_bytes, max_bytes);
         let lowered_bytes = limit.lowered_bytes().map(|bytes| bytes.max(least_bytes));
         let lowered_bytes = lowered_bytes.filter(|bytes| *bytes < max_bytes);
         // CONFIG SET may have raised it meanwhile.

@@ -62,19 +62,19 @@ impl Server {
         let wait = Wait::new(&self.shared, wrote, wanted, until_nanos);
         if wait.is_taken() {
             // The error is returned once, for the writes up to now.
-            session.settled();
+            session.forget_writes();
             out.error(TAKEN);
             return None;
         }
         match wait.look().filter(|(_, gone)| wait.elsewhere.is_empty() && gone.is_empty()) {
             Some((copies, _)) => {
                 if copies >= wanted {
-                    session.settled();
+                    session.forget_writes();
                 }
                 out.integer(i64::from(copies));
             }
             None => {
-                let answer = wait.answer(session.version, session.settles());
+                let answer = wait.answer(session.version, session.forget_writes_later());
                 session.answer_while_there(answer);
                 return Some(Pause::Reply);
             }
@@ -156,14 +156,18 @@ impl Wait {
     }
 
     /// Waits and returns the reply. Calls `settled` if no other WAIT needs to cover these writes.
-    async fn answer(self, version: crate::resp::Version, settled: impl FnOnce()) -> bytes::Bytes {
+    async fn answer(
+        self,
+        version: crate::resp::Version,
+        forget_writes: impl FnOnce(),
+    ) -> bytes::Bytes {
         let ((here, gone), there) = tokio::join!(self.here(), self.there(&self.elsewhere));
         // Their new primaries must answer for groups that left during the wait.
         let gone = self.there(&gone).await;
         let copies = here.min(there).min(gone);
         let is_taken = self.is_taken();
         if is_taken || copies >= self.wanted {
-            settled();
+            forget_writes();
         }
         encoded(version, |out| match is_taken {
             true => out.error(TAKEN),

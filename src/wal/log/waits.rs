@@ -15,23 +15,23 @@ impl Log {
     ///
     /// # Errors
     /// When the node is ending.
-    pub fn settle(&self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
-        self.settle_until(groups, u64::MAX)
+    pub fn wait_durable(&self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
+        self.wait_durable_until(groups, u64::MAX)
     }
 
-    /// Like [`Log::settle`], but at most until this time of [`clock::monotonic_nanos`].
-    pub(super) fn settle_until(
+    /// Like [`Log::wait_durable`], but at most until this time of [`clock::monotonic_nanos`].
+    pub(super) fn wait_durable_until(
         &self,
         groups: &[(Group, Epoch, Seq)],
         until_nanos: u64,
     ) -> io::Result<()> {
         let mut state = self.state.lock();
-        let is_settled = |group, seq| self.is_durable(group, seq) || self.is_gone(group, seq);
-        while !groups.iter().all(|&(group, _, seq)| is_settled(group, seq)) {
+        let is_done = |group, seq| self.is_durable(group, seq) || self.is_gone(group, seq);
+        while !groups.iter().all(|&(group, _, seq)| is_done(group, seq)) {
             if let LogState::GivenUp(_) = &*state {
                 return Ok(());
             }
-            if self.ended.load(Ordering::Acquire) || self.unsettled.load(Ordering::Acquire) {
+            if self.ended.load(Ordering::Acquire) || self.waits_cancelled.load(Ordering::Acquire) {
                 return Err(io::Error::other("the node is ending"));
             }
             if clock::monotonic_nanos() >= until_nanos {
@@ -39,7 +39,7 @@ impl Log {
             }
             self.asked.store(true, Ordering::Release);
             self.bell.ring();
-            self.settled.wait_for(&mut state, Duration::from_millis(limits::WAL_IDLE_MS));
+            self.became_durable.wait_for(&mut state, Duration::from_millis(limits::WAL_IDLE_MS));
         }
         Ok(())
     }
@@ -57,7 +57,7 @@ impl Log {
     /// an earlier record that is on disk. Without a cluster, logs never restart, and this takes no
     /// lock.
     pub fn is_gone(&self, group: Group, seq: Seq) -> bool {
-        if !self.engine.log_began_anew(group) {
+        if !self.engine.log_has_restarted(group) {
             return false;
         }
         // Check in this order, so that a restart in between is noticed.

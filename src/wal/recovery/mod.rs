@@ -1,5 +1,5 @@
 //! Recovery: examines snapshots and log, then applies them in parallel, each group on one thread.
-//! Reads only; before writing continues, call [`Outcome::settle`]. Knows no engine: a [`Target`]
+//! Reads only; before writing continues, call [`Outcome::cut_tails`]. Knows no engine: a [`Target`]
 //! receives the records.
 
 pub mod damage;
@@ -14,7 +14,7 @@ pub mod stream;
 mod survey;
 
 pub use damage::{Corrupt, Cut, Damage, RecoveryError, Why};
-pub use order::Standing;
+pub use order::Recovered;
 pub use outcome::{FileFacts, Outcome};
 
 use crate::limits::RECOVERY_THREADS_MAX;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How far a group has been recovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct Recovered {
     /// Epoch of its last record.
     pub epoch: Epoch,
     /// Its last record.
@@ -64,7 +64,7 @@ pub struct Broken<P> {
 
 #[derive(Clone, Copy, Debug)]
 struct State<P> {
-    standing: Standing,
+    standing: Recovered,
     broken: Option<(Break, P)>,
     /// Number of damaged places that are known to have contained nothing of the group.
     confirmed: u32,
@@ -85,7 +85,7 @@ pub struct Order<P> {
     refused: u64,
 }
 
-enum Turn {
+enum Readiness {
     Now,
     Covered,
     Later,
@@ -94,7 +94,7 @@ enum Turn {
 
 impl<P: Copy> Order<P> {
     /// Starts where the snapshots end. At most `waiting_max` frames may wait.
-    pub fn new(start: impl Fn(Group) -> Standing, waiting_max: usize) -> Order<P> {
+    pub fn new(start: impl Fn(Group) -> Recovered, waiting_max: usize) -> Order<P> {
         let begin = |group| State { standing: start(group), broken: None, confirmed: 0 };
         Order {
             groups: Group::all().map(begin).collect(),
@@ -112,12 +112,12 @@ impl<P: Copy> Order<P> {
     /// Offers the frame at `place`. `marks` receives one entry per record: whether to apply it.
     pub fn offer(&mut self, place: P, records: &[Offered], marks: &mut Vec<bool>) -> Verdict {
         match self.try_frame(records, marks) {
-            Turn::Now | Turn::Covered => Verdict::Apply,
-            Turn::Never(why) => {
+            Readiness::Now | Readiness::Covered => Verdict::Apply,
+            Readiness::Never(why) => {
                 self.refuse(place, records, why);
                 Verdict::Refuse
             }
-            Turn::Later => {
+            Readiness::Later => {
                 self.hold(place, records);
                 Verdict::Wait
             }
@@ -131,9 +131,9 @@ impl<P: Copy> Order<P> {
             let Some((place, records)) = self.waiting.remove(&id) else { continue };
             self.unlink(id, &records);
             match self.try_frame(&records, marks) {
-                Turn::Now | Turn::Covered => return Some(place),
-                Turn::Never(why) => self.refuse(place, &records, why),
-                Turn::Later => {
+                Readiness::Now | Readiness::Covered => return Some(place),
+                Readiness::Never(why) => self.refuse(place, &records, why),
+                Readiness::Later => {
                     self.link(id, &records);
                     self.waiting.insert(id, (place, records));
                 }
@@ -153,7 +153,7 @@ impl<P: Copy> Order<P> {
     }
 
     /// How far `group` has been recovered.
-    pub fn standing(&self, group: Group) -> Standing {
+    pub fn standing(&self, group: Group) -> Recovered {
         self.groups[usize::from(group.number())].standing
     }
 
@@ -187,16 +187,16 @@ impl<P: Copy> Order<P> {
     }
 
     /// Accepts the whole frame, or changes nothing.
-    fn try_frame(&mut self, records: &[Offered], marks: &mut Vec<bool>) -> Turn {
+    fn try_frame(&mut self, records: &[Offered], marks: &mut Vec<bool>) -> Readiness {
         marks.clear();
         let mut undo = Vec::new();
         for offered in records {
             let at = usize::from(offered.header.group.number());
             let before = self.groups[at];
-            let turn = if offered.dead { Turn::Covered } else { self.take(&offered.header) };
+            let turn = if offered.dead { Readiness::Covered } else { self.take(&offered.header) };
             match turn {
-                Turn::Now | Turn::Covered => marks.push(matches!(turn, Turn::Now)),
-                Turn::Later | Turn::Never(_) => {
+                Readiness::Now | Readiness::Covered => marks.push(matches!(turn, Readiness::Now)),
+                Readiness::Later | Readiness::Never(_) => {
                     undo.into_iter().rev().for_each(|(at, state)| self.groups[at] = state);
                     return self.worst(records, turn);
                 }
@@ -208,14 +208,18 @@ impl<P: Copy> Order<P> {
         for (offered, _) in records.iter().zip(&*marks).filter(|(_, mark)| **mark) {
             self.wake(offered.header.group, offered.header.seq.next());
         }
-        Turn::Now
+        Readiness::Now
     }
 
     /// Refuses a frame at once that would have to wait, if a later group in it is broken.
-    fn worst(&self, records: &[Offered], turn: Turn) -> Turn {
+    fn worst(&self, records: &[Offered], turn: Readiness) -> Readiness {
         let broken = |o: &&Offered| self.counts(o) && self.is_broken(o.header.group);
         let found = records.iter().find(broken);
-        if found.is_some() && matches!(turn, Turn::Later) { Turn::Never(Break::Gap) } else { turn }
+        if found.is_some() && matches!(turn, Readiness::Later) {
+            Readiness::Never(Break::Gap)
+        } else {
+            turn
+        }
     }
 
     /// Whether a record is neither revoked nor covered.
@@ -227,7 +231,7 @@ impl<P: Copy> Order<P> {
         !offered.dead && !covered && is_kept
     }
 
-    fn take(&mut self, header: &Header) -> Turn {
+    fn take(&mut self, header: &Header) -> Readiness {
         let armed = self.armed;
         let state = &mut self.groups[usize::from(header.group.number())];
         let standing = &mut state.standing;
@@ -236,32 +240,32 @@ impl<P: Copy> Order<P> {
             Meaning::Base => {
                 return match (header.epoch.cmp(&standing.epoch), header.seq <= standing.seq) {
                     (std::cmp::Ordering::Less, _) | (std::cmp::Ordering::Equal, true) => {
-                        Turn::Covered
+                        Readiness::Covered
                     }
-                    (std::cmp::Ordering::Greater, _) => Turn::Never(Break::Base),
-                    (std::cmp::Ordering::Equal, false) => Turn::Later,
+                    (std::cmp::Ordering::Greater, _) => Readiness::Never(Break::Base),
+                    (std::cmp::Ordering::Equal, false) => Readiness::Later,
                 };
             }
-            Meaning::Forget | Meaning::Note => return Turn::Covered,
+            Meaning::Forget | Meaning::Note => return Readiness::Covered,
         }
         if header.epoch < standing.epoch {
-            return Turn::Covered;
+            return Readiness::Covered;
         }
         if header.seq <= standing.seq {
             state.confirmed = armed;
-            return Turn::Covered;
+            return Readiness::Covered;
         }
         if state.broken.is_some() {
-            return Turn::Never(Break::Gap);
+            return Readiness::Never(Break::Gap);
         }
         if header.seq != standing.seq.next() {
-            return Turn::Later;
+            return Readiness::Later;
         }
         state.confirmed = armed;
         standing.epoch = header.epoch;
         standing.seq = header.seq;
         standing.time = standing.time.max(header.time);
-        Turn::Now
+        Readiness::Now
     }
 
     fn hold(&mut self, place: P, records: &[Offered]) {

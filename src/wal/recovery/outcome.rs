@@ -2,9 +2,9 @@
 
 use super::damage::{self, Corrupt, Cut, Damage, Why};
 use super::header::HEADER_BYTES;
-use super::order::{Break, Broken, Standing};
+use super::order::{Break, Broken, Recovered};
 use super::plan::Plan;
-use super::replay::{Place, Replayed};
+use super::replay::{FramePosition, Replayed};
 use super::survey::{self, FileSurvey};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::slot::Group;
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// How far each group was recovered, without empty ones.
-    pub groups: Vec<(Group, Standing)>,
+    pub groups: Vec<(Group, Recovered)>,
     /// Number of log records applied.
     pub applied: u64,
     /// Number of log records that were covered by snapshots or revoked.
@@ -47,7 +47,7 @@ pub struct Outcome {
     pub snapshots: Vec<FileFacts>,
     /// First segment needed by the snapshots; 0 if unknown.
     pub log_from: u64,
-    /// Next free segment number, after [`Outcome::settle`] was called.
+    /// Next free segment number, after [`Outcome::cut_tails`] was called.
     pub segment_next: u64,
     /// Next free snapshot number.
     pub snapshot_next: u64,
@@ -77,7 +77,7 @@ impl Outcome {
     ///
     /// # Errors
     /// When a file cannot be changed; nothing may be logged then.
-    pub fn settle(&self) -> io::Result<()> {
+    pub fn cut_tails(&self) -> io::Result<()> {
         self.cut.as_ref().map_or(Ok(()), damage::cut_tail)?;
         damage::remove_blank(&self.blank)
     }
@@ -108,7 +108,7 @@ impl Outcome {
         for group in Group::all() {
             let bad = corrupt.get(&group).and_then(|(_, standing)| *standing);
             let standing = bad.unwrap_or_else(|| first.order.standing(group));
-            if standing != Standing::default() {
+            if standing != Recovered::default() {
                 out.groups.push((group, standing));
                 out.time = out.time.max(standing.time);
             }
@@ -123,7 +123,7 @@ impl Outcome {
         &mut self,
         plan: &Plan,
         first: &Replayed,
-        broken: &Broken<Place>,
+        broken: &Broken<FramePosition>,
         corrupt: &mut Corrupts,
     ) {
         let standing = first.order.standing(broken.group);
@@ -176,7 +176,7 @@ impl Outcome {
     }
 }
 
-type Corrupts = BTreeMap<Group, ((Why, PathBuf, u64), Option<Standing>)>;
+type Corrupts = BTreeMap<Group, ((Why, PathBuf, u64), Option<Recovered>)>;
 
 fn base_in(file: &FileSurvey, group: Group) -> Option<&Header> {
     let bases = file.controls.iter().map(|(_, header)| header);

@@ -1,7 +1,7 @@
 //! Determines the starting point of recovery: the newest complete snapshot of each group, and the
 //! log records that later ones revoked.
 
-use super::order::Standing;
+use super::order::Recovered;
 use super::survey::{FileSurvey, Spot};
 use cluster::record::{Header, Kind};
 use cluster::slot::{GROUPS, Group};
@@ -13,13 +13,13 @@ pub(super) struct Plan {
     pub(super) snapshots: Vec<FileSurvey>,
     starts: Vec<Option<Start>>,
     /// For each group, the `Base`, `Truncate` and `Drop` records of the log with their positions.
-    controls: Vec<Vec<(Place, Header)>>,
+    controls: Vec<Vec<(RecordPosition, Header)>>,
     /// For each group, whether its log continues from a copy that no snapshot contains.
     unsaved: Vec<bool>,
 }
 
 /// Position of a record in the log: the file, and the place in it.
-type Place = (usize, Spot);
+type RecordPosition = (usize, Spot);
 
 #[derive(Clone, Copy, Debug)]
 struct Start {
@@ -38,7 +38,8 @@ impl Plan {
                 plan.controls[number(header.group)].push(((i, *at), *header));
             }
         }
-        let begun: Vec<Option<(Place, Header)>> = Group::all().map(|g| plan.begun(g)).collect();
+        let begun: Vec<Option<(RecordPosition, Header)>> =
+            Group::all().map(|g| plan.begun(g)).collect();
         for (file, survey) in plan.snapshots.iter().enumerate().filter(|(_, s)| s.is_whole()) {
             for (_, base) in survey.controls.iter().filter(|(_, h)| h.kind == Kind::Base) {
                 let at = number(base.group);
@@ -61,7 +62,7 @@ impl Plan {
     }
 
     /// The copy from which the log of `group` continues, unless it was revoked.
-    fn begun(&self, group: Group) -> Option<(Place, Header)> {
+    fn begun(&self, group: Group) -> Option<(RecordPosition, Header)> {
         let mut controls = self.controls[number(group)].iter().rev();
         let &(place, base) = controls.find(|(_, control)| control.kind == Kind::Base)?;
         (!self.is_taken_back(&base, place)).then_some((place, base))
@@ -74,8 +75,8 @@ impl Plan {
     }
 
     /// How far the snapshot of `group` reaches.
-    pub(super) fn start(&self, group: Group) -> Standing {
-        self.starts[number(group)].map_or_else(Standing::default, |start| Standing {
+    pub(super) fn start(&self, group: Group) -> Recovered {
+        self.starts[number(group)].map_or_else(Recovered::default, |start| Recovered {
             epoch: start.base.epoch,
             seq: start.base.seq,
             time: start.base.time,
@@ -98,11 +99,11 @@ impl Plan {
     }
 
     /// Whether the record at `place` was revoked later, or belongs to a group that does not count.
-    pub(super) fn is_dead(&self, header: &Header, place: Place) -> bool {
+    pub(super) fn is_dead(&self, header: &Header, place: RecordPosition) -> bool {
         self.unsaved[number(header.group)] || self.is_taken_back(header, place)
     }
 
-    fn is_taken_back(&self, header: &Header, place: Place) -> bool {
+    fn is_taken_back(&self, header: &Header, place: RecordPosition) -> bool {
         let later = self.controls[number(header.group)].iter().filter(|(at, _)| *at > place);
         later.into_iter().any(|(_, control)| control.revokes(header))
     }

@@ -4,7 +4,7 @@ use super::damage::{self, Cut, RecoveryError};
 use super::header::{self, FileHeader, HEADER_BYTES, Sort};
 use super::stream::FrameStream;
 use super::survey::{self, FileSurvey, Piece};
-use super::{BadPayload, Outcome, Standing, Target};
+use super::{BadPayload, Outcome, Recovered, Target};
 use crate::clock;
 use crate::command::effect::Effect;
 use cluster::record::frame::FrameWriter;
@@ -158,7 +158,7 @@ fn write_truncates(path: &Path, found: &Outcome) -> std::io::Result<()> {
     let mut frame = FrameWriter::begin(&mut bytes, salt);
     for corrupt in &found.corrupt {
         let standing = found.groups.iter().find(|(group, _)| *group == corrupt.group);
-        let Standing { epoch, seq, time } = standing.map_or_else(Standing::default, |(_, s)| *s);
+        let Recovered { epoch, seq, time } = standing.map_or_else(Recovered::default, |(_, s)| *s);
         let header = Header { kind: Kind::Truncate, group: corrupt.group, epoch, seq, time };
         // A thousand short records always fit.
         let _ = frame.push(header, &[]);

@@ -1,7 +1,7 @@
 //! Applies snapshots and log. Each thread reads all files and orders all records, but applies only
 //! those of its own groups, so that the threads need no synchronisation.
 
-use super::order::{Broken, Offered, Order, Standing, Verdict};
+use super::order::{Broken, Offered, Order, Recovered, Verdict};
 use super::plan::Plan;
 use super::stream::FrameStream;
 use super::survey::{FileSurvey, Piece};
@@ -14,7 +14,7 @@ use std::fs::File;
 
 /// Position of a frame in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct FramePosition {
     pub(super) file: usize,
     pub(super) offset: u64,
     bytes: u64,
@@ -24,7 +24,7 @@ pub(super) struct Place {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bad {
     /// The group's state before this record.
-    pub(super) standing: Standing,
+    pub(super) standing: Recovered,
     pub(super) in_snapshot: bool,
     pub(super) file: usize,
     pub(super) offset: u64,
@@ -32,8 +32,8 @@ pub(super) struct Bad {
 
 /// The result of one thread.
 pub(super) struct Replayed {
-    pub(super) order: Order<Place>,
-    pub(super) broken: Vec<Broken<Place>>,
+    pub(super) order: Order<FramePosition>,
+    pub(super) broken: Vec<Broken<FramePosition>>,
     pub(super) bad: Vec<(Group, Bad)>,
     pub(super) applied: u64,
     pub(super) skipped: u64,
@@ -56,7 +56,7 @@ struct Replay<'a> {
     plan: &'a Plan,
     share: Share,
     target: &'a dyn Target,
-    order: Order<Place>,
+    order: Order<FramePosition>,
     bad: Vec<Option<Bad>>,
     offered: Vec<Offered>,
     marks: Vec<bool>,
@@ -87,7 +87,7 @@ pub(super) fn replay(
         replay.file(i, file, seen)?;
     }
     let broken = replay.order.finish();
-    replay.settle();
+    replay.report_positions();
     let mine = replay.bad.iter().enumerate();
     let bad = mine.filter_map(|(i, bad)| Some((Group::new(i as u16)?, (*bad)?))).collect();
     let Replay { order, applied, skipped, .. } = replay;
@@ -109,7 +109,7 @@ impl Replay<'_> {
         }
         let bad = &mut self.bad[usize::from(header.group.number())];
         if bad.is_none() && self.target.apply(header.group, record.payload, header.time).is_err() {
-            let standing = Standing::default();
+            let standing = Recovered::default();
             *bad = Some(Bad { standing, in_snapshot: true, file, offset });
         }
     }
@@ -131,7 +131,7 @@ impl Replay<'_> {
                 self.order.damage();
                 passed += 1;
             }
-            let place = Place { file: i, offset, bytes: frame.bytes().len() as u64 };
+            let place = FramePosition { file: i, offset, bytes: frame.bytes().len() as u64 };
             self.frame(place, frame)
         })?;
         damages[passed..].iter().for_each(|_| self.order.damage());
@@ -139,7 +139,7 @@ impl Replay<'_> {
     }
 
     /// Handles a frame of the log, and those that were waiting for it.
-    fn frame(&mut self, place: Place, frame: Frame<'_>) -> Result<(), RecoveryError> {
+    fn frame(&mut self, place: FramePosition, frame: Frame<'_>) -> Result<(), RecoveryError> {
         self.offered.clear();
         for (i, Record { header, .. }) in frame.records().enumerate() {
             if header.kind == Kind::Synced {
@@ -158,7 +158,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn apply_again(&mut self, place: Place) -> Result<(), RecoveryError> {
+    fn apply_again(&mut self, place: FramePosition) -> Result<(), RecoveryError> {
         let file = &self.plan.log[place.file];
         let failed = |error| RecoveryError::io(&file.path, error);
         let mut stream = match self.again.take() {
@@ -175,7 +175,7 @@ impl Replay<'_> {
     }
 
     /// Applies the marked records of the frame that belong to this thread's groups.
-    fn apply(&mut self, place: Place, frame: Frame<'_>) {
+    fn apply(&mut self, place: FramePosition, frame: Frame<'_>) {
         let (mut headers, mut payloads) = (Vec::new(), Vec::new());
         for (Record { header, payload }, mark) in frame.records().zip(&self.marks) {
             let group = header.group;
@@ -208,10 +208,10 @@ impl Replay<'_> {
 
     /// Ends a group before a record that the target cannot decode.
     #[cold]
-    fn refuse(&mut self, place: Place, header: &Header) {
-        let Place { file, offset, .. } = place;
+    fn refuse(&mut self, place: FramePosition, header: &Header) {
+        let FramePosition { file, offset, .. } = place;
         let after = self.order.standing(header.group);
-        let standing = Standing {
+        let standing = Recovered {
             epoch: header.epoch,
             seq: Seq(header.seq.0 - 1),
             time: after.time.min(header.time),
@@ -222,13 +222,13 @@ impl Replay<'_> {
     }
 
     /// Reports the final state of its groups to the target.
-    fn settle(&self) {
+    fn report_positions(&self) {
         for group in Group::all().filter(|group| self.share.holds(*group)) {
             let standing = match self.bad[usize::from(group.number())] {
                 Some(bad) => bad.standing,
                 None => self.order.standing(group),
             };
-            if standing != Standing::default() {
+            if standing != Recovered::default() {
                 self.target.set_log(group, standing.epoch, standing.seq, standing.time);
             }
         }

@@ -15,7 +15,7 @@ pub fn split(chunk: &WalkChunk, bytes_max: usize) -> Vec<Vec<&[u8]>> {
         payloads.push(chunk.parts());
         return payloads;
     }
-    let mut from = Place::default();
+    let mut from = Boundary::default();
     let mut to = from;
     while to.at < chunk.bytes.len() {
         let next = to.next(chunk);
@@ -31,36 +31,36 @@ pub fn split(chunk: &WalkChunk, bytes_max: usize) -> Vec<Vec<&[u8]>> {
 
 /// A position between two effects: the number of bytes and large values before it.
 #[derive(Clone, Copy, Debug, Default)]
-struct Place {
+struct Boundary {
     at: usize,
     values: usize,
 }
 
-impl Place {
+impl Boundary {
     /// The position after the effect that begins here.
-    fn next(self, chunk: &WalkChunk) -> Place {
+    fn next(self, chunk: &WalkChunk) -> Boundary {
         let value_at = chunk.values.get(self.values).map(|(at, _)| *at);
         let run = &chunk.bytes[self.at..value_at.unwrap_or(chunk.bytes.len())];
         let mut rest = run;
         // An effect whose large value is stored elsewhere cannot be decoded as a whole.
         if !run.is_empty() && Effect::decode(&mut rest).is_ok() {
-            return Place { at: self.at + run.len() - rest.len(), values: self.values };
+            return Boundary { at: self.at + run.len() - rest.len(), values: self.values };
         }
         match (value_at, run.first()) {
             (Some(at), Some(first)) => {
-                Place { at: at + Effect::bytes_behind_value(*first), values: self.values + 1 }
+                Boundary { at: at + Effect::bytes_behind_value(*first), values: self.values + 1 }
             }
             // A walk never produces this; keep the rest as it is.
-            _ => Place { at: chunk.bytes.len(), values: chunk.values.len() },
+            _ => Boundary { at: chunk.bytes.len(), values: chunk.values.len() },
         }
     }
 
-    fn bytes_to(self, to: Place, chunk: &WalkChunk) -> usize {
+    fn bytes_to(self, to: Boundary, chunk: &WalkChunk) -> usize {
         let values = &chunk.values[self.values..to.values];
         to.at - self.at + values.iter().map(|(_, value)| value.len()).sum::<usize>()
     }
 
-    fn parts_to(self, to: Place, chunk: &WalkChunk) -> Vec<&[u8]> {
+    fn parts_to(self, to: Boundary, chunk: &WalkChunk) -> Vec<&[u8]> {
         let mut parts = Vec::new();
         let mut from = self.at;
         for (at, value) in &chunk.values[self.values..to.values] {

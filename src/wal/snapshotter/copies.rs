@@ -97,7 +97,7 @@ impl Host for Unpaced<'_> {
         ControlFlow::Continue(())
     }
 
-    fn settle(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
-        (self.clerk.options.settle)(groups)
+    fn wait_durable(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {
+        (self.clerk.options.wait_durable)(groups)
     }
 }

@@ -23,7 +23,7 @@ use crate::worker::session::{Answer, Session};
 use crate::worker::tracked;
 use cluster::group_set::GroupSet;
 
-const SPOILT: &str = "EXECABORT Transaction discarded because of previous errors.";
+const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 const WAITS: &str = "ERR Command would wait, which is not possible inside a transaction";
 
 /// Replies to commands on data, which are sent together with those of the session.
@@ -41,9 +41,9 @@ impl Batch<'_, '_> {
         if transaction.asked.is_some() {
             return self.finish_elsewhere(session);
         }
-        if transaction.queue.as_ref()?.is_spoilt {
+        if transaction.queue.as_ref()?.is_aborted {
             session.end_transaction();
-            self.answer.error(SPOILT);
+            self.answer.error(ABORTED);
             return None;
         }
         if transaction.comes_apart(session) {

@@ -9,16 +9,16 @@ use tokio::sync::Notify;
 
 /// The open connections.
 #[derive(Debug, Default)]
-pub(super) struct Seats {
-    list: Mutex<BTreeMap<u64, Arc<Seat>>>,
+pub(super) struct OpenConnections {
+    list: Mutex<BTreeMap<u64, Arc<OpenConnection>>>,
     /// Counts activities of all connections, to order them by their last one.
     deeds: AtomicU64,
 }
 
 /// An open connection.
 #[derive(Debug)]
-pub(super) struct Seat {
-    seats: Arc<Seats>,
+pub(super) struct OpenConnection {
+    open: Arc<OpenConnections>,
     number: u64,
     /// Number of its last activity; [`BUSY`] while a request is being answered.
     newest: AtomicU64,
@@ -29,27 +29,29 @@ const BUSY: u64 = u64::MAX;
 
 /// A connection's hold on its place, which is released on drop.
 #[derive(Debug)]
-pub(super) struct Taken(pub(super) Arc<Seat>);
+pub(super) struct Taken(pub(super) Arc<OpenConnection>);
 
-impl Seats {
+impl OpenConnections {
     /// Takes a place for a new connection.
     pub(super) fn take(self: &Arc<Self>) -> Taken {
         let number = self.next();
         let newest = AtomicU64::new(number);
-        let seat = Arc::new(Seat { seats: self.clone(), number, newest, leave: Notify::new() });
-        self.list.lock().insert(number, seat.clone());
-        Taken(seat)
+        let activity =
+            Arc::new(OpenConnection { open: self.clone(), number, newest, leave: Notify::new() });
+        self.list.lock().insert(number, activity.clone());
+        Taken(activity)
     }
 
     /// Asks the connection that has been idle longest to close, unless all are busy.
     pub(super) fn ask_idlest_to_leave(&self) {
         let mut list = self.list.lock();
-        let newest = |seat: &Seat| seat.newest.load(Ordering::Relaxed);
-        let idle = list.values().filter(|seat| newest(seat) != BUSY);
-        if let Some(number) = idle.min_by_key(|seat| newest(seat)).map(|seat| seat.number)
-            && let Some(seat) = list.remove(&number)
+        let newest = |activity: &OpenConnection| activity.newest.load(Ordering::Relaxed);
+        let idle = list.values().filter(|activity| newest(activity) != BUSY);
+        if let Some(number) =
+            idle.min_by_key(|activity| newest(activity)).map(|activity| activity.number)
+            && let Some(activity) = list.remove(&number)
         {
-            seat.leave.notify_one();
+            activity.leave.notify_one();
         }
     }
 
@@ -58,7 +60,7 @@ impl Seats {
     }
 }
 
-impl Seat {
+impl OpenConnection {
     /// A request has arrived.
     pub(super) fn begin(&self) {
         self.newest.store(BUSY, Ordering::Relaxed);
@@ -66,7 +68,7 @@ impl Seat {
 
     /// The reply is complete.
     pub(super) fn end(&self) {
-        self.newest.store(self.seats.next(), Ordering::Relaxed);
+        self.newest.store(self.open.next(), Ordering::Relaxed);
     }
 
     /// Returns when the connection must close.
@@ -77,6 +79,6 @@ impl Seat {
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        self.0.seats.list.lock().remove(&self.0.number);
+        self.0.open.list.lock().remove(&self.0.number);
     }
 }

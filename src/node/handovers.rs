@@ -25,9 +25,9 @@ pub(super) const VIEW_CALL: u8 = 16;
 
 /// For each group, its new node and the topology in which it moved.
 #[derive(Debug, Default)]
-pub(super) struct Settling(BTreeMap<Group, (NodeId, u64)>);
+pub(super) struct Handovers(BTreeMap<Group, (NodeId, u64)>);
 
-impl Settling {
+impl Handovers {
     /// Applies the next topology. Returns the nodes to ask because they received groups from this
     /// one. Groups that were taken over by failover moved long ago.
     pub(super) fn note(
@@ -40,9 +40,9 @@ impl Settling {
         let mut asked = BTreeSet::new();
         for group in changed {
             // The first new node may be gone; clients then wait for the current one.
-            let is_settling = self.0.remove(&group).is_some();
+            let is_pending = self.0.remove(&group).is_some();
             let is_given = before.owner(group) == Some(me) && !was_taken(group);
-            let to = after.owner(group).filter(|to| *to != me && (is_given || is_settling));
+            let to = after.owner(group).filter(|to| *to != me && (is_given || is_pending));
             if let Some(to) = to {
                 self.0.insert(group, (to, after.version()));
                 asked.insert(to);
@@ -53,7 +53,7 @@ impl Settling {
 
     /// A node now applies the topology of this version, or its time is over. Returns whether anyone
     /// was waiting for that.
-    pub(super) fn settle(&mut self, node: NodeId, version: u64) -> bool {
+    pub(super) fn confirm_handover(&mut self, node: NodeId, version: u64) -> bool {
         let before = self.0.len();
         self.0.retain(|_, (to, since)| *to != node || *since > version);
         self.0.len() < before
@@ -101,7 +101,7 @@ pub(super) fn answer(shared: Arc<Shared>, mut body: Bytes) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use super::Settling;
+    use super::Handovers;
     use cluster::node::NodeId;
     use cluster::record::Epoch;
     use cluster::slot::{GROUPS, Group};
@@ -122,48 +122,48 @@ mod tests {
         Topology::new(version, holders).expect("a topology")
     }
 
-    fn numbers(settling: &Settling) -> Vec<u16> {
-        settling.groups().iter().map(Group::number).collect()
+    fn numbers(handovers: &Handovers) -> Vec<u16> {
+        handovers.groups().iter().map(Group::number).collect()
     }
 
     /// Node 1 follows one topology after another; whom it asks each time.
-    fn followed(settling: &mut Settling, all: &[Topology]) -> Vec<Vec<u64>> {
+    fn followed(handovers: &mut Handovers, all: &[Topology]) -> Vec<Vec<u64>> {
         let asked = |pair: &[Topology]| {
-            let asked = settling.note(node(1), (&pair[0], &pair[1]), |_| false);
+            let asked = handovers.note(node(1), (&pair[0], &pair[1]), |_| false);
             asked.into_iter().map(NodeId::number).collect()
         };
         all.windows(2).map(asked).collect()
     }
 
     #[test]
-    fn a_group_settles_when_its_new_primary_knows() {
-        let mut settling = Settling::default();
+    fn a_handover_ends_when_the_new_primary_knows() {
+        let mut handovers = Handovers::default();
         let all =
             [topology(4, &[1, 1, 2, 1]), topology(5, &[2, 3, 1, 1]), topology(6, &[2, 3, 1, 2])];
-        assert_eq!(followed(&mut settling, &all[..2]), [[2, 3]]);
-        assert_eq!(numbers(&settling), [0, 1], "what this node had and others have now");
-        assert_eq!(followed(&mut settling, &all[1..]), [[2]]);
-        assert_eq!(numbers(&settling), [0, 1, 3]);
-        assert!(settling.settle(node(2), 5) && !settling.settle(node(2), 5));
-        assert_eq!(numbers(&settling), [1, 3], "node 3 may still send clients of group 1 back");
-        assert!(settling.settle(node(2), 6) && settling.settle(node(3), 5));
-        assert!(settling.groups().is_empty());
+        assert_eq!(followed(&mut handovers, &all[..2]), [[2, 3]]);
+        assert_eq!(numbers(&handovers), [0, 1], "what this node had and others have now");
+        assert_eq!(followed(&mut handovers, &all[1..]), [[2]]);
+        assert_eq!(numbers(&handovers), [0, 1, 3]);
+        assert!(handovers.confirm_handover(node(2), 5) && !handovers.confirm_handover(node(2), 5));
+        assert_eq!(numbers(&handovers), [1, 3], "node 3 may still send clients of group 1 back");
+        assert!(handovers.confirm_handover(node(2), 6) && handovers.confirm_handover(node(3), 5));
+        assert!(handovers.groups().is_empty());
     }
 
     #[test]
     fn clients_wait_for_who_has_a_group_now() {
-        let mut settling = Settling::default();
+        let mut handovers = Handovers::default();
         let all = [topology(1, &[1, 1]), topology(2, &[2, 2]), topology(3, &[3, 1])];
-        assert_eq!(followed(&mut settling, &all), [[2], [3]]);
-        assert_eq!(numbers(&settling), [0], "the other one is back");
-        assert!(!settling.settle(node(2), 2) && settling.settle(node(3), 3));
+        assert_eq!(followed(&mut handovers, &all), [[2], [3]]);
+        assert_eq!(numbers(&handovers), [0], "the other one is back");
+        assert!(!handovers.confirm_handover(node(2), 2) && handovers.confirm_handover(node(3), 3));
     }
 
     #[test]
     fn what_was_taken_from_this_node_is_at_home_elsewhere() {
         let (before, after) = (topology(1, &[1, 1]), topology(2, &[2, 2]));
-        let mut settling = Settling::default();
-        settling.note(node(1), (&before, &after), |group| group.number() == 0);
-        assert_eq!(numbers(&settling), [1]);
+        let mut handovers = Handovers::default();
+        handovers.note(node(1), (&before, &after), |group| group.number() == 0);
+        assert_eq!(numbers(&handovers), [1]);
     }
 }

@@ -8,7 +8,7 @@ use crate::config::without_brackets;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Address and ports of a node.
-pub(super) struct Place {
+pub(super) struct NodePorts {
     /// Host under which other nodes reach it.
     pub(super) host: String,
     /// Address that it listens on.
@@ -16,14 +16,14 @@ pub(super) struct Place {
     pub(super) ports: Ports,
 }
 
-impl Place {
+impl NodePorts {
     /// Chooses a place on `host`, or, without one, on this machine if all other nodes run here.
     pub(super) fn of(
         host: Option<&str>,
         target: &Target,
         status: &Status,
         number: u64,
-    ) -> Result<Place, CallError> {
+    ) -> Result<NodePorts, CallError> {
         let others = status.nodes.iter().filter(|node| node.id != number);
         let others: Vec<&str> = others.map(|node| host_of(&node.control)).collect();
         let refused = |reason: String| Err(CallError::Other(reason));
@@ -42,13 +42,13 @@ impl Place {
                 "--host HOST is needed: the address under which other nodes reach the new one"
                     .into(),
             ),
-            (Some(host), ..) if !is_local(host) => Place::elsewhere(host, target),
-            _ => Place::beside(host, &others, status, number),
+            (Some(host), ..) if !is_local(host) => NodePorts::elsewhere(host, target),
+            _ => NodePorts::beside(host, &others, status, number),
         }
     }
 
     /// A place on another machine, with the usual ports.
-    fn elsewhere(host: &str, target: &Target) -> Result<Place, CallError> {
+    fn elsewhere(host: &str, target: &Target) -> Result<NodePorts, CallError> {
         let bind = match host.parse() {
             Ok(address) => address,
             // A name may resolve to any address: listen on all, with the IP version of the other
@@ -58,7 +58,7 @@ impl Place {
                 _ => Ipv4Addr::UNSPECIFIED.into(),
             },
         };
-        Ok(Place { host: host.to_owned(), bind, ports: Ports::USUAL })
+        Ok(NodePorts { host: host.to_owned(), bind, ports: Ports::USUAL })
     }
 
     /// A place on this machine, with ports numbered like those of the other nodes.
@@ -67,7 +67,7 @@ impl Place {
         others: &[&str],
         status: &Status,
         number: u64,
-    ) -> Result<Place, CallError> {
+    ) -> Result<NodePorts, CallError> {
         let theirs = others.iter().find_map(|other| other.parse().ok());
         let theirs = theirs.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         // IPv4 and IPv6 sockets do not reach each other.
@@ -81,7 +81,7 @@ impl Place {
         let none =
             || CallError::Other(format!("no ports are left for node {number} on this machine"));
         let ports = Ports::of(base, number).ok_or_else(none)?;
-        Ok(Place { host: bind.to_string(), bind, ports })
+        Ok(NodePorts { host: bind.to_string(), bind, ports })
     }
 }
 

@@ -32,15 +32,15 @@ pub(super) fn keep(folder: &Path, engine: &Engine) -> io::Result<()> {
     match read(folder) {
         Ok(known) => {
             let still = known.into_iter().filter(|entry| *entry == stands(entry.0));
-            still.for_each(|(group, ..)| engine.set_lacks(group));
+            still.for_each(|(group, ..)| engine.set_incomplete(group));
         }
         Err(error) => {
             tracing::warn!(%error, "cannot read which groups are incomplete");
-            Group::all().for_each(|group| engine.set_lacks(group));
+            Group::all().for_each(|group| engine.set_incomplete(group));
         }
     }
-    let lacking = Group::all().filter(|group| engine.lacks(*group));
-    write(folder, &lacking.map(stands).collect::<Vec<_>>())
+    let incomplete = Group::all().filter(|group| engine.is_incomplete(*group));
+    write(folder, &incomplete.map(stands).collect::<Vec<_>>())
 }
 
 /// Reads the saved entries, if there are any.
@@ -117,26 +117,26 @@ mod tests {
             }
             engine
         };
-        let lacking = |engine: &Engine| {
+        let incomplete = |engine: &Engine| {
             keep(folder.path(), engine).expect("kept");
-            [1, 2].map(|number| engine.lacks(group(number)))
+            [1, 2].map(|number| engine.is_incomplete(group(number)))
         };
-        assert_eq!(lacking(&start([5, 6])), [false, false]);
+        assert_eq!(incomplete(&start([5, 6])), [false, false]);
         let engine = start([5, 6]);
-        engine.set_lacks(group(1));
-        engine.set_lacks(group(2));
-        assert_eq!(lacking(&engine), [true, true]);
+        engine.set_incomplete(group(1));
+        engine.set_incomplete(group(2));
+        assert_eq!(incomplete(&engine), [true, true]);
         // A copy of one of them comes.
-        assert_eq!(lacking(&start([5, 9])), [true, false]);
-        assert_eq!(lacking(&start([5, 6])), [true, false]);
+        assert_eq!(incomplete(&start([5, 9])), [true, false]);
+        assert_eq!(incomplete(&start([5, 6])), [true, false]);
         // This node leads the other.
         let engine = start([5, 6]);
-        assert_eq!(lacking(&engine), [true, false]);
+        assert_eq!(incomplete(&engine), [true, false]);
         engine.become_primary(group(1), Epoch(3), crate::command::Time(1));
-        assert!(!engine.lacks(group(1)));
+        assert!(!engine.is_incomplete(group(1)));
         // Nobody knows.
         std::fs::write(folder.path().join(FILE), "x").expect("written");
-        assert_eq!(lacking(&start([5, 6])), [true, true]);
-        assert_eq!(lacking(&start([5, 6])), [true, true]);
+        assert_eq!(incomplete(&start([5, 6])), [true, true]);
+        assert_eq!(incomplete(&start([5, 6])), [true, true]);
     }
 }
