@@ -1,29 +1,29 @@
-//! A set of groups: which of all groups a node keeps, or which a question is about. Knows nothing
-//! of who keeps them.
+//! A set of groups, such as those that a node holds or that a request covers. Knows nothing of
+//! their holders.
 
 use crate::slot::{GROUPS, Group};
 
 const WORDS: usize = GROUPS as usize / 64;
 
-/// Some of all groups, one bit each.
+/// A set of groups, with one bit per group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSet([u64; WORDS]);
 
 impl GroupSet {
-    /// How many words a set is.
+    /// Number of 64-bit words in a set.
     pub const WORDS: usize = WORDS;
 
-    /// As words: the lowest bit of the first is group 0.
+    /// The set as words. The lowest bit of the first is group 0.
     pub fn words(&self) -> &[u64; WORDS] {
         &self.0
     }
 
-    /// From words.
+    /// Builds a set from words. The lowest bit of the first is group 0.
     pub fn from_words(words: [u64; WORDS]) -> GroupSet {
         GroupSet(words)
     }
 
-    /// Whether the group is one of them.
+    /// Whether the set contains the group.
     #[inline]
     pub fn contains(&self, group: Group) -> bool {
         let number = usize::from(group.number());
@@ -36,28 +36,28 @@ impl GroupSet {
         self.0[number / 64] |= 1 << (number % 64);
     }
 
-    /// Takes a group out.
+    /// Removes a group.
     pub fn remove(&mut self, group: Group) {
         let number = usize::from(group.number());
         self.0[number / 64] &= !(1 << (number % 64));
     }
 
-    /// How many they are.
+    /// Number of groups in the set.
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether they are none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }
 
-    /// Whether they are all there are.
+    /// Whether the set contains every group.
     pub fn is_full(&self) -> bool {
         self.0.iter().all(|word| *word == u64::MAX)
     }
 
-    /// They in order.
+    /// The groups in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Group> {
         self.0.iter().zip((0..GROUPS).step_by(64)).flat_map(|(word, first)| {
             let mut left = *word;

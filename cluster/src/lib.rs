@@ -1,5 +1,5 @@
-//! What many nodes agree on: slots, records, topology, who leads what. Pure: knows no socket,
-//! clock, thread or chance.
+//! The logic that the nodes of a cluster share: slots, records, topology and leadership. Pure: uses
+//! no sockets, clocks, threads or randomness.
 
 pub mod control;
 pub mod group_set;

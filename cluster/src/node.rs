@@ -1,32 +1,32 @@
-//! What a node is: its id, its incarnation, its addresses, where it stands in its life. Knows
-//! nothing of what it keeps, nor whether it is up.
+//! A node's ID, incarnation, addresses and lifecycle phase. Knows neither what it holds nor whether
+//! it is up.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::NonZeroU64;
 use std::str::FromStr;
 
-/// A node, whatever its address; never 0.
+/// A node's ID, independent of its address; never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(NonZeroU64);
 
-/// Which start of a node: one more at every registration, given by the cluster. 0: never
+/// Numbers the starts of a node. The cluster increments it at every registration. 0: never
 /// registered.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Incarnation(pub u64);
 
-/// One life of a node: what holds a copy. A node that starts again is another member.
+/// One incarnation of a node, which is what holds a replica. A restarted node is a new member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// Which start of it.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
 }
 
-/// A cluster, drawn at random when it is formed. 0: not formed yet.
+/// A cluster's ID, chosen at random when it is formed. 0: not formed yet.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -57,18 +57,18 @@ pub struct Addresses {
     pub clients: Vec<ClientAddress>,
 }
 
-/// Where a node stands in its life.
+/// The node's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// Admitted, and not registered yet: it keeps nothing.
     Joining,
-    /// It keeps its share.
+    /// Holds its share of the groups.
     Active,
-    /// Emptied, until an operator takes that back: gets no new copies, enters no in-sync set.
+    /// Drained until an operator undoes it: receives no new replicas and joins no in-sync set.
     Draining,
-    /// Emptied for good; serves as a proxy until its clients are gone.
+    /// Drained permanently; serves as a proxy until its clients are gone.
     Leaving,
-    /// No longer of this cluster; its id is kept so that its incarnations never repeat.
+    /// No longer a member. The ID is kept so that its incarnations never repeat.
     Gone,
 }
 
@@ -84,50 +84,49 @@ pub struct Protocols {
 /// SHA-256 of a node's certificate.
 pub type Fingerprint = [u8; 32];
 
-/// What the cluster knows of a node.
+/// The cluster's record of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its newest registered start.
+    /// The node's newest registered incarnation.
     pub incarnation: Incarnation,
-    /// A number that it drew when it started: the same start registers once only.
+    /// A random number chosen at startup, so that each process registers only once.
     pub start: u64,
     /// Where it is reached.
     pub addresses: Addresses,
-    /// What fails together: copies of a group are kept in different zones where that can be.
+    /// The node's failure domain. A group's replicas are kept in different zones where possible.
     pub zone: String,
-    /// Where it stands in its life.
+    /// The node's lifecycle phase.
     pub phase: Phase,
     /// The protocol versions it speaks.
     pub protocol: Protocols,
     /// Its certificate, once known.
     pub fingerprint: Option<Fingerprint>,
-    /// Whether it should vote in Raft; every other node learns.
+    /// Whether the node should vote in Raft. All other nodes are Raft learners.
     pub voter: bool,
 }
 
-/// What a node says of itself when it starts.
+/// A node's description of itself at startup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// Who it is.
+    /// The node's ID.
     pub node: NodeId,
-    /// A number that it drew when it started: registering again with the same one changes no
-    /// incarnation, so that a registration whose outcome is unknown is simply repeated.
+    /// A random number chosen at startup. Registering again with the same one keeps the
+    /// incarnation, so a registration with an unknown outcome can be retried.
     pub start: u64,
     /// Where it is reached.
     pub addresses: Addresses,
-    /// Its zone; `""` is one too.
+    /// The node's zone; `""` counts as a zone too.
     pub zone: String,
     /// The protocol versions it speaks.
     pub protocol: Protocols,
     /// Its certificate, where there is one.
     pub fingerprint: Option<Fingerprint>,
-    /// Whether it has read back what it kept from its disk; else it comes back empty.
+    /// Whether the node has restored its data from disk. Otherwise it starts empty.
     pub restored: bool,
 }
 
 impl Registration {
-    /// Of a start that says no more of itself: it is reached nowhere, speaks the first version of
-    /// the protocol alone, and comes back empty.
+    /// A minimal registration: no addresses, only protocol version 1, and no restored data.
     pub fn new(node: NodeId, start: u64) -> Registration {
         Registration {
             node,
@@ -161,7 +160,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// From such forty digits.
+/// Parses the forty hexadecimal digits that `Display` writes.
 impl FromStr for NodeId {
     type Err = ();
 
@@ -181,7 +180,7 @@ impl fmt::Display for ClusterId {
 }
 
 impl Incarnation {
-    /// The next start.
+    /// The next incarnation.
     #[must_use]
     pub fn next(self) -> Incarnation {
         Incarnation(self.0.saturating_add(1))
@@ -189,12 +188,12 @@ impl Incarnation {
 }
 
 impl Node {
-    /// Whether copies may be placed on it.
+    /// Whether replicas may be placed on the node.
     pub fn takes_copies(&self) -> bool {
         self.phase == Phase::Active
     }
 
-    /// Whether it is of the cluster: it may be asked, and counted.
+    /// Whether the node belongs to the cluster, and so may be contacted and counted.
     pub fn is_member(&self) -> bool {
         self.phase != Phase::Gone
     }

@@ -6,7 +6,7 @@ use crate::topology::Topology;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// One immutable value, which is replaced as a whole.
+/// An immutable view of the cluster, which is replaced as a whole.
 #[derive(Clone, Debug)]
 pub struct Published {
     /// The control state.
@@ -33,7 +33,7 @@ pub struct Published {
 }
 
 impl Published {
-    /// Of a node that knows only this state.
+    /// The view of a node that knows only `state`.
     pub fn of(state: ControlState) -> Published {
         Published {
             topology: Arc::new(state.topology()),

@@ -1,17 +1,17 @@
-//! The consistent-hash ring: where each node's points lie, and whom a group meets first from its
-//! own place on. Knows neither loads nor who keeps what now.
+//! The consistent-hash ring: the points of each node, and the order of nodes from a group's
+//! position. Knows neither loads nor the current placement.
 
 use crate::node::NodeId;
 use crate::slot::{GROUPS, Group};
 use hashring::HashRing;
 use std::hash::{BuildHasher, Hash, Hasher};
 
-/// The points of all nodes. A group lies where its number says, so that neighbours mostly meet the
-/// same node: that makes the runs of slots that clients are told.
+/// The points of all nodes. Groups lie on the ring in numerical order, so neighbours mostly map to
+/// the same node, which gives clients long slot ranges.
 #[derive(Clone, Debug)]
 pub struct Ring {
     ring: HashRing<RingPosition, Placed>,
-    /// The points in the order of their places.
+    /// The points, sorted by position.
     points: Vec<RingPosition>,
 }
 
@@ -22,8 +22,8 @@ struct RingPosition {
     node: Option<NodeId>,
 }
 
-/// Gives a place as its own hash: `hashring` asks a hasher where things lie, while our places
-/// must be the same in every build and on every machine.
+/// An identity hasher for positions. `hashring` gets positions from a hasher, and ours must be the
+/// same in every build and on every machine.
 #[derive(Clone, Copy, Debug, Default)]
 struct Placed(u64);
 
@@ -31,7 +31,7 @@ const PLACES_PER_GROUP: u64 = u64::MAX / GROUPS as u64 + 1;
 const _: () = assert!(GROUPS.is_power_of_two());
 
 impl Ring {
-    /// The ring with `virtual_nodes` points for each node; another seed, another ring.
+    /// Builds a ring with `virtual_nodes` points for each node, at positions that depend on `seed`.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>, virtual_nodes: u16, seed: u64) -> Ring {
         let points = nodes.into_iter().flat_map(|node| {
             (0..virtual_nodes).map(move |number| RingPosition {
@@ -46,12 +46,12 @@ impl Ring {
         Ring { ring, points }
     }
 
-    /// Whom the group meets first.
+    /// The first node on the ring from the group's position.
     pub fn owner(&self, group: Group) -> Option<NodeId> {
         self.ring.get(&RingPosition::of(group))?.node
     }
 
-    /// Everybody, in the order in which the group meets them; each once.
+    /// All nodes, each once, in ring order from the group's position.
     pub fn walk(&self, group: Group) -> Vec<NodeId> {
         let start = self.points.partition_point(|point| point.at < RingPosition::of(group).at);
         let (before, behind) = self.points.split_at(start);

@@ -78,11 +78,11 @@ impl From<Group> for u16 {
     }
 }
 
-/// The part of a key that is hashed: what stands between the first `{` and the next `}`, if not
-/// empty; else the whole key.
+/// The part of a key that is hashed: the bytes between the first `{` and the next `}` if there are
+/// any, otherwise the whole key.
 #[inline]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
-    // Without a way out of the loop, so that it looks at many bytes at once; most keys have no tag.
+    // No early exit, so that the loop is vectorized; most keys have no tag.
     if !key.iter().fold(false, |found, &b| found | (b == b'{')) {
         return key;
     }

@@ -1,5 +1,5 @@
-//! Who keeps which group now: one immutable value that the control plane publishes and the data
-//! plane reads. Knows no address, no health, and nothing of how it was decided.
+//! The current holders of each group, as an immutable value that the control plane publishes and
+//! the data plane reads. Knows neither addresses, health nor how it was decided.
 
 pub use crate::node::NodeId;
 use crate::record::Epoch;
@@ -8,19 +8,19 @@ use crate::slot::{GROUPS, Group, SLOTS, Slot};
 /// The nodes that keep a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holders {
-    /// One more at every change of the primary.
+    /// Incremented whenever the primary changes.
     pub epoch: Epoch,
-    /// Who executes its commands; `None` while nobody does.
+    /// The node that executes the group's commands, if any.
     pub primary: Option<NodeId>,
-    /// Who keeps a copy, in the order in which they are announced.
+    /// The nodes that hold a replica, in the order in which they are announced.
     pub replicas: Vec<NodeId>,
 }
 
-/// Who keeps each group, at one moment.
+/// The holders of every group at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
     version: u64,
-    /// Apart from the rest: the one thing that is looked up for every command.
+    /// Stored separately, because every command looks up its primary.
     primaries: Box<[Option<NodeId>]>,
     holders: Box<[Holders]>,
 }
@@ -28,20 +28,20 @@ pub struct Topology {
 /// Consecutive slots with the same primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotRange {
-    /// The first of them.
+    /// The first slot.
     pub first: Slot,
-    /// The last of them, included.
+    /// The last slot, inclusive.
     pub last: Slot,
-    /// Who executes their commands.
+    /// The primary of these slots.
     pub primary: NodeId,
 }
 
 /// Why a list of holders is not a topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopologyError {
-    /// It does not have one place for each group.
+    /// The list does not have exactly one entry per group.
     Groups(usize),
-    /// A node stands twice in this group.
+    /// A node appears twice in this group.
     Twice(Group, NodeId),
 }
 
@@ -56,7 +56,7 @@ impl Topology {
     /// version.
     ///
     /// # Errors
-    /// When it is not one place for each group, or a node stands twice in one.
+    /// When there is not exactly one entry per group, or a node appears twice in an entry.
     pub fn new(version: u64, holders: Vec<Holders>) -> Result<Topology, TopologyError> {
         if holders.len() != usize::from(GROUPS) {
             return Err(TopologyError::Groups(holders.len()));
@@ -76,24 +76,24 @@ impl Topology {
         Topology { version, primaries, holders: holders.into_boxed_slice() }
     }
 
-    /// Which topology this is: what was encoded for one version holds until the next.
+    /// The topology's version. Anything encoded from it stays valid until the version changes.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Who executes commands on the group; `None` while nobody does.
+    /// The node that executes the group's commands, if any.
     #[inline]
     pub fn owner(&self, group: Group) -> Option<NodeId> {
         self.primaries[usize::from(group.number())]
     }
 
-    /// Everybody who keeps the group.
+    /// All nodes that hold the group.
     pub fn holders(&self, group: Group) -> &Holders {
         &self.holders[usize::from(group.number())]
     }
 
-    /// The runs of slots with one primary, as long as they can be, in order; slots without a
-    /// primary are in none.
+    /// The maximal ranges of slots with the same primary, in order. Slots without a primary are
+    /// omitted.
     pub fn ranges(&self) -> Vec<SlotRange> {
         let mut ranges: Vec<SlotRange> = Vec::new();
         for slot in (0..SLOTS).filter_map(Slot::new) {
@@ -117,7 +117,7 @@ impl Topology {
 }
 
 impl Holders {
-    /// Everybody who keeps the group, the primary first.
+    /// All nodes that hold the group, the primary first.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.primary.into_iter().chain(self.replicas.iter().copied())
     }

@@ -1,5 +1,5 @@
-//! What each command does to the state: deterministic and total, whatever the command says. Knows
-//! neither health nor wishes; what changes in a group is in `change`.
+//! Applies commands to the state, deterministically and for any input. Knows neither node health
+//! nor desired placement; changes within a group are in `change`.
 
 use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, TokenHash};
 use super::functions::{FUNCTIONS_PROTOCOL, FunctionsChange};
@@ -18,8 +18,8 @@ use std::sync::Arc;
 type Decision = Result<Outcome, Rejection>;
 
 impl ControlState {
-    /// Takes the next entry of the control log. Every node does so in the same order and comes to
-    /// the same state; what cannot be is an outcome, never a panic.
+    /// Applies the next entry of the control log. All nodes apply the entries in the same order and
+    /// reach the same state. An invalid command is rejected and never panics.
     pub fn apply(&mut self, command: &ControlCommand) -> Outcome {
         let forms = matches!(command, ControlCommand::Form { .. });
         if !forms && !self.is_formed() {
@@ -67,7 +67,7 @@ impl ControlState {
         Ok(Outcome::Done)
     }
 
-    /// The same for what operators ask for.
+    /// Increments both revision and version if an operator's command changed something.
     fn revise(&mut self, changed: bool) -> Decision {
         self.revision += u64::from(changed);
         self.touch(changed)
@@ -109,7 +109,7 @@ impl ControlState {
         self.touch(true)
     }
 
-    /// All groups, placed and empty: an empty copy is a complete one.
+    /// Places all groups of a new cluster. They are empty, so every replica starts in sync.
     fn first_groups(&self) -> Vec<GroupConfig> {
         let up =
             |(&id, node): (&NodeId, &Node)| Candidate { id, zone: node.zone.clone(), gains: true };
@@ -150,8 +150,9 @@ impl ControlState {
         Ok(Outcome::Registered(incarnation))
     }
 
-    /// The node's earlier starts are dead: what these held counts no more where others have a
-    /// complete copy. Of the last copy stays what the node has restored, or a trace of the loss.
+    /// Retires the node's earlier incarnations. Their replicas no longer count where other nodes
+    /// have a complete one. A last replica stays listed: as current if the node restored it,
+    /// otherwise as a marker of the loss.
     fn begin_life(&mut self, now: Member, restored: bool) {
         let floor = self.settings.floor();
         for config in &mut self.groups {
@@ -207,7 +208,7 @@ impl ControlState {
             }
         }
         let node = Node { phase: Phase::Joining, ..registered(registration, incarnation) };
-        // Not the start that registers now, whatever it was when the node was last a member.
+        // Force a new incarnation, whatever `start` the node had when it was last a member.
         let node = Node { start: !registration.start, ..node };
         self.nodes.insert(registration.node, node);
         self.register(registration)
@@ -239,7 +240,7 @@ impl ControlState {
         self.revise(from != phase)
     }
 
-    /// The node keeps nothing any more; of the last copies a trace stays.
+    /// Removes the node from all groups. A last replica stays listed as a marker of the loss.
     fn forget(&mut self, id: NodeId) {
         let floor = self.settings.floor();
         for config in &mut self.groups {
@@ -302,7 +303,8 @@ impl ControlState {
 }
 
 impl GroupConfig {
-    /// A start of the node is over: its copy counts no more, if enough others do.
+    /// Retires the node's incarnation: it is no longer primary, and leaves the in-sync set if at
+    /// least `floor` members remain.
     fn end_life(&mut self, id: NodeId, floor: usize) {
         if self.primary.is_some_and(|primary| primary.node == id) {
             self.primary = None;

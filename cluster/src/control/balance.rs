@@ -1,41 +1,41 @@
-//! Evening out: copies, zones, primaries; each step leaves less to do than before. Knows only a
-//! map of numbers. The leader asks at every look: what is even costs a glance, and what moves is
-//! looked through once, not once for each step.
+//! Balances replicas, zones and primaries; every step reduces the imbalance. Works only on a map of
+//! node indices. The leader runs this whenever it plans, so a balanced map is cheap to check, and
+//! possible moves are scanned once rather than once per step.
 
 use super::placement::Map;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// A copy that moves to another node; the best is the greatest.
+/// A move of a replica to another node. Better moves compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Move {
     score: i32,
-    /// The group, the place in its target that changes, and who comes there.
+    /// The group, the index in its target that changes, and the new node.
     place: Reverse<(usize, usize, usize)>,
-    /// Whether who comes becomes first, although another place changes.
+    /// Whether the new node also becomes primary, although it replaces a non-primary.
     promote: bool,
 }
 
-/// How many copies each node should have, and of how many groups it should be first.
+/// How many replicas and how many primary roles each node should have.
 #[derive(Debug)]
 struct Caps {
     copies: Vec<usize>,
     first: Vec<usize>,
 }
 
-/// To each node, the group and the place in its target by which one would come to it.
+/// For each node, the group and target index through which it could receive a replica or role.
 type Links = Vec<Option<(usize, usize)>>;
 
-/// What a move must not cost.
+/// Constraints on a move.
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
-    /// No zone less for the group.
+    /// The group must not span fewer zones afterwards.
     zoned: bool,
-    /// Nothing copied that would not be copied anyway.
+    /// The move must not cause additional copying.
     free: bool,
 }
 
-/// What is tried, the better first.
+/// The constraints to try, strictest first.
 const BOUNDS: [Bounds; 3] = [
     Bounds { zoned: true, free: true },
     Bounds { zoned: true, free: false },
@@ -43,9 +43,9 @@ const BOUNDS: [Bounds; 3] = [
 ];
 
 impl Map {
-    /// How many of `total` copies each node should have. Who has most keeps the odd ones, unless
-    /// its zone then has more copies than there are groups; among equals who has primaries to
-    /// give gives.
+    /// How many of `total` replicas each node should have. The remainder goes to the nodes with the
+    /// most replicas, unless their zone would have more replicas than there are groups. On a tie, a
+    /// node with surplus primaries gets the smaller share.
     pub(super) fn copy_caps(&self, total: usize) -> Vec<usize> {
         let first_caps = self.first_caps(self.primaries.iter().sum());
         caps(total, &self.copies, &self.gains, |at, each, given| {
@@ -58,20 +58,21 @@ impl Map {
         })
     }
 
-    /// How many of `total` groups each node should be first of. Who has most keeps the odd ones.
+    /// How many of `total` groups each node should lead. The remainder goes to the nodes that
+    /// already lead the most.
     pub(super) fn first_caps(&self, total: usize) -> Vec<usize> {
         caps(total, &self.primaries, &self.gains, |at, _, _| Reverse(self.primaries[at]))
     }
 
-    /// Moves copies from those that have too many to those that have too few. Zones are not given
-    /// up for that, unless there is no other way.
+    /// Moves replicas from nodes with too many to nodes with too few. Zone diversity is reduced
+    /// only as a last resort.
     pub(super) fn balance_copies(&mut self) {
         let caps = Caps {
             copies: self.copy_caps(self.copies.iter().sum()),
             first: self.first_caps(self.primaries.iter().sum()),
         };
         for bounds in BOUNDS {
-            // Each round takes one from who has too many: never more rounds than copies.
+            // Each round moves a surplus replica, so the number of replicas bounds the rounds.
             for _ in 0..self.targets.iter().map(Vec::len).sum() {
                 if !(0..self.copies.len()).any(|at| self.lacks_copies(at, &caps)) {
                     return;
@@ -88,9 +89,9 @@ impl Map {
         self.gains[at] && self.copies[at] < caps.copies[at]
     }
 
-    /// Moves one copy after the other, always the best, while any can be moved directly. All are
-    /// looked at once, and again only where a move may have made them better: in its group and the
-    /// neighbours. What has become worse shows when its turn comes.
+    /// Applies the best direct move until none is left. All moves are scored once, and again only
+    /// where a move may have improved them: in its group and the adjacent ones. A score that has
+    /// dropped is detected when its move is popped.
     fn move_copies(&mut self, caps: &Caps, bounds: Bounds) {
         let mut steps = BinaryHeap::new();
         (0..self.targets.len()).for_each(|g| self.find_steps(g, caps, bounds, &mut steps));
@@ -120,9 +121,9 @@ impl Map {
         }
     }
 
-    /// How good it is that `to` takes place `i` of `g`; `None` when it evens nothing out or costs
-    /// too much. More zones come first, then what is copied anyway, then the role that one has too
-    /// often and the other not often enough, then runs, then the ring.
+    /// Scores moving replica `i` of group `g` to node `to`; `None` if that does not improve the
+    /// balance or violates `bounds`. In order of weight: more zones, no extra copying, balance of
+    /// primaries, longer slot ranges, the ring's choice.
     fn scored(&self, g: usize, i: usize, to: usize, caps: &Caps, bounds: Bounds) -> Option<Move> {
         let target = &self.targets[g];
         let evens = self.lacks_copies(to, caps) && self.copies[target[i]] > caps.copies[target[i]];
@@ -150,7 +151,7 @@ impl Map {
         (!bounds.zoned || self.zones_won(g, i, to) >= 0) && (!bounds.free || self.is_free(g, i))
     }
 
-    /// Whether the copy at place `i` of `g` is not there yet in the map in force.
+    /// Whether replica `i` of `g` is absent from the current map, so that moving it costs nothing.
     fn is_free(&self, g: usize, i: usize) -> bool {
         !self.before[g].contains(&self.targets[g][i])
     }
@@ -159,7 +160,7 @@ impl Map {
         self.diversity(g, i, to).cmp(&self.diversity_now(g)) as i32
     }
 
-    /// Moves one copy each along a chain of nodes, where none can be moved directly.
+    /// Shifts one replica per hop along a chain of nodes, for when no direct move is possible.
     fn copy_chain(&mut self, caps: &Caps, bounds: Bounds) -> bool {
         let links = |map: &Map, from| map.copy_links(from, bounds);
         let chain = self.chain(&self.copies, &caps.copies, |from| links(self, from));
@@ -171,7 +172,7 @@ impl Map {
         !chain.is_empty()
     }
 
-    /// Who can take which copy of `from`.
+    /// For each node, a replica that it could take from `from`.
     fn copy_links(&self, from: usize, bounds: Bounds) -> Links {
         let mut links = vec![None; self.copies.len()];
         for (g, target) in self.targets.iter().enumerate() {
@@ -187,7 +188,7 @@ impl Map {
         links
     }
 
-    /// Exchanges copies between groups where that brings one of them into another zone.
+    /// Swaps replicas between groups where that adds a zone to one of them.
     pub(super) fn mend_zones(&mut self) {
         let wanted = self.diversity_max;
         if wanted < 2 {
@@ -204,8 +205,8 @@ impl Map {
         }
     }
 
-    /// Of each zone, how many more groups could be in it with as many copies as it has. Exchanges
-    /// change no such number: where all are 0, none helps.
+    /// For each zone, how many more groups it could cover with its number of replicas. Swaps do not
+    /// change that number, so none helps if all results are 0.
     fn zones_missed(&self) -> Vec<usize> {
         let count = self.zones.iter().max().map_or(0, |most| most + 1);
         let (mut copies, mut groups) = (vec![0_usize; count], vec![0_usize; count]);
@@ -240,10 +241,10 @@ impl Map {
         false
     }
 
-    /// Exchanges roles inside groups until nobody is first too often; nothing is copied.
+    /// Swaps roles within groups until no node has too many primaries. Causes no extra copying.
     pub(super) fn balance_primaries(&mut self) {
         let mut caps = self.first_caps(self.primaries.iter().sum());
-        // Each promotion leaves one less to do, and caps change hands before one.
+        // Each promotion reduces the imbalance by one, and may be preceded by a swap of caps.
         for _ in 0..2 * self.targets.len() {
             if let Some((g, i)) = self.role_move(&caps) {
                 self.promote(g, i);
@@ -255,8 +256,8 @@ impl Map {
         }
     }
 
-    /// Who should keep the odd group in whose place: of two of which the other gives it at once,
-    /// while this one could not.
+    /// Finds two nodes that should swap caps: the first is over its cap and cannot pass a primary
+    /// role on directly, while the second has a cap one higher and can.
     fn cap_move(&self, caps: &[usize]) -> Option<(usize, usize)> {
         let mut gives = vec![false; caps.len()];
         for target in &self.targets {
@@ -276,9 +277,9 @@ impl Map {
         self.gains[at] && self.primaries[at] < caps[at]
     }
 
-    /// Gives one that is first not often enough the copy, and with it the role, of one that is too
-    /// often, and back a copy that was to go the same way without the role: as much is copied, and
-    /// one role moves where a chain would move several.
+    /// Moves a replica with its primary role from a node with too many primaries to one with too
+    /// few, and cancels the move of a non-primary replica between them. The same amount is copied,
+    /// and one role moves where a chain would move several.
     fn role_exchange(&mut self, caps: &[usize]) -> bool {
         let passed = self.passed(caps);
         for (g, target) in self.targets.iter().enumerate() {
@@ -294,8 +295,8 @@ impl Map {
         false
     }
 
-    /// Of who is first too often and who is not often enough: a group of which the one gets the
-    /// copy that the other has, and not the role.
+    /// For each pair of a node with too many primaries and one with too few, a group and target
+    /// index whose replica moves from the first to the second without the primary role.
     fn passed(&self, caps: &[usize]) -> BTreeMap<(usize, usize), (usize, usize)> {
         let mut passed = BTreeMap::new();
         for (h, target) in self.targets.iter().enumerate() {
@@ -346,7 +347,7 @@ impl Map {
         !chain.is_empty()
     }
 
-    /// Who can take which role of `from`.
+    /// For each node, a primary role that it could take from `from`.
     fn role_links(&self, from: usize) -> Links {
         let mut links = vec![None; self.primaries.len()];
         let led =
@@ -359,7 +360,7 @@ impl Map {
         links
     }
 
-    /// The shortest way over links from a node above its cap to one below; empty if there is none.
+    /// The shortest path over links from a node above its cap to one below; empty if there is none.
     fn chain(
         &self,
         counts: &[usize],
@@ -390,9 +391,9 @@ impl Map {
     }
 }
 
-/// How many of `total` things each node should have: all the same, and some one more, chosen by
-/// the lowest rank. Who may not gain keeps at most what it has, and the others share what it
-/// leaves. `rank` is told the node, the smaller share, and what is given so far.
+/// Divides `total` evenly among the nodes; the remainder goes to those with the lowest rank. A node
+/// that may not gain keeps at most what it has, and the others share the rest. `rank` receives the
+/// node, the smaller share and the caps assigned so far.
 fn caps<K: Ord>(
     total: usize,
     counts: &[usize],

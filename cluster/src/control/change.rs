@@ -1,5 +1,5 @@
-//! What a change does to a group: compare-and-set by version, then the rules of the in-sync set.
-//! Knows neither health nor wishes.
+//! Applies a change to a group: compare-and-set by version, then the rules of the in-sync set.
+//! Knows neither node health nor desired placement.
 
 use super::command::{Change, GroupChange, Rejection};
 use super::settings::FACTOR_MAX;
@@ -8,7 +8,7 @@ use crate::node::{Incarnation, Member, Node, NodeId};
 use std::sync::Arc;
 
 impl ControlState {
-    /// Changes one group, or says why not and changes nothing.
+    /// Changes one group, or returns the rejection and changes nothing.
     pub(super) fn change(&mut self, one: &GroupChange) -> Result<(), Rejection> {
         let at = usize::from(one.group.number());
         if self.groups[at].version != one.version {
@@ -21,9 +21,9 @@ impl ControlState {
         Ok(())
     }
 
-    /// A primary that proposes to hand its group over executes nothing until it hears what became
-    /// of that. Where it was refused, the group's version says so: it goes on, and the same
-    /// proposal cannot come about any more. Whether that was so.
+    /// Increments the group's version after a rejected handover, and returns whether it did. The
+    /// proposing primary executes nothing until it learns the outcome. The new version lets it
+    /// resume, and ensures that the same proposal cannot succeed later.
     pub(super) fn refuse_handover(&mut self, one: &GroupChange) -> bool {
         let Change::Handover { by, .. } = one.change else { return false };
         let config = &mut self.groups[usize::from(one.group.number())];
@@ -89,7 +89,7 @@ impl ControlState {
         Ok(config)
     }
 
-    /// A primary speaks for its group while it is primary, in the incarnation that became so.
+    /// Checks that `by` is the group's primary and its node's current incarnation.
     fn check_by(&self, config: &GroupConfig, by: Member) -> Result<(), Rejection> {
         if config.primary != Some(by) {
             return Err(Rejection::NotPrimary);
@@ -102,8 +102,8 @@ impl ControlState {
         known.takes_copies().then_some(()).ok_or(Rejection::NotActive)
     }
 
-    /// Another incarnation than the newest may have started with nothing (KIP-903); a node that is
-    /// being emptied stays out (KIP-841).
+    /// Moves a learner to the in-sync set. Rejects a stale incarnation, since the node may have
+    /// restarted empty (KIP-903), and a node that is being drained (KIP-841).
     fn enter_in_sync(&self, config: &mut GroupConfig, add: Member) -> Result<(), Rejection> {
         self.check_active(add.node)?;
         if !self.is_current(add) {
@@ -156,7 +156,8 @@ impl ControlState {
             let kept = config.in_sync.len() - usize::from(deposed.is_some());
             if let Some(deposed) = deposed.filter(|_| kept >= self.settings.floor()) {
                 config.in_sync.retain(|member| member.node != deposed);
-                // Wanted or not: it may turn out to be alive, and its successor's copy void.
+                // Even if it is not in the target: it may be alive, and its successor's replica may
+                // turn out to be unusable.
                 config.learners.push(deposed);
             }
         } else if self.is_async() && config.learners.contains(&to.node) {
@@ -164,7 +165,7 @@ impl ControlState {
         } else {
             return Err(Rejection::NotHolder);
         }
-        // One whose incarnation is over can serve nobody: its promises need not run out.
+        // A past incarnation cannot serve clients, so there is no need to wait out its lease.
         if let Some(from) = from.filter(|from| self.is_current(*from))
             && !config.unreleased.contains(&from.node)
         {
@@ -189,7 +190,7 @@ impl ControlState {
         Ok(())
     }
 
-    /// Only `to` has a complete copy; whoever else is wanted learns.
+    /// Makes `to` the only in-sync member, and the other target nodes learners.
     fn begin_alone(&self, config: &mut GroupConfig, to: Member) {
         let wanted = config.target.iter().copied();
         let member = |node: &NodeId| self.nodes.get(node).is_some_and(Node::is_member);
@@ -219,8 +220,8 @@ impl GroupConfig {
         Ok(())
     }
 
-    /// Nobody leads, and this copy counts no more. Of the last one a trace stays, which is not
-    /// waited for.
+    /// Leaves the group without a primary and discounts the replica of `by`. A last replica stays
+    /// listed as a marker, which failover does not wait for.
     fn resign(&mut self, by: Member, floor: usize) {
         self.primary = None;
         if self.in_sync.len() > floor {

@@ -1,4 +1,4 @@
-//! What may be asked of the control state, and what it answers. Knows no effect: that is `apply`.
+//! Commands for the control state, and their outcomes. Their effects are in `apply`.
 
 use super::functions::FunctionsChange;
 use super::settings::{Settings, SettingsError};
@@ -14,20 +14,20 @@ pub type TokenHash = [u8; 32];
 pub enum ControlCommand {
     /// The first entry: the cluster begins with these nodes, all blank, and all groups placed.
     Form {
-        /// Its name, drawn at random.
+        /// The cluster's random ID.
         cluster: ClusterId,
-        /// What holds from now on.
+        /// The initial settings.
         settings: Settings,
-        /// Its first nodes, as they described themselves; they are registered by this.
+        /// The initial nodes, which this command registers.
         nodes: Vec<Registration>,
     },
     /// A node started: it gets its incarnation.
     Register(Registration),
-    /// A node wants to be of the cluster. It is admitted and registered.
+    /// Admits a node to the cluster and registers it.
     Join {
-        /// What it says of itself.
+        /// The node's description of itself.
         registration: Registration,
-        /// Why it may.
+        /// The node's proof that it may join.
         credential: Credential,
     },
     /// Drain, undrain, leave, forget.
@@ -36,35 +36,35 @@ pub enum ControlCommand {
         node: NodeId,
         /// `Active`, `Draining`, `Leaving` or `Gone`.
         phase: Phase,
-        /// The [`revision`](super::ControlState::revision) that this is about, if it is about
-        /// one: another rejects it.
+        /// The expected [`revision`](super::ControlState::revision), if any. A mismatch rejects the
+        /// command.
         at: Option<u64>,
     },
     /// Changes of groups, each with its own compare-and-set.
     Change(Vec<GroupChange>),
-    /// Other settings.
+    /// Replaces the settings.
     Settings {
-        /// All of them.
+        /// The complete new settings.
         settings: Settings,
-        /// As for `SetPhase`: else of two who change something at once one undoes it.
+        /// The expected revision, if any. It keeps concurrent changes from undoing each other.
         at: Option<u64>,
     },
-    /// A one-time token is valid.
+    /// Adds a one-time token.
     AddToken {
         /// Its hash.
         hash: TokenHash,
-        /// For whom and until when.
+        /// The node that may use the token, and its expiry.
         token: Token,
     },
-    /// It is not any more.
+    /// Revokes a one-time token.
     RemoveToken(TokenHash),
-    /// Who should vote in Raft: the membership of Raft follows this.
+    /// Sets the desired voters. Raft's membership follows them.
     Voters(Vec<NodeId>),
-    /// Other libraries of functions.
+    /// Changes the function libraries.
     Functions {
-        /// The version of the libraries that the change is about; another rejects it.
+        /// The expected version of the libraries. A mismatch rejects the command.
         at: u64,
-        /// What changes.
+        /// The libraries to add, replace or remove.
         change: FunctionsChange,
     },
 }
@@ -72,13 +72,13 @@ pub enum ControlCommand {
 /// Why a node may join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
-    /// It is one of the seeds and has a certificate of the cluster's authority.
+    /// The node is a seed and has a certificate from the cluster's authority.
     Seed,
-    /// It showed a token, which is used up by that.
+    /// The node presented a token, which joining consumes.
     Token {
         /// The token's hash.
         hash: TokenHash,
-        /// Wall time at the member that it was shown to, in milliseconds since the Unix epoch.
+        /// Wall time of the member that received the token, in milliseconds since the Unix epoch.
         shown_at_ms: u64,
     },
 }
@@ -86,103 +86,104 @@ pub enum Credential {
 /// For whom and until when a one-time token is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Who may use it; anybody if `None`.
+    /// The node that may use the token; any node if `None`.
     pub node: Option<NodeId>,
-    /// Until when, in milliseconds since the Unix epoch.
+    /// Expiry, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
 }
 
 /// A change of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupChange {
-    /// Which group.
+    /// The group.
     pub group: Group,
-    /// The version of its configuration that the change is about; another rejects it.
+    /// The expected version of the group's configuration. A mismatch rejects the change.
     pub version: u64,
-    /// What changes.
+    /// The change to apply.
     pub change: Change,
 }
 
-/// What changes in a group. `by` is the primary that proposes. `clear` says that the proposer has
-/// applied its epoch and has waited out the promises to the primaries before it, so that
-/// `unreleased` is empty from then on; always true in asynchronous mode.
+/// A change to a group's configuration. `by` is the proposing primary. `clear` means that it has
+/// applied its epoch and waited out the leases of earlier primaries, so `unreleased` is emptied;
+/// always true in asynchronous mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// A replica is no longer in sync: it becomes a learner.
     Shrink {
         /// The primary.
         by: Member,
-        /// Who falls out.
+        /// The node that leaves the in-sync set.
         remove: NodeId,
-        /// See above.
+        /// Whether the leases of earlier primaries need no more waiting: empties `unreleased`.
         clear: bool,
     },
-    /// A learner's copy is complete: it is in sync.
+    /// A learner has caught up and joins the in-sync set.
     Expand {
         /// The primary.
         by: Member,
-        /// The learner, in the incarnation whose copy is complete.
+        /// The learner, in the incarnation whose replica is complete.
         add: Member,
-        /// See above.
+        /// Whether the leases of earlier primaries need no more waiting: empties `unreleased`.
         clear: bool,
     },
-    /// Both in one.
+    /// `Expand` and `Shrink` in one step.
     Swap {
         /// The primary.
         by: Member,
-        /// Who falls out.
+        /// The node that leaves the in-sync set.
         remove: NodeId,
-        /// Who comes in.
+        /// The learner that joins the in-sync set.
         add: Member,
-        /// See above.
+        /// Whether the leases of earlier primaries need no more waiting: empties `unreleased`.
         clear: bool,
     },
-    /// The primary gives its role away: it accepts nothing any more, and `to` has everything.
+    /// The primary hands its role over. It has stopped serving, and `to` has all its records.
     Handover {
         /// The primary.
         by: Member,
         /// The next primary, in sync.
         to: Member,
-        /// See above.
+        /// Whether the leases of earlier primaries need no more waiting: empties `unreleased`.
         clear: bool,
     },
-    /// The primary is dead, or there is none: another is.
+    /// Replaces a dead or missing primary.
     Failover {
         /// The primary that is deposed.
         from: Option<Member>,
-        /// Its successor: in sync, or in asynchronous mode a learner that has said that its copy
-        /// is complete.
+        /// The new primary: an in-sync member or, in asynchronous mode, a learner that has reported
+        /// a complete replica.
         to: Member,
     },
-    /// Who should keep it; the first should be primary.
+    /// Sets the nodes that should hold the group, the desired primary first.
     Target(Vec<NodeId>),
-    /// This node gets a copy.
+    /// Adds a replica on this node, as a learner.
     AddLearner(NodeId),
-    /// This node gives its copy up.
+    /// Removes this node's replica.
     RemoveReplica(NodeId),
-    /// No copy is left: it begins empty, in a new epoch. Never in synchronous mode.
+    /// Recreates the group empty, in a new epoch, because no replica is left. Never in synchronous
+    /// mode.
     Recreate {
         /// Its primary.
         to: Member,
     },
-    /// The primary has no complete copy, although one was there: it has executed nothing in its
-    /// epoch, and whoever has most of the group is to lead it instead.
+    /// The primary steps down because it has no complete replica, although one existed. It has
+    /// executed nothing in its epoch, and the most up-to-date replica should lead instead.
     Resign {
         /// The primary.
         by: Member,
     },
 }
 
-/// What became of a command.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It took effect, or had nothing to change.
+    /// The command took effect, or had nothing to change.
     Done,
-    /// The node is registered, now or before by the same start.
+    /// The node is registered, by this command or an earlier one from the same process.
     Registered(Incarnation),
-    /// What became of each change, in their order.
+    /// The result of each change, in order.
     Changed(Vec<Result<(), Rejection>>),
-    /// It changed nothing.
+    /// The command was rejected and changed nothing.
     Rejected(Rejection),
 }
 
@@ -191,25 +192,26 @@ pub enum Outcome {
 pub enum Rejection {
     /// There is no cluster yet.
     NotFormed,
-    /// There is one already.
+    /// The cluster is already formed.
     AlreadyFormed,
-    /// No node to begin with, or one twice, or more than [`super::NODES_MAX`].
+    /// The list of nodes is invalid: for example empty, with a duplicate, or longer than
+    /// [`super::NODES_MAX`].
     Nodes,
-    /// The node is not of this cluster.
+    /// The node is not a member of this cluster.
     UnknownNode,
-    /// The node is not of this cluster any more: it has to join again.
+    /// The node was removed from this cluster and must join again.
     Forgotten,
     /// The token is not valid, or was used.
     Token,
     /// The node does not speak the protocol of the cluster.
     Protocol,
-    /// There is no such way through a node's life.
+    /// The phase transition is not allowed.
     Phase,
-    /// Nobody would be left to keep the groups.
+    /// No node would be left to hold the groups.
     LastNode,
     /// The settings are refused.
     Settings(SettingsError),
-    /// Somebody else has changed settings, a node's phase or libraries meanwhile.
+    /// The settings, a node's phase or the libraries were changed concurrently.
     Revision,
     /// The group has changed meanwhile.
     Version,
@@ -219,17 +221,17 @@ pub enum Rejection {
     Incarnation,
     /// The node is draining, leaving or gone.
     NotActive,
-    /// The node keeps no copy of that kind.
+    /// The node holds no replica of the required kind.
     NotHolder,
-    /// The node keeps a copy already.
+    /// The node already holds a replica.
     AlreadyHolder,
-    /// The primary's own copy is not removed.
+    /// The primary cannot be removed from its group or succeed itself.
     Primary,
-    /// Too few complete copies would be left.
+    /// Too few in-sync replicas would be left.
     Floor,
-    /// A list of holders with nobody, somebody twice or more than anybody wants.
+    /// The target is empty, has a duplicate or exceeds the largest replication factor.
     Target,
-    /// Not in this mode of replication.
+    /// The change is not allowed in this replication mode.
     Mode,
     /// The libraries of functions would be too large.
     Functions,

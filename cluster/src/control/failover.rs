@@ -1,5 +1,5 @@
-//! What to do about groups whose primary is dead: another complete copy, or to begin anew. Knows
-//! neither how anybody came to be taken for dead nor what a copy holds.
+//! Plans the failover of groups whose primary is dead: promotes a complete replica or recreates the
+//! group. Knows neither how failures are detected nor what a replica contains.
 
 use super::command::Change;
 use super::health::{Health, Position};
@@ -11,9 +11,9 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Whom to ask for the positions of which of its complete copies before [`super::plan`] can choose
-/// new primaries. Plan when all have answered, or the wait for them is over: it chooses among
-/// those that did.
+/// For each node, the groups whose positions it must be asked for before [`super::plan`] can choose
+/// new primaries. Plan once all have answered or the wait has timed out; the choice is among the
+/// nodes that answered.
 pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeId, Vec<Group>> {
     let mut wanted: BTreeMap<NodeId, Vec<Group>> = BTreeMap::new();
     for (group, config) in state.groups() {
@@ -27,7 +27,7 @@ pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeI
     wanted
 }
 
-/// What to do about the group, if its primary is dead.
+/// The change to propose for the group, if its primary is dead.
 pub(super) fn fail_over(
     state: &ControlState,
     health: &Health,
@@ -45,7 +45,7 @@ pub(super) fn fail_over(
     let from = config.primary;
     let copies: Vec<(Member, Position)> = copies.filter(|(to, _)| Some(*to) != from).collect();
     let in_sync = copies.iter().any(|(member, _)| config.in_sync.contains(member));
-    // A copy that had fallen behind is better than none, and worse than one that may come back.
+    // A lagging replica is better than none, but worse than an in-sync one that may return.
     if !in_sync && config.in_sync.iter().any(|&member| state.may_return(member, health, now)) {
         return None;
     }
@@ -55,7 +55,7 @@ pub(super) fn fail_over(
     }
 }
 
-/// The copy that has come farthest; among equals one that is in sync, then as the target has it.
+/// The most up-to-date replica. Ties go to an in-sync member, then follow the target's order.
 fn most_complete(config: &GroupConfig, copies: &[(Member, Position)]) -> Option<Member> {
     let wish = |node| config.target.iter().position(|&wanted| wanted == node);
     let best = copies.iter().max_by_key(|(member, position)| {
@@ -66,8 +66,8 @@ fn most_complete(config: &GroupConfig, copies: &[(Member, Position)]) -> Option<
     best.map(|(member, _)| *member)
 }
 
-/// No copy is left: the first wanted node that is up begins an empty one. A learner that has not
-/// said what it has is waited for, be it up or away: it may have a copy that had fallen behind.
+/// Recreates a group without replicas on the first available node, preferring its target. Waits for
+/// learners that have not reported a position, up or down: they may have a lagging replica.
 fn begin_anew(
     state: &ControlState,
     health: &Health,
@@ -88,7 +88,7 @@ fn begin_anew(
 }
 
 impl ControlState {
-    /// Whether nobody executes the group's commands any more.
+    /// Whether the group has no live primary.
     pub(super) fn has_dead_primary(&self, config: &GroupConfig, health: &Health) -> bool {
         self.is_formed()
             && config
@@ -96,7 +96,8 @@ impl ControlState {
                 .is_none_or(|primary| !self.is_current(primary) || health.is_down(primary.node))
     }
 
-    /// Who is up and may have a complete copy: in sync, or in asynchronous mode a learner.
+    /// Live members that may have a complete replica: those in sync and, in asynchronous mode,
+    /// learners.
     fn live_holders(&self, config: &GroupConfig, health: &Health) -> impl Iterator<Item = Member> {
         let in_sync = config.in_sync.iter().copied().filter(|member| self.is_current(*member));
         let learners = config.learners.iter().filter(|_| self.is_async());
@@ -104,7 +105,7 @@ impl ControlState {
         in_sync.chain(learners).filter(|member| health.is_up(member.node))
     }
 
-    /// Whether this copy may still turn up: its node is not known to have lost it.
+    /// Whether this member's replica may still return: it is not known to be lost.
     fn may_return(&self, member: Member, health: &Health, now: Millis) -> bool {
         let given_up_after = self.settings.lost_group_after_ms;
         if !self.is_current(member) {

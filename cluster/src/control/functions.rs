@@ -18,7 +18,7 @@ pub const FUNCTIONS_CHANGE_BYTES_MAX: usize = 256 * 1024;
 /// The libraries of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Functions {
-    /// One more with each change; 0 while there has never been a library.
+    /// Incremented by each change; 0 if there has never been a library.
     pub version: u64,
     /// Their sources by name.
     pub libraries: BTreeMap<String, Source>,

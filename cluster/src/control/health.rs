@@ -1,5 +1,5 @@
-//! What the leader believes of the nodes, as an argument of the planner. Knows neither how that
-//! was found out nor what follows.
+//! The leader's view of node health, which is an input of the planner. Knows neither how it is
+//! detected nor what follows from it.
 
 use crate::node::NodeId;
 use crate::record::{Epoch, Seq};
@@ -7,7 +7,7 @@ use crate::slot::Group;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far a complete copy has come.
+/// The log position of a complete replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The epoch of its last record.
@@ -16,20 +16,20 @@ pub struct Position {
     pub seq: Seq,
 }
 
-/// What the leader believes of the nodes.
+/// The leader's view of node health, which is an input of the planner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Who is alive.
+    /// Nodes that are alive.
     pub up: BTreeSet<NodeId>,
-    /// Since when who is not.
+    /// Nodes that are down, and since when.
     pub down_since: BTreeMap<NodeId, Millis>,
-    /// Who has answered, in its newest incarnation, where its complete copies stand.
+    /// Nodes whose newest incarnation has reported the positions of its complete replicas.
     pub answered: BTreeSet<NodeId>,
-    /// The answers: complete copies only, of the groups that were asked for.
+    /// The reported positions: only of complete replicas of the requested groups.
     pub positions: BTreeMap<(NodeId, Group), Position>,
-    /// Who cannot take another copy.
+    /// Nodes that cannot take another replica.
     pub refuses_replicas: BTreeSet<NodeId>,
-    /// Who is about to end, and says so.
+    /// Nodes that have announced their shutdown.
     pub ending: BTreeSet<NodeId>,
 }
 
@@ -39,17 +39,17 @@ impl Health {
         self.up.contains(&node)
     }
 
-    /// Whether the node may begin to vote: it is alive and does not end.
+    /// Whether the node may become a voter: it is alive and not shutting down.
     pub fn may_vote(&self, node: NodeId) -> bool {
         self.is_up(node) && !self.ending.contains(&node)
     }
 
-    /// Whether the node is known to be down; of one never heard of, nothing is known.
+    /// Whether the node is known to be down; false if its state is unknown.
     pub fn is_down(&self, node: NodeId) -> bool {
         !self.is_up(node) && self.down_since.contains_key(&node)
     }
 
-    /// Whether the node has been down for `ms`. One that is not known to be up or down is not.
+    /// Whether the node has been down for at least `ms`; false if its state is unknown.
     pub fn is_down_for(&self, node: NodeId, ms: u64, now: Millis) -> bool {
         !self.is_up(node) && self.down_since.get(&node).is_some_and(|&at| now.since(at) >= ms)
     }

@@ -1,5 +1,5 @@
-//! The control plane as a value: commands in, state out, and what should be proposed next. Knows
-//! neither Raft, which orders the commands, nor how anybody learns who is up.
+//! The control plane as a pure state machine, and the planner of its next commands. Knows neither
+//! Raft, which orders the commands, nor failure detection.
 
 mod apply;
 mod balance;
@@ -35,7 +35,7 @@ pub use voters::wanted_voters;
 
 /// Most nodes a cluster remembers, those that are gone included.
 pub const NODES_MAX: usize = 1024;
-/// Most one-time tokens that nobody has used yet; the ones that expire first make place.
+/// Most unused one-time tokens. Beyond that, those that expire first are dropped.
 pub const TOKENS_MAX: usize = 256;
 /// Most changes of groups in one command that the planner proposes: those of all groups at once,
 /// because a command takes two syncs.

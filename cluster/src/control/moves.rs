@@ -1,6 +1,6 @@
-//! What brings each group nearer to where it should be: new targets, new copies, old copies given
-//! up; a bounded number of groups at a time. The primaries do the rest: they say when a copy is
-//! complete and hand their role over. Knows nothing of failover.
+//! Moves groups towards their desired placement, a bounded number at a time, by setting targets and
+//! adding and removing replicas. The primaries do the rest: they report when a replica is complete
+//! and hand their role over. Knows nothing of failover.
 
 use super::command::Change;
 use super::health::Health;
@@ -20,7 +20,7 @@ pub(super) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
     steps
 }
 
-/// Has those of `target` that can take a copy now get one.
+/// Adds as learners the nodes of `target` that have no replica and can take one now.
 fn new_copies(
     state: &ControlState,
     health: &Health,
@@ -31,8 +31,8 @@ fn new_copies(
     missing.filter(|node| state.has_room(*node, health)).map(Change::AddLearner).collect()
 }
 
-/// Targets that bring the map nearer to balance, as many as may be moved at a time, each with the
-/// first steps there.
+/// New targets that improve the balance, each with its first steps, up to the limit on concurrent
+/// moves.
 pub(super) fn next_targets(
     state: &ControlState,
     health: &Health,
@@ -49,7 +49,7 @@ pub(super) fn next_targets(
     let wanted = place(&current, &candidates, &state.settings);
     let differ = Group::all().zip(current).zip(wanted).filter(|((_, now), then)| now != then);
     let mut differ: Vec<_> = differ.map(|((group, now), then)| (group, now, then)).collect();
-    // Groups that nobody executes or that want a copy go before mere balance.
+    // Groups that lack a primary or a replica take priority over balancing.
     differ.sort_by_key(|(_, now, then)| {
         let kept = now.iter().filter(|node| candidates.iter().any(|one| one.id == **node));
         kept.count() >= then.len()
@@ -63,7 +63,7 @@ pub(super) fn next_targets(
     differ.into_iter().map(begin).collect()
 }
 
-/// Who may keep groups: active nodes that are not lost.
+/// The nodes that may hold groups: active and not lost.
 fn candidates(state: &ControlState, health: &Health, now: Millis) -> Vec<Candidate> {
     let lost = |id| health.is_down_for(id, state.settings.down_to_lost_ms, now);
     let able = state.nodes.iter().filter(|(id, node)| node.takes_copies() && !lost(**id));
@@ -75,9 +75,9 @@ fn candidates(state: &ControlState, health: &Health, now: Millis) -> Vec<Candida
     able.map(candidate).collect()
 }
 
-/// Whether something is under way that takes its time; what waits for a node that is down, cannot
-/// take copies or is being emptied is not, lest it keep the others waiting. Nor is a group of which
-/// only a superfluous copy is left to be given up: the next may begin with the same command.
+/// Whether the group counts towards the limit on concurrent moves. It does not while it waits for a
+/// node that is down, refuses replicas or is draining, so that it does not block others. Nor does
+/// it if only a surplus replica remains to be removed: the next move may begin in the same command.
 fn is_moving(state: &ControlState, config: &GroupConfig, health: &Health) -> bool {
     let stuck = |node: &NodeId| config.in_sync(*node).is_none() && !state.has_room(*node, health);
     let takes = |node: &NodeId| state.nodes.get(node).is_some_and(Node::takes_copies);
@@ -91,7 +91,7 @@ fn is_moving(state: &ControlState, config: &GroupConfig, health: &Health) -> boo
 }
 
 impl ControlState {
-    /// Whether the node may be given another copy now.
+    /// Whether the node may be given another replica now.
     fn has_room(&self, node: NodeId, health: &Health) -> bool {
         let takes = self.nodes.get(&node).is_some_and(|known| known.takes_copies());
         takes && health.is_up(node) && !health.refuses_replicas.contains(&node)
@@ -99,9 +99,9 @@ impl ControlState {
 }
 
 impl GroupConfig {
-    /// A copy that nobody wants and nobody needs. A complete one stays until all that are wanted
-    /// are complete. A learner's goes as soon as there are as many complete ones as are wanted,
-    /// whoever has them; until then it may be the last that is left when the primary dies.
+    /// A replica that is neither in the target nor needed. An in-sync one stays until all target
+    /// replicas are in sync. A learner is removed once enough replicas are in sync, on any nodes;
+    /// until then it may be the last one left if the primary dies.
     fn superfluous(&self, state: &ControlState) -> Option<NodeId> {
         if self.target.is_empty() {
             return None;

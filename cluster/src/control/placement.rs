@@ -1,5 +1,5 @@
-//! Which nodes should keep which group: the ring's answer within bounded loads, starting from the
-//! map in force and moving only the surplus. Knows neither copies nor roles as they are now.
+//! Places groups on nodes by consistent hashing with bounded loads, starting from the current map
+//! and moving only the surplus. Knows only targets, not the actual replicas and roles.
 
 use super::settings::Settings;
 use crate::node::NodeId;
@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 /// A node that may keep groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Which one.
+    /// The node's ID.
     pub id: NodeId,
     /// Its zone.
     pub zone: String,
-    /// Whether it may be given more than it has: one that is down keeps its place only.
+    /// Whether the node may receive more groups. A node that is down only keeps those it has.
     pub gains: bool,
 }
 
-/// Who should keep each group, its wanted primary first, given who should until now. Among nodes
-/// that may gain, copies differ by at most one in the end, and so do primaries. Copies of a group
-/// are in different zones as far as that allows. What is placed well already stays.
+/// Computes each group's target, desired primary first, from the `current` targets. Among nodes
+/// that may gain, replica counts end up differing by at most one, and so do primary counts. A
+/// group's replicas are in different zones as far as that allows. Well-placed replicas stay.
 pub fn place(
     current: &[Vec<NodeId>],
     nodes: &[Candidate],
@@ -35,28 +35,28 @@ pub fn place(
     map.targets.iter().map(|target| target.iter().map(|&at| map.ids[at]).collect()).collect()
 }
 
-/// Targets with nodes as numbers, and what follows from them.
+/// Targets with nodes as indices, and the counts derived from them.
 #[derive(Debug)]
 pub(super) struct Map {
     ids: Vec<NodeId>,
     /// The number of each node's zone.
     pub(super) zones: Vec<usize>,
     pub(super) gains: Vec<bool>,
-    /// How many copies a group should have.
+    /// How many replicas a group should have.
     factor: usize,
     pub(super) targets: Vec<Vec<usize>>,
-    /// Of each node, how many groups name it.
+    /// For each node, how many targets include it.
     pub(super) copies: Vec<usize>,
-    /// Of each node, how many name it first.
+    /// For each node, how many targets have it as primary.
     pub(super) primaries: Vec<usize>,
-    /// The ring, and whom each group meets first on it: made when something has to be placed.
+    /// The ring. Like `owners`, it is built only when something must be placed.
     ring: OnceCell<Ring>,
     owners: OnceCell<Vec<usize>>,
     virtual_nodes: u16,
     seed: u64,
-    /// The map in force.
+    /// The targets before this placement.
     pub(super) before: Vec<Vec<usize>>,
-    /// In how many zones a group can be.
+    /// Most zones that a group can span.
     pub(super) diversity_max: usize,
 }
 
@@ -110,13 +110,13 @@ impl Map {
         self.ids.iter().position(|known| *known == id)
     }
 
-    /// Whom the group meets first on the ring.
+    /// The first node on the ring from the group's position.
     pub(super) fn owner(&self, g: usize) -> usize {
         let owner = |group| self.ring().owner(group).and_then(|id| self.number(id)).unwrap_or(0);
         self.owners.get_or_init(|| Group::all().map(owner).collect())[g]
     }
 
-    /// Gives the groups that want more copies the next nodes on the ring that have room.
+    /// Fills targets that are too short with the next nodes on the ring that have capacity.
     fn fill(&mut self) {
         if self.targets.iter().all(|target| target.len() >= self.factor) {
             return;
@@ -141,8 +141,8 @@ impl Map {
         }
     }
 
-    /// The best of `walk` for another copy of `g`: room before zone, since what is over its share
-    /// has to move again; then what makes a run longer, then the ring.
+    /// The best node of `walk` for another replica of `g`. Capacity ranks above zone, since a
+    /// surplus would have to move again; then come longer slot ranges, then ring order.
     fn choose(
         &self,
         g: usize,
@@ -160,7 +160,7 @@ impl Map {
         })
     }
 
-    /// Whether `at` may get a copy of `g`.
+    /// Whether node `at` may receive a replica of `g`.
     pub(super) fn may_take(&self, g: usize, at: usize) -> bool {
         self.gains[at] && !self.targets[g].contains(&at)
     }
@@ -169,7 +169,7 @@ impl Map {
         self.targets[g].iter().all(|&other| self.zones[other] != self.zones[at])
     }
 
-    /// In how many zones `g` is, with `to` at place `i`.
+    /// How many zones `g` would span with `to` at index `i`.
     pub(super) fn diversity(&self, g: usize, i: usize, to: usize) -> usize {
         if self.diversity_max < 2 {
             return self.diversity_max;
@@ -180,13 +180,13 @@ impl Map {
         (0..target.len()).filter(new).count()
     }
 
-    /// In how many zones `g` is.
+    /// How many zones `g` spans.
     pub(super) fn diversity_now(&self, g: usize) -> usize {
         self.targets[g].first().map_or(0, |&first| self.diversity(g, 0, first))
     }
 
-    /// How much better runs are with `to` as primary of `g`: neighbours that are its own, less
-    /// neighbours of who is primary now.
+    /// How much slot ranges improve with `to` as primary of `g`: the adjacent groups that it leads,
+    /// minus those that the current primary leads.
     pub(super) fn run_score(&self, g: usize, to: usize) -> i32 {
         let now = self.targets[g].first();
         let side = |at: Option<usize>| {
@@ -197,7 +197,7 @@ impl Map {
         side(g.checked_sub(1)) + side(Some(g + 1).filter(|&at| at < usize::from(GROUPS)))
     }
 
-    /// Puts `to` where `g` names the node at place `i`.
+    /// Replaces the node at index `i` of `g` with `to`.
     pub(super) fn replace(&mut self, g: usize, i: usize, to: usize) {
         let from = std::mem::replace(&mut self.targets[g][i], to);
         self.copies[from] -= 1;
@@ -208,7 +208,7 @@ impl Map {
         }
     }
 
-    /// Makes the node at place `i` of `g` its first.
+    /// Makes the node at index `i` of `g` its primary.
     pub(super) fn promote(&mut self, g: usize, i: usize) {
         let (from, to) = (self.targets[g][0], self.targets[g][i]);
         self.targets[g].swap(0, i);

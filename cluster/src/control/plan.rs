@@ -1,5 +1,5 @@
-//! What the leader should propose next. Knows neither Raft nor the network: it is asked again
-//! after every change and every so often, and answers from nothing but its arguments.
+//! Plans the leader's next proposals. Knows neither Raft nor the network: it is a pure function,
+//! called after every change and periodically.
 
 use super::CHANGES_MAX;
 use super::command::{Change, ControlCommand, GroupChange};
@@ -12,10 +12,10 @@ use crate::slot::Group;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// What to propose now, most urgent first: primaries for groups without one, then steps of moves,
-/// then voters. All steps are of as few commands as can be, since each costs a write to the disks
-/// of all voters; what depends on others follows when they have acted. An empty plan says that all
-/// is as it should be, or that others have to act first.
+/// The commands to propose now, most urgent first: failovers, steps of moves, then voters. Steps
+/// are batched into as few commands as possible, since each costs a disk write on every voter.
+/// Steps that depend on other nodes follow in a later plan. An empty plan means that there is
+/// nothing to do, or that other nodes must act first.
 pub fn plan(state: &ControlState, health: &Health, now: Millis) -> Vec<ControlCommand> {
     if !state.is_formed() {
         return Vec::new();
@@ -43,12 +43,11 @@ pub fn plan(state: &ControlState, health: &Health, now: Millis) -> Vec<ControlCo
     commands
 }
 
-/// Of each group what changes, one after the other.
+/// The changes of each group, in order.
 type Changes = BTreeMap<Group, Vec<Change>>;
 
 fn batched(state: &ControlState, changes: Changes) -> Vec<ControlCommand> {
-    // Each change makes the version that the next one is about: where one is refused, so are those
-    // behind it.
+    // Each change produces the version that the next expects, so a rejection also rejects the rest.
     let versioned = |(group, changes): (Group, Vec<Change>)| {
         let versions = state.group(group).version..;
         let each = move |(version, change)| GroupChange { group, version, change };

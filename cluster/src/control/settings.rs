@@ -30,20 +30,20 @@ pub enum Join {
 pub struct Settings {
     /// When a write is acknowledged. Fixed at formation.
     pub replication: Replication,
-    /// Wanted copies of each group, the primary's included; with fewer nodes, as many as nodes.
+    /// Desired replicas of each group, including the primary; at most one per node.
     pub factor: u8,
     /// Fewest members of an in-sync set; counts in synchronous mode only.
     pub min_isr: u8,
-    /// How long a promise to a primary holds, at who promises.
+    /// How long a lease granted to a primary lasts, by the grantor's clock.
     pub lease_ms: u32,
     /// Time between two heartbeats.
     pub heartbeat_ms: u32,
     /// A replica silent for this long is no longer in sync.
     pub in_sync_timeout_ms: u32,
-    /// A node down for this long is lost: its copies are rebuilt elsewhere.
+    /// A node down for this long is lost: its replicas are rebuilt elsewhere.
     pub down_to_lost_ms: u64,
-    /// A group whose copies, complete ones and those that fell behind, are all on nodes that are
-    /// down is given up after this time.
+    /// A group is recreated empty once all its replicas, in sync or lagging, have been down for
+    /// this long.
     pub lost_group_after_ms: u64,
     /// How long a removed node serves as a proxy for the clients it still has.
     pub linger_ms: u64,
@@ -55,11 +55,11 @@ pub struct Settings {
     pub moves_max: u16,
     /// Most bytes a second that a node sends to resync others; 0: no bound.
     pub resync_bytes_per_second: u64,
-    /// What a node shows to be let in.
+    /// The credential that a node must present to join.
     pub join: Join,
 }
 
-/// A row of the table of settings. All values are numbers there; [`Kind`] tells what they mean.
+/// A row of the table of settings. All values are numbers, interpreted according to [`Kind`].
 pub struct Setting {
     /// Name for operators.
     pub name: &'static str,
@@ -139,7 +139,7 @@ pub static SETTINGS: &[Setting] = &[
 ];
 
 impl Setting {
-    /// Changes it, without regard to its bounds; `None` if no such value can be stored.
+    /// Sets the value without checking its bounds; `None` if the field cannot store it.
     pub fn set(&self, settings: &mut Settings, value: u64) -> Option<()> {
         (self.set)(settings, value)
     }
@@ -164,11 +164,11 @@ impl Setting {
 /// Why settings are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettingsError {
-    /// Synchronous replication is not there yet.
+    /// Synchronous replication is not implemented.
     Reserved,
-    /// One is outside of its bounds.
+    /// A setting is out of bounds.
     Bounds,
-    /// One that is fixed at formation differs.
+    /// A setting that is fixed at formation was changed.
     Fixed,
 }
 
@@ -253,7 +253,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Whether they can hold in a cluster.
+    /// Checks that the settings are valid for a cluster.
     ///
     /// # Errors
     /// When one is out of bounds or reserved.
@@ -265,7 +265,7 @@ impl Settings {
         SETTINGS.iter().all(is_within).then_some(()).ok_or(SettingsError::Bounds)
     }
 
-    /// Whether these may follow `before` in a cluster that is formed.
+    /// Checks that these settings may replace `before` in a formed cluster.
     ///
     /// # Errors
     /// As [`Settings::check`], and when one that is fixed differs.
@@ -276,8 +276,8 @@ impl Settings {
         fixed.all(is_same).then_some(()).ok_or(SettingsError::Fixed)
     }
 
-    /// Fewest complete copies that a change may leave: the floor. Asynchronous mode
-    /// only keeps the last one: a replica's silence never stops it.
+    /// Fewest in-sync replicas that a change may leave. In asynchronous mode this is 1, so a silent
+    /// replica never blocks the primary.
     pub fn floor(&self) -> usize {
         match self.replication {
             Replication::Async => 1,

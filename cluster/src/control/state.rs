@@ -1,5 +1,5 @@
-//! The state that every node derives from the control log: who is of the cluster and who keeps
-//! which group. Knows neither who is up nor what should be done about it.
+//! The state that every node derives from the control log: membership and the holders of each
+//! group. Knows neither node health nor planning.
 
 use super::command::{Token, TokenHash};
 use super::functions::Functions;
@@ -12,25 +12,25 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the control log has led to. [`ControlState::apply`] is its only writer.
+/// The state derived from the control log. [`ControlState::apply`] is its only writer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControlState {
-    /// Which cluster; 0 before it is formed.
+    /// The cluster's ID; 0 before it is formed.
     pub cluster: ClusterId,
-    /// One more with every command that changed something; the version of the topology.
+    /// The topology version, incremented by every command that changes something.
     pub version: u64,
-    /// One more with every change of settings or of a node's phase, which operators ask for: who
-    /// decides by what they have seen names the revision that they saw.
+    /// Incremented whenever an operator changes the settings or a node's phase. A command can name
+    /// the revision that it is based on, to detect concurrent changes.
     pub revision: u64,
-    /// What holds for the whole cluster.
+    /// The cluster-wide settings.
     pub settings: Settings,
-    /// Everybody who is or was of the cluster.
+    /// All current and former members.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// The one-time tokens that nobody has used.
+    /// Unused one-time tokens.
     pub tokens: BTreeMap<TokenHash, Token>,
     /// The version of the protocol in use: the newest that all members speak. Never goes back.
     pub protocol: u16,
-    /// How many times a group was begun anew because no copy was left.
+    /// How many times a group was recreated empty because no replica was left.
     pub groups_lost: u64,
     /// Libraries of functions. Encoded apart from the state, so that the state of a cluster without
     /// any looks as it did before there were libraries.
@@ -42,30 +42,31 @@ pub struct ControlState {
     pub(super) groups: Vec<Arc<GroupConfig>>,
 }
 
-/// Who keeps a group. Invariants: nobody is twice in `in_sync` and `learners` together; the primary
-/// is in `in_sync`; `in_sync` is empty only before the cluster is formed.
+/// The holders of a group and their roles. Invariants: no node appears twice across `in_sync` and
+/// `learners`; the primary is in `in_sync`; `in_sync` is empty only before the cluster is formed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupConfig {
-    /// One more at every change; every change names the version that it is about.
+    /// Incremented by every change. Each change names the version that it expects.
     pub version: u64,
-    /// One more at every change of the primary.
+    /// Incremented whenever the primary changes.
     pub epoch: Epoch,
-    /// Who executes its commands.
+    /// The member that executes the group's commands.
     pub primary: Option<Member>,
-    /// Who has a complete copy, the primary included. One whose incarnation is not its node's
-    /// newest came back empty and stands here as the last trace of what is lost.
+    /// Members with a complete replica, including the primary. An entry with a stale incarnation
+    /// marks a lost last replica: its node restarted empty.
     pub in_sync: Vec<Member>,
-    /// Who gets or got a copy that does not count as complete.
+    /// Nodes that have or are receiving a replica that does not count as complete.
     pub learners: Vec<NodeId>,
-    /// Who should keep it; the first should be primary.
+    /// The nodes that should hold the group, the desired primary first.
     pub target: Vec<NodeId>,
-    /// Primaries deposed without their consent since the last that served: a synchronous primary
-    /// waits until promises to these have run out.
+    /// Primaries deposed by failover since the last one that served. A synchronous primary waits
+    /// until their leases have expired.
     pub unreleased: Vec<NodeId>,
-    /// The last epoch that began with nothing: the first, or that of a [`super::Change::Recreate`].
-    /// Whoever is to lead in another one and has no complete copy gives the role back.
+    /// The last epoch that began empty: the first, or that of a [`super::Change::Recreate`]. In any
+    /// other epoch, a primary without a complete replica resigns.
     pub emptied: Epoch,
-    /// The last epoch that began without the primary before: what no copy had by then is lost.
+    /// The last epoch that began without the previous primary. Writes that had reached no replica
+    /// by then are lost.
     pub taken_over: Epoch,
 }
 
@@ -112,31 +113,31 @@ impl ControlState {
         self.cluster != ClusterId(0)
     }
 
-    /// Who keeps the group.
+    /// The group's configuration.
     pub fn group(&self, group: Group) -> &GroupConfig {
         &self.groups[usize::from(group.number())]
     }
 
-    /// Who keeps each group, in their order.
+    /// All groups with their configurations, in order.
     pub fn groups(&self) -> impl Iterator<Item = (Group, &GroupConfig)> {
         Group::all().zip(self.groups.iter().map(|config| &**config))
     }
 
-    /// The groups of which something has changed since the state was this one, and perhaps others.
+    /// The groups that have changed since `before`. May include unchanged ones.
     pub fn changed_since(&self, before: &ControlState) -> impl Iterator<Item = Group> {
         let both = self.groups.iter().zip(&before.groups);
         let changed = Group::all().zip(both).filter(|(_, (now, then))| !Arc::ptr_eq(now, then));
         changed.map(|(group, _)| group)
     }
 
-    /// The node's newest start; `None` when it is not of the cluster.
+    /// The node's newest incarnation; `None` if it is not a member.
     pub fn member(&self, node: NodeId) -> Option<Member> {
         let known = self.nodes.get(&node).filter(|known| known.is_member())?;
         let registered = known.incarnation != Incarnation(0);
         registered.then_some(Member { node, incarnation: known.incarnation })
     }
 
-    /// Whether this is the newest start of a node of the cluster.
+    /// Whether `member` is the newest incarnation of a node in the cluster.
     pub fn is_current(&self, member: Member) -> bool {
         self.member(member.node) == Some(member)
     }
@@ -149,12 +150,12 @@ impl ControlState {
         self.tokens.get(hash).is_some_and(fits)
     }
 
-    /// Who votes.
+    /// The nodes that should vote in Raft.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|(_, node)| node.voter && node.is_member()).map(|(id, _)| *id)
     }
 
-    /// Who keeps which group now. Learners keep no copy that counts and are not announced.
+    /// The current topology. Learners are omitted, since their replicas do not count.
     pub fn topology(&self) -> Topology {
         let holders = self.groups.iter().map(|config| self.holders(config)).collect();
         Topology::of(self.version, holders)
@@ -169,12 +170,12 @@ impl ControlState {
 }
 
 impl GroupConfig {
-    /// Whether the node has or gets a copy.
+    /// Whether the node has or is receiving a replica.
     pub fn is_holder(&self, node: NodeId) -> bool {
         self.nodes().any(|holder| holder == node)
     }
 
-    /// Everybody who has or gets a copy.
+    /// All nodes that have or are receiving a replica.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.in_sync.iter().map(|member| member.node).chain(self.learners.iter().copied())
     }

@@ -1,5 +1,5 @@
-//! Who should vote in Raft: an odd number of nodes, at most five, over as many zones as there are.
-//! Knows nothing of Raft's own membership, which follows.
+//! Chooses the Raft voters: an odd number of nodes, at most five, spread over all zones. Knows
+//! nothing of Raft's own membership, which follows this choice.
 
 use super::VOTERS_MAX;
 use super::health::Health;
@@ -8,8 +8,8 @@ use crate::node::{Node, NodeId, Phase};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The nodes that should vote now. Who votes goes on, unless it leaves, a zone has nobody, or it
-/// is lost and another can take its place; the number does not sink because nodes are lost.
+/// The nodes that should vote now. A voter stays unless it leaves, another zone lacks a voter, or
+/// it is lost and can be replaced. Losing nodes does not reduce the number of voters.
 pub fn wanted_voters(state: &ControlState, health: &Health, now: Millis) -> BTreeSet<NodeId> {
     let members: Vec<(NodeId, &Node)> = state
         .nodes
@@ -17,8 +17,7 @@ pub fn wanted_voters(state: &ControlState, health: &Health, now: Millis) -> BTre
         .filter(|(_, node)| node.phase == Phase::Active || node.phase == Phase::Draining)
         .map(|(&id, node)| (id, node))
         .collect();
-    // Who has died without a vote, or is about to end, takes nobody's place: it would make two of
-    // one.
+    // Non-voters that are down or shutting down do not count: they could turn one voter into two.
     let count = members.iter().filter(|(id, node)| node.voter || health.may_vote(*id)).count();
     // An even number tolerates no more failures than one less.
     let wanted = VOTERS_MAX.min((count.max(1) - 1) | 1);

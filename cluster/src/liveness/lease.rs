@@ -4,7 +4,7 @@ use crate::node::{Member, NodeId};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What others have promised to this node.
+/// The lease grants that this node has received.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants {
     of: BTreeMap<NodeId, Grant>,
@@ -14,13 +14,13 @@ pub(super) struct Grants {
 struct Grant {
     by: Member,
     until: Millis,
-    /// A longer promise by one that had applied more of the control log than this node: it counts
-    /// once this node has applied as much, for it may say that this node is primary no more.
+    /// A longer grant from a node that had applied more of the control log. It counts only once
+    /// this node has caught up, since the missing entries may depose it.
     ahead: Option<(Millis, u64)>,
 }
 
 impl Grants {
-    /// `by`, which has applied `index`, promises until `until`.
+    /// Records a grant until `until` from `by`, which has applied the control log up to `index`.
     pub(super) fn grant(&mut self, by: Member, until: Millis, index: u64, applied: u64) {
         let fresh = Grant { by, until: Millis(0), ahead: None };
         let grant = self.of.entry(by.node).or_insert(fresh);
@@ -37,7 +37,7 @@ impl Grants {
         }
     }
 
-    /// This node has applied the control log up to `index`.
+    /// Activates the grants that waited for this node to apply the control log up to `index`.
     pub(super) fn applied(&mut self, index: u64) {
         for grant in self.of.values_mut() {
             if let Some((until, _)) = grant.ahead.take_if(|(_, ahead)| *ahead <= index) {
@@ -50,7 +50,7 @@ impl Grants {
         self.of.retain(|_, grant| keep(grant.by));
     }
 
-    /// Until when a majority of the voters, of which `me` may be one, has promised.
+    /// The time until which a majority of the voters, which may include `me`, grants the lease.
     pub(super) fn until(&self, me: NodeId, voters: &BTreeSet<NodeId>) -> Millis {
         let of = |voter: &NodeId| match self.of.get(voter) {
             _ if *voter == me => Millis(u64::MAX),

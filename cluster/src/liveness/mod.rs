@@ -1,9 +1,9 @@
-//! Who is alive, and how long this node may act as a primary: heartbeats, the lease of a majority
-//! of the voters, detection. Knows no socket and no clock; a datagram may be lost, doubled, late or
-//! out of order.
+//! Heartbeats, failure detection, and the lease from a majority of the voters that lets this node
+//! act as a primary. Knows no socket and no clock; datagrams may be lost, duplicated, delayed or
+//! reordered.
 //!
-//! [`Liveness::handle`], then [`Liveness::poll`] to the end. Only durations of one clock are ever
-//! compared: a grant counts from the moment the heartbeat left, by the clock of who sent it.
+//! Call [`Liveness::handle`], then [`Liveness::poll`] until it returns `None`. Only durations of
+//! one clock are compared: a grant counts from when the heartbeat was sent, by the sender's clock.
 
 mod lease;
 #[cfg(test)]
@@ -16,43 +16,44 @@ use crate::time::Millis;
 use lease::Grants;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A lease counts for this much of what was promised, in tenths: the rest covers clocks that run at
-/// different speeds and timers that come late.
+/// The part of a granted lease that is used, in tenths. The rest covers clock drift and late
+/// timers.
 const LEASE_TENTHS: u64 = 9;
-/// Heartbeats without a sign after which a node is silent.
+/// Missed heartbeats after which a node is silent.
 const SILENT_HEARTBEATS: u64 = 4;
-/// The same for a start of a node that was never heard: links to far nodes take a while to begin.
+/// Missed heartbeats after which an incarnation that was never heard from is silent. Connections to
+/// distant nodes take a while to open.
 const UNHEARD_HEARTBEATS: u64 = 12;
-/// For so many heartbeats a node acts as a primary without looking here again, …
+/// For how many heartbeats a node may act as a primary without rechecking its lease.
 const UNSEEN_HEARTBEATS: u64 = 3;
-/// … or for so long, where heartbeats come thick and fast.
+/// Lower bound of the time given by `UNSEEN_HEARTBEATS`, for short heartbeat intervals.
 const UNSEEN_MS_MIN: u64 = 100;
 
-/// What happens to a [`Liveness`].
+/// An event for [`Liveness`] to handle.
 #[derive(Clone, Debug)]
 pub enum Input<'a> {
-    /// Time has passed; wanted at least as often as [`Liveness::next_tick`] says.
+    /// Time has passed. Due no later than [`Liveness::next_tick`].
     Tick,
-    /// A heartbeat came.
+    /// A heartbeat arrived.
     Heartbeat(Heartbeat),
-    /// An answer came.
+    /// The acknowledgement of a heartbeat arrived.
     Ack(HeartbeatAck),
     /// The control state as it is after this entry of its log.
     Applied(u64, &'a ControlState),
-    /// Whether this node can take another copy, from now on.
+    /// Sets whether this node refuses further replicas.
     RefusesReplicas(bool),
 }
 
-/// What a [`Liveness`] wants sent, as datagrams.
+/// A datagram that [`Liveness`] needs sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// To this node.
+    /// A heartbeat for the given node.
     Heartbeat(NodeId, Heartbeat),
-    /// To this node.
+    /// An acknowledgement for the given node.
     Ack(NodeId, HeartbeatAck),
 }
 
-/// What one node knows of the lives of the others.
+/// One node's failure detector and lease.
 #[derive(Clone, Debug)]
 pub struct Liveness {
     me: Member,
@@ -64,30 +65,30 @@ pub struct Liveness {
     peers: BTreeMap<NodeId, PeerHealth>,
     grants: Grants,
     beat_at: Millis,
-    /// When it was last found that this node had been asleep.
+    /// When this node last detected that it had been suspended.
     woken: Millis,
-    /// Who the last heartbeat said is silent.
+    /// The nodes that the last heartbeat sent reported as silent.
     accused: BTreeSet<NodeId>,
-    /// When anything happened here last: it is looked at the time often.
+    /// When the last input was handled. Ticks are frequent, so a long gap means a suspension.
     awake: Millis,
     outputs: VecDeque<Output>,
 }
 
-/// What is known of another node.
+/// The observed health of another node.
 #[derive(Clone, Debug)]
 struct PeerHealth {
     incarnation: Incarnation,
-    /// When this start of it became known.
+    /// When this incarnation became known.
     since: Millis,
     /// Its last heartbeat, or when it became known.
     heard: Millis,
-    /// Whether this start of it was ever heard.
+    /// Whether a heartbeat of this incarnation has ever arrived.
     is_met: bool,
     /// Its last answer.
     answered: Option<Millis>,
-    /// Since when it says that it has no lease.
+    /// Since when the peer has reported having no lease.
     leaseless: Option<Millis>,
-    /// Since when it is down, by the evidence there is here.
+    /// Since when this node has considered the peer down.
     down: Option<Millis>,
     silent: BTreeSet<NodeId>,
     refuses_replicas: bool,
@@ -96,7 +97,7 @@ struct PeerHealth {
 }
 
 impl Liveness {
-    /// Of a node that has just registered this start and has applied nothing yet.
+    /// Creates the state of a node that has just registered and has applied nothing yet.
     pub fn new(me: Member, now: Millis) -> Liveness {
         let settings = crate::control::Settings::default();
         Liveness {
@@ -116,7 +117,7 @@ impl Liveness {
         }
     }
 
-    /// Takes what happened.
+    /// Handles an event.
     pub fn handle(&mut self, input: Input<'_>, now: Millis) {
         if self.slept(now) {
             self.woke(now);
@@ -136,24 +137,23 @@ impl Liveness {
         self.outputs.pop_front()
     }
 
-    /// When the next [`Input::Tick`] is due: for a heartbeat, or since a node will have been silent
-    /// for too long unless it is heard before.
+    /// When the next [`Input::Tick`] is due: to send a heartbeat, or because a peer would become
+    /// silent by then.
     pub fn next_tick(&self) -> Millis {
         let heard = self.peers.iter().filter(|(node, _)| !self.accused.contains(node));
         let silent = heard.map(|(_, peer)| peer.heard.after(self.silent_ms()));
         silent.fold(self.beat_at, Millis::min)
     }
 
-    /// Until when this node may act as a primary: a majority of the voters has promised not to
-    /// listen to another before. Without an end when it is the only voter, `Millis(0)` when it
-    /// never had the promise.
+    /// Until when this node may act as a primary: a majority of the voters has promised to accept
+    /// no other before then. Unlimited for the only voter; `Millis(0)` if no lease was granted.
     pub fn lease_until(&self) -> Millis {
         self.grants.until(self.me.node, &self.voters)
     }
 
-    /// The same for those who act by it without asking each time: it ends sooner, unless it is
-    /// extended meanwhile. When a node that was asleep wakes up, its thread that serves clients may
-    /// run before the one that hears the others, who may have taken it for dead.
+    /// A shorter lease deadline for callers that cache it, which must be extended regularly. After
+    /// a suspension, a thread that serves clients may run before the one that receives heartbeats,
+    /// while the other nodes may have declared this one dead.
     pub fn acts_until(&self, now: Millis) -> Millis {
         match self.lease_until() {
             Millis(u64::MAX) => Millis(u64::MAX),
@@ -165,41 +165,39 @@ impl Liveness {
         (self.heartbeat_ms * UNSEEN_HEARTBEATS).max(UNSEEN_MS_MIN)
     }
 
-    /// The entry of the control log up to which this node has applied it: the lease is for what it
-    /// is by then.
+    /// The last control log entry that this node has applied. The lease covers its roles as of that
+    /// entry.
     pub fn applied_index(&self) -> u64 {
         self.applied_index
     }
 
-    /// Whether this node may act as a primary. It must be asked after a request has come, never
-    /// before.
+    /// Whether this node may act as a primary. Check this after a request arrives, never before.
     pub fn lease_ok(&self, now: Millis) -> bool {
         now < self.lease_until()
     }
 
-    /// Whom this node has not heard for several heartbeats.
+    /// The nodes from which several heartbeats in a row are missing.
     pub fn silent(&self, now: Millis) -> impl Iterator<Item = NodeId> {
         let is_silent = move |peer: &PeerHealth| self.is_silent(peer, now);
         self.peers.iter().filter(move |(_, peer)| is_silent(peer)).map(|(node, _)| *node)
     }
 
-    /// Whether this node has recently received anything from another node, in any of its processes.
-    /// It hears itself.
+    /// Whether this node has recently received anything from any process of `node`. Always true for
+    /// itself.
     pub fn hears(&self, node: NodeId, now: Millis) -> bool {
         node == self.me.node || self.peers.get(&node).is_some_and(|peer| !self.is_silent(peer, now))
     }
 
-    /// The longest round trip to the nodes that are heard.
+    /// The longest round trip to a node that is not silent.
     pub fn round_trip_ms(&self, now: Millis) -> u64 {
         let heard = self.peers.values().filter(|peer| !self.is_silent(peer, now));
         heard.map(|peer| peer.round_trip_ms).max().unwrap_or(0)
     }
 
-    /// Whether the node is alive, as far as this one may say. It takes two to call a node dead:
-    /// this one does not hear it, and of those that it does hear one says so too (a cut between
-    /// two nodes is no death); or the node says itself that nobody grants it a lease. This node
-    /// alone decides where there is nobody else, and, if it is the only voter, where it hears
-    /// nobody else: then nobody else can have a lease.
+    /// Whether the node is alive, as far as this one can judge. A node is dead if it is silent both
+    /// here and at another reachable node (one broken link is not enough), or if it keeps reporting
+    /// that it has no lease. This node decides alone if there is no third node, or if it is the
+    /// only voter and reaches no other node, since then no other can have a lease.
     pub fn is_up(&self, node: NodeId, now: Millis) -> bool {
         if node == self.me.node {
             return true;
@@ -225,18 +223,19 @@ impl Liveness {
         !witnesses().any(|other| other.silent.contains(&node))
     }
 
-    /// Every node of the cluster, since when it is down or `None`: what the planner wants to know.
+    /// Every node of the cluster with the time it went down, or `None` if it is up, for the
+    /// planner.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, Option<Millis>)> {
         let others = self.peers.iter().map(|(node, peer)| (*node, peer.down));
         others.chain([(self.me.node, None)])
     }
 
-    /// Which start of a node was heard last; `None` when it is not of the cluster.
+    /// The node's newest known incarnation; `None` if it is not a peer in the cluster.
     pub fn incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.peers.get(&node).map(|peer| peer.incarnation)
     }
 
-    /// Whether the node says that it cannot take another copy.
+    /// Whether the node reports that it cannot take another replica.
     pub fn is_pressed(&self, node: NodeId) -> bool {
         match self.peers.get(&node) {
             Some(peer) => peer.refuses_replicas,
@@ -255,7 +254,7 @@ impl Liveness {
 
     fn tick(&mut self, now: Millis) {
         self.judge(now);
-        // The others need this node's word to call one dead: they get it at once.
+        // Report a newly silent node at once: the others need that to declare it dead.
         let accuses = self.silent(now).any(|node| !self.accused.contains(&node));
         if accuses || now >= self.beat_at {
             self.beat_now(now);
@@ -278,13 +277,13 @@ impl Liveness {
         }
     }
 
-    /// Whether this node itself was asleep until now.
+    /// Whether this node was suspended until now.
     fn slept(&self, now: Millis) -> bool {
         now.since(self.awake).saturating_sub(self.heartbeat_ms) >= self.silent_ms() / 2
     }
 
-    /// It was: what it did not hear meanwhile accuses nobody, and what it was promised before that
-    /// counts no more, for others may have taken its place.
+    /// Recovers from a suspension. Heartbeats missed meanwhile count against no peer. After a long
+    /// one, earlier grants are dropped, since other nodes may have taken over.
     fn woke(&mut self, now: Millis) {
         (self.woken, self.beat_at) = (now, now);
         if now.since(self.awake) >= self.unseen_ms() {
@@ -319,7 +318,7 @@ impl Liveness {
     fn heard(&mut self, heartbeat: Heartbeat, now: Millis) {
         let from = heartbeat.from;
         let Some(peer) = self.peers.get_mut(&from.node) else { return };
-        // A start that is over, still on its way.
+        // A delayed heartbeat from an earlier incarnation.
         if from.incarnation < peer.incarnation {
             return;
         }
@@ -352,12 +351,12 @@ impl Liveness {
 
     fn answered(&mut self, ack: &HeartbeatAck, now: Millis) {
         let Some(peer) = self.peers.get_mut(&ack.from.node) else { return };
-        // What this node never sent was sent by a start of it that is over.
+        // A send time in the future must be from an earlier incarnation of this node.
         if ack.from.incarnation < peer.incarnation || ack.echo_sent > now {
             return;
         }
         peer.answered = peer.answered.max(Some(now));
-        // A slow answer counts at once and is forgotten slowly.
+        // The estimate rises at once and decays slowly.
         let faded = peer.round_trip_ms - peer.round_trip_ms.div_ceil(8);
         peer.round_trip_ms = now.since(ack.echo_sent).max(faded);
         if ack.echo_sent < self.woken {

@@ -39,7 +39,7 @@ fn liveness(nodes: u64, voters: u64) -> Liveness {
     it
 }
 
-/// The same, of which each was heard at the beginning.
+/// Like `liveness`, with a heartbeat received from every peer at time 0.
 fn met(nodes: u64, voters: u64) -> Liveness {
     let mut it = liveness(nodes, voters);
     (2..=nodes).for_each(|from| beat(&mut it, from, &[], true, 0));
@@ -138,7 +138,7 @@ fn a_dead_node_stays_dead_when_another_returns() {
     it.handle(Input::Applied(6, &returned), Millis(600));
     tick_until(&mut it, 600, 700);
     assert!(it.is_up(id(2), Millis(700)) && !it.is_up(id(3), Millis(700)));
-    // It has had the time to miss the third, and does not.
+    // Node 2 gets enough time to report node 3 as silent, but does not.
     let from = Member { node: id(2), incarnation: Incarnation(2) };
     for now in (800..=1400).step_by(100) {
         let heartbeat = Heartbeat {
@@ -198,7 +198,7 @@ fn who_slept_has_no_lease_until_it_is_promised_anew() {
     // Not long enough for others to take its place.
     it.handle(Input::Tick, Millis(350));
     assert_eq!(it.lease_until(), Millis(1000));
-    // Whatever comes first, and be it an answer from before.
+    // Any input detects the suspension, even the acknowledgement of an earlier heartbeat.
     ack(&mut it, 2, 300, 5, 700);
     assert_eq!(it.lease_until(), Millis(0));
     ack(&mut it, 2, 700, 5, 701);

@@ -4,7 +4,7 @@ use super::{FORMAT, MessageError};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::slot::Group;
 
-/// Writes the fields of a message at the end of somebody's buffer.
+/// Appends the fields of a message to the caller's buffer.
 pub(super) struct Writer<'a> {
     out: &'a mut Vec<u8>,
 }
@@ -53,7 +53,8 @@ impl<'a> Writer<'a> {
         self.u64(member.incarnation.0);
     }
 
-    /// Lists are short by construction; one that is not is cut, and the reader asks again.
+    /// Writes a list. Lists are short by construction; an overlong one is truncated, and the reader
+    /// asks again.
     pub(super) fn list<T>(&mut self, list: &[T], put: impl Fn(&mut Self, &T)) {
         let list = &list[..list.len().min(usize::from(u16::MAX))];
         self.u16(list.len() as u16);
@@ -116,7 +117,7 @@ impl<'a> Reader<'a> {
         Ok(Member { node: self.node()?, incarnation: Incarnation(self.u64()?) })
     }
 
-    /// At most `count_max` elements; room is made as they come, not as the count says.
+    /// Reads at most `count_max` elements. Allocates as they are read, without trusting the count.
     pub(super) fn list<T>(
         &mut self,
         count_max: usize,

@@ -1,12 +1,12 @@
-//! What nodes tell each other about themselves: hello, heartbeats, positions of copies. Knows
-//! nothing of leases and detection; that is `liveness`.
+//! Messages in which nodes describe themselves: hello, heartbeats and wall clocks. Leases and
+//! failure detection are in `liveness`.
 
 use super::bytes::{Reader, Writer};
 use super::{MessageError, NODES_MAX};
 use crate::node::{ClusterId, Member, NodeId, Protocols};
 use crate::time::Millis;
 
-/// Which of a node's endpoints speaks.
+/// Identifies one of a node's two endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plane {
     /// Heartbeats and Raft.
@@ -15,54 +15,54 @@ pub enum Plane {
     Data,
 }
 
-/// Who is at the other end of a connection.
+/// Identifies the sender at the start of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Of which cluster; 0 while it is of none.
+    /// The sender's cluster; 0 if it has none yet.
     pub cluster: ClusterId,
-    /// Which node, which start of it; incarnation 0 before it is registered.
+    /// The sender. Its incarnation is 0 before it is registered.
     pub from: Member,
     /// The protocol versions it speaks.
     pub protocol: Protocols,
-    /// Which of its endpoints.
+    /// The sending endpoint.
     pub plane: Plane,
 }
 
 /// A sign of life, every `heartbeat_ms` to every node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Who lives.
+    /// The sender.
     pub from: Member,
-    /// By the sender's clock; comes back in the answer.
+    /// Send time by the sender's clock, echoed in the acknowledgement.
     pub sent: Millis,
     /// The newest entry of the control log that the sender has applied.
     pub applied_index: u64,
-    /// Whether the sender has had an answer of this receiver of late.
+    /// Whether the sender has recently had an acknowledgement from this receiver.
     pub hears_you: bool,
     /// Whether the sender has the lease of a majority of the voters.
     pub lease_ok: bool,
-    /// Whether it cannot take another copy.
+    /// Whether the sender cannot take another replica.
     pub refuses_replicas: bool,
-    /// Whom the sender does not hear.
+    /// The nodes that the sender considers silent.
     pub silent: Vec<NodeId>,
 }
 
 /// The answer to a heartbeat: a grant of the receiver's vote from the moment it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatAck {
-    /// Who has heard it.
+    /// The node that received the heartbeat.
     pub from: Member,
-    /// [`Heartbeat::sent`] of what it heard.
+    /// [`Heartbeat::sent`] of the acknowledged heartbeat.
     pub echo_sent: Millis,
     /// The newest entry of the control log that it has applied.
     pub applied_index: u64,
 }
 
-/// What the sender's wall clock shows, every few seconds to every node of the cluster: deadlines go
-/// by it. Nodes that do not know the message yet leave it unread.
+/// The sender's wall time, sent to every node every few seconds, since expiry depends on it. Nodes
+/// that do not know this message ignore it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WallClock {
-    /// Whose clock.
+    /// The sender.
     pub from: Member,
     /// Milliseconds since the Unix epoch.
     pub unix_ms: u64,

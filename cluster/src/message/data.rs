@@ -1,5 +1,5 @@
-//! What a primary and its replicas tell each other about copies, besides the records themselves.
-//! Knows nothing of when any of it is said; that is `replication`.
+//! Replication messages between a primary and its replicas, other than the records themselves.
+//! `replication` decides when they are sent.
 
 use super::bytes::{Reader, Writer};
 use super::{MessageError, put_epoch, put_position, take_position};
@@ -7,78 +7,78 @@ use crate::control::Position;
 use crate::record::{Epoch, GroupTime, Seq};
 use crate::slot::Group;
 
-/// How far a copy has come that is streamed to.
+/// A replica's acknowledgement of streamed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acked {
-    /// Of which group.
+    /// The group.
     pub group: Group,
-    /// In the epoch of the primary that is told.
+    /// The epoch of the primary that receives the acknowledgement.
     pub epoch: Epoch,
-    /// Its last record; all before it are there too.
+    /// The replica's last record. It has all earlier ones too.
     pub seq: Seq,
 }
 
-/// What a replica has of a group.
+/// A replica's report of its position in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Have {
-    /// Which group.
+    /// The group.
     pub group: Group,
     /// The epoch of the primary that is asked, as the replica has applied it.
     pub epoch: Epoch,
-    /// Where its copy stands; `None` when it is not complete.
+    /// The replica's position; `None` if it is incomplete.
     pub position: Option<Position>,
 }
 
-/// A copy of a whole group begins.
+/// The start of a resync, which transfers a whole group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResyncBegin {
-    /// Which group.
+    /// The group.
     pub group: Group,
     /// The epoch of its primary.
     pub epoch: Epoch,
-    /// Which of that primary's resyncs; never repeats while it lives.
+    /// The resync's ID, unique within the primary's incarnation.
     pub id: u64,
 }
 
-/// Part of a copy of a whole group.
+/// Part of the data of a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResyncChunk<'a> {
-    /// Which group.
+    /// The group.
     pub group: Group,
-    /// Which resync.
+    /// The resync's ID.
     pub id: u64,
     /// Effects, to be applied in order.
     pub payload: &'a [u8],
 }
 
-/// The end of a copy of a whole group.
+/// The end of a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResyncEnd {
-    /// Which group.
+    /// The group.
     pub group: Group,
-    /// Which resync.
+    /// The resync's ID.
     pub id: u64,
-    /// What the copy is as of.
+    /// The log position that the transferred data corresponds to.
     pub position: Position,
     /// The time that the group had reached.
     pub time: GroupTime,
-    /// Only items that die later than this are counted: others may be gone at one side and not yet
-    /// at the other.
+    /// Only items that expire after this time are counted. Others may already be gone on one side
+    /// only.
     pub counted: GroupTime,
-    /// How many such items it has.
+    /// Number of items that expire after `counted`, or never.
     pub items: u64,
-    /// Their digest, see [`crate::replication::Digest`].
+    /// Digest of the counted items; see [`crate::replication::Digest`].
     pub digest: u128,
 }
 
-/// What became of a resync.
+/// The result of a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResyncDone {
-    /// Which group.
+    /// The group.
     pub group: Group,
-    /// Which resync.
+    /// The resync's ID.
     pub id: u64,
-    /// Whether the copy is complete now; else it has to be tried again.
+    /// Whether the replica is now complete. If not, the resync must be retried.
     pub complete: bool,
 }
 

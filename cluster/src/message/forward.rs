@@ -1,11 +1,11 @@
-//! Commands that a node passes on for its client, and what came of them. Knows no command: the
-//! bytes are those of the client protocol, RESP.
+//! Commands that a node forwards for its client, and their results. Both are opaque bytes in the
+//! client protocol, RESP.
 
 use super::MessageError;
 use super::bytes::{Reader, Writer};
 use crate::group_set::GroupSet;
 
-/// Commands for whoever keeps their group.
+/// Commands forwarded to a node that holds their group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward<'a> {
     /// Whether replies are to be in RESP3; else in RESP2.
@@ -20,7 +20,7 @@ pub struct Forward<'a> {
     pub request: &'a [u8],
 }
 
-/// What came of forwarded commands.
+/// The result of forwarded commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forwarded<'a> {
     /// Their replies, in order.
@@ -32,13 +32,13 @@ pub enum Forwarded<'a> {
 /// Why a node has not executed commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Undone {
-    /// It does not keep the group.
+    /// The node does not hold the group.
     Elsewhere,
-    /// It may not serve now, or has answered enough for once.
+    /// The node may not serve now, or has reached the limit on replies for one call.
     Refused,
-    /// Its log takes no more now.
+    /// The node's log accepts no more writes for now.
     Full,
-    /// A client has paused it.
+    /// A client has paused the node.
     Paused,
 }
 

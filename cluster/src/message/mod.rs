@@ -1,13 +1,12 @@
-//! Every message between nodes and its bytes. Knows neither how they travel nor what anybody does
-//! with one; Raft's own are not among them.
+//! All messages between nodes except Raft's, and their encoding. Knows neither how they are
+//! transported nor how they are handled.
 //!
 //! ```text
 //! message  format u8 | kind u8 | fields, in the order of the struct     numbers little-endian
 //! list     count u16 | elements          flags: one byte, 0 or 1; optional: flag, then the value
 //! ```
-//! A message has exactly one spelling. What carries a payload carries it last, up to the end of
-//! the message, and borrows it: nothing is copied, and no length is believed before the bytes are
-//! there.
+//! A message has exactly one encoding. A payload comes last, extends to the end of the message and
+//! is borrowed: nothing is copied, and no length is trusted before its bytes are present.
 
 mod bytes;
 mod control;
@@ -42,27 +41,28 @@ pub const STREAM_SALT: Salt = match Salt::new(0xCC_5A_17_01) {
 pub enum Message<'a> {
     /// The first on every connection, in both directions.
     Hello(Hello),
-    /// I am here.
+    /// A periodic sign of life.
     Heartbeat(Heartbeat),
-    /// I have heard you.
+    /// The acknowledgement of a heartbeat.
     HeartbeatAck(HeartbeatAck),
     /// Records of groups whose primary sends them: one frame, salted with [`STREAM_SALT`].
     Append(&'a [u8]),
-    /// How far copies have come that are streamed to.
+    /// A replica's acknowledgements of streamed records.
     Ack(Vec<Acked>),
-    /// What a replica has of groups whose records do not come or do not fit: send me the rest.
+    /// A replica's positions in groups whose records are missing or out of sequence. Requests the
+    /// rest.
     Have(Vec<Have>),
-    /// A copy of a whole group begins, which takes the place of what the replica had of it.
+    /// The start of a resync, which replaces the replica's data of a whole group.
     ResyncBegin(ResyncBegin),
-    /// A part of it.
+    /// Part of the data of a resync.
     ResyncChunk(ResyncChunk<'a>),
-    /// That was all.
+    /// The end of a resync.
     ResyncEnd(ResyncEnd),
-    /// What became of it.
+    /// The result of a resync.
     ResyncDone(ResyncDone),
-    /// Commands for whoever keeps their group.
+    /// Commands forwarded to a node that holds their group.
     Forward(Forward<'a>),
-    /// What came of them.
+    /// The result of forwarded commands.
     Forwarded(Forwarded<'a>),
     /// The time by the sender's clock.
     WallClock(WallClock),
@@ -71,13 +71,13 @@ pub enum Message<'a> {
 /// Why bytes are not a message that this version reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageError {
-    /// They end too early, or go on behind the end.
+    /// The message is truncated or has trailing bytes.
     Length,
-    /// Another format.
+    /// The format version is not supported.
     Format(u8),
     /// A kind of message that this version does not know.
     Kind(u8),
-    /// A field holds what it cannot hold.
+    /// A field has an invalid value.
     Field,
 }
 
@@ -95,12 +95,12 @@ const FORWARD: u8 = 13;
 const FORWARDED: u8 = 14;
 const WALL_CLOCK: u8 = 15;
 
-/// What stands before the frame of an [`Message::Append`]: whoever filters records writes them
-/// straight behind it.
+/// The bytes that precede the frame of a [`Message::Append`], so that selected records can be
+/// written directly after them.
 pub const APPEND_HEAD: [u8; HEAD_BYTES] = [FORMAT, APPEND];
 
 impl<'a> Message<'a> {
-    /// Appends its bytes.
+    /// Appends the encoded message to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut to = Writer::begin(out, self.kind());
         match self {
@@ -120,7 +120,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Its bytes.
+    /// Encodes the message into a new buffer.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.encode(&mut out);
@@ -130,7 +130,7 @@ impl<'a> Message<'a> {
     /// Reads a message that takes all of `bytes`.
     ///
     /// # Errors
-    /// When they are anything else, whatever they are.
+    /// When `bytes` is not exactly one valid message.
     pub fn decode(bytes: &'a [u8]) -> Result<Message<'a>, MessageError> {
         let (kind, mut from) = Reader::begin(bytes)?;
         let from = &mut from;

@@ -1,5 +1,5 @@
-//! The bytes of one frame, written and read. Reading borrows: nothing is allocated, whatever length
-//! a frame announces. Knows nothing of what stands before or after a frame; that is `log`.
+//! Writes and reads one frame. Reading borrows and never allocates, whatever length a frame claims.
+//! Sequences of frames are in `log`.
 
 use super::{Epoch, GroupTime, Header, Kind, Record, Salt, Seq, varint};
 use crate::slot::Group;
@@ -15,10 +15,10 @@ pub const VERSION: u8 = 1;
 
 const _: () = assert!(BODY_BYTES_MAX <= u32::MAX as usize);
 
-/// The fields of a header that a flag stands for, bit 0 first: group, epoch, seq, time.
+/// The header fields that have a flag, from bit 0: group, epoch, seq, time.
 pub(super) type Fields = [u64; 4];
 
-/// What the first record of a frame is coded against.
+/// The baseline against which the first record of a frame is encoded.
 pub(super) const ORIGIN: Fields = [0, 0, 1, 0];
 const FLAGS: u8 = 0b1111;
 /// Bytes of a record up to its payload, at most.
@@ -33,9 +33,9 @@ pub struct FrameWriter<'a> {
     open: OpenFrame,
 }
 
-/// A frame that grows at the end of somebody's buffer over many calls, large parts of its payloads
-/// standing elsewhere. Closed, it has its length; [`seal`] gives it salt and checksum, which may
-/// be done later and by somebody else.
+/// A frame that grows at the end of the caller's buffer over many calls. Large parts of its
+/// payloads may be stored outside the buffer. Closing writes its length; [`seal`] adds salt and
+/// checksum, possibly later and elsewhere.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenFrame {
     start: usize,
@@ -57,16 +57,16 @@ pub struct Frame<'a> {
 /// Why bytes are not a frame that this version reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
-    /// They end too early.
+    /// The input is truncated.
     Short {
-        /// How many it takes to know more; at most [`HEAD_BYTES`] + [`BODY_BYTES_MAX`].
+        /// Bytes needed to continue; at most [`HEAD_BYTES`] + [`BODY_BYTES_MAX`].
         bytes_min: usize,
     },
-    /// They carry another salt, or none.
+    /// The salt is wrong or missing.
     Salt,
-    /// No frame is that long, or that short.
+    /// The length is out of range.
     Length,
-    /// They are not what was written.
+    /// The checksum does not match.
     Checksum,
     /// Intact, of another format version.
     Version(u8),
@@ -74,13 +74,13 @@ pub enum FrameError {
     Kind(u8),
     /// Intact, with a field that this version does not know.
     Flags(u8),
-    /// Intact, but no version writes it so.
+    /// Intact, but with an encoding that no version writes.
     Malformed,
 }
 
 impl FrameError {
-    /// Whether a whole frame stands there, undamaged, that this version does not understand. It
-    /// must stop whoever reads it: cutting it off would lose what was acknowledged.
+    /// Whether the frame is whole and undamaged, but not understood by this version. The reader
+    /// must then stop: truncating the frame would lose acknowledged writes.
     pub fn is_intact(self) -> bool {
         match self {
             FrameError::Short { .. }
@@ -96,7 +96,7 @@ impl FrameError {
 }
 
 impl<'a> FrameWriter<'a> {
-    /// Begins a frame behind what `out` holds.
+    /// Begins a frame at the end of `out`.
     pub fn begin(out: &'a mut Vec<u8>, salt: Salt) -> FrameWriter<'a> {
         FrameWriter::begin_within(out, salt, BODY_BYTES_MAX)
     }
@@ -118,7 +118,7 @@ impl<'a> FrameWriter<'a> {
         Ok(())
     }
 
-    /// Completes the frame and returns its bytes; without a record there is none, and 0.
+    /// Completes the frame and returns its size. Without records, writes nothing and returns 0.
     pub fn finish(mut self) -> usize {
         let Some(bytes) = self.open.close(self.out) else { return 0 };
         let (head, body) = self.out[self.open.start..].split_at_mut(HEAD_BYTES);
@@ -129,7 +129,7 @@ impl<'a> FrameWriter<'a> {
 }
 
 impl OpenFrame {
-    /// Begins a frame behind what `out` holds.
+    /// Begins a frame at the end of `out`.
     pub fn begin(out: &mut Vec<u8>) -> OpenFrame {
         let start = out.len();
         out.extend_from_slice(&[0; HEAD_BYTES]);
@@ -138,8 +138,8 @@ impl OpenFrame {
         OpenFrame { start, expected, elsewhere_bytes, body_bytes_max: BODY_BYTES_MAX }
     }
 
-    /// Adds a record up to its payload, of which the caller appends exactly `payload_bytes` to
-    /// `out`, or says with [`OpenFrame::skip`] how many of them stand elsewhere.
+    /// Adds a record's header. The caller must then supply exactly `payload_bytes`, by appending
+    /// them to `out` or declaring them as stored elsewhere with [`OpenFrame::skip`].
     ///
     /// # Errors
     /// When the frame would grow too long; it is then as it was before.
@@ -160,7 +160,7 @@ impl OpenFrame {
         Ok(())
     }
 
-    /// So many bytes of the payload at hand stand elsewhere.
+    /// Declares that `bytes` bytes of the current payload are stored outside the buffer.
     pub fn skip(&mut self, bytes: usize) {
         self.elsewhere_bytes += bytes;
     }
@@ -187,8 +187,8 @@ impl OpenFrame {
     }
 }
 
-/// Gives a closed frame its salt and its checksum. `head` is its first [`HEAD_BYTES`], `body` all
-/// behind them, in parts.
+/// Writes the salt and checksum of a closed frame. `head` is its first [`HEAD_BYTES`], and `body`
+/// the rest, in parts.
 pub fn seal<'a>(head: &mut [u8], body: impl Iterator<Item = &'a [u8]>, salt: Salt) {
     let mut hasher = Hasher::new();
     hasher.update(&head[0..4]);
@@ -204,10 +204,10 @@ impl Drop for FrameWriter<'_> {
     }
 }
 
-/// Gives whole frames, one behind the other as [`FrameWriter`] left them, another salt.
+/// Replaces the salt of consecutive whole frames, as written by [`FrameWriter`].
 ///
 /// # Errors
-/// Where something else stands; the frames before that have the new salt.
+/// At the first bytes that are not a frame. Earlier frames already have the new salt.
 pub fn stamp(frames: &mut [u8], salt: Salt) -> Result<(), FrameError> {
     let mut rest = frames;
     while !rest.is_empty() {
@@ -224,7 +224,7 @@ impl<'a> Frame<'a> {
     /// Reads the frame at the front of `bytes`.
     ///
     /// # Errors
-    /// When what stands there is not a frame with this salt, or not one this version understands.
+    /// When the bytes are not a frame with this salt, or not one that this version understands.
     pub fn read(bytes: &'a [u8], salt: Salt) -> Result<Frame<'a>, FrameError> {
         if bytes.get(4..8).is_some_and(|field| field != salt.number().to_le_bytes()) {
             return Err(FrameError::Salt);
@@ -328,7 +328,7 @@ pub(super) fn expected_after(header: &Header) -> Fields {
 /// Appends a record up to its payload.
 #[inline]
 fn put_header(out: &mut Vec<u8>, header: &Header, expected: &Fields, payload_bytes: usize) {
-    // In place: to copy what was just written byte by byte, a processor waits for those writes.
+    // Encode in place: copying bytes that were just written one by one stalls the processor.
     let start = out.len();
     out.resize(start + HEADER_BYTES_MAX, 0);
     let bytes = &mut out[start..];

@@ -1,10 +1,10 @@
-//! Frames one behind the other, as a log file or a snapshot holds them: which of them count, and
-//! what stands where they end. Decides nothing: who owns the file cuts it, or gives it up.
+//! Reads consecutive frames of a log file or snapshot, and classifies what follows the valid ones.
+//! The file's owner decides whether to truncate or abandon it.
 
 use super::Salt;
 use super::frame::{Frame, FrameError, HEAD_BYTES};
 
-/// Goes through the frames of a log from its beginning up to the first place without one.
+/// Reads the frames of a log from its beginning until no valid frame follows.
 #[derive(Clone, Debug)]
 pub struct LogReader<'a> {
     bytes: &'a [u8],
@@ -12,15 +12,15 @@ pub struct LogReader<'a> {
     offset: usize,
 }
 
-/// What stands behind the last frame that counts.
+/// What follows the last valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
     /// Nothing: the log ends, or blank space follows.
     Clean,
-    /// Part of a frame, or what an earlier use of the space left behind, and no whole frame
-    /// anywhere behind it: writing was cut short. To be cut off.
+    /// An interrupted write: part of a frame or stale data, with no whole frame after it. It should
+    /// be truncated.
     Torn,
-    /// Damage, or a hole, with a whole frame behind it: what was once written is lost.
+    /// Damage or a hole, followed by a whole frame: written data was lost.
     Corrupt {
         /// Where the next whole frame begins, from the beginning of the log.
         next: usize,
@@ -30,20 +30,20 @@ pub enum Tail {
 }
 
 impl<'a> LogReader<'a> {
-    /// Reads `bytes`, of which frames with this salt count.
+    /// Creates a reader of `bytes` that accepts frames with this salt.
     pub fn new(bytes: &'a [u8], salt: Salt) -> LogReader<'a> {
         LogReader { bytes, salt, offset: 0 }
     }
 
-    /// Where the next frame begins: how many bytes count so far.
+    /// The offset of the next frame, where the valid bytes read so far end.
     pub fn offset(&self) -> usize {
         self.offset
     }
 
-    /// The next frame that counts.
+    /// Reads the next valid frame.
     ///
     /// # Errors
-    /// When none stands here: what does instead.
+    /// When there is no valid frame here. The error describes what was found instead.
     pub fn next_frame(&mut self) -> Result<Frame<'a>, Tail> {
         let rest = &self.bytes[self.offset..];
         match Frame::read(rest, self.salt) {
@@ -60,14 +60,14 @@ impl<'a> LogReader<'a> {
         }
     }
 
-    /// Goes on at `offset`, which [`Tail::Corrupt`] named: what follows may still tell which
-    /// groups lost something.
+    /// Resumes at the `offset` from [`Tail::Corrupt`]. Later frames may show which groups lost
+    /// records.
     pub fn resume(&mut self, offset: usize) {
         self.offset = offset.min(self.bytes.len());
     }
 
-    /// The first place behind this one where a whole frame stands. Linear, since only bytes equal
-    /// to the salt are tried, and a salt is random and never shown to a client.
+    /// The offset of the next whole frame after the current offset. Takes linear time, since only
+    /// matches of the salt are tried, and a salt is random and never shown to a client.
     fn next_whole(&self) -> Option<usize> {
         let salt = self.salt.number().to_le_bytes();
         let behind = self.offset + 1..self.bytes.len().saturating_sub(HEAD_BYTES);

@@ -1,22 +1,20 @@
-//! What is logged and replicated: records and their bytes. Write-ahead log, replication, resync and
-//! migration share this one format. Knows no file and no socket, and never looks into a payload.
+//! Records and their encoding. Write-ahead log, replication, resync and migration share this
+//! format. Knows no file and no socket, and never looks into a payload.
 //!
 //! ```text
 //! frame   length u32 | salt u32 | crc u32 | body: `length` bytes        numbers little-endian
 //! body    version u8 | record, one or more
 //! record  kind u8 | flags u8 | group? | epoch? | seq? | time? | payload length | payload
 //! ```
-//! Records of one frame count together or not at all, so the records of a command that touches
-//! several groups stand in one frame. A record's header is coded against the record before it in
-//! the frame: a flag says that a field differs from what was expected, and only then its
-//! difference stands there (zigzag LEB128; expected is the same group, epoch and time, and the
-//! next seq). There is exactly one way to write a given frame.
+//! A frame is atomic, so the records of a command that touches several groups share one frame. A
+//! record's header is encoded against the previous record in the frame. The expected values are the
+//! same group, epoch and time, and the next seq. A field that differs has its flag set, and only
+//! then is its difference stored (zigzag LEB128). A given frame has exactly one encoding.
 //!
-//! `crc` is the CRC-32 (IEEE) of length and body, exclusive-or the salt. The salt says to which
-//! file or stream the frame belongs, so that what an earlier use of the same space left behind is
-//! not valid, not even behind a torn write that replaced only its length and salt: frames of equal
-//! length at equal places are the rule, not the exception. Being masked and not mixed in, the salt
-//! is exchanged ([`frame::stamp`]) without summing the body again.
+//! `crc` is the CRC-32 (IEEE) of length and body, XORed with the salt. The salt identifies the
+//! frame's file or stream, so stale data in reused space is invalid, even after a torn write that
+//! replaced only its length and salt: frames of equal length at equal offsets are common. Since the
+//! salt is only a mask, it can be replaced ([`frame::stamp`]) without checksumming the body again.
 
 pub mod frame;
 pub mod log;
@@ -27,13 +25,13 @@ use crate::slot::Group;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 
-/// Which primary of a group wrote a record: one more at every change of the primary. 0: none yet.
+/// A primary's term in a group, incremented whenever the primary changes. 0: none yet.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Epoch(pub u64);
 
-/// The place of a record in its group's log, from 1 without gaps. 0: before the first.
+/// A record's sequence number in its group's log, from 1 without gaps. 0: before the first.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -43,12 +41,12 @@ pub struct Seq(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupTime(pub u64);
 
-/// What a record says.
+/// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// The payload is the effects of a command.
     Effects,
-    /// A primary begins this epoch: the barrier behind which it serves.
+    /// A primary begins this epoch, and serves only after this barrier.
     EpochStart,
     /// The log of the group goes on from a snapshot that holds everything up to this seq.
     Base,
@@ -56,9 +54,9 @@ pub enum Kind {
     Truncate,
     /// This node no longer keeps the group.
     Drop,
-    /// Of no group: the file that the record stands in was synced to the disk up to the offset in
-    /// the payload, eight bytes little-endian, and every file before it wholly. A broken frame
-    /// before that offset is damage; behind the last such record it may be a write cut short.
+    /// Belongs to no group. Marks that this file was synced up to the offset in the payload (eight
+    /// bytes, little-endian), and all earlier files completely. A broken frame before that offset
+    /// is damage; after the last such record it may be an interrupted write.
     Synced,
 }
 
@@ -72,36 +70,36 @@ pub enum Meaning {
     Base,
     /// Earlier content of the group no longer counts; [`Header::revokes`] says which.
     Forget,
-    /// Nothing: it is about the file.
+    /// The record describes the file and affects no group.
     Note,
 }
 
 /// All of a record but its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Header {
-    /// What it says.
+    /// The type of a record.
     pub kind: Kind,
-    /// Of which group.
+    /// The group.
     pub group: Group,
-    /// Which primary wrote it.
+    /// The epoch of the primary that wrote the record.
     pub epoch: Epoch,
-    /// Where it stands in the group's log.
+    /// The record's sequence number in the group's log.
     pub seq: Seq,
     /// When it was written.
     pub time: GroupTime,
 }
 
-/// A record as it stands in a frame.
+/// A record borrowed from a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Record<'a> {
     /// All but its payload.
     pub header: Header,
-    /// What only the engine understands; empty in records without effects.
+    /// Bytes that only the engine interprets; empty in records without effects.
     pub payload: &'a [u8],
 }
 
-/// To which file or stream a frame belongs; drawn at random when that begins. Never 0, so that
-/// blank space carries no valid one.
+/// Identifies the file or stream of a frame, and is chosen at random when that is created. Never 0,
+/// so that zeroed space has no valid salt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Salt(NonZeroU32);
 
@@ -121,7 +119,7 @@ impl Salt {
 }
 
 impl Seq {
-    /// The one behind it.
+    /// The next sequence number.
     #[must_use]
     pub fn next(self) -> Seq {
         Seq(self.0.wrapping_add(1))

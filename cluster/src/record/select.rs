@@ -1,23 +1,23 @@
-//! Some of the records of frames, written as one frame: what a primary sends of its log to one
-//! replica. Copies a record once and large values never. Knows neither who wants which records nor
+//! Selects records from frames into one new frame, which a primary sends to a replica. Copies each
+//! record once and never copies large values. Knows neither which replica needs which records nor
 //! where frames come from.
 
 use super::frame::{Fields, HEAD_BYTES, ORIGIN, OpenFrame, expected_after, seal, take_header};
 use super::{Header, Salt, varint};
 
-/// A closed frame, sealed or not, parts of whose payloads stand elsewhere.
+/// A closed frame, sealed or not, whose large values are stored separately.
 #[derive(Clone, Copy, Debug)]
 pub struct FrameParts<'a, V> {
-    /// The frame from its head on, without those parts. They were written by this program, and
-    /// are not checked.
+    /// The frame from its head on, without the large values. This program wrote these bytes, so
+    /// they are not validated.
     pub bytes: &'a [u8],
-    /// The parts and their places, in order; none is empty.
+    /// The large values and their offsets, in order; none is empty.
     pub values: &'a [(usize, V)],
-    /// Where `bytes` begins, as those places count.
+    /// The offset of `bytes`, on the same scale as the offsets in `values`.
     pub offset: usize,
 }
 
-/// What was selected: bytes, and large values that belong between them.
+/// Selected records: their bytes, and the large values that belong between them.
 #[derive(Clone, Debug)]
 pub struct Selection<V> {
     /// All but large values.
@@ -33,7 +33,7 @@ pub struct OpenSelection {
     values_from: usize,
 }
 
-/// What was to be selected is no frame, or does not fit into one.
+/// The source is not a frame, or the selected records do not fit into one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotSelected;
 
@@ -50,7 +50,7 @@ impl<V: Clone + AsRef<[u8]>> Selection<V> {
         self.values.clear();
     }
 
-    /// Bytes of all of it.
+    /// Total size in bytes, including large values.
     pub fn len(&self) -> usize {
         self.bytes.len() + self.values.iter().map(|(_, value)| value.as_ref().len()).sum::<usize>()
     }
@@ -60,21 +60,21 @@ impl<V: Clone + AsRef<[u8]>> Selection<V> {
         self.bytes.is_empty()
     }
 
-    /// All of it, in order.
+    /// The bytes and large values, interleaved in order.
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         between(&self.bytes, 0, &self.values)
     }
 
-    /// Begins a frame behind what it holds.
+    /// Begins a frame at the end of the selection.
     pub fn begin(&mut self) -> OpenSelection {
         let values_from = self.values.len();
         OpenSelection { frame: OpenFrame::begin(&mut self.bytes), values_from }
     }
 
-    /// Adds to the frame those records of another that are `wanted`; how many these are.
+    /// Adds the `wanted` records of `from` to the open frame, and returns their number.
     ///
     /// # Errors
-    /// When `from` is no frame, or the frame grows too long: it is then of no use any more.
+    /// When `from` is not a frame, or the open frame grows too long. It is then unusable.
     pub fn take(
         &mut self,
         open: &mut OpenSelection,
@@ -117,7 +117,8 @@ impl<V: Clone + AsRef<[u8]>> Selection<V> {
         Ok(taken)
     }
 
-    /// Gives the frame its length, salt and checksum; without a record there is none. Its bytes.
+    /// Writes the frame's length, salt and checksum, and returns its size. A frame without records
+    /// is discarded.
     pub fn finish(&mut self, open: OpenSelection, salt: Salt) -> usize {
         let start = open.frame.start();
         let Some(frame_bytes) = open.frame.close(&mut self.bytes) else {

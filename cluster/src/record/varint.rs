@@ -1,9 +1,9 @@
-//! Numbers of variable length: LEB128, and zigzag for differences. Each number has one spelling.
+//! Variable-length integers: LEB128, and zigzag for differences. Each number has one encoding.
 
 /// Most bytes of a number.
 pub(super) const BYTES_MAX: usize = 10;
 
-/// Writes `value` at `at`, seven bits a byte, the low ones first; returns the place behind it.
+/// Writes `value` at `at`, seven bits a byte, the low ones first; returns the offset after it.
 #[inline]
 pub(super) fn put(out: &mut [u8], mut at: usize, mut value: u64) -> usize {
     while value >= 0x80 {
@@ -34,14 +34,14 @@ pub(super) fn take(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Writes how far `value` is from `expected`, on the circle of 64-bit numbers, as [`put`] does.
+/// Writes the wrapping difference of `value` and `expected`, zigzag-encoded, with [`put`].
 #[inline]
 pub(super) fn put_difference(out: &mut [u8], at: usize, value: u64, expected: u64) -> usize {
     let difference = value.wrapping_sub(expected) as i64;
     put(out, at, ((difference << 1) ^ (difference >> 63)) as u64)
 }
 
-/// Takes a difference and adds it to `expected`; `None` as [`take`], or when there is none.
+/// Reads a difference and adds it to `expected`; `None` if [`take`] fails or the difference is 0.
 pub(super) fn take_difference(bytes: &mut &[u8], expected: u64) -> Option<u64> {
     let zigzag = take(bytes).filter(|&z| z != 0)?;
     let difference = (zigzag >> 1) ^ (zigzag & 1).wrapping_neg();

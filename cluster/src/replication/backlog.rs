@@ -1,6 +1,6 @@
-//! What this node's log said last, kept in memory so that it can be said again: pieces of the log,
-//! shared with whoever else uses them, found by group and record. One for all groups of the node.
-//! Knows neither who wants records nor what is in one.
+//! Keeps the newest pieces of this node's log in memory so that they can be sent again. Pieces are
+//! shared with their other users and indexed by group and sequence number. One backlog serves all
+//! groups. Knows neither the receivers nor the contents of records.
 
 use crate::record::Seq;
 use crate::record::select::FrameParts;
@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 /// A piece of the log as the engine made it.
 pub trait Piece {
-    /// What large values are: shared, cheap to clone.
+    /// A large value: shared and cheap to clone.
     type Value: Clone + AsRef<[u8]>;
 
-    /// Memory that it keeps.
+    /// Bytes of memory that the piece retains.
     fn bytes(&self) -> usize;
 
-    /// Of which groups it has which records.
+    /// The piece's range of records for each group in it.
     fn marks(&self) -> &[Mark];
 
     /// Its frames, in order.
@@ -26,11 +26,11 @@ pub trait Piece {
 /// The records of one group in a piece: all from `first` to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Which group.
+    /// The group.
     pub group: Group,
-    /// The first of them.
+    /// The first record.
     pub first: Seq,
-    /// The last.
+    /// The last record, inclusive.
     pub last: Seq,
 }
 
@@ -77,7 +77,7 @@ impl<T: Piece> Piece for Arc<T> {
 }
 
 impl<P: Piece> Backlog<P> {
-    /// An empty one that keeps `bytes_max`, or one piece where that is larger.
+    /// Creates an empty backlog that keeps up to `bytes_max`, or one piece if that is larger.
     pub fn new(bytes_max: u64) -> Backlog<P> {
         Backlog {
             pieces: VecDeque::new(),
@@ -89,7 +89,7 @@ impl<P: Piece> Backlog<P> {
         }
     }
 
-    /// Adds the newest piece; what there is no room for any more goes, the oldest first: these.
+    /// Adds the newest piece, and returns those evicted to make space, oldest first.
     pub fn push(&mut self, piece: P) -> Vec<P> {
         let number = self.end();
         for mark in piece.marks() {
@@ -138,14 +138,14 @@ impl<P: Piece> Backlog<P> {
         self.pieces.get(at).map(|kept| &kept.piece)
     }
 
-    /// The piece that holds this record of the group, when it and everything behind it is there.
+    /// The piece that holds this record of the group, if it and all later records are available.
     pub fn find(&self, group: Group, seq: Seq) -> Option<u64> {
         let places = &self.places[usize::from(group.number())];
         let at = places.partition_point(|place| place.last < seq);
         places.get(at).filter(|place| place.first <= seq).map(|place| place.piece)
     }
 
-    /// The log of the group begins anew: what there is of it is not found any more.
+    /// Removes the group's records from the index, because its log restarts.
     pub fn forget(&mut self, group: Group) {
         self.places[usize::from(group.number())].clear();
     }

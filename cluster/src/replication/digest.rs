@@ -1,9 +1,9 @@
-//! A digest of all items of a group, whatever their order: two copies that agree in it are the
-//! same. Knows no item but by its bytes.
+//! An order-independent digest of a group's items, for comparing replicas. Treats items as plain
+//! bytes.
 
 use rapidhash::v3::{RapidSecrets, rapidhash_v3_seeded};
 
-/// The sum of a keyed hash of every item. Against accidents, not against somebody who knows the
+/// The sum of a keyed hash of every item. Detects accidents, but not an attacker who knows the
 /// seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
@@ -20,7 +20,7 @@ pub struct Digester {
 }
 
 impl Digest {
-    /// An item is there.
+    /// Adds the hash of an item.
     pub fn add(&mut self, item: u128) {
         self.items = self.items.wrapping_add(1);
         self.sum = self.sum.wrapping_add(item);
@@ -28,7 +28,7 @@ impl Digest {
 }
 
 impl Digester {
-    /// With the seed that all nodes of the cluster have.
+    /// Creates a digester with the seed that all nodes of the cluster share.
     pub fn new(seed: u64) -> Digester {
         Digester { halves: [RapidSecrets::seed(seed), RapidSecrets::seed(!seed)] }
     }

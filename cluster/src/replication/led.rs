@@ -1,5 +1,4 @@
-//! What a node knows of the groups that it leads, and of what their replicas have got. Decides
-//! nothing.
+//! The state of the groups that a node leads, and the progress of their replicas. Decides nothing.
 
 use super::planned::Fence;
 use super::{RESYNC_RETRY_MS_MAX, RESYNC_RETRY_MS_MIN};
@@ -9,7 +8,7 @@ use crate::record::{Epoch, Seq};
 use crate::slot::{GROUPS, Group};
 use crate::time::Millis;
 
-/// The groups that this node leads, found by number: a record that is sent costs one look.
+/// The groups that this node leads, indexed by number: sending a record costs one lookup.
 #[derive(Debug)]
 pub(super) struct Leads(Box<[Option<Box<Led>>]>);
 
@@ -18,14 +17,14 @@ pub(super) struct Leads(Box<[Option<Box<Led>>]>);
 pub(super) struct Led {
     pub(super) epoch: Epoch,
     pub(super) version: u64,
-    /// Where the epoch began: a copy that ends there is continued by it. `None` where that is not
-    /// known exactly.
+    /// The position at which the epoch began; a replica that ends there needs no resync. `None` if
+    /// it is not known exactly.
     pub(super) base: Option<Position>,
     /// The last record given to the backlog.
     pub(super) last: Seq,
     pub(super) in_sync: Vec<Member>,
     pub(super) learners: Vec<NodeId>,
-    /// Who should be primary.
+    /// The desired primary.
     pub(super) wanted: Option<NodeId>,
     /// When a change of this version was proposed.
     pub(super) proposed: Option<Millis>,
@@ -35,29 +34,29 @@ pub(super) struct Led {
     pub(super) since: Millis,
 }
 
-/// What a replica gets of a group.
+/// The replication of one group to one replica.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Link {
     pub(super) state: LinkState,
-    /// When it was last as it should be: everything acknowledged, or more of it.
+    /// When the replica was last fully caught up or made progress.
     pub(super) well: Millis,
     pub(super) failures: u32,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) enum LinkState {
-    /// Nothing: it has not said what it has.
+    /// Nothing is sent, because the replica has not reported its position.
     #[default]
     Waiting,
-    /// A copy of the whole group, when its turn has come and not before that time.
+    /// A resync is queued, and starts no earlier than this time.
     Queued(Millis),
-    /// It is being sent.
+    /// A resync is in progress.
     Resyncing { id: u64, sent: Option<(Position, Millis)> },
-    /// Records.
+    /// Records are being streamed.
     Streaming {
         sent: Seq,
         acked: Seq,
-        /// Once it has acknowledged this it had everything at some moment.
+        /// Once the replica acknowledges this record, it has caught up at least once.
         goal: Seq,
     },
 }
@@ -85,12 +84,12 @@ impl Leads {
 }
 
 impl Link {
-    /// Whether the replica has not said for so long what it has.
+    /// Whether the replica's position has been awaited for at least `ms`.
     pub(super) fn is_mute(&self, ms: u64, now: Millis) -> bool {
         matches!(self.state, LinkState::Waiting) && now.since(self.well) >= ms
     }
 
-    /// A resync did not come about: again, but not at once.
+    /// Queues a resync after a failure, with exponential backoff.
     pub(super) fn queue_again(&mut self, now: Millis) {
         self.failures += 1;
         let wait_ms = RESYNC_RETRY_MS_MIN << self.failures.min(16);
@@ -99,7 +98,7 @@ impl Link {
 }
 
 impl LinkState {
-    /// What the replica has acknowledged, while it gets records.
+    /// The last record that the replica has acknowledged, if it is streaming.
     pub(super) fn acked(&self) -> Option<Seq> {
         match self {
             LinkState::Streaming { acked, .. } => Some(*acked),
@@ -114,7 +113,7 @@ impl Led {
         begun.unwrap_or(Position { epoch: self.epoch, seq: self.last })
     }
 
-    /// Everybody who keeps the group.
+    /// All nodes that hold the group.
     pub(super) fn holders(&self) -> impl Iterator<Item = NodeId> {
         self.in_sync.iter().map(|member| member.node).chain(self.learners.iter().copied())
     }

@@ -1,18 +1,18 @@
-//! Asynchronous replication: what a node does about every group it keeps, as primary or replica.
-//! Knows no socket, no engine and no clock: it says what to send, apply, walk and propose.
+//! Asynchronous replication of every group that a node holds, as primary or replica. Knows no
+//! socket, engine or clock: it returns what to send, apply, walk and propose.
 //!
-//! [`Replication::handle`], then [`Replication::poll`] to the end. The stream of records has verbs
-//! of its own, so that nothing of it is copied into a queue: [`Replication::logged`] and
-//! [`Replication::next_append`] where it leaves, [`Replication::append`] where it arrives.
+//! Call [`Replication::handle`], then [`Replication::poll`] until it returns `None`. Records have
+//! their own methods, so that they are never copied into a queue: [`Replication::logged`] and
+//! [`Replication::next_append`] on the sender, [`Replication::append`] on the receiver.
 //!
-//! A replica asks: whenever it has applied a new epoch, a connection came up or records do not fit,
-//! it says what it has ([`crate::message::Have`]); the primary answers with the records behind
-//! that, or with a copy of the whole group. So a primary never sends what a replica has no topology
-//! for yet, and a record of another epoch than the replica's is simply not of interest.
+//! The replica takes the initiative. It reports its position ([`crate::message::Have`]) when it
+//! applies a new epoch, a connection opens or records are out of sequence. The primary answers with
+//! the later records, or with a resync of the whole group. So a primary never sends data for which
+//! a replica has no topology yet, and a replica can ignore records of other epochs.
 //!
-//! `(epoch, seq)` names a record once and for all, since an epoch has one writer. A replica's copy
-//! continues a primary's log when it ends in the primary's own epoch, or exactly where that epoch
-//! began; any other is copied anew.
+//! `(epoch, seq)` identifies a record uniquely, since an epoch has one writer. A replica can
+//! continue with a primary's log if it ends in the primary's epoch, or exactly where that epoch
+//! began. Any other replica needs a resync.
 
 mod backlog;
 mod digest;
@@ -37,60 +37,60 @@ use led::{Leads, Link, LinkState};
 use replica::ReplicaState;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Most resyncs that a node sends at once; and most that one node gets and has not on its disk yet.
+/// Most resyncs that a node sends at once, and most that one receiver has not yet saved to disk.
 pub const RESYNCS_MAX: usize = 16;
-/// A resync that failed is tried again after this long, twice as long each time, …
+/// Base delay before a failed resync is retried. It doubles with each failure.
 pub const RESYNC_RETRY_MS_MIN: u64 = 100;
-/// … and at most after this.
+/// Longest delay before a failed resync is retried.
 pub const RESYNC_RETRY_MS_MAX: u64 = 10_000;
-/// A replica says within this time what became of a resync that was sent to it wholly: long enough
-/// for a slow disk to take the largest group. It says so in any case, and a connection that is lost
-/// ends the resync too, so that this is for what should not happen.
+/// How long a replica may take to report the result of a fully sent resync: enough for a slow disk
+/// to save the largest group. This is only a safety net, since replicas always report, and a lost
+/// connection also ends the resync.
 pub const RESYNC_DONE_MS_MAX: u64 = 300_000;
-/// A replica that does not say for so long what it has of a group gets a copy: what it said may
-/// have been about a configuration that is past.
+/// A replica that does not report its position within this time gets a resync. Its report may have
+/// referred to an outdated configuration.
 pub const SILENCE_MS_MAX: u64 = 1_000;
-/// A change that was proposed and did not show is proposed again after this long.
+/// A proposed change that has not taken effect is proposed again after this long.
 pub const PROPOSE_RETRY_MS: u64 = 300;
-/// A replica whose records do not fit asks again after this long.
+/// A replica that sees a gap in its records repeats its request after this long.
 pub const ASK_RETRY_MS: u64 = 200;
-/// How often a primary looks what is to change in its groups. What does changes together: each
-/// change costs a write to the disks of all voters, and a new topology on every node.
+/// How often a primary checks its groups for changes to propose. They are batched, since each
+/// command costs a disk write on every voter and a new topology on every node.
 pub const PLANNED_MS: u64 = 200;
-/// Whoever leaves does not wait for a replica that has not said for so long what it has.
+/// How long a node that is shutting down waits for a replica to report its position.
 pub const LEAVE_SILENCE_MS_MAX: u64 = 200;
-/// Most groups that are fenced at once for a hand-over, but by a node that leaves.
+/// Most groups fenced for handover at once, unless the node is shutting down.
 pub const FENCED_MAX: usize = 16;
-/// A group is fenced for a hand-over when the next primary lacks at most so many records, …
+/// A group may be fenced for handover when the next primary lags by at most this many records.
 pub const FENCE_LAG_MAX: u64 = 64;
-/// … or none that is older than this: of a group that is written to all the time some are always on
-/// their way; …
+/// A group may also be fenced for handover when the next primary lags by at most this time: under
+/// constant writes, some records are always in flight.
 pub const FENCE_LAG_MS_MAX: u64 = 100;
-/// … and for at most so long until it has them; then it is served again, …
+/// Longest time that a fenced group waits for the next primary to catch up before it resumes.
 pub const FENCE_MS_MAX: u64 = 500;
-/// … and the hand-over is tried again after this long.
+/// Delay before a handover that timed out is retried.
 pub const FENCE_RETRY_MS: u64 = 1_000;
 /// Bytes of records that are sent as one message.
 pub const APPEND_BYTES: usize = 64 * 1024;
 /// Longest time that a write is delayed because replicas fall behind.
 pub const DELAY_MS_MAX: u64 = 50;
-/// Writes are delayed by that much for at most so long in one go; then whoever is that slow is not
-/// waited for any more.
+/// Longest continuous time that writes get the maximum delay. After that, they no longer wait for
+/// the slow receiver.
 pub const PRESSED_MS_MAX: u64 = 10_000;
 /// Time between two [`Input::Tick`].
 pub const TICK_MS: u64 = 20;
 
-/// What happens to a [`Replication`].
+/// An event for [`Replication`] to handle.
 #[derive(Clone, Debug)]
 pub enum Input<'a> {
     /// Time has passed: every [`TICK_MS`].
     Tick,
     /// The control state has changed.
     Applied(&'a ControlState),
-    /// A connection to this node is there, which says that it is in this incarnation. What came
-    /// over an earlier connection must not come any more.
+    /// A connection is open to this node, which reports this incarnation. No message from an
+    /// earlier connection may be delivered afterwards.
     PeerUp(Member),
-    /// The connection is gone.
+    /// The connection to this node is closed.
     PeerDown(NodeId),
     /// A message of the data plane, other than [`Message::Append`] and [`Message::ResyncChunk`].
     Message(NodeId, Message<'a>),
@@ -101,17 +101,18 @@ pub enum Input<'a> {
     ResyncSent(NodeId, Group, u64, Position),
     /// A resync could not be sent.
     ResyncFailed(NodeId, Group, u64),
-    /// What comes of a copy does not fit any more: the rest of it is not taken.
+    /// An incoming resync can no longer be applied, and the rest of it is refused.
     ResyncRefused(NodeId, Group, u64),
-    /// Whether the copy that [`Output::Verify`] named has the items and the digest it should.
+    /// Whether the replica named by [`Output::Verify`] has the expected item count and digest.
     Verified(ResyncEnd, bool),
-    /// Whether the copy that [`Output::Save`] named is on disk, where copies belong there.
+    /// Whether the replica named by [`Output::Save`] was saved, if this node persists data.
     Saved(Group, u64, bool),
-    /// Whether this node ends soon: then it hands over what others have complete copies of.
+    /// Whether this node is shutting down. If so, it hands over the groups that have a complete
+    /// replica elsewhere.
     Leave(bool),
 }
 
-/// What a [`Replication`] wants done, in this order.
+/// An action that [`Replication`] requests. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
     /// Send a message on the ordered stream to the node.
@@ -119,105 +120,104 @@ pub enum Output {
     /// Walk the group and send it on a stream of its own: `ResyncBegin` with this epoch and id,
     /// chunks, `ResyncEnd`.
     StartResync {
-        /// To whom.
+        /// The receiving node.
         to: NodeId,
-        /// What.
+        /// The group to send.
         group: Group,
         /// Its epoch.
         epoch: Epoch,
-        /// Which resync.
+        /// The resync's ID.
         id: u64,
     },
-    /// That one is not wanted any more.
+    /// Cancel this resync.
     CancelResync(NodeId, Group, u64),
-    /// Propose these changes; nothing is to be told of the outcome but the state itself.
+    /// Propose these changes. The outcome is reported only through the new state.
     Propose(Vec<GroupChange>),
-    /// This node is primary now: log `EpochStart` of this epoch behind this position, then serve.
-    /// Without a position nothing was ever in it, or all of it was given up: empty it first.
+    /// This node is now primary: log `EpochStart` of this epoch after this position, then serve.
+    /// Without a position the group is new or was recreated: empty it first.
     Lead(Group, Epoch, Option<Position>),
-    /// Execute nothing on the group any more, then say [`Input::Stopped`]. Who waits for it waits
-    /// on, for the next primary or for [`Output::Resume`].
+    /// Stop executing commands on the group, then report [`Input::Stopped`]. Waiting clients keep
+    /// waiting, for the next primary or for [`Output::Resume`].
     Stop(Group),
-    /// Go on executing: the hand-over did not come about.
+    /// Resume executing commands: the handover did not happen.
     Resume(Group),
     /// This node does not keep the group any more.
     Drop(Group),
-    /// All of a resync has come: put it in the place of what there was of the group, unless that
-    /// was done as it came ([`Replication::void`]), compare the digest, then say
-    /// [`Input::Verified`].
+    /// A resync has fully arrived. Replace the group's data with it, unless it was applied on
+    /// arrival ([`Replication::void`]), compare the digest, then report [`Input::Verified`].
     Verify(ResyncEnd),
-    /// This copy has come wholly: put it on disk, where copies belong there, then say
-    /// [`Input::Saved`]. Until then it counts nowhere.
+    /// Save this resynced replica, if the node persists data, then report [`Input::Saved`]. The
+    /// resync does not count until then.
     Save(Group, u64),
 }
 
-/// What one node does about every group.
+/// One node's replication state machine, for all groups.
 #[derive(Debug)]
 pub struct Replication<P> {
     me: Member,
     in_sync_timeout_ms: u64,
     groups: Box<[ReplicaState]>,
     led: Leads,
-    /// The groups led of which something is still to be done, or to be acknowledged; maybe others.
+    /// Led groups with pending work or unacknowledged records. May include others.
     restless: GroupSet,
-    /// The groups that this node is to lead and has lost its copy of, and when it last proposed
-    /// that another leads them.
+    /// Groups that this node should lead but whose replica it has lost, and when it last proposed
+    /// to resign.
     vacant: BTreeMap<Group, Option<Millis>>,
     peers: BTreeMap<NodeId, PeerState>,
     incarnations: BTreeMap<NodeId, Incarnation>,
     refusing: BTreeSet<NodeId>,
-    /// Whether this node ends soon.
+    /// Whether this node is shutting down.
     leaving: bool,
-    /// Other nodes that end, by what they said.
+    /// Other nodes that have announced their shutdown.
     ending: BTreeSet<NodeId>,
-    /// When it was last looked what is to change.
+    /// When the groups were last checked for changes to propose.
     planned: Millis,
     backlog: Backlog<P>,
-    /// Those under way; at most [`RESYNCS_MAX`].
+    /// Resyncs in progress; at most [`RESYNCS_MAX`] per receiver.
     resyncs: Vec<(NodeId, Group)>,
     resync_next: u64,
     pressure: Pressure,
-    /// Bytes logged since the last look at how much waits.
+    /// Bytes logged since backpressure was last updated.
     looked_bytes: u64,
-    /// When pieces of the log came, now and then: the number of a piece, and its time.
+    /// Sampled arrival times of log pieces, by piece number.
     times: VecDeque<(u64, Millis)>,
     outputs: VecDeque<Output>,
-    /// What is to be proposed.
+    /// Changes waiting to be proposed.
     proposals: Vec<GroupChange>,
 }
 
-/// How far a node is behind with its copies of what another leads.
+/// How far one node's replicas lag behind the groups that another node leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// Copies that get records.
+    /// Replicas that are streaming.
     pub groups: u32,
     /// Records that it has not acknowledged.
     pub records: u64,
-    /// How long ago the oldest of them was logged; a little more, never less.
+    /// Age of the oldest unacknowledged record; may be slightly too high, never too low.
     pub ms: u64,
 }
 
-/// What there is of another node.
+/// The state of replication with another node.
 #[derive(Debug, Default)]
 struct PeerState {
     up: Option<Incarnation>,
     /// One for each group; empty while none was needed.
     links: Vec<Link>,
-    /// The groups of which it is to get a copy; maybe others.
+    /// Groups queued for a resync to the peer. May include others.
     queued: GroupSet,
     /// The piece of the backlog that is sent next.
     cursor: u64,
-    /// What it said that it has of groups of which this node is not primary yet.
+    /// Positions that the peer reported for groups that this node does not lead yet.
     early: BTreeMap<Group, Have>,
-    /// Groups of which it is to be told how far the copy here has come.
+    /// Groups for which the peer is owed an acknowledgement.
     acks: GroupSet,
-    /// Groups of which it is to be asked.
+    /// Groups whose missing records must be requested from the peer.
     asks: GroupSet,
 }
 
 impl<P: Piece> Replication<P> {
-    /// Of a node that has just registered this start, with the copies that it read back from its
-    /// disk, and a backlog of so many bytes.
+    /// Creates the state of a node that has just registered, with the replicas that it restored
+    /// from disk and a backlog of up to `backlog_bytes_max`.
     pub fn new(
         me: Member,
         restored: impl IntoIterator<Item = (Group, Position)>,
@@ -252,13 +252,13 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// What this node has of a group lacks items, and its log does not say so. Should it lead the
-    /// group, the others get copies: a key that is deleted then must not be left anywhere.
+    /// Marks the local replica as missing items, although its log does not show that. If this node
+    /// leads the group, the others are resynced, so that a key deleted later survives nowhere.
     pub fn set_incomplete(&mut self, group: Group) {
         self.held_mut(group).is_incomplete = true;
     }
 
-    /// These other nodes end soon: nothing is handed over to them.
+    /// Sets the other nodes that are shutting down. Nothing is handed over to them.
     pub fn set_ending(&mut self, nodes: BTreeSet<NodeId>) {
         if self.ending != nodes {
             self.ending = nodes;
@@ -266,7 +266,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Takes what happened.
+    /// Handles an event.
     pub fn handle(&mut self, input: Input<'_>, now: Millis) {
         match input {
             Input::Tick => self.tick(now),
@@ -298,8 +298,8 @@ impl<P: Piece> Replication<P> {
         next.or_else(|| self.poll_messages())
     }
 
-    /// Where the copy of a group stands, when it is complete: what the leader asks for before a
-    /// failover. Of a group that this node leads, its own log up to what was given to
+    /// The position of the local replica if it is complete, which the leader requests before a
+    /// failover. For a group that this node leads, the last record passed to
     /// [`Replication::logged`].
     pub fn position(&self, group: Group) -> Option<Position> {
         match self.led.get(group) {
@@ -319,7 +319,7 @@ impl<P: Piece> Replication<P> {
         peer.links.get(usize::from(group.number()))?.state.acked()
     }
 
-    /// How far a node is behind with what this one leads.
+    /// How far `node` lags in the groups that this node leads.
     pub fn lag_of(&self, node: NodeId, now: Millis) -> Lag {
         let mut lag = Lag::default();
         for group in Group::all() {
@@ -333,15 +333,15 @@ impl<P: Piece> Replication<P> {
         lag
     }
 
-    /// How long ago the record behind this one was logged; a little more, never less. `None` where
-    /// the backlog does not have it.
+    /// Age of the record after `acked`; may be slightly too high, never too low. `None` if it is
+    /// not in the backlog.
     fn waits_ms(&self, group: Group, acked: Seq, now: Millis) -> Option<u64> {
         let piece = self.backlog.find(group, acked.next())?;
         let at = self.times.partition_point(|(number, _)| *number <= piece);
         self.times.get(at.checked_sub(1)?).map(|(_, at)| now.since(*at))
     }
 
-    /// Records of all groups that this node leads, ever.
+    /// Total records ever logged in the groups that this node leads.
     pub fn records(&self) -> u64 {
         Group::all().filter_map(|group| Some(self.led.get(group)?.last.0)).sum()
     }
@@ -369,7 +369,7 @@ impl<P: Piece> Replication<P> {
             Message::ResyncDone(ResyncDone { group, id, complete }) => {
                 self.resync_done(from, group, id, complete, now);
             }
-            // Of the control plane, or with verbs of their own.
+            // These belong to the control plane or have their own methods.
             Message::Hello(_)
             | Message::Heartbeat(_)
             | Message::HeartbeatAck(_)
@@ -386,19 +386,19 @@ impl<P: Piece> Replication<P> {
         let peer = self.peers.entry(member.node).or_default();
         peer.up = Some(member.incarnation);
         peer.cursor = end;
-        // It has yet to say what it has.
+        // The peer has yet to report its positions.
         let waiting = peer.links.iter_mut().filter(|link| matches!(link.state, LinkState::Waiting));
         waiting.for_each(|link| link.well = now);
         let of_peer = |group: &Group| self.groups[usize::from(group.number())].follows(member.node);
         peer.asks = Group::all().filter(of_peer).collect();
     }
 
-    /// What waits to be said to somebody, all groups in one message.
+    /// The next pending positions or acknowledgements for a peer, all groups in one message.
     fn poll_messages(&mut self) -> Option<Output> {
         for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
             if !peer.asks.is_empty() {
                 let asks = std::mem::take(&mut peer.asks);
-                // Who leaves follows nobody any more, lest a group be handed back.
+                // A leaving node stops following, so that no group is handed back to it.
                 if self.leaving {
                     continue;
                 }
@@ -423,7 +423,7 @@ impl<P: Piece> Replication<P> {
         let refuses = |node: &&NodeId| state.nodes.get(node).is_some_and(|n| !n.takes_copies());
         self.refusing = state.nodes.keys().filter(refuses).copied().collect();
         for (group, config) in state.groups() {
-            // Old news: what came later counts, in whatever order it was heard.
+            // Skip stale versions: the newest counts, in whatever order they arrive.
             let known = self.held(group).version;
             if config.version < known || config.version == known && known > 0 {
                 continue;
@@ -441,7 +441,7 @@ impl<P: Piece> Replication<P> {
                 let primary = config.primary.map(|member| member.node);
                 let primary = primary.filter(|&node| node != self.me.node);
                 let keeps = config.is_holder(self.me.node);
-                // Just formed: an empty copy is a complete one.
+                // In a newly formed cluster, an empty replica is complete.
                 let held = self.held_mut(group);
                 if config.version == 1 && keeps && held.position.is_none() {
                     held.position = Some(Position::default());

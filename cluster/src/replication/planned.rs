@@ -1,5 +1,5 @@
-//! What a primary proposes about its group: who is in sync, and that another becomes primary. Knows
-//! nothing of why somebody should be; targets come from the planner.
+//! A primary's proposals for its groups: changes of the in-sync set, and handovers. Does not choose
+//! targets; those come from the planner.
 
 use super::led::{Led, LinkState};
 use super::{
@@ -19,7 +19,7 @@ pub(super) struct Fence {
     since: Millis,
     /// Where the log has ended, once that is known.
     pub(super) stopped: Option<Position>,
-    /// Whether it was ever proposed: then only the state may say what became of it.
+    /// Whether the handover was ever proposed. If so, only the control state decides its outcome.
     proposed: bool,
 }
 
@@ -61,14 +61,15 @@ impl<P: Piece> Replication<P> {
         self.proposals.extend(changes);
     }
 
-    /// Whether this node is to lead a group that somebody had something of when it was chosen, and
-    /// has no complete copy: what it had has gone since it was asked for it.
+    /// Whether this node was chosen to lead a group with existing data, but has lost its complete
+    /// replica since it reported its position.
     pub(super) fn has_lost(&self, group: Group, config: &GroupConfig) -> bool {
         let has_copy = self.led.get(group).is_some() || self.held(group).position.is_some();
         !has_copy && config.epoch != config.emptied
     }
 
-    /// What this node should lead and cannot is for whoever has most of it.
+    /// Proposes to resign from groups whose data this node has lost, so that the most up-to-date
+    /// replica takes over.
     fn resign(&mut self, now: Millis) {
         let (by, groups) = (self.me, &self.groups);
         for (&group, proposed) in &mut self.vacant {
@@ -80,7 +81,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Whether everything is as it should be: nobody else is wanted, and the copies are complete.
+    /// Whether the group needs no work: no handover is due, and all replicas have caught up.
     fn rests(&self, group: Group, led: &Led) -> bool {
         let is_primary = match self.leaving {
             true => {
@@ -97,8 +98,8 @@ impl<P: Piece> Replication<P> {
         is_primary && led.learners.is_empty() && led.fence.is_none() && others().all(is_complete)
     }
 
-    /// What is proposed, once all else is done that may lead to more: groups that are handed over
-    /// together are one decision, not one each.
+    /// The next batch of proposals. Polled after the outputs that may add more, so that groups
+    /// handed over together need only one command.
     pub(super) fn poll_proposals(&mut self) -> Option<Output> {
         let count = self.proposals.len().min(CHANGES_MAX);
         (count > 0).then(|| Output::Propose(self.proposals.drain(..count).collect()))
@@ -117,8 +118,8 @@ impl<P: Piece> Replication<P> {
         Change::Handover { by: self.me, to, clear: true }
     }
 
-    /// A member of the in-sync set that has been silent for too long falls out of it. So does one
-    /// that ends together with this node, so that another one gets a copy.
+    /// Proposes to remove an in-sync member that has been silent for too long, or that is shutting
+    /// down together with this node, so that another node gets a replica.
     fn shrink(&self, group: Group, led: &Led, now: Millis) -> Option<Change> {
         let mut others = led.in_sync.iter().filter(|member| member.node != self.me.node);
         let ends = |node| self.leaving && self.ending.contains(&node) && !self.all_end();
@@ -127,7 +128,7 @@ impl<P: Piece> Replication<P> {
         Some(Change::Shrink { by: self.me, remove, clear: true })
     }
 
-    /// Whether the node lacks something and has not acknowledged anything for too long.
+    /// Whether the node lags and has not acknowledged anything for too long.
     fn is_silent(&self, group: Group, led: &Led, node: NodeId, now: Millis) -> bool {
         let link = self.peers.get(&node).and_then(|peer| peer.links.get(index(group)));
         let well = link.map_or(led.since, |link| link.well.max(led.since));
@@ -135,8 +136,8 @@ impl<P: Piece> Replication<P> {
         !has_all && now.since(well) >= self.in_sync_timeout_ms
     }
 
-    /// A learner that has had everything at some moment, lacks little now and goes on taking it is
-    /// in sync.
+    /// Proposes to add a learner to the in-sync set if it has caught up once, lags little and is
+    /// still making progress.
     fn expand(&self, group: Group, led: &Led, now: Millis) -> Option<Change> {
         let complete = |node: &NodeId| {
             let member = self.current(*node)?;
@@ -150,14 +151,14 @@ impl<P: Piece> Replication<P> {
         Some(Change::Expand { by: self.me, add, clear: true })
     }
 
-    /// The registered start of a node, when it is the one that is connected.
+    /// The node's registered incarnation, if that is the one connected.
     fn current(&self, node: NodeId) -> Option<Member> {
         let incarnation = *self.incarnations.get(&node)?;
         let up = self.peers.get(&node)?.up?;
         (up == incarnation).then_some(Member { node, incarnation })
     }
 
-    /// How many records a replica lacks that has had everything at some moment.
+    /// How many records a replica lags by; `None` until it has caught up once.
     fn lag(&self, group: Group, led: &Led, node: NodeId) -> Option<u64> {
         match self.peers.get(&node)?.links.get(index(group))?.state {
             LinkState::Streaming { acked, goal, .. } if acked >= goal => {
@@ -170,7 +171,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Whether a replica that has had everything at some moment lacks little now.
+    /// Whether a replica has caught up once and lags little now.
     fn is_near(&self, group: Group, led: &Led, node: NodeId, now: Millis) -> bool {
         let Some(lag) = self.lag(group, led, node) else { return false };
         let acked = Seq(led.last.0.saturating_sub(lag));
@@ -178,8 +179,8 @@ impl<P: Piece> Replication<P> {
         lag <= FENCE_LAG_MAX || self.waits_ms(group, acked, now).is_some_and(is_young)
     }
 
-    /// Who should lead the group instead of this node and has a complete copy: who is wanted, and
-    /// after a node that leaves whoever has most.
+    /// The in-sync member that should take over the group: the desired primary or, if this node is
+    /// leaving, the one with the least lag.
     fn heir(&self, group: Group, led: &Led) -> Option<Member> {
         let others = led.in_sync.iter().filter(|member| member.node != self.me.node);
         let able = others.filter(|member| {
@@ -192,9 +193,9 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Whether this node, which leaves, leads anything that another could.
+    /// Whether this leaving node still leads a group that another node could take over.
     pub fn has_heirs(&self, now: Millis) -> bool {
-        // Who does not say what it has may be leaving too.
+        // A node that does not report its position may be leaving too.
         let answers = |group: Group, node: NodeId| {
             let link = self.peers.get(&node).and_then(|peer| peer.links.get(index(group)));
             link.is_some_and(|link| !link.is_mute(LEAVE_SILENCE_MS_MAX, now))
@@ -203,8 +204,8 @@ impl<P: Piece> Replication<P> {
         Group::all().any(|group| heir(group).is_some_and(|to| answers(group, to.node)))
     }
 
-    /// How many groups this node, which leaves, is the only one to have a complete copy of while
-    /// another node may still get one.
+    /// How many groups have their only complete replica on this leaving node, while another node
+    /// could still receive one.
     pub fn unshared(&self) -> usize {
         if self.all_end() {
             return 0;
@@ -217,20 +218,20 @@ impl<P: Piece> Replication<P> {
         Group::all().filter(is_unshared).count()
     }
 
-    /// Whether every other node that is there ends too.
+    /// Whether all other connected nodes are shutting down too.
     fn all_end(&self) -> bool {
         let mut up = self.peers.iter().filter(|(_, peer)| peer.up.is_some()).map(|(node, _)| node);
         !self.ending.is_empty() && up.all(|node| self.ending.contains(node))
     }
 
-    /// Whether the node is there and can take a copy.
+    /// Whether the node is connected and can take a replica.
     fn is_able(&self, node: NodeId) -> bool {
         let serves = !self.refusing.contains(&node) && !self.ending.contains(&node);
         serves && node != self.me.node && self.current(node).is_some()
     }
 
-    /// A node that leaves and alone has a group gives another node a copy when those that should
-    /// have one are away, or end too.
+    /// Proposes a new learner if this leaving node has the group's only complete replica, and the
+    /// existing learners are unavailable or shutting down too.
     fn recruit(&self, group: Group, led: &Led) -> Option<Change> {
         let is_shared = led.in_sync.len() > 1 || led.holders().any(|node| self.is_able(node));
         if !self.leaving || is_shared || led.learners.is_empty() {
@@ -238,12 +239,12 @@ impl<P: Piece> Replication<P> {
         }
         let others = self.peers.keys().copied().filter(|node| self.is_able(*node));
         let others: Vec<NodeId> = others.collect();
-        // Evenly, where there are several.
+        // Spread the groups evenly over the candidates.
         let next = index(group).checked_rem(others.len())?;
         others.get(next).copied().map(Change::AddLearner)
     }
 
-    /// Begins to hand the group over to who should have it, when that one is nearly there.
+    /// Begins a handover if the next primary has nearly caught up, and returns whether it did.
     fn begin_fence(&mut self, group: Group, now: Millis) -> bool {
         let Some(led) = self.led.get(group) else { return false };
         let may_begin = led.fence.is_none() && now >= led.fence_not_before;
@@ -258,7 +259,7 @@ impl<P: Piece> Replication<P> {
         true
     }
 
-    /// One that takes too long is given up, unless it was proposed: then it may still happen.
+    /// Aborts a handover that takes too long, unless it was proposed and so may still take effect.
     fn abort_fence(&mut self, group: Group, now: Millis) {
         let Some(led) = self.led.get_mut(group) else { return };
         let is_late = |fence: &mut Fence| !fence.proposed && now.since(fence.since) >= FENCE_MS_MAX;
@@ -280,7 +281,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Once the next primary has the last record, it may become it.
+    /// Proposes the handover once the next primary has acknowledged the last record.
     pub(super) fn handover_acked(&mut self, group: Group, now: Millis) {
         let Some(led) = self.led.get_mut(group) else { return };
         let Some(fence) = led.fence.as_mut().filter(|fence| !fence.proposed) else { return };

@@ -1,23 +1,23 @@
-//! How long writers are delayed while records wait for somebody. Pure.
+//! Backpressure: how long writers are delayed while records wait for a receiver. Pure.
 
 use super::{DELAY_MS_MAX, PRESSED_MS_MAX};
 use crate::time::Millis;
 
-/// Writers are delayed as much as may be when this part of half the room is left.
+/// The delay reaches its maximum when `1 / RESERVE_PART` of half the capacity is left.
 const RESERVE_PART: u64 = 4;
 
 /// How much writers are held back.
 #[derive(Clone, Debug, Default)]
 pub struct Pressure {
     delay_ms: u64,
-    /// Since when they are held back as much as may be.
+    /// Since when the delay has been at its maximum.
     full_since: Option<Millis>,
 }
 
 impl Pressure {
-    /// So many bytes wait, where there is room for `bytes_max`. From half of it on writers are
-    /// delayed, the more the fuller it is; as much as may be only for a limited time, so that
-    /// somebody who stands still does not stop them.
+    /// Updates the delay for `bytes` queued out of a capacity of `bytes_max`. It grows from half
+    /// full onwards. The maximum applies only for a limited time, so that a stalled receiver does
+    /// not block writers.
     pub fn look(&mut self, bytes: u64, bytes_max: u64, now: Millis) {
         let half = bytes_max / 2;
         let span = half - half / RESERVE_PART;

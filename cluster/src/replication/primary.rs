@@ -1,5 +1,5 @@
-//! The side of a primary: what each replica gets of the log, and when it gets a copy of the whole
-//! group instead. Knows nothing of changes of the configuration; these are `planned`.
+//! The primary's side of replication: which records each replica is sent, and when it gets a resync
+//! instead. Configuration changes are in `planned`.
 
 use super::led::{Led, Link, LinkState};
 use super::{
@@ -14,11 +14,11 @@ use crate::record::{Header, Seq};
 use crate::slot::{GROUPS, Group};
 use crate::time::Millis;
 
-/// How full it is is looked at whenever it has grown by this part of itself.
+/// Backpressure is updated whenever `1 / LOOK_PART` of the backlog's capacity has been logged.
 const LOOK_PART: u64 = 16;
 
 impl<P: Piece> Replication<P> {
-    /// The log has grown by this piece. Nobody has seen what it says before.
+    /// Adds a new piece of the log. None of its records may have been passed in before.
     pub fn logged(&mut self, piece: P, now: Millis) {
         for mark in piece.marks() {
             let Some(led) = self.led.get_mut(mark.group) else { continue };
@@ -45,8 +45,8 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// The log of a group has grown up to this record, and nobody has kept what it says: whoever
-    /// does not have it gets a copy. To be said before [`Replication::logged`] of what comes after.
+    /// Reports that the group's records up to `last` were logged but not retained. Replicas that
+    /// lack them get a resync. Call this before passing later records to [`Replication::logged`].
     pub fn missed(&mut self, group: Group, last: Seq, now: Millis) {
         self.backlog.forget(group);
         let Some(led) = self.led.get_mut(group) else { return };
@@ -61,9 +61,9 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Writes what the node gets next as the bytes of a [`crate::message::Message::Append`] behind
-    /// what `out` holds; whether there was anything. Records of large values are shared with the
-    /// piece, the others are copied once.
+    /// Appends the node's next records to `out` as an encoded [`crate::message::Message::Append`],
+    /// and returns whether there were any. Large values are shared with the piece; everything else
+    /// is copied once.
     pub fn next_append(&mut self, to: NodeId, out: &mut Selection<P::Value>) -> bool {
         let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.up.is_some()) else {
             return false;
@@ -102,7 +102,7 @@ impl<P: Piece> Replication<P> {
                 is_new
             };
             for parts in piece.frames() {
-                // What does not fit is missed by the replica, which then asks for it.
+                // If records do not fit, the replica notices the gap and requests them.
                 records += out.take(open, &parts, &mut wanted).unwrap_or(0);
             }
         }
@@ -115,13 +115,13 @@ impl<P: Piece> Replication<P> {
         records > 0
     }
 
-    /// This node leads the group, with these holders.
+    /// Applies a configuration in which this node is the group's primary.
     pub(super) fn lead(&mut self, group: Group, config: &GroupConfig, now: Millis) {
         let before = self.led.remove(group);
         let again = before.as_ref().is_some_and(|led| led.epoch == config.epoch);
         let (base, last, since, position) = match &before {
             Some(led) if again => (led.base, led.last, led.since, led.position()),
-            // Deposed and back before it was heard of: its own log goes on, wherever it ends.
+            // Deposed and reinstated without noticing: its own log continues, wherever it ends.
             Some(led) => (None, led.last, now, led.position()),
             None => {
                 let is_exact = !self.held(group).is_incomplete;
@@ -134,7 +134,7 @@ impl<P: Piece> Replication<P> {
             self.backlog.forget(group);
             self.outputs.push_back(Output::Lead(group, config.epoch, position));
         } else if before.as_ref().is_some_and(|led| led.fence.is_some()) {
-            // Whatever changed, the hand-over of the version before cannot come about any more.
+            // After any change, a handover based on the previous version can no longer succeed.
             self.outputs.push_back(Output::Resume(group));
         }
         let led = Led {
@@ -171,8 +171,8 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// This node does not lead the group any more. The outer `None`: it did not; the inner: where
-    /// its log ended is not known yet.
+    /// Stops leading the group and returns where its log ended. `None`: this node did not lead it.
+    /// `Some(None)`: the end is not known yet.
     pub(super) fn depose(&mut self, group: Group, now: Millis) -> Option<Option<Position>> {
         let led = self.led.remove(group)?;
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -181,7 +181,7 @@ impl<P: Piece> Replication<P> {
         Some(led.fence.and_then(|fence| fence.stopped))
     }
 
-    /// The replica gets nothing until it says what it has.
+    /// Resets the link, so that the replica is sent nothing until it reports its position.
     fn unlink(&mut self, node: NodeId, group: Group, now: Millis) {
         let Some(link) = self.peers.get_mut(&node).and_then(|peer| peer.link(group)) else {
             return;
@@ -206,7 +206,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// A replica says what it has.
+    /// Handles a replica's report of its position.
     pub(super) fn has(&mut self, from: NodeId, have: Have, now: Millis) {
         let group = have.group;
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.up.is_some()) else { return };
@@ -227,7 +227,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Sends records from behind `seq` on, where the backlog has them.
+    /// Starts streaming the records after `seq`. Returns false if the backlog does not have them.
     fn stream(&mut self, to: NodeId, group: Group, seq: Seq, now: Millis) -> bool {
         let (Some(led), Some(peer)) = (self.led.get(group), self.peers.get_mut(&to)) else {
             return false;
@@ -258,7 +258,7 @@ impl<P: Piece> Replication<P> {
         };
         let mut sending = self.resyncs.iter().filter(is_sending).count();
         for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
-            // A node whose disk is slow keeps nobody else from getting copies.
+            // A node with a slow disk does not block resyncs to other nodes.
             let mut its_own = self.resyncs.iter().filter(|(to, _)| *to == node).count();
             for group in peer.queued.clone().iter() {
                 if sending.max(its_own) >= RESYNCS_MAX {
@@ -351,7 +351,7 @@ impl<P: Piece> Replication<P> {
         self.handover_acked(ack.group, now);
     }
 
-    /// Links whose next records have left the backlog unsent, with these pieces, begin anew.
+    /// Queues a resync for links whose unsent records left the backlog with the `dropped` pieces.
     fn give_up_overrun(&mut self, dropped: &[P], now: Millis) {
         let start = self.backlog.start();
         for peer in self.peers.values_mut().filter(|peer| peer.cursor < start) {
@@ -387,7 +387,7 @@ impl<P: Piece> Replication<P> {
         self.start_resyncs(now);
     }
 
-    /// Whoever keeps a group and does not say what it has of it gets a copy.
+    /// Queues a resync for replicas that have not reported their position in time.
     fn copy_for_silent(&mut self, now: Millis) {
         let mut silent = Vec::new();
         for (&node, peer) in self.peers.iter().filter(|(_, peer)| peer.up.is_some()) {
@@ -403,21 +403,21 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Works out how long writers are delayed. A copy that is far behind for too long is not waited
-    /// for any more: it falls out of the backlog, and is made anew.
+    /// Updates the delay of writers. They stop waiting for a replica that lags far for too long; it
+    /// then falls out of the backlog and is resynced.
     pub(super) fn press(&mut self, now: Millis) {
         let waits = self.waiting_bytes();
         self.looked_bytes = 0;
         self.pressure.look(waits, self.backlog.bytes_max(), now);
     }
 
-    /// Bytes from the first record on that an in-sync replica that answers has not acknowledged.
-    /// Looked for only where it matters: from half of the backlog on.
+    /// Backlog bytes from the oldest record that a streaming in-sync replica has not acknowledged.
+    /// Returns 0 unless the backlog is over half full, since it matters only then.
     fn waiting_bytes(&self) -> u64 {
         if self.backlog.bytes() <= self.backlog.bytes_max() / 2 {
             return 0;
         }
-        // What rests has acknowledged everything.
+        // Groups outside `restless` are fully acknowledged.
         let oldest = self.restless.iter().filter_map(|group| {
             let led = self.led.get(group)?;
             let others = led.in_sync.iter().filter(|member| member.node != self.me.node);
@@ -425,7 +425,7 @@ impl<P: Piece> Replication<P> {
                 self.peers.get(&member.node)?.links.get(index(group))?.state.acked()
             });
             let acked = acked.min().filter(|acked| *acked < led.last)?;
-            // What was sent and is not in the backlog any more counts as the oldest there.
+            // A sent record that has left the backlog counts as its oldest piece.
             Some(self.backlog.find(group, acked.next()).unwrap_or(self.backlog.start()))
         });
         oldest.min().map_or(0, |piece| self.backlog.bytes_from(piece))
@@ -433,7 +433,7 @@ impl<P: Piece> Replication<P> {
 }
 
 impl super::PeerState {
-    /// From now on there is a link for each group; records are looked at from piece `end` on.
+    /// Creates a link for each group, if there are none yet, and starts reading at piece `end`.
     fn open_links(&mut self, end: u64, now: Millis) {
         if self.links.is_empty() {
             self.links = vec![Link { well: now, ..Link::default() }; usize::from(GROUPS)];

@@ -1,5 +1,5 @@
-//! The side of a replica: which records fit its copy, what it asks for, how a copy of a whole
-//! group arrives. Knows nothing of other replicas.
+//! The replica's side of replication: which records it accepts, what it requests, and how it
+//! receives a resync. Knows nothing of other replicas.
 
 use super::{ASK_RETRY_MS, Output, Piece, Replication};
 use crate::control::Position;
@@ -10,27 +10,27 @@ use crate::record::{Epoch, Header, Kind, Meaning, Record};
 use crate::slot::Group;
 use crate::time::Millis;
 
-/// What a node keeps of a group that it does not lead.
+/// A node's state for a group that it does not lead.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReplicaState {
     /// The version of the configuration that was applied last.
     pub(super) version: u64,
-    /// Whether this node should have a copy.
+    /// Whether this node should have a replica.
     pub(super) keeps: bool,
-    /// In which epoch records are awaited, and from whom; none while nobody leads.
+    /// The epoch in which records are expected from `primary`, if there is one.
     epoch: Epoch,
     primary: Option<NodeId>,
-    /// Where the copy stands; `None` when it is not complete, or while it is not known yet where
-    /// this node's own log ended.
+    /// The replica's position; `None` if it is incomplete, or while the end of this node's own log
+    /// is not known yet.
     pub(super) position: Option<Position>,
     transfer: Transfer,
     /// When the primary was last asked for what is missing.
     asked: Option<Millis>,
-    /// Whether others who stand there have more.
+    /// Whether this replica lacks items that others at the same position have.
     pub(super) is_incomplete: bool,
 }
 
-/// What is under way with the replica of a group.
+/// The transition that a replica is going through, if any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Transfer {
     /// Nothing: records arrive, or are awaited.
@@ -38,14 +38,14 @@ enum Transfer {
     Idle,
     /// This node led until just now, and its log has yet to report where it ended.
     Stopping,
-    /// A copy of the whole group is arriving. What is here stays until all of it has arrived.
+    /// A resync is arriving. The old data stays until it is complete.
     Receiving { id: u64 },
-    /// The copy has arrived and is being written to disk. When it is `abandoned`, its sender no
-    /// longer waits for it and has to be asked again afterwards.
+    /// A resync has arrived and is being written to disk. If it is `abandoned`, its sender no
+    /// longer waits for it and must be asked again afterwards.
     Saving { id: u64, abandoned: bool },
 }
 
-/// What a record is to a copy.
+/// How a record relates to a replica's position.
 enum Fit {
     Next,
     Known,
@@ -58,7 +58,7 @@ impl ReplicaState {
         self.keeps && self.primary == Some(node) && self.transfer != Transfer::Stopping
     }
 
-    /// The sender of a copy does not go on with it, and does not wait until it is on disk.
+    /// Notes that the sender of a resync will neither continue it nor wait until it is saved.
     fn sender_gone(&mut self) {
         match &mut self.transfer {
             Transfer::Receiving { .. } => self.transfer = Transfer::Idle,
@@ -67,12 +67,12 @@ impl ReplicaState {
         }
     }
 
-    /// Whether the copy with this number is arriving.
+    /// Whether the resync with this ID is arriving.
     fn receives(&self, id: u64) -> bool {
         self.transfer == Transfer::Receiving { id }
     }
 
-    /// Ignores the rest of a copy that is arriving.
+    /// Ignores the rest of an incoming resync.
     fn stop_receiving(&mut self) {
         if let Transfer::Receiving { .. } = self.transfer {
             self.transfer = Transfer::Idle;
@@ -82,7 +82,7 @@ impl ReplicaState {
     pub(super) fn have(&self, group: Group) -> Option<Have> {
         let is_idle = matches!(self.transfer, Transfer::Idle | Transfer::Receiving { .. });
         let ready = self.keeps && self.primary.is_some() && is_idle;
-        // Who lacks something asks for all of it.
+        // An incomplete replica requests a full resync.
         let position = self.position.filter(|_| !self.is_incomplete);
         ready.then_some(Have { group, epoch: self.epoch, position })
     }
@@ -92,9 +92,9 @@ impl ReplicaState {
         Some(Acked { group, epoch: self.epoch, seq })
     }
 
-    /// A record fits behind one of its own epoch, or begins an epoch: the primary, which was told
-    /// the copy's position, has begun it there. Whoever sends such a record has given up what it
-    /// may have begun to send of the whole group, or sent it before.
+    /// Classifies a record. It fits if it follows one of its own epoch, or begins an epoch at the
+    /// position that this replica reported. Its sender has then either abandoned any resync that it
+    /// began, or sent the record before that resync.
     fn fit(&self, from: NodeId, header: &Header) -> Fit {
         let is_of_log = header.kind.meaning() == Meaning::Data;
         if !self.follows(from) || header.epoch != self.epoch || !is_of_log {
@@ -113,11 +113,11 @@ impl ReplicaState {
 }
 
 impl<P: Piece> Replication<P> {
-    /// Takes the frame of a [`Message::Append`]: records that fit are given to `apply`, which says
-    /// whether it could; what does not fit is asked for again.
+    /// Handles the frame of a [`Message::Append`]. Records in sequence are passed to `apply`, which
+    /// returns whether it succeeded. Missing records are requested again.
     ///
     /// # Errors
-    /// When it is no frame: the connection is of no use.
+    /// When the frame is invalid. The connection is then unusable.
     pub fn append(
         &mut self,
         from: NodeId,
@@ -133,7 +133,7 @@ impl<P: Piece> Replication<P> {
             match held.fit(from, header) {
                 Fit::Next if apply(&record) => {
                     held.position = Some(Position { epoch: header.epoch, seq: header.seq });
-                    // A copy that was to come instead is older than that.
+                    // Any incoming resync is older than this record.
                     held.asked = None;
                     held.stop_receiving();
                     peer.acks.insert(header.group);
@@ -162,7 +162,7 @@ impl<P: Piece> Replication<P> {
         held.follows(from) && held.receives(id)
     }
 
-    /// Whether this copy is still the one that is to come.
+    /// Whether this resync is still the expected one.
     pub fn awaits(&self, group: Group, id: u64) -> bool {
         self.held(group).receives(id)
     }
@@ -170,24 +170,23 @@ impl<P: Piece> Replication<P> {
     pub(super) fn resync_begin(&mut self, from: NodeId, begin: &ResyncBegin) {
         let held = &mut self.groups[usize::from(begin.group.number())];
         if !self.leaving && held.follows(from) && held.epoch == begin.epoch {
-            // What is here stays until all of the new copy is: it may be the last one.
+            // Keep the old data until the resync is complete: it may be the last replica.
             held.transfer = Transfer::Receiving { id: begin.id };
         }
     }
 
-    /// A copy that has come stands in the place of what there was: it counts until it is known to
-    /// differ from its original.
+    /// Notes that a resync has replaced the group's data. The replica counts as complete unless
+    /// verification fails.
     pub fn placed(&mut self, end: &ResyncEnd) {
         self.held_mut(end.group).position = Some(end.position);
     }
 
-    /// What this node had of the group is gone, and the copy that is coming is not whole yet.
+    /// Notes that the group's old data is gone while the incoming resync is still incomplete.
     pub fn void(&mut self, group: Group) {
         self.held_mut(group).position = None;
     }
 
-    /// Nothing more comes from the node: what it has begun to send of the group is not gone on
-    /// with, for parts of it are missing.
+    /// Abandons a resync of the group from a disconnected node, since parts of it are missing.
     pub(super) fn forget_resync(&mut self, from: NodeId, group: Group) {
         let held = self.held_mut(group);
         if held.primary == Some(from) {
@@ -203,7 +202,7 @@ impl<P: Piece> Replication<P> {
         let held = self.held_mut(end.group);
         let is_old = |at: Position| at.epoch == held.epoch && at.seq > end.position.seq;
         if held.position.is_some_and(is_old) {
-            // The primary has gone on with records since: what they made is not taken back.
+            // The primary has streamed newer records since, which must not be undone.
             held.stop_receiving();
             self.refuse_resync(from, end.group, end.id);
             return;
@@ -211,7 +210,7 @@ impl<P: Piece> Replication<P> {
         self.outputs.push_back(Output::Verify(end));
     }
 
-    /// Whoever sent a copy that is of no use is not to wait for it.
+    /// Reports an unusable resync to its sender, so that it stops waiting.
     pub(super) fn refuse_resync(&mut self, from: NodeId, group: Group, id: u64) {
         let done = ResyncDone { group, id, complete: false };
         self.outputs.push_back(Output::Send(from, Message::ResyncDone(done)));
@@ -234,7 +233,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// A copy is on disk, or could not be written: then it has to be sent again.
+    /// Handles the result of saving a resync. If it was not `written`, it must be sent again.
     pub(super) fn saved(&mut self, group: Group, id: u64, written: bool) {
         let held = self.held_mut(group);
         let Transfer::Saving { id: saving, abandoned } = held.transfer else { return };
@@ -252,7 +251,8 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// This node does not lead the group; it keeps a copy of what `primary` leads, or none.
+    /// Applies a configuration in which this node does not lead the group. It follows `primary` if
+    /// `keeps` is set, and otherwise drops its replica.
     pub(super) fn follow(
         &mut self,
         group: Group,
@@ -293,7 +293,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Asks the primary for what is behind the copy, when there is somebody to ask.
+    /// Requests the records after the replica's position, if the primary is connected.
     pub(super) fn ask(&mut self, group: Group) {
         let Some(primary) = self.held(group).primary else { return };
         if self.held(group).have(group).is_some()
@@ -318,7 +318,7 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// This node leads the group from now on: where its copy stands.
+    /// Stops following a group that this node now leads, and returns the replica's position.
     pub(super) fn unfollow(&mut self, group: Group) -> Option<Position> {
         let held = self.held_mut(group);
         let position = held.position.take();
