@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// What a node waits for whose empty store replaced a damaged one.
+/// Why a node is waiting after its damaged store was replaced by an empty one.
 const REPLACED: &str = "the control store of this node was damaged, and it waits for the others \
      to join its cluster again; if they have lost theirs too, remove the folder `control` on all \
      nodes";
@@ -92,7 +92,7 @@ impl Core {
             let trouble = match decision {
                 Decision::Initialise(voters) => {
                     tracing::info!(voters = voters.len(), "forming a cluster");
-                    // It stands for election at once.
+                    // Initializing starts an election at once.
                     self.heard_raft();
                     let formed = self.raft()?.initialize(voters).await;
                     formed.err().map(|error| error.to_string())
@@ -127,14 +127,15 @@ impl Core {
                 if let Some(nobody) = self.nobody() {
                     return Some(nobody);
                 }
-                // It may have lost its seat while it was away: then no leader tells it so.
+                // The node may have been removed from the Raft group while it was away, and then no
+                // leader would contact it.
                 let joined = self.join(members(&answers)).await;
                 joined.map(|reason| format!("{error}; {reason}"))
             }
         }
     }
 
-    /// Why there is no leader, as far as votes tell.
+    /// Explains why there is no leader, as far as the votes show.
     fn why_unled(&self, what: &str) -> String {
         match self.signs().late_vote_ms {
             Some(ms) => format!("{what}; votes take longer than {ms} ms"),
@@ -142,8 +143,8 @@ impl Core {
         }
     }
 
-    /// That no other node answers anywhere, if it is so, and what an operator can do: the addresses
-    /// of all may have changed, and then nothing but new seeds leads one to another.
+    /// A message with advice for the operator if no other node answers at any address. All
+    /// addresses may have changed, and then nodes can only find each other through new seeds.
     fn nobody(&self) -> Option<String> {
         let own = &self.registration.addresses.control;
         let unheard = self.unheard.lock();
@@ -190,8 +191,8 @@ impl Core {
         self.was_member() && matches!(phase, Some(Phase::Leaving | Phase::Gone))
     }
 
-    /// Asks the seeds, and all whose address is known, who they are. The answers of the seeds, in
-    /// their order.
+    /// Asks the seeds and all known addresses to identify themselves. Returns the seeds' answers,
+    /// in order.
     pub(super) async fn look_around(self: &Arc<Core>) -> Vec<Answer> {
         let seeds = self.options.seeds.clone();
         let addresses = self.all_addresses();

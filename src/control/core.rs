@@ -1,5 +1,5 @@
-//! One run of the control plane: what its tasks share, and what it answers to others. Knows who
-//! asks what; what follows is decided in the files of the tasks.
+//! One run of the control plane: the state that its tasks share, and its answers to other nodes.
+//! Dispatches requests; the decisions are in the files of the tasks.
 
 use super::disk::StoredState;
 use super::election::Signs;
@@ -40,10 +40,10 @@ pub(super) struct Core {
     pub(super) replaced: bool,
     pub(super) log: Log,
     pub(super) shared: Arc<Shared>,
-    /// What other stores have, as far as they said so to this node as the leader.
+    /// The entries that other stores have acknowledged to this node as leader.
     pub(super) acknowledged: Arc<Acknowledged>,
     pub(super) liveness: Mutex<Option<Liveness>>,
-    /// What other nodes said of themselves when they were asked last.
+    /// The latest description that each other node gave of itself.
     pub(super) seen: Mutex<BTreeMap<NodeId, Iam>>,
     /// Seeds that an operator has excluded.
     pub(super) without: Mutex<BTreeSet<String>>,
@@ -53,14 +53,13 @@ pub(super) struct Core {
     /// Where another process answered, when it was looked for last, that is this node too and
     /// registered.
     pub(super) twin: Mutex<Option<String>>,
-    /// What was heard of Raft.
+    /// Recent Raft activity.
     pub(super) signs: Mutex<Signs>,
-    /// An election of this node was lost only because another had stood more often.
+    /// Notified when this node loses an election only because another has a higher term.
     pub(super) outvoted: Notify,
     /// How long other nodes take to answer.
     pub(super) paces: Mutex<BTreeMap<NodeId, Pace>>,
-    /// Addresses at which nobody answered when they were last asked who is there, and how long that
-    /// was waited for.
+    /// Addresses that did not answer the last request to identify themselves, and the time waited.
     pub(super) unheard: Mutex<BTreeMap<String, u64>>,
     /// Commands that this node as the leader has given to openraft and that are not applied yet.
     pub(super) writes: Arc<AtomicUsize>,
@@ -450,7 +449,7 @@ mod tests {
         assert!(may_propose(&state, &caller(3, 3), &register(3)));
         assert!(!may_propose(&state, &caller(3, 3), &register(1)));
         assert!(!may_propose(&state, &caller(1, 9), &register(1)));
-        // So does who joins.
+        // A joining node may also speak only for itself.
         assert!(speaks_for_itself(&caller(7, 7), &registration(7)));
         assert!(!speaks_for_itself(&caller(7, 9), &registration(7)));
         assert!(!speaks_for_itself(&caller(7, 7), &registration(8)));

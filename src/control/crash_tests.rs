@@ -25,7 +25,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A disk that keeps a copy of itself after each sync: what a node finds that died then.
+/// A disk that copies itself after each sync, to capture the state after a crash at that point.
 #[derive(Debug, Clone, Default)]
 struct Recorder {
     disk: Arc<InMemoryBackend>,
@@ -160,7 +160,7 @@ impl Follower {
         wait.applied_index(Some(index), "").await.expect("it is applied");
     }
 
-    /// What a leader does with a node that is behind.
+    /// Brings a lagging node up to date, as a leader would.
     async fn catch_up(&self) {
         if self.append(SNAPSHOT + 1, 1).await == AppendEntriesResponse::Conflict {
             self.install().await;
@@ -214,7 +214,7 @@ fn a_node_may_die_again_while_it_opens_its_store() {
         held(reopened_on(again.clone(), died).unwrap());
         for copy in std::mem::take(&mut *again.copies.lock()) {
             let found = held(reopened(copy).expect("a store"));
-            // Whose store it is follows from the first commit only.
+            // The store's identity is only fixed by the first commit.
             assert!(found == whole || whole.log.is_empty() && found.log.is_empty());
         }
     }
@@ -280,7 +280,7 @@ fn a_file_that_was_only_begun_is_made_again() {
     assert!(matches!(refused, Err(DiskError::Damaged(_))), "{refused:?}");
 }
 
-/// What a store holds, without who it is.
+/// A store's contents, without its identity.
 fn held(place: StoreLocation) -> StoredState {
     let (disk, held, thread) = Disk::open(place, 7).unwrap();
     drop(disk);

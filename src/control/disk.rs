@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 const LAYOUT: u64 = 1;
 /// Numbers that say whose file it is.
 const FACTS: TableDefinition<&str, u64> = TableDefinition::new("facts");
-/// What is replaced as a whole.
+/// The table of values that are replaced as a whole.
 const ROWS: TableDefinition<&str, &[u8]> = TableDefinition::new("rows");
 /// Entries of the Raft log by index.
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
@@ -101,9 +101,9 @@ pub(super) struct StoredState {
 pub enum DiskError {
     /// Another process uses it.
     Busy,
-    /// It belongs to the node with this ID.
+    /// The store belongs to another node, with this ID.
     OtherNode(u64),
-    /// It has this layout, which a newer version wrote.
+    /// The store has this layout, which a newer version wrote.
     Layout(u64),
     /// Its content is invalid.
     Damaged(String),
@@ -240,7 +240,7 @@ fn gone() -> io::Error {
     io::Error::other("the control store is closed")
 }
 
-/// What a store says of itself.
+/// A store's metadata.
 struct Facts {
     store: u64,
     replaced: bool,

@@ -1,8 +1,7 @@
-//! When this node stands for election as leader of the Raft group. If the leader is down by the
-//! heartbeats between nodes, the voters that are up stand one after the other, so that votes are
-//! not split. If Raft is silent for another reason, each stands after a time of its own. All times
-//! grow with the way to the other nodes and the syncs of the disk: openraft's own, which do not,
-//! are off.
+//! Decides when this node starts a Raft election. If heartbeats show that the leader is down, the
+//! live voters take turns, so that votes are not split. If Raft is silent for another reason, each
+//! waits for its own random timeout. All timeouts grow with network latency and disk sync time;
+//! openraft's own timers do not, and are disabled.
 
 use super::core::Core;
 use super::publish::Published;
@@ -18,16 +17,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// What was heard of Raft, which speaks against an election for a while.
+/// Recent Raft activity, which postpones an election.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Signs {
     /// When anything did last: a leader, a vote for another node, an election of this node's own.
     pub(super) heard: Millis,
     /// When this node voted for another one.
     pub(super) voted: Millis,
-    /// When this node last stood for election.
+    /// When this node last started an election.
     pub(super) stood: Millis,
-    /// Whether this node is joining a cluster: it stands for nothing before it is let in.
+    /// Whether this node is joining a cluster. It starts no election until it is admitted.
     pub(super) joins: bool,
     /// How long the last vote that was asked for was waited for in vain.
     pub(super) late_vote_ms: Option<u64>,
@@ -40,7 +39,7 @@ struct Lost {
     since: Millis,
 }
 
-/// Stands for election whenever it is time, for ever.
+/// Starts an election whenever one is due. Never returns.
 pub(super) async fn run_elections(core: Arc<Core>) {
     let mut changes = core.shared.changes();
     let mut lost: Option<Lost> = None;
@@ -55,7 +54,7 @@ pub(super) async fn run_elections(core: Arc<Core>) {
             tries = 0;
         }
         let turn_ms = RAFT_TURN_MS.max(2 * vote_ms);
-        // Whoever has its vote may still win, and has to say so.
+        // The candidate that this node voted for may still win, and needs time to announce it.
         let heard = core.heard_voters(&published);
         let is_turn = now.since(signs.voted) >= 2 * turn_ms
             && turn_of(&published, &heard, core.me(), lost, turn_ms, now)
@@ -63,8 +62,8 @@ pub(super) async fn run_elections(core: Arc<Core>) {
         let silence_ms = silence_ms(published.leader.is_some(), tries, vote_ms, chance);
         let is_led = lost.is_some() || published.leader == Some(core.me());
         let is_silent = !is_led && !signs.joins && now.since(signs.heard) >= silence_ms;
-        // openraft learns of a later term by losing. Who has stood less often, but has the longest
-        // log, would always lose, and so would the others.
+        // openraft learns of a higher term by losing. Without a retry, a node with a lower term but
+        // the longest log would always lose, and so would the others.
         let stands_again =
             is_outvoted && published.leader.is_none_or(|leader| published.down.contains(&leader));
         if stands_again || is_turn || is_silent && may_stand(&published, &heard, &core) {
@@ -95,7 +94,7 @@ pub(super) async fn run_elections(core: Arc<Core>) {
 }
 
 impl Core {
-    /// Stands for election, if this node votes and does not lead.
+    /// Starts an election, if this node is a voter and not the leader.
     async fn elect(&self) {
         let Some(raft) = self.raft() else { return };
         self.heard_raft();
@@ -124,9 +123,9 @@ impl Core {
     }
 }
 
-/// How long Raft is silent before a voter stands for election for the `tries`-th time in a row.
-/// Each node draws a part of it, so that two seldom stand at once, and each try gives the others
-/// twice the time, so that however slow they are one is elected.
+/// How long Raft must be silent before a voter starts its `tries`-th election in a row. Part of the
+/// time is random, so that two rarely start at once. It doubles with each try, so that a leader is
+/// elected however slow the nodes are.
 fn silence_ms(is_led: bool, tries: u32, vote_ms: u64, chance: u64) -> u64 {
     let least = if is_led { RAFT_SILENCE_MS } else { RAFT_UNLED_MS };
     let whole = (least + 2 * vote_ms) << tries.min(RAFT_ROUNDS_MAX);
@@ -146,13 +145,13 @@ fn may_stand(published: &Published, heard: &[NodeId], core: &Core) -> bool {
     are_majority(published, heard.len()) && !is_cut_off
 }
 
-/// Whether so many voters are a majority.
+/// Whether `heard` voters are a majority.
 pub(super) fn are_majority(published: &Published, heard: usize) -> bool {
     2 * heard > published.voters.len()
 }
 
-/// The leader that is lost now. An election makes it unknown who leads: until somebody does, the
-/// one before is what is missing.
+/// Tracks the leader that is down. During an election the leader is unknown, so the previous one
+/// counts as lost until a new one is elected.
 fn follow(lost: Option<Lost>, published: &Published, now: Millis) -> Option<Lost> {
     match published.leader {
         Some(leader) if !published.down.contains(&leader) => None,
@@ -164,10 +163,9 @@ fn follow(lost: Option<Lost>, published: &Published, now: Millis) -> Option<Lost
     }
 }
 
-/// How long this node's turn to replace a lost leader takes, if it is its turn. It stands once in
-/// that time. Turns are not counted: their length changes with what the network does. It is
-/// nobody's turn where those that are heard are no majority: an election there only disturbs the
-/// others later.
+/// The length of this node's turn to replace a lost leader, if it is its turn. It starts one
+/// election per turn. Turns are not counted, since their length varies with the network. No node
+/// has a turn unless a majority is reachable: an election would only disturb the others later.
 fn turn_of(
     published: &Published,
     heard: &[NodeId],

@@ -23,7 +23,7 @@ const NAME_DAMAGED: &str = "raft.redb.damaged";
 /// Where a store's file is.
 pub(super) struct Location {
     pub(super) folder: PathBuf,
-    /// That the disk is full or slow, in tests.
+    /// Simulates a full or slow disk in tests.
     pub(super) disk: Option<BadDisk>,
 }
 

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-/// See above. What is there can be read, and nothing is synced either: who hears of that knows
-/// that what it wrote before may be lost.
+/// A file on a disk that tests can make full. Reads then still work, but syncs fail as well as
+/// writes, so the caller knows that its earlier writes may be lost.
 #[derive(Debug)]
 pub(super) struct Fillable {
     file: FileBackend,
@@ -43,7 +43,7 @@ impl StorageBackend for Fillable {
 
     fn sync_data(&self) -> io::Result<()> {
         self.check()?;
-        // Nobody wakes the thread of a disk.
+        // Nothing unparks the disk thread, so this acts as a sleep.
         thread::park_timeout(Duration::from_millis(self.disk.sync_ms.load(Ordering::Relaxed)));
         self.file.sync_data()
     }

@@ -10,7 +10,7 @@ use std::ops::Range;
 /// The header, with the two commit slots.
 pub(super) type Header = [u8; 320];
 
-/// What a finished file begins with.
+/// The magic bytes at the start of a finished file.
 const MAGIC: [u8; 9] = [b'r', b'e', b'd', b'b', 0x1A, 0x0A, 0xA9, 0x0D, 0x0A];
 /// Where the flags are.
 const FLAGS: usize = MAGIC.len();
@@ -68,7 +68,7 @@ fn only(mut header: Header, slot: usize) -> Header {
     header
 }
 
-/// Has redb open a copy of the file with this header, taking nothing on trust.
+/// Opens a copy of the file with this header in redb, forcing a full check.
 fn verify(bytes: &mut [u8], mut header: Header) -> Result<Header, DiskError> {
     header[FLAGS] = (header[FLAGS] | UNCLEAN) & !TWO_PHASES;
     bytes[..header.len()].copy_from_slice(&header);

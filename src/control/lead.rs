@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// What the leader saw when there was nothing to do.
+/// The leader's view when it last found nothing to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Rest {
     applied_index: u64,
@@ -127,9 +127,9 @@ impl Core {
         tracing::info!(%cluster, ?formed, "forming the cluster");
     }
 
-    /// Looks once at the whole cluster, of which something was last planned at that time. Only
-    /// groups without a primary have no time to wait. What was seen at `rest` is not planned again
-    /// before time may have changed what follows from it.
+    /// Checks the whole cluster once. `planned` is when something was last planned; only groups
+    /// without a primary cannot wait. The view in `rest` is not planned again until time may have
+    /// changed the result.
     async fn look(
         self: &Arc<Core>,
         state: &ControlState,

@@ -67,7 +67,7 @@ impl Log {
         Ok(Log { disk, kept: Arc::new(Mutex::new(kept)) })
     }
 
-    /// What this node has voted last, if it ever did.
+    /// This node's last vote, if any.
     pub(super) fn vote(&self) -> Option<Vote> {
         self.kept.lock().vote
     }

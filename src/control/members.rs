@@ -21,9 +21,9 @@ use tokio::time::timeout;
 type Change = ChangeMembers<u64, MemberStore>;
 
 impl Core {
-    /// Gives a node a seat for its store, and has it admitted and registered. A node that lost its
-    /// store leaves its old seat first: what the old one voted and acknowledged is not forgotten,
-    /// because it does not count from then on.
+    /// Adds a node's store to the Raft group, then admits and registers the node. If the node lost
+    /// its store, the old one is removed from the group first, so that its forgotten votes and
+    /// acknowledgements no longer count.
     pub(super) async fn seat(self: &Arc<Core>, join: Join) -> Joined {
         let _one = self.seating.lock().await;
         let (Some(raft), Some(metrics)) = (self.raft(), self.metrics()) else {
@@ -137,8 +137,8 @@ impl Core {
         node(id).is_some_and(|id| self.hears(id, now()))
     }
 
-    /// A store was set back to an earlier state. What it voted and acknowledged since does not
-    /// count once it has left its seat; in the new one it gets what it lacks like any other.
+    /// Removes a store that was rolled back from the Raft group and adds it again. Its forgotten
+    /// votes and acknowledgements then no longer count, and it catches up like any new member.
     async fn seat_again(&self, raft: &Raft, metrics: &Metrics, (id, store): (u64, u64)) {
         let seat = MemberStore { store };
         if metrics.membership_config.membership().get_node(&id) != Some(&seat) {
@@ -250,7 +250,7 @@ mod tests {
         state
     }
 
-    /// What the leader, node 1, sees when these vote and these have its whole log.
+    /// The metrics of the leader, node 1, with these `voters`, when `reached` have its whole log.
     fn metrics(voters: &[u64], reached: &[u64]) -> Metrics {
         let seats: BTreeMap<u64, MemberStore> =
             (1..=3).map(|id| (id, MemberStore { store: id })).collect();

@@ -1,4 +1,4 @@
-//! What control planes ask each other, and the answers. Holds types only.
+//! Requests and responses between control planes. Holds types only.
 
 use super::types::{Group, MemberStore, Vote};
 use cluster::control::{ControlCommand, Outcome, TokenHash};
@@ -52,7 +52,7 @@ pub(super) enum RaftAsk {
 }
 
 impl RaftAsk {
-    /// The vote of the leader that sends it; `None` of who asks for votes.
+    /// The vote of the sending leader; `None` for a vote request.
     pub(super) fn leads(&self) -> Option<&Vote> {
         match self {
             RaftAsk::Append(rpc) => Some(&rpc.vote),
@@ -61,7 +61,7 @@ impl RaftAsk {
         }
     }
 
-    /// In whose name it is sent: of who leads, or wants to.
+    /// The ID of the leader or candidate in whose name the request is sent.
     pub(super) fn sender(&self) -> u64 {
         let vote = match self {
             RaftAsk::Append(rpc) => &rpc.vote,
@@ -92,13 +92,13 @@ pub(super) struct Proposal {
 pub(super) enum Proposed {
     /// Its outcome, and its entry in the control log.
     Done(Outcome, u64),
-    /// It was not proposed; this node probably leads.
+    /// The request was not proposed; the given node is probably the leader.
     NotLeader(Option<NodeId>),
-    /// It was refused, for this reason.
+    /// The request was refused, for this reason.
     Refused(String),
-    /// It is unknown whether it was accepted.
+    /// The outcome of the request is unknown.
     Unknown,
-    /// It was refused because the node already runs in another process, at this address.
+    /// Refused because the node already runs in another process, at this address.
     Elsewhere(String),
 }
 
@@ -129,7 +129,7 @@ pub(super) struct Iam {
     pub(super) registered: bool,
 }
 
-/// What a node belongs to.
+/// A node's cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Affiliation {
     /// No cluster; these are its seeds.

@@ -112,7 +112,7 @@ pub enum Store {
     Bad(PathBuf, BadDisk),
 }
 
-/// What is wrong with the disk of a test.
+/// Disk faults injected by a test.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct BadDisk {
@@ -133,16 +133,15 @@ pub struct Control {
 /// Why a command has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlError {
-    /// It was not proposed, because there is no leader, for this reason.
+    /// The command was not proposed, because there is no leader, for this reason.
     NoLeader(String),
-    /// It is unknown whether it was accepted. Commands that compare before they change can be
-    /// repeated.
+    /// The command's outcome is unknown. Compare-and-set commands are safe to retry.
     Unknown,
-    /// It was not proposed, because too many others are waiting.
+    /// The command was not proposed, because too many others are waiting.
     Busy,
     /// The control plane is not running.
     Stopped,
-    /// It was refused, because this node already runs in another process, at this address.
+    /// Refused because this node already runs in another process, at this address.
     Elsewhere(String),
 }
 

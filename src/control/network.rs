@@ -1,5 +1,5 @@
-//! What carries openraft's messages over a transport, and takes them in at the other end. Knows
-//! whom they are for, not what they mean.
+//! Sends and receives openraft's messages over a transport. Knows their recipients, not their
+//! meaning.
 
 use super::codec;
 use super::core::Core;
@@ -22,14 +22,14 @@ use openraft::raft::{
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Makes the ways to the seats of the group.
+/// Creates the connections to the members of the Raft group.
 pub(super) struct Ways {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) core: Weak<Core>,
     pub(super) acknowledged: Arc<Acknowledged>,
 }
 
-/// The way to one seat.
+/// The connection to one member of the Raft group.
 pub(super) struct Way {
     transport: Arc<dyn Transport>,
     core: Weak<Core>,
@@ -190,9 +190,9 @@ impl Core {
         wait_ms.max(3 * self.vote_ms()).min(RAFT_CALL_MS_MAX)
     }
 
-    /// A call has ended after so long.
+    /// Records the outcome of a call that took `ms` milliseconds.
     fn note_answer(&self, of: NodeId, failed: Option<&CallError>, ms: u64, is_vote: bool) {
-        // Of a node that is silent in every way the next answer is not waited for any longer.
+        // Do not extend the timeout for a node that is completely silent.
         let is_there = self.shared.get().me.is_none() || self.hears(of, now());
         let mut paces = self.paces.lock();
         let pace = paces.entry(of).or_default();

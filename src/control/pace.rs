@@ -2,7 +2,7 @@
 
 use crate::limits::{CONTROL_CALL_MS_MAX, RAFT_CALL_MS_MAX};
 
-/// What is known of the answers of one node.
+/// The observed response times of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pace {
     /// The longest that one took recently.
@@ -12,12 +12,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// An answer came after so long. A slow one counts at once and is forgotten slowly.
+    /// Records an answer after `ms` milliseconds. The estimate rises at once and decays slowly.
     pub(super) fn answered(&mut self, ms: u64) {
         *self = Pace { took_ms: slowest(self.took_ms, ms), missed_ms: 0 };
     }
 
-    /// None came for so long, from a node that is there.
+    /// Records that a live node did not answer within `waited_ms`.
     pub(super) fn missed(&mut self, waited_ms: u64) {
         self.missed_ms = waited_ms;
     }
@@ -55,7 +55,7 @@ mod tests {
         assert_eq!(pace.wait_ms(), CONTROL_CALL_MS_MAX);
         pace.answered(1);
         assert_eq!(pace.wait_ms(), CONTROL_CALL_MS_MAX, "a fast network");
-        // Whatever it takes, it is found, up to a bound.
+        // The timeout grows until it covers the response time, up to a bound.
         let mut waits = Vec::new();
         while pace.wait_ms() < 1700 {
             waits.push(pace.wait_ms());

@@ -83,8 +83,8 @@ impl Core {
         if is_of_functions && self.log.functions_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
             return Proposed::Refused("libraries of functions have changed too often".into());
         }
-        // Each command takes two syncs. What a new leader does for groups without a primary does
-        // not wait for what their replicas want.
+        // Each command takes two syncs, so a new leader's failovers must not queue behind other
+        // changes of groups.
         let is_change = matches!(command, ControlCommand::Change(_));
         if is_change && self.leads() && !self.has_looked.load(Ordering::Relaxed) {
             return Proposed::Refused("the new leader looks at the cluster first".into());
@@ -113,7 +113,7 @@ impl Core {
             return Proposed::Refused(reason);
         }
         let bound = Duration::from_millis(CONTROL_WRITE_MS_MAX);
-        // openraft cannot take back what it was given, whether somebody waits for it or not.
+        // openraft cannot cancel a write, even if its caller has stopped waiting.
         let (writes, writer) = (self.writes.clone(), raft.clone());
         writes.fetch_add(1, Ordering::Relaxed);
         let written = tokio::spawn(async move {
@@ -124,8 +124,8 @@ impl Core {
         let Ok(Ok(written)) = timeout(bound, written).await else { return Proposed::Unknown };
         match written {
             Ok(response) => {
-                // The others learn with the next message that it counts: who is to lead a group
-                // should know as soon as who led it.
+                // Followers learn of the commit with the next message. Send it now, so that a
+                // group's new primary knows as early as its old one.
                 let _ = raft.trigger().heartbeat().await;
                 let index = response.log_id.index;
                 let done = |outcome| Proposed::Done(outcome, index);
@@ -176,8 +176,8 @@ impl Core {
     }
 }
 
-/// How many commands the leader takes at a time: each is synced by itself, and the last is still to
-/// be done while somebody waits for it. More would only keep heartbeats from leaving.
+/// How many commands the leader accepts at a time. Each is synced separately, and the last must
+/// finish before its caller times out. More would only delay heartbeats.
 fn writes_max(sync_ms: u64) -> usize {
     let max = CONTROL_WRITE_MS_MAX / 2 / sync_ms.max(1);
     usize::try_from(max).unwrap_or(usize::MAX).clamp(1, CONTROL_PROPOSALS_MAX)

@@ -149,7 +149,7 @@ mod tests {
         lease.extend(190, 1, 100);
         lease.extend(250, 1, 160);
         assert_eq!(lease, Lease { since_ms: 100, until_ms: 250, applied_index: 1 });
-        // Nobody looked while it was gone.
+        // The lease expired unnoticed in between.
         lease.extend(400, 2, 310);
         assert_eq!(lease, Lease { since_ms: 310, until_ms: 400, applied_index: 2 });
         // Other voters have promised less.

@@ -1,5 +1,5 @@
-//! Lets a node learn that it was removed. Its Raft group tells it no more once it has left, so a
-//! node that was cut off at that moment, or for a moment too long, has to ask.
+//! Lets a node learn that it was removed. The Raft group sends nothing to a former member, so a
+//! node that was unreachable at that moment, or for slightly too long, has to ask.
 
 use super::core::Core;
 use super::message::{Affiliation, Proposed};

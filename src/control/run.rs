@@ -28,13 +28,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// What to do about a damaged store when no other node is known that has what was in it.
+/// Advice for a damaged store when no other node is known to have its contents.
 const NO_OTHERS: &str = "Nothing was changed. If there are other nodes in the cluster, name them \
      in cluster.seeds: this node then joins them again. Else put back a copy of the folder \
      `control`, or move it away: the node then forms its cluster again, with the settings of its \
      file";
 
-/// What is asked of the control thread.
+/// A request to the control thread.
 pub(super) enum Request {
     Propose(ControlCommand, oneshot::Sender<Result<Outcome, ControlError>>),
     Without(Vec<String>),
@@ -125,8 +125,8 @@ fn config() -> Config {
 }
 
 impl Surviving {
-    /// Opens everything. At the start of the node a damaged store is given up where other nodes
-    /// have what was in it: the node leaves its seat and joins again, as if it had lost its disk.
+    /// Opens everything. At node startup, a damaged store is abandoned if other nodes have its
+    /// contents: the node leaves the Raft group and joins again, as if it had lost its disk.
     fn begin(&self, first: bool) -> Result<(Runtime, Opened), StartError> {
         let damage = match self.begin_with_store() {
             Err(StartError::Disk(DiskError::Damaged(damage))) => damage,

@@ -58,7 +58,7 @@ impl Acknowledged {
         self.0.lock().iter().find(|(_, seen)| seen.set_back).map(|(place, _)| *place)
     }
 
-    /// A store has left its seat: it begins again, or is gone.
+    /// Forgets a store that has left the Raft group, to rejoin or for good.
     pub(super) fn forget(&self, place: StoreId) {
         self.0.lock().remove(&place);
     }

@@ -217,7 +217,7 @@ fn a_full_disk_acknowledges_nothing_any_more() {
         assert!(open.log.save_vote(&Vote::new(9, 7)).await.is_err());
         assert_eq!(open.log.read_vote().await.unwrap(), None);
         full.1.store(false, Ordering::Relaxed);
-        // Nobody knows what is on disk: it stays so until it is opened anew.
+        // The state on disk is unknown, so writes fail until the store is reopened.
         assert!(open.log.blocking_append([entry(4)]).await.is_err());
         open.close();
     });

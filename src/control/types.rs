@@ -18,7 +18,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = PatientRuntime,
 );
 
-/// What applying an entry of the log brought: nothing where it was not a command.
+/// The outcome of applying a log entry; `None` if the entry was not a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Answer(pub(super) Option<Outcome>);
 

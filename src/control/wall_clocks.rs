@@ -1,4 +1,4 @@
-//! What the wall clocks of the nodes show, compared: items expire by them. Leases, heartbeats and
+//! Compares the wall clocks of the nodes. Item expiry depends on them; leases, heartbeats and
 //! elections do not.
 
 use super::core::Core;
