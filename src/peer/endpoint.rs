@@ -195,7 +195,7 @@ impl Endpoint {
     /// as dead. A busy node is only late.
     ///
     /// # Errors
-    /// [`PeerError::is_unsent`] tells whether the node may have seen the question.
+    /// Use [`PeerError::is_unsent`] to check whether the node may have received the request.
     pub async fn call(
         &self,
         node: NodeId,

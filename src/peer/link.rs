@@ -33,7 +33,7 @@ pub(super) struct Link {
     heard: Mutex<Heard>,
 }
 
-/// What was last heard from the node.
+/// The last observed traffic from the node.
 #[derive(Debug, Default)]
 struct Heard {
     /// Number of the connection, and packets that had come on it.
@@ -65,8 +65,8 @@ impl Link {
         }
     }
 
-    /// For how long nothing has come on this connection, keep-alives and acknowledgements included,
-    /// as far as it was looked at.
+    /// How long this connection has received nothing, not even keep-alives or acknowledgements, as
+    /// far as sampling shows.
     pub(super) fn silence(&self, connection: &Connection) -> Duration {
         let packets = (connection.stable_id(), connection.stats().udp_rx.datagrams);
         let (mut heard, now) = (self.heard.lock(), clock::monotonic_nanos());

@@ -40,7 +40,7 @@ pub trait Handler: Send + Sync + 'static {
     /// or have a newer certificate. Called for connections in both directions.
     ///
     /// # Errors
-    /// Why not; the peer is told.
+    /// The reason for the refusal, which is sent to the peer.
     fn admit(&self, peer: &Peer) -> Result<(), String> {
         let _ = peer;
         Ok(())

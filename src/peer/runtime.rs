@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// For ever, as far as a thread is concerned.
+/// A timeout that is effectively infinite.
 const FOR_GOOD: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// A runtime for one thread, and from the start a second one for what blocks, such as looking up a

@@ -123,7 +123,7 @@ fn server(identity: &Identity, plane: Plane, gso: bool) -> io::Result<ServerConf
     Ok(config)
 }
 
-/// How to dial. Who answers may open one stream, for the greeting, and nothing else.
+/// The configuration for dialing. The accepting side may open only one stream, for the greeting.
 pub(super) fn client(identity: &Identity, plane: Plane, gso: bool) -> io::Result<ClientConfig> {
     let tls = client_config(identity).map_err(io::Error::other)?;
     let tls = QuicClientConfig::try_from(tls).map_err(io::Error::other)?;

@@ -219,7 +219,7 @@ impl Drive {
         broken.into_iter().for_each(|node| self.reset(node));
     }
 
-    /// Compares a copy with the digest of its original.
+    /// Compares a resynced group with the primary's digest.
     async fn verify(self, end: ResyncEnd, whole: bool) {
         let matches = whole && (end.items == resync::NOT_COUNTED || self.is_same(&end).await);
         self.0.borrow_mut().verified(end, matches);
@@ -245,7 +245,7 @@ impl Drive {
         self.pump();
     }
 
-    /// This node ends soon: others are to lead what they have copies of. Or it does not after all.
+    /// Starts or cancels leaving, in which other nodes take over the groups that they replicate.
     pub(super) fn leave(&self, ends: bool) {
         let mut inner = self.0.borrow_mut();
         inner.leaving = ends;
@@ -254,14 +254,14 @@ impl Drive {
         self.pump();
     }
 
-    /// Whether this node still leads what others could, or what others are to get a copy of.
+    /// Whether this node still leads groups that others could take over, or have yet to replicate.
     pub(super) fn has_heirs(&self) -> bool {
         let inner = self.0.borrow();
         let Some(core) = &inner.core else { return false };
         core.has_heirs(now()) || core.unshared() > 0
     }
 
-    /// Gives up both streams to and from a node: they are made anew.
+    /// Drops the streams to and from a node, so that they are opened again.
     fn reset(&self, node: NodeId) {
         let was_up = self.0.borrow_mut().streams.reset(node);
         self.gone(node, was_up);
@@ -383,7 +383,7 @@ impl Drive {
         }
     }
 
-    /// Handles a message in a copy of a group. The first one identifies the copy.
+    /// Handles a message of an incoming resync. The first message identifies the resync.
     pub(super) fn resync_message(
         &self,
         from: NodeId,
@@ -394,8 +394,8 @@ impl Drive {
         done
     }
 
-    /// Ends a copy and drops its received parts. If this node `refused` it, the sender is informed,
-    /// because it may have sent everything and be waiting.
+    /// Ends a resync and drops its received parts. If this node `refused` it, the sender is
+    /// informed, because it may have sent everything and be waiting.
     pub(super) fn resync_over(&self, from: NodeId, group: Group, id: u64, refused: bool) {
         let mut inner = self.0.borrow_mut();
         inner.staging.end(group, from, id);

@@ -1,6 +1,5 @@
-//! Records on their way to the data thread, in a queue of limited size: while that thread stands
-//! still writers are delayed, and then the oldest records are dropped, so that replicas get copies
-//! instead. Knows no peer.
+//! A bounded queue of records for the data thread. If that thread stalls, writers are delayed; then
+//! the oldest records are dropped, and replicas are resynced instead. Knows no peer.
 
 use crate::engine::{Engine, LogPiece};
 use cluster::record::Seq;
@@ -30,7 +29,7 @@ struct Queue {
     pressure: Pressure,
 }
 
-/// What was recorded since the last time.
+/// The records logged since the feed was last drained.
 #[derive(Debug, Default)]
 pub(super) struct Fed {
     /// Groups of which records were dropped, and the last of these: they come before the pieces.
@@ -39,10 +38,10 @@ pub(super) struct Fed {
     pub(super) pieces: Vec<LogPiece>,
 }
 
-/// What waits for the data thread.
+/// The amount of data waiting for the data thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waits {
-    /// How much, about.
+    /// Approximate bytes waiting.
     pub(super) bytes: u64,
     /// How many milliseconds each write is to be delayed for that.
     pub(super) delay_ms: u64,
@@ -74,7 +73,7 @@ impl Feed {
         self.queue.lock().take()
     }
 
-    /// The same, once there is something, or after so long.
+    /// Drains the queue once it has records, or after `longest`.
     pub(super) fn wait(&self, longest: Duration) -> Fed {
         let mut queue = self.queue.lock();
         let is_empty = |queue: &mut Queue| queue.pieces.is_empty();
@@ -139,12 +138,12 @@ struct Delays {
 }
 
 impl Delay {
-    /// None yet; `tell` is called whenever that changes.
+    /// Starts with no delay. `tell` is called whenever the delay changes.
     pub(super) fn new(tell: Box<dyn Fn(u64) + Send>) -> Delay {
         Delay(Mutex::new(Delays { of_copies_ms: 0, of_feed_ms: 0, tell }))
     }
 
-    /// From now on so many milliseconds for this cause.
+    /// Sets the delay for this cause.
     pub(super) fn set(&self, cause: Cause, delay_ms: u64) {
         let mut delays = self.0.lock();
         let before = delays.of_copies_ms.max(delays.of_feed_ms);
@@ -180,7 +179,7 @@ mod tests {
         engine
     }
 
-    /// Records so many values of 1000 bytes, each as a piece of its own.
+    /// Logs `values` values of 1000 bytes, each as a separate piece.
     fn write(engine: &Engine, feed: &Feed, values: usize) {
         for _ in 0..values {
             let op = KeyOp::GetSet(Value::Slice(&[7; 1000]));

@@ -23,7 +23,7 @@ pub struct Followers {
     ending: Mutex<BTreeSet<NodeId>>,
 }
 
-/// How far the nodes are behind that keep copies of what this one leads.
+/// The replication lag of the groups that this node leads.
 #[derive(Clone, Debug, Default)]
 pub struct Lags {
     /// Records of all groups that this node leads.
@@ -57,7 +57,7 @@ impl Followers {
         self.taken.lock().extend(now.changed_since(before).filter(is_new).map(|group| (group, at)));
     }
 
-    /// The nodes that end: it is of no use to give them a copy.
+    /// The nodes that are shutting down, and so should not be given a replica.
     pub fn ending(&self) -> BTreeSet<NodeId> {
         self.ending.lock().clone()
     }

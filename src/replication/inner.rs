@@ -27,7 +27,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-/// What the tasks of the thread share.
+/// The state shared by the tasks of the data thread.
 pub(super) struct Inner {
     /// `None` before this node is registered.
     pub(super) core: Option<Replication<LogPiece>>,
@@ -51,19 +51,19 @@ pub(super) struct Inner {
     pub(super) on_copied: Box<dyn Fn() + Send>,
     /// Copies being received.
     pub(super) staging: Staging,
-    /// Groups that were damaged on disk and of which no copy has come yet.
+    /// Groups that were damaged on disk and have not been resynced yet.
     pub(super) damaged: GroupSet,
     pub(super) followers: Arc<Followers>,
     pub(super) delay: Arc<Delay>,
-    /// What it was told last.
+    /// The value last passed to `delay`.
     pub(super) delay_ms: u64,
-    /// When it was last worked out how far the copies are behind.
+    /// When the lag of the replicas was last computed.
     pub(super) looked: Option<Millis>,
     /// Whether this node ends soon.
     pub(super) leaving: bool,
-    /// When anything last came or went, …
+    /// When anything was last sent or received.
     pub(super) stirred: Millis,
-    /// … and who looks at the time more often from then on.
+    /// Wakes the timer task on activity, so that it ticks more often.
     pub(super) woken: Rc<Notify>,
     /// When it was last logged that records were dropped.
     pub(super) warned: Option<Millis>,
@@ -191,13 +191,13 @@ impl Inner {
         self.world.as_ref().map_or(0, |world| world.state.settings.resync_bytes_per_second)
     }
 
-    /// How long to wait before another part of a copy may be made: not at all on a node that ends,
-    /// since what it has not copied by then may be lost.
+    /// How long to wait before producing the next part of a resync. A node that is shutting down
+    /// does not wait, since data that it has not sent in time may be lost.
     pub(super) fn resync_wait_ns(&self, now_ns: u64) -> u64 {
         if self.leaving { 0 } else { self.pace.wait_ns(now_ns, self.resync_rate()) }
     }
 
-    /// Tells how much writers are to be held back.
+    /// Publishes the write delay caused by lagging replicas, if it has changed.
     pub(super) fn tell_delay(&mut self) {
         let delay_ms = self.core.as_ref().map_or(0, Replication::delay_ms);
         if std::mem::replace(&mut self.delay_ms, delay_ms) != delay_ms {
@@ -205,7 +205,7 @@ impl Inner {
         }
     }
 
-    /// Handles a message of an incoming copy. The first one identifies it.
+    /// Handles a message of an incoming resync. The first message identifies the resync.
     pub(super) fn resync_message(
         &mut self,
         from: NodeId,
@@ -359,7 +359,7 @@ impl Inner {
         (self.on_roles)();
     }
 
-    /// Starts an empty group, because nobody has a complete copy.
+    /// Starts an empty group, because no node has a complete replica.
     fn begin_empty(&mut self, group: Group) {
         self.engine.begin_copy(group);
         self.source.forget(group);

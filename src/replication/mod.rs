@@ -1,7 +1,7 @@
-//! Carries out what `cluster::replication` decides: a thread sends and applies records, walks
-//! groups for copies, and gives the engine its roles. Another one drives the data plane's endpoint
-//! and answers calls: whoever waits for an answer does not wait until a large value was applied.
-//! Decides nothing itself; knows neither Raft nor clients.
+//! Carries out the decisions of `cluster::replication`. One thread sends and applies records, walks
+//! groups for resyncs, and gives the engine its roles. Another drives the data plane's endpoint and
+//! answers calls, so that applying a large value does not delay them. Decides nothing itself; knows
+//! neither Raft nor clients.
 
 mod drive;
 mod feed;
@@ -100,7 +100,7 @@ pub struct Leave {
     handed_over: watch::Receiver<u64>,
 }
 
-/// What was asked last.
+/// The latest request to leave or stay.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wanted {
     /// Whether the node ends soon.
@@ -110,8 +110,8 @@ struct Wanted {
 }
 
 impl Leave {
-    /// Returns once other nodes lead everything that they can have a complete copy of, and at the
-    /// latest after this time. The node is to end then: it follows nobody any more.
+    /// Returns once other nodes lead every group that they can fully replicate, or after `longest`.
+    /// The node should then shut down: it no longer follows any primary.
     pub async fn leave(&self, longest: Duration) {
         let number = self.want(true);
         let mut handed_over = self.handed_over.clone();
@@ -236,7 +236,7 @@ impl Replicator {
             LocalSet::new().block_on(&data, run(options, of_thread, watched, inputs, &started));
         };
         let data = thread::Builder::new().name("data".into()).spawn(run)?;
-        // Nothing that comes is looked at before the engine was told what it serves.
+        // Handle no incoming traffic until the engine knows which groups it serves.
         begun.recv().map_err(|_| io::Error::other("the data thread ended at its start"))?;
         let drive = move || {
             wire.block_on(async {
@@ -279,7 +279,7 @@ impl Drop for Replicator {
     }
 }
 
-/// What tells from outside that the data thread falls behind.
+/// The state from which other threads can see that the data thread is falling behind.
 #[derive(Clone)]
 struct Watched {
     feed: Arc<Feed>,
@@ -352,7 +352,7 @@ async fn run(
                 if rests {
                     ticks.reset_after(drive.pause());
                 }
-                // Who waits for a handover that is called off is not to wait any longer.
+                // Cancelling a handover also releases its waiters.
                 let is_done = !(wanted.leaves && drive.has_heirs());
                 if is_done && *hands_over.borrow() < wanted.number {
                     hands_over.send_replace(wanted.number);

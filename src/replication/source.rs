@@ -23,7 +23,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Of an engine and its log on disk; `grown` is notified when there is something to take.
+    /// Creates the source for an engine and its log on disk. `grown` is notified when records are
+    /// available.
     pub(super) fn new(
         engine: Arc<Engine>,
         log: Option<Arc<Log>>,
@@ -41,7 +42,7 @@ impl Source {
             pieces.push(piece.clone());
             grown.notify_one();
         }));
-        // Under `sync` whoever waits for the disk asks for a round himself.
+        // Under `sync`, a writer that waits for the disk requests a round itself.
         if log.policy() != WalPolicy::Sync {
             engine.on_log(move || recorded.notify_one());
         }
@@ -54,13 +55,13 @@ impl Source {
         self.log.as_ref().is_some_and(|log| log.is_stuck())
     }
 
-    /// What was recorded since the last call.
+    /// Takes the records logged since the last call.
     pub(super) fn take(&mut self) -> Fed {
         match &self.log {
             None => self.feed.fill(&self.engine),
             Some(log) => {
-                // Its thread would look by itself, but copies are not to be that far behind. Under
-                // `sync` it waits for many answers at a time, and whoever waits asks for a round.
+                // The log thread would poll by itself, but replicas should not lag that much. Under
+                // `sync` it batches many replies, and the waiters request a round.
                 let looks = log.policy() != WalPolicy::Sync;
                 if looks && self.engine.log_waits() && log.state() == LogState::Well {
                     log.ring();
@@ -97,7 +98,7 @@ impl Source {
         all
     }
 
-    /// The log of a group begins anew.
+    /// Resets the position of a group whose log restarts.
     pub(super) fn forget(&mut self, group: Group) {
         self.given[usize::from(group.number())] = Seq(0);
     }

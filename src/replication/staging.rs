@@ -1,5 +1,5 @@
-//! Holds incoming copies of groups until they are complete, because this node's old data may be the
-//! last copy if the sender dies. Copies for which there is no memory are applied directly. Knows no
+//! Buffers incoming resyncs until they are complete, because this node's old data may be the last
+//! replica if the sender dies. Resyncs for which there is no memory are applied directly. Knows no
 //! engine.
 
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use cluster::node::NodeId;
 use cluster::slot::Group;
 use std::collections::BTreeMap;
 
-/// Incomplete copies.
+/// Resyncs that are still arriving.
 #[derive(Debug)]
 pub(super) struct Staging {
     coming: BTreeMap<Group, Coming>,
@@ -26,7 +26,7 @@ struct Coming {
 /// How to handle a part.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Part {
-    /// It is kept.
+    /// The part was buffered.
     Kept,
     /// Apply it now, like the parts before it.
     Passed,
@@ -40,8 +40,8 @@ impl Staging {
         Staging { coming: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
-    /// Begins a copy, which replaces an earlier one of the same group. It is kept until complete,
-    /// unless there is no old data to preserve; then its parts are applied directly.
+    /// Begins a resync, which replaces an earlier one of the same group. It is buffered until
+    /// complete, unless there is no old data to preserve; then its parts are applied directly.
     pub(super) fn begin(&mut self, group: Group, from: NodeId, id: u64, apart: bool) {
         self.forget(group);
         self.coming.insert(group, Coming { from, id, parts: apart.then(Vec::new) });
@@ -62,7 +62,7 @@ impl Staging {
         Part::Over(parts)
     }
 
-    /// Ends a complete copy and returns its parts; `None` if they were applied directly.
+    /// Ends a complete resync and returns its parts; `None` if they were applied directly.
     pub(super) fn take(&mut self, group: Group, id: u64) -> Option<Vec<Bytes>> {
         let coming = self.coming.remove(&group)?;
         let parts = coming.parts?;
@@ -77,14 +77,14 @@ impl Staging {
         }
     }
 
-    /// Cancels this copy.
+    /// Cancels this resync.
     pub(super) fn end(&mut self, group: Group, from: NodeId, id: u64) {
         if self.coming.get(&group).is_some_and(|coming| (coming.from, coming.id) == (from, id)) {
             self.forget(group);
         }
     }
 
-    /// Cancels all copies from the node.
+    /// Cancels all resyncs from the node.
     pub(super) fn forget_from(&mut self, node: NodeId) {
         let of_node = self.coming.iter().filter(|(_, coming)| coming.from == node);
         let groups: Vec<Group> = of_node.map(|(group, _)| *group).collect();

@@ -51,7 +51,7 @@ impl Marks {
     }
 }
 
-/// What determines whether a snapshot is needed.
+/// The figures that determine whether a snapshot is needed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Need {
     /// Size of the log, including the current segment.

@@ -79,7 +79,7 @@ pub struct SaveStatus {
     pub last_error: Option<String>,
     /// Number of snapshots since the start.
     pub saves: u64,
-    /// Those written to shorten the log.
+    /// Snapshots written to shorten the log.
     pub rewrites: u64,
     /// Size of the last one.
     pub last_bytes: u64,
@@ -215,8 +215,8 @@ impl Snapshotter {
         number
     }
 
-    /// Begins the last one of the node. One at hand is given up, since this one holds all that it
-    /// would; whoever waits for it waits for this one. Returns the number, as
+    /// Begins the node's final snapshot. One in progress is abandoned, since this one includes all
+    /// its data; its waiters wait for this one instead. Returns the number, as
     /// [`Snapshotter::begin_next`] does.
     pub fn begin_last(&self, purpose: Purpose) -> u64 {
         let mut state = self.desk.state.lock();
@@ -316,7 +316,7 @@ impl State {
 
     fn end(&mut self, saved: &Result<SnapshotDone, SnapshotError>) {
         if std::mem::take(&mut self.superseded) {
-            // It does not count, be it written or not: the next one takes its number.
+            // The snapshot does not count, even if it was written: the next one reuses its number.
             let next = self.status.scheduled.take();
             self.status.in_progress = None;
             next.into_iter().for_each(|purpose| self.begin(purpose));

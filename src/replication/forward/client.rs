@@ -1,6 +1,6 @@
-//! Sends commands to the nodes that lead their groups, this one included, again if nobody executed
-//! them, until somebody has or the time is over. Commands for one node go together. Commands that
-//! write are not sent again if they may have been executed.
+//! Sends commands to the nodes that lead their groups, this one included, and retries until they
+//! are executed or time out. Commands for one node are batched. Writes are not retried if they may
+//! have been executed.
 
 use super::keys::{BrokenOff, Values};
 use super::queue::{LOG_FULL, NodeQueue, Ticket, undone, unsent};
@@ -264,8 +264,8 @@ impl RetryDeadline {
     }
 }
 
-/// What remains of commands that do no harm when they are executed twice: an error reply, or the
-/// error to return if there is no time to send them again.
+/// Handles the failure of commands that are safe to repeat. Returns an error reply, or the error to
+/// report if there is no time to retry.
 pub(super) fn harmless(not_done: NotDone) -> Result<Bytes, String> {
     not_done.or_error(true)
 }

@@ -99,7 +99,7 @@ pub struct ClusterSnapshot {
     pub leased: bool,
 }
 
-/// What a script did.
+/// The result of running a script.
 #[derive(Clone, Debug, Default)]
 pub struct Ran {
     /// Its encoded reply.
@@ -135,7 +135,7 @@ pub trait ClusterAccess: Send + Sync + 'static {
     /// Counts a command that was executed for another node.
     fn carried_out(&self, spec: &'static Spec, nanos: u64, failed: bool);
 
-    /// What is to pass between a write and its answer, while copies fall behind.
+    /// The delay between a write and its reply, if replicas are falling behind.
     fn slowed(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>>;
 
     /// Runs a script or function that a client of another node has sent, as one command, or a

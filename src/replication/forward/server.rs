@@ -361,7 +361,7 @@ fn in_steps<'a>(op: &SpaceOp<'a>) -> SpaceOp<'a> {
     }
 }
 
-/// What changes keys while a request of another node is executed.
+/// The cause recorded for key changes while another node's request is executed.
 pub(super) fn cause(request: &Request<'_>) -> Cause {
     let op = match &request.action {
         Action::Data(Command::Key(_, op)) => Some(op),

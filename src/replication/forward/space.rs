@@ -62,8 +62,8 @@ impl Exchange {
         }
     }
 
-    /// SCAN: by the primary of the group that the cursor stands in; where it has nothing up to the
-    /// last of the groups behind it that are its own, too, by the next one's primary, and so on.
+    /// Sends SCAN to the primary of the cursor's group. If that finds nothing in its run of
+    /// consecutive groups, continues with the primary of the next group, and so on.
     pub(super) async fn scan(&self, command: &Forwarding) -> Bytes {
         let words = split_command(&command.requests).unwrap_or_default();
         let text = words.get(1).and_then(|word| std::str::from_utf8(word).ok());

@@ -18,10 +18,10 @@ use std::io::{self, BufWriter, Read, Seek, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What a data folder was made of.
+/// The result of an import into a data folder.
 #[derive(Debug)]
 pub struct Imported {
-    /// What it holds now.
+    /// The folder's contents after the import.
     pub facts: BackupFacts,
     /// Keys that had expired.
     pub expired: u64,
@@ -103,7 +103,7 @@ fn read(
     Ok(reader.functions())
 }
 
-/// What was read so far.
+/// The data read so far.
 struct Taken {
     engine: Arc<Engine>,
     now: Time,

@@ -82,7 +82,7 @@ pub(super) fn check_place(to: &Path) -> Result<(), BackupError> {
     Err(place("there is something in it; a backup is restored to an empty folder"))
 }
 
-/// Frames stand where they stood; only the first block is that of a snapshot.
+/// Copies a backup as a snapshot. Frames keep their offsets; only the first block is replaced.
 fn copy(from: &Path, facts: &BackupFacts, to: &PathBuf, number: u64) -> io::Result<()> {
     let mut block = vec![0; HEADER_BYTES];
     segment::Header { number, ..facts.header }.encode_as(FileKind::Snapshot, &mut block);

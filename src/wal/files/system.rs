@@ -194,7 +194,8 @@ mod tests {
         let mut options = OpenOptions::new();
         options.write(true);
         let mut file = SystemFile::open(&path, options).expect("the file");
-        // What is not aligned is refused as a file system refuses all, where it goes direct.
+        // With direct I/O, an unaligned write fails just as on a file system without support for
+        // it.
         file.write_at(&[9; 100], 4096).expect("through the cache");
         let cached = !file.direct;
         file.write_at(&block, 2 * 4096).expect("a block");

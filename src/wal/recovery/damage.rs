@@ -1,5 +1,5 @@
-//! What recovery could not read, and what that means for groups: named with file and offset, never
-//! passed over. Words only; the judgement is in `outcome`.
+//! Describes data that recovery could not read, always with file and offset, and the effect on
+//! groups. Only the wording is here; the decisions are in `outcome`.
 
 use crate::folder;
 use crate::limits::RECOVERY_READ_BYTES;

@@ -31,7 +31,7 @@ pub struct FrameStream {
     filled: usize,
 }
 
-/// What is at a place without a valid frame.
+/// What was found at an offset without a valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// Nothing, zeros, or remains of an earlier use of the file.
@@ -64,7 +64,7 @@ impl FrameStream {
     /// Returns the next frame and its offset.
     ///
     /// # Errors
-    /// When the file cannot be read; inside, when no frame stands here: what does instead.
+    /// When the file cannot be read. The inner error describes what was found instead of a frame.
     pub fn next_frame(&mut self) -> io::Result<Result<(u64, Frame<'_>), End>> {
         let rest = self.rest();
         self.fill(HEAD_BYTES.min(rest))?;
@@ -288,7 +288,7 @@ mod tests {
             let file = File::create(&path).expect("a file");
             file.set_len(END).expect("its length");
             file.write_all_at(&short, 0).expect("written");
-            // The zero in front is not written, and stands where nothing was.
+            // A leading zero is not written; it is read from the hole in the file.
             let zeros = usize::from(bytes[0] == 0);
             file.write_all_at(&bytes[zeros..], at).expect("written");
             let file = File::open(&path).expect("the file");

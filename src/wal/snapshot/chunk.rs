@@ -81,7 +81,7 @@ mod tests {
     use crate::engine::WalkChunk;
     use bytes::Bytes;
 
-    /// Every fourth value is large and stands elsewhere; some have a deadline.
+    /// Builds a chunk in which every fourth value is large and stored separately, and some expire.
     fn chunk(effects: usize) -> WalkChunk {
         let mut chunk = WalkChunk::default();
         for i in 0..effects {
