@@ -314,7 +314,7 @@ mod tests {
             assert_eq!(dir.exists(), stays);
         }
         assert_eq!(fs::read_to_string(dir.join("data")).expect("kept"), "of the user");
-        // What a demo left that was killed is wanted by nobody.
+        // The leftovers of a killed demo are not worth keeping.
         let killed = all.path().join("killed");
         prepare(&killed, false).expect("prepared");
         fs::write(killed.join("data"), "").expect("written");

@@ -23,11 +23,11 @@ pub struct Cluster {
     pub advertise: String,
     /// Control addresses (`host:port`) of the nodes to contact at the first start.
     pub seeds: Vec<String>,
-    /// Failure domain of this node. Copies of an item are placed in different ones.
+    /// Failure domain of this node. Replicas of an item are placed in different ones.
     pub zone: String,
     /// When a write is acknowledged with regard to replicas.
     pub replication: Replication,
-    /// Copies of each item, including the primary's. With fewer nodes there are fewer copies.
+    /// Replicas of each item, including the primary; at most one per node.
     pub replication_factor: u8,
     /// What a node that is not a seed must present to join.
     pub join: Join,
@@ -39,7 +39,7 @@ pub struct Cluster {
     pub cert: PathBuf,
     /// Key of this node's certificate.
     pub key: PathBuf,
-    /// Longest time that a node that ends waits until others have complete copies of what it has.
+    /// Longest time that a node waits at shutdown for others to fully replicate its data.
     pub leave_wait: Duration,
     /// Whether the system may split packets for the node.
     pub gso: bool,

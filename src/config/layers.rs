@@ -1,5 +1,5 @@
-//! Defaults, file, environment, `--set`: who overrides whom, and where each mistake stands.
-//! Knows TOML; knows no key by name.
+//! Merges defaults, file, environment and `--set` by precedence, and locates each error. Knows
+//! TOML, but no key by name.
 
 use super::redis::instead_of;
 use super::text::{Text, TextError, lookalike};
@@ -46,7 +46,7 @@ fn unreadable(path: &Path, error: &TextError) -> ConfigError {
     }
 }
 
-/// A file in the making: what is needed to say where something stands.
+/// The file being read, for reporting the location of an error.
 struct Source<'a> {
     path: &'a Path,
     text: &'a str,
@@ -69,7 +69,7 @@ impl Source<'_> {
     }
 }
 
-/// What a file of this text sets.
+/// Applies the settings in a file's `text` to `config`.
 pub(super) fn read_file(config: &mut Config, path: &Path, text: &str) -> Result<(), ConfigError> {
     let source = Source { path, text };
     let table = DeTable::parse(text).map_err(|error| {
@@ -177,7 +177,7 @@ fn put(
 pub struct Given(BTreeSet<&'static str>);
 
 impl Given {
-    /// Whether somebody has set this key, to its default or to something else.
+    /// Whether this key was set explicitly, even if to its default.
     pub fn has(&self, key: &str) -> bool {
         self.0.contains(key)
     }

@@ -65,7 +65,7 @@ impl Listener {
         }
     }
 
-    /// What clients are told to reach it by, when it listens on `port`.
+    /// The address advertised to clients when the listener is bound to `port`.
     pub fn reached_at(&self, port: u16) -> (String, u16) {
         let host = match (self.advertise.host.as_str(), self.address.ip()) {
             ("", ip) if ip.is_unspecified() => machine::host_name(),

@@ -19,8 +19,8 @@ pub fn memory_bytes() -> Option<u64> {
     total.into_iter().chain(limit).min()
 }
 
-/// What data may take of so much memory, where nobody says how much: three quarters, unless too
-/// little were left for the process itself.
+/// The default memory limit for data, out of `all` bytes: three quarters, unless that leaves too
+/// little for the process itself.
 pub fn for_data(all: u64) -> u64 {
     let rest = (all / 4).max(limits::MEMORY_REST_BYTES_MIN);
     all.saturating_sub(rest).max(all / 4)
@@ -67,7 +67,7 @@ fn limits_upward((mount, path, files): (PathBuf, String, &'static [&'static str]
 /// The memory of a control group.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct GroupMemory {
-    /// What it uses, without cached files that nobody has used lately.
+    /// Memory in use, excluding cached files that were not used recently.
     pub used_bytes: u64,
     /// Its limit.
     pub max_bytes: u64,

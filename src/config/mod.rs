@@ -327,7 +327,7 @@ pub struct Slowlog {
     pub threshold: Option<Duration>,
     /// Number of commands recorded.
     pub max_len: usize,
-    /// Events that take so long are recorded for LATENCY; zero: none.
+    /// Events that take at least this long are recorded for LATENCY; zero: none.
     pub latency: Duration,
 }
 

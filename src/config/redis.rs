@@ -12,18 +12,18 @@ enum Meaning {
     Key(&'static str, Form),
     /// Computed from other settings.
     Derived(fn(&Config) -> String),
-    /// The same on every node.
+    /// A constant value, the same on every node.
     Fixed(&'static str),
 }
 
 /// Redis's format of a value.
 #[derive(Clone, Copy)]
 enum Form {
-    /// The same as ours.
+    /// Our own format, unchanged.
     Plain,
     /// Bytes; 0 means no memory limit.
     Bytes,
-    /// The same as ours, any text.
+    /// Arbitrary text, unchanged.
     Text,
     /// Whole seconds.
     Seconds,

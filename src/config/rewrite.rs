@@ -184,7 +184,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
 
-    /// What becomes of a file when a bound of 100 MiB and a policy are written to it.
+    /// The file's text after a limit of 100 MiB and a policy are written to it.
     fn rewritten(before: &str) -> Result<String, String> {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("node.toml");

@@ -17,14 +17,14 @@ enum Encoding {
     Utf8Marked,
     /// UTF-16 behind a byte-order mark, the low byte of each unit first.
     Utf16Le,
-    /// The same, the high byte first.
+    /// UTF-16 after a byte-order mark, with the high byte of each unit first.
     Utf16Be,
 }
 
 /// The text of a file, without its byte-order mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Text {
-    /// What is written there.
+    /// The decoded text.
     pub text: String,
     encoding: Encoding,
 }
@@ -32,10 +32,9 @@ pub struct Text {
 /// Why a file has no text.
 #[derive(Debug)]
 pub enum TextError {
-    /// What the system says.
+    /// An error from the operating system.
     System(io::Error),
-    /// It is in another encoding: the line of the first byte that shows it, counted from 1, and
-    /// that byte.
+    /// The file has an unsupported encoding: the first invalid byte and its line, counted from 1.
     Encoding {
         /// The line.
         line: usize,

@@ -36,8 +36,8 @@ impl Raw {
         }
     }
 
-    /// Texts: a TOML array, which may also stand in a text, or a text with commas between them. A
-    /// shell takes the quotes out of `["a","b"]`, so `[a,b]` is the same.
+    /// Reads a list of strings: a TOML array, a string that contains one, or a comma-separated
+    /// string. A shell strips the quotes from `["a","b"]`, so `[a,b]` is accepted too.
     pub(super) fn list(&self) -> Option<Vec<String>> {
         let text = match self {
             Raw::List(list) => return Some(list.clone()),

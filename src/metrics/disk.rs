@@ -138,7 +138,7 @@ pub struct SaveFacts {
     pub last_error: Option<String>,
     /// Snapshots written since the start.
     pub count: u64,
-    /// Those written to shorten the log.
+    /// Snapshots written to shorten the log.
     pub rewrites: u64,
     /// Size of the last one; 0 if there is none.
     pub last_bytes: u64,

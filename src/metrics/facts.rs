@@ -16,7 +16,7 @@ pub struct FollowerFacts {
     pub lag_ms: u64,
 }
 
-/// What is known of scripts.
+/// Statistics of scripts and functions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptFacts {
     /// Scripts that are known by their SHA-1.
@@ -27,7 +27,7 @@ pub struct ScriptFacts {
     pub functions: u64,
 }
 
-/// Who receives messages without a request.
+/// Statistics of the clients that receive pushed messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageFacts {
     /// Channels with subscribers.
@@ -51,15 +51,15 @@ pub struct MessageFacts {
 pub struct Groups {
     /// All.
     pub total: u32,
-    /// Those whose primary is down.
+    /// Groups whose primary is down.
     pub without_primary: u32,
-    /// Those with fewer live copies than there should be.
+    /// Groups with fewer live replicas than they should have.
     pub under_replicated: u32,
-    /// Those with a single live copy, although more are wanted.
+    /// Groups with a single live replica, although they should have more.
     pub one_copy: u32,
-    /// Those whose copies are not where they should be.
+    /// Groups whose replicas are not on their target nodes.
     pub moving: u32,
-    /// Those that were lost since the cluster was formed.
+    /// Groups lost since the cluster was formed.
     pub lost: u64,
 }
 
@@ -121,11 +121,11 @@ pub struct NodeFacts {
     pub max_clients: u64,
     /// Whether data is still being loaded.
     pub loading: bool,
-    /// Whether the node has had complete copies of all that it is to keep, since it started.
+    /// Whether the node has had complete replicas of all its groups at some time since it started.
     pub settled: bool,
-    /// How saving stands.
+    /// The state of snapshots.
     pub saves: SaveFacts,
-    /// How the log stands.
+    /// The state of the write-ahead log.
     pub log: LogFacts,
     /// Whether a backup is in progress.
     pub backup_in_progress: bool,
@@ -133,9 +133,9 @@ pub struct NodeFacts {
     pub cluster_enabled: bool,
     /// The state of the cluster in numbers, by the names of CLUSTER INFO; empty without one.
     pub cluster: Vec<(&'static str, u64)>,
-    /// Records of what it leads in the cluster.
+    /// Records logged in the groups that this node leads.
     pub records: u64,
-    /// The nodes that keep copies of that.
+    /// The nodes that replicate the groups that this node leads.
     pub followers: Vec<FollowerFacts>,
     /// Clients that receive messages.
     pub messages: MessageFacts,
@@ -143,7 +143,7 @@ pub struct NodeFacts {
     pub scripts: ScriptFacts,
     /// The cluster at the last look; `None` without one.
     pub seen: Option<SeenCluster>,
-    /// What operators should know: codes and levels.
+    /// Findings for operators, as codes and levels.
     pub findings: Vec<(String, &'static str)>,
     /// By how many milliseconds writers are slowed down.
     pub write_delay_ms: u64,

@@ -1,4 +1,4 @@
-//! What a row of [`METRICS`] consists of. Knows no metric.
+//! The parts of a row of [`METRICS`]. Knows no metric.
 
 use super::{METRICS, Reading};
 use crate::engine::StoreStats;

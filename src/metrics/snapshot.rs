@@ -1,5 +1,5 @@
-//! The counters of all workers, summed at one moment: plain numbers that can be subtracted,
-//! merged and shown. Who shows them and how is not known here.
+//! The counters of all workers, summed at one moment: plain numbers that can be subtracted, merged
+//! and shown. Knows nothing of their presentation.
 
 use super::errors::ERROR_CODES;
 use super::histogram::Distribution;

@@ -34,15 +34,15 @@ use tokio::time::sleep;
 
 /// Kind of the calls that count replicas.
 pub(super) const COPIES_CALL: u8 = 14;
-/// The kind of calls that tell what a node has room for and how far others are behind: room u64 |
-/// (node u64 | groups u32 | records u64 | ms u64)*, with an empty answer.
+/// The kind of call that reports a node's capacity and the lag of others: room u64 | (node u64 |
+/// groups u32 | records u64 | ms u64)*, with an empty answer.
 pub(super) const LAGS_CALL: u8 = 15;
 
-/// The kind of calls by which a node says that it ends (1 u8), so that it is of no use to give it a
-/// copy, or goes on after all (0 u8), with an empty answer.
+/// The kind of call by which a node announces its shutdown (1 u8), so that it is given no replicas,
+/// or cancels it (0 u8), with an empty answer.
 pub(super) const FAREWELL_CALL: u8 = 17;
 
-/// What this node knows of copies, and whom it asks.
+/// This node's view of replicas, and its means of querying other nodes.
 #[derive(Clone)]
 pub(super) struct Known {
     pub(super) shared: Arc<Shared>,
@@ -52,14 +52,14 @@ pub(super) struct Known {
     pub(super) leave: Leave,
     /// The control plane, where this node keeps its vote in memory only.
     pub(super) voter: Option<Arc<Control>>,
-    /// Whether this node was told to end.
+    /// Whether this node was asked to shut down.
     pub(super) leaving: Arc<AtomicBool>,
     /// See [`super::returned`].
     pub(super) settled: Arc<AtomicBool>,
     reported: Arc<Mutex<LastReport>>,
 }
 
-/// What other nodes have told of the copies of what they lead, and when.
+/// Other nodes' reports on the replicas of the groups that they lead, with their times.
 #[derive(Debug, Default)]
 pub(super) struct Heard(Mutex<BTreeMap<NodeId, Told>>);
 
@@ -220,8 +220,8 @@ impl Known {
         Known { shared, followers, heard, endpoint, leave, voter, leaving, settled, reported }
     }
 
-    /// Lets the other nodes know whether this one ends. Whoever does not hear it waits in vain for
-    /// this node to take copies, for a bounded time.
+    /// Announces to the other nodes whether this one is shutting down. A node that misses this
+    /// waits in vain, for a bounded time, for this one to take replicas.
     fn tell_end(&self, ends: bool) {
         let Some(view) = self.shared.views.get() else { return };
         let members = view.state().nodes.iter().filter(|(_, node)| node.is_member());
@@ -234,8 +234,8 @@ impl Known {
         }
     }
 
-    /// Returns when this node has had no lease for a while: then nobody can decide that another
-    /// node leads its groups. What is in memory only waits for an election, if one is possible.
+    /// Returns when this node has had no lease for a while, since no handover can be decided then.
+    /// A node whose state is only in memory waits for an election, if one is possible.
     async fn cut_off(&self) {
         let may_hand_over = || {
             let is_leased = self.shared.views.get().is_some_and(|view| view.is_leased());
@@ -280,8 +280,9 @@ impl Known {
         tracing::warn!("the others may not be able to decide anything without this node");
     }
 
-    /// Whether clients are yet to be told where groups went that this node has handed over in the
-    /// last so many milliseconds. What is not decided for a while will not be.
+    /// Whether clients have yet to learn the new primaries of groups that this node handed over in
+    /// the last `ms` milliseconds. A handover that stays undecided for a while is assumed to have
+    /// failed.
     fn is_telling(&self, ms: u64) -> bool {
         let Some(view) = self.shared.views.get() else { return false };
         let serves = |group| self.shared.engine.serves(group);
@@ -299,7 +300,7 @@ impl Known {
         self.shared.engine.max_memory().map_or(u64::MAX, |bytes| bytes / count.max(1))
     }
 
-    /// The same value as reported to others.
+    /// The value of `room` that is reported to other nodes.
     fn told_room(&self) -> u64 {
         let engine = &self.shared.engine;
         engine.max_memory().map_or(u64::MAX, |max| told(self.room(), max, engine.used_bytes()))

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 /// Why a node did not start, or ended unexpectedly.
 #[derive(Debug)]
 pub enum NodeError {
-    /// It would listen at an address where that is not allowed.
+    /// The node would listen at an address where that is not allowed.
     Bind(String),
     /// An address cannot be listened on.
     Listen(SocketAddr, io::Error),
@@ -16,7 +16,7 @@ pub enum NodeError {
     Taken(SocketAddr, &'static str, io::Error),
     /// The system refused something else.
     System(io::Error),
-    /// The bound on memory is too small for so many shards.
+    /// The memory limit is too small for the number of shards.
     Memory {
         /// The bound.
         bytes: u64,
@@ -25,7 +25,7 @@ pub enum NodeError {
         /// The number of shards.
         shards: usize,
     },
-    /// The bound on items is less than one for each of so many shards.
+    /// The item limit (first field) is less than the number of shards (second field).
     Items(u64, usize),
     /// The system allows fewer open files than the node needs for a single client.
     Files {

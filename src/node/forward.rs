@@ -14,7 +14,7 @@ use futures_util::stream;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// What the workers of this node know.
+/// The state shared by this node's workers.
 struct Known(Arc<Shared>);
 
 /// Forwards commands for the workers.
@@ -44,8 +44,8 @@ impl Forwarder for Forwards {
 }
 
 impl Known {
-    /// Whether forwarded commands may be executed now. They are all about data, so a row that reads
-    /// and one that writes stand for the others.
+    /// Whether forwarded commands may be executed now. They all access data, so one read command
+    /// and one write command represent the rest.
     fn admission(&self, is_write: bool) -> Admission {
         const GET: CommandId = spec::id_of("get");
         const SET: CommandId = spec::id_of("set");

@@ -49,7 +49,7 @@ pub(super) struct Functions {
     taken: watch::Sender<u64>,
     /// Whether the libraries that this node had before are among those of the cluster.
     joined: watch::Sender<bool>,
-    /// Held by who changes the libraries.
+    /// Held while the libraries are being changed.
     turn: Mutex<()>,
     waiting: Arc<Semaphore>,
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! call     version of a topology u64
-//! answer   nothing, once clients of who answers are told of that topology or a later one
+//! answer   nothing, once the answering node announces that topology or a later one to clients
 //! ```
 
 use crate::clock;
@@ -126,7 +126,7 @@ mod tests {
         handovers.groups().iter().map(Group::number).collect()
     }
 
-    /// Node 1 follows one topology after another; whom it asks each time.
+    /// The nodes that node 1 asks at each step as it follows these topologies.
     fn followed(handovers: &mut Handovers, all: &[Topology]) -> Vec<Vec<u64>> {
         let asked = |pair: &[Topology]| {
             let asked = handovers.note(node(1), (&pair[0], &pair[1]), |_| false);

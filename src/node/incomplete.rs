@@ -1,8 +1,8 @@
-//! Which groups had no room for all of their items when the data was loaded, kept in a file beside
-//! it: at the next start nothing else tells that less is there than the log's place says. An entry
-//! holds as long as its group stands at the same record, so what is written to it ends it; of a
-//! group that nobody writes to one more copy is asked for at the next start. Beside the file it
-//! knows only the engine's word for it.
+//! Records, in a file beside the data, which groups did not fit in memory when they were loaded. At
+//! the next start nothing else would show that they hold less than their log position implies. An
+//! entry is valid while its group stays at the same record, so any write ends it; a group without
+//! writes requests one more resync at the next start. Knows only this file and the engine's flag
+//! for incomplete groups.
 
 use crate::engine::Engine;
 use crate::folder;
@@ -126,7 +126,7 @@ mod tests {
         engine.set_incomplete(group(1));
         engine.set_incomplete(group(2));
         assert_eq!(incomplete(&engine), [true, true]);
-        // A copy of one of them comes.
+        // One of the groups is resynced.
         assert_eq!(incomplete(&start([5, 9])), [true, false]);
         assert_eq!(incomplete(&start([5, 6])), [true, false]);
         // This node leads the other.
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(incomplete(&engine), [true, false]);
         engine.become_primary(group(1), Epoch(3), crate::command::Time(1));
         assert!(!engine.is_incomplete(group(1)));
-        // Nobody knows.
+        // With an unreadable file, every group counts as incomplete.
         std::fs::write(folder.path().join(FILE), "x").expect("written");
         assert_eq!(incomplete(&start([5, 6])), [true, true]);
         assert_eq!(incomplete(&start([5, 6])), [true, true]);

@@ -1,5 +1,5 @@
-//! How long the node will take to save when it ends, by the snapshot that it wrote last: whoever
-//! stops it may not wait for so long. Changes nothing.
+//! Estimates from the last snapshot how long the node will take to save at shutdown, since the
+//! process that stops it may not wait that long. Changes nothing.
 
 use crate::config::{Config, WalPolicy};
 use crate::limits::{DRAIN_MS_MAX, STOP_KILL_MS};

@@ -1,5 +1,5 @@
-//! Whether a node that has started has complete copies of what it is to keep. Until then the next
-//! node must not be restarted: it may have the only copy. Knows no clock and no health page.
+//! Tracks whether a started node has complete replicas of all its groups. Until then the next node
+//! must not be restarted: it may have the only replica. Knows no clock and no health page.
 
 use crate::control::Published;
 use crate::limits::{ALONE_MS, SETTLE_MS_MAX};
@@ -7,31 +7,31 @@ use cluster::control::ControlState;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 
-/// What is known of this start of the node. Nothing here is ever taken back: later moves of groups
-/// and the loss of another node do not make a node unready.
+/// The node's progress since it started. It never regresses: later moves of groups and the loss of
+/// another node do not make a node unready.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Returned {
     /// When the node began to follow the cluster.
     started_ms: u64,
     /// Since when no other node could serve in its place.
     alone_ms: Option<u64>,
-    /// Whether it has had complete copies of everything, or too much time has passed.
+    /// Whether the node has had complete replicas of all its groups, or the wait has timed out.
     pub(super) is_settled: bool,
     /// Whether clients may be sent here.
     pub(super) admits: bool,
 }
 
 impl Returned {
-    /// Of a node that begins to follow the cluster now.
+    /// The state of a node that begins to follow the cluster now.
     pub(super) fn of_start(started_ms: u64) -> Returned {
         Returned { started_ms, ..Returned::default() }
     }
 
-    /// The cluster is like this at that time. `leased`: a majority answers this node, so that it
-    /// knows who is down.
+    /// Updates the state from the current view of the cluster. `leased`: a majority answers this
+    /// node, so it knows which nodes are down.
     ///
-    /// Clients are sent to a node that is not settled only where no other node is: after all nodes
-    /// were lost at once, a load balancer must find somebody.
+    /// Clients are sent to a node that has not caught up only if no other node has: after all nodes
+    /// were lost at once, a load balancer must still find one.
     pub(super) fn look(self, published: &Published, leased: bool, now_ms: u64) -> Returned {
         let Some(me) = published.me.map(|me| me.node) else { return self };
         if self.is_settled {
@@ -50,7 +50,7 @@ impl Returned {
     }
 }
 
-/// Whether the node has complete copies of all groups that it is to keep.
+/// Whether the node has complete replicas of all groups that it should hold.
 fn is_complete(state: &ControlState, node: NodeId) -> bool {
     let has = |group: Group| {
         let config = state.group(group);
@@ -121,7 +121,7 @@ mod tests {
         state.apply(&ControlCommand::Register(Registration::new(node(1), 77)));
         assert_eq!(looks(&state, &[1, 2, 3], 0), [false, false]);
         assert_eq!(looks(&state, &[1, 2, 3], SETTLE_MS_MAX), [true, true], "not for ever");
-        // Others lead what it led, and have given it copies of everything.
+        // Other nodes have taken over its groups and resynced all of them to it.
         let member = |number| state.member(node(number)).expect("a member");
         let mut changes = Vec::new();
         for (group, config) in state.groups().filter(|(_, config)| config.is_holder(node(1))) {

@@ -1,5 +1,5 @@
-//! What a node keeps on disk, put together: the folder and who owns it, recovery, the log's thread.
-//! Cold; the parts are in the room `wal`.
+//! Assembles a node's storage: the folder and its ownership, recovery, and the log's thread. Not on
+//! the hot path; the parts are in the module `wal`.
 
 use super::NodeError;
 use super::{incomplete, last_save};

@@ -1,25 +1,25 @@
-//! Who votes when a node ends that keeps its vote in memory only: without a majority of the voters
-//! the Raft group could never decide anything again. Pure.
+//! Chooses the voters when a node that keeps its vote only in memory shuts down. Without a majority
+//! of the voters, the Raft group could never decide anything again. Pure.
 
 use crate::control::Published;
 use cluster::node::{Node, NodeId};
 use std::collections::BTreeSet;
 
-/// What a node that ends does about its vote.
+/// How a node that is shutting down handles its vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Vote {
-    /// Nothing: the others can decide without it, or nobody is left who could.
+    /// Nothing to do: the others can decide without this vote, or none of them is left.
     Spared,
-    /// Nobody is there who could vote. It waits a while, since another node may only be silent for
-    /// a moment: without this vote it could never decide anything again.
+    /// No other node is available to vote. This one waits a while, since another may be only
+    /// briefly silent, and could never decide anything again without this vote.
     Alone,
-    /// It waits until others have ended, or what was proposed is in force.
+    /// The node waits until others have shut down, or the proposal has taken effect.
     Waits,
     /// These are to vote instead.
     Passes(Vec<NodeId>),
 }
 
-/// What this node does about it now. `ending`: other nodes that end too.
+/// The next step for this node's vote. `ending` lists the other nodes that are shutting down.
 pub(super) fn next(published: &Published, ending: &BTreeSet<NodeId>) -> Vote {
     let (voters, nodes) = (&published.voters, &published.state.nodes);
     let decided: Vec<NodeId> = published.state.voters().collect();
@@ -30,7 +30,7 @@ pub(super) fn next(published: &Published, ending: &BTreeSet<NodeId>) -> Vote {
         let may_return = published.down.iter().any(|node| !ending.contains(node));
         return if may_return { Vote::Alone } else { Vote::Spared };
     }
-    // Of several that end, the one with the lowest number goes first.
+    // When several nodes shut down, the one with the lowest ID goes first.
     let stays = |node: &NodeId| is_there(node) && !(ending.contains(node) && *node < me);
     let are_majority = |all: &[NodeId]| 2 * all.iter().filter(|n| stays(n)).count() > all.len();
     // The Raft group follows the state.
@@ -67,7 +67,7 @@ mod tests {
         NodeId::new(number).expect("not 0")
     }
 
-    /// What node `ends` of so many does when those are down and these end too.
+    /// The decision of node `ends` out of `nodes`, when `down` are down and `ending` shut down too.
     fn of(nodes: u64, ends: u64, down: &[u64], ending: &[u64]) -> Vote {
         let mut state = ControlState::blank();
         let nodes = (1..=nodes).map(|number| Registration::new(node(number), number)).collect();

@@ -373,7 +373,7 @@ impl Decoder {
             }
         }
         if args.is_empty() && self.unfinished.len() > limits::BATCH_ARGS_KEPT_MAX {
-            // Of many words none is moved.
+            // Swap, to avoid moving a long list of arguments.
             std::mem::swap(args, &mut self.unfinished);
         } else {
             args.append(&mut self.unfinished);

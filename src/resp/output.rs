@@ -64,7 +64,7 @@ impl Output {
         self.buffer.len() - self.sent + self.splice_bytes + self.full.len()
     }
 
-    /// How many of them are copies, not values by reference.
+    /// How many pending bytes were copied, as opposed to values held by reference.
     #[inline]
     pub fn copied_bytes(&self) -> usize {
         self.buffer.len() - self.sent + self.full.own_len()

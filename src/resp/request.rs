@@ -62,7 +62,7 @@ pub struct Forwarding {
     pub version: Version,
     /// Whether replicas may answer.
     pub readonly: bool,
-    /// Whether `requests` are one transaction, for which one command stands.
+    /// Whether `requests` form one transaction, represented by a single command.
     pub is_transaction: bool,
 }
 

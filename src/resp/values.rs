@@ -26,8 +26,8 @@ pub fn value_end(bytes: &[u8], mut at: usize) -> Option<usize> {
     Some(at)
 }
 
-/// What whole values that follow each other are: the text of an error, or `None` for any other
-/// value. An error within another value is part of that.
+/// For each of the consecutive whole values in `bytes`, its text if it is an error, otherwise
+/// `None`. A nested error counts as part of the enclosing value.
 pub fn outcomes(bytes: &[u8]) -> impl Iterator<Item = Option<&str>> {
     let mut at = 0;
     std::iter::from_fn(move || {

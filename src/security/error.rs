@@ -1,4 +1,4 @@
-//! What can be wrong with a certificate, a key or the files that hold them.
+//! Errors about certificates, keys and their files.
 
 use super::{ClusterId, NodeName};
 use std::fmt;
@@ -11,7 +11,7 @@ pub enum SecurityError {
     File {
         /// Which.
         path: PathBuf,
-        /// What the system says, or what the file is not.
+        /// The system's error, or why the file's content is invalid.
         reason: String,
     },
     /// Something is there already and is not overwritten.

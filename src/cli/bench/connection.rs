@@ -10,7 +10,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsFd;
 
-/// What is remembered of a request until its reply comes.
+/// The state kept for a request until its reply arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ticket {
     /// When the request was made or, in an open loop, when it should have been.

@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-/// Where the server is, and what it must be told first.
+/// The server's address, and the setup that each connection needs.
 #[derive(Clone)]
 pub(super) struct Target {
     host: String,
@@ -71,7 +71,7 @@ impl Control {
         self.command("FLUSHALL", &[]).map(|_| ())
     }
 
-    /// The CPU time the server has used so far, in nanoseconds, where its INFO tells.
+    /// The CPU time that the server has used so far, in nanoseconds, if its INFO reports it.
     pub(super) fn server_cpu_nanos(&mut self) -> Option<u64> {
         let info = self.command("INFO", &[b"cpu"]).ok()?;
         let info = std::str::from_utf8(&info).ok()?;

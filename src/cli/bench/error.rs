@@ -1,4 +1,4 @@
-//! What can end a benchmark early. Errors the server answers with are counted, not raised.
+//! Errors that end a benchmark early. Error replies of the server are counted, not raised.
 
 use super::trace::TraceError;
 use std::fmt;
@@ -17,7 +17,7 @@ pub(super) enum BenchError {
     Closed,
     /// The server sent something that is no reply.
     Protocol(String),
-    /// No reply at all for so many seconds.
+    /// No reply arrived for `seconds` seconds.
     Stalled { seconds: u64, waiting: usize },
     /// The operating system failed at something.
     Io { doing: &'static str, source: io::Error },
@@ -26,7 +26,7 @@ pub(super) enum BenchError {
 }
 
 impl BenchError {
-    /// For `map_err`: the failure of what `doing` names.
+    /// For `map_err`: wraps an I/O error with the activity that failed.
     pub(super) fn io(doing: &'static str) -> impl Fn(io::Error) -> BenchError {
         move |source| BenchError::Io { doing, source }
     }

@@ -14,11 +14,11 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What decides when the next request leaves.
+/// How the time of the next request is chosen.
 pub(super) enum Pace {
-    /// The replies: a request for every reply, always `depth` of them on their way.
+    /// Closed loop: each reply triggers a request, so that `depth` are always in flight.
     Closed,
-    /// The clock alone.
+    /// Open loop: requests follow a schedule, regardless of replies.
     Open(Schedule),
 }
 
@@ -61,7 +61,7 @@ impl Generator {
         Ok(Generator { poller, connections, workload, depth, gauge, abort })
     }
 
-    /// Works to the end of the phase. What was counted is given also when the run failed.
+    /// Runs to the end of the phase. Returns the counts even if the run failed.
     pub(super) fn run(self, pace: Pace, timeline: Timeline) -> (Tally, Result<(), BenchError>) {
         let abort = Arc::clone(&self.abort);
         let mut run = Run {

@@ -126,7 +126,7 @@ fn parse_format(text: &str) -> Result<TraceFormat, String> {
         .map_err(|_| format!("expected auto, {}", names().join(", ")))
 }
 
-/// What to do, checked.
+/// The validated job to run.
 pub(super) enum Job {
     Load { team: Team, phases: Vec<Phase> },
     Replay(ReplayPlan),
@@ -214,7 +214,7 @@ impl BenchOptions {
         phases
     }
 
-    /// What the report says about the load; for a trace the replay says it.
+    /// The load settings for the report. For a trace, the replay supplies them instead.
     pub(super) fn settings(&self) -> Settings {
         Settings {
             connections: self.connections.unwrap_or(CONNECTIONS),

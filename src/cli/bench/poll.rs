@@ -25,7 +25,7 @@ pub(super) struct Poller {
     events: Vec<libc::epoll_event>,
     /// Events of the last wait.
     count: usize,
-    /// What the timer is set to, so that it is set again only when that changes.
+    /// The timer's current deadline, so that it is set again only when that changes.
     armed: Option<u64>,
 }
 
@@ -66,8 +66,8 @@ impl Poller {
         self.control(libc::EPOLL_CTL_MOD, socket.as_raw_fd(), interest, token as u64)
     }
 
-    /// Waits until a socket can go on or the clock, now at `now`, reaches `until` (both in
-    /// nanoseconds); `ready` then tells which.
+    /// Waits until a socket is ready or the clock, now at `now`, reaches `until` (both in
+    /// nanoseconds); `ready` then reports which.
     pub(super) fn wait(&mut self, now: u64, until: u64) -> io::Result<()> {
         let timeout_ms = if until <= now {
             0

@@ -15,7 +15,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// For a phase called `name` that starts now.
+    /// Creates the progress display for a phase called `name` that starts now.
     pub(super) fn new(name: &'static str, now: u64) -> Progress {
         Progress {
             name,

@@ -31,13 +31,13 @@ pub(super) struct ReplayPlan {
     pub(super) key_size: usize,
     /// Overrides the trace's sizes.
     pub(super) value_size: Option<Span>,
-    /// For traces without sizes.
+    /// The value sizes to use for traces without sizes.
     pub(super) value_size_unknown: Span,
     pub(super) ttl_seconds: Option<Span>,
     pub(super) seed: u64,
 }
 
-/// What came of a replay.
+/// The result of a replay.
 pub(super) struct Replayed {
     pub(super) format: Format,
     pub(super) hits: Hits,

@@ -1,4 +1,4 @@
-//! What a benchmark found, as a table for people and as JSON for programs.
+//! Benchmark results, as a table for people and as JSON for programs.
 
 use super::error::BenchError;
 use super::latency::Latency;
@@ -18,7 +18,7 @@ const BUSY_SHARE: f64 = 0.9;
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     pub(super) server: String,
-    /// Of generated load.
+    /// The settings, if the load was generated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) settings: Option<Settings>,
     pub(super) phases: Vec<PhaseReport>,
@@ -38,7 +38,7 @@ pub(super) struct Settings {
     pub(super) distribution: String,
     pub(super) reads: f64,
     pub(super) ttl_seconds: Option<String>,
-    /// Of an open loop.
+    /// The request rate of an open loop.
     pub(super) rate: Option<f64>,
     pub(super) arrivals: Option<Arrivals>,
     pub(super) seed: u64,
@@ -54,7 +54,7 @@ pub(super) struct PhaseReport {
     pub(super) get: Option<KindReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) set: Option<KindReport>,
-    /// Due in an open loop, but never sent, for want of room.
+    /// Requests that were due in an open loop, but never sent because there was no capacity.
     pub(super) unsent: u64,
     pub(super) unanswered: u64,
     /// Warm-up included, like `received_bytes`.
@@ -138,7 +138,7 @@ impl PhaseReport {
         report
     }
 
-    /// What keeps the numbers from meaning what they seem to.
+    /// Warnings about conditions that make the numbers misleading.
     fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.generator_busy > BUSY_SHARE && self.seconds > BUSY_SECONDS_MIN {

@@ -1,4 +1,4 @@
-//! What a run counted: latencies by kind, misses, errors by their text. Plain sums that can be
+//! The counts of a run: latencies by kind, misses, errors by their text. Plain sums that can be
 //! added up over threads.
 
 use super::connection::Ticket;
@@ -111,7 +111,7 @@ impl Tally {
     }
 }
 
-/// What a running thread shows the progress line.
+/// The counters that a running thread publishes for the progress line.
 #[derive(Debug, Default)]
 pub(super) struct Gauge {
     replies: AtomicU64,

@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-/// What is the same in all phases of a run.
+/// The settings shared by all phases of a run.
 #[derive(Clone)]
 pub(super) struct Team {
     pub(super) target: Target,
@@ -38,14 +38,14 @@ pub(super) struct Phase {
     pub(super) length_nanos: Option<u64>,
 }
 
-/// What came of a phase.
+/// The result of a phase.
 pub(super) struct Measured {
     pub(super) tally: Tally,
     /// From the end of the warm-up to the last reply.
     pub(super) elapsed_nanos: u64,
     /// CPU time of this process in that time.
     pub(super) own_cpu_nanos: u64,
-    /// CPU time of the server in that time, where it tells.
+    /// The server's CPU time during the measurement, if it reports it.
     pub(super) server_cpu_nanos: Option<u64>,
     /// Why it ended early, if it did.
     pub(super) failure: Option<BenchError>,
@@ -174,7 +174,7 @@ impl CpuMeter {
         self.start.is_some()
     }
 
-    /// CPU time since the start: this process's, and the server's where it tells.
+    /// CPU time since the start: this process's, and the server's if it reports it.
     pub(super) fn read(&mut self) -> (u64, Option<u64>) {
         let Some((own_start, server_start)) = self.start else { return (0, None) };
         let (own, server) = self.now();

@@ -23,7 +23,7 @@ impl Watchdog {
         self.heard_nanos = now;
     }
 
-    /// When to look again. Moves once a second only, so that a timer is rarely set anew.
+    /// When to check again. Advances only once a second, so that the timer is rarely reset.
     pub(super) fn tick(&mut self, now: u64) -> u64 {
         if self.tick_nanos <= now {
             self.tick_nanos = now + TICK_NANOS;

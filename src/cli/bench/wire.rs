@@ -26,7 +26,8 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    /// For keys of exactly `key_size` bytes and values of mostly up to `value_size_usual`.
+    /// Creates an encoder for keys of exactly `key_size` bytes and values of mostly up to
+    /// `value_size_usual`.
     pub(super) fn new(key_size: usize, value_size_usual: usize, random: &mut Random) -> Encoder {
         let head = |args: usize, name: &str| {
             format!("*{args}\r\n$3\r\n{name}\r\n${key_size}\r\n").into_bytes()
@@ -99,7 +100,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, args: &[&[u8]]) {
     }
 }
 
-/// What a reply says.
+/// The classification of a reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome<'a> {
     /// A status or a number.

@@ -1,4 +1,4 @@
-//! What a thread asks for: each request's kind, key, size and deadline. Knows neither sockets
+//! Generates a thread's requests: the kind, key, size and deadline of each. Knows neither sockets
 //! nor time.
 
 use super::keys::{Distribution, KeyChooser, KeyText};

@@ -91,7 +91,7 @@ impl Target {
         self.call(&[&["CRABCACHE"], words].concat())
     }
 
-    /// The same options for another node.
+    /// These options, with the address of another node.
     pub(in crate::cli) fn at(&self, address: &str) -> Target {
         Target { address: Some(address.to_owned()), ..self.clone() }
     }

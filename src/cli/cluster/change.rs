@@ -199,8 +199,7 @@ fn abandon(watch: &mut Watch<'_>, id: u64) -> Result<Status, CallError> {
         }
         match watch.ask(&["FORGET", &number]) {
             Ok(_) => Ok(Progress::Done),
-            // The node is up after all, or has the only copy of something, which others will
-            // receive.
+            // The node is up after all, or has a group's only replica, which others will receive.
             Err(CallError::Refused(why)) => Ok(Progress::At(why + &show::waits(status))),
             Err(error) => Err(error),
         }

@@ -49,7 +49,8 @@ pub(in crate::cli) struct Node {
     pub(in crate::cli) slots: Option<Vec<[u16; 2]>>,
     /// How far its replicas are behind; `None` if the node is down or of an earlier version.
     pub(in crate::cli) lag: Option<Lag>,
-    /// By how much its clock is ahead of most; not known, or not told by an earlier version.
+    /// How far the node's clock is ahead of most others; `None` if unknown or from earlier
+    /// versions.
     pub(in crate::cli) clock_ahead_ms: Option<i64>,
 }
 
@@ -114,8 +115,8 @@ impl Status {
         read(&target.ask(&["STATUS"])?)
     }
 
-    /// What operators should know, the most urgent first. Nodes of an earlier version do not say
-    /// it, so it follows from the rest.
+    /// Findings for operators, the most urgent first. Earlier versions do not report them, so they
+    /// are then derived from the rest of the status.
     pub(in crate::cli) fn findings(&self) -> Vec<Finding> {
         let told = self.findings.clone();
         headline(told.unwrap_or_else(|| self.facts().findings()))

@@ -115,7 +115,7 @@ fn line(finding: &Finding, status: &Status) -> String {
     format!("down: node {}", down.map(|node| node.id.to_string()).collect::<Vec<_>>().join(", "))
 }
 
-/// What somebody should look at although all is served.
+/// Appends the findings that need attention even though all groups are served.
 fn attention(status: &Status, text: &mut String) {
     // These have a text of their own.
     let is_told = |finding: &Finding| ["one_copy", "clocks_differ"].contains(&&*finding.code);
@@ -178,7 +178,7 @@ fn clocks(status: &Status, text: &mut String) {
     }
 }
 
-/// What moves where, in a line for each pair of nodes.
+/// Appends the moves in progress, one line for each pair of nodes.
 fn moves(status: &Status, text: &mut String) {
     let mut ways: BTreeMap<String, u32> = BTreeMap::new();
     for one in &status.moves {

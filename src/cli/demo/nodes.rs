@@ -46,7 +46,7 @@ impl Ending {
         Ok(Ending { runtime, signals: RefCell::new(signals), parent: parent_id(), stays })
     }
 
-    /// Waits so long; whether the end has come.
+    /// Waits up to `ms` milliseconds, and returns whether the demo should end.
     pub(super) fn within(&self, ms: u64) -> bool {
         let mut signals = self.signals.borrow_mut();
         let [one, two, three] = &mut *signals;

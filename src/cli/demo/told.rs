@@ -51,7 +51,7 @@ pub(super) fn ready(
         (format!("crabcache cluster status{at}"), "nodes, slots and replicas"),
         (add, "add a node, from another terminal"),
     ];
-    // Each item has two copies, where there are two nodes.
+    // Each item has two replicas, as long as there are two nodes.
     if ids.len() > 2 {
         let remove = format!("crabcache cluster remove {last}{at}");
         rows.push((remove, "remove a node; clients notice nothing"));

@@ -35,7 +35,7 @@ pub(super) fn compare(
     for (source, key) in sample.keys {
         let name = [prefix.as_bytes(), &key].concat();
         let (there, here) = (dump(&mut sources[source], &key)?, dump(target, &name)?);
-        // What has expired or was deleted at the source is no loss.
+        // A key that expired or was deleted at the source is not a loss.
         let Some(there) = there else { continue };
         check.compared += 1;
         if !here.is_some_and(|here| is_same(&there, &here)) {
@@ -55,7 +55,7 @@ fn dump(client: &mut Client, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError>
     }
 }
 
-/// Whether two payloads stand for one value. Servers write it in several forms.
+/// Whether two payloads encode the same value. Servers use several encodings.
 fn is_same(a: &[u8], b: &[u8]) -> bool {
     let value = |payload: &[u8]| {
         let mut value = rdb::load(payload).ok()?;

@@ -61,7 +61,7 @@ fn size(client: &mut Client) -> Result<u64, ClientError> {
     }
 }
 
-/// What tells a running server from all others, if it says so.
+/// The unique ID of the running server, if it reports one.
 fn run_id(client: &mut Client) -> Result<Option<Vec<u8>>, ClientError> {
     let info = match client.ask(&[b"INFO", b"server"]) {
         Ok(answer) => answer.into_bulk()?,

@@ -1,9 +1,9 @@
-//! What a migration makes of each reply. Pure.
+//! Interprets each reply during a migration. Pure.
 
 use crate::cli::client::{Answer, ClientError};
 use crate::limits::operators::{MIGRATE_PIPELINE_BYTES, MIGRATE_PIPELINE_KEYS_MAX};
 
-/// What became of one key.
+/// The result of migrating one key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The target has it now.
@@ -12,7 +12,7 @@ pub(super) enum Outcome {
     Existed,
     /// The source no longer has it.
     Gone,
-    /// It cannot be copied, for this reason.
+    /// The key cannot be copied, for this reason.
     Refused(String),
     /// A server cannot serve for now, for this reason.
     Again(String),
@@ -44,7 +44,7 @@ const STOP: &[&str] = &[
 ];
 
 impl Outcome {
-    /// What an error reply means.
+    /// Classifies an error reply.
     pub(super) fn of_error(text: &str) -> Outcome {
         let begins = |all: &[&str]| {
             all.iter().any(|words| {
@@ -67,7 +67,7 @@ impl Outcome {
         }
     }
 
-    /// What the target's reply to RESTORE means. Fails if the connection has.
+    /// Interprets the target's reply to RESTORE. Fails on a connection error.
     pub(super) fn of_restore(reply: Result<Answer, ClientError>) -> Result<Outcome, ClientError> {
         match reply {
             Ok(Answer::Line(_)) => Ok(Outcome::Copied),
@@ -78,7 +78,7 @@ impl Outcome {
     }
 }
 
-/// What the source's replies to PTTL and DUMP mean. Fails if the connection has.
+/// Interprets the source's replies to PTTL and DUMP. Fails on a connection error.
 pub(super) fn found(
     ttl: Result<Answer, ClientError>,
     payload: Result<Answer, ClientError>,

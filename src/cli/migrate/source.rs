@@ -4,7 +4,7 @@ use super::{Failed, MigrateOptions};
 use crate::cli::client::{Answer, Client, ClientError};
 use crate::config::{Secret, Text};
 
-/// Variables for what must not stand on a command line.
+/// Environment variables for credentials, which must not appear on a command line.
 const USER_VARIABLE: &str = "CRABCACHE_FROM_USER";
 const PASSWORD_VARIABLE: &str = "CRABCACHE_FROM_PASSWORD";
 

@@ -1,4 +1,4 @@
-//! What became of all keys, and how that is reported. Pure.
+//! Counts and reports the results for all keys. Pure.
 
 use super::decide::Outcome;
 use crate::limits::operators::MIGRATE_FAILURES_MAX;
@@ -24,14 +24,14 @@ struct Refusals {
     example: String,
 }
 
-/// What a comparison at the end found.
+/// The result of the final comparison.
 #[derive(Debug, Default)]
 pub(super) struct Check {
     /// Keys of the source and of the target.
     pub(super) sizes: (u64, u64),
     /// Keys that were compared.
     pub(super) compared: u64,
-    /// Those that differ, by name.
+    /// The names of keys that differ.
     pub(super) different: Vec<String>,
 }
 

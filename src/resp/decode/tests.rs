@@ -1,5 +1,5 @@
-//! What the decoder makes of whole, broken, large and forbidden commands. How streams may be cut is
-//! checked in `tests/parts/resp_properties.rs`.
+//! Tests of the decoder with whole, broken, large and forbidden commands. Split streams are tested
+//! in `tests/parts/resp_properties.rs`.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ fn words(buffer: &[u8], args: &[Arg]) -> Vec<String> {
     Args::new(buffer, args).iter().map(|a| String::from_utf8_lossy(a).into_owned()).collect()
 }
 
-/// What a whole buffer says: commands, then why it ended.
+/// Decodes a whole buffer, and returns its commands and the reason why decoding stopped.
 fn all(limits: DecodeLimits, buffer: &[u8]) -> (Vec<Vec<String>>, Result<Step, ProtocolError>) {
     let mut decoder = Decoder::new(limits);
     let (mut at, mut commands) = (0, Vec::new());

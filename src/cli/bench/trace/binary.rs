@@ -8,9 +8,9 @@ use std::collections::{HashMap, HashSet};
 pub(super) const ORACLE_RECORD_BYTES: usize = 24;
 /// Fewer different ids than this may look like anything.
 const RECORDS_MIN: usize = 8;
-/// What is at least this part of something counts as much of it.
+/// A share of at least `1 / PART` counts as significant.
 const PART: usize = 8;
-/// So many ids that return, at different distances, are no chance.
+/// This many repeated ids, at different distances, are not a coincidence.
 const REPEATS_MIN: usize = 16;
 const DISTANCES_MIN: usize = 3;
 
@@ -27,7 +27,7 @@ pub(super) fn recognise(start: &[u8], is_whole: bool) -> Option<Format> {
     let side = |first: usize| words.iter().skip(first).step_by(2).copied().collect::<HashSet<_>>();
     let (high, low) = (side(0), side(1));
     let (few, many) = (high.len().min(low.len()), high.len().max(low.len()));
-    // The halves of 64-bit ids are different things; 32-bit ids stand in both places.
+    // The halves of 64-bit ids have unrelated values; 32-bit ids appear in both positions.
     let shared = high.intersection(&low).filter(|word| **word != 0).count();
     if shared * PART >= many && shared > 0 {
         return Some(Format::U32be);

@@ -77,18 +77,18 @@ impl Format {
     }
 }
 
-/// What some editors and spreadsheets put before a text.
+/// The byte order mark that some editors and spreadsheets write before a text.
 pub(super) const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 
-/// Letters of any language may stand in a text, in any encoding; control characters may not, and a
-/// binary trace has them soon.
+/// Whether a trace looks like text. Letters of any language and encoding are allowed; control
+/// characters, which appear early in a binary trace, are not.
 fn is_text(start: &[u8]) -> bool {
     let plain = |byte: &u8| *byte >= b' ' && *byte != 0x7f || b"\t\r\n".contains(byte);
     let surely = start.len() >= TEXT_BYTES_MIN;
     start.iter().all(plain) && (surely || std::str::from_utf8(start).is_ok())
 }
 
-/// So many bytes without a control character are a text.
+/// This many bytes without a control character count as text.
 const TEXT_BYTES_MIN: usize = 64;
 
 fn is_utf16(start: &[u8]) -> bool {
@@ -115,7 +115,7 @@ impl fmt::Display for Format {
     }
 }
 
-/// What is wrong with a trace, and where.
+/// An error in a trace, with its location.
 #[derive(Debug)]
 pub(super) struct Wrong {
     /// The line, or the number of the access in a binary trace; the first is 1.
@@ -138,7 +138,7 @@ pub(super) struct Parser {
     run: std::ops::Range<u64>,
     /// Where the id and the size are in a `csv` line.
     columns: (usize, Option<usize>),
-    /// What stands between the fields of a `csv` line.
+    /// The field separator of a `csv` line.
     separator: u8,
 }
 
@@ -265,8 +265,8 @@ fn fields(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(|byte| byte.is_ascii_whitespace()).filter(|field| !field.is_empty())
 }
 
-/// What separates the fields of a table with this first line: spreadsheets of many countries write
-/// semicolons. Numbers with tabs between them are no names of columns.
+/// Detects the field separator from a table's first line; spreadsheets in many locales write
+/// semicolons. Tab-separated numbers are not column names.
 fn separator(line: &[u8]) -> Option<u8> {
     let has_names = line.iter().any(u8::is_ascii_alphabetic);
     [b',', b';', b'\t'].into_iter().find(|by| line.contains(by) && (has_names || *by != b'\t'))

@@ -14,11 +14,11 @@ use std::path::Path;
 /// One access of a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Access {
-    /// What is accessed.
+    /// The ID of the accessed object.
     pub id: u64,
     /// The second half of the key, in traces whose keys are pairs.
     pub tag: Option<u64>,
-    /// The size of what is accessed, in traces that tell.
+    /// The size of the accessed object, if the trace has sizes.
     pub size: Option<u64>,
 }
 
