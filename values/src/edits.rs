@@ -2,6 +2,7 @@
 //! repeat. The same edits on the same collection always have the same result.
 
 use crate::element::{Field, put_field, score_bytes};
+use crate::limits::SPARE_BYTES;
 use crate::run::{put_bytes, put_number, take_bytes, take_number};
 use crate::{Kind, element, stream};
 
@@ -93,13 +94,13 @@ impl Edits {
 
     /// Adds a member to a set, or a value to the end of a list.
     pub fn add(&mut self, element: &[u8]) {
-        self.bytes.push(PUT);
+        self.begin(PUT);
         put_bytes(&mut self.bytes, element);
     }
 
     /// Adds a member to a sorted set, or changes its score.
     pub fn score(&mut self, member: &[u8], score: f64) {
-        self.bytes.push(PUT);
+        self.begin(PUT);
         put_number(&mut self.bytes, (8 + member.len()) as u64);
         self.bytes.extend_from_slice(&score_bytes(score));
         self.bytes.extend_from_slice(member);
@@ -107,14 +108,13 @@ impl Edits {
 
     /// Sets a field of a hash, with its deadline.
     pub fn field(&mut self, field: &Field<'_>) {
-        let mut element = Vec::with_capacity(field.name.len() + field.value.len() + 12);
-        put_field(&mut element, field);
-        self.add(&element);
+        self.begin(PUT);
+        put_field(&mut self.bytes, field);
     }
 
     /// Removes a member or field.
     pub fn remove(&mut self, name: &[u8]) {
-        self.bytes.push(DROP);
+        self.begin(DROP);
         put_bytes(&mut self.bytes, name);
     }
 
@@ -130,7 +130,7 @@ impl Edits {
         remove: u64,
         values: impl ExactSizeIterator<Item = &'v [u8]>,
     ) {
-        self.bytes.push(SPLICE);
+        self.begin(SPLICE);
         put_number(&mut self.bytes, at);
         put_number(&mut self.bytes, remove);
         put_number(&mut self.bytes, values.len() as u64);
@@ -139,8 +139,14 @@ impl Edits {
 
     /// A change of a stream, already encoded.
     pub fn stream(&mut self, change: &[u8]) {
-        self.bytes.push(STREAM);
+        self.begin(STREAM);
         put_bytes(&mut self.bytes, change);
+    }
+
+    #[inline]
+    fn begin(&mut self, edit: u8) {
+        self.bytes.reserve(SPARE_BYTES);
+        self.bytes.push(edit);
     }
 }
 

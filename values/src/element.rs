@@ -2,7 +2,7 @@
 //! elements of hashes and sorted sets have parts.
 
 use crate::Kind;
-use crate::run::{put_number, take_number};
+use crate::run::{Number, put_number, take_number};
 
 /// A field of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +55,16 @@ pub fn member(element: &[u8]) -> Member<'_> {
     }
 }
 
+/// Whether a sorted set's element comes before `bound`.
+#[inline]
+pub(crate) fn is_below(element: &[u8], bound: &[u8]) -> bool {
+    match (element.first_chunk(), bound.first_chunk()) {
+        // Scores mostly differ.
+        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a) < u64::from_be_bytes(*b),
+        _ => element < bound,
+    }
+}
+
 /// The parts of a hash's element.
 #[inline]
 pub fn field(element: &[u8]) -> Field<'_> {
@@ -75,9 +85,12 @@ pub fn field(element: &[u8]) -> Field<'_> {
 /// The latest deadline that a field can have.
 pub(crate) const FIELD_DEADLINE_MAX: u64 = (1 << (8 * DEADLINE_BYTES)) - 1;
 
-/// Appends a hash's element.
+/// Appends a hash's element behind its length.
 pub(crate) fn put_field(out: &mut Vec<u8>, field: &Field<'_>) {
-    put_number(out, (field.name.len() as u64) << 1 | u64::from(field.deadline.is_some()));
+    let head = (field.name.len() as u64) << 1 | u64::from(field.deadline.is_some());
+    let before_name = Number::new(head).len() + field.deadline.map_or(0, |_| DEADLINE_BYTES);
+    put_number(out, (before_name + field.name.len() + field.value.len()) as u64);
+    put_number(out, head);
     if let Some(deadline) = field.deadline {
         let le = deadline.min(FIELD_DEADLINE_MAX).to_le_bytes();
         out.extend_from_slice(&le[..DEADLINE_BYTES]);

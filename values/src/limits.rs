@@ -5,11 +5,18 @@ pub const PACKED_BYTES_MAX: usize = 2048;
 /// Most elements of a small collection.
 pub const PACKED_ELEMENTS_MAX: usize = 512;
 
+/// Spare bytes of a temporary buffer, so that a usual change needs no second allocation.
+pub(crate) const SPARE_BYTES: usize = 128;
+
 /// Most bytes of packed elements in one leaf, unless a single element is longer. With its header, a
 /// full leaf takes 1 KiB.
 pub(crate) const LEAF_BYTES_MAX: usize = if cfg!(test) { 64 } else { 1006 };
+/// Most bytes in a leaf whose elements are searched one by one: 512 with its header.
+pub(crate) const SEARCHED_LEAF_BYTES_MAX: usize = if cfg!(test) { 64 } else { 494 };
 /// Most leaves in a chunk, and most chunks in one of the next level.
 pub(crate) const CHUNK_ENTRIES_MAX: usize = if cfg!(test) { 4 } else { 128 };
+/// A subtree that clones share counts as one more freed part for each so many of its bytes.
+pub(crate) const SHARED_PART_BYTES: usize = 16 * 1024;
 /// Most levels of chunks. Neighbours that are small are joined, so a chunk has a third of its
 /// entries on average.
 pub(crate) const HEIGHT_MAX: usize = 32;

@@ -2,16 +2,45 @@
 //! numbers are LEB128.
 
 use crate::edits::Edit;
-use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
+use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, SPARE_BYTES};
 use crate::{Kind, View, element};
+use std::ops::{Deref, Range};
+
+/// Longest encoding of a number.
+pub(crate) const NUMBER_BYTES_MAX: usize = 10;
+
+/// An encoded number, without an allocation.
+pub(crate) struct Number {
+    bytes: [u8; NUMBER_BYTES_MAX],
+    len: usize,
+}
+
+impl Number {
+    #[inline]
+    pub(crate) fn new(mut n: u64) -> Number {
+        let (mut bytes, mut last) = ([0; NUMBER_BYTES_MAX], 0);
+        while n >= 0x80 {
+            bytes[last] = n as u8 | 0x80;
+            n >>= 7;
+            last += 1;
+        }
+        bytes[last] = n as u8;
+        Number { bytes, len: last + 1 }
+    }
+}
+
+impl Deref for Number {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
+}
 
 /// Appends a number.
-pub(crate) fn put_number(out: &mut Vec<u8>, mut n: u64) {
-    while n >= 0x80 {
-        out.push(n as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push(n as u8);
+#[inline]
+pub(crate) fn put_number(out: &mut Vec<u8>, n: u64) {
+    Number::new(n).iter().for_each(|byte| out.push(*byte));
 }
 
 /// Reads a number; `None` if it is incomplete or has more bytes than it needs.
@@ -23,17 +52,20 @@ pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
         *bytes = rest;
         return Some(b.into());
     }
-    take_long_number(bytes)
+    let (n, rest) = long_number(bytes)?;
+    *bytes = rest;
+    Some(n)
 }
 
-fn take_long_number(bytes: &mut &[u8]) -> Option<u64> {
+/// Takes the bytes by value, so that loops over short elements keep them in registers.
+fn long_number(mut bytes: &[u8]) -> Option<(u64, &[u8])> {
     let mut n = 0u64;
     for shift in (0..63).step_by(7) {
         let (&b, rest) = bytes.split_first()?;
-        *bytes = rest;
+        bytes = rest;
         n |= u64::from(b & 0x7f) << shift;
         if b < 0x80 {
-            return (b != 0 || shift == 0).then_some(n);
+            return (b != 0 || shift == 0).then_some((n, rest));
         }
     }
     None
@@ -54,6 +86,55 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// An element and where it is stored among packed elements.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span<'a> {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+    pub(crate) element: &'a [u8],
+}
+
+/// Visits packed elements.
+#[inline]
+pub(crate) fn spans(bytes: &[u8]) -> impl Iterator<Item = Span<'_>> {
+    let mut rest = bytes;
+    std::iter::from_fn(move || {
+        let from = bytes.len() - rest.len();
+        let element = take_bytes(&mut rest)?;
+        Some(Span { from, to: bytes.len() - rest.len(), element })
+    })
+}
+
+/// The packed element with this name, and its index.
+pub(crate) fn find<'a>(kind: Kind, bytes: &'a [u8], name: &[u8]) -> Option<(usize, Span<'a>)> {
+    // Names often begin alike and end in a number, so their ends are compared first.
+    let tail = |name: &[u8]| match name.last_chunk() {
+        Some(tail) => u32::from_le_bytes(*tail),
+        None => name.last().map_or(0, |last| u32::from(*last)),
+    };
+    let wanted = tail(name);
+    let is_it = |other: &[u8]| tail(other) == wanted && other == name;
+    let mut all = spans(bytes).enumerate();
+    // One loop for each type, without a decision for each element.
+    match kind {
+        Kind::Hash => all.find(|(_, span)| is_it(element::field(span.element).name)),
+        Kind::Sorted => all.find(|(_, span)| is_it(element::member(span.element).name)),
+        Kind::List | Kind::Set | Kind::Stream => all.find(|(_, span)| is_it(span.element)),
+    }
+}
+
+/// Replaces a range of the first `used` bytes by two pieces. The result must fit into `bytes`.
+#[inline]
+pub(crate) fn splice(bytes: &mut [u8], used: usize, old: Range<usize>, new: [&[u8]; 2]) {
+    let middle = old.start + new[0].len();
+    let end = middle + new[1].len();
+    if end != old.end {
+        bytes.copy_within(old.end..used, end);
+    }
+    bytes[old.start..middle].copy_from_slice(new[0]);
+    bytes[middle..end].copy_from_slice(new[1]);
+}
+
 /// A small collection that is being changed: elements behind each other, without their number.
 #[derive(Clone, Debug)]
 pub struct Packed {
@@ -72,7 +153,9 @@ impl Packed {
     pub fn from_run(kind: Kind, run: &[u8]) -> Packed {
         let mut elements = run;
         let len = take_number(&mut elements).unwrap_or(0) as usize;
-        Packed { kind, len, elements: elements.to_vec() }
+        let mut copy = Vec::with_capacity(elements.len() + SPARE_BYTES);
+        copy.extend_from_slice(elements);
+        Packed { kind, len, elements: copy }
     }
 
     /// Elements in the order of their type.
@@ -133,18 +216,13 @@ impl Packed {
     pub fn apply(&mut self, edit: &Edit<'_>) {
         match *edit {
             Edit::Put(element) => self.put(element),
-            Edit::Drop(name) => {
-                if let Some((_, at, end)) = self.find(name) {
-                    self.elements.drain(at..end);
-                    self.len -= 1;
-                }
-            }
+            Edit::Drop(name) => self.remove(name),
             Edit::Splice { at, remove, elements } => {
                 let at = usize::try_from(at).unwrap_or(usize::MAX).min(self.len);
                 let remove = usize::try_from(remove).unwrap_or(usize::MAX).min(self.len - at);
-                let from = self.offset(0, at);
+                let from = if at == self.len { self.elements.len() } else { self.offset(0, at) };
                 let to = self.offset(from, remove);
-                self.elements.splice(from..to, elements.bytes().iter().copied());
+                self.replace(from..to, [elements.bytes(), &[]]);
                 self.len = self.len - remove + elements.len();
             }
             Edit::Stream(_) => {}
@@ -152,40 +230,38 @@ impl Packed {
     }
 
     fn put(&mut self, element: &[u8]) {
-        let mut packed = Vec::with_capacity(element.len() + 3);
-        put_bytes(&mut packed, element);
-        let found = match self.kind {
+        let name = element::name(self.kind, element);
+        let old = match self.kind {
             Kind::List | Kind::Stream => None,
-            Kind::Set | Kind::Sorted | Kind::Hash => self.find(element::name(self.kind, element)),
-        };
-        let (mut at, mut end) = match found {
-            Some((_, at, end)) => (at, end),
-            None => (self.elements.len(), self.elements.len()),
-        };
-        if self.kind == Kind::Sorted {
-            if found.is_some() {
-                self.elements.drain(at..end);
-                self.len -= 1;
+            Kind::Set | Kind::Hash => {
+                find(self.kind, &self.elements, name).map(|(_, span)| span.from..span.to)
             }
-            let before = self.view().count_while(|other| other < element);
-            at = self.offset(0, before);
-            end = at;
-        }
-        self.len += usize::from(self.kind == Kind::Sorted || found.is_none());
-        self.elements.splice(at..end, packed);
+            Kind::Sorted => {
+                self.remove(name);
+                let next =
+                    spans(&self.elements).find(|span| !element::is_below(span.element, element));
+                next.map(|next| next.from..next.from)
+            }
+        };
+        let old = old.unwrap_or(self.elements.len()..self.elements.len());
+        self.len += usize::from(old.is_empty());
+        self.replace(old, [&Number::new(element.len() as u64), element]);
     }
 
-    /// Place, start and end of the element with this name.
-    fn find(&self, name: &[u8]) -> Option<(usize, usize, usize)> {
-        let mut rest = self.elements.as_slice();
-        for place in 0..self.len {
-            let at = self.elements.len() - rest.len();
-            let element = take_bytes(&mut rest)?;
-            if element::name(self.kind, element) == name {
-                return Some((place, at, self.elements.len() - rest.len()));
-            }
+    fn remove(&mut self, name: &[u8]) {
+        if let Some((_, Span { from, to, .. })) = find(self.kind, &self.elements, name) {
+            self.elements.drain(from..to);
+            self.len -= 1;
         }
-        None
+    }
+
+    /// Replaces bytes of the elements by two pieces.
+    fn replace(&mut self, old: Range<usize>, new: [&[u8]; 2]) {
+        let used = self.elements.len();
+        let after = used - old.len() + new[0].len() + new[1].len();
+        self.elements.resize(used.max(after), 0);
+        splice(&mut self.elements, used, old, new);
+        self.elements.truncate(after);
     }
 
     /// Offset behind `count` elements from offset `from` on.

@@ -1,7 +1,7 @@
 //! Reads collections, small and large alike.
 
 use crate::element::{Field, Member, field, member, name};
-use crate::run::{put_number, take_number};
+use crate::run::{find, put_number, take_number};
 use crate::sequence::{LeafElements, Leaves, Sequence};
 use crate::{Kind, Large};
 
@@ -116,9 +116,9 @@ impl<'a> View<'a> {
 
     /// The element with this name: a member of a set or sorted set, or a field of a hash.
     pub fn find(self, wanted: &[u8]) -> Option<&'a [u8]> {
-        match self.named() {
-            Some(named) => named.find(wanted),
-            None => self.iter().find(|element| name(self.kind, element) == wanted),
+        match self.source {
+            Source::Packed { elements, .. } => Some(find(self.kind, elements, wanted)?.1.element),
+            Source::Large(large) => large.named()?.find(wanted),
         }
     }
 

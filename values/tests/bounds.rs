@@ -100,5 +100,5 @@ fn a_set_of_a_million_is_exported_in_parts_and_rebuilt_without_gaps() {
     assert!((200..400).contains(&parts), "{parts} parts");
     assert_eq!(copy.view().len(), MILLION);
     assert!(copy.bytes() < set.bytes(), "parts in order fill the leaves");
-    assert!(copy.bytes() < 18 * MILLION, "{} bytes", copy.bytes());
+    assert!(copy.bytes() < 19 * MILLION, "{} bytes", copy.bytes());
 }

@@ -4,13 +4,13 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::leaf::{Leaf, spans};
+use super::leaf::Leaf;
 use super::pack::{Growth, divide, insert, into_leaves, new_size, trim};
 use super::read::Spot;
 use super::{Below, Chunk, Entry, Order, Path, Sequence, chunk_size};
 use crate::edits::Elements;
-use crate::limits::{CHUNK_ENTRIES_MAX, LEAF_BYTES_MAX};
-use crate::run::put_number;
+use crate::limits::{CHUNK_ENTRIES_MAX, SHARED_PART_BYTES};
+use crate::run::{Number, spans};
 
 /// What is replaced in a leaf.
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +100,10 @@ impl Sequence {
 
     /// Removes `count` elements from a place on, whole subtrees at once.
     pub(crate) fn cut(&mut self, at: usize, count: usize) {
+        if count == 1 && at < self.len() {
+            let patch = self.spot_at(at).as_ref().map(Patch::remove);
+            return patch.iter().for_each(|patch| self.change(patch));
+        }
         let at = at as u64;
         let end = at.saturating_add(count as u64).min(self.len);
         if at < end {
@@ -121,8 +125,7 @@ impl Sequence {
     }
 
     fn put_by(&mut self, patch: Option<Patch<'_>>, element: &[u8]) {
-        let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
-        put_number(&mut head, element.len() as u64);
+        let head = Number::new(element.len() as u64);
         if let Some(patch) = patch {
             self.change(&Patch { new: [&head, element], added: 1, ..patch });
         }
@@ -169,9 +172,6 @@ impl Sequence {
         }
     }
 }
-
-/// Longest encoding of a length.
-const HEAD_BYTES_MAX: usize = 10;
 
 /// Whether a subtree is at an end of the sequence.
 #[derive(Clone, Copy, Debug)]
@@ -242,7 +242,7 @@ impl Gardener<'_> {
         *self.bytes -= leaf.size();
         let old = leaf.elements();
         let added = patch.new[0].len() + patch.new[1].len();
-        let is_small = old.len() - (patch.to - patch.from) + added <= LEAF_BYTES_MAX;
+        let is_small = old.len() - (patch.to - patch.from) + added <= self.order.leaf_bytes_max();
         let mut more = Vec::new();
         if is_small || len <= 1 {
             leaf.splice(patch.from, patch.to, patch.new);
@@ -316,12 +316,12 @@ impl Gardener<'_> {
             chunk.remove(at);
             return;
         }
-        let (size, max) = fill(&entry.below);
+        let (size, max) = fill(self.order, &entry.below);
         if size >= max / 4 {
             return;
         }
         let has_room = |other: Option<&Entry>| {
-            other.is_some_and(|other| fill(&other.below).0 + size <= max / 4 * 3)
+            other.is_some_and(|other| fill(self.order, &other.below).0 + size <= max / 4 * 3)
         };
         if at > 0 && has_room(chunk.get(at - 1)) {
             self.merge(chunk, at - 1);
@@ -374,8 +374,10 @@ impl Gardener<'_> {
                 }
             }
             freed += last.len;
-            *self.bytes -= last.below.size();
-            *parts = parts.saturating_sub(1);
+            // A subtree that a clone shares is not freed, but adding up its size takes time too.
+            let size = last.below.size();
+            *self.bytes -= size;
+            *parts = parts.saturating_sub(1 + size / SHARED_PART_BYTES);
             chunk.pop();
         }
         freed
@@ -383,9 +385,9 @@ impl Gardener<'_> {
 }
 
 /// How much a subtree's uppermost part has of what it may have.
-fn fill(below: &Below) -> (usize, usize) {
+fn fill(order: &Order, below: &Below) -> (usize, usize) {
     match below {
-        Below::Leaf(leaf) => (leaf.elements().len(), LEAF_BYTES_MAX),
+        Below::Leaf(leaf) => (leaf.elements().len(), order.leaf_bytes_max()),
         Below::Chunk(chunk) => (chunk.len(), CHUNK_ENTRIES_MAX),
     }
 }

@@ -1,8 +1,8 @@
 //! Checks for tests that a sequence is in order.
 
-use super::leaf::spans;
 use super::{Below, Chunk, Entry, Order, Sequence, chunk_size};
 use crate::limits::{CHUNK_ENTRIES_MAX, LEAF_BYTES_MAX};
+use crate::run::spans;
 
 impl Sequence {
     /// Asserts what holds between changes.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::limits::LEAF_BYTES_MAX;
-use crate::run::take_bytes;
+use crate::run::splice;
 
 /// Reference counts in front of the bytes of an `Arc`.
 const COUNTS_BYTES: usize = 16;
@@ -22,11 +22,14 @@ impl Leaf {
             true => allocated(COUNTS_BYTES + used) - COUNTS_BYTES - used,
             false => 0,
         };
-        let mut bytes = Vec::with_capacity(used + spare);
-        bytes.extend_from_slice(&(spare as u16).to_le_bytes());
-        parts.iter().for_each(|part| bytes.extend_from_slice(part));
-        bytes.resize(used + spare, 0);
-        Leaf(Arc::from(bytes))
+        let mut leaf: Arc<[u8]> = std::iter::repeat_n(0, used + spare).collect();
+        let (bytes, mut at) = (Arc::make_mut(&mut leaf), HEAD_BYTES);
+        bytes[..at].copy_from_slice(&(spare as u16).to_le_bytes());
+        for part in parts {
+            bytes[at..at + part.len()].copy_from_slice(part);
+            at += part.len();
+        }
+        Leaf(leaf)
     }
 
     /// The packed elements.
@@ -51,10 +54,7 @@ impl Leaf {
         match Arc::get_mut(&mut self.0) {
             Some(bytes) if fits => {
                 bytes[..HEAD_BYTES].copy_from_slice(&((room - after) as u16).to_le_bytes());
-                let at = HEAD_BYTES + from;
-                bytes.copy_within(HEAD_BYTES + to..HEAD_BYTES + used, at + added);
-                bytes[at..at + new[0].len()].copy_from_slice(new[0]);
-                bytes[at + new[0].len()..at + added].copy_from_slice(new[1]);
+                splice(&mut bytes[HEAD_BYTES..], used, from..to, new);
             }
             _ => {
                 let old = self.elements();
@@ -62,24 +62,6 @@ impl Leaf {
             }
         }
     }
-}
-
-/// An element and where it is stored in its leaf.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Span<'a> {
-    pub(super) from: usize,
-    pub(super) to: usize,
-    pub(super) element: &'a [u8],
-}
-
-/// The elements of a leaf.
-pub(super) fn spans(bytes: &[u8]) -> impl Iterator<Item = Span<'_>> {
-    let mut rest = bytes;
-    std::iter::from_fn(move || {
-        let from = bytes.len() - rest.len();
-        let element = take_bytes(&mut rest)?;
-        Some(Span { from, to: bytes.len() - rest.len(), element })
-    })
 }
 
 /// Bytes that mimalloc takes for a request: multiples of 16 up to 128, then four classes between
@@ -91,5 +73,6 @@ pub(super) fn allocated(bytes: usize) -> usize {
         129..=131_072 => bytes.next_power_of_two() / 8,
         _ => PAGE_BYTES,
     };
-    bytes.next_multiple_of(step)
+    // The step is a power of two, which needs no division.
+    (bytes + step - 1) & !(step - 1)
 }

@@ -2,6 +2,7 @@
 
 use rapidhash::v3::{RapidSecrets, rapidhash_v3_seeded};
 
+use crate::limits::{LEAF_BYTES_MAX, SEARCHED_LEAF_BYTES_MAX};
 use crate::{Kind, element};
 
 /// What a sequence is ordered by.
@@ -18,7 +19,7 @@ pub(crate) enum Order {
 /// Hashes the names of elements.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
-    kind: Kind,
+    pub(super) kind: Kind,
     secrets: RapidSecrets,
 }
 
@@ -48,6 +49,14 @@ impl Order {
             Order::Place => 0,
             Order::Bytes => element.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)),
             Order::Hash(names) => names.hash(names.name(element)),
+        }
+    }
+
+    /// Most bytes of packed elements in one leaf, unless a single element is longer.
+    pub(super) fn leaf_bytes_max(&self) -> usize {
+        match self {
+            Order::Place => LEAF_BYTES_MAX,
+            Order::Bytes | Order::Hash(_) => SEARCHED_LEAF_BYTES_MAX,
         }
     }
 

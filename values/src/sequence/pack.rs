@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use super::leaf::{Leaf, spans};
+use super::leaf::Leaf;
 use super::{Below, Chunk, Entry, Order, chunk_size};
-use crate::limits::{CHUNK_ENTRIES_MAX, LEAF_BYTES_MAX};
+use crate::limits::CHUNK_ENTRIES_MAX;
+use crate::run::spans;
 
 /// Where something grows, which decides which parts stay full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +57,7 @@ pub(super) fn into_leaves(
             growth = Growth::Inside;
         }
     }
-    let (mut aim, others) = growth.sizes(bytes.len(), LEAF_BYTES_MAX);
+    let (mut aim, others) = growth.sizes(bytes.len(), order.leaf_bytes_max());
     let mut rest = items.as_slice();
     let mut leaves = Vec::new();
     while let Some(first) = rest.first() {
@@ -75,7 +76,7 @@ fn count_for_leaf(order: &Order, items: &[Item<'_>], aim: usize) -> usize {
     let mut size = 0;
     let mut before = None;
     for (i, item) in items.iter().enumerate() {
-        let is_full = size >= aim || size + item.packed.len() > LEAF_BYTES_MAX;
+        let is_full = size >= aim || size + item.packed.len() > order.leaf_bytes_max();
         let must_join = order.is_hash() && before == Some(item.mark);
         if i > 0 && is_full && !must_join {
             return i;

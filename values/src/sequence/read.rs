@@ -2,9 +2,10 @@
 
 use std::slice;
 
-use super::leaf::{Leaf, Span, spans};
+use super::leaf::Leaf;
 use super::{Below, Chunk, Entry, Order, Path, Sequence};
-use crate::run::take_bytes;
+use crate::element::is_below;
+use crate::run::{Span, find, spans, take_bytes};
 
 /// An element, or the place in a leaf where it would be inserted.
 #[derive(Clone, Copy, Debug)]
@@ -52,13 +53,9 @@ impl Sequence {
 
     /// The element at a place, or the end of the last leaf.
     pub(super) fn spot_at(&self, place: usize) -> Option<Spot<'_>> {
-        let (mut left, mut len) = (place as u64, 0);
+        let (mut left, mut len) = (place as u64, self.len);
         let (path, leaf) = self.descend(|chunk| {
-            let mut step = 0;
-            while step + 1 < chunk.len() && left >= chunk[step].len {
-                left -= chunk[step].len;
-                step += 1;
-            }
+            let step = step_to(chunk, len, &mut left);
             len = chunk.get(step).map_or(0, |entry| entry.len);
             step
         })?;
@@ -77,10 +74,7 @@ impl Sequence {
         let Order::Hash(names) = &self.order else { return None };
         let (path, leaf) = self.descend_to_mark(names.hash(name))?;
         let bytes = leaf.elements();
-        // Names that begin alike and end in a number mostly differ in their last byte.
-        let is_it = |found: &[u8]| found.last() == name.last() && found == name;
-        let found = spans(bytes).enumerate().find(|(_, span)| is_it(names.name(span.element)));
-        Some(match found {
+        Some(match find(names.kind, bytes, name) {
             Some((index, span)) => Spot::of(path, index, &span),
             None => Spot::behind(path, 0, bytes),
         })
@@ -105,13 +99,8 @@ impl Sequence {
         })?;
         let bytes = leaf.elements();
         let mut index = 0;
-        let is_behind = |element: &[u8]| match (element.first_chunk(), bound.first_chunk()) {
-            // Scores mostly differ.
-            (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a) > u64::from_be_bytes(*b),
-            _ => element >= bound,
-        };
         for span in spans(bytes) {
-            if is_behind(span.element) {
+            if !is_below(span.element, bound) {
                 return Some(Spot::of(path, index, &span));
             }
             index += 1;
@@ -153,12 +142,10 @@ impl Sequence {
         if left >= self.len {
             return (Leaves { sequence: self, entries: [].iter(), place: self.len }, 0);
         }
+        let mut len = self.len;
         loop {
-            let mut step = 0;
-            while step + 1 < chunk.len() && left >= chunk[step].len {
-                left -= chunk[step].len;
-                step += 1;
-            }
+            let step = step_to(chunk, len, &mut left);
+            len = chunk.get(step).map_or(0, |entry| entry.len);
             match chunk.get(step).map(|entry| &entry.below) {
                 Some(Below::Chunk(next)) => chunk = next,
                 Some(Below::Leaf(_)) | None => {
@@ -205,6 +192,28 @@ impl Sequence {
         }
         elements
     }
+}
+
+/// The entry with a place in a chunk of `len` elements, or the last one, searched from the nearer
+/// end. The place then counts from the start of this entry.
+fn step_to(chunk: &[Entry], len: u64, place: &mut u64) -> usize {
+    let (mut step, mut start) = (0, 0);
+    if *place <= len / 2 {
+        while step + 1 < chunk.len() && *place >= start + chunk[step].len {
+            start += chunk[step].len;
+            step += 1;
+        }
+    } else {
+        start = len;
+        for (i, entry) in chunk.iter().enumerate().rev() {
+            (step, start) = (i, start - entry.len);
+            if start <= *place {
+                break;
+            }
+        }
+    }
+    *place -= start;
+    step
 }
 
 /// As `partition_point`, for what needs the lifetime of the entries.
@@ -276,6 +285,7 @@ impl<'a> LeafElements<'a> {
 impl<'a> Iterator for LeafElements<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         self.left = self.left.checked_sub(1)?;
         take_bytes(&mut self.rest)
