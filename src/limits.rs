@@ -169,14 +169,18 @@ pub const WAIT_AGAIN_MS_MIN: u64 = 1;
 /// See [`WAIT_AGAIN_MS_MIN`].
 pub const WAIT_AGAIN_MS_MAX: u64 = 50;
 /// Elements of a large collection that one step writes to a reply.
-pub const LONG_STEP_ELEMENTS_MAX: usize = 8192;
+pub const LONG_STEP_ELEMENTS_MAX: usize = 4096;
 /// Memory that the value of a RESTORE may take while it is read, about 48 bytes for each element
 /// included: as much as its shard holds, within these bounds.
 pub const RESTORE_MEMORY_MIN: u64 = 64 * 1024 * 1024;
 /// The upper of these bounds.
 pub const RESTORE_MEMORY_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Size of a change that describes a part of a large collection.
-pub const LARGE_EXPORT_BYTES: usize = 64 * 1024;
+pub const LARGE_EXPORT_BYTES: usize = 16 * 1024;
+/// Largest collection whose elements are written to the log or to a walk while its shard is locked.
+pub const LARGE_AT_ONCE_BYTES_MAX: usize = 128 * 1024;
+/// Large collections that may appear behind a walk's cursor; with more, the walk starts again.
+pub const WALK_ADDED_MAX: usize = 1024;
 /// Items examined by a step after the node's role for a group changed.
 pub const ROLE_ITEMS_MAX: usize = 128;
 /// Milliseconds before a replica looks again at a segment with items past their deadline whose
@@ -230,6 +234,8 @@ pub const ROUNDS_MAX: usize = 4;
 pub const EVENT_INTERVAL: u32 = 2;
 /// Most commands in a batch, which is decoded, hashed and executed together.
 pub const BATCH_COMMANDS_MAX: usize = 64;
+/// Most commands after MULTI that are decoded together.
+pub const BATCH_QUEUED_MAX: u16 = 16;
 /// Most empty lines between two commands in one turn.
 pub const EMPTY_COMMANDS_MAX: usize = 1024;
 /// Unsent reply bytes at which a connection without authentication is no longer read.
@@ -423,6 +429,8 @@ pub const TRANSACTION_QUEUE_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const WATCHED_KEYS_MAX: usize = 64 * 1024;
 /// Names that KEYS may find in a transaction.
 pub const TRANSACTION_NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// What a large collection counts while it waits for a log that is not behind.
+pub const LOG_POSTPONED_BYTES: u64 = 4 * 1024 * 1024;
 /// Memory that a shard keeps for its next records.
 pub const LOG_PIECE_KEPT_BYTES_MAX: usize = 256 * 1024;
 /// Changes that wait for the next step of a walk; with more, the walk starts again.

@@ -1,6 +1,7 @@
 //! How long single steps of upkeep and single writes keep a thread busy, and how soon memory of
 //! expired items can be used again. Time is simulated; processor time is real.
 
+mod collections;
 #[path = "../common/mod.rs"]
 mod common;
 mod steps;
@@ -23,6 +24,9 @@ fn main() {
     report.remark(format!("{warm_mib} MiB of memory were touched and given back before."));
     if ["steps-growth", "steps-evict", "steps-expire"].iter().any(|part| options.wants(part)) {
         steps::measure(&options, &mut report);
+    }
+    if options.wants("collections") {
+        collections::measure(&options, &mut report);
     }
     if options.wants("reuse") {
         ttl::measure_reuse(&options, &mut report);

@@ -15,28 +15,28 @@ const POLLS_PER_MS: u64 = 16;
 const BOUNDS: [u32; 5] = [10, 14, 16, 18, LONG_NANOS.ilog2()];
 /// Shares of the steps, of which the table tells how long the longest took.
 const SHARES: [f64; 3] = [0.5, 0.99, 0.9999];
+pub(crate) const COLUMNS: [&str; 16] = [
+    "while",
+    "step",
+    "count",
+    "< 1 µs",
+    "< 16 µs",
+    "< 66 µs",
+    "< 262 µs",
+    "< 1.05 ms",
+    "longer",
+    "with a fault",
+    "with a block",
+    "p50 µs",
+    "p99 µs",
+    "p99.99 µs",
+    "max µs",
+    "over 2 ms",
+];
 
 pub(crate) fn measure(options: &Options, report: &mut Report) {
     let keys = options.scaled(KEYS);
-    let columns = [
-        "while",
-        "step",
-        "count",
-        "< 1 µs",
-        "< 16 µs",
-        "< 66 µs",
-        "< 262 µs",
-        "< 1.05 ms",
-        "longer",
-        "with a fault",
-        "with a block",
-        "p50 µs",
-        "p99 µs",
-        "p99.99 µs",
-        "max µs",
-        "over 2 ms",
-    ];
-    let mut table = Table::new("Thread CPU time of single steps, 10 M keys 16/32 B", &columns);
+    let mut table = Table::new("Thread CPU time of single steps, 10 M keys 16/32 B", &COLUMNS);
     nothing(&mut table, keys);
     if options.wants("steps-growth") {
         let mut world = grow(&mut table, keys);
@@ -56,7 +56,7 @@ pub(crate) fn measure(options: &Options, report: &mut Report) {
     report.table(table);
 }
 
-fn row(table: &mut Table, when: &str, step: &str, steps: &mut Steps) {
+pub(crate) fn row(table: &mut Table, when: &str, step: &str, steps: &mut Steps) {
     let Steps { times: found, long_with_fault, long_with_block, over, .. } = std::mem::take(steps);
     let mut cells = vec![Cell::text(when), Cell::text(step), Cell::count(found.total())];
     let mut from = 0;

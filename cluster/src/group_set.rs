@@ -23,6 +23,12 @@ impl GroupSet {
         GroupSet(words)
     }
 
+    /// The groups of both sets.
+    #[must_use]
+    pub fn union(&self, other: &GroupSet) -> GroupSet {
+        GroupSet(std::array::from_fn(|i| self.0[i] | other.0[i]))
+    }
+
     /// Whether the set contains the group.
     #[inline]
     pub fn contains(&self, group: Group) -> bool {
@@ -59,13 +65,18 @@ impl GroupSet {
 
     /// The groups in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Group> {
-        self.0.iter().zip((0..GROUPS).step_by(64)).flat_map(|(word, first)| {
-            let mut left = *word;
-            std::iter::from_fn(move || {
-                let bit = left.trailing_zeros() as u16;
-                left &= left.wrapping_sub(1);
-                (bit < 64).then(|| Group::new(first + bit)).flatten()
-            })
+        // One bit for each word that has groups, so that empty words cost no branch.
+        let mut words = (0..WORDS).fold(0u32, |bits, i| bits | u32::from(self.0[i] != 0) << i);
+        let (mut word, mut left) = (0, 0);
+        std::iter::from_fn(move || {
+            if left == 0 {
+                word = words.trailing_zeros();
+                left = *self.0.get(word as usize)?;
+                words &= words - 1;
+            }
+            let bit = left.trailing_zeros();
+            left &= left - 1;
+            Group::new((word * 64 + bit) as u16)
         })
     }
 }

@@ -2,6 +2,8 @@
 //! them. Encodes and decodes a record's payload; its frame belongs to `cluster::record`.
 
 use super::Time;
+use crate::limits::VALUE_BYTES_MAX_RELAXED;
+use cluster::slot::Slot;
 use values::{Kind, Packed, decode};
 
 /// A deterministic change of one group, applied to exactly the state before it.
@@ -36,6 +38,23 @@ pub enum Effect<'a> {
         /// The changes, encoded.
         edits: &'a [u8],
     },
+    /// Bytes of the key's string changed; the deadline stays. Without a string, this is nothing.
+    Patch {
+        /// Name of the key.
+        key: &'a [u8],
+        /// The new bytes.
+        patches: Patches<'a>,
+    },
+    /// The key now has the collection and deadline of another key of its group. If that has no
+    /// collection, the key is deleted.
+    Copy {
+        /// Name of the key.
+        key: &'a [u8],
+        /// Name of the other key.
+        from: &'a [u8],
+        /// Whether the other key is deleted.
+        is_move: bool,
+    },
     /// The key was deleted or evicted.
     Delete {
         /// Name of the key.
@@ -57,6 +76,51 @@ pub enum Effect<'a> {
     Flush,
 }
 
+/// Bytes to be written into a string, in order: each time an offset, a length and the bytes. The
+/// string grows as needed, and gaps are zeros.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Patches<'a>(&'a [u8]);
+
+impl<'a> Patches<'a> {
+    /// Encodes offsets with their bytes into an empty buffer.
+    pub fn new<'b>(
+        patches: impl IntoIterator<Item = (usize, &'b [u8])>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Patches<'a> {
+        for (offset, bytes) in patches {
+            put_len(buffer, offset);
+            put_bytes(buffer, bytes);
+        }
+        Patches(buffer)
+    }
+
+    /// The least length of the patched string.
+    pub fn end(self) -> usize {
+        self.iter().map(|(offset, bytes)| offset + bytes.len()).max().unwrap_or(0)
+    }
+
+    /// Writes them into a string of at least [`Patches::end`] bytes.
+    pub fn write(self, string: &mut [u8]) {
+        self.iter().for_each(|(at, bytes)| string[at..at + bytes.len()].copy_from_slice(bytes));
+    }
+
+    fn iter(mut self) -> impl Iterator<Item = (usize, &'a [u8])> {
+        std::iter::from_fn(move || {
+            Some((take_len(&mut self.0).ok()?, take_bytes(&mut self.0).ok()?))
+        })
+    }
+
+    fn decode(bytes: &'a [u8]) -> Result<Patches<'a>, EffectError> {
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            if take_len(&mut rest)? + take_bytes(&mut rest)?.len() > VALUE_BYTES_MAX_RELAXED {
+                return Err(EffectError::Overlong);
+            }
+        }
+        Ok(Patches(bytes))
+    }
+}
+
 /// Why bytes are not an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EffectError {
@@ -66,7 +130,7 @@ pub enum EffectError {
     UnknownKind(u8),
     /// Elements or changes of a collection that no encoder writes.
     Collection,
-    /// A length in more bytes than necessary, which no encoder writes.
+    /// A length in more bytes than necessary, or a patch beyond the longest value.
     Overlong,
 }
 
@@ -79,6 +143,9 @@ const EXPIRE_UP_TO: u8 = 6;
 const FLUSH: u8 = 7;
 const PUT: u8 = 8;
 const CHANGE: u8 = 9;
+const PATCH: u8 = 10;
+const MOVE: u8 = 11;
+const COPY: u8 = 12;
 /// Added to the type of a collection whose key has a deadline.
 const UNTIL: u8 = 0x10;
 
@@ -110,6 +177,16 @@ impl<'a> Effect<'a> {
                 put_bytes(out, key);
                 put_bytes(out, edits);
             }
+            Effect::Patch { key, patches } => {
+                out.push(PATCH);
+                put_bytes(out, key);
+                put_bytes(out, patches.0);
+            }
+            Effect::Copy { key, from, is_move } => {
+                out.push(if is_move { MOVE } else { COPY });
+                put_bytes(out, key);
+                put_bytes(out, from);
+            }
             Effect::Delete { key } => {
                 out.push(DELETE);
                 put_bytes(out, key);
@@ -140,6 +217,8 @@ impl<'a> Effect<'a> {
                 2 + sized(key) + sized(run) + if deadline.is_some() { 8 } else { 0 }
             }
             Effect::Change { key, edits, .. } => 2 + sized(key) + sized(edits),
+            Effect::Patch { key, patches } => 1 + sized(key) + sized(patches.0),
+            Effect::Copy { key, from, .. } => 1 + sized(key) + sized(from),
             Effect::Delete { key } => 1 + sized(key),
             Effect::Deadline { key, deadline } => {
                 1 + sized(key) + if deadline.is_some() { 8 } else { 0 }
@@ -178,6 +257,8 @@ impl<'a> Effect<'a> {
             Effect::Set { key, .. }
             | Effect::Put { key, .. }
             | Effect::Change { key, .. }
+            | Effect::Patch { key, .. }
+            | Effect::Copy { key, .. }
             | Effect::Delete { key }
             | Effect::Deadline { key, .. } => Some(key),
             Effect::ExpireUpTo { .. } | Effect::Flush => None,
@@ -210,6 +291,17 @@ impl<'a> Effect<'a> {
             FLUSH => Effect::Flush,
             PUT => take_put(bytes)?,
             CHANGE => take_change(bytes)?,
+            PATCH => {
+                let key = take_bytes(bytes)?;
+                Effect::Patch { key, patches: Patches::decode(take_bytes(bytes)?)? }
+            }
+            MOVE | COPY => {
+                let (key, from) = (take_bytes(bytes)?, take_bytes(bytes)?);
+                if key == from || Slot::of(key).group() != Slot::of(from).group() {
+                    return Err(EffectError::Collection);
+                }
+                Effect::Copy { key, from, is_move: kind == MOVE }
+            }
             other => return Err(EffectError::UnknownKind(other)),
         })
     }
@@ -268,6 +360,14 @@ fn sized(bytes: &[u8]) -> usize {
 }
 
 fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], EffectError> {
+    let len = take_len(bytes)?;
+    let (taken, rest) = bytes.split_at_checked(len).ok_or(EffectError::Truncated)?;
+    *bytes = rest;
+    Ok(taken)
+}
+
+#[inline]
+fn take_len(bytes: &mut &[u8]) -> Result<usize, EffectError> {
     let mut len = 0usize;
     for shift in (0..63).step_by(7) {
         let (&b, rest) = bytes.split_first().ok_or(EffectError::Truncated)?;
@@ -277,9 +377,7 @@ fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], EffectError> {
             if b == 0 && shift > 0 {
                 return Err(EffectError::Overlong);
             }
-            let (taken, rest) = bytes.split_at_checked(len).ok_or(EffectError::Truncated)?;
-            *bytes = rest;
-            return Ok(taken);
+            return Ok(len);
         }
     }
     Err(EffectError::Overlong)
@@ -293,7 +391,23 @@ fn take_time(bytes: &mut &[u8]) -> Result<Time, EffectError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Effect, EffectError, Kind, Time};
+    use super::{Effect, EffectError, Kind, Patches, Time, VALUE_BYTES_MAX_RELAXED};
+
+    #[test]
+    fn what_could_not_be_applied_is_refused() {
+        let mut buffer = Vec::new();
+        let patches = Patches::new([(VALUE_BYTES_MAX_RELAXED, &b"x"[..])], &mut buffer);
+        for effect in [
+            Effect::Patch { key: b"k", patches },
+            Effect::Patch { key: b"k", patches: Patches(&[3, 2, b'x']) },
+            Effect::Copy { key: b"a", from: b"b", is_move: false },
+            Effect::Copy { key: b"a", from: b"a", is_move: true },
+        ] {
+            let mut bytes = Vec::new();
+            effect.encode(&mut bytes);
+            assert!(Effect::decode(&mut &bytes[..]).is_err(), "{effect:?}");
+        }
+    }
 
     #[test]
     fn what_is_written_is_read() {
@@ -303,6 +417,9 @@ mod tests {
             Effect::Set { key: b"", value: b"v", deadline: Some(Time(9)) },
             Effect::Put { kind: Kind::Set, key: b"k", run: &[1, 1, b'm'], deadline: Some(Time(8)) },
             Effect::Change { kind: Kind::Set, key: b"k", edits: &[1, 1, b'n'] },
+            Effect::Patch { key: b"k", patches: Patches(&[3, 1, b'x', 9, 0]) },
+            Effect::Copy { key: b"{a}1", from: b"{a}2", is_move: true },
+            Effect::Copy { key: b"{a}1", from: b"{a}2", is_move: false },
             Effect::Delete { key: &long },
             Effect::Deadline { key: b"k", deadline: Some(Time(u64::MAX)) },
             Effect::Deadline { key: b"k", deadline: None },

@@ -153,6 +153,7 @@ impl Engine {
         let value_bytes = match effect {
             Effect::Set { value, .. } | Effect::Put { run: value, .. } => value.len(),
             Effect::Change { edits, .. } => edits.len(),
+            Effect::Patch { patches, .. } => patches.end(),
             _ => 0,
         };
         let bytes = (key.bytes.len() + value_bytes) as u64;
@@ -199,6 +200,8 @@ pub(super) fn apply_one(
             Effect::Set { .. }
             | Effect::Put { .. }
             | Effect::Change { .. }
+            | Effect::Patch { .. }
+            | Effect::Copy { .. }
             | Effect::Delete { .. }
             | Effect::Deadline { .. } => {}
         }
@@ -211,6 +214,8 @@ pub(super) fn apply_one(
         }
         Effect::Put { kind, run, deadline, .. } => store.put_run(key, kind, run, deadline, now),
         Effect::Change { kind, edits, .. } => store.repeat_change(key, kind, edits, now),
+        Effect::Patch { patches, .. } => store.patch(key, patches, now),
+        Effect::Copy { from, is_move, .. } => store.repeat_copy(key, from, is_move, now),
         Effect::Delete { .. } => {
             store.remove(key, now);
             Ok(())

@@ -17,7 +17,9 @@ pub(super) use number::parse_integer;
 pub(super) use object::type_name;
 pub(super) use ttl::wanted;
 
+use super::store::Origin;
 use super::{Full, Item, ItemValue, Key, Store, types};
+use crate::command::effect::Patches;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{KeyOp, Time, Value};
 
@@ -128,18 +130,23 @@ impl Target<'_> {
         }
     }
 
-    /// Stores a value that was kept, of any type.
+    /// Stores the value of another key, of any type.
     pub(super) fn put_held(
         &mut self,
         held: &Held,
+        origin: Origin<'_>,
         deadline: Option<Time>,
         edited: bool,
     ) -> Result<(), Full> {
         match held {
             Held::Small(_) | Held::Shared(_) => self.put_as(held.value(), deadline, edited),
-            Held::Elements(all) => {
-                self.store.put_collection(self.key, all.clone(), deadline, self.now)
-            }
+            Held::Elements(all) => self.store.put_collection_from(
+                Some(origin),
+                self.key,
+                all.clone(),
+                deadline,
+                self.now,
+            ),
         }
     }
 
@@ -147,12 +154,31 @@ impl Target<'_> {
     pub(super) fn move_in(
         &mut self,
         value: &Held,
+        origin: Origin<'_>,
         deadline: Option<Time>,
         edited: bool,
     ) -> Result<(), Full> {
         let Target { key, now, access, .. } = *self;
-        self.store
-            .moving_in(|store| Target { store, key, now, access }.put_held(value, deadline, edited))
+        self.store.moving_in(|store| {
+            Target { store, key, now, access }.put_held(value, origin, deadline, edited)
+        })
+    }
+
+    /// Writes bytes at offsets of the key's string, whose type was checked, or of a new one.
+    pub(super) fn patch<'b>(
+        &mut self,
+        patches: impl IntoIterator<Item = (usize, &'b [u8])>,
+    ) -> Result<(), Full> {
+        let mut buffer = Vec::new();
+        let patches = Patches::new(patches, &mut buffer);
+        let Target { key, now, .. } = *self;
+        match (self.peek(), self.access) {
+            (None, _) => self.store.set_patched(key, Vec::new(), patches, None, now),
+            (Some(_), Access::Counted) => self.store.patch(key, patches, now),
+            (Some(_), Access::Untouched) => {
+                self.store.untouched(|store| store.patch(key, patches, now))
+            }
+        }
     }
 
     /// Whether the value results from changing a part of another one.

@@ -3,7 +3,10 @@
 //! allocator, with its size classes and retained pages, needed up to 1.43 times as much. Does not
 //! interpret the values.
 
+mod editable;
 mod free;
+
+pub(super) use editable::Editable;
 
 use bytes::Bytes;
 use free::FreeExtents;
@@ -59,6 +62,8 @@ unsafe impl Send for Mapping {}
 pub struct BigBuffer {
     start: NonNull<u8>,
     len: usize,
+    /// The length that was allocated. What lies behind `len` is untouched, and takes no memory.
+    capacity: usize,
     /// Claimed bytes in whole pages.
     claimed: u64,
     extents: Arc<Extents>,
@@ -66,8 +71,11 @@ pub struct BigBuffer {
 
 // SAFETY: plain memory owned by the buffer alone; nothing in it is tied to a thread.
 unsafe impl Send for BigBuffer {}
+// SAFETY: a shared reference only reads that memory.
+unsafe impl Sync for BigBuffer {}
 
 /// A buffer that has become a value. It is filled, and counts until its last reference is dropped.
+#[derive(Debug)]
 struct Frozen(BigBuffer);
 
 impl Extents {
@@ -89,7 +97,7 @@ impl Extents {
     /// Allocates a buffer of `len` bytes; `None` if the system has no address space left.
     pub(super) fn buffer(self: &Arc<Extents>, len: usize) -> Option<BigBuffer> {
         let start = self.take(self.resident(len)?)?;
-        Some(BigBuffer { start, len, claimed: 0, extents: self.clone() })
+        Some(BigBuffer { start, len, capacity: len, claimed: 0, extents: self.clone() })
     }
 
     /// Allocates a value with these bytes; `None` if the system has no address space left.
@@ -226,11 +234,15 @@ impl Drop for Extents {
 
 impl BigBuffer {
     /// Converts the buffer into a shared value.
-    pub fn freeze(mut self) -> Bytes {
+    pub fn freeze(self) -> Bytes {
+        Bytes::from_owner(self.frozen())
+    }
+
+    fn frozen(mut self) -> Frozen {
         let bytes = self.extents.value_bytes_of(self.len);
         self.extents.value_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.set_claimed(0);
-        Bytes::from_owner(Frozen(self))
+        Frozen(self)
     }
 
     /// Number of bytes that may be filled, because they already count.
@@ -289,7 +301,7 @@ impl fmt::Debug for BigBuffer {
 impl Drop for BigBuffer {
     fn drop(&mut self) {
         self.set_claimed(0);
-        if let Some(bytes) = self.extents.resident(self.len) {
+        if let Some(bytes) = self.extents.resident(self.capacity) {
             self.extents.give(self.start, bytes);
         }
     }

@@ -2,8 +2,10 @@
 //! collected. Knows neither their later use nor the items.
 
 mod followed;
+mod large;
 mod together;
 
+use super::export::Export;
 use super::log::{LogPiece, LogShared};
 use super::store::prefetch_to_write;
 use super::walks::Walk;
@@ -64,19 +66,15 @@ struct GroupLog {
     is_incomplete: bool,
 }
 
-/// A change that takes several records.
-pub(super) struct Parts {
-    /// Whether no command on several shards sets records aside anyway.
-    is_alone: bool,
-}
-
 /// A record that waits for the others of its command.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Deferred {
     header: Header,
     payload: Vec<u8>,
     /// Values that are stored separately, in order.
     values: Vec<together::Apart>,
+    /// A collection that becomes the whole payload when the log collects the record.
+    export: Option<Box<Export>>,
 }
 
 /// How changes are handled.
@@ -99,6 +97,8 @@ pub(super) enum Scope<'a> {
     Shared(u32, &'a Bytes),
     /// The whole group.
     Group,
+    /// Only the log, because walks have received the change in another form.
+    Log,
 }
 
 impl Journal {
@@ -221,7 +221,7 @@ impl Journal {
                 let at = effect.encode_around(&mut self.piece.bytes);
                 self.splice(at, value.clone());
             }
-            Scope::Item(_) | Scope::Group => effect.encode(&mut self.piece.bytes),
+            Scope::Item(_) | Scope::Group | Scope::Log => effect.encode(&mut self.piece.bytes),
         }
     }
 
@@ -377,26 +377,8 @@ fn group_of(local: usize, shard: usize, shard_bits: u32) -> Group {
     }
 }
 
-/// Commands that lock several shards, and changes that take several records.
+/// Commands that lock several shards.
 impl Journal {
-    /// Begins a change that takes several records: they share a frame, so that they count together.
-    /// Returns what [`Journal::end_parts`] needs.
-    pub(super) fn begin_parts(&mut self) -> Parts {
-        let is_alone = self.deferred.is_none() && self.mode == Mode::Record;
-        if is_alone {
-            self.defer();
-        }
-        Parts { is_alone }
-    }
-
-    /// Ends a change that took several records.
-    pub(super) fn end_parts(&mut self, parts: Parts) {
-        if parts.is_alone {
-            let records = self.take_deferred();
-            self.join(records, false);
-        }
-    }
-
     /// Keeps records until [`Journal::take_deferred`] is called, unless groups are recorded
     /// separately.
     pub(super) fn defer(&mut self) {
@@ -425,8 +407,7 @@ impl Journal {
             return;
         }
         let Some(deferred) = &mut self.deferred else { return };
-        let payload = Vec::with_capacity(effect.encoded_bytes());
-        let mut record = Deferred { header, payload, values: Vec::new() };
+        let mut record = Deferred::new(header, effect.encoded_bytes());
         record.add(effect, scope);
         deferred.push(record);
     }
@@ -438,11 +419,11 @@ impl Journal {
         }
         // What this shard recorded before comes first, even if none of these records is its own.
         self.close();
-        for record in records {
+        for record in &records {
             let Header { group, seq, .. } = record.header;
-            self.write_record(record);
             self.piece.marks.push(Mark { group, first: seq, last: seq });
         }
+        self.write_records(records);
         self.close();
         // Do this after the records exist, so that they are found when someone looks.
         if spans_shards {

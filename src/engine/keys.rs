@@ -8,7 +8,8 @@ use mset::MsetMode;
 
 use super::execute::{Access, Held, Target, write_done};
 use super::long::{self, Rest};
-use super::{Duty, Engine, Full, Item, ItemValue, Key, ShardGuard, Unserved, Waits, log, types};
+use super::store::Origin;
+use super::{Duty, Engine, Full, ItemValue, Key, ShardGuard, Unserved, Waits, log, types};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::SeveralOp;
 use crate::command::{KeysOp, Time};
@@ -262,8 +263,17 @@ impl<'e, 'k> Locked<'e, 'k> {
     /// Whether the first key has a large value, and the second key is in another shard.
     pub(super) fn will_move_bound(&mut self) -> bool {
         let [from, to] = [0, 1].map(|i| self.engine.shard_of(&self.keys[i]));
-        let is_big = |item: Item<'_>| matches!(item.value, ItemValue::Shared(_));
-        from != to && self.at(0).peek().is_some_and(is_big)
+        from != to && self.outside_bytes().is_some()
+    }
+
+    /// Memory of the first key's value, if it is a large string or a large collection.
+    fn outside_bytes(&mut self) -> Option<u64> {
+        let engine = self.engine;
+        match self.at(0).peek()?.value {
+            ItemValue::Inline(_) => None,
+            ItemValue::Shared(value) => Some(engine.value_bytes_of(value.len())),
+            ItemValue::Elements(view) => Some(view.as_large()?.bytes() as u64),
+        }
     }
 
     /// Number of keys for which `test` is true, evaluated in order.
@@ -291,18 +301,20 @@ fn rename<W: ReplyWriter>(locked: &mut Locked<'_, '_>, if_absent: bool, out: &mu
         return out.integer(0);
     }
     if !same {
-        let done = match &value {
+        let origin = Origin { key: locked.keys[0], is_move: true };
+        let done = match locked.outside_bytes() {
             // Store it like any other value if there is space.
-            Held::Small(_) | Held::Elements(_) => locked.at(1).put_held(&value, deadline, edited),
-            Held::Shared(value) => {
-                locked.move_bound(locked.engine.value_bytes_of(value.len()));
+            None => locked.at(1).put_held(&value, origin, deadline, edited),
+            Some(bytes) => {
+                locked.move_bound(bytes);
                 Err(Full)
             }
         };
-        if done.is_err() && locked.at(1).move_in(&value, deadline, edited).is_err() {
+        if done.is_err() && locked.at(1).move_in(&value, origin, deadline, edited).is_err() {
             return out.error(errors::OUT_OF_MEMORY);
         }
-        locked.at(0).remove();
+        let Target { store, key, now, .. } = locked.at(0);
+        store.remove_moved(key, now);
     }
     if if_absent { out.integer(1) } else { out.simple("OK") }
 }
@@ -325,7 +337,8 @@ fn copy<W: ReplyWriter>(locked: &mut Locked<'_, '_>, replace: bool, out: &mut W)
         return out.error(errors::OUT_OF_MEMORY);
     }
     let edited = locked.at(0).is_edited();
-    match locked.at(1).put_held(&item.0, item.1, edited) {
+    let origin = Origin { key: locked.keys[0], is_move: false };
+    match locked.at(1).put_held(&item.0, origin, item.1, edited) {
         Ok(()) => out.integer(1),
         Err(Full) => out.error(errors::OUT_OF_MEMORY),
     }

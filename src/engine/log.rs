@@ -2,9 +2,10 @@
 //! form a consistent cut. Knows no file; whoever collects a piece seals its frames.
 
 use super::Engine;
-use super::journal::{Journal, Mode};
+use super::journal::{Deferred, Journal, Mode};
+use crate::limits::{LOG_PIECE_KEPT_BYTES_MAX, LOG_POSTPONED_BYTES};
 use bytes::Bytes;
-use cluster::record::frame::{HEAD_BYTES, seal};
+use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
 use cluster::record::select::{FrameParts, between};
 use cluster::record::{Epoch, GroupTime, Salt, Seq};
 use cluster::replication::{Mark, Piece};
@@ -21,6 +22,7 @@ pub struct LogPiece {
     /// Large values with their positions in `bytes`, in order.
     pub(super) splices: Vec<(usize, Bytes)>,
     frames: Vec<FrameSpan>,
+    postponed: Vec<PostponedFrame>,
     /// The records of each group in the piece.
     pub(super) marks: Vec<Mark>,
     /// Groups whose logs restart in the piece, repeated for each restart.
@@ -32,6 +34,16 @@ struct FrameSpan {
     bytes: Range<usize>,
     splices: Range<usize>,
     total_bytes: usize,
+}
+
+/// A frame with a large collection, which [`Engine::take_log`] writes after it has released the
+/// lock.
+#[derive(Clone, Debug)]
+struct PostponedFrame {
+    /// Number of written frames before it.
+    place: usize,
+    records: Vec<Deferred>,
+    counted_bytes: u64,
 }
 
 /// State of the log shared by all shards of an engine.
@@ -47,6 +59,8 @@ pub(super) struct LogShared {
     restarts: Box<[AtomicU32]>,
     /// For each group, whether its log has ever restarted.
     has_restarted: Box<[AtomicBool]>,
+    /// See [`Engine::log_whole_values`].
+    whole_values: AtomicBool,
     /// Called when there are records to collect after there were none.
     nudge: OnceLock<Nudge>,
 }
@@ -69,6 +83,7 @@ impl LogShared {
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             restarts: Group::all().map(|_| AtomicU32::new(0)).collect(),
             has_restarted: Group::all().map(|_| AtomicBool::new(false)).collect(),
+            whole_values: AtomicBool::new(false),
             nudge: OnceLock::new(),
         }
     }
@@ -93,6 +108,19 @@ impl LogShared {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Counts a postponed frame, and returns the size with which it counts. All clients wait while
+    /// the log is full, so a frame counts in full only if the log is already behind.
+    pub(super) fn add_postponed(&self, bytes: u64) -> u64 {
+        let is_behind = self.bytes.load(Ordering::Relaxed) >= LOG_POSTPONED_BYTES;
+        let counted = if is_behind { bytes } else { bytes.min(LOG_POSTPONED_BYTES) };
+        self.add(1, counted);
+        counted
+    }
+
+    pub(super) fn needs_whole_values(&self) -> bool {
+        self.whole_values.load(Ordering::Acquire)
+    }
+
     pub(super) fn joined(&self) {
         self.joints.fetch_add(1, Ordering::AcqRel);
     }
@@ -105,12 +133,45 @@ impl LogPiece {
         self.frames.push(FrameSpan { bytes: start..self.bytes.len(), splices, total_bytes });
     }
 
+    /// Adds a frame that is written later.
+    pub(super) fn postpone(&mut self, records: Vec<Deferred>, counted_bytes: u64) {
+        self.postponed.push(PostponedFrame { place: self.frames.len(), records, counted_bytes });
+    }
+
+    /// The size with which each frame was counted.
+    fn counted_bytes(&self) -> impl Iterator<Item = u64> {
+        let written = self.frames.iter().map(|frame| frame.total_bytes as u64);
+        written.chain(self.postponed.iter().map(|frame| frame.counted_bytes))
+    }
+
+    /// Writes the postponed frames, and gives them their places among the others.
+    fn write_postponed(&mut self) {
+        while let Some(PostponedFrame { mut place, records, .. }) = self.postponed.pop() {
+            let mut records = records.into_iter().map(Deferred::into_record).peekable();
+            while records.peek().is_some() {
+                let (mut open, first) = (OpenFrame::begin(&mut self.bytes), self.splices.len());
+                while let Some((_, payload)) = records.next_if(|(header, payload)| {
+                    open.push(&mut self.bytes, header, payload.len()).is_ok()
+                }) {
+                    open.skip(payload.len());
+                    self.splices.push((self.bytes.len(), payload));
+                }
+                let total_bytes =
+                    open.close(&mut self.bytes).expect("a record fits an empty frame");
+                let (bytes, splices) = (open.start()..self.bytes.len(), first..self.splices.len());
+                self.frames.insert(place, FrameSpan { bytes, splices, total_bytes });
+                place += 1;
+            }
+        }
+    }
+
     /// Removes all content, but keeps the usual amount of memory.
     pub fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(crate::limits::LOG_PIECE_KEPT_BYTES_MAX);
+        self.bytes.shrink_to(LOG_PIECE_KEPT_BYTES_MAX);
         self.splices.clear();
         self.frames.clear();
+        self.postponed.clear();
         self.marks.clear();
         self.restarts.clear();
     }
@@ -310,6 +371,12 @@ impl Engine {
         self.each_journal(Journal::keep_groups_apart);
     }
 
+    /// Sets whether records carry whole values instead of the effects Patch and Copy, which nodes
+    /// of older versions do not know.
+    pub fn log_whole_values(&self, is_needed: bool) {
+        self.log.whole_values.store(is_needed, Ordering::Release);
+    }
+
     /// Whether there are records to collect.
     pub fn log_waits(&self) -> bool {
         self.log.dirty.iter().any(|dirty| dirty.load(Ordering::Acquire))
@@ -334,11 +401,11 @@ impl Engine {
                 self.take_piece(shard, guard, spare, pieces);
             }
         }
-        let frames = pieces[from..].iter().flat_map(|piece| &piece.frames);
-        let sizes = frames.map(|frame| frame.total_bytes as u64);
+        let sizes = pieces[from..].iter().flat_map(LogPiece::counted_bytes);
         let (count, bytes) = sizes.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes));
         self.log.frames.fetch_sub(count, Ordering::Relaxed);
         self.log.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        pieces[from..].iter_mut().for_each(LogPiece::write_postponed);
     }
 
     fn take_piece(
@@ -405,7 +472,9 @@ pub(super) fn begin_together<'g, 'e: 'g>(
 pub(super) fn end_together<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
 ) {
-    let mut guards: Vec<_> = guards.collect();
+    let has_log =
+        |guard: &'g mut super::ShardGuard<'e>| guard.store().journal().is_some().then_some(guard);
+    let mut guards: Vec<_> = guards.filter_map(has_log).collect();
     let apart = |guard: &mut &mut super::ShardGuard<'e>| {
         guard.store().journal().is_some_and(|journal| journal.keeps_groups_apart())
     };

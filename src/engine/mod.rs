@@ -4,6 +4,7 @@
 mod apply;
 mod budget;
 mod execute;
+mod export;
 mod extents;
 mod glob;
 mod journal;

@@ -158,7 +158,7 @@ impl Engine {
         if header.seq != seq.next() || header.epoch < epoch {
             return Ok(Followed::Gap(epoch, seq));
         }
-        let done = Engine::replay(guard.store(), group, effects, now);
+        let done = Engine::replay(guard.store(), group, &effects, now);
         guard.store().set_clock(group, replay_now(header.time));
         if let Some(journal) = guard.store().journal() {
             journal.append(header, payload);
@@ -201,8 +201,11 @@ impl Engine {
     pub fn copy_at(&self, group: Group, payload: &Bytes, now: Time) -> Result<(), FollowError> {
         let effects = self.read(group, payload)?;
         self.widen_for(group, &effects, now);
-        let mut guard = self.lock(self.shard_of_group(group));
-        Engine::replay(guard.store(), group, effects, now)
+        // A part of a large collection is enough work for one lock.
+        let is_part = |ready: &Ready<'_>| matches!(ready.effect, Effect::Change { .. });
+        effects.split_inclusive(is_part).try_for_each(|effects| {
+            Engine::replay(self.lock(self.shard_of_group(group)).store(), group, effects, now)
+        })
     }
 
     /// The copy is whole: the group as it was at this record of its log.
@@ -250,6 +253,8 @@ impl Engine {
                 },
             }
         });
+        let lend = |(key, large, deadline)| (key, store.lend_large(large), deadline);
+        let collections: Vec<_> = collections.into_iter().map(lend).collect();
         drop(guard);
         // Hashing takes long and needs no lock.
         for (key, value, deadline) in large {
@@ -285,6 +290,8 @@ impl Engine {
                 Effect::Set { .. }
                 | Effect::Put { .. }
                 | Effect::Change { .. }
+                | Effect::Patch { .. }
+                | Effect::Copy { .. }
                 | Effect::Delete { .. }
                 | Effect::Deadline { .. }
                 | Effect::ExpireUpTo { .. }
@@ -329,7 +336,7 @@ impl Engine {
     fn replay(
         store: &mut Store,
         group: Group,
-        effects: Vec<Ready<'_>>,
+        effects: &[Ready<'_>],
         now: Time,
     ) -> Result<(), FollowError> {
         if let Some(journal) = store.journal() {
@@ -337,10 +344,10 @@ impl Engine {
         }
         let mut done = Ok(());
         for Ready { effect, key, large } in effects {
-            if let Err(Full) = apply_one(store, group, &effect, key.as_ref(), large.as_ref(), now) {
+            if let Err(Full) = apply_one(store, group, effect, key.as_ref(), large.as_ref(), now) {
                 done = Err(FollowError::Memory);
             }
-            if let Effect::ExpireUpTo { up_to } = effect
+            if let Effect::ExpireUpTo { up_to } = *effect
                 && store.is_whole(group)
             {
                 store.set_clock(group, up_to);

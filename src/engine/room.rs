@@ -229,7 +229,9 @@ impl Engine {
         let mut giants = vec![0; count];
         for (shard, giants) in giants.iter_mut().enumerate() {
             let mut shard = self.lock(shard);
-            uses.push(shard.store().uses());
+            uses.push(
+                shard.store().uses().growing_if(shard.store().has_giant_collection(giant_from)),
+            );
             *giants = shard.store().giant_bytes(giant_from);
         }
         let reservations = self.aside.reservations.lock().clone();
@@ -328,7 +330,7 @@ impl Engine {
         self.dividing.lock()
     }
 
-    /// The same for a caller that has locked shards, which must not wait for whoever divides.
+    /// Like [`Engine::dividing`], for a caller that has locked shards and so must not wait.
     pub(super) fn try_dividing(&self) -> Option<MutexGuard<'_, ()>> {
         self.dividing.try_lock()
     }

@@ -122,7 +122,7 @@ impl Engine {
             Reach::All => None,
         };
         let mut guards = self.lock_all_of(groups.as_ref());
-        for group in groups.iter().flat_map(GroupSet::iter) {
+        for group in groups.iter().filter(|_| when.duty != Duty::Any).flat_map(GroupSet::iter) {
             let guard = guards[self.shard_of_group(group)].as_ref();
             guard.map_or(Ok(()), |shard| when.duty.check(shard, group))?;
         }
@@ -161,8 +161,7 @@ impl Engine {
         when: When,
         act: impl FnOnce(&mut Transaction<'_>) -> T,
     ) -> Result<Option<T>, Unserved> {
-        let watched = watches.iter().flat_map(Watch::groups);
-        let groups = needs.groups.iter().chain(watched).collect();
+        let groups = needs.groups.union(&watches.iter().flat_map(Watch::groups).collect());
         let reach = match needs.is_on_all || needs.uses_others {
             true => Reach::All,
             false => Reach::Groups(&groups),

@@ -3,18 +3,17 @@
 //! them. The output, applied in order, is the group at the end of the walk: an exact state without
 //! copying anything.
 
+use super::export::{Export, export_small};
 use super::journal::Scope;
-use super::{Engine, HashSeed, Item, ItemValue, Key};
+use super::{Engine, Item, ItemValue, Key};
 use crate::command::Time;
 use crate::command::effect::Effect;
-use crate::limits::{
-    LARGE_EXPORT_BYTES, WALK_FORWARD_BYTES_MAX, WALK_HELD_PART, WALK_ITEMS_PER_LOCK,
-};
+use crate::limits::{WALK_ADDED_MAX, WALK_FORWARD_BYTES_MAX, WALK_HELD_PART, WALK_ITEMS_PER_LOCK};
 use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
 use std::collections::VecDeque;
-use values::{Edits, Kind, Large, Packed};
+use values::Large;
 
 /// Position of a walk, and changes before it since its last step.
 #[derive(Debug)]
@@ -24,12 +23,12 @@ pub(super) struct Walk {
     next: u32,
     behind: WalkChunk,
     overrun: bool,
-    /// Large collections that are being copied, as they were when the walk came to them.
+    /// Large collections behind the cursor, which are copied one after the other.
     inner: VecDeque<Inner>,
-    /// Later changes of these, which wait until all are complete.
-    held: WalkChunk,
-    /// Whether all changes wait with them, because one was of the whole group.
-    holds_all: bool,
+    /// How many of them appeared after the cursor had passed their keys.
+    added: usize,
+    /// Size of the changes that wait, behind the cursor or for a collection.
+    waiting_bytes: usize,
     /// Whether all items were visited.
     is_through: bool,
 }
@@ -38,10 +37,18 @@ pub(super) struct Walk {
 #[derive(Debug)]
 struct Inner {
     position: u32,
-    kind: Kind,
-    key: Vec<u8>,
-    large: Large,
-    cursor: u64,
+    /// `None` if its key was deleted or replaced, so that the rest is not needed.
+    export: Option<Export>,
+    /// Later changes of its key, which wait until it is complete.
+    held: WalkChunk,
+    /// Whether changes of all keys wait here, because one was of the whole group.
+    holds_all: bool,
+}
+
+impl Inner {
+    fn new(position: u32, export: Export) -> Inner {
+        Inner { position, export: Some(export), held: WalkChunk::default(), holds_all: false }
+    }
 }
 
 /// One of the walks of a group.
@@ -136,24 +143,23 @@ impl Walk {
             behind: WalkChunk::default(),
             overrun: false,
             inner: VecDeque::new(),
-            held: WalkChunk::default(),
-            holds_all: false,
+            added: 0,
+            waiting_bytes: 0,
             is_through: false,
         }
     }
 
-    /// Copies a part of a large collection to `out`, and returns whether there was one.
-    fn copy_inner(&mut self, out: &mut WalkChunk) -> bool {
+    /// Appends the changes behind the cursor and the next part of a large collection to `out`.
+    /// Returns whether there was such a collection.
+    fn catch_up(&mut self, out: &mut WalkChunk) -> bool {
+        self.waiting_bytes -= self.behind.len();
+        out.append(&mut self.behind);
         let Some(inner) = self.inner.front_mut() else { return false };
-        let Inner { kind, key, large, cursor, .. } = inner;
-        let mut edits = Edits::new();
-        let next = large.export(*cursor, LARGE_EXPORT_BYTES, &mut edits);
-        if !edits.is_empty() {
-            out.push(&Effect::Change { kind: *kind, key, edits: edits.bytes() }, None);
-        }
-        match next {
-            Some(next) => *cursor = next,
-            None => drop(self.inner.pop_front()),
+        let step = |export: &mut Export| export.step(|effect| out.push(effect, None));
+        if !inner.export.as_mut().is_some_and(step) {
+            self.waiting_bytes -= inner.held.len();
+            out.append(&mut inner.held);
+            self.inner.pop_front();
         }
         true
     }
@@ -164,49 +170,73 @@ impl Walk {
             Scope::Item(position) => (Some(position), None),
             Scope::Shared(position, value) => (Some(position), Some(value)),
             Scope::Group => (None, None),
+            Scope::Log => return,
         };
-        let is_ahead = position.is_some_and(|p| p >= self.next && !self.is_through);
-        if is_ahead || self.overrun {
+        if self.overrun || position.is_some_and(|position| self.is_ahead(position)) {
             return;
         }
-        let is_copied = |inner: &Inner| position.is_none_or(|position| position == inner.position);
-        let waits = self.holds_all || self.inner.iter().any(is_copied);
-        self.holds_all |= waits && position.is_none();
-        let part =
-            self.inner.iter().map(|inner| inner.large.bytes()).sum::<usize>() / WALK_HELD_PART;
-        let waiting = self.behind.len() + self.held.len() + effect.encoded_bytes();
-        if waiting > part.max(WALK_FORWARD_BYTES_MAX) {
-            self.overrun = true;
-            (self.behind, self.held) = Default::default();
+        if let Effect::Delete { key } = effect {
+            self.cancel(key);
+        }
+        self.waiting_bytes += effect.encoded_bytes();
+        let copied = self.inner.iter().filter_map(|inner| inner.export.as_ref());
+        if self.waiting_bytes > WALK_FORWARD_BYTES_MAX
+            && self.waiting_bytes > copied.map(Export::bytes).sum::<usize>() / WALK_HELD_PART
+        {
+            return self.abandon();
+        }
+        // The change comes after the last collection that it depends on.
+        let depends =
+            |inner: &&mut Inner| inner.holds_all || position.is_none_or(|p| p == inner.position);
+        match self.inner.iter_mut().rfind(depends) {
+            Some(inner) => {
+                inner.holds_all |= position.is_none();
+                inner.held.push(effect, shared);
+            }
+            None => self.behind.push(effect, shared),
+        }
+    }
+
+    /// Receives a large collection that the key at `position` has now.
+    pub(super) fn forward_large(&mut self, position: u32, export: &Export) {
+        if self.overrun || self.is_ahead(position) {
             return;
         }
-        if waits { &mut self.held } else { &mut self.behind }.push(effect, shared);
+        self.added += 1;
+        if self.added > WALK_ADDED_MAX {
+            return self.abandon();
+        }
+        self.cancel(&export.key);
+        self.inner.push_back(Inner::new(position, export.clone()));
+    }
+
+    /// Whether the walk has yet to visit this position.
+    fn is_ahead(&self, position: u32) -> bool {
+        position >= self.next && !self.is_through
+    }
+
+    /// Stops copying the collection that a key no longer has.
+    fn cancel(&mut self, key: &[u8]) {
+        for inner in &mut self.inner {
+            inner.export.take_if(|export| *export.key == *key);
+        }
+    }
+
+    fn abandon(&mut self) {
+        *self = Walk { overrun: true, ..Walk::new(self.id) };
     }
 }
 
-/// Writes an item, or the beginning of a large collection, whose rest is returned.
-fn visit(key: &[u8], item: &Item<'_>, seed: &HashSeed, out: &mut WalkChunk) -> Option<Inner> {
+/// Writes an item, unless it is a large collection, which is returned.
+fn visit(key: &[u8], item: &Item<'_>, out: &mut WalkChunk) -> Option<Large> {
     let deadline = item.deadline;
     match item.value {
         ItemValue::Inline(value) => out.push(&Effect::Set { key, value, deadline }, None),
         ItemValue::Shared(value) => out.push(&Effect::Set { key, value, deadline }, Some(value)),
-        ItemValue::Elements(view) => {
-            let (kind, mut run) = (view.kind(), Vec::new());
-            let large = view.as_large().cloned();
-            match large {
-                Some(_) => Packed::new(kind).write(&mut run),
-                None => view.write_run(&mut run),
-            }
-            out.push(&Effect::Put { kind, key, run: &run, deadline }, None);
-            let position = Key::position_of(key, seed);
-            return large.map(|large| Inner {
-                position,
-                kind,
-                key: key.to_vec(),
-                large,
-                cursor: 0,
-            });
-        }
+        ItemValue::Elements(view) => match view.as_large() {
+            Some(large) => return Some(large.clone()),
+            None => export_small(view, key, deadline, |effect| out.push(effect, None)),
+        },
     }
     None
 }
@@ -245,20 +275,24 @@ impl Engine {
         if walk.overrun || !is_whole {
             return WalkStep::Overrun;
         }
-        out.append(&mut walk.behind);
-        if walk.copy_inner(out) {
+        if walk.catch_up(out) {
             return WalkStep::More;
         }
-        out.append(&mut walk.held);
-        walk.holds_all = false;
         let (from, is_through) = (walk.next, walk.is_through);
-        let mut inner = VecDeque::new();
+        let mut larges = Vec::new();
         let next = match is_through {
             true => None,
             false => store.walk(group, from, WALK_ITEMS_PER_LOCK, now, |key, item| {
-                inner.extend(visit(key, &item, &self.seed, out));
+                larges.extend(
+                    visit(key, &item, out).map(|large| (key.to_vec(), large, item.deadline)),
+                );
             }),
         };
+        let inner = larges.into_iter().map(|(key, large, deadline)| {
+            let export = Export::new(&key, store.lend_large(large), deadline);
+            Inner::new(Key::position_of(&key, &self.seed), export)
+        });
+        let inner: VecDeque<Inner> = inner.collect();
         let Some(journal) = store.journal() else { return WalkStep::Overrun };
         match (next, journal.walk(id)) {
             (Some(next), Some(walk)) => {

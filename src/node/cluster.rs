@@ -41,7 +41,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// Versions of the protocol between nodes that this program supports.
-pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: 3 };
+pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: 4 };
+/// The first protocol in which replicas know the effects Patch and Copy.
+const PATCHES_PROTOCOL: u16 = 4;
 /// Purpose of the secret from which the hash seed is derived.
 const HASH_SEED: &str = "crabcache hash seed";
 
@@ -486,6 +488,7 @@ impl Glue {
 
     /// Publishes the state to the workers.
     fn publish(&self, published: &Arc<Published>) {
+        self.shared.engine.log_whole_values(published.state.protocol < PATCHES_PROTOCOL);
         let served = Group::all().all(|group| published.topology.owner(group).is_some());
         self.served.set(published.me.is_some() && served);
         let entrances: Arc<[Entrance]> = self.shared.entrances.clone();

@@ -16,7 +16,7 @@ pub const FOLDER: &str = "wal";
 /// Offset of the first frame.
 pub const HEADER_BYTES: usize = WAL_BLOCK_BYTES;
 /// Format version that is written, and the only one that is read.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 /// The oldest version that this program reads. Version 2 may contain collections.
 pub const VERSION_MIN: u32 = 1;
 

@@ -36,6 +36,20 @@ fn fill(client: &mut Client) -> Vec<(Vec<String>, String)> {
         known(&["HLEN", &hash], format!(":{len}\r\n"));
         known(&["HGET", &hash, &last], bulk);
     }
+    // Replicas receive neither the collection again nor the whole bitmap.
+    let value = "v".repeat(10_000);
+    let push = [&["RPUSH", "{r}old"][..], &[value.as_str(); 20]].concat();
+    within("a renamed list", || {
+        answered(client, &["DEL", "{r}old"]);
+        answered(client, &push).starts_with(":20")
+            && answered(client, &["RENAME", "{r}old", "{r}new"]).starts_with("+OK")
+    });
+    known(&["LLEN", "{r}new"], ":20\r\n".into());
+    known(&["EXISTS", "{r}old"], ":0\r\n".into());
+    for bit in ["1000000", "7", "3000000"] {
+        answered(client, &["SETBIT", "bits", bit, "1"]);
+    }
+    known(&["BITCOUNT", "bits"], ":3\r\n".into());
     checks
 }
 

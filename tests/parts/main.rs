@@ -11,6 +11,7 @@ mod control_quic;
 mod control_slow;
 mod control_world;
 mod engine_clocks;
+mod engine_large;
 mod engine_log;
 mod engine_model;
 mod engine_moves;

@@ -8,10 +8,10 @@ use cluster::record::Header;
 use cluster::record::frame::BODY_BYTES_MAX;
 
 /// A record with more bytes gets no further effect. A frame contains something beside the record.
-const RECORD_BYTES_MAX: usize = BODY_BYTES_MAX - 1024;
+pub(super) const RECORD_BYTES_MAX: usize = BODY_BYTES_MAX - 1024;
 
 /// A large value of a record.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::engine) struct Apart {
     /// Where its effect begins in the payload, …
     from: usize,
@@ -23,6 +23,26 @@ pub(in crate::engine) struct Apart {
 }
 
 impl Deferred {
+    /// A record without effects, with space for `bytes` of them.
+    pub(super) fn new(header: Header, bytes: usize) -> Deferred {
+        Deferred { header, payload: Vec::with_capacity(bytes), values: Vec::new(), export: None }
+    }
+
+    /// Its header and whole payload. This may take long, so no shard should be locked.
+    pub(in crate::engine) fn into_record(self) -> (Header, Bytes) {
+        let (mut whole, mut from) = (Vec::with_capacity(self.bytes()), 0);
+        if let Some(mut export) = self.export {
+            while export.step(|effect| effect.encode(&mut whole)) {}
+        }
+        for apart in self.values {
+            whole.extend_from_slice(&self.payload[from..apart.at]);
+            whole.extend_from_slice(&apart.value);
+            from = apart.at;
+        }
+        whole.extend_from_slice(&self.payload[from..]);
+        (self.header, whole.into())
+    }
+
     /// Adds an effect behind the others.
     pub(super) fn add(&mut self, effect: &Effect<'_>, scope: Scope<'_>) {
         let from = self.payload.len();
@@ -32,18 +52,24 @@ impl Deferred {
                 let to = self.payload.len();
                 self.values.push(Apart { from, at, to, value: value.clone() });
             }
-            Scope::Item(_) | Scope::Group => effect.encode(&mut self.payload),
+            Scope::Item(_) | Scope::Group | Scope::Log => effect.encode(&mut self.payload),
         }
     }
 
-    /// Bytes of its payload.
+    /// Bytes of its payload; with a collection, an upper bound.
     fn bytes(&self) -> usize {
-        self.payload.len() + self.values.iter().map(|apart| apart.value.len()).sum::<usize>()
+        self.own_bytes() + self.values.iter().map(|apart| apart.value.len()).sum::<usize>()
+    }
+
+    /// Bytes of its payload without large values, which are shared with the store.
+    fn own_bytes(&self) -> usize {
+        let export = self.export.as_ref().and_then(|export| export.encoded_bytes_max());
+        self.payload.len() + export.unwrap_or(0)
     }
 
     /// Removes an earlier large value of the key that gets another one, so that a value which
     /// grows in many steps does not stay in memory with each of them. Effects in between do not
-    /// matter: the new one determines the whole item, and none reads an item of another key.
+    /// matter: the new one determines the whole item, and none reads a string of another key.
     fn supersede(&mut self, key: &[u8]) {
         let mut name = Vec::new();
         Effect::Delete { key }.encode(&mut name);
@@ -76,7 +102,7 @@ impl Journal {
 
     /// Bytes that wait, without large values.
     pub(in crate::engine) fn deferred_bytes(&self) -> usize {
-        self.deferred.iter().flatten().map(|record| record.payload.len()).sum()
+        self.deferred.iter().flatten().map(Deferred::own_bytes).sum()
     }
 
     /// Adds an effect to the record of its group that waits, if there is one. `header` is the one
@@ -89,7 +115,7 @@ impl Journal {
         if let (Scope::Shared(..), Some(key)) = (scope, effect.key()) {
             record.supersede(key);
         }
-        if record.bytes() + effect.encoded_bytes() > RECORD_BYTES_MAX {
+        if record.export.is_some() || record.bytes() + effect.encoded_bytes() > RECORD_BYTES_MAX {
             return false;
         }
         record.add(effect, scope);
@@ -102,10 +128,23 @@ impl Journal {
     /// Writes what waits to this shard's log, behind what is there.
     pub(in crate::engine) fn write_deferred(&mut self) {
         self.merging = false;
-        self.deferred.take().into_iter().flatten().for_each(|record| self.write_record(record));
+        let records = self.deferred.take().unwrap_or_default();
+        self.write_records(records);
     }
 
-    pub(super) fn write_record(&mut self, record: Deferred) {
+    /// Writes records one after the other, or leaves that to the log if one has a collection.
+    pub(super) fn write_records(&mut self, records: Vec<Deferred>) {
+        if records.iter().all(|record| record.export.is_none()) {
+            return records.into_iter().for_each(|record| self.write_record(record));
+        }
+        self.close();
+        let counted =
+            self.shared.add_postponed(records.iter().map(Deferred::bytes).sum::<usize>() as u64);
+        self.piece.postpone(records, counted);
+        self.shared.mark(self.shard);
+    }
+
+    fn write_record(&mut self, record: Deferred) {
         self.push(&record.header, record.bytes());
         let start = self.piece.bytes.len();
         self.piece.bytes.extend_from_slice(&record.payload);

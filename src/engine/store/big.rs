@@ -1,11 +1,39 @@
-//! Large values: immutable reference-counted buffers outside of the segments. Knows no keys.
+//! Large values: reference-counted buffers outside of the segments. Knows no keys.
 
-use crate::engine::extents::Extents;
+use crate::command::effect::Patches;
+use crate::engine::extents::{Editable, Extents};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Number of size classes, one per power of two.
 const SIZES: usize = u64::BITS as usize;
+
+/// The total size of the values in each size class.
+#[derive(Debug)]
+pub(super) struct SizeClasses([u64; SIZES]);
+
+impl Default for SizeClasses {
+    fn default() -> SizeClasses {
+        SizeClasses([0; SIZES])
+    }
+}
+
+impl SizeClasses {
+    pub(super) fn add(&mut self, bytes: u64) {
+        self.0[bytes.ilog2() as usize] += bytes;
+    }
+
+    pub(super) fn remove(&mut self, bytes: u64) {
+        self.0[bytes.ilog2() as usize] -= bytes;
+    }
+
+    /// Size of the values that take at least `from` bytes, including some that are slightly
+    /// smaller.
+    pub(super) fn bytes_from(&self, from: u64) -> u64 {
+        self.0[from.max(1).ilog2() as usize..].iter().sum()
+    }
+}
 
 /// The large values of a shard by ID.
 #[derive(Debug)]
@@ -14,8 +42,9 @@ pub(super) struct Bigs {
     free: Vec<u32>,
     /// Size of all values in whole pages.
     bytes: u64,
-    /// Size of the values in each size class.
-    bytes_by_size: [u64; SIZES],
+    pub(super) sizes: SizeClasses,
+    /// The buffers of values that were patched.
+    editable: BTreeMap<u32, Editable>,
     /// Size of removed values that were not collected for dropping yet.
     leaving: u64,
     extents: Arc<Extents>,
@@ -23,14 +52,8 @@ pub(super) struct Bigs {
 
 impl Bigs {
     pub(super) fn new(extents: Arc<Extents>) -> Bigs {
-        let (list, free, bytes_by_size) = (Vec::new(), Vec::new(), [0; SIZES]);
-        Bigs { list, free, bytes: 0, bytes_by_size, leaving: 0, extents }
-    }
-
-    /// Size of the values that take at least `from` bytes, including some that are slightly
-    /// smaller.
-    pub(super) fn bytes_from(&self, from: u64) -> u64 {
-        self.bytes_by_size[from.max(1).ilog2() as usize..].iter().sum()
+        let (list, free, sizes, editable) = Default::default();
+        Bigs { list, free, bytes: 0, sizes, editable, leaving: 0, extents }
     }
 
     /// Memory used by the values, in whole pages.
@@ -48,7 +71,7 @@ impl Bigs {
         let bytes = self.bytes_of(value.len());
         self.extents.keep(bytes);
         self.bytes += bytes;
-        self.bytes_by_size[bytes.ilog2() as usize] += bytes;
+        self.sizes.add(bytes);
         match self.free.pop() {
             Some(id) => {
                 self.list[id as usize] = Some(value);
@@ -69,6 +92,33 @@ impl Bigs {
         }
     }
 
+    /// Patches a value in place. It is copied the first time, and if anything else refers to it;
+    /// the old value is then added to `garbage`. `None` if the system has no address space left.
+    pub(super) fn patch(
+        &mut self,
+        id: u32,
+        patches: Patches<'_>,
+        garbage: &mut Vec<Bytes>,
+    ) -> Option<()> {
+        let value = self.list[id as usize].as_mut()?;
+        let before = self.extents.value_bytes_of(value.len());
+        let len = value.len().max(patches.end());
+        let write = |bytes: &mut [u8]| patches.write(bytes);
+        if !self.editable.get_mut(&id).is_some_and(|buffer| buffer.edit(value, len, write)) {
+            let buffer = Editable::new(&self.extents, value, len, write)?;
+            garbage.push(std::mem::replace(value, buffer.value()));
+            self.editable.insert(id, buffer);
+        }
+        let after = self.bytes_of(len);
+        if after > before {
+            self.extents.keep(after - before);
+            self.bytes += after - before;
+            self.sizes.remove(before);
+            self.sizes.add(after);
+        }
+        Some(())
+    }
+
     /// Size of the values removed since the last call, in whole pages.
     pub(super) fn take_leaving(&mut self) -> u64 {
         std::mem::take(&mut self.leaving)
@@ -79,7 +129,8 @@ impl Bigs {
         self.extents.let_go(self.bytes);
         self.leaving += self.bytes;
         self.bytes = 0;
-        self.bytes_by_size = [0; SIZES];
+        self.sizes = SizeClasses::default();
+        self.editable.clear();
         self.free.clear();
         std::mem::take(&mut self.list).into_iter().flatten().collect()
     }
@@ -91,7 +142,8 @@ impl Bigs {
         self.extents.let_go(bytes);
         self.leaving += bytes;
         self.bytes -= bytes;
-        self.bytes_by_size[bytes.ilog2() as usize] -= bytes;
+        self.sizes.remove(bytes);
+        self.editable.remove(&id);
         self.free.push(id);
         Some(value)
     }

@@ -64,7 +64,12 @@ impl Store {
 
     /// Approximate size of the values that take at least `from` bytes.
     pub(in crate::engine) fn giant_bytes(&self, from: u64) -> u64 {
-        self.bigs.bytes_from(from)
+        self.bigs.sizes.bytes_from(from) + self.larges.sizes.bytes_from(from)
+    }
+
+    /// Whether a collection takes at least about `from` bytes.
+    pub(in crate::engine) fn has_giant_collection(&self, from: u64) -> bool {
+        self.larges.sizes.bytes_from(from) > 0
     }
 
     /// Whether the shard's part of the limit is small for a large value of `bytes`.

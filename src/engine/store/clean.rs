@@ -57,7 +57,7 @@ impl Store {
             self.arena.give(block);
         }
         let mut more = !self.graveyard.is_empty();
-        more |= self.larges.free_step();
+        more |= self.larges.free_step() || self.larges.free_returned_step();
         more |= self.fields_step(now);
         more |= self.expire_step(now);
         more |= self.clean_step(now, CLEAN_ABOVE);

@@ -31,7 +31,7 @@ impl Store {
             // Making room may have evicted it.
             let whole = self.may_lack_elsewhere(key, old) && self.find(key).is_some();
             match (big, kind) {
-                (_, Some(_)) if whole => self.log_collection(key, deadline),
+                (_, Some(_)) if whole => self.log_collection(key, deadline, None),
                 (Some(id), _) if whole => self.log_set_big(key, id, deadline),
                 (None, _) if whole => self.log_set(key, &value, deadline),
                 (Some(_) | None, _) => self.log_deadline(key, deadline),

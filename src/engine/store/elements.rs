@@ -2,12 +2,13 @@
 //! own. Every change is a list of edits, which is also what is recorded.
 
 use super::item::{self, Draft, Outside};
-use super::{Full, Key, SlotRef, Store};
+use super::{Full, Key, LentLarge, SlotRef, Store};
 use crate::command::Time;
 use crate::command::effect::Effect;
 use crate::engine::Change;
+use crate::engine::export::{Export, export_small};
 use crate::engine::journal::Scope;
-use crate::limits::{LARGE_EXPORT_BYTES, SHARED_VALUE_BYTES_MIN, TIGHT_PART};
+use crate::limits::{LARGE_AT_ONCE_BYTES_MAX, SHARED_VALUE_BYTES_MIN, TIGHT_PART};
 use values::{Collection, Edit, Edits, Kind, Large, Packed, decode, stream};
 
 /// Memory that elements may need beyond their bytes.
@@ -19,12 +20,27 @@ struct Found {
     deadline: Option<Time>,
     edited: bool,
     large: Option<u32>,
+    /// The size that the item of a large collection states.
+    stated_bytes: u64,
+}
+
+/// The key from which RENAME or COPY takes a collection.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) struct Origin<'a> {
+    pub(in crate::engine) key: Key<'a>,
+    /// Whether the caller deletes that key next.
+    pub(in crate::engine) is_move: bool,
 }
 
 impl Store {
     /// What decides the order of large sets and hashes; the same on all nodes of a cluster.
     pub(in crate::engine) fn elements_seed(&self) -> u64 {
         self.larges.seed
+    }
+
+    /// Prepares a clone of a large collection for a reader that takes several steps.
+    pub(in crate::engine) fn lend_large(&self, large: Large) -> LentLarge {
+        self.larges.lend(large)
     }
 
     /// Applies edits to a collection. A missing key is created, one without elements left deleted.
@@ -66,7 +82,7 @@ impl Store {
             return self.change_small(key, kind, edits, &found, grown > 0, now);
         };
         if grown >= SHARED_VALUE_BYTES_MIN as u64 || self.limit_bytes != u64::MAX && grown > 0 {
-            let is_moved = self.make_room_for_elements(key, grown, now)?;
+            let is_moved = self.make_room_to_grow(key, grown, now)?;
             let is_there = |found: Found| found.large == Some(id);
             if is_moved && !self.found(key, now).is_some_and(is_there) {
                 // It was evicted to make room.
@@ -86,7 +102,8 @@ impl Store {
         match shrunk.1 {
             Some(packed) => self.moving_in(|store| store.write_small(key, &packed, &found, now)),
             None => {
-                self.weigh(key, id, now);
+                self.touch_key(key);
+                self.weigh(key, id, found.stated_bytes, now);
                 Ok(())
             }
         }
@@ -132,6 +149,18 @@ impl Store {
         deadline: Option<Time>,
         now: Time,
     ) -> Result<(), Full> {
+        self.put_collection_from(None, key, new, deadline, now)
+    }
+
+    /// Like [`Store::put_collection`]. With an origin, the log may refer to that key.
+    pub(in crate::engine) fn put_collection_from(
+        &mut self,
+        origin: Option<Origin<'_>>,
+        key: &Key<'_>,
+        new: Collection,
+        deadline: Option<Time>,
+        now: Time,
+    ) -> Result<(), Full> {
         let view = new.view();
         let first = if view.kind() == Kind::Hash { view.first_deadline() } else { None };
         match new {
@@ -144,7 +173,7 @@ impl Store {
         if let Some(first) = first {
             self.fields.add(key.bytes, Time(first));
         }
-        self.log_collection(key, deadline);
+        self.log_collection(key, deadline, origin);
         Ok(())
     }
 
@@ -191,6 +220,38 @@ impl Store {
         }
     }
 
+    /// Repeats a RENAME or COPY of a collection that a log recorded.
+    ///
+    /// # Errors
+    /// [`Full`] when there is no room.
+    pub(in crate::engine) fn repeat_copy(
+        &mut self,
+        key: &Key<'_>,
+        from: &[u8],
+        is_move: bool,
+        now: Time,
+    ) -> Result<(), Full> {
+        let from = Key::new(from, &self.seed);
+        let item = self.find_live(&from, now).map(|(_, word)| self.view(word.offset()));
+        let found =
+            item.and_then(|item| Some((Collection::of(item.value.elements()?), item.deadline)));
+        let Some((collection, deadline)) = found else {
+            self.remove(key, now);
+            return Ok(());
+        };
+        if is_move {
+            self.remove_moved(&from, now);
+        }
+        // Both share their memory until one of them changes.
+        self.moving_in(|store| store.put_collection(key, collection, deadline, now))
+    }
+
+    /// Removes an item whose value another key receives, so that it does not count twice.
+    pub(in crate::engine) fn remove_moved(&mut self, key: &Key<'_>, now: Time) {
+        self.remove(key, now);
+        self.larges.free_step();
+    }
+
     fn found(&mut self, key: &Key<'_>, now: Time) -> Option<Found> {
         let (at, word) = self.find_live(key, now)?;
         let raw = self.segments.item(word.offset());
@@ -198,7 +259,13 @@ impl Store {
             Some(Outside::Large(id)) => Some(id),
             Some(Outside::String(_)) | None => None,
         };
-        Some(Found { at, deadline: raw.deadline, edited: raw.is_edited(), large })
+        Some(Found {
+            at,
+            deadline: raw.deadline,
+            edited: raw.is_edited(),
+            large,
+            stated_bytes: raw.big_bytes(),
+        })
     }
 
     fn write_small(
@@ -237,7 +304,7 @@ impl Store {
         now: Time,
     ) -> Result<(), Full> {
         let (kind, bytes) = (Some(large.kind()), large.bytes() as u64);
-        self.make_room_for_elements(key, bytes, now)?;
+        self.make_room_to_grow(key, bytes, now)?;
         let id = self.larges.insert(large);
         let stub = item::stub(id, bytes);
         let draft = Draft { key: key.bytes, value: &stub, kind, big: true, edited: true, deadline };
@@ -248,8 +315,8 @@ impl Store {
         done
     }
 
-    /// Makes space for elements, and returns whether anything may have been evicted.
-    fn make_room_for_elements(
+    /// Makes space for a value to grow, and returns whether anything may have been evicted.
+    pub(super) fn make_room_to_grow(
         &mut self,
         key: &Key<'_>,
         bytes: u64,
@@ -275,13 +342,13 @@ impl Store {
     }
 
     /// Corrects the size that the item of a large collection states, if it is off by an eighth.
-    fn weigh(&mut self, key: &Key<'_>, id: u32, now: Time) {
-        let bytes = self.larges.get(id).bytes() as u64;
-        let Some(at) = self.find(key) else { return };
-        let raw = self.segments.item(self.index.get(&at).offset());
-        if raw.big_bytes().abs_diff(bytes) <= bytes / 8 {
+    fn weigh(&mut self, key: &Key<'_>, id: u32, stated_bytes: u64, now: Time) {
+        let bytes = (self.larges.get(id).bytes() as u64).min(u32::MAX.into());
+        if stated_bytes.abs_diff(bytes) <= bytes / 8 {
             return;
         }
+        let Some(at) = self.find(key) else { return };
+        let raw = self.segments.item(self.index.get(&at).offset());
         let (kind, edited, deadline) = (raw.kind(), raw.is_edited(), raw.deadline);
         let stub = item::stub(id, bytes);
         let draft = Draft { key: key.bytes, value: &stub, kind, big: true, edited, deadline };
@@ -289,19 +356,35 @@ impl Store {
         let _ = self.moving_in(|store| store.rewrite(key, &draft, now));
     }
 
-    /// Reports a whole collection to the log, a large one in several records.
-    pub(super) fn log_collection(&mut self, key: &Key<'_>, deadline: Option<Time>) {
+    /// Reports a whole collection to the log.
+    pub(super) fn log_collection(
+        &mut self,
+        key: &Key<'_>,
+        deadline: Option<Time>,
+        origin: Option<Origin<'_>>,
+    ) {
         self.tell(key.bytes, Change::Value);
+        // Groups are recovered and replicated apart, and making room may have evicted the origin.
+        let origin = origin.filter(|origin| origin.key.group() == key.group());
+        let origin = origin.filter(|origin| self.find(&origin.key).is_some());
+        let origin = origin.filter(|_| !self.may_lack_elsewhere(key, deadline));
         let Some(mut journal) = self.journal.take() else { return };
         let (local, position) = (self.local(key.group()), key.position());
         if let Some(item) = self.find(key).map(|at| self.view(self.index.get(&at).offset()))
             && let Some(view) = item.value.elements()
         {
-            let parts = journal.begin_parts();
-            export(view, key.bytes, deadline, |effect| {
-                journal.record(local, effect, Scope::Item(position));
-            });
-            journal.end_parts(parts);
+            match view.as_large() {
+                None => export_small(view, key.bytes, deadline, |effect| {
+                    journal.record(local, effect, Scope::Item(position));
+                }),
+                Some(large) => {
+                    let export = Export::new(key.bytes, self.lend_large(large.clone()), deadline);
+                    match large.bytes() <= LARGE_AT_ONCE_BYTES_MAX {
+                        true => journal.record_parts(local, export, Scope::Item(position)),
+                        false => journal.record_large(local, position, export, origin),
+                    }
+                }
+            }
         }
         self.journal = Some(journal);
     }
@@ -314,30 +397,6 @@ impl Store {
         if let Some(journal) = &mut self.journal {
             let effect = Effect::Change { kind, key: key.bytes, edits };
             journal.record(local, &effect, Scope::Item(key.position()));
-        }
-    }
-}
-
-/// Describes a collection as effects of bounded size: a Put, then changes.
-fn export(
-    view: values::View<'_>,
-    key: &[u8],
-    deadline: Option<Time>,
-    mut put: impl FnMut(&Effect<'_>),
-) {
-    let (kind, mut run) = (view.kind(), Vec::new());
-    let Some(large) = view.as_large() else {
-        view.write_run(&mut run);
-        return put(&Effect::Put { kind, key, run: &run, deadline });
-    };
-    Packed::new(kind).write(&mut run);
-    put(&Effect::Put { kind, key, run: &run, deadline });
-    let (mut edits, mut cursor) = (Edits::new(), Some(0));
-    while let Some(at) = cursor {
-        edits.clear();
-        cursor = large.export(at, LARGE_EXPORT_BYTES, &mut edits);
-        if !edits.is_empty() {
-            put(&Effect::Change { kind, key, edits: edits.bytes() });
         }
     }
 }

@@ -201,6 +201,14 @@ pub(super) fn kill(bytes: &mut [u8]) {
     bytes[0] |= DEAD;
 }
 
+/// Marks the item at the start of `bytes` as edited, and returns its value.
+pub(super) fn edit(bytes: &mut [u8]) -> &mut [u8] {
+    bytes[0] |= EDITED;
+    let (key_len, at) = varint(bytes, 1);
+    let (value_len, at) = varint(bytes, at + key_len);
+    &mut bytes[at..at + value_len]
+}
+
 /// Replaces value and deadline of the item at the start of `bytes` if their sizes are unchanged,
 /// and returns whether they are.
 #[inline]

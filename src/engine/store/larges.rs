@@ -1,7 +1,11 @@
 //! Large collections by ID. Removed ones are freed in steps, because they may have many parts.
 
+use super::big::SizeClasses;
 use crate::limits::LARGE_PARTS_PER_STEP;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::ops::Deref;
+use std::sync::Arc;
 use values::Large;
 
 /// The large collections of a shard.
@@ -13,13 +17,57 @@ pub(super) struct Larges {
     leaving: VecDeque<Box<Large>>,
     /// Memory of all of them.
     bytes: u64,
+    /// Memory of those that are not removed.
+    pub(super) sizes: SizeClasses,
+    returned: Returned,
     /// Decides the order of sets and hashes; the same on all nodes of a cluster.
     pub(super) seed: u64,
 }
 
+/// Clones that their readers have dropped, and whose memory is not free yet.
+type Returned = Arc<Mutex<Vec<Large>>>;
+
+/// A clone of a large collection for a reader that takes several steps. If it outlives the
+/// collection, its shard frees it in steps.
+#[derive(Clone, Debug)]
+pub(in crate::engine) struct LentLarge {
+    large: Option<Large>,
+    returned: Returned,
+}
+
+impl Deref for LentLarge {
+    type Target = Large;
+
+    fn deref(&self) -> &Large {
+        self.large.as_ref().expect("it is only taken when it is dropped")
+    }
+}
+
+impl Drop for LentLarge {
+    fn drop(&mut self) {
+        if let Some(mut large) = self.large.take()
+            && large.free_some(LARGE_PARTS_PER_STEP)
+        {
+            self.returned.lock().push(large);
+        }
+    }
+}
+
 impl Larges {
     pub(super) fn new(seed: u64) -> Larges {
-        Larges { list: Vec::new(), free: Vec::new(), leaving: VecDeque::new(), bytes: 0, seed }
+        let (list, free, leaving, sizes, returned) = Default::default();
+        Larges { list, free, leaving, bytes: 0, sizes, returned, seed }
+    }
+
+    /// Prepares a clone for a reader.
+    pub(super) fn lend(&self, large: Large) -> LentLarge {
+        LentLarge { large: Some(large), returned: self.returned.clone() }
+    }
+
+    /// Frees some memory of clones that were dropped, and returns whether there was any.
+    pub(super) fn free_returned_step(&self) -> bool {
+        let large = self.returned.lock().pop();
+        large.map(|large| drop(self.lend(large))).is_some()
     }
 
     /// Memory that they use.
@@ -30,6 +78,7 @@ impl Larges {
     /// Stores a collection and returns its ID.
     pub(super) fn insert(&mut self, large: Large) -> u32 {
         self.bytes += large.bytes() as u64;
+        self.sizes.add(large.bytes() as u64);
         let large = Some(Box::new(large));
         match self.free.pop() {
             Some(id) => {
@@ -58,21 +107,26 @@ impl Larges {
         };
         let before = large.bytes() as u64;
         let done = change(large);
-        self.bytes = (self.bytes + large.bytes() as u64).saturating_sub(before);
+        let after = large.bytes() as u64;
+        self.bytes = (self.bytes + after).saturating_sub(before);
+        self.sizes.remove(before);
+        self.sizes.add(after);
         done
     }
 
-    /// Removes a collection. Its memory is freed by later steps.
+    /// Removes a collection. Its memory is freed by the next steps.
     pub(super) fn remove(&mut self, id: u32) {
         if let Some(large) = self.list[id as usize].take() {
             self.free.push(id);
-            self.leaving.push_back(large);
+            self.sizes.remove(large.bytes() as u64);
+            self.leaving.push_front(large);
         }
     }
 
     /// Removes all collections.
     pub(super) fn remove_all(&mut self) {
         self.free.clear();
+        self.sizes = SizeClasses::default();
         self.leaving.extend(std::mem::take(&mut self.list).into_iter().flatten());
     }
 

@@ -15,6 +15,7 @@ mod index;
 mod item;
 mod larges;
 mod logged;
+mod patch;
 mod roles;
 mod room;
 mod segments;
@@ -37,6 +38,8 @@ pub use view::{Item, ItemValue};
 
 pub(super) use arena::Arena;
 pub(super) use big_room::BigRoom;
+pub(super) use elements::Origin;
+pub(super) use larges::LentLarge;
 pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
 
@@ -314,6 +317,16 @@ impl Store {
         let region = self.segments.get(self.segments.segment_of(word.offset())).region;
         if let Some(admission) = &mut self.admission {
             admission.accessed(hash, read.then_some(region));
+        }
+    }
+
+    /// Counts a write that changes a value in place as an access.
+    #[inline]
+    fn touch_key(&mut self, key: &Key<'_>) {
+        if self.tracking
+            && let Some(at) = self.find(key)
+        {
+            self.touch(&at, self.index.get(&at), key.hash, false);
         }
     }
 

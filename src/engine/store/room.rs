@@ -65,7 +65,10 @@ impl Store {
             changed |= self.free_items(now)?;
         }
         if self.limit_bytes != u64::MAX {
-            changed |= self.pay(draft.len(), now);
+            // A large value that moves here counts twice for a moment, which is no reason to evict.
+            if !(self.unlimited && draft.big) {
+                changed |= self.pay(draft.len(), now);
+            }
             let region = if is_new { self.default_region() } else { Region::Main };
             let blocks = u64::from(self.segments.needs_block(region, draft, now))
                 + u64::from(!self.index.is_ready());

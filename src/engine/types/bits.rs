@@ -7,6 +7,7 @@ use crate::command::{Args, Value};
 use crate::engine::Item;
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Executes `op` and writes its reply.
@@ -27,46 +28,85 @@ pub(super) fn execute(at: &mut Target<'_>, op: &BitsOp<'_>, out: &mut dyn ReplyW
             let value = string(item)?;
             out.integer(if is_missing { -i64::from(bit) } else { find(value, bit, &range) });
         }
-        BitsOp::Fields(words) => {
-            let (mut value, mut replies) = (string(at.peek())?.to_vec(), Vec::new());
-            let (mut overflow, mut is_changed, mut i) = (Overflow::Wrap, false, 0);
-            if let Some(end) = written_end(words).filter(|end| *end > value.len()) {
-                // Even if nothing is stored there in the end.
-                value.resize(end, 0);
-                is_changed = true;
+        BitsOp::Fields(words) => fields(at, words, out)?,
+    }
+    Ok(())
+}
+
+/// A string with the bytes that a command has changed so far.
+struct Changed<'a> {
+    old: &'a [u8],
+    new: BTreeMap<usize, u8>,
+}
+
+impl Changed<'_> {
+    fn byte(&self, at: usize) -> u8 {
+        self.new.get(&at).or(self.old.get(at)).copied().unwrap_or(0)
+    }
+
+    /// The bytes of a field, their bits as a number, and how many of these follow the field.
+    fn around(&self, field: FieldAt) -> (Range<usize>, u128, u64) {
+        let end = field.offset + u64::from(field.bits);
+        let bytes = (field.offset / 8) as usize..end.div_ceil(8) as usize;
+        let bits = bytes.clone().fold(0, |bits, at| bits << 8 | u128::from(self.byte(at)));
+        (bytes, bits, end.next_multiple_of(8) - end)
+    }
+
+    fn get(&self, field: FieldAt) -> i64 {
+        let (_, bits, behind) = self.around(field);
+        let unused = 64 - field.bits;
+        let high = ((bits >> behind) as u64) << unused;
+        if field.is_signed { high as i64 >> unused } else { (high >> unused) as i64 }
+    }
+
+    fn put(&mut self, field: FieldAt, value: i64) {
+        let (bytes, bits, behind) = self.around(field);
+        let mask = ((1 << field.bits) - 1) << behind;
+        let bits = bits & !mask | (value as u128) << behind & mask;
+        for (at, byte) in bytes.rev().zip(bits.to_le_bytes()) {
+            if byte != self.byte(at) {
+                self.new.insert(at, byte);
             }
-            while let Ok((op, used)) = field_op(words.from(i)) {
-                i += used;
-                match op {
-                    FieldOp::Overflow(how) => overflow = how,
-                    FieldOp::Get(field) => replies.push(Some(get(&value, field))),
-                    FieldOp::Set(field, new) => {
-                        let old = get(&value, field);
-                        let new = fitting(field, new.into(), overflow);
-                        is_changed |= put(&mut value, field, new);
-                        replies.push(new.map(|_| old));
-                    }
-                    FieldOp::IncrBy(field, by) => {
-                        let sum = i128::from(get(&value, field)) + i128::from(by);
-                        let new = fitting(field, sum, overflow);
-                        is_changed |= put(&mut value, field, new);
-                        replies.push(new);
-                    }
-                }
+        }
+    }
+}
+
+/// BITFIELD.
+fn fields(at: &mut Target<'_>, words: Args<'_>, out: &mut dyn ReplyWriter) -> Done {
+    let mut value = Changed { old: string(at.peek())?, new: BTreeMap::new() };
+    if let Some(end) = written_end(words).filter(|end| *end > value.old.len()) {
+        if end > at.store.value_bytes_max() {
+            return Err(Refusal::Other(errors::TOO_LONG));
+        }
+        // The string grows even if nothing is stored there in the end.
+        value.new.insert(end - 1, 0);
+    }
+    let (mut overflow, mut replies, mut i) = (Overflow::Wrap, Vec::new(), 0);
+    while let Ok((op, used)) = field_op(words.from(i)) {
+        i += used;
+        match op {
+            FieldOp::Overflow(how) => overflow = how,
+            FieldOp::Get(field) => replies.push(Some(value.get(field))),
+            FieldOp::Set(field, new) => {
+                let old = value.get(field);
+                let new = fitting(field, new.into(), overflow);
+                replies.push(new.inspect(|new| value.put(field, *new)).map(|_| old));
             }
-            if value.len() > at.store.value_bytes_max() {
-                return Err(Refusal::Other(errors::TOO_LONG));
+            FieldOp::IncrBy(field, by) => {
+                let sum = i128::from(value.get(field)) + i128::from(by);
+                replies.push(fitting(field, sum, overflow).inspect(|new| value.put(field, *new)));
             }
-            if is_changed {
-                store(at, &value)?;
-            }
-            out.array(replies.len());
-            for reply in replies {
-                match reply {
-                    Some(value) => out.integer(value),
-                    None => out.null(),
-                }
-            }
+        }
+    }
+    let new = value.new;
+    if !new.is_empty() {
+        at.patch(new.iter().map(|(at, byte)| (*at, std::slice::from_ref(byte))))?;
+    }
+    out.array(replies.len());
+    for reply in replies {
+        match reply {
+            Some(value) => out.integer(value),
+            None => out.null(),
         }
     }
     Ok(())
@@ -75,19 +115,16 @@ pub(super) fn execute(at: &mut Target<'_>, op: &BitsOp<'_>, out: &mut dyn ReplyW
 /// Sets a bit, and returns what it was.
 fn set(at: &mut Target<'_>, offset: u64, bit: bool) -> Result<bool, Refusal> {
     let (byte, mask) = ((offset / 8) as usize, 0x80 >> (offset % 8));
-    let old = string(at.peek())?;
-    if old.get(byte).is_some_and(|byte| (byte & mask != 0) == bit) {
+    let old = string(at.peek())?.get(byte).copied();
+    if old.is_some_and(|old| (old & mask != 0) == bit) {
         return Ok(bit);
     }
-    let mut new = old.to_vec();
     if byte >= at.store.value_bytes_max() {
         return Err(Refusal::Other(errors::TOO_LONG));
     }
-    new.resize(new.len().max(byte + 1), 0);
-    let old = new[byte] & mask != 0;
-    new[byte] = if bit { new[byte] | mask } else { new[byte] & !mask };
-    store(at, &new)?;
-    Ok(old)
+    let old = old.unwrap_or(0);
+    at.patch([(byte, &[if bit { old | mask } else { old & !mask }][..])])?;
+    Ok(old & mask != 0)
 }
 
 /// The length that a string needs for the subcommands that write.
@@ -105,12 +142,6 @@ fn written_end(words: Args<'_>) -> Option<usize> {
 
 fn string(item: Option<Item<'_>>) -> Result<&[u8], Refusal> {
     item.map_or(Some(&[][..]), |item| item.value.string()).ok_or(Refusal::WrongType)
-}
-
-/// Stores a changed value and keeps the deadline.
-fn store(at: &mut Target<'_>, value: &[u8]) -> Done {
-    let deadline = at.peek().and_then(|item| item.deadline);
-    Ok(at.put_as(Value::Slice(value), deadline, true)?)
 }
 
 /// A range as bits, empty if the bounds are.
@@ -139,8 +170,19 @@ fn bytes_in(value: &[u8], bits: Range<u64>, outside: bool) -> impl Iterator<Item
     })
 }
 
+/// Divides a range into the bits before whole words, these words, and the bits behind them.
+fn words_in(value: &[u8], bits: Range<u64>) -> (Range<u64>, &[[u8; 8]], Range<u64>) {
+    let from = bits.start.next_multiple_of(64).min(bits.end);
+    let to = (bits.end / 64 * 64).max(from);
+    let words = value[(from / 8) as usize..(to / 8) as usize].as_chunks().0;
+    (bits.start..from, words, to..bits.end)
+}
+
 fn count(value: &[u8], bits: Range<u64>) -> u64 {
-    bytes_in(value, bits, false).map(|(_, byte)| u64::from(byte.count_ones())).sum()
+    let (head, words, tail) = words_in(value, bits);
+    let ends = bytes_in(value, head, false).chain(bytes_in(value, tail, false));
+    let words = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()));
+    words.sum::<u64>() + ends.map(|(_, byte)| u64::from(byte.count_ones())).sum::<u64>()
 }
 
 /// The first such bit; without an end, the string counts as followed by zeros.
@@ -148,7 +190,10 @@ fn find(value: &[u8], bit: bool, range: &BitRange) -> i64 {
     let bits = bits_of(range, value.len());
     let end = bits.end;
     let is_empty = bits.is_empty();
-    let mut bytes = bytes_in(value, bits, !bit);
+    let (head, words, _) = words_in(value, bits);
+    let without = [if bit { 0 } else { u8::MAX }; 8];
+    let next = head.end + 64 * words.iter().take_while(|word| **word == without).count() as u64;
+    let mut bytes = bytes_in(value, head, !bit).chain(bytes_in(value, next..end, !bit));
     let found = bytes.find_map(|(at, byte)| {
         let zeros = if bit { byte.leading_zeros() } else { byte.leading_ones() };
         (zeros < 8).then_some((at + u64::from(zeros)) as i64)
@@ -158,34 +203,6 @@ fn find(value: &[u8], bit: bool, range: &BitRange) -> i64 {
         None if !bit && range.end.is_none() && !is_empty => end as i64,
         None => -1,
     }
-}
-
-fn get(value: &[u8], field: FieldAt) -> i64 {
-    let mut found = 0u64;
-    for i in 0..u64::from(field.bits) {
-        let at = field.offset + i;
-        let byte = value.get((at / 8) as usize).copied().unwrap_or(0);
-        found = found << 1 | u64::from(byte >> (7 - at % 8) & 1);
-    }
-    let unused = 64 - field.bits;
-    if field.is_signed { (found << unused) as i64 >> unused } else { found as i64 }
-}
-
-/// Stores a value, if there is one, and returns whether the string has changed.
-fn put(value: &mut Vec<u8>, field: FieldAt, new: Option<i64>) -> bool {
-    let Some(new) = new else { return false };
-    let end = (field.offset + u64::from(field.bits)).div_ceil(8) as usize;
-    value.resize(value.len().max(end), 0);
-    let mut is_changed = false;
-    for i in 0..u64::from(field.bits) {
-        let (at, bit) = (field.offset + i, new >> (u64::from(field.bits) - 1 - i) & 1);
-        let mask = 0x80 >> (at % 8);
-        let byte = &mut value[(at / 8) as usize];
-        let changed = if bit == 1 { *byte | mask } else { *byte & !mask };
-        is_changed |= changed != *byte;
-        *byte = changed;
-    }
-    is_changed
 }
 
 /// A number as a field can hold it; `None` if it may not be stored.
@@ -213,7 +230,11 @@ pub(super) fn execute_several(
         sources.push(locked.string(i).ok_or(Refusal::WrongType)?);
     }
     let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
-    let result: Vec<u8> = (0..len).map(|i| combine(&sources, i, op)).collect();
+    let mut result = Vec::with_capacity(len + size_of::<u128>());
+    while result.len() < len {
+        result.extend(combine(&sources, result.len(), op).to_ne_bytes());
+    }
+    result.truncate(len);
     let mut to = locked.at(0);
     match len {
         0 => drop(to.remove()),
@@ -223,8 +244,15 @@ pub(super) fn execute_several(
     Ok(())
 }
 
-fn combine(sources: &[&[u8]], i: usize, op: BitwiseOp) -> u8 {
-    let mut bytes = sources.iter().map(|source| source.get(i).copied().unwrap_or(0));
+/// Sixteen bytes of a string from `at` on, with zeros behind its end.
+fn word_at(source: &[u8], at: usize) -> u128 {
+    let rest = source.get(at..).unwrap_or_default();
+    let padded = || std::array::from_fn(|i| rest.get(i).copied().unwrap_or(0));
+    u128::from_ne_bytes(rest.first_chunk().copied().unwrap_or_else(padded))
+}
+
+fn combine(sources: &[&[u8]], at: usize, op: BitwiseOp) -> u128 {
+    let mut bytes = sources.iter().map(|source| word_at(source, at));
     let first = bytes.next().unwrap_or(0);
     match op {
         BitwiseOp::And => bytes.fold(first, |a, b| a & b),
@@ -247,6 +275,22 @@ fn combine(sources: &[&[u8]], i: usize, op: BitwiseOp) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::{BitRange, bits_of, count, find};
+
+    #[test]
+    fn words_give_the_results_of_single_bits() {
+        let value = [&[0x21][..], &[0; 17], &[0x10], &[0xff; 20], &[0xf7]].concat();
+        let is_set = |at: &i64| value[*at as usize / 8] & 0x80 >> (at % 8) != 0;
+        let len = value.len() as i64 * 8;
+        for (start, end) in (0..len).flat_map(|start| (start..len).map(move |end| (start, end))) {
+            let range = BitRange { start: Some(start), end: Some(end), is_bits: true };
+            let ones = (start..=end).filter(is_set).count() as u64;
+            assert_eq!(count(&value, bits_of(&range, value.len())), ones, "{range:?}");
+            for bit in [false, true] {
+                let first = (start..=end).find(|at| is_set(at) == bit).unwrap_or(-1);
+                assert_eq!(find(&value, bit, &range), first, "{range:?}");
+            }
+        }
+    }
 
     #[test]
     fn ranges_of_bits_and_bytes() {

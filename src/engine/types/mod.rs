@@ -103,27 +103,29 @@ impl From<Full> for Refusal {
     }
 }
 
+/// Most names that are looked through one by one.
+const FEW_NAMES: usize = 16;
+
 /// Names that a command has given already.
 #[derive(Default)]
 pub(super) struct Given<'a> {
-    few: Vec<&'a [u8]>,
-    many: HashSet<&'a [u8]>,
+    few: [&'a [u8]; FEW_NAMES],
+    len: usize,
+    many: Option<HashSet<&'a [u8]>>,
 }
 
 impl<'a> Given<'a> {
-    /// Most names that are looked through one by one.
-    const FEW: usize = 16;
-
     /// Notes a name, and returns whether it is given for the first time.
     pub(super) fn is_new(&mut self, name: &'a [u8]) -> bool {
-        if self.few.len() < Given::FEW {
-            let is_new = !self.few.contains(&name);
-            if is_new {
-                self.few.push(name);
-            }
-            return is_new;
+        if self.few[..self.len].contains(&name) {
+            return false;
         }
-        !self.few.contains(&name) && self.many.insert(name)
+        let Some(free) = self.few.get_mut(self.len) else {
+            return self.many.get_or_insert_default().insert(name);
+        };
+        *free = name;
+        self.len += 1;
+        true
     }
 }
 

@@ -5,9 +5,10 @@ use super::streams::Entries;
 use crate::command::Time;
 use crate::command::reply::ReplyWriter;
 use crate::engine::execute::Target;
+use crate::engine::store::LentLarge;
 use crate::limits::LONG_STEP_ELEMENTS_MAX;
 use std::ops::Range;
-use values::{Large, View, field, member};
+use values::{View, field, member};
 
 /// What is written of an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ pub enum Rows {
 /// Elements of a collection that are still to be written.
 #[derive(Debug)]
 pub struct Elements {
-    large: Large,
+    large: LentLarge,
     places: Range<usize>,
     is_back: bool,
     row: Row,
@@ -116,7 +117,7 @@ impl Target<'_> {
         let Some(view) = self.peek().and_then(|item| item.value.elements()) else { return };
         let left = write(view, places, is_back, (row, self.now), out);
         if let (false, Some(large)) = (left.is_empty(), view.as_large()) {
-            let large = large.clone();
+            let large = self.store.lend_large(large.clone());
             let rows = Elements { large, places: left, is_back, row, now: self.now };
             self.store.rest = Some(Box::new(Rows::Elements(rows)));
         }

@@ -2,6 +2,8 @@
 //! few. The cached count in their header is always marked as stale, so that PFCOUNT writes nothing.
 //! Pure.
 
+use std::collections::BTreeMap;
+
 /// Number of registers, chosen by this many bits of the hash.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -10,6 +12,8 @@ const HEAD_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS * REGISTER_BITS / 8;
 /// Longest form with runs, as `hll-sparse-max-bytes` is in Redis.
 const SPARSE_BYTES_MAX: usize = 3000;
+/// The bit in the header's last byte that marks the cached count as stale.
+const STALE: u8 = 0x80;
 const MAGIC: &[u8; 4] = b"HYLL";
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
@@ -17,7 +21,6 @@ const SPARSE: u8 = 1;
 const RUN_VALUE_MAX: u8 = 32;
 const RUN_LEN_MAX: usize = 4;
 const ZEROS_MAX: usize = 64;
-const MANY_ZEROS_MAX: usize = REGISTERS;
 
 /// Why a string is no HyperLogLog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,32 +55,116 @@ pub(super) fn check(bytes: &[u8]) -> Result<(), Invalid> {
     }
 }
 
+/// Whether one with a checked header has all its registers instead of runs.
+pub(super) fn is_dense(bytes: &[u8]) -> bool {
+    bytes[4] == DENSE
+}
+
+/// The register of an element, and the least value that it has with this element.
+fn register_of(element: &[u8]) -> (usize, u8) {
+    let hash = murmur(element);
+    // The bit behind the last one ends the search.
+    let zeros = ((hash >> INDEX_BITS) | 1 << (64 - INDEX_BITS)).trailing_zeros() as u8 + 1;
+    (hash as usize & (REGISTERS - 1), zeros)
+}
+
+/// The bytes that elements change in a dense one, by their offsets.
+pub(super) fn add_dense<'e>(
+    bytes: &[u8],
+    elements: impl Iterator<Item = &'e [u8]>,
+) -> BTreeMap<usize, u8> {
+    let mut changed = BTreeMap::new();
+    for (index, value) in elements.map(register_of) {
+        let (at, shift) = (HEAD_BYTES + index * REGISTER_BITS / 8, index * REGISTER_BITS % 8);
+        let byte = |at| changed.get(&at).or(bytes.get(at)).copied().unwrap_or(0);
+        let old = u16::from_le_bytes([byte(at), byte(at + 1)]);
+        if u16::from(value) > old >> shift & 0x3f {
+            let new = old & !(0x3f << shift) | u16::from(value) << shift;
+            changed.extend((at..DENSE_BYTES).zip(new.to_le_bytes()));
+            changed.insert(HEAD_BYTES - 1, bytes[HEAD_BYTES - 1] | STALE);
+        }
+    }
+    changed
+}
+
+/// Adds an element to a sparse one by dividing its run, and returns whether a register changed.
+/// `None` without a change if that needs all registers, or if the runs are damaged.
+pub(super) fn add_sparse(bytes: &mut Vec<u8>, element: &[u8]) -> Option<bool> {
+    /// Most bytes of the three runs that replace one.
+    const DIVIDED_BYTES_MAX: usize = 5;
+    let (index, value) = register_of(element);
+    let (mut rest, mut start, mut previous) = (&bytes[HEAD_BYTES..], 0, 0);
+    let (from, len, old) = loop {
+        let from = bytes.len() - rest.len();
+        let (len, old) = take_run(&mut rest)?;
+        if index < start + len {
+            break (from, len, old);
+        }
+        (start, previous) = (start + len, old);
+    };
+    if value <= old {
+        return Some(false);
+    }
+    let (to, before, behind) = (bytes.len() - rest.len(), index - start, start + len - index - 1);
+    let joins = before == 0 && previous == value
+        || behind == 0 && take_run(&mut rest).is_some_and(|(_, next)| next == value);
+    if joins || bytes.len() + DIVIDED_BYTES_MAX > SPARSE_BYTES_MAX + HEAD_BYTES {
+        return None;
+    }
+    let mut runs = Vec::with_capacity(DIVIDED_BYTES_MAX);
+    for (len, value) in [(before, old), (1, value), (behind, old)] {
+        if len > 0 {
+            put_run(&mut runs, len, value)?;
+        }
+    }
+    bytes.splice(from..to, runs);
+    bytes[HEAD_BYTES - 1] |= STALE;
+    Some(true)
+}
+
+/// Reads the length and value of a run.
+#[inline]
+fn take_run(bytes: &mut &[u8]) -> Option<(usize, u8)> {
+    let first = *bytes.split_off_first()?;
+    Some(match first {
+        0x00..=0x3f => (usize::from(first) + 1, 0),
+        0x40..=0x7f => {
+            ((usize::from(first & 0x3f) << 8 | usize::from(*bytes.split_off_first()?)) + 1, 0)
+        }
+        _ => (usize::from(first & 3) + 1, (first >> 2 & 0x1f) + 1),
+    })
+}
+
+/// Appends a run of up to `equal` registers, and returns its length; `None` if no run can have
+/// this value.
+fn put_run(bytes: &mut Vec<u8>, equal: usize, value: u8) -> Option<usize> {
+    let len = if value == 0 { equal } else { equal.min(RUN_LEN_MAX) };
+    match value {
+        0 if len <= ZEROS_MAX => bytes.push(len as u8 - 1),
+        0 => bytes.extend([0x40 | ((len - 1) >> 8) as u8, (len - 1) as u8]),
+        1..=RUN_VALUE_MAX => bytes.push(0x80 | (value - 1) << 2 | (len - 1) as u8),
+        _ => return None,
+    }
+    Some(len)
+}
+
 impl Sketch {
     /// Reads one, of any form.
     pub(super) fn read(bytes: &[u8]) -> Result<Sketch, Invalid> {
         check(bytes)?;
         let (mut sketch, data) = (Sketch::default(), &bytes[HEAD_BYTES..]);
-        sketch.is_dense = bytes[4] == DENSE;
+        sketch.is_dense = is_dense(bytes);
         if sketch.is_dense {
-            for (i, register) in sketch.registers.iter_mut().enumerate() {
-                let (at, shift) = (i * REGISTER_BITS / 8, i * REGISTER_BITS % 8);
-                let next = data.get(at + 1).copied().unwrap_or(0);
-                *register = ((u16::from(data[at]) | u16::from(next) << 8) >> shift) as u8 & 0x3f;
+            let fours = sketch.registers.as_chunks_mut::<4>().0;
+            for (four, &[a, b, c]) in fours.iter_mut().zip(data.as_chunks().0) {
+                let bits = u32::from_le_bytes([a, b, c, 0]);
+                *four = [0, 6, 12, 18].map(|shift| (bits >> shift) as u8 & 0x3f);
             }
             return Ok(sketch);
         }
         let (mut at, mut rest) = (0, data);
-        while let [first, behind @ ..] = rest {
-            rest = behind;
-            let (len, value) = match first {
-                0x00..=0x3f => (usize::from(*first) + 1, 0),
-                0x40..=0x7f => {
-                    let (low, behind) = rest.split_first().ok_or(Invalid::Data)?;
-                    rest = behind;
-                    ((usize::from(first & 0x3f) << 8 | usize::from(*low)) + 1, 0)
-                }
-                _ => (usize::from(first & 3) + 1, (first >> 2 & 0x1f) + 1),
-            };
+        while !rest.is_empty() {
+            let (len, value) = take_run(&mut rest).ok_or(Invalid::Data)?;
             let run = sketch.registers.get_mut(at..at + len).ok_or(Invalid::Data)?;
             run.fill(value);
             at += len;
@@ -87,10 +174,7 @@ impl Sketch {
 
     /// Adds an element, and returns whether a register changed.
     pub(super) fn add(&mut self, element: &[u8]) -> bool {
-        let hash = murmur(element);
-        let index = hash as usize & (REGISTERS - 1);
-        // The bit behind the last one ends the search.
-        let zeros = ((hash >> INDEX_BITS) | 1 << (64 - INDEX_BITS)).trailing_zeros() as u8 + 1;
+        let (index, zeros) = register_of(element);
         let register = &mut self.registers[index];
         let is_new = zeros > *register;
         *register = zeros.max(*register);
@@ -137,24 +221,7 @@ impl Sketch {
         let (mut bytes, mut rest) = (Sketch::header(SPARSE), &self.registers[..]);
         while let Some(&value) = rest.first() {
             let equal = rest.iter().take_while(|other| **other == value).count();
-            let len = match value {
-                0 if equal <= ZEROS_MAX => {
-                    bytes.push(equal as u8 - 1);
-                    equal
-                }
-                0 => {
-                    let len = equal.min(MANY_ZEROS_MAX);
-                    bytes.extend([0x40 | ((len - 1) >> 8) as u8, (len - 1) as u8]);
-                    len
-                }
-                1..=RUN_VALUE_MAX => {
-                    let len = equal.min(RUN_LEN_MAX);
-                    bytes.push(0x80 | (value - 1) << 2 | (len - 1) as u8);
-                    len
-                }
-                _ => return None,
-            };
-            rest = &rest[len..];
+            rest = &rest[put_run(&mut bytes, equal, value)?..];
             if bytes.len() > SPARSE_BYTES_MAX + HEAD_BYTES {
                 return None;
             }
@@ -233,7 +300,29 @@ fn murmur(bytes: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{DENSE_BYTES, Sketch};
+    use super::{DENSE_BYTES, Sketch, add_dense, add_sparse, is_dense};
+
+    #[test]
+    fn changing_the_bytes_equals_changing_the_registers() {
+        let mut sketch = Sketch::default();
+        let (mut bytes, mut rewritten) = (sketch.write(), 0);
+        for i in 0..100_000u32 {
+            let element = (i - i / 4).to_le_bytes();
+            let is_changed = sketch.add(&element);
+            if is_dense(&bytes) {
+                let changed = add_dense(&bytes, std::iter::once(&element[..]));
+                assert_eq!(changed.is_empty(), !is_changed);
+                changed.into_iter().for_each(|(at, byte)| bytes[at] = byte);
+            } else if let Some(found) = add_sparse(&mut bytes, &element) {
+                assert_eq!(found, is_changed);
+                assert!(bytes == sketch.write(), "{i}");
+            } else {
+                bytes = sketch.write();
+                rewritten += 1;
+            }
+        }
+        assert!(bytes == sketch.write() && rewritten < 200, "{rewritten}");
+    }
 
     #[test]
     fn counts_are_near() {

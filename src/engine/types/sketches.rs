@@ -1,6 +1,6 @@
 //! PFADD, PFCOUNT and PFMERGE.
 
-use super::sketch::{Invalid, Sketch, check};
+use super::sketch::{Invalid, Sketch, add_dense, add_sparse, check, is_dense};
 use super::{Done, Refusal};
 use crate::command::Value;
 use crate::command::reply::ReplyWriter;
@@ -17,9 +17,8 @@ impl From<Invalid> for Refusal {
     }
 }
 
-fn read(value: Option<&[u8]>) -> Result<Sketch, Refusal> {
-    value.map_or(Ok(Sketch::default()), |bytes| Ok(Sketch::read(bytes)?))
-}
+/// Most elements that are added to runs one by one; more are faster with all registers at hand.
+const SPARSE_ELEMENTS_MAX: usize = 8;
 
 /// PFADD: 1 if the estimate may have changed.
 pub(super) fn add(
@@ -30,11 +29,25 @@ pub(super) fn add(
     let item = at.peek();
     let (is_new, deadline) = (item.is_none(), item.and_then(|item| item.deadline));
     let old = item.map(|item| item.value.string().ok_or(Refusal::WrongType)).transpose()?;
-    let mut sketch = read(old)?;
+    old.map(check).transpose()?;
+    if let Some(dense) = old.filter(|bytes| is_dense(bytes)) {
+        let changed = add_dense(dense, elements.iter());
+        if !changed.is_empty() {
+            at.patch(changed.iter().map(|(at, byte)| (*at, std::slice::from_ref(byte))))?;
+        }
+        out.integer((!changed.is_empty()).into());
+        return Ok(());
+    }
+    let mut bytes = old.map_or_else(|| Sketch::default().write(), <[u8]>::to_vec);
     let mut is_changed = is_new;
-    elements.iter().for_each(|element| is_changed |= sketch.add(element));
+    let add = |element| add_sparse(&mut bytes, element).map(|changed| is_changed |= changed);
+    if elements.len() > SPARSE_ELEMENTS_MAX || elements.iter().try_for_each(add).is_none() {
+        let mut sketch = Sketch::read(&bytes)?;
+        elements.iter().for_each(|element| is_changed |= sketch.add(element));
+        bytes = sketch.write();
+    }
     if is_changed {
-        at.put_as(Value::Slice(&sketch.write()), deadline, true)?;
+        at.put_as(Value::Slice(&bytes), deadline, true)?;
     }
     out.integer(is_changed.into());
     Ok(())

@@ -56,7 +56,7 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
                 return Err(damaged(at, "cut short: the end is missing"));
             }
             Err(End::Clean | End::Broken { .. }) => {
-                return Err(damaged(at, "damaged, or cut short: no whole frame stands here"));
+                return Err(damaged(at, "damaged, or cut short: there is no whole frame here"));
             }
         };
         for record in frame.records() {
@@ -137,7 +137,7 @@ impl Content {
 
     fn effects(&mut self, group: Group, mut payload: &[u8]) -> Result<(), &'static str> {
         while !payload.is_empty() {
-            let effect = Effect::decode(&mut payload).map_err(|_| "what stands here is no item")?;
+            let effect = Effect::decode(&mut payload).map_err(|_| "these bytes are not an item")?;
             let key = effect.key();
             if key.is_some_and(|key| Slot::of(key).group() != group) {
                 return Err("an item is not in its group");
@@ -156,7 +156,8 @@ impl Content {
                 Effect::ExpireUpTo { up_to } => {
                     self.living.retain(|_, deadline| deadline.is_none_or(|time| time > up_to));
                 }
-                Effect::Change { .. } => {}
+                Effect::Change { .. } | Effect::Patch { .. } => {}
+                Effect::Copy { .. } => return Err("an item refers to another one"),
                 Effect::Flush => self.living.clear(),
             }
         }

@@ -1,0 +1,75 @@
+//! Records whole large collections, where possible without reading them under the lock.
+
+use super::together::RECORD_BYTES_MAX;
+use super::{Deferred, Journal, Mode, Scope};
+use crate::command::effect::Effect;
+use crate::engine::export::Export;
+use crate::engine::store::Origin;
+use cluster::record::Kind;
+
+impl Journal {
+    /// Whether some replicas may not know the effects Patch and Copy.
+    pub(in crate::engine) fn needs_whole_values(&self) -> bool {
+        self.shared.needs_whole_values()
+    }
+
+    /// Records that the key at `position` has received a collection, perhaps that of `origin`.
+    pub(in crate::engine) fn record_large(
+        &mut self,
+        local: usize,
+        position: u32,
+        export: Export,
+        origin: Option<Origin<'_>>,
+    ) {
+        if self.mode == Mode::Off {
+            return;
+        }
+        let group = self.group(local);
+        for walk in self.walks.iter_mut().filter(|walk| walk.id.group == group) {
+            walk.forward_large(position, &export);
+        }
+        if self.replays(local) {
+            return;
+        }
+        let fits = export.encoded_bytes_max().is_some_and(|bytes| bytes <= RECORD_BYTES_MAX);
+        match origin.filter(|_| !self.needs_whole_values()) {
+            Some(Origin { key: from, is_move }) => {
+                let copy = Effect::Copy { key: &export.key, from: from.bytes, is_move };
+                self.record(local, &copy, Scope::Log);
+            }
+            None if self.mode == Mode::Count => drop(self.next_header(local, Kind::Effects)),
+            // A replica would apply all of one record under its lock.
+            None if self.apart || !fits => self.record_parts(local, export, Scope::Log),
+            None => self.in_one_frame(|journal| {
+                let mut record = Deferred::new(journal.next_header(local, Kind::Effects), 0);
+                record.export = Some(Box::new(export));
+                journal.deferred.get_or_insert_default().push(record);
+            }),
+        }
+    }
+
+    /// Records all parts of a collection now.
+    pub(in crate::engine) fn record_parts(
+        &mut self,
+        local: usize,
+        mut export: Export,
+        scope: Scope<'_>,
+    ) {
+        self.in_one_frame(
+            |journal| while export.step(|effect| journal.record(local, effect, scope)) {},
+        );
+    }
+
+    /// Makes the records of `record` share a frame, so that they count together.
+    fn in_one_frame(&mut self, record: impl FnOnce(&mut Journal)) {
+        let is_alone = self.deferred.is_none() && self.mode == Mode::Record;
+        if is_alone {
+            self.defer();
+        }
+        record(self);
+        if is_alone {
+            let records = self.take_deferred();
+            self.join(records, false);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Changes some bytes of a string, and records only these.
+
+use super::item::{self, Draft};
+use super::{Full, Key, Store};
+use crate::command::effect::{Effect, Patches};
+use crate::command::{Time, Value};
+use crate::engine::journal::Scope;
+use crate::engine::{Change, ItemValue};
+
+impl Store {
+    /// Patches the string of a key, if it has one. The deadline stays.
+    ///
+    /// # Errors
+    /// [`Full`] when the string would grow and there is no room; nothing has changed then.
+    pub(in crate::engine) fn patch(
+        &mut self,
+        key: &Key<'_>,
+        patches: Patches<'_>,
+        now: Time,
+    ) -> Result<(), Full> {
+        let Some((_, word)) = self.find_live(key, now) else { return Ok(()) };
+        let raw = self.segments.item(word.offset());
+        let deadline = raw.deadline;
+        match raw.big() {
+            Some(id) => self.patch_big(key, id, patches, deadline, now)?,
+            None if !raw.is_plain() => return Ok(()),
+            None if patches.end() <= raw.value.len() => {
+                patches.write(item::edit(self.segments.bytes_mut(word.offset())));
+            }
+            None => return self.set_patched(key, raw.value.to_vec(), patches, deadline, now),
+        }
+        self.touch_key(key);
+        self.log_patch(key, patches);
+        Ok(())
+    }
+
+    /// Stores what patches make of a string that ends before them.
+    ///
+    /// # Errors
+    /// [`Full`] when there is no room.
+    pub(in crate::engine) fn set_patched(
+        &mut self,
+        key: &Key<'_>,
+        mut old: Vec<u8>,
+        patches: Patches<'_>,
+        deadline: Option<Time>,
+        now: Time,
+    ) -> Result<(), Full> {
+        let len = patches.end();
+        if len <= self.inline_max() {
+            old.resize(len, 0);
+            patches.write(&mut old);
+            return self.set_as(key, Value::Slice(&old), deadline, true, now);
+        }
+        let mut buffer = self.buffer(len)?;
+        buffer[..old.len()].copy_from_slice(&old);
+        patches.write(&mut buffer);
+        self.set_big(key, Value::Shared(&buffer.freeze()), deadline, now)
+    }
+
+    fn patch_big(
+        &mut self,
+        key: &Key<'_>,
+        id: u32,
+        patches: Patches<'_>,
+        deadline: Option<Time>,
+        now: Time,
+    ) -> Result<(), Full> {
+        let before = self.bigs.bytes_of(self.bigs.get(id).len());
+        let after = self.bigs.bytes_of(patches.end());
+        if after > before {
+            self.make_room_to_grow(key, after - before, now)?;
+            let stub = item::stub(id, after);
+            let draft = Draft {
+                key: key.bytes,
+                value: &stub,
+                kind: None,
+                big: true,
+                edited: false,
+                deadline,
+            };
+            self.moving_in(|store| store.rewrite(key, &draft, now))?;
+            if self.find(key).is_none() {
+                // It was evicted to make room, as it might have been right after the command.
+                return Ok(());
+            }
+        }
+        self.bigs.patch(id, patches, &mut self.garbage).ok_or(Full)
+    }
+
+    /// Reports patches to the log, or the whole value if a replica could not apply them.
+    fn log_patch(&mut self, key: &Key<'_>, patches: Patches<'_>) {
+        let Some(at) = self.find(key) else { return };
+        self.tell(key.bytes, Change::Value);
+        let Some(mut journal) = self.journal.take() else { return };
+        let (item, position) = (self.view(self.index.get(&at).offset()), key.position());
+        let whole =
+            Effect::Set { key: key.bytes, value: item.value.bytes(), deadline: item.deadline };
+        let (effect, scope) = match (journal.needs_whole_values(), item.value) {
+            (false, _) => (Effect::Patch { key: key.bytes, patches }, Scope::Item(position)),
+            (true, ItemValue::Shared(value)) => (whole, Scope::Shared(position, value)),
+            (true, _) => (whole, Scope::Item(position)),
+        };
+        journal.record(self.local(key.group()), &effect, scope);
+        self.journal = Some(journal);
+    }
+}

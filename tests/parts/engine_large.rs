@@ -1,0 +1,319 @@
+//! Large collections and bitmaps in the engine: what their log and walks carry, how much one step
+//! does, and what a memory limit does to them.
+
+use crate::engine_ops::{run, run_by, words};
+use bytes::Bytes;
+use cluster::record::frame::Frame;
+use cluster::record::{Epoch, GroupTime, Header, Salt, Seq};
+use cluster::slot::{Group, Slot};
+use crabcache::cli::bench::Random;
+use crabcache::command::Time;
+use crabcache::command::reply::Reply;
+use crabcache::engine::{
+    Access, Duty, Engine, EngineOptions, Followed, Payload, Policy, Reach, WalkChunk, WalkId,
+    WalkStep, When,
+};
+use crabcache::limits::{LARGE_EXPORT_BYTES, LOG_POSTPONED_BYTES};
+
+const NOW: Time = Time(1_800_000_000_000);
+const MIB: u64 = 1 << 20;
+const KEYS: [&str; 6] = ["{a}1", "{a}2", "{a}3", "{a}4", "{b}1", "{c}1"];
+
+fn command(engine: &Engine, line: &str) -> Reply {
+    run(engine, &words(line), NOW)
+}
+
+fn logging(options: &EngineOptions) -> Engine {
+    let engine = Engine::new(options);
+    engine.open_log();
+    engine.start_log();
+    engine
+}
+
+/// The records since the last call, in the order of their groups' logs.
+fn records(engine: &Engine) -> Vec<(Header, Bytes)> {
+    let (mut pieces, mut all, salt) = (Vec::new(), Vec::new(), Salt::new(7).expect("not 0"));
+    engine.take_log(&mut Vec::new(), &mut pieces);
+    assert_eq!((engine.log_bytes(), engine.log_frames()), (0, 0));
+    for piece in &pieces {
+        let from = all.len();
+        for frame in 0..piece.frames() {
+            let mut bytes = Vec::new();
+            piece.seal(frame, salt, |part| bytes.extend_from_slice(part));
+            let frame = Frame::read(&bytes, salt).expect("a whole frame");
+            all.extend(
+                frame.records().map(|one| (one.header, Bytes::copy_from_slice(one.payload))),
+            );
+        }
+        let of_a = all[from..].iter().filter(|(header, _)| header.group == group());
+        assert!(of_a.is_sorted_by_key(|(header, _)| header.seq), "frames keep their order");
+    }
+    all.sort_by_key(|(header, _)| header.seq);
+    all
+}
+
+fn logged_bytes(engine: &Engine) -> usize {
+    records(engine).iter().map(|(_, payload)| payload.len()).sum()
+}
+
+fn apply(to: &Engine, group: Group, bytes: &[u8]) {
+    to.apply(&[Payload { group, bytes, now: NOW }], &mut Vec::new()).expect("effects");
+}
+
+fn group() -> Group {
+    Slot::of(b"a").group()
+}
+
+/// Type, deadline and content of a key; only lists have an order.
+fn content(engine: &Engine, name: &str) -> impl PartialEq + use<> {
+    let key = engine.key(name.as_bytes());
+    let mut shard = engine.lock(engine.shard_of(&key));
+    shard.store().peek(&key, NOW).map(|item| {
+        let view = item.value.elements();
+        let mut all: Vec<_> = view.iter().flat_map(|view| view.iter()).map(Vec::from).collect();
+        let kind = view.map(|view| view.kind().name());
+        if kind != Some("list") {
+            all.sort();
+        }
+        (kind, item.deadline, all, item.value.bytes().to_vec())
+    })
+}
+
+/// A walk of the group of `{a}`, and the engine that receives it.
+struct Copying {
+    walk: WalkId,
+    to: Engine,
+}
+
+impl Copying {
+    fn new(from: &Engine) -> Copying {
+        let to = Engine::new(&EngineOptions { shards: 1, ..EngineOptions::default() });
+        Copying { walk: from.begin_walk(group()), to }
+    }
+
+    /// Performs a step and returns its size; `None` at the end, where both have the same.
+    fn step(&self, from: &Engine) -> Option<usize> {
+        let mut chunk = WalkChunk::default();
+        let step = from.walk_step(self.walk, NOW, &mut chunk);
+        apply(&self.to, group(), &chunk.parts().concat());
+        assert_ne!(step, WalkStep::Overrun);
+        for key in KEYS[..4].iter().filter(|_| step != WalkStep::More) {
+            assert!(content(from, key) == content(&self.to, key), "{key} after a walk");
+        }
+        (step == WalkStep::More).then_some(chunk.len())
+    }
+}
+
+fn random_command(random: &mut Random) -> String {
+    let [key, other] = [(); 2].map(|()| KEYS[random.below(6) as usize]);
+    let n = random.below(1000);
+    let many = || (n..n + 400).map(|i| format!("{i} {i:0400} ")).collect::<String>();
+    match random.below(24) {
+        0 => format!("rpush {key} {}", many()),
+        1 => format!("hset {key} {}", many()),
+        2 => format!("zadd {key} {}", many()),
+        3..=6 => format!("lpush {key} {n}"),
+        7 => format!("lpop {key} 3"),
+        8 | 9 => format!("hincrby {key} counter {n}"),
+        10 => format!("zpopmin {key}"),
+        11 | 12 => format!("rename {key} {other}"),
+        13..=15 => format!("copy {key} {other} replace"),
+        16 => format!("zunionstore {key} 1 {other}"),
+        17 => format!("setbit {key} {} 1", n * n),
+        18 => format!("bitfield {key} incrby u13 {} 77 set i64 {n} -5", n * 300),
+        19 => format!("pexpire {key} {}", 100_000 + n),
+        20 if n < 100 => "flushall".into(),
+        _ => format!("del {key}"),
+    }
+}
+
+/// Executes a command, or three as a transaction.
+fn random_step(engine: &Engine, random: &mut Random) {
+    if random.below(8) > 0 {
+        return drop(command(engine, &random_command(random)));
+    }
+    let when = When { now: NOW, access: Access::Counted, duty: Duty::Any };
+    let done = engine.transact(Reach::All, when, |transaction| {
+        for line in [(); 3].map(|()| random_command(random)) {
+            run_by(&words(&line), NOW, |one, out| transaction.run(one, out).expect("in reach"));
+        }
+    });
+    assert_eq!(done, Ok(()));
+}
+
+#[test]
+fn log_replicas_and_walks_give_the_same_items() {
+    for seed in 0..8 {
+        println!("seed {seed}");
+        let options = EngineOptions { shards: 4, hash_seed: seed, ..EngineOptions::default() };
+        let (primary, replica, replayed) =
+            (logging(&options), logging(&options), Engine::new(&options));
+        if seed % 2 == 1 {
+            primary.keep_groups_apart();
+        }
+        primary.log_whole_values(seed == 7);
+        replica.begin_copy(group());
+        replica.end_copy(group(), Epoch(1), Seq(0), GroupTime(0));
+        let mut walks = [&primary, &replica].map(|from| (from, Copying::new(from)));
+        let (mut random, mut ended) = (Random::new(seed), 0);
+        for round in 0..400 {
+            (0..2).for_each(|_| random_step(&primary, &mut random));
+            for (header, payload) in records(&primary) {
+                apply(&replayed, header.group, &payload);
+                if header.group == group() {
+                    assert_eq!(replica.follow_at(&header, &payload, NOW), Ok(Followed::Applied));
+                }
+            }
+            for (from, copying) in &mut walks {
+                if (0..random.below(6)).any(|_| copying.step(from).is_none()) {
+                    (*copying, ended) = (Copying::new(from), ended + 1);
+                }
+            }
+            let (i, key) = (round % 6, KEYS[round % 6]);
+            assert!(content(&primary, key) == content(&replayed, key), "{key} in the log");
+            assert!(i >= 4 || content(&primary, key) == content(&replica, key), "{key} replicated");
+        }
+        assert!(ended > 10, "{ended} walks");
+    }
+}
+
+fn upkeep(engine: &Engine) {
+    for shard in 0..engine.shard_count() {
+        while engine.lock(shard).store().upkeep(NOW) {}
+        if engine.lock(shard).store().take_tight() {
+            engine.widen(shard);
+        }
+    }
+    engine.rebalance();
+}
+
+/// Appends so many thousands of values to a list.
+fn push(engine: &Engine, key: &str, value: &str, thousands: usize) {
+    let words = words(&format!("rpush {key} {}", format!("{value} ").repeat(1000)));
+    for _ in 0..thousands {
+        assert!(matches!(run(engine, &words, NOW), Reply::Integer(_)));
+        if engine.max_memory().is_some() {
+            upkeep(engine);
+        }
+    }
+}
+
+#[test]
+fn a_queue_that_grows_while_it_is_copied_keeps_its_order() {
+    let engine = logging(&EngineOptions::default());
+    push(&engine, "{a}1", "value", 10);
+    push(&engine, "{a}2", "value", 10);
+    let (copying, mut steps) = (Copying::new(&engine), 0);
+    while copying.step(&engine).is_some() {
+        steps += 1;
+        command(&engine, &format!("lpush {{a}}1 {steps}"));
+        command(&engine, &format!("lpush {{a}}2 {steps}"));
+    }
+    assert!(steps > 4, "{steps} steps");
+}
+
+#[test]
+fn ten_million_elements_are_renamed_copied_and_deleted_in_small_steps() {
+    let engine = logging(&EngineOptions::default());
+    push(&engine, "{a}1", "v", 10_000);
+    let whole = logged_bytes(&engine);
+    let walk = engine.begin_walk(group());
+    let step = || {
+        let mut chunk = WalkChunk::default();
+        assert_eq!(engine.walk_step(walk, NOW, &mut chunk), WalkStep::More);
+        assert!(chunk.len() < LARGE_EXPORT_BYTES + 100, "{} bytes in a step", chunk.len());
+    };
+    for line in ["rename {a}1 {a}2", "copy {a}2 {a}3", "del {a}3"] {
+        (0..5).for_each(|_| step());
+        command(&engine, line);
+        assert!(logged_bytes(&engine) < 100, "{line}");
+    }
+    // Another group needs all elements, which the log reads when it collects the record.
+    command(&engine, "rename {a}2 {b}1");
+    assert_eq!(engine.log_bytes(), LOG_POSTPONED_BYTES);
+    assert!(logged_bytes(&engine) > whole);
+    assert_eq!(command(&engine, "llen {b}1"), Reply::Integer(10_000_000));
+    upkeep(&engine);
+
+    let (shard, mut before) = (engine.shard_of(&engine.key(b"b")), engine.used_bytes());
+    command(&engine, "del {b}1");
+    let mut steps = 0;
+    while engine.lock(shard).store().upkeep(NOW) {
+        let freed = before.saturating_sub(engine.used_bytes());
+        assert!(freed < MIB, "a step freed {freed} bytes");
+        (before, steps) = (engine.used_bytes(), steps + 1);
+    }
+    assert!(steps > 50 && before < 4 * MIB, "{steps} steps, {before} bytes are left");
+}
+
+#[test]
+fn a_collection_that_is_renamed_takes_its_memory_along() {
+    for policy in [Policy::TinyLfu, Policy::AllKeysLru, Policy::NoEviction] {
+        let max_memory = Some(64 * MIB);
+        let engine =
+            Engine::new(&EngineOptions { shards: 4, max_memory, policy, ..Default::default() });
+        (0..1000).for_each(|i| drop(command(&engine, &format!("set other{i} value"))));
+        push(&engine, KEYS[0], &"v".repeat(100), 350);
+        for pair in KEYS.windows(2) {
+            command(&engine, &format!("rename {} {}", pair[0], pair[1]));
+            upkeep(&engine);
+            assert_eq!(command(&engine, "dbsize"), Reply::Integer(1001), "{policy:?} {pair:?}");
+        }
+        assert_eq!(command(&engine, "llen {c}1"), Reply::Integer(350_000));
+    }
+}
+
+#[test]
+fn a_busy_collection_stays_in_a_full_node() {
+    for policy in [Policy::TinyLfu, Policy::AllKeysLru] {
+        let max_memory = Some(64 * MIB);
+        let engine =
+            Engine::new(&EngineOptions { shards: 4, max_memory, policy, ..Default::default() });
+        push(&engine, "queue", &"v".repeat(100), 200);
+        let mut set = words(&format!("set key {}", "v".repeat(2000)));
+        for round in 1..=1000 {
+            for i in 0..50 {
+                set[1] = format!("{round}:{i}").into();
+                run(&engine, &set, NOW);
+            }
+            assert_eq!(
+                command(&engine, "rpush queue v"),
+                Reply::Integer(200_000 + round),
+                "{policy:?}"
+            );
+            upkeep(&engine);
+            assert!(engine.used_bytes() < 66 * MIB, "{}", engine.used_bytes());
+        }
+    }
+}
+
+#[test]
+fn bits_change_in_place_and_only_they_are_logged() {
+    let engine = logging(&EngineOptions::default());
+    let key = engine.key(b"bits");
+    let address = || {
+        let mut shard = engine.lock(engine.shard_of(&key));
+        shard.store().peek(&key, NOW).map(|item| item.value.bytes().as_ptr())
+    };
+    command(&engine, "setbit bits 8000000 1");
+    command(&engine, "setbit bits 0 1");
+    records(&engine);
+    let first = address();
+    for bit in [1, 4_000_000, 12_000_000] {
+        command(&engine, &format!("setbit bits {bit} 1"));
+        assert!(logged_bytes(&engine) < 20 && address() == first, "{bit}");
+    }
+    // Whatever else refers to the value keeps it as it was.
+    command(&engine, "copy bits kept");
+    command(&engine, "setbit bits 2 1");
+    command(&engine, "setbit bits 80000000 1");
+    assert_eq!(command(&engine, "bitcount kept"), Reply::Integer(5));
+    assert_eq!(command(&engine, "bitcount bits"), Reply::Integer(7));
+    records(&engine);
+    engine.log_whole_values(true);
+    command(&engine, "setbit bits 3 1");
+    assert!(logged_bytes(&engine) > 10_000_000, "older nodes receive the whole value");
+    assert_eq!(engine.loose_bytes(), 0);
+    command(&engine, "del bits kept");
+    assert_eq!(engine.big_bytes(), 0);
+}
