@@ -33,6 +33,12 @@ pub fn monotonic_nanos() -> u64 {
     boot_nanos().saturating_sub(*START)
 }
 
+/// A number that changes at least every 10 ms. Several times faster than reading the time.
+#[inline]
+pub fn tick() -> u64 {
+    read(libc::CLOCK_MONOTONIC_COARSE)
+}
+
 /// Milliseconds since the machine started, from the same clock. Nodes use it for leases.
 pub fn boot_millis() -> u64 {
     boot_nanos() / 1_000_000

@@ -24,6 +24,8 @@ pub struct Scripts {
     /// Who makes way first.
     order: BTreeMap<(Origin, u64), Sha1>,
     uses: u64,
+    /// The value of `uses` when a script was inserted last.
+    inserted: u64,
     bytes: usize,
 }
 
@@ -36,11 +38,14 @@ struct Known {
 impl Scripts {
     /// The script of that name. It counts as used.
     pub fn get(&mut self, sha1: &Sha1) -> Option<Arc<Script>> {
-        self.uses += 1;
         let known = self.known.get_mut(sha1)?;
-        self.order.remove(&known.place);
-        known.place.1 = self.uses;
-        self.order.insert(known.place, *sha1);
+        // Only an insertion evicts, so one use between two insertions is enough to know.
+        if known.place.1 <= self.inserted {
+            self.uses += 1;
+            self.order.remove(&known.place);
+            known.place.1 = self.uses;
+            self.order.insert(known.place, *sha1);
+        }
         Some(Arc::clone(&known.script))
     }
 
@@ -54,6 +59,7 @@ impl Scripts {
         let sha1 = script.sha1;
         let before = self.remove(&sha1).map_or(origin, |(before, _)| before);
         self.uses += 1;
+        self.inserted = self.uses;
         let place = (origin.max(before), self.uses);
         self.bytes += script.bytes();
         self.order.insert(place, sha1);

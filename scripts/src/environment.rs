@@ -4,11 +4,14 @@
 use std::rc::Rc;
 
 use mlua::chunk::{ChunkMode, Compiler};
-use mlua::{Error, Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
+use mlua::{
+    Error, Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
+};
 
 use crate::functions::register;
 use crate::libraries::{function, json, msgpack, random, structs, text};
 use crate::script::{Sha1, compile};
+use crate::stack::{FullInterrupt, command_function, with_host};
 use crate::state::State;
 
 /// How many bytes of a text that `loadstring` compiled name it in errors.
@@ -19,9 +22,9 @@ pub(crate) struct Environment {
     pub(crate) lua: Lua,
     /// The global table. It is frozen, except while KEYS and ARGV are set.
     pub(crate) globals: Table,
-    /// Runs a function of a script: `run(f, host, ...)` returns whether it ended well, and its
-    /// value or error.
-    pub(crate) run: Function,
+    /// Turns what ended a run into a table with its text and place.
+    pub(crate) report: Function,
+    pub(crate) interrupt: FullInterrupt,
 }
 
 impl Environment {
@@ -32,12 +35,14 @@ impl Environment {
         let native = native(&lua, state)?;
         let prelude = Compiler::new().set_debug_level(0).compile(include_str!("prelude.luau"))?;
         let prelude = lua.load(&prelude).set_name("=prelude").set_mode(ChunkMode::Binary);
-        let (globals, run): (Table, Function) = prelude.call(native)?;
+        let (globals, report): (Table, Function) = prelude.call(native)?;
         // What scripts import is looked up here when they are loaded.
         lua.set_globals(globals.clone())?;
         globals.set_readonly(true);
         globals.set_safeenv(true);
-        Ok(Self { lua, globals, run })
+        let state = Rc::clone(state);
+        lua.set_interrupt(move |lua| state.interrupt(lua).map(|()| VmState::Continue));
+        Ok(Self { interrupt: FullInterrupt::filter(&lua)?, lua, globals, report })
     }
 
     /// The function of a compiled script.
@@ -59,6 +64,7 @@ fn native(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     native.raw_set("struct", structs::library(lua, state)?)?;
     native.raw_set("random", random::library(lua, state)?)?;
     text::add(lua, &native)?;
+    add_host(lua, state, &native)?;
     let sha1hex = function(lua, "sha1hex", |lua, args| {
         let text = args.string(lua, 0)?;
         let name = Sha1::of(&text.as_bytes()).to_string();
@@ -75,6 +81,26 @@ fn native(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     native.raw_set("load", lua.create_function(load)?)?;
     native.raw_set("message", lua.create_function(|_, error: Value| Ok(message(&error)))?)?;
     Ok(native)
+}
+
+/// Adds the functions that reach the host of a run.
+fn add_host(lua: &Lua, state: &Rc<State>, native: &Table) -> mlua::Result<()> {
+    native.raw_set("call", command_function::<true>(lua)?)?;
+    native.raw_set("pcall", command_function::<false>(lua)?)?;
+    let log = |_: &Lua, (level, text): (f64, LuaString)| {
+        with_host(|host| host.log(level as u8, &text.as_bytes()));
+        Ok(())
+    };
+    native.raw_set("log", lua.create_function(log)?)?;
+    let state = Rc::clone(state);
+    let set_resp = move |_: &Lua, version: u8| {
+        state.resp.set(version);
+        with_host(|host| host.set_resp(version));
+        Ok(())
+    };
+    native.raw_set("set_resp", lua.create_function(set_resp)?)?;
+    native
+        .raw_set("now_ms", lua.create_function(|_, ()| Ok(with_host(|host| host.now_ms() as f64)))?)
 }
 
 /// What an error of Rust says, without where it passed.

@@ -38,6 +38,7 @@ mod limits;
 mod number;
 mod runtime;
 mod script;
+mod stack;
 mod state;
 mod values;
 

@@ -26,12 +26,6 @@ pub(crate) const LOADED_BYTES_MAX: usize = 8 << 20;
 /// Memory of ended runs that a runtime keeps.
 pub(crate) const GARBAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes that go into a run, or into it with one reply, without a look at its limit on memory: a
-/// reply may have so many elements.
-pub(crate) const UNLIMITED_BYTES_MAX: usize = 64 << 10;
-/// See [`UNLIMITED_BYTES_MAX`].
-pub(crate) const UNLIMITED_ELEMENTS_MAX: usize = 64;
-
 /// Length of a text times that of a pattern or of a part to look for, from which functions of
 /// `string` use slower code that can be interrupted, or refuse. It is a few milliseconds' work.
 pub(crate) const SEARCH_STEPS_MAX: usize = 1 << 24;

@@ -85,10 +85,6 @@ end
 
 -- Runs --------------------------------------------------------------------------------------
 
--- Reaches the host of the run: what it should do, and arguments.
-local host
-local CALL, LOG, SET_RESP, NOW = 1, 2, 3, 4
-
 -- Turns what ended a run into its text, and where it happened.
 local function report(problem)
     problem = readable(problem)
@@ -109,14 +105,6 @@ local function report(problem)
         end
         level += 1
     end
-end
-
--- Calls the function of a script. Returns whether it ended well, and its value or error.
-local function run(f, reach, ...)
-    host = reach
-    local ok, value = rawxpcall(f, report, ...)
-    host = nil
-    return ok, value
 end
 
 -- The table `redis` --------------------------------------------------------------------------
@@ -144,22 +132,12 @@ local redis = {
     REPL_ALL = 3,
     REDIS_VERSION = "7.2.4",
     REDIS_VERSION_NUM = 0x00070204,
+    call = native.call,
+    pcall = native.pcall,
     register_function = function(...)
         return answered(native.register_function(...))
     end,
 }
-
-function redis.call(...)
-    local value, failed = host(CALL, ...)
-    if failed then
-        error(value, 0)
-    end
-    return value
-end
-
-function redis.pcall(...)
-    return (host(CALL, ...))
-end
 
 function redis.sha1hex(...)
     if select("#", ...) ~= 1 then
@@ -201,7 +179,7 @@ function redis.log(...)
             parts[#parts + 1] = part
         end
     end
-    host(LOG, level, concat(parts, " "))
+    native.log(level, concat(parts, " "))
 end
 
 function redis.setresp(...)
@@ -212,7 +190,7 @@ function redis.setresp(...)
     elseif version ~= 2 and version ~= 3 then
         refuse("RESP version must be 2 or 3.")
     end
-    host(SET_RESP, version)
+    native.set_resp(version)
 end
 
 function redis.set_repl(...)
@@ -458,7 +436,7 @@ local globals = {
     next = next,
     os = {
         clock = function()
-            return host(NOW) / 1000
+            return native.now_ms() / 1000
         end,
     },
     pairs = pairs,
@@ -498,4 +476,4 @@ setmetatable(globals, freeze({
     end,
 }))
 
-return globals, run
+return globals, report

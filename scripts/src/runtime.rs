@@ -5,17 +5,14 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-use mlua::{Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value, VmState};
+use mlua::{Function, Lua, LuaString, Value};
 
 use crate::environment::{Environment, describe};
 use crate::functions::{Library, Registration};
 use crate::host::{Host, Reply};
-use crate::limits::{
-    Bounds, GARBAGE_BYTES_MAX, LOADED_BYTES_MAX, LOADED_MAX, UNLIMITED_BYTES_MAX,
-    UNLIMITED_ELEMENTS_MAX,
-};
-use crate::number;
+use crate::limits::{Bounds, GARBAGE_BYTES_MAX, LOADED_BYTES_MAX, LOADED_MAX};
 use crate::script::{Script, Sha1};
+use crate::stack::{self, Input};
 use crate::state::{State, collect_garbage};
 use crate::values::Fields;
 
@@ -23,7 +20,7 @@ use crate::values::Fields;
 pub struct Runtime {
     environment: Environment,
     state: Rc<State>,
-    fields: Rc<Fields>,
+    fields: Fields,
     bounds: Bounds,
     scripts: HashMap<Sha1, Function>,
     libraries: HashMap<Sha1, Registration>,
@@ -43,15 +40,13 @@ impl Runtime {
     ) -> Result<Self, String> {
         let state = Rc::new(State::new(interrupt, bounds.reply_bytes_max));
         let environment = Environment::new(&state).map_err(|error| error.to_string())?;
-        let shared = Rc::clone(&state);
         collect_garbage(&environment.lua).map_err(|error| error.to_string())?;
-        environment.lua.set_interrupt(move |lua| shared.interrupt(lua).map(|()| VmState::Continue));
         let fields = Fields::new(&environment.lua).map_err(|error| error.to_string())?;
         Ok(Self {
             clean_bytes: environment.lua.used_memory(),
             environment,
             state,
-            fields: Rc::new(fields),
+            fields,
             bounds,
             scripts: HashMap::new(),
             libraries: HashMap::new(),
@@ -67,12 +62,9 @@ impl Runtime {
         keys: &[&[u8]],
         args: &[&[u8]],
     ) -> Reply {
-        self.begin(host.seed(), keys, args);
-        let result = self.function(script).and_then(|function| {
-            let lua = &self.environment.lua;
-            self.set_globals(Some((strings(lua, keys)?, strings(lua, args)?)))?;
-            self.run(host, &function, MultiValue::new())
-        });
+        self.begin(host.seed());
+        let input = Input::Globals([keys, args]);
+        let result = self.function(script).and_then(|function| self.run(host, &function, input));
         self.end(result, &script.sha1)
     }
 
@@ -95,12 +87,8 @@ impl Runtime {
             return Reply::error("ERR Function not found");
         };
         let function = function.clone();
-        self.begin(host.seed(), keys, args);
-        let result = self.set_globals(None).and_then(|()| {
-            let lua = &self.environment.lua;
-            let args = (strings(lua, keys)?, strings(lua, args)?).into_lua_multi(lua)?;
-            self.run(host, &function, args)
-        });
+        self.begin(host.seed());
+        let result = self.run(host, &function, Input::Parameters([keys, args]));
         self.end(result, &name)
     }
 
@@ -131,15 +119,14 @@ impl Runtime {
     /// Runs the code of a library, which registers its functions.
     fn load(&mut self, host: &mut dyn Host, library: &Library) -> Result<(), String> {
         self.make_room(library.code.len());
-        self.begin(host.seed(), &[], &[]);
+        self.begin(host.seed());
         self.state.registration.replace(Some(Registration::new()));
-        let result = self.set_globals(None).and_then(|()| {
+        let result = self.clear_globals().and_then(|()| {
             let function = self.environment.load(&library.code, "=user_function")?;
-            self.run(&mut Loading(host), &function, MultiValue::new())
+            self.run(&mut Loading(host), &function, Input::None)
         });
         let registration = self.state.registration.take().unwrap_or_default();
         let failure = self.failure(&result).map(|(text, _)| text);
-        self.rest();
         if let Some(text) = failure {
             return Err(format!("ERR Error registering functions: {text}"));
         }
@@ -157,7 +144,7 @@ impl Runtime {
         }
         self.make_room(script.code.len());
         // Loaded code keeps the globals that it finds, and these differ from run to run.
-        self.set_globals(None)?;
+        self.clear_globals()?;
         let function = self.environment.load(&script.code, "=user_script")?;
         self.scripts.insert(script.sha1, function.clone());
         Ok(function)
@@ -174,26 +161,19 @@ impl Runtime {
         }
     }
 
-    /// Prepares a run that gets these texts. Its limit on memory comes into force with
-    /// [`run`](Self::run): mlua works several times slower under one. Long texts have to fit.
-    fn begin(&mut self, seed: u32, keys: &[&[u8]], args: &[&[u8]]) {
+    /// Prepares a run. Its limit on memory comes into force with [`run`](Self::run).
+    fn begin(&self, seed: u32) {
         self.state.reset(seed);
-        let lua = &self.environment.lua;
-        let used = lua.used_memory();
-        let limit = used + self.bounds.run_bytes_max;
-        self.state.bound_memory(used, limit);
-        let bytes: usize = keys.iter().chain(args).map(|text| text.len()).sum();
-        if bytes > UNLIMITED_BYTES_MAX {
-            limit_memory(lua, limit);
-        }
+        let used = self.environment.lua.used_memory();
+        self.state.bound_memory(used, used + self.bounds.run_bytes_max);
     }
 
-    /// Sets KEYS and ARGV, which functions do not have.
-    fn set_globals(&self, values: Option<(Table, Table)>) -> mlua::Result<()> {
+    /// Removes KEYS and ARGV of the last run.
+    fn clear_globals(&self) -> mlua::Result<()> {
         let globals = &self.environment.globals;
         globals.set_readonly(false);
-        let (keys, args) = values.unzip();
-        let result = globals.raw_set("KEYS", keys).and_then(|()| globals.raw_set("ARGV", args));
+        let result =
+            ["KEYS", "ARGV"].into_iter().try_for_each(|name| globals.raw_set(name, Value::Nil));
         globals.set_readonly(true);
         globals.set_safeenv(true);
         result
@@ -204,18 +184,12 @@ impl Runtime {
         &self,
         host: &mut dyn Host,
         function: &Function,
-        args: MultiValue,
+        input: Input<'_>,
     ) -> mlua::Result<(bool, Value)> {
-        let lua = &self.environment.lua;
-        let mut calls = Calls { host, state: &self.state, fields: &self.fields, text: Vec::new() };
-        lua.scope(|scope| {
-            let reach =
-                scope.create_function_mut(|lua, args: MultiValue| calls.serve(lua, &args))?;
-            let mut all = (function, reach).into_lua_multi(lua)?;
-            all.extend(args);
-            limit_memory(lua, self.state.memory_limit());
-            self.environment.run.call(all)
-        })
+        limit_memory(&self.environment.lua, self.state.memory_limit());
+        let result = stack::run(&self.environment, &self.state, host, function, input);
+        limit_memory(&self.environment.lua, 0);
+        result
     }
 
     /// The reply of a run that ended.
@@ -230,7 +204,6 @@ impl Runtime {
                 Err(error) => failure = self.failure(&Err(error)),
             }
         }
-        self.rest();
         match failure {
             None => reply,
             Some((text, Some(place))) => {
@@ -238,11 +211,6 @@ impl Runtime {
             }
             Some((text, None)) => Reply::error(format!("{text} script: {name}")),
         }
-    }
-
-    /// What follows each run.
-    fn rest(&mut self) {
-        limit_memory(&self.environment.lua, 0);
     }
 
     /// What ended a run, with its code, and where; `None` if it ended well.
@@ -274,31 +242,6 @@ fn limit_memory(lua: &Lua, bytes: usize) {
     let _ = lua.set_memory_limit(bytes);
 }
 
-/// A table of strings.
-fn strings(lua: &Lua, strings: &[&[u8]]) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(strings.len(), 0)?;
-    for (index, string) in strings.iter().enumerate() {
-        table.raw_set(index + 1, lua.create_string(string)?)?;
-    }
-    Ok(table)
-}
-
-/// Whether a reply needs so little memory that it need not be limited.
-fn is_short(reply: &Reply) -> bool {
-    match reply {
-        Reply::Bulk(text) => text.len() <= UNLIMITED_BYTES_MAX,
-        Reply::Integer(_) | Reply::Null | Reply::Simple(_) | Reply::Error(_) => true,
-        Reply::Array(values) => {
-            let is_small = |value: &Reply| match value {
-                Reply::Bulk(text) => text.len() <= UNLIMITED_BYTES_MAX / UNLIMITED_ELEMENTS_MAX,
-                value => matches!(value, Reply::Integer(_) | Reply::Null),
-            };
-            values.len() <= UNLIMITED_ELEMENTS_MAX && values.iter().all(is_small)
-        }
-        _ => false,
-    }
-}
-
 /// The host while a library is loaded: it executes no commands.
 struct Loading<'a>(&'a mut dyn Host);
 
@@ -316,77 +259,4 @@ impl Host for Loading<'_> {
     }
 
     fn set_resp(&mut self, _version: u8) {}
-}
-
-/// Passes what a script asks for to its host. The numbers are those of `prelude.luau`.
-struct Calls<'a> {
-    host: &'a mut dyn Host,
-    state: &'a State,
-    fields: &'a Fields,
-    /// The arguments of a command, one behind the other.
-    text: Vec<u8>,
-}
-
-impl Calls<'_> {
-    /// Returns a value, and whether it is an error to raise.
-    fn serve(&mut self, lua: &Lua, args: &MultiValue) -> mlua::Result<(Value, bool)> {
-        let mut args = args.iter();
-        let (kind, first) = (args.next(), args.clone().next());
-        match (kind.and_then(Value::as_integer), first) {
-            (Some(1), _) => return self.call(lua, args),
-            (Some(2), Some(level)) => {
-                let level = level.as_f64().unwrap_or_default() as u8;
-                if let Some(Value::String(text)) = args.nth(1) {
-                    self.host.log(level, &text.as_bytes());
-                }
-            }
-            (Some(3), Some(version)) => {
-                let version = version.as_integer().unwrap_or(2) as u8;
-                self.state.resp.set(version);
-                self.host.set_resp(version);
-            }
-            _ => return Ok((Value::Number(self.host.now_ms() as f64), false)),
-        }
-        Ok((Value::Nil, false))
-    }
-
-    fn call<'v>(
-        &mut self,
-        lua: &Lua,
-        args: impl Iterator<Item = &'v Value>,
-    ) -> mlua::Result<(Value, bool)> {
-        self.text.clear();
-        let mut ends = Vec::with_capacity(8);
-        let mut refusal = None;
-        for arg in args {
-            match arg {
-                Value::String(text) => self.text.extend_from_slice(&text.as_bytes()),
-                Value::Integer(number) => number::argument(*number as f64, &mut self.text),
-                Value::Number(number) => number::argument(*number, &mut self.text),
-                _ => {
-                    refusal = Some("Lua redis lib command arguments must be strings or integers");
-                }
-            }
-            ends.push(self.text.len());
-        }
-        if ends.is_empty() {
-            refusal = Some("Please specify at least one argument for this redis lib call");
-        }
-        let reply = match refusal {
-            Some(text) => Reply::error(format!("ERR {text}")),
-            None => {
-                let starts = std::iter::once(0).chain(ends.iter().copied());
-                let args: Vec<&[u8]> =
-                    starts.zip(&ends).map(|(start, end)| &self.text[start..*end]).collect();
-                self.host.call(&args)
-            }
-        };
-        let failed = matches!(reply, Reply::Error(_));
-        if is_short(&reply) {
-            limit_memory(lua, 0);
-        }
-        let value = self.fields.value(lua, reply, self.state.resp.get());
-        limit_memory(lua, self.state.memory_limit());
-        Ok((value?, failed))
-    }
 }

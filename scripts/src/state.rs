@@ -74,7 +74,12 @@ impl State {
         self.stopped.get().map(|reason| (reason, self.place.borrow().clone()))
     }
 
-    /// What Luau calls at every turn of a loop and every call.
+    /// Whether [`interrupt`](Self::interrupt) has something to do.
+    pub(crate) fn needs_interrupt(&self, lua: &Lua) -> bool {
+        lua.used_memory() > self.memory.get().full || self.reason_to_stop().is_some()
+    }
+
+    /// Collects garbage if there is much, and fails when the run has to stop.
     pub(crate) fn interrupt(&self, lua: &Lua) -> Result<()> {
         if lua.used_memory() > self.memory.get().full {
             collect_garbage(lua)?;
@@ -89,15 +94,16 @@ impl State {
 
     /// Fails when the run has to stop.
     pub(crate) fn check(&self) -> Result<()> {
+        self.reason_to_stop().map_or(Ok(()), |reason| Err(Error::external(Stopped(reason))))
+    }
+
+    fn reason_to_stop(&self) -> Option<&'static str> {
         if self.stopped.get().is_none()
             && let ControlFlow::Break(reason) = (self.interrupt)()
         {
             self.stopped.set(Some(reason));
         }
-        match self.stopped.get() {
-            Some(reason) => Err(Error::external(Stopped(reason))),
-            None => Ok(()),
-        }
+        self.stopped.get()
     }
 
     /// [`check`](Self::check) now and then, for each element that a function of ours works on.

@@ -1,10 +1,9 @@
-//! Turns replies of commands into values of a script, and its value into a reply.
+//! Turns the value of a script into a reply.
 
-use mlua::{IntoLua, Lua, LuaString, Table, Value};
+use mlua::{Lua, LuaString, Table, Value};
 
 use crate::host::Reply;
 use crate::limits::DEPTH_MAX;
-use crate::number;
 use crate::state::State;
 
 /// The names of the fields that give tables a meaning.
@@ -35,66 +34,6 @@ impl Fields {
         })
     }
 
-    /// The value of a reply. Scripts that did not ask for RESP3 get types that RESP2 has.
-    pub(crate) fn value(&self, lua: &Lua, reply: Reply, resp: u8) -> mlua::Result<Value> {
-        let resp3 = resp == 3;
-        match reply {
-            Reply::Integer(number) => Ok(Value::Number(number as f64)),
-            Reply::Bulk(text) => lua.create_string(text)?.into_lua(lua),
-            Reply::Null => Ok(if resp3 { Value::Nil } else { Value::Boolean(false) }),
-            Reply::Simple(text) => field(lua, &self.ok, lua.create_string(text)?),
-            Reply::Error(text) => field(lua, &self.err, lua.create_string(text)?),
-            Reply::Array(values) => self.array(lua, values, resp),
-            Reply::Map(pairs) if resp3 => {
-                let map = lua.create_table()?;
-                for (key, value) in pairs {
-                    map.raw_set(self.value(lua, key, resp)?, self.value(lua, value, resp)?)?;
-                }
-                field(lua, &self.map, map)
-            }
-            Reply::Map(pairs) => {
-                let values = pairs.into_iter().flat_map(|(key, value)| [key, value]);
-                self.array(lua, values.collect(), resp)
-            }
-            Reply::Set(values) if resp3 => {
-                let set = lua.create_table()?;
-                for value in values {
-                    set.raw_set(self.value(lua, value, resp)?, true)?;
-                }
-                field(lua, &self.set, set)
-            }
-            Reply::Set(values) => self.array(lua, values, resp),
-            Reply::Double(number) if resp3 => field(lua, &self.double, number),
-            Reply::Double(number) => {
-                let mut text = Vec::new();
-                number::argument(number, &mut text);
-                lua.create_string(text)?.into_lua(lua)
-            }
-            Reply::Boolean(value) if resp3 => Ok(Value::Boolean(value)),
-            Reply::Boolean(value) => Ok(Value::Number(f64::from(u8::from(value)))),
-            Reply::BigNumber(text) if resp3 => {
-                field(lua, &self.big_number, lua.create_string(text)?)
-            }
-            Reply::Verbatim { format, text } if resp3 => {
-                let table = lua.create_table()?;
-                table.raw_set(&self.format, lua.create_string(format)?)?;
-                table.raw_set(&self.string, lua.create_string(text)?)?;
-                field(lua, &self.verbatim_string, table)
-            }
-            Reply::BigNumber(text) | Reply::Verbatim { text, .. } => {
-                lua.create_string(text)?.into_lua(lua)
-            }
-        }
-    }
-
-    fn array(&self, lua: &Lua, values: Vec<Reply>, resp: u8) -> mlua::Result<Value> {
-        let table = lua.create_table_with_capacity(values.len(), 0)?;
-        for (index, value) in values.into_iter().enumerate() {
-            table.raw_set(index + 1, self.value(lua, value, resp)?)?;
-        }
-        Ok(Value::Table(table))
-    }
-
     /// The reply that a script's value stands for, of at most `bytes_max` bytes.
     pub(crate) fn reply(
         &self,
@@ -109,13 +48,6 @@ impl Fields {
             None => Reply::error(format!("ERR the script's reply has over {bytes_max} bytes")),
         })
     }
-}
-
-/// A table with one field.
-fn field(lua: &Lua, name: &LuaString, value: impl IntoLua) -> mlua::Result<Value> {
-    let table = lua.create_table_with_capacity(0, 1)?;
-    table.raw_set(name, value)?;
-    Ok(Value::Table(table))
 }
 
 struct Reader<'a> {

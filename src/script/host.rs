@@ -152,6 +152,7 @@ impl Host for Commands<'_, '_> {
             (std::mem::take(&mut self.bytes), std::mem::take(&mut self.words));
         bytes.clear();
         words.clear();
+        bytes.reserve(args.iter().map(|arg| arg.len()).sum());
         for arg in args {
             let start = bytes.len() as u32;
             bytes.extend_from_slice(arg);

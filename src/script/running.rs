@@ -34,6 +34,8 @@ pub(super) struct Run {
     is_late: AtomicBool,
     /// Monotonic nanoseconds when they were last told.
     told: AtomicU64,
+    /// The [`clock::tick`] at which its time was last checked.
+    checked: AtomicU64,
     is_function: AtomicBool,
     /// Its name and the words of its command.
     what: Mutex<What>,
@@ -86,6 +88,7 @@ impl Running {
             killed: AtomicBool::new(false),
             wrote: AtomicBool::new(false),
             is_late: AtomicBool::new(false),
+            checked: AtomicU64::new(0),
             told: AtomicU64::new(0),
             is_function: AtomicBool::new(false),
             what: Mutex::default(),
@@ -165,6 +168,11 @@ impl Run {
         if self.killed.load(Ordering::Relaxed) {
             return ControlFlow::Break(KILLED);
         }
+        let tick = clock::tick();
+        if tick == self.checked.load(Ordering::Relaxed) {
+            return ControlFlow::Continue(());
+        }
+        self.checked.store(tick, Ordering::Relaxed);
         let since = self.since.load(Ordering::Relaxed);
         let now = clock::monotonic_nanos();
         let nanos = now.saturating_sub(since);
