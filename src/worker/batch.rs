@@ -191,6 +191,10 @@ fn decode(
             Ok(Step::Command { used }) => {
                 at += used;
                 tools.spans.push(CommandSpan { args_from, args_to: tools.args.len(), end: at });
+                if state.is_checked && tools.args.len() == args_from + 1 {
+                    // This is probably EXEC, with which the batch ends.
+                    return None;
+                }
                 continue;
             }
             Ok(Step::Refused { used }) => {

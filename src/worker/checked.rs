@@ -8,6 +8,7 @@ use super::connection_state::ConnectionState;
 use super::execute::Batch;
 use super::pause::Pause;
 use super::plan::Plan;
+use super::prefetch;
 use super::route::Elsewhere;
 use super::session::Replies;
 use super::transaction::{self, EXEC};
@@ -19,8 +20,8 @@ use crate::command::spec::{self, CommandId, Spec};
 /// Number of EVAL_RO, which stands for all scripts that write nothing.
 const EVAL_RO: CommandId = spec::id_of("eval_ro");
 
-/// Executes the first plan if that is allowed. Returns the number of executed plans, and why there
-/// are not more.
+/// Executes the first plan if that is allowed, and more as long as they are queued. Returns the
+/// number of executed plans, and why there are not more.
 #[cold]
 pub(super) fn execute(
     batch: &mut Batch<'_, '_>,
@@ -28,17 +29,30 @@ pub(super) fn execute(
     plans: &[Plan<'_>],
     commands: Commands<'_>,
 ) -> (usize, Option<Pause>) {
-    let Some(plan) = plans.first() else { return (0, None) };
+    prefetch::batch(&batch.worker.shared.engine, plans);
+    for (i, plan) in plans.iter().enumerate() {
+        let pause = execute_one(batch, state, plan, commands.args(i));
+        if pause.is_some() || !state.session.is_queueing() {
+            return (i + usize::from(!pause.is_some_and(Pause::retries)), pause);
+        }
+    }
+    (plans.len(), None)
+}
+
+fn execute_one(
+    batch: &mut Batch<'_, '_>,
+    state: &mut ConnectionState,
+    plan: &Plan<'_>,
+    args: Args<'_>,
+) -> Option<Pause> {
     let refusal = match plan.spec().map(|spec| (spec, admitted(batch, state, spec, plan))) {
-        Some((_, Admission::Wait)) => return (0, Some(Pause::Resume)),
+        Some((_, Admission::Wait)) => return Some(Pause::Resume),
         Some((spec, Admission::Refuse(text))) => {
             Some(Plan::Refused(Refusal { spec: Some(spec), text }))
         }
         Some((_, Admission::Run)) | None => None,
     };
-    let plan = refusal.as_ref().unwrap_or(plan);
-    let pause = answered(batch, state, plan, commands.args(0));
-    (usize::from(!pause.is_some_and(Pause::retries)), pause)
+    answered(batch, state, refusal.as_ref().unwrap_or(plan), args)
 }
 
 /// Executes a plan, and removes the reply if the client wants none.

@@ -72,7 +72,7 @@ impl ConnectionState {
         };
         self.decoder.set_limits(decode);
         self.output_max = output_max;
-        self.is_checked = !session.authenticated
+        let is_single = !session.authenticated
             || self.node_flags.is_paused()
             || self.node_flags.is_loading()
             || self.node_flags.is_refusing()
@@ -80,10 +80,11 @@ impl ConnectionState {
             || self.node_flags.is_busy()
             || self.node_flags.is_full()
             || session.replies != Replies::On
-            || session.is_queueing()
             || session.only_subscribes()
             || session.client.is_no_touch();
-        self.commands_max = 1;
+        self.is_checked = is_single || session.is_queueing();
+        let only_queues = self.is_checked && !is_single;
+        self.commands_max = if only_queues { limits::BATCH_QUEUED_MAX } else { 1 };
     }
 
     /// Adapts the number of commands that are decoded together to how the last batch ended.
@@ -91,9 +92,9 @@ impl ConnectionState {
     pub(super) fn pace(&mut self, ended_by_session: bool, no_primary: bool) {
         if ended_by_session {
             self.renew();
-        } else if no_primary || self.is_checked {
+        } else if no_primary {
             self.commands_max = 1;
-        } else {
+        } else if !self.is_checked {
             self.commands_max = (self.commands_max * 2).min(limits::BATCH_COMMANDS_MAX as u16);
         }
     }

@@ -4,7 +4,7 @@
 
 use super::Worker;
 use super::connection::Connection;
-use super::prefetch::Guess;
+use super::prefetch::{Guess, begins_with_script};
 use super::socket::Ready;
 use crate::limits;
 use mio::Events;
@@ -43,8 +43,11 @@ fn round(worker: &Rc<Worker>, events: &Events, buffers: &mut [Box<[u8]>; 2]) {
         }
         let Some(mut connection) = connections.take_out(index, Ready::of(event)) else { continue };
         let len = connection.read_ahead(spare);
-        if let Some(len @ limits::AHEAD_BYTES_MAX..) = len {
-            // These are many commands, which prefetch memory for each other.
+        let is_alone =
+            |len: &usize| *len >= limits::AHEAD_BYTES_MAX || begins_with_script(&spare[..*len]);
+        if let Some(len) = len.filter(is_alone) {
+            // Many commands prefetch memory for each other. And if a script takes long, another
+            // worker can only serve connections that were not read ahead.
             finish(ahead.take(), buffer);
             guess = None;
             let pause = connection.turn_with(&spare[..len]);

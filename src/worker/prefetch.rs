@@ -132,6 +132,15 @@ pub(super) fn value<T>(value: &T) {
     }
 }
 
+/// Whether the first command in a buffer is EVAL, FCALL, FUNCTION or one of their kin.
+#[inline]
+pub(super) fn begins_with_script(buffer: &[u8]) -> bool {
+    let name = number(buffer, 1).and_then(|(_, at)| buffer.get(word(buffer, at)?));
+    let letters =
+        name.and_then(<[u8]>::first_chunk).map(|letters| letters.map(|letter| letter | 0x20));
+    matches!(letters.as_ref(), Some(b"eval" | b"fcal" | b"func"))
+}
+
 /// Position of the second argument of a command, if it is complete.
 #[inline]
 fn second_word(buffer: &[u8]) -> Option<Range<usize>> {

@@ -112,6 +112,11 @@ impl Transaction {
 }
 
 impl Queue {
+    /// An empty queue with space for a few short commands.
+    fn new() -> Queue {
+        Queue { bytes: Vec::with_capacity(512), args: Vec::with_capacity(16), ..Queue::default() }
+    }
+
     fn len(&self) -> usize {
         self.ends.len()
     }
@@ -323,7 +328,7 @@ impl Batch<'_, '_> {
         match op {
             TransactionOp::Multi if is_open => self.answer.error(NESTED),
             TransactionOp::Multi => {
-                session.transaction.get_or_insert_default().queue = Some(Queue::default());
+                session.transaction.get_or_insert_default().queue = Some(Queue::new());
                 self.answer.simple("OK");
             }
             TransactionOp::Watch if is_open => self.answer.error(WATCH_INSIDE),

@@ -247,7 +247,6 @@ fn a_long_script_keeps_no_client_of_its_worker_waiting() {
     // On a machine that stands still, the script may be stopped before it is seen.
     let is_killed = (0..20).any(|_| {
         client.send_command(&["EVAL", "while true do redis.pcall('PING') end", "0"]);
-        // The worker may have read this one already, and answers it after the script.
         next.send_command(&["GET", "a"]);
         let is_busy = (0..100).any(|_| {
             other.send_command(&["GET", "a"]);
@@ -267,6 +266,30 @@ fn a_long_script_keeps_no_client_of_its_worker_waiting() {
     for mut client in [client, next, other, killer] {
         client.check(&["GET", "a"], "$-1\r\n");
     }
+}
+
+#[test]
+fn a_command_that_arrives_together_with_a_long_script_can_end_it() {
+    let node = Node::start(&["server.workers=2", "server.script_time=50ms"]);
+    // On a machine that stands still, the script may be stopped before it is seen.
+    let is_killed = (0..5).any(|_| {
+        let [mut client, mut killer] = [(); 2].map(|()| node.connect());
+        killer.check(&["PING"], "+PONG\r\n");
+        client.check(&["PING"], "+PONG\r\n");
+        node.signal("SIGSTOP");
+        client.send_command(&["EVAL", "while true do end", "0"]);
+        killer.send_command(&["SCRIPT", "KILL"]);
+        node.signal("SIGCONT");
+        // It may have come before the script.
+        for _ in 0..1000 {
+            if killer.line() == "+OK" {
+                break;
+            }
+            killer.send_command(&["SCRIPT", "KILL"]);
+        }
+        client.line().contains("killed by user")
+    });
+    assert!(is_killed);
 }
 
 #[test]

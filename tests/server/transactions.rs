@@ -340,3 +340,28 @@ pub(crate) fn kill_amid(writing: Writing) {
         }
     }
 }
+
+#[test]
+fn transactions_of_any_length_are_queued_from_one_write() {
+    let node = Node::start(&[]);
+    let (mut client, large) = (node.connect(), "v".repeat(40_000));
+    for len in 0..40 {
+        let mut commands = vec![resp(&["SET", "n", "0"]), resp(&["MULTI"])];
+        let (mut replies, mut count) = (String::new(), 0);
+        for i in 0..len {
+            let (words, reply) = match (i + len) % 23 {
+                0 => (&["PING"][..], "+PONG\r\n".into()),
+                2 => (&["ECHO", "x"][..], "$1\r\nx\r\n".into()),
+                4 => (&["SET", "large", &large][..], "+OK\r\n".into()),
+                _ => (&["INCR", "n"][..], format!(":{}\r\n", count + 1)),
+            };
+            count += usize::from(words[0] == "INCR");
+            commands.push(resp(words));
+            replies += &reply;
+        }
+        commands.extend([resp(&["EXEC"]), resp(&["INCRBY", "n", "0"])]);
+        client.send(commands.concat());
+        let queued = "+QUEUED\r\n".repeat(len);
+        client.expect(format!("+OK\r\n+OK\r\n{queued}*{len}\r\n{replies}:{count}\r\n"));
+    }
+}

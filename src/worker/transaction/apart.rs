@@ -160,6 +160,7 @@ impl Batch<'_, '_> {
             }
         };
         let index = CommandIndex(spec.id.index() as u16);
+        self.count(spec.id.index(), None);
         match action {
             Action::Session(SessionOp::Message(MessageOp::Publish)) => {
                 return (Step::Published(Kind::Channel), index);
@@ -175,7 +176,6 @@ impl Batch<'_, '_> {
         if spec.is_write() {
             session.note_writes(concerned(scope, spec, args));
         }
-        self.count(spec.id.index(), None);
         (Step::Forwarded(spec, scope), index)
     }
 }

@@ -137,7 +137,7 @@ impl Batch<'_, '_> {
             self.answer.null_array();
             return Ok(None);
         };
-        let groups = needs.groups().map(|groups| groups.iter().chain(used.iter()).collect());
+        let groups = needs.groups().map(|groups| groups.union(&used));
         self.note_done(session, queue, groups.as_ref());
         let Some(Apart { mut output, ends }) = apart else { return Ok(None) };
         let mut replies = Vec::new();
@@ -232,7 +232,7 @@ impl Batch<'_, '_> {
                     let _cause = Cause::new(client, spec, None).begin();
                     let queued = Queued { spec, op: *op, args, when, since };
                     let groups = queued.run(self.worker, session, transaction, &mut answer);
-                    groups.iter().for_each(|group| used.insert(group));
+                    used = used.union(&groups);
                     if answer.take_failed() {
                         metrics.failed(CommandIndex(spec.id.index() as u16));
                     }
