@@ -58,6 +58,11 @@ pub trait ReplyWriter {
 /// The shortest decimal that parses back to `value`, formatted like Redis's fpconv_dtoa: plain for
 /// moderate exponents, otherwise scientific with a signed exponent.
 pub fn double_text(value: f64) -> String {
+    // Up to here every whole number is exact. Clients parse such scores as integers.
+    const WHOLE_MAX: f64 = (1u64 << 53) as f64;
+    if (1.0..=WHOLE_MAX).contains(&value.abs()) && value as i64 as f64 == value {
+        return itoa::Buffer::new().format(value as i64).into();
+    }
     if value.is_nan() {
         return "nan".into();
     }
