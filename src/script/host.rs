@@ -10,12 +10,14 @@ use crate::command::session::{ClusterOp, MemoryOp, NodeOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args, Command, Time};
 use crate::engine::{Outside, Transaction};
+use crate::limits::SCRIPT_BYTES_MAX;
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, Slot};
 use scripts::{Host, Reply};
 
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const TOO_LONG: &str = "OOM the command is too long for a script";
 const NOT_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
 
 /// The host of one run.
@@ -148,11 +150,16 @@ fn locks_shards(op: SessionOp) -> bool {
 
 impl Host for Commands<'_, '_> {
     fn call(&mut self, args: &[&[u8]]) -> Reply {
+        // A script can pass the same long string many times.
+        let len = args.iter().map(|arg| arg.len()).sum();
+        if len > SCRIPT_BYTES_MAX {
+            return Reply::error(TOO_LONG);
+        }
         let (mut bytes, mut words) =
             (std::mem::take(&mut self.bytes), std::mem::take(&mut self.words));
         bytes.clear();
         words.clear();
-        bytes.reserve(args.iter().map(|arg| arg.len()).sum());
+        bytes.reserve(len);
         for arg in args {
             let start = bytes.len() as u32;
             bytes.extend_from_slice(arg);

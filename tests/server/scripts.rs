@@ -271,8 +271,8 @@ fn a_long_script_keeps_no_client_of_its_worker_waiting() {
 #[test]
 fn a_command_that_arrives_together_with_a_long_script_can_end_it() {
     let node = Node::start(&["server.workers=2", "server.script_time=50ms"]);
-    // On a machine that stands still, the script may be stopped before it is seen.
-    let is_killed = (0..5).any(|_| {
+    // The two commands may also be executed in the other order.
+    let is_killed = (0..20).any(|_| {
         let [mut client, mut killer] = [(); 2].map(|()| node.connect());
         killer.check(&["PING"], "+PONG\r\n");
         client.check(&["PING"], "+PONG\r\n");
@@ -280,16 +280,19 @@ fn a_command_that_arrives_together_with_a_long_script_can_end_it() {
         client.send_command(&["EVAL", "while true do end", "0"]);
         killer.send_command(&["SCRIPT", "KILL"]);
         node.signal("SIGCONT");
-        // It may have come before the script.
-        for _ in 0..1000 {
-            if killer.line() == "+OK" {
-                break;
-            }
-            killer.send_command(&["SCRIPT", "KILL"]);
-        }
-        client.line().contains("killed by user")
+        let is_told = killer.line() == "+OK";
+        client.line().contains("killed by user") && is_told
     });
     assert!(is_killed);
+}
+
+#[test]
+fn a_script_cannot_multiply_its_memory_in_a_command() {
+    let script = "local long, all = string.rep('x', 2e7), {} for i = 1, 7000 do all[i] = long end \
+                  return redis.pcall('RPUSH', KEYS[1], unpack(all))";
+    let node = Node::start(&[]);
+    let refusal = "-OOM the command is too long for a script\r\n";
+    node.connect().check(&["EVAL", script, "1", "k"], refusal);
 }
 
 #[test]
