@@ -105,6 +105,11 @@ impl Large {
             }
     }
 
+    /// Memory of its elements, without the index of a sorted set or of deadlines.
+    pub fn element_bytes(&self) -> usize {
+        self.elements().map_or_else(|| self.bytes(), Sequence::bytes)
+    }
+
     /// Whether there are no elements. A stream without entries is not empty.
     pub fn is_empty(&self) -> bool {
         self.elements().is_some_and(|elements| elements.len() == 0)

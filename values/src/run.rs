@@ -40,7 +40,7 @@ impl Deref for Number {
 /// Appends a number.
 #[inline]
 pub(crate) fn put_number(out: &mut Vec<u8>, n: u64) {
-    Number::new(n).iter().for_each(|byte| out.push(*byte));
+    if n < 0x80 { out.push(n as u8) } else { out.extend_from_slice(&Number::new(n)) }
 }
 
 /// Reads a number; `None` if it is incomplete or has more bytes than it needs.

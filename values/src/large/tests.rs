@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::{Form, Large};
 use crate::element::put_field;
+use crate::run::take_bytes;
 use crate::{Edit, Edits, Field, Kind, Packed, View, decode, field, member, score_bytes};
 
 const SEED: u64 = 7;
@@ -75,7 +76,7 @@ fn element(kind: Kind, id: u16, value: u8, long: bool) -> Vec<u8> {
             let deadline = (value.is_multiple_of(3)).then_some(u64::from(value));
             let (name, value) = (text(id, false), text(value.into(), long));
             put_field(&mut element, &Field { name: &name, value: &value, deadline });
-            element
+            take_bytes(&mut &element[..]).expect("an element").to_vec()
         }
         Kind::List | Kind::Set | Kind::Stream => text(id, id.is_multiple_of(40)),
     }

@@ -39,6 +39,15 @@ impl Leaf {
         &self.0[HEAD_BYTES..self.0.len() - usize::from(spare)]
     }
 
+    /// The packed elements, with their cache lines requested together: a search would otherwise
+    /// wait for one after the other.
+    #[inline]
+    pub(super) fn fetched_elements(&self) -> &[u8] {
+        let lines = self.0.iter().step_by(64).take(LEAF_BYTES_MAX / 64);
+        std::hint::black_box(lines.fold(0, |all, byte| all | byte));
+        self.elements()
+    }
+
     /// Memory that it takes.
     pub(super) fn size(&self) -> usize {
         allocated(COUNTS_BYTES + self.0.len())

@@ -73,7 +73,7 @@ impl Sequence {
     pub(super) fn spot_of(&self, name: &[u8]) -> Option<Spot<'_>> {
         let Order::Hash(names) = &self.order else { return None };
         let (path, leaf) = self.descend_to_mark(names.hash(name))?;
-        let bytes = leaf.elements();
+        let bytes = leaf.fetched_elements();
         Some(match find(names.kind, bytes, name) {
             Some((index, span)) => Spot::of(path, index, &span),
             None => Spot::behind(path, 0, bytes),
@@ -83,7 +83,7 @@ impl Sequence {
     fn descend_to_mark(&self, mark: u64) -> Option<(Path, &Leaf)> {
         self.descend(|chunk| {
             let others = chunk.get(1..).unwrap_or_default();
-            others.partition_point(|entry| entry.mark <= mark)
+            count_up_to(others, mark)
         })
     }
 
@@ -93,11 +93,14 @@ impl Sequence {
         let mark = self.order.mark(bound);
         let (path, leaf) = self.descend(|chunk| {
             let others = chunk.get(1..).unwrap_or_default();
-            others.partition_point(|entry| {
-                entry.mark < mark || entry.mark == mark && entry.first() <= bound
-            })
+            // The marks alone need no branch. Elements are only read where scores are equal.
+            let up_to = &others[..others.partition_point(|entry| entry.mark <= mark)];
+            match up_to.last().is_some_and(|last| last.mark == mark) {
+                true => up_to.partition_point(|entry| entry.mark < mark || entry.first() <= bound),
+                false => up_to.len(),
+            }
         })?;
-        let bytes = leaf.elements();
+        let bytes = leaf.fetched_elements();
         let mut index = 0;
         for span in spans(bytes) {
             if !is_below(span.element, bound) {
@@ -192,6 +195,17 @@ impl Sequence {
         }
         elements
     }
+}
+
+/// Number of entries whose mark is at most this hash. Hashes are spread evenly, so a guess is a few
+/// entries off, and reads fewer cache lines than a binary search.
+fn count_up_to(entries: &[Entry], hash: u64) -> usize {
+    let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return 0 };
+    // Hashes have 52 bits and chunks at most 256 entries, so this does not overflow.
+    let part = (hash.clamp(first.mark, last.mark) - first.mark) * entries.len() as u64;
+    let (before, from) = entries.split_at((part / (last.mark - first.mark + 1)) as usize);
+    before.len() + from.iter().take_while(|entry| entry.mark <= hash).count()
+        - before.iter().rev().take_while(|entry| entry.mark > hash).count()
 }
 
 /// The entry with a place in a chunk of `len` elements, or the last one, searched from the nearer
