@@ -10,6 +10,11 @@ use crate::limits::{REPLICA_EXPIRY_MS, UPKEEP_BLOCKS_MAX, UPKEEP_ITEMS_MAX, WEIG
 
 /// Percentage of dead and expired bytes in all segments above which cleaning starts.
 const CLEAN_ABOVE: u64 = 8;
+/// That percentage while small collections change, which leaves whole items dead. At 8 % each dead
+/// byte would cost about five moved ones. A shard at its limit cleans earlier all the same.
+const CLEAN_ABOVE_REWRITING: u64 = 20;
+/// Milliseconds after the last such change for which this holds.
+const REWRITING_MS: u64 = 1000;
 /// Percentage of dead and expired bytes above which cleaning a segment is worthwhile.
 const WORTH_CLEANING: u64 = 8;
 /// Shortest interval in milliseconds between two searches that found nothing to clean.
@@ -28,6 +33,20 @@ pub(super) struct Cleaning {
     last: Time,
     weighing: Weighing,
     weighed: Time,
+    /// When a small collection changed last.
+    rewritten: Option<Time>,
+}
+
+impl Cleaning {
+    pub(super) fn note_rewrite(&mut self, now: Time) {
+        self.rewritten = Some(now);
+    }
+
+    /// Percentage of unused bytes above which maintenance cleans.
+    fn threshold(&self, now: Time) -> u64 {
+        let is_recent = self.rewritten.is_some_and(|time| time.0.abs_diff(now.0) < REWRITING_MS);
+        if is_recent { CLEAN_ABOVE_REWRITING } else { CLEAN_ABOVE }
+    }
 }
 
 /// A search of all segments, a part of them in each step.
@@ -60,7 +79,7 @@ impl Store {
         more |= self.larges.free_step() || self.larges.free_returned_step();
         more |= self.fields_step(now);
         more |= self.expire_step(now);
-        more |= self.clean_step(now, CLEAN_ABOVE);
+        more |= self.clean_step(now, self.cleaning.threshold(now));
         more |= self.shrink_step(now);
         more |= self.roles_step(now);
         self.segments.work().assert_bounded();

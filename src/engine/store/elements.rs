@@ -2,6 +2,7 @@
 //! own. Every change is a list of edits, which is also what is recorded.
 
 use super::item::{self, Draft, Outside};
+use super::padding::{pad, run_of};
 use super::{Full, Key, LentLarge, SlotRef, Store};
 use crate::command::Time;
 use crate::command::effect::Effect;
@@ -118,7 +119,8 @@ impl Store {
         grows: bool,
         now: Time,
     ) -> Result<(), Full> {
-        let run = self.segments.item(self.index.get(&found.at).offset()).value;
+        let run = run_of(self.segments.item(self.index.get(&found.at).offset()).value);
+        self.cleaning.note_rewrite(now);
         let mut new = Collection::Small(Packed::from_run(kind, run));
         let seed = self.larges.seed;
         each_edit(kind, edits, |edit| new.apply(edit, seed));
@@ -165,8 +167,7 @@ impl Store {
         let first = if view.kind() == Kind::Hash { view.first_deadline() } else { None };
         match new {
             Collection::Small(packed) => {
-                let edited = false;
-                self.write_packed(key, &packed, deadline, edited, now)?;
+                self.write_packed(key, &packed, deadline, None, now)?;
             }
             Collection::Large(large) => self.write_large(key, large, deadline, now)?,
         }
@@ -275,7 +276,7 @@ impl Store {
         found: &Found,
         now: Time,
     ) -> Result<(), Full> {
-        self.write_packed(key, packed, found.deadline, found.edited, now)
+        self.write_packed(key, packed, found.deadline, Some(found), now)
     }
 
     fn write_packed(
@@ -283,13 +284,16 @@ impl Store {
         key: &Key<'_>,
         packed: &Packed,
         deadline: Option<Time>,
-        edited: bool,
+        found: Option<&Found>,
         now: Time,
     ) -> Result<(), Full> {
         let mut run = std::mem::take(&mut self.run);
         run.clear();
         packed.write(&mut run);
-        let kind = Some(packed.kind());
+        if let Some(Found { at, large: None, .. }) = found {
+            pad(&mut run, self.segments.item(self.index.get(at).offset()).value);
+        }
+        let (kind, edited) = (Some(packed.kind()), found.is_some_and(|found| found.edited));
         let draft = Draft { key: key.bytes, value: &run, kind, big: false, edited, deadline };
         let done = self.write(key, &draft, now);
         self.run = run;

@@ -15,6 +15,7 @@ mod index;
 mod item;
 mod larges;
 mod logged;
+mod padding;
 mod patch;
 mod roles;
 mod room;

@@ -2,6 +2,7 @@
 
 use super::index::Word;
 use super::item::{Outside, Raw};
+use super::padding::run_of;
 use super::{Key, Store};
 use crate::command::Time;
 use bytes::Bytes;
@@ -97,7 +98,7 @@ impl Store {
         let value = match (raw.outside(), raw.kind()) {
             (Some(Outside::String(id)), _) => ItemValue::Shared(self.bigs.get(id)),
             (Some(Outside::Large(id)), _) => ItemValue::Elements(self.larges.get(id).view()),
-            (None, Some(kind)) => ItemValue::Elements(View::packed(kind, raw.value)),
+            (None, Some(kind)) => ItemValue::Elements(View::packed(kind, run_of(raw.value))),
             (None, None) => ItemValue::Inline(raw.value),
         };
         Item { value, deadline: raw.deadline }

@@ -1,0 +1,66 @@
+//! Spare bytes behind a small collection, with which it grows and shrinks within its item. They
+//! exist in memory only. A padded value is a zero, the number of spare bytes, the run, and these
+//! bytes; no other value begins with a zero and goes on, because a run begins with its length.
+
+const HEAD_BYTES: usize = 2;
+const PADDING_BYTES_MAX: usize = HEAD_BYTES + u8::MAX as usize;
+/// A run that has outgrown its item gets up to one spare byte for so many of its own.
+const GROWN_PART: usize = 8;
+/// A run that shrinks keeps up to one spare byte for so many of its own.
+const SHRUNK_PART: usize = 3;
+
+/// The run in the value of an item.
+#[inline]
+pub(super) fn run_of(value: &[u8]) -> &[u8] {
+    match value {
+        [0, spare, rest @ ..] => &rest[..rest.len() - usize::from(*spare)],
+        run => run,
+    }
+}
+
+/// Pads a run that replaces the value `old`: to the same length if it can, so that the item need
+/// not move, or else with space to grow as much again.
+pub(super) fn pad(run: &mut Vec<u8>, old: &[u8]) {
+    let len = run.len();
+    let padding = match old.len().checked_sub(len) {
+        Some(left) if left <= len / SHRUNK_PART => left,
+        Some(_) => 0,
+        None => {
+            let growth = len - run_of(old).len();
+            (len / GROWN_PART).min(PADDING_BYTES_MAX) / growth * growth
+        }
+    };
+    if (HEAD_BYTES..=PADDING_BYTES_MAX).contains(&padding) {
+        run.resize(len + padding, 0);
+        run.copy_within(..len, HEAD_BYTES);
+        run[..HEAD_BYTES].copy_from_slice(&[0, (padding - HEAD_BYTES) as u8]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SHRUNK_PART, pad, run_of};
+
+    /// How often an item moves while its run has these lengths.
+    fn moves(lengths: impl Iterator<Item = usize>) -> usize {
+        let mut old = vec![0];
+        let is_moved = |len: &usize| {
+            let run: Vec<u8> = (1..=*len).map(|i| i as u8).collect();
+            let mut value = run.clone();
+            pad(&mut value, &old);
+            assert!(run_of(&value) == run && value.len() <= len + len / SHRUNK_PART, "{len}");
+            value.len() != std::mem::replace(&mut old, value).len()
+        };
+        lengths.filter(is_moved).count()
+    }
+
+    #[test]
+    fn most_changes_stay_in_place() {
+        assert_eq!(run_of(&[0]), [0]);
+        for step in 1..40 {
+            let lengths = (200..2048).step_by(step);
+            assert!(moves(lengths.clone()) < 50 && moves(lengths.rev()) < 2048 / step, "{step}");
+        }
+        assert_eq!(moves([171, 188].into_iter().cycle().take(100)), 2);
+    }
+}
