@@ -7,6 +7,7 @@ Words choose the cases whose names contain them. Needs `redis-server`.
 """
 import argparse
 import contextlib
+import functools
 import glob
 import hashlib
 import random
@@ -16,7 +17,8 @@ import subprocess
 import tempfile
 import time
 
-CONNECTIONS, PIPELINE, KEYS, ROUNDS = 50, 16, 100_000, 5
+CONNECTIONS, PIPELINE, KEYS, ROUNDS = 50, 16, 100_000, 3
+TURN_PIPELINES = 1000
 SCRIPT = "redis.call('GET', KEYS[1]) return redis.call('SET', KEYS[1], ARGV[1])"
 SHA = hashlib.sha1(SCRIPT.encode()).hexdigest()
 WAIT_SECONDS_MAX = 120
@@ -81,12 +83,13 @@ CASES = {
 }
 
 
+@functools.lru_cache(1024)
+def bulk(word):
+    return f"${len(str(word))}\r\n{word}\r\n"
+
+
 def encode(commands):
-    lines = []
-    for words in commands:
-        lines.append(f"*{len(words)}\r\n")
-        lines += (f"${len(word)}\r\n{word}\r\n" for word in map(str, words))
-    return "".join(lines).encode()
+    return "".join(f"*{len(words)}\r\n{''.join(map(bulk, words))}" for words in commands).encode()
 
 
 def filling(fill, keys):
@@ -164,12 +167,17 @@ def cpu(program, fill, make, count):
                  for _ in range(count // PIPELINE)]
     with started(program) as ours, started(None) as redis:
         micros = {ours: [], redis: []}
-        for server in [ours, redis] * ROUNDS:
-            server.send([encode([("FLUSHALL",), ("SCRIPT", "LOAD", SCRIPT)])])
-            server.send(before)
-            began = server.cpu_nanos()
-            server.send(pipelines)
-            micros[server].append((server.cpu_nanos() - began) / count / 1000)
+        for _ in range(ROUNDS):
+            for server in micros:
+                server.send([encode([("FLUSHALL",), ("SCRIPT", "LOAD", SCRIPT)])])
+                server.send(before)
+            began = {server: server.cpu_nanos() for server in micros}
+            # Short turns, so that both have the same share of what disturbs the machine.
+            for at in range(0, len(pipelines), TURN_PIPELINES):
+                for server in micros:
+                    server.send(pipelines[at:at + TURN_PIPELINES])
+            for server in micros:
+                micros[server].append((server.cpu_nanos() - began[server]) / count / 1000)
         return map(statistics.median, micros.values())
 
 

@@ -169,17 +169,20 @@ pub const WAIT_AGAIN_MS_MIN: u64 = 1;
 /// See [`WAIT_AGAIN_MS_MIN`].
 pub const WAIT_AGAIN_MS_MAX: u64 = 50;
 /// Elements of a large collection that one step writes to a reply.
-pub const LONG_STEP_ELEMENTS_MAX: usize = 4096;
+pub const LONG_STEP_ELEMENTS_MAX: usize = 2048;
 /// Memory that the value of a RESTORE may take while it is read, about 48 bytes for each element
 /// included: as much as its shard holds, within these bounds.
 pub const RESTORE_MEMORY_MIN: u64 = 64 * 1024 * 1024;
 /// The upper of these bounds.
 pub const RESTORE_MEMORY_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Size of a change that describes a part of a large collection.
-pub const LARGE_EXPORT_BYTES: usize = 16 * 1024;
+pub const LARGE_EXPORT_BYTES: usize = 8 * 1024;
 /// Largest collection whose elements are written to the log or to a walk while its shard is locked.
 pub const LARGE_AT_ONCE_BYTES_MAX: usize = 128 * 1024;
-/// Large collections that may appear behind a walk's cursor; with more, the walk starts again.
+/// Large collections that a walk copies in steps when they appear behind its cursor. Further ones
+/// are copied at once if they fit into [`WALK_FORWARD_BYTES_MAX`].
+pub const WALK_ADDED_FEW: usize = 8;
+/// Most such collections that a walk copies in steps; with more, it starts again.
 pub const WALK_ADDED_MAX: usize = 1024;
 /// Items examined by a step after the node's role for a group changed.
 pub const ROLE_ITEMS_MAX: usize = 128;

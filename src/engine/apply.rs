@@ -194,7 +194,7 @@ pub(super) fn apply_one(
 ) -> Result<(), Full> {
     let Some(key) = key else {
         match *effect {
-            Effect::Flush => store.clear_group(group),
+            Effect::Flush => store.repeat_flush(group),
             // By the clock of the node that wrote it, which may have been wrong.
             Effect::ExpireUpTo { .. } => {}
             Effect::Set { .. }

@@ -310,11 +310,13 @@ impl Engine {
         }
         let shard = self.shard_of_group(group);
         let large = effects.iter().filter_map(|ready| ready.large.as_ref());
-        let large_bytes: u64 = large.map(|value| value.len() as u64).sum();
+        let mut large_bytes: u64 = large.map(|value| value.len() as u64).sum();
         let small = effects.iter().filter_map(Ready::small);
         let wanting = {
             let mut guard = self.lock(shard);
             let store = guard.store();
+            large_bytes +=
+                effects.iter().filter_map(|ready| self.growth(store, ready, now)).sum::<u64>();
             let lacks = large_bytes > 0 && store.lacks_room_for_big_copy(large_bytes);
             let blocks_bytes = store.lacks_blocks_for_copy(small, now);
             blocks_bytes + if lacks { large_bytes } else { 0 }
@@ -330,6 +332,15 @@ impl Engine {
         if big || store.lacks_blocks_for_copy(small, now) > 0 {
             store.found_no_room_for_copy();
         }
+    }
+
+    /// Memory that an effect needs beyond the bytes that it carries, if any.
+    fn growth(&self, store: &Store, ready: &Ready<'_>, now: Time) -> Option<u64> {
+        if let Effect::Copy { from, is_move: false, .. } = ready.effect {
+            return store.item_bytes(&self.key(from), now);
+        }
+        let Effect::Patch { patches, .. } = ready.effect else { return None };
+        (patches.end() as u64).checked_sub(store.item_bytes(ready.key.as_ref()?, now)?)
     }
 
     /// Applies effects without recording them.

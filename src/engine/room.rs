@@ -225,15 +225,7 @@ impl Engine {
         let loose = self.extents.loose_bytes();
         let count = self.shards.len();
         let giant_from = max_memory / count as u64 / GIANT_PART;
-        let mut uses = Vec::with_capacity(count);
-        let mut giants = vec![0; count];
-        for (shard, giants) in giants.iter_mut().enumerate() {
-            let mut shard = self.lock(shard);
-            uses.push(
-                shard.store().uses().growing_if(shard.store().has_giant_collection(giant_from)),
-            );
-            *giants = shard.store().giant_bytes(giant_from);
-        }
+        let (mut uses, mut giants) = self.uses_and_giants(giant_from);
         let reservations = self.aside.reservations.lock().clone();
         let (mut aside, mut kept) = (vec![0; count], vec![0; count]);
         for &Reserved { shard, bytes, from } in &reservations {
@@ -283,6 +275,17 @@ impl Engine {
             shard.store().move_limits(bytes, items);
             shard.store().set_spare(spare / count as u64);
         }
+    }
+
+    /// What each shard uses, and how much of it is in values of at least `giant_from` bytes.
+    fn uses_and_giants(&self, giant_from: u64) -> (Vec<budget::Uses>, Vec<u64>) {
+        let of_shard = |shard| {
+            let mut shard = self.lock(shard);
+            let store = shard.store();
+            let grows = store.has_giant_collection(giant_from);
+            (store.uses().growing_if(grows), store.giant_bytes(giant_from))
+        };
+        (0..self.shards.len()).map(of_shard).unzip()
     }
 
     /// Computes what is set aside from `max`, in addition to very large values, before the rest is

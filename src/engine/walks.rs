@@ -8,7 +8,9 @@ use super::journal::Scope;
 use super::{Engine, Item, ItemValue, Key};
 use crate::command::Time;
 use crate::command::effect::Effect;
-use crate::limits::{WALK_ADDED_MAX, WALK_FORWARD_BYTES_MAX, WALK_HELD_PART, WALK_ITEMS_PER_LOCK};
+use crate::limits::{
+    WALK_ADDED_FEW, WALK_ADDED_MAX, WALK_FORWARD_BYTES_MAX, WALK_HELD_PART, WALK_ITEMS_PER_LOCK,
+};
 use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
@@ -175,8 +177,10 @@ impl Walk {
         if self.overrun || position.is_some_and(|position| self.is_ahead(position)) {
             return;
         }
-        if let Effect::Delete { key } = effect {
-            self.cancel(key);
+        if let Effect::Delete { .. } | Effect::Set { .. } | Effect::Put { .. } | Effect::Flush =
+            effect
+        {
+            self.cancel(effect.key());
         }
         self.waiting_bytes += effect.encoded_bytes();
         let copied = self.inner.iter().filter_map(|inner| inner.export.as_ref());
@@ -202,11 +206,17 @@ impl Walk {
         if self.overrun || self.is_ahead(position) {
             return;
         }
+        if self.added >= WALK_ADDED_FEW && export.element_bytes() <= WALK_FORWARD_BYTES_MAX {
+            // The walk would never end if collections were replaced faster than it copies them.
+            let mut export = export.clone();
+            while export.step(|effect| self.forward(effect, Scope::Item(position))) {}
+            return;
+        }
         self.added += 1;
         if self.added > WALK_ADDED_MAX {
             return self.abandon();
         }
-        self.cancel(&export.key);
+        self.cancel(Some(&export.key));
         self.inner.push_back(Inner::new(position, export.clone()));
     }
 
@@ -215,10 +225,10 @@ impl Walk {
         position >= self.next && !self.is_through
     }
 
-    /// Stops copying the collection that a key no longer has.
-    fn cancel(&mut self, key: &[u8]) {
+    /// Stops copying the collection that a key no longer has, or without a key all of them.
+    fn cancel(&mut self, key: Option<&[u8]>) {
         for inner in &mut self.inner {
-            inner.export.take_if(|export| *export.key == *key);
+            inner.export.take_if(|export| key.is_none_or(|key| *export.key == *key));
         }
     }
 

@@ -432,7 +432,9 @@ impl Glue {
                     }
                     self.extend_lease(lease);
                 }
-                Some(Ok((node, version))) = asked.join_next() => self.confirm_handover(node, version),
+                Some(Ok((node, version))) = asked.join_next() => {
+                    self.confirm_handover(node, version);
+                }
                 Some(changes) = proposals.recv() => {
                     tokio::spawn(propose(self.control.clone(), changes));
                 }

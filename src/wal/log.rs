@@ -136,8 +136,8 @@ impl Log {
         self.segment.load(Ordering::Acquire)
     }
 
-    /// Ends and prevents all waiting in [`Log::wait_durable`], because the node is stopping and may write
-    /// nothing more.
+    /// Ends and prevents all waiting in [`Log::wait_durable`], because the node is stopping and
+    /// may write nothing more.
     pub fn cancel_waits(&self) {
         self.waits_cancelled.store(true, Ordering::Release);
         self.became_durable.notify_all();

@@ -113,3 +113,24 @@ fn what_version_2_stored_opens_whole() {
         }
     });
 }
+
+/// Its log has patches, a move, a copy, and a collection that was renamed to another group.
+#[test]
+fn what_version_3_stored_opens_whole() {
+    each(3, |client| {
+        for (command, answer) in [
+            ("GET counter", "$2\r\n42\r\n"),
+            ("STRLEN bits", ":25001\r\n"),
+            ("BITCOUNT bits", ":11\r\n"),
+            ("PFCOUNT distinct", ":3105\r\n"),
+            ("ZCARD {a}moved", ":3001\r\n"),
+            ("ZSCORE {a}moved later", "$2\r\n-1\r\n"),
+            ("PEXPIRETIME {a}moved", ":4102444800000\r\n"),
+            ("ZCARD elsewhere", ":3000\r\n"),
+            ("ZRANK elsewhere member:2000", ":2000\r\n"),
+            ("DBSIZE", ":5\r\n"),
+        ] {
+            client.check(&command.split(' ').collect::<Vec<_>>(), answer);
+        }
+    });
+}

@@ -89,8 +89,8 @@ impl Deferred {
 }
 
 impl Journal {
-    /// Keeps all changes until [`Journal::take_deferred`] or [`Journal::write_deferred`] is called, and
-    /// makes one record of those of a group.
+    /// Keeps all changes until [`Journal::take_deferred`] or [`Journal::write_deferred`] is
+    /// called, and makes one record of those of a group.
     pub(in crate::engine) fn defer_together(&mut self) {
         (self.deferred, self.merging) = (Some(Vec::new()), true);
     }

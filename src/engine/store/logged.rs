@@ -114,11 +114,15 @@ impl Store {
 
     /// Empties a group because of a command, and records it.
     pub(in crate::engine) fn flush_group(&mut self, group: Group) {
-        let local = self.local(group);
-        if self.index.count(local) == 0 {
-            return;
+        if self.index.count(self.local(group)) > 0 {
+            self.tell_emptied(group);
+            self.repeat_flush(group);
         }
-        self.tell_emptied(group);
+    }
+
+    /// Empties a group without telling listeners. Walks receive this, also those of a replica.
+    pub(in crate::engine) fn repeat_flush(&mut self, group: Group) {
+        let local = self.local(group);
         if let Some(journal) = &mut self.journal {
             journal.record(local, &Effect::Flush, Scope::Group);
         }

@@ -69,7 +69,14 @@ impl Store {
         let before = self.bigs.bytes_of(self.bigs.get(id).len());
         let after = self.bigs.bytes_of(patches.end());
         if after > before {
-            self.make_room_to_grow(key, after - before, now)?;
+            if after > self.limit_bytes && !self.roles.is_replica(self.local(key.group())) {
+                self.is_tight = true;
+                return Err(Full);
+            }
+            self.pin(key.hash);
+            let room = self.make_room_to_grow(key, after - before, now);
+            self.unpin(key.hash);
+            room?;
             let stub = item::stub(id, after);
             let draft = Draft {
                 key: key.bytes,
@@ -81,7 +88,7 @@ impl Store {
             };
             self.moving_in(|store| store.rewrite(key, &draft, now))?;
             if self.find(key).is_none() {
-                // It was evicted to make room, as it might have been right after the command.
+                // A log is replayed, and making room has removed the item, which had expired.
                 return Ok(());
             }
         }

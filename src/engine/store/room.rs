@@ -6,7 +6,7 @@ use super::item::Draft;
 use super::segments::Region;
 use super::{Full, Store};
 use crate::command::Time;
-use crate::limits::{COMPACT_LEAVES_MAX, CREDIT_PART};
+use crate::limits::{COMPACT_LEAVES_MAX, CREDIT_PART, LARGE_PARTS_PER_STEP, STEP_ITEMS_MAX};
 
 /// Blocks kept free below the limit, so that no write has to wait for a whole segment.
 pub(super) const SPARE_BLOCKS: u64 = 2;
@@ -244,7 +244,13 @@ impl Store {
             self.arena.give(block);
             return true;
         }
-        if self.larges.free_step() || self.expire_step(now) {
+        if self.larges.free_step() {
+            // Counts up to where the step ends.
+            let left = STEP_ITEMS_MAX.saturating_sub(self.segments.work().items);
+            self.segments.count(|work| work.items += LARGE_PARTS_PER_STEP.min(left));
+            return true;
+        }
+        if self.expire_step(now) {
             return true;
         }
         let dead = self.segments.len_sum() - self.segments.live_bytes();
