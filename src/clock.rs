@@ -126,11 +126,24 @@ pub fn give_way() {
 #[inline]
 pub fn random_u64() -> u64 {
     CHANCE.with(|state| {
-        let next = state.get().wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let next = state.get().wrapping_add(GAMMA);
         state.set(next);
         mix(next)
     })
 }
+
+/// A source of such numbers for a loop, which does not look for the thread's state each time.
+#[inline]
+pub fn random_source() -> impl FnMut() -> u64 {
+    let mut state = random_u64();
+    move || {
+        state = state.wrapping_add(GAMMA);
+        mix(state)
+    }
+}
+
+/// The step of SplitMix64.
+const GAMMA: u64 = 0x9E37_79B9_7F4A_7C15;
 
 /// The finaliser of SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number
 /// generators").

@@ -44,7 +44,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a type byte, a number and CR LF.
-    #[inline]
+    #[inline(always)]
     fn header(&mut self, kind: u8, number: usize) {
         if number < 1000 {
             // Write eight bytes at once, then truncate: this avoids calling memcpy for a few bytes.

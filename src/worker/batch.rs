@@ -348,9 +348,10 @@ fn make_plans<'a>(
     plans: &mut Vec<Plan<'a>>,
 ) {
     let engine = &*worker.shared.engine;
+    let mut random = clock::random_source();
     for span in commands.spans {
         let args = commands.args_of(*span);
-        let plan = plan(engine, rule, args, now, clock::random_u64());
+        let plan = plan(engine, rule, args, now, random());
         plans.push(match &router {
             None => plan,
             Some(router) => router.route(plan, args),

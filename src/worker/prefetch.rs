@@ -11,7 +11,7 @@ use std::ops::Range;
 /// Smallest batch for which prefetching is worthwhile.
 const BATCH_MIN: usize = 3;
 /// Number of groups into which the plans of a batch are sorted by shard.
-const HEAPS: usize = 32;
+const HEAPS: usize = u32::BITS as usize;
 /// Approximate size of a log record without key and value.
 const RECORD_BYTES: usize = 16;
 /// Only this much of a long record is prefetched, since the rest is written sequentially.
@@ -26,17 +26,18 @@ pub(super) fn batch(engine: &Engine, plans: &[Plan<'_>]) {
     if plans.len() < BATCH_MIN {
         return;
     }
-    let mut heaps = [0u64; HEAPS];
+    let (mut heaps, mut used) = ([0u64; HEAPS], 0u32);
     for (i, plan) in plans.iter().enumerate().take(limits::BATCH_COMMANDS_MAX) {
         if let Plan::Key { shard, .. } = plan {
             heaps[shard % HEAPS] |= 1 << i;
+            used |= 1 << (shard % HEAPS);
         }
     }
-    round(engine, plans, &heaps, |shard, key, _| {
+    round(engine, plans, &heaps, used, |shard, key, _| {
         shard.prefetch_slot(key);
         0
     });
-    round(engine, plans, &heaps, |shard, key, op| {
+    round(engine, plans, &heaps, used, |shard, key, op| {
         shard.prefetch_item(key);
         log_bytes(key, op)
     });
@@ -53,14 +54,17 @@ fn log_bytes(key: &Key<'_>, op: &KeyOp<'_>) -> usize {
     }
 }
 
+/// Calls `ask` for the plans of each heap that has a bit in `used`.
 #[inline]
 fn round(
     engine: &Engine,
     plans: &[Plan<'_>],
     heaps: &[u64; HEAPS],
+    mut used: u32,
     ask: impl Fn(&ShardPeek<'_>, &Key<'_>, &KeyOp<'_>) -> usize,
 ) {
-    for &heap in heaps {
+    while let Some(&heap) = heaps.get(used.trailing_zeros() as usize) {
+        used &= used - 1;
         let mut left = heap;
         let mut log_bytes = 0;
         let mut held: Option<(usize, ShardPeek<'_>)> = None;

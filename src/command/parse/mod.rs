@@ -50,7 +50,7 @@ pub struct Refusal {
 ///
 /// # Errors
 /// When there is no such command or its arguments are not what it takes; the text is Redis's.
-#[inline]
+#[inline(always)]
 pub fn parse<'a>(args: Args<'a>, now: Time, chance: u64) -> Result<Request<'a>, Refusal> {
     if let (&[a, b, c], 2 | 3) = (args.get(0), args.len()) {
         match ([a | 0x20, b | 0x20, c | 0x20], args.len()) {

@@ -172,7 +172,7 @@ impl Draft<'_> {
 }
 
 /// Parses the item at the start of `bytes`, which must have been written by this process.
-#[inline]
+#[inline(always)]
 pub(super) fn parse(bytes: &[u8]) -> Raw<'_> {
     let flags = bytes[0];
     let (key_len, at) = varint(bytes, 1);

@@ -150,7 +150,7 @@ impl Segments {
     }
 
     /// The item at an offset.
-    #[inline]
+    #[inline(always)]
     pub(super) fn item(&self, offset: u64) -> Raw<'_> {
         item::parse(self.bytes(offset))
     }
