@@ -14,7 +14,7 @@ pub use keys::{KeyFlag, KeySpec};
 use super::Args;
 use super::parse::Parser;
 use super::session::SessionOp;
-use super::table::{COMMANDS, NAMES, SLOTS, TABLE, hash};
+use super::table::{COMMANDS, NAMES, SLOTS, TABLE, lookup};
 
 /// Number of commands and subcommands: one more than the largest [`CommandId`].
 pub const COMMAND_IDS: usize = COMMANDS;
@@ -335,7 +335,7 @@ pub fn by_id(id: CommandId) -> &'static Spec {
 /// Finds a command by name, ignoring case.
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    let wanted = hash::Words::of(name);
+    let wanted = lookup::Words::of(name);
     let mut at = wanted.home(SLOTS.len());
     loop {
         let slot = &SLOTS[at];

@@ -2,7 +2,7 @@
 //! names. Key specifications, tips and texts follow the command descriptions of Redis 7.2
 //! (BSD-3-Clause).
 
-pub(in crate::command) mod hash;
+pub(in crate::command) mod lookup;
 
 mod admin;
 mod bits;
@@ -34,7 +34,7 @@ mod ttl;
 mod waiting;
 
 use super::spec::{CommandId, Spec};
-use hash::{Slot, Words};
+use lookup::{Slot, Words};
 
 const ROWS: &[&[Spec]] = &[
     strings::ROWS,
@@ -131,7 +131,7 @@ const fn slots() -> [Slot; HASH_SLOTS] {
             while !slots[at].is_free() {
                 at = (at + 1) % slots.len();
             }
-            let is_exact = hash::is_plain(NAMES[row].as_bytes());
+            let is_exact = lookup::is_plain(NAMES[row].as_bytes());
             slots[at] = Slot { words, row: row as u16, is_exact };
         }
         row += 1;
