@@ -1,11 +1,14 @@
 //! Replays log records: the counterpart of `execute`. A payload is validated completely before any
 //! part of it is applied.
 
+use super::store::GROWTH_FACTOR;
 use super::{Engine, Full, Key, Store};
 use crate::command::effect::{Effect, EffectError};
 use crate::command::{Time, Value};
+use crate::limits::SHARED_VALUE_BYTES_MIN;
 use bytes::Bytes;
 use cluster::slot::Group;
+use std::sync::atomic::Ordering;
 
 /// Why no part of a payload was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,13 +132,44 @@ impl Engine {
             for step in now {
                 let Payload { group, now, .. } = payloads[step.payload - first];
                 let Step { effect, key, .. } = step;
+                // Nothing else divides the limits as fast as a log fills one shard.
+                if let Some(bytes) = self.wanted_bytes(guard.store(), effect, now) {
+                    drop(guard);
+                    self.divide(Some((shard, bytes)));
+                    guard = self.lock(shard);
+                }
                 let done = apply_one(guard.store(), group, effect, key.as_ref(), None, now);
                 if let (Err(Full), Some(key)) = (done, key) {
                     drop(guard);
                     refused.extend(self.apply_again(shard, group, effect, key, now).err());
                     guard = self.lock(shard);
                 }
+                guard.store().free_removed();
             }
+        }
+    }
+
+    /// Memory that a shard should ask for before it applies an effect, if its limit is too low.
+    fn wanted_bytes(&self, store: &Store, effect: &Effect<'_>, now: Time) -> Option<u64> {
+        let outside = match *effect {
+            Effect::Set { value, .. } => {
+                (value.len() >= SHARED_VALUE_BYTES_MIN).then_some(value.len() as u64)
+            }
+            Effect::Change { edits, .. } => Some(GROWTH_FACTOR * edits.len() as u64),
+            _ => self.growth(store, effect, now),
+        };
+        // In a full node, a division for each small item would gain nothing.
+        let bytes = outside.or((self.free_bytes.load(Ordering::Relaxed) > 0).then_some(0))?;
+        (store.missing_for(bytes) > 0).then(|| bytes + store.margin_bytes())
+    }
+
+    /// Memory that an effect needs beyond the bytes that it carries, if any.
+    pub(super) fn growth(&self, store: &Store, effect: &Effect<'_>, now: Time) -> Option<u64> {
+        let size = |name| store.item_bytes(&self.key(name), now);
+        match *effect {
+            Effect::Copy { from, is_move: false, .. } => size(from),
+            Effect::Patch { key, patches } => (patches.end() as u64).checked_sub(size(key)?),
+            _ => None,
         }
     }
 
@@ -163,6 +197,8 @@ impl Engine {
         let mut guard = self.lock(shard);
         let store = guard.store();
         let done = apply_one(store, group, effect, Some(key), None, now).map_err(|Full| {
+            let is_part = matches!(effect, Effect::Change { .. });
+            let bytes = bytes + store.item_bytes(key, now).filter(|_| is_part).unwrap_or(0);
             store.remove(key, now);
             store.log_given_up_of(group);
             Refused { hash: key.hash, bytes }

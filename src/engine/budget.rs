@@ -19,14 +19,6 @@ pub(super) struct Uses {
 }
 
 impl Uses {
-    /// Makes the shard count as one that needs more memory: its data may grow at any time.
-    pub(super) fn growing_if(mut self, grows: bool) -> Uses {
-        if grows {
-            self.memory.limit = self.memory.held;
-        }
-        self
-    }
-
     /// Excludes this many bytes from the division.
     pub(super) fn set_aside(&mut self, bytes: u64) {
         self.memory.held = self.memory.held.saturating_sub(bytes);

@@ -133,6 +133,8 @@ pub struct Engine {
     /// divisions could exceed the limit.
     dividing: Mutex<()>,
     aside: room::Aside,
+    /// Free memory, from which shards borrow between two divisions of the limit.
+    free_bytes: Arc<AtomicU64>,
     arena: Arc<Arena>,
     extents: Arc<Extents>,
     log: Arc<LogShared>,
@@ -157,10 +159,12 @@ impl Engine {
         let mut options = options.clone();
         options.shards = options.shards.clamp(1, SHARDS_MAX).next_power_of_two();
         let listeners = Arc::<listen::Listeners>::default();
+        let free_bytes = Arc::<AtomicU64>::default();
         let shards = (0..options.shards)
             .map(|_| {
                 let shared = (arena.clone(), extents.clone(), listeners.clone());
-                let store = Store::new(&options, shared);
+                let mut store = Store::new(&options, shared);
+                store.node_free_bytes = free_bytes.clone();
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
@@ -172,6 +176,7 @@ impl Engine {
             ceiling: AtomicU64::new(u64::MAX),
             dividing: Mutex::new(()),
             aside: room::Aside::default(),
+            free_bytes,
             arena,
             extents,
             log: Arc::new(LogShared::new(options.shards)),
@@ -252,6 +257,7 @@ impl Engine {
         if (old_memory, old_items) == (memory, items) {
             return;
         }
+        self.free_bytes.store(0, Ordering::Relaxed);
         let ahead = usize::try_from(memory / limits::ARENA_AHEAD_PART).unwrap_or(usize::MAX);
         self.arena.set_ahead_bytes(ahead);
         let uses: Vec<_> = (0..self.shards.len()).map(|s| self.lock(s).store().uses()).collect();

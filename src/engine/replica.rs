@@ -315,8 +315,10 @@ impl Engine {
         let wanting = {
             let mut guard = self.lock(shard);
             let store = guard.store();
-            large_bytes +=
-                effects.iter().filter_map(|ready| self.growth(store, ready, now)).sum::<u64>();
+            large_bytes += effects
+                .iter()
+                .filter_map(|ready| self.growth(store, &ready.effect, now))
+                .sum::<u64>();
             let lacks = large_bytes > 0 && store.lacks_room_for_big_copy(large_bytes);
             let blocks_bytes = store.lacks_blocks_for_copy(small, now);
             blocks_bytes + if lacks { large_bytes } else { 0 }
@@ -332,15 +334,6 @@ impl Engine {
         if big || store.lacks_blocks_for_copy(small, now) > 0 {
             store.found_no_room_for_copy();
         }
-    }
-
-    /// Memory that an effect needs beyond the bytes that it carries, if any.
-    fn growth(&self, store: &Store, ready: &Ready<'_>, now: Time) -> Option<u64> {
-        if let Effect::Copy { from, is_move: false, .. } = ready.effect {
-            return store.item_bytes(&self.key(from), now);
-        }
-        let Effect::Patch { patches, .. } = ready.effect else { return None };
-        (patches.end() as u64).checked_sub(store.item_bytes(ready.key.as_ref()?, now)?)
     }
 
     /// Applies effects without recording them.

@@ -244,10 +244,13 @@ impl Engine {
         if let Some((shard, bytes)) = wanting {
             uses[shard].memory.held += bytes;
         }
+        let held =
+            loose + uses.iter().map(|u| u.memory.held).sum::<u64>() + aside.iter().sum::<u64>();
+        let most = max_memory - max_memory / GIANTS_LEAVE_PART;
+        self.free_bytes.store(most.saturating_sub(held), Ordering::Relaxed);
         let bytes = match max_memory {
             u64::MAX => vec![u64::MAX; count],
             max => {
-                let most = max - max / GIANTS_LEAVE_PART;
                 leave_enough(&mut aside, most);
                 // Values that must be kept are set aside, or else counted with the very large ones.
                 for ((used, kept), (giants, aside)) in
@@ -282,8 +285,7 @@ impl Engine {
         let of_shard = |shard| {
             let mut shard = self.lock(shard);
             let store = shard.store();
-            let grows = store.has_giant_collection(giant_from);
-            (store.uses().growing_if(grows), store.giant_bytes(giant_from))
+            (store.uses(), store.giant_bytes(giant_from))
         };
         (0..self.shards.len()).map(of_shard).unzip()
     }

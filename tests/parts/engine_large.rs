@@ -265,6 +265,9 @@ fn a_collection_that_is_renamed_takes_its_memory_along() {
             assert_eq!(command(&engine, "dbsize"), Reply::Integer(1001), "{policy:?} {pair:?}");
         }
         assert_eq!(command(&engine, "llen {c}1"), Reply::Integer(350_000));
+        // The other shards have their part of what is left.
+        (0..10_000).for_each(|i| drop(command(&engine, &format!("set more{i} {i:01000}"))));
+        assert_eq!(command(&engine, "dbsize"), Reply::Integer(11_001), "{policy:?}");
     }
 }
 
@@ -372,4 +375,61 @@ fn ten_million_elements_are_read_and_evicted_in_small_steps() {
     engine.set_limits(Some(engine.max_memory_min()), None);
     free_in_steps(&engine, 0);
     assert_eq!(command(&engine, "exists list"), Reply::Integer(0));
+}
+
+#[test]
+fn one_write_may_be_larger_than_a_shard_but_not_than_the_node() {
+    let (max_memory, policy) = (Some(64 * MIB), Policy::NoEviction);
+    let engine = Engine::new(&EngineOptions { max_memory, policy, ..Default::default() });
+    upkeep(&engine);
+    let values = format!("{} ", "v".repeat(10_000)).repeat(1200);
+    let is_stored = |line: &str| matches!(command(&engine, line), Reply::Integer(_));
+    assert!(is_stored("setbit bits 100000000 1") && is_stored(&format!("rpush a {values}")));
+    upkeep(&engine);
+    let copies = (0..8).filter(|i| is_stored(&format!("copy a copy{i}"))).count();
+    assert!((2..=3).contains(&copies), "{copies}");
+    upkeep(&engine);
+    assert!(engine.used_bytes() < 64 * MIB);
+    assert_eq!(command(&engine, "dbsize"), Reply::Integer(2 + copies as i64));
+}
+
+#[test]
+fn a_log_gives_whole_collections_or_none_under_a_limit() {
+    let written = logging(&EngineOptions::default());
+    let mut log = Vec::new();
+    for key in ["{b}1", "{c}1", "{a}1"] {
+        command(&written, "del {b}1 {c}1");
+        log.extend(records(&written));
+        push(&written, key, &"v".repeat(100), 250);
+        log.extend(records(&written));
+    }
+    command(&written, "setbit {a}2 80000000 1");
+    log.extend(records(&written));
+    (0..5000).for_each(|i| drop(command(&written, &format!("set small{i} {i:01000}"))));
+    log.extend(records(&written));
+    let load = |policy, mib| {
+        let max_memory = Some(mib * MIB);
+        let engine =
+            Engine::new(&EngineOptions { shards: 4, max_memory, policy, ..Default::default() });
+        log.iter().for_each(|(header, payload)| apply(&engine, header.group, payload));
+        engine
+    };
+    for policy in [Policy::TinyLfu, Policy::AllKeysLru, Policy::NoEviction] {
+        let fitting = load(policy, 56);
+        assert_eq!(command(&fitting, "dbsize"), Reply::Integer(5002), "{policy:?}");
+        assert!(
+            KEYS.iter().all(|key| content(&fitting, key) == content(&written, key)),
+            "{policy:?}"
+        );
+        assert_eq!(command(&load(policy, 20), "llen {a}1"), Reply::Integer(0), "{policy:?}");
+    }
+}
+
+#[test]
+fn bitmaps_of_one_slot_may_use_the_free_memory_of_the_node() {
+    let engine = Engine::new(&EngineOptions { max_memory: Some(256 * MIB), ..Default::default() });
+    upkeep(&engine);
+    (0..12).for_each(|i| drop(command(&engine, &format!("setbit {{a}}{i} 24000000 1"))));
+    upkeep(&engine);
+    assert_eq!(command(&engine, "dbsize"), Reply::Integer(12));
 }

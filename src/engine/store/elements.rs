@@ -13,7 +13,7 @@ use crate::limits::{LARGE_AT_ONCE_BYTES_MAX, SHARED_VALUE_BYTES_MIN, TIGHT_PART}
 use values::{Collection, Edit, Edits, Kind, Large, Packed, decode, stream};
 
 /// Memory that elements may need beyond their bytes.
-const GROWTH_FACTOR: u64 = 2;
+pub(in crate::engine) const GROWTH_FACTOR: u64 = 2;
 
 /// What is known of a key before its collection is changed.
 struct Found {
@@ -86,8 +86,13 @@ impl Store {
             let is_moved = self.make_room_to_grow(key, grown, now)?;
             let is_there = |found: Found| found.large == Some(id);
             if is_moved && !self.found(key, now).is_some_and(is_there) {
-                // It was evicted to make room.
-                return self.change_with(key, kind, edits, now);
+                // It was evicted to make room. A command begins a new collection, but the rest of a
+                // log would make one that never existed.
+                return if self.replaying {
+                    Ok(())
+                } else {
+                    self.change_with(key, kind, edits, now)
+                };
             }
         }
         let shrunk = self.larges.change(id, |large| {
@@ -253,6 +258,11 @@ impl Store {
         self.larges.free_step();
     }
 
+    /// Frees removed collections at once, while a log is loaded and no maintenance runs.
+    pub(in crate::engine) fn free_removed(&mut self) {
+        while self.larges.free_step() {}
+    }
+
     fn found(&mut self, key: &Key<'_>, now: Time) -> Option<Found> {
         let (at, word) = self.find_live(key, now)?;
         let raw = self.segments.item(word.offset());
@@ -326,6 +336,7 @@ impl Store {
         bytes: u64,
         now: Time,
     ) -> Result<bool, Full> {
+        self.borrow_for(bytes);
         if self.roles.is_replica(self.local(key.group())) {
             self.make_room_for_big_replica(bytes, now);
             return Ok(true);

@@ -52,6 +52,7 @@ impl Store {
             patches.write(&mut old);
             return self.set_as(key, Value::Slice(&old), deadline, true, now);
         }
+        self.borrow_for(len as u64);
         let mut buffer = self.buffer(len)?;
         buffer[..old.len()].copy_from_slice(&old);
         patches.write(&mut buffer);
@@ -69,6 +70,7 @@ impl Store {
         let before = self.bigs.bytes_of(self.bigs.get(id).len());
         let after = self.bigs.bytes_of(patches.end());
         if after > before {
+            self.borrow_for(after - before);
             if after > self.limit_bytes && !self.roles.is_replica(self.local(key.group())) {
                 self.is_tight = true;
                 return Err(Full);

@@ -90,6 +90,7 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
     })?;
     if let rdb::Value::String(string) = value {
         let string = Bytes::from(string);
+        at.store.borrow_for(string.len() as u64);
         at.put(Value::Shared(&string), op.deadline)?;
     } else {
         let new = collection_of(&value, at.store.elements_seed(), at.now)?;
