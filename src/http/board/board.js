@@ -1,6 +1,8 @@
 // The dashboard of a node. Asks only this node, every two seconds, and not while the page is
 // hidden. Everything it shows is set as text: names and values of users are never markup.
 const PERIOD = 2000, POINTS = 60;
+// A cluster with more than ROWS_MAX nodes has ROWS_FEW rows, the worst first, and a badge for each other node.
+const ROWS_MAX = 30, ROWS_FEW = 12;
 const main = document.getElementById('main'), asked = document.getElementById('asked');
 let last = null, heard = 0, round = 0, view = {};
 
@@ -13,40 +15,48 @@ function make(space, tag, props, kids) {
     else if (name.startsWith('on')) node[name] = value;
     else node.setAttribute(name, value === true ? '' : value);
   }
-  node.append(...kids.flat(9).filter(kid => kid !== null && kid !== undefined && kid !== false));
+  append(node, kids);
   return node;
+}
+function append(node, kid) {
+  if (Array.isArray(kid)) for (const one of kid) append(node, one);
+  else if (kid !== null && kid !== undefined && kid !== false) node.append(kid);
 }
 const h = (tag, props, ...kids) => make(null, tag, props, kids);
 const svg = (tag, props, ...kids) => make('http://www.w3.org/2000/svg', tag, props, kids);
 
 // Makes `old` like `now` and keeps what is the same, with its focus, selection and scroll position.
 function patch(old, now) {
-  const [before, after] = [[...old.childNodes], [...now.childNodes]];
-  after.forEach((node, i) => {
-    const was = before[i];
-    if (!was) old.append(node);
+  let before = old.firstChild, after = now.firstChild;
+  while (before || after) {
+    const was = before, node = after;
+    before = was?.nextSibling;
+    after = node?.nextSibling;
+    if (!node) was.remove();
+    else if (!was) old.append(node);
     else if (was.nodeName !== node.nodeName || was.nodeName === 'CANVAS') was.replaceWith(node);
     else if (was.nodeType === 3) { if (was.data !== node.data) was.data = node.data; }
-    else {
-      for (const { name } of [...was.attributes]) if (!node.hasAttribute(name)) was.removeAttribute(name);
-      for (const { name, value } of node.attributes) {
-        if (name !== 'style' && was.getAttribute(name) !== value) was.setAttribute(name, value);
+    else if (was.nodeName !== 'TD' || !was.isEqualNode(node)) {
+      for (const name of was.getAttributeNames()) if (!node.hasAttribute(name)) was.removeAttribute(name);
+      for (const name of node.getAttributeNames()) {
+        const value = node.getAttribute(name);
+        if (name === 'style') was.style.width = node.style.width;
+        else if (was.getAttribute(name) !== value) was.setAttribute(name, value);
       }
-      was.style.width = node.style.width;
-      for (const on of ['onclick', 'onsubmit']) was[on] = node[on];
+      for (const on of ['onclick', 'onsubmit']) if (was[on] || node[on]) was[on] = node[on];
       patch(was, node);
     }
-  });
-  before.slice(after.length).forEach(node => node.remove());
+  }
 }
 function show(...kids) { patch(main, h('main', {}, ...kids)); }
 
 // Numbers for people.
+const WHOLE = new Intl.NumberFormat('en');
 function short(n) {
   for (const [size, unit] of [[1e9, ' G'], [1e6, ' M'], [1e4, ' k']]) {
     if (n >= size) { const v = n / (size === 1e4 ? 1e3 : size); return v.toFixed(v < 100 ? 1 : 0) + unit; }
   }
-  return n >= 100 || Number.isInteger(n) ? Math.round(n).toLocaleString('en') : n.toFixed(1);
+  return n >= 100 || Number.isInteger(n) ? WHOLE.format(Math.round(n)) : n.toFixed(1);
 }
 function bytes(n) {
   for (const [size, unit] of [[2 ** 40, 'TiB'], [2 ** 30, 'GiB'], [2 ** 20, 'MiB'], [2 ** 10, 'KiB']]) {
@@ -72,13 +82,13 @@ const plural = (n, one, many) => `${short(n)} ${n === 1 ? one : many}`;
 // A line of ten minutes that begins at 0 and ends now.
 function line(values, what, most = 0, points = POINTS) {
   const top = Math.max(most, ...values, 1e-9), from = points - values.length;
-  const at = values.map((v, i) => `${((from + i) * 100 / (points - 1)).toFixed(2)} ${(24 - 23 * v / top).toFixed(2)}`);
-  if (at.length === 1) at.unshift(`${99} ${at[0].split(' ')[1]}`);
+  const at = values.map((v, i) => `${Math.round((from + i) * 1000 / (points - 1))} ${Math.round(240 - 230 * v / top)}`);
+  if (at.length === 1) at.unshift(`990 ${at[0].split(' ')[1]}`);
   const path = at.length ? 'M' + at.join('L') : '';
   const start = at.length ? at[0].split(' ')[0] : 0;
-  return svg('svg', { class: 'line', viewBox: '0 0 100 24', preserveAspectRatio: 'none', role: 'img', 'aria-label': what },
-    svg('path', { class: 'ground', d: 'M0 24H100' }),
-    svg('path', { class: 'area', d: path && `${path}L100 24L${start} 24Z` }),
+  return svg('svg', { class: 'line', viewBox: '0 0 1000 240', preserveAspectRatio: 'none', role: 'img', 'aria-label': what },
+    svg('path', { class: 'ground', d: 'M0 240H1000' }),
+    svg('path', { class: 'area', d: path && `${path}L1000 240L${start} 240Z` }),
     svg('path', { class: 'stroke', d: path }));
 }
 const SIGN = { bad: '▲', attention: '▲', notice: '⟳', well: '✔' };
@@ -137,13 +147,13 @@ function nodes(data) {
   const all = data.nodes.map(node => [node, ...state(node, data.findings)]);
   all.sort((a, b) => RANK[a[1]] - RANK[b[1]] || a[0].id - b[0].id);
   const cluster = Boolean(data.cluster), zones = data.nodes.some(node => node.zone);
-  const most = Math.max(...data.nodes.flatMap(node => node.ops), 1);
+  const most = Math.max(...data.nodes.map(node => Math.max(...node.ops)), 1);
   const cells = ([node, level, text]) => {
     const part = node.memory_max ? node.memory / node.memory_max : 0;
     const known = (kind, ...kids) => td(kind, ...(node.known ? kids : ['–']));
     return row(
       td('', h('a', { href: '#/node/' + node.id }, cluster ? 'node ' + node.id : 'this node'), zones && h('span', { class: 'quiet wide' }, ' ' + node.zone)),
-      td('', badge(level, text)),
+      td('state', badge(level, text)),
       known('number wide', short(end(node.ops))),
       td('wide', node.known ? line(node.ops, 'operations, last ten minutes', most) : ''),
       known('number', node.p99_us ? micros(node.p99_us) : '–'),
@@ -153,9 +163,12 @@ function nodes(data) {
       cluster && td('number wide', node.behind_ms === null ? '–' : node.behind_ms ? micros(node.behind_ms * 1000) : 'no'),
       known('number wide', short(Math.round(node.clients))));
   };
+  const others = all.length > ROWS_MAX && !view.all ? all.splice(ROWS_FEW) : [];
+  const small = ([{ id }, level, text]) => h('a', { href: '#/node/' + id, class: 'badge ' + level, title: `node ${id}: ${text}` }, `${SIGN[level]} ${id}`);
   return card(all.length > 1 ? 'Nodes' : 'Node', table([th('', 'node'), th('', 'state'), th('number wide', 'ops/s'), th('wide', '10 min'),
-    th('number', 'slowest 1 %'), th('', 'memory'), cluster && th('number wide', 'groups led'),
-    cluster && th('number wide', 'replicas late'), th('number wide', 'clients')], all.map(cells)));
+    th('number', 'slowest 1\u00a0%'), th('', 'memory'), cluster && th('number wide', 'groups led'),
+    cluster && th('number wide', 'replicas late'), th('number wide', 'clients')], all.map(cells)),
+    others.length > 0 && h('p', { class: 'others' }, others.map(small), h('button', { type: 'button', onclick: () => { view.all = true; draw(); } }, 'Show all in the table')));
 }
 
 // Lines of a node: name, kind of number, and what it is at most.
@@ -234,8 +247,8 @@ async function traffic() {
   const errors = Object.entries(data.rates.errors).sort((a, b) => b[1] - a[1]);
   const busiest = data.groups.indexOf(Math.max(...data.groups));
   return [h('div', { class: 'two' }, stack(
-    card('Commands', commands.length ? table([th('', 'command'), th('number', 'a second'), th('number', 'takes'), th('number', 'processors')],
-      commands.slice(0, 20).map(([name, [calls, busy]]) => row(td('', h('code', {}, name.replace('|', ' '))), td('number', short(calls)),
+    card('Commands', commands.length ? table([th('', 'command'), th('number', 'ops/s'), th('number', 'takes'), th('number', 'cores')],
+      commands.slice(0, 20).map(([name, [calls, busy]]) => row(td('command', h('code', {}, name.replace('|', ' '))), td('number', short(calls)),
         td('number', micros(busy * 1e6 / calls)), td('number', busy.toFixed(2))))) : none('No commands in the last seconds.')),
     card('Errors', errors.length ? table([th('', 'code'), th('number', 'a second')], errors.map(([code, rate]) => row(td('', h('code', {}, code)), td('number', short(rate)))))
       : none('No errors in the last seconds.')),
@@ -256,10 +269,11 @@ const topClients = (data, ops, most) => card('Busiest clients', data[0]?.ops ? [
 async function clients() {
   const data = await ask('/v1/clients');
   return [card('Busiest clients', data.length ? [keysHint(data), table([th('', 'client'), th('wide', 'node'), th('number', 'ops/s'), th('', 'last command'),
-    th('number', 'unread'), th('number wide', 'connected'), th('number wide', 'idle')], data.map(client => row(
-    td('long', who(client), client.library && h('span', { class: 'quiet wide' }, ' ', said(client.library))), td('wide', client.node || '–'),
-    td('number', short(client.ops)), td('', h('code', {}, client.command.replace('|', ' ') || '–')),
-    td('number', client.unread ? bytes(client.unread) : '–'), td('number wide', span(client.age_s)), td('number wide', span(client.idle_s)))))]
+    th('number wide', 'unread'), th('number wide', 'connected'), th('number wide', 'idle')], data.map(client => row(
+    td('long', who(client), client.library && h('span', { class: 'quiet wide' }, ' ', said(client.library)),
+      client.unread > 0 && h('span', { class: 'narrow' }, ` ${bytes(client.unread)} unread`)), td('wide', client.node || '–'),
+    td('number', short(client.ops)), td('command', h('code', {}, client.command.replace('|', ' ') || '–')),
+    td('number wide', client.unread ? bytes(client.unread) : '–'), td('number wide', span(client.age_s)), td('number wide', span(client.idle_s)))))]
     : none('No clients are connected.'))];
 }
 
@@ -295,8 +309,10 @@ const PAGES = {
   '': async () => {
     const [data, busy, clients, events] = await Promise.all(['vitals', 'traffic', 'clients', 'events'].map(part => ask('/v1/' + part)));
     last = data;
+    // The two are measured at different times, and shares must not add up to more than all.
+    const ops = Math.max(end(data.total.ops), clients.reduce((sum, client) => sum + client.ops, 0));
     return [banner(data), tiles(data), nodes(data),
-      h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, end(data.total.ops), 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
+      h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, ops, 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
   },
   node, traffic, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50)],
 };
