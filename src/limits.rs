@@ -180,7 +180,7 @@ pub const LARGE_EXPORT_BYTES: usize = 8 * 1024;
 /// Largest collection whose elements are written to the log or to a walk while its shard is locked.
 pub const LARGE_AT_ONCE_BYTES_MAX: usize = 128 * 1024;
 /// Large collections that a walk copies in steps when they appear behind its cursor. Further ones
-/// are copied at once if they fit into [`WALK_FORWARD_BYTES_MAX`].
+/// are copied at once if they fit into half of [`WALK_FORWARD_BYTES_MAX`].
 pub const WALK_ADDED_FEW: usize = 8;
 /// Most such collections that a walk copies in steps; with more, it starts again.
 pub const WALK_ADDED_MAX: usize = 1024;

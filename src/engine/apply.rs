@@ -2,13 +2,11 @@
 //! part of it is applied.
 
 use super::store::GROWTH_FACTOR;
-use super::{Engine, Full, Key, Store};
+use super::{Engine, Full, Key, ShardGuard, Store};
 use crate::command::effect::{Effect, EffectError};
 use crate::command::{Time, Value};
-use crate::limits::SHARED_VALUE_BYTES_MIN;
 use bytes::Bytes;
 use cluster::slot::Group;
-use std::sync::atomic::Ordering;
 
 /// Why no part of a payload was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,12 +130,7 @@ impl Engine {
             for step in now {
                 let Payload { group, now, .. } = payloads[step.payload - first];
                 let Step { effect, key, .. } = step;
-                // Nothing else divides the limits as fast as a log fills one shard.
-                if let Some(bytes) = self.wanted_bytes(guard.store(), effect, now) {
-                    drop(guard);
-                    self.divide(Some((shard, bytes)));
-                    guard = self.lock(shard);
-                }
+                guard = self.widen_to_load(shard, guard, effect, now);
                 let done = apply_one(guard.store(), group, effect, key.as_ref(), None, now);
                 if let (Err(Full), Some(key)) = (done, key) {
                     drop(guard);
@@ -149,18 +142,31 @@ impl Engine {
         }
     }
 
-    /// Memory that a shard should ask for before it applies an effect, if its limit is too low.
-    fn wanted_bytes(&self, store: &Store, effect: &Effect<'_>, now: Time) -> Option<u64> {
-        let outside = match *effect {
-            Effect::Set { value, .. } => {
-                (value.len() >= SHARED_VALUE_BYTES_MIN).then_some(value.len() as u64)
-            }
-            Effect::Change { edits, .. } => Some(GROWTH_FACTOR * edits.len() as u64),
-            _ => self.growth(store, effect, now),
-        };
-        // In a full node, a division for each small item would gain nothing.
-        let bytes = outside.or((self.free_bytes.load(Ordering::Relaxed) > 0).then_some(0))?;
-        (store.missing_for(bytes) > 0).then(|| bytes + store.margin_bytes())
+    /// Divides the limits if an effect would make its shard evict: a log can fill one shard much
+    /// faster than they are divided otherwise.
+    fn widen_to_load<'e>(
+        &'e self,
+        shard: usize,
+        mut guard: ShardGuard<'e>,
+        effect: &Effect<'_>,
+        now: Time,
+    ) -> ShardGuard<'e> {
+        let store = guard.store();
+        let factor = if let Effect::Change { .. } = effect { GROWTH_FACTOR } else { 1 };
+        let bytes =
+            factor * effect.encoded_bytes() as u64 + self.growth(store, effect, now).unwrap_or(0);
+        store.loans.unasked_bytes = store.loans.unasked_bytes.saturating_sub(bytes);
+        if store.loans.unasked_bytes > 0 || store.missing_for(bytes) == 0 {
+            return guard;
+        }
+        let wanted = bytes + store.margin_bytes();
+        drop(guard);
+        self.divide(Some((shard, wanted)));
+        let mut guard = self.lock(shard);
+        if guard.store().missing_for(bytes) > 0 {
+            guard.store().loans.unasked_bytes = self.arena.block_bytes() as u64;
+        }
+        guard
     }
 
     /// Memory that an effect needs beyond the bytes that it carries, if any.

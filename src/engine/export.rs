@@ -40,17 +40,12 @@ impl Export {
         self.large.bytes()
     }
 
-    /// Memory of its elements, without indexes.
-    pub(super) fn element_bytes(&self) -> usize {
-        self.large.element_bytes()
-    }
-
     /// An upper bound of the size of all effects. There is none for streams, whose effects repeat
     /// the names of fields.
     pub(super) fn encoded_bytes_max(&self) -> Option<usize> {
         /// Bytes of an effect besides its key and its elements, at most.
         const EFFECT_BYTES_MAX: usize = 32;
-        let edits = self.element_bytes() + self.large.view().len();
+        let edits = self.large.element_bytes() + self.large.view().len();
         let effects = edits / LARGE_EXPORT_BYTES + 2;
         let bytes = edits + effects * (self.key.len() + EFFECT_BYTES_MAX);
         (self.large.kind() != Kind::Stream).then_some(bytes)

@@ -60,7 +60,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use store::Arena;
+use store::{Arena, FreeMemory};
 
 /// Settings of an engine.
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ pub struct Engine {
     dividing: Mutex<()>,
     aside: room::Aside,
     /// Free memory, from which shards borrow between two divisions of the limit.
-    free_bytes: Arc<AtomicU64>,
+    free: Arc<FreeMemory>,
     arena: Arc<Arena>,
     extents: Arc<Extents>,
     log: Arc<LogShared>,
@@ -159,12 +159,12 @@ impl Engine {
         let mut options = options.clone();
         options.shards = options.shards.clamp(1, SHARDS_MAX).next_power_of_two();
         let listeners = Arc::<listen::Listeners>::default();
-        let free_bytes = Arc::<AtomicU64>::default();
+        let free = Arc::<FreeMemory>::default();
         let shards = (0..options.shards)
             .map(|_| {
                 let shared = (arena.clone(), extents.clone(), listeners.clone());
                 let mut store = Store::new(&options, shared);
-                store.node_free_bytes = free_bytes.clone();
+                store.loans.free = (options.shards > 1).then(|| free.clone());
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
@@ -176,7 +176,7 @@ impl Engine {
             ceiling: AtomicU64::new(u64::MAX),
             dividing: Mutex::new(()),
             aside: room::Aside::default(),
-            free_bytes,
+            free,
             arena,
             extents,
             log: Arc::new(LogShared::new(options.shards)),
@@ -257,7 +257,7 @@ impl Engine {
         if (old_memory, old_items) == (memory, items) {
             return;
         }
-        self.free_bytes.store(0, Ordering::Relaxed);
+        self.free.set(0, &self.arena, &self.extents);
         let ahead = usize::try_from(memory / limits::ARENA_AHEAD_PART).unwrap_or(usize::MAX);
         self.arena.set_ahead_bytes(ahead);
         let uses: Vec<_> = (0..self.shards.len()).map(|s| self.lock(s).store().uses()).collect();

@@ -247,7 +247,7 @@ impl Engine {
         let held =
             loose + uses.iter().map(|u| u.memory.held).sum::<u64>() + aside.iter().sum::<u64>();
         let most = max_memory - max_memory / GIANTS_LEAVE_PART;
-        self.free_bytes.store(most.saturating_sub(held), Ordering::Relaxed);
+        self.free.set(most.saturating_sub(held), &self.arena, &self.extents);
         let bytes = match max_memory {
             u64::MAX => vec![u64::MAX; count],
             max => {
@@ -275,6 +275,7 @@ impl Engine {
         };
         for (shard, (bytes, items)) in bytes.into_iter().zip(items).enumerate() {
             let mut shard = self.lock(shard);
+            let bytes = bytes.saturating_add(shard.store().loans.borrowed_bytes);
             shard.store().move_limits(bytes, items);
             shard.store().set_spare(spare / count as u64);
         }
@@ -285,6 +286,7 @@ impl Engine {
         let of_shard = |shard| {
             let mut shard = self.lock(shard);
             let store = shard.store();
+            store.loans.borrowed_bytes = 0;
             (store.uses(), store.giant_bytes(giant_from))
         };
         (0..self.shards.len()).map(of_shard).unzip()

@@ -206,7 +206,8 @@ impl Walk {
         if self.overrun || self.is_ahead(position) {
             return;
         }
-        if self.added >= WALK_ADDED_FEW && export.element_bytes() <= WALK_FORWARD_BYTES_MAX {
+        let fits = |bytes| self.waiting_bytes + bytes <= WALK_FORWARD_BYTES_MAX / 2;
+        if self.added >= WALK_ADDED_FEW && export.encoded_bytes_max().is_some_and(fits) {
             // The walk would never end if collections were replaced faster than it copies them.
             let mut export = export.clone();
             while export.step(|effect| self.forward(effect, Scope::Item(position))) {}

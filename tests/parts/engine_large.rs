@@ -433,3 +433,24 @@ fn bitmaps_of_one_slot_may_use_the_free_memory_of_the_node() {
     upkeep(&engine);
     assert_eq!(command(&engine, "dbsize"), Reply::Integer(12));
 }
+
+#[test]
+fn memory_that_was_filled_since_the_last_division_is_not_lent() {
+    for shards in [1, 4] {
+        let (max_memory, policy) = (Some(64 * MIB), Policy::NoEviction);
+        let engine =
+            Engine::new(&EngineOptions { shards, max_memory, policy, ..Default::default() });
+        engine.widen(0);
+        (0..4000).for_each(|i| drop(command(&engine, &format!("set small{i} {i:010000}"))));
+        assert!(matches!(command(&engine, "setbit bits 300000000 1"), Reply::Error(_)));
+    }
+}
+
+#[test]
+fn a_log_of_one_slot_may_fill_most_of_the_node() {
+    let written = logging(&EngineOptions::default());
+    (0..4000).for_each(|i| drop(command(&written, &format!("set {{a}}{i} {i:010000}"))));
+    let engine = Engine::new(&EngineOptions { max_memory: Some(64 * MIB), ..Default::default() });
+    records(&written).iter().for_each(|(header, payload)| apply(&engine, header.group, payload));
+    assert_eq!(command(&engine, "dbsize"), Reply::Integer(4000));
+}

@@ -1,10 +1,9 @@
 //! Makes space for large values, in steps between which others can use the shard. The policy
 //! decides which items are evicted.
 
-use super::room::{SHRINK_STEPS, SPARE_BLOCKS};
+use super::room::SHRINK_STEPS;
 use super::{Full, Store};
 use crate::command::Time;
-use std::sync::atomic::Ordering;
 
 /// Progress of making space for a large value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,31 +70,6 @@ impl Store {
     /// Whether the shard's part of the limit is small for a large value of `bytes`.
     pub(in crate::engine) fn is_narrow_for(&self, bytes: u64) -> bool {
         bytes > self.limit_bytes / 2
-    }
-
-    /// How much higher the limit must be so that `bytes` more cause no eviction.
-    pub(in crate::engine) fn missing_for(&self, bytes: u64) -> u64 {
-        (self.used_bytes() + bytes + self.margin_bytes()).saturating_sub(self.limit_bytes)
-    }
-
-    /// A write may evict if it leaves less than this below the limit.
-    pub(in crate::engine) fn margin_bytes(&self) -> u64 {
-        (SPARE_BLOCKS + 2) * self.arena.block_bytes() as u64
-    }
-
-    /// Raises the limit so that `bytes` more fit, if the node has that much free: for commands
-    /// whose size is not known before the shard is locked. The next maintenance step takes the
-    /// memory from the other shards.
-    pub(in crate::engine) fn borrow_for(&mut self, bytes: u64) {
-        let bytes = self.missing_for(bytes);
-        if self.unlimited || bytes == 0 {
-            return;
-        }
-        let take = |free: u64| free.checked_sub(bytes);
-        if self.node_free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
-            self.gain_bound(bytes);
-            self.is_tight = true;
-        }
     }
 
     /// Evicts items until a large value of `bytes` fits.

@@ -14,6 +14,7 @@ mod garbage;
 mod index;
 mod item;
 mod larges;
+mod loans;
 mod logged;
 mod padding;
 mod patch;
@@ -41,6 +42,7 @@ pub(super) use arena::Arena;
 pub(super) use big_room::BigRoom;
 pub(super) use elements::{GROWTH_FACTOR, Origin};
 pub(super) use larges::LentLarge;
+pub(super) use loans::FreeMemory;
 pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
 
@@ -63,7 +65,6 @@ use roles::Roles;
 use segments::{Region, Segments};
 use stats::Counters;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use values::stream::BLOCK_ENTRIES_MAX;
 pub(crate) use view::prefetch;
 pub(in crate::engine) use view::prefetch_to_write;
@@ -115,9 +116,7 @@ pub struct Store {
     fields: FieldDeadlines,
     /// Whether a collection needs a larger part of the limit soon.
     is_tight: bool,
-    /// Memory of the whole node that was free when the limits were last divided, less what shards
-    /// have borrowed since.
-    pub(in crate::engine) node_free_bytes: Arc<AtomicU64>,
+    pub(in crate::engine) loans: loans::Loans,
     /// Most entries of a new block of a stream.
     pub(in crate::engine) stream_block_entries: usize,
     /// What is left of a reply that was too long to be written at once.
@@ -163,7 +162,7 @@ impl Store {
             run: Vec::new(),
             fields: FieldDeadlines::default(),
             is_tight: false,
-            node_free_bytes: Arc::default(),
+            loans: loans::Loans::default(),
             stream_block_entries: BLOCK_ENTRIES_MAX,
             rest: None,
             journal: None,
