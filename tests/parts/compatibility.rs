@@ -36,6 +36,29 @@ Differences that concern all commands:
   no objects that were freed in the background.
 - INFO counts a script that fails, but not the errors of its commands.
 - A library of functions may use all of Lua while it is loaded. Redis allows only the registration.
+
+## Redis's own tests
+Of the tests that Redis 7.0.15 passes as an external server, a node with two workers and a log
+passes 1,762 of 1,819, and 1,721 of 1,759 by the rules of a cluster. These are the others:
+
+| tests | units | reason |
+|---|---|---|
+| 18 | keyspace, list, multi, scripting | need a second database; not run for a cluster |
+| 4 | zset | expect scores with 17 digits |
+| 4 | stream-cgroups | a waiting XREADGROUP whose key is gone gets NOGROUP or WRONGTYPE |
+| 4 | introspection, scripting | set `port`, or use settings that have no meaning here |
+| 4 | pubsub, tracking, introspection | set `maxmemory` below its least value |
+| 3 | scripting, other | create users |
+| 3 | functions | expect other restrictions and errors for libraries |
+| 3 | hash, geo | expect an order that Redis does not promise |
+| 3 | dump, introspection-2 | need an exact idle time or frequency for each key |
+| 3 | lazyfree | expect larger sets, and a count of freed objects |
+| 3 | querybuf, string | examine Redis's buffers and allocator |
+| 1 | hyperloglog | expects PFCOUNT to store its result |
+| 1 | introspection-2 | needs MIGRATE |
+| 1 | latency-monitor | expects the expiry of a large set to stall the server |
+| 1 | pause | expects CLIENT PAUSE to keep expired keys |
+| 1 | scripting | counts the errors of a script's commands; not run for a cluster |
 ";
 
 /// A line of the list.
