@@ -5,13 +5,14 @@ use std::rc::Rc;
 
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{
-    Error, Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
+    Error, Function, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, StdLib, Table, Value,
+    VmState,
 };
 
 use crate::functions::register;
 use crate::libraries::{function, json, msgpack, random, structs, text};
 use crate::script::{Sha1, compile};
-use crate::stack::{FullInterrupt, command_function, with_host};
+use crate::stack::{Entry, FullInterrupt, command_function, with_host};
 use crate::state::State;
 
 /// How many bytes of a text that `loadstring` compiled name it in errors.
@@ -21,9 +22,8 @@ const CHUNK_NAME_BYTES_MAX: usize = 60;
 pub(crate) struct Environment {
     pub(crate) lua: Lua,
     /// The global table. It is frozen, except while KEYS and ARGV are set.
-    pub(crate) globals: Table,
-    /// Turns what ended a run into a table with its text and place.
-    pub(crate) report: Function,
+    globals: Table,
+    pub(crate) entry: Entry,
     pub(crate) interrupt: FullInterrupt,
 }
 
@@ -42,12 +42,30 @@ impl Environment {
         globals.set_safeenv(true);
         let state = Rc::clone(state);
         lua.set_interrupt(move |lua| state.interrupt(lua).map(|()| VmState::Continue));
-        Ok(Self { interrupt: FullInterrupt::filter(&lua)?, lua, globals, report })
+        let (entry, interrupt) = (Entry::new(&lua, report)?, FullInterrupt::filter(&lua)?);
+        Ok(Self { lua, globals, entry, interrupt })
+    }
+
+    /// Sets KEYS and ARGV, or removes them.
+    pub(crate) fn set_lists(&self, lists: Option<&[RegistryKey; 2]>) -> mlua::Result<()> {
+        self.globals.set_readonly(false);
+        let set = |(i, name)| self.globals.raw_set(name, lists.map(|lists| &lists[i]));
+        let result = ["KEYS", "ARGV"].into_iter().enumerate().try_for_each(set);
+        self.globals.set_readonly(true);
+        self.globals.set_safeenv(true);
+        result
+    }
+
+    /// Allows the runtime to use this many bytes; 0: any number.
+    pub(crate) fn limit_memory(&self, bytes: usize) {
+        // It fails only in runtimes that do not own their memory.
+        let _ = self.lua.set_memory_limit(bytes);
     }
 
     /// The function of a compiled script.
-    pub(crate) fn load(&self, code: &[u8], name: &str) -> mlua::Result<Function> {
-        self.lua.load(code).set_name(name).set_mode(ChunkMode::Binary).into_function()
+    pub(crate) fn load(&self, code: &[u8], name: &str) -> mlua::Result<RegistryKey> {
+        let chunk = self.lua.load(code).set_name(name).set_mode(ChunkMode::Binary);
+        self.lua.create_registry_value(chunk.into_function()?)
     }
 }
 

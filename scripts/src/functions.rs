@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, MultiValue, RegistryKey, Table, Value};
 
 use crate::header::{self, Flags};
 use crate::libraries::{Answer, Args};
@@ -46,7 +46,7 @@ impl Library {
 }
 
 /// The functions that a library has registered, with their code.
-pub(crate) type Registration = BTreeMap<String, (Function, mlua::Function)>;
+pub(crate) type Registration = BTreeMap<String, (Function, RegistryKey)>;
 
 /// `redis.register_function`, with a name and a function or with a table of both and more.
 pub(crate) fn register(lua: &Lua, state: &State, args: &Args) -> Answer {
@@ -75,7 +75,7 @@ pub(crate) fn register(lua: &Lua, state: &State, args: &Args) -> Answer {
     if registration.contains_key(&function.name) {
         return Err("Function already exists in the library".into());
     }
-    registration.insert(function.name.clone(), (function, code));
+    registration.insert(function.name.clone(), (function, lua.create_registry_value(code)?));
     Ok(MultiValue::new())
 }
 

@@ -40,7 +40,6 @@ mod runtime;
 mod script;
 mod stack;
 mod state;
-mod values;
 
 pub use cache::{Origin, Scripts};
 pub use functions::{Function, Library};

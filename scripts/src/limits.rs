@@ -23,8 +23,13 @@ pub const LOADED_MAX: usize = 1024;
 /// The bytes of their code.
 pub(crate) const LOADED_BYTES_MAX: usize = 8 << 20;
 
-/// Memory of ended runs that a runtime keeps.
+/// Memory of ended runs that a runtime keeps, …
 pub(crate) const GARBAGE_BYTES_MAX: usize = 4 << 20;
+/// … and the least for which it collects garbage. So little stays in the processor's cache.
+pub(crate) const GARBAGE_BYTES_MIN: usize = 256 << 10;
+
+/// Most keys and arguments after which their tables are used again: emptying long ones takes long.
+pub(crate) const LISTS_KEPT_MAX: usize = 256;
 
 /// Length of a text times that of a pattern or of a part to look for, from which functions of
 /// `string` use slower code that can be interrupted, or refuse. It is a few milliseconds' work.

@@ -1,29 +1,32 @@
 //! Runs scripts and functions, one at a time. Each worker has a runtime of its own.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-use mlua::{Function, Lua, LuaString, Value};
+use mlua::RegistryKey;
 
 use crate::environment::{Environment, describe};
 use crate::functions::{Library, Registration};
 use crate::host::{Host, Reply};
-use crate::limits::{Bounds, GARBAGE_BYTES_MAX, LOADED_BYTES_MAX, LOADED_MAX};
+use crate::limits::{
+    Bounds, GARBAGE_BYTES_MAX, GARBAGE_BYTES_MIN, LISTS_KEPT_MAX, LOADED_BYTES_MAX, LOADED_MAX,
+};
 use crate::script::{Script, Sha1};
-use crate::stack::{self, Input};
+use crate::stack::{self, Failure, Input};
 use crate::state::{State, collect_garbage};
-use crate::values::Fields;
 
 /// Runs scripts and functions.
 pub struct Runtime {
     environment: Environment,
     state: Rc<State>,
-    fields: Fields,
     bounds: Bounds,
-    scripts: HashMap<Sha1, Function>,
-    libraries: HashMap<Sha1, Registration>,
+    /// The tables of KEYS and ARGV while they are among the globals. Scripts can keep nothing
+    /// beyond a run, so the next one uses them again.
+    lists: Option<[RegistryKey; 2]>,
+    scripts: BTreeMap<Sha1, RegistryKey>,
+    libraries: BTreeMap<Sha1, Registration>,
     /// Code of all scripts and libraries that are loaded.
     loaded_bytes: usize,
     /// Memory in use after garbage was collected last.
@@ -41,15 +44,14 @@ impl Runtime {
         let state = Rc::new(State::new(interrupt, bounds.reply_bytes_max));
         let environment = Environment::new(&state).map_err(|error| error.to_string())?;
         collect_garbage(&environment.lua).map_err(|error| error.to_string())?;
-        let fields = Fields::new(&environment.lua).map_err(|error| error.to_string())?;
         Ok(Self {
             clean_bytes: environment.lua.used_memory(),
             environment,
             state,
-            fields,
+            lists: None,
             bounds,
-            scripts: HashMap::new(),
-            libraries: HashMap::new(),
+            scripts: BTreeMap::new(),
+            libraries: BTreeMap::new(),
             loaded_bytes: 0,
         })
     }
@@ -62,10 +64,18 @@ impl Runtime {
         keys: &[&[u8]],
         args: &[&[u8]],
     ) -> Reply {
-        self.begin(host.seed());
-        let input = Input::Globals([keys, args]);
-        let result = self.function(script).and_then(|function| self.run(host, &function, input));
-        self.end(result, &script.sha1)
+        let result = self.prepare(script).map_err(failure).and_then(|()| {
+            let (Some(function), Some(lists)) = (self.scripts.get(&script.sha1), &self.lists)
+            else {
+                unreachable!("they were prepared")
+            };
+            self.run(host, function, Input::Globals(lists, [keys, args]))
+        });
+        if keys.len() + args.len() > LISTS_KEPT_MAX {
+            // If that fails, they are kept.
+            let _ = self.remove_lists();
+        }
+        reply(result, &script.sha1)
     }
 
     /// Calls a function of a library.
@@ -82,14 +92,14 @@ impl Runtime {
         {
             return Reply::error(text);
         }
+        if let Err(error) = self.remove_lists() {
+            return reply(Err(failure(error)), &name);
+        }
         let registration = self.libraries.get(&library.sha1);
         let Some((_, function)) = registration.and_then(|functions| functions.get(name)) else {
             return Reply::error("ERR Function not found");
         };
-        let function = function.clone();
-        self.begin(host.seed());
-        let result = self.run(host, &function, Input::Parameters([keys, args]));
-        self.end(result, &name)
+        reply(self.run(host, function, Input::Parameters([keys, args])), &name)
     }
 
     /// Compiles a library and learns its functions. The error is the text of a reply.
@@ -104,10 +114,13 @@ impl Runtime {
     /// Returns the memory of runs that ended, if it is much. Call it when nothing waits for this
     /// thread: it may take as long as the run did.
     pub fn collect_garbage(&mut self) {
-        let lua = &self.environment.lua;
-        if lua.used_memory() > self.clean_bytes + GARBAGE_BYTES_MAX && collect_garbage(lua).is_ok()
+        // Collecting takes time in proportion to what remains.
+        let garbage_max = self.clean_bytes.clamp(GARBAGE_BYTES_MIN, GARBAGE_BYTES_MAX);
+        if self.used_bytes() > self.clean_bytes + garbage_max
+            && self.remove_lists().is_ok()
+            && collect_garbage(&self.environment.lua).is_ok()
         {
-            self.clean_bytes = lua.used_memory();
+            self.clean_bytes = self.used_bytes();
         }
     }
 
@@ -119,15 +132,11 @@ impl Runtime {
     /// Runs the code of a library, which registers its functions.
     fn load(&mut self, host: &mut dyn Host, library: &Library) -> Result<(), String> {
         self.make_room(library.code.len());
-        self.begin(host.seed());
         self.state.registration.replace(Some(Registration::new()));
-        let result = self.clear_globals().and_then(|()| {
-            let function = self.environment.load(&library.code, "=user_function")?;
-            self.run(&mut Loading(host), &function, Input::None)
-        });
+        let function = self.load_code(&library.code, "=user_function").map_err(failure);
+        let result = function.and_then(|code| self.run(&mut Loading(host), &code, Input::None));
         let registration = self.state.registration.take().unwrap_or_default();
-        let failure = self.failure(&result).map(|(text, _)| text);
-        if let Some(text) = failure {
+        if let Err(Failure { text, .. }) = result {
             return Err(format!("ERR Error registering functions: {text}"));
         }
         if registration.is_empty() {
@@ -137,17 +146,36 @@ impl Runtime {
         Ok(())
     }
 
-    /// The function of a script, loaded if it is not.
-    fn function(&mut self, script: &Script) -> mlua::Result<Function> {
-        if let Some(function) = self.scripts.get(&script.sha1) {
-            return Ok(function.clone());
+    /// Loads a script and makes KEYS and ARGV, unless they are there.
+    fn prepare(&mut self, script: &Script) -> mlua::Result<()> {
+        if !self.scripts.contains_key(&script.sha1) {
+            self.make_room(script.code.len());
+            let function = self.load_code(&script.code, "=user_script")?;
+            self.scripts.insert(script.sha1, function);
         }
-        self.make_room(script.code.len());
-        // Loaded code keeps the globals that it finds, and these differ from run to run.
-        self.clear_globals()?;
-        let function = self.environment.load(&script.code, "=user_script")?;
-        self.scripts.insert(script.sha1, function.clone());
-        Ok(function)
+        if self.lists.is_none() {
+            let lua = &self.environment.lua;
+            let table = || lua.create_registry_value(lua.create_table()?);
+            let lists = [table()?, table()?];
+            self.environment.set_lists(Some(&lists))?;
+            self.lists = Some(lists);
+        }
+        Ok(())
+    }
+
+    fn load_code(&mut self, code: &[u8], name: &str) -> mlua::Result<RegistryKey> {
+        // Loaded code keeps the globals that it finds, and these two are replaced.
+        self.remove_lists()?;
+        self.environment.load(code, name)
+    }
+
+    /// Removes KEYS and ARGV, with what the last run has left in them.
+    fn remove_lists(&mut self) -> mlua::Result<()> {
+        if self.lists.is_some() {
+            self.environment.set_lists(None)?;
+            self.lists = None;
+        }
+        Ok(())
     }
 
     /// Forgets what is loaded when there is no room for more.
@@ -161,91 +189,44 @@ impl Runtime {
         }
     }
 
-    /// Prepares a run. Its limit on memory comes into force with [`run`](Self::run).
-    fn begin(&self, seed: u32) {
-        self.state.reset(seed);
-        let used = self.environment.lua.used_memory();
-        self.state.bound_memory(used, used + self.bounds.run_bytes_max);
-    }
-
-    /// Removes KEYS and ARGV of the last run.
-    fn clear_globals(&self) -> mlua::Result<()> {
-        let globals = &self.environment.globals;
-        globals.set_readonly(false);
-        let result =
-            ["KEYS", "ARGV"].into_iter().try_for_each(|name| globals.raw_set(name, Value::Nil));
-        globals.set_readonly(true);
-        globals.set_safeenv(true);
-        result
-    }
-
-    /// Runs a function. Returns whether it ended well, and its value or error.
+    /// Runs a function within the bounds of a run.
     fn run(
         &self,
         host: &mut dyn Host,
-        function: &Function,
+        function: &RegistryKey,
         input: Input<'_>,
-    ) -> mlua::Result<(bool, Value)> {
-        limit_memory(&self.environment.lua, self.state.memory_limit());
+    ) -> Result<Reply, Failure> {
+        self.state.reset(host.seed());
+        let used = self.used_bytes();
+        self.state.bound_memory(used, used + self.bounds.run_bytes_max);
         let result = stack::run(&self.environment, &self.state, host, function, input);
-        limit_memory(&self.environment.lua, 0);
-        result
-    }
-
-    /// The reply of a run that ended.
-    fn end(&mut self, result: mlua::Result<(bool, Value)>, name: &dyn Display) -> Reply {
-        let mut failure = self.failure(&result);
-        let mut reply = Reply::Null;
-        if failure.is_none()
-            && let Ok((_, value)) = &result
-        {
-            match self.fields.reply(&self.state, value, self.bounds.reply_bytes_max) {
-                Ok(value) => reply = value,
-                Err(error) => failure = self.failure(&Err(error)),
-            }
-        }
-        match failure {
-            None => reply,
-            Some((text, Some(place))) => {
-                Reply::error(format!("{text} script: {name}, on @{place}."))
-            }
-            Some((text, None)) => Reply::error(format!("{text} script: {name}")),
-        }
-    }
-
-    /// What ended a run, with its code, and where; `None` if it ended well.
-    fn failure(&self, result: &mlua::Result<(bool, Value)>) -> Option<(String, Option<String>)> {
-        if let Some((reason, place)) = self.state.stopped() {
-            return Some((format!("ERR {reason}"), place));
-        }
-        match result {
-            Ok((true, _)) => None,
-            Ok((false, Value::Table(report))) => {
-                let text: Option<LuaString> = report.raw_get("text").ok();
-                let text = text.map_or("ERR".into(), |text| text.to_string_lossy());
-                let source: Option<String> = report.raw_get("source").ok();
-                let line: Option<i64> = report.raw_get("line").ok();
-                let place = source.zip(line).map(|(source, line)| format!("{source}:{line}"));
-                Some((text, place))
-            }
-            // There was no memory left to describe the error.
-            Ok((false, Value::Error(error))) => Some((format!("ERR {}", describe(error)), None)),
-            Err(error) => Some((format!("ERR {}", describe(error)), None)),
-            Ok((false, _)) => Some(("ERR not enough memory".into(), None)),
+        match self.state.stopped() {
+            Some((reason, place)) => Err(Failure { text: format!("ERR {reason}"), place }),
+            None => result,
         }
     }
 }
 
-/// Allows the runtime to use this many bytes; 0: any number.
-fn limit_memory(lua: &Lua, bytes: usize) {
-    // It fails only in runtimes that do not own their memory.
-    let _ = lua.set_memory_limit(bytes);
+fn failure(error: mlua::Error) -> Failure {
+    Failure { text: format!("ERR {}", describe(&error)), place: None }
+}
+
+/// The reply of a run of the script or function with this name.
+fn reply(result: Result<Reply, Failure>, name: &dyn Display) -> Reply {
+    result.unwrap_or_else(|Failure { text, place }| match place {
+        Some(place) => Reply::error(format!("{text} script: {name}, on @{place}.")),
+        None => Reply::error(format!("{text} script: {name}")),
+    })
 }
 
 /// The host while a library is loaded: it executes no commands.
 struct Loading<'a>(&'a mut dyn Host);
 
 impl Host for Loading<'_> {
+    fn seed(&mut self) -> u32 {
+        self.0.seed()
+    }
+
     fn call(&mut self, _args: &[&[u8]]) -> Reply {
         Reply::error("ERR Script attempted to access nonexistent global variable 'call'")
     }

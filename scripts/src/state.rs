@@ -25,7 +25,7 @@ pub(crate) struct State {
     pub(crate) resp: Cell<u8>,
     pub(crate) random: Cell<Random>,
     pub(crate) json: Rc<Cell<Settings>>,
-    /// The most bytes that cjson, cmsgpack and struct write at once.
+    /// The most bytes of a reply, and that cjson, cmsgpack and struct write at once.
     pub(crate) text_bytes_max: usize,
     /// The functions that the library being loaded registers.
     pub(crate) registration: RefCell<Option<Registration>>,
@@ -137,6 +137,7 @@ impl Memory {
 /// Collects all garbage, and none until the next call: Luau alone would begin again and again, with
 /// everything that scripts can use.
 pub(crate) fn collect_garbage(lua: &Lua) -> Result<()> {
+    lua.expire_registry_values();
     lua.gc_collect()?;
     lua.gc_stop();
     Ok(())
