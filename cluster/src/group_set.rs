@@ -64,7 +64,7 @@ impl GroupSet {
     }
 
     /// The groups in ascending order.
-    pub fn iter(&self) -> impl Iterator<Item = Group> {
+    pub fn iter(&self) -> impl Iterator<Item = Group> + Clone {
         // One bit for each word that has groups, so that empty words cost no branch.
         let mut words = (0..WORDS).fold(0u32, |bits, i| bits | u32::from(self.0[i] != 0) << i);
         let (mut word, mut left) = (0, 0);

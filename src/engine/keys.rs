@@ -7,9 +7,10 @@ pub(super) mod mset;
 use mset::MsetMode;
 
 use super::execute::{Access, Held, Target, write_done};
+use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
-use super::{Duty, Engine, Full, ItemValue, Key, ShardGuard, Unserved, Waits, log, types};
+use super::{Duty, Engine, Full, ItemValue, Key, Unserved, Waits, log, types};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::SeveralOp;
 use crate::command::{KeysOp, Time};
@@ -106,7 +107,7 @@ pub(super) fn execute_locked<W: ReplyWriter>(
 /// Keys whose shards are all locked.
 pub(super) struct Locked<'e, 'k> {
     engine: &'e Engine,
-    guards: Vec<Option<ShardGuard<'e>>>,
+    guards: Guards<'e>,
     keys: Vec<Key<'k>>,
     when: When,
     /// Set by a command that found nothing to take and has written no reply.
@@ -132,11 +133,8 @@ impl<'e, 'k> Locked<'e, 'k> {
         when: When,
     ) -> Result<Self, Unserved> {
         let keys: Vec<Key<'k>> = names.map(|name| engine.key(name)).collect();
-        let mut wanted = vec![false; engine.shard_count()];
-        for key in &keys {
-            wanted[engine.shard_of(key)] = true;
-        }
-        Locked::lock(engine, keys, &wanted, when)
+        let guards = Guards::of(engine, keys.iter().map(Key::group));
+        Locked::begin(engine, keys, guards, when)
     }
 
     /// Like [`Locked::new`], with all shards, for a command that also reads other keys.
@@ -146,22 +144,17 @@ impl<'e, 'k> Locked<'e, 'k> {
         when: When,
     ) -> Result<Self, Unserved> {
         let keys = names.map(|name| engine.key(name)).collect();
-        Locked::lock(engine, keys, &vec![true; engine.shard_count()], when)
+        Locked::begin(engine, keys, Guards::all(engine), when)
     }
 
-    fn lock(
+    fn begin(
         engine: &'e Engine,
         keys: Vec<Key<'k>>,
-        wanted: &[bool],
+        mut guards: Guards<'e>,
         when: When,
     ) -> Result<Self, Unserved> {
-        let lock = |(shard, &wanted): (usize, &bool)| wanted.then(|| engine.lock(shard));
-        let mut guards: Vec<_> = wanted.iter().enumerate().map(lock).collect();
-        for key in keys.iter().filter(|_| when.duty != Duty::Any) {
-            let guard = guards[engine.shard_of(key)].as_ref();
-            guard.map_or(Ok(()), |shard| when.duty.check(shard, key.group()))?;
-        }
-        log::defer(guards.iter_mut().flatten(), when.now);
+        guards.check(engine, keys.iter().map(Key::group), when.duty)?;
+        log::defer(guards.iter_mut(), when.now);
         Ok(Locked { engine, guards, keys, when, waits: None })
     }
 
@@ -169,7 +162,7 @@ impl<'e, 'k> Locked<'e, 'k> {
     pub(super) fn lent(
         engine: &'e Engine,
         names: impl Iterator<Item = &'k [u8]>,
-        guards: Vec<Option<ShardGuard<'e>>>,
+        guards: Guards<'e>,
         when: When,
     ) -> Self {
         let keys = names.map(|name| engine.key(name)).collect();
@@ -177,13 +170,13 @@ impl<'e, 'k> Locked<'e, 'k> {
     }
 
     /// Returns the locks that were lent.
-    pub(super) fn give_back(mut self) -> Vec<Option<ShardGuard<'e>>> {
+    pub(super) fn give_back(mut self) -> Guards<'e> {
         std::mem::take(&mut self.guards)
     }
 
     /// What is left of the reply to the command that was just executed.
     fn take_rest(&mut self) -> Option<Rest> {
-        self.guards.iter_mut().flatten().find_map(|shard| shard.take_rest())
+        self.guards.iter_mut().find_map(|shard| shard.take_rest())
     }
 
     /// How many keys there are, repeated ones included.
@@ -200,7 +193,7 @@ impl<'e, 'k> Locked<'e, 'k> {
     /// `None` if its shard is not locked.
     pub(super) fn look_up(&self, name: &[u8], field: Option<&[u8]>) -> Option<Option<Vec<u8>>> {
         let key = self.engine.key(name);
-        let shard = self.guards[self.engine.shard_of(&key)].as_ref()?;
+        let shard = self.guards.get(self.engine.shard_of(&key))?;
         let item = shard.store.peek(&key, self.when.now);
         Some(item.and_then(|item| match (field, item.value.elements()) {
             (None, _) => item.value.string().map(<[u8]>::to_vec),
@@ -223,27 +216,27 @@ impl<'e, 'k> Locked<'e, 'k> {
 
     /// What decides the order of large sets and hashes.
     pub(super) fn seed(&self) -> u64 {
-        self.guards.iter().flatten().next().map_or(0, |shard| shard.store.elements_seed())
+        self.guards.first().map_or(0, |shard| shard.store.elements_seed())
     }
 
     /// The collection of the `i`-th key; `None` if there is no item, `Some(None)` for a string.
     pub(super) fn elements(&self, i: usize) -> Option<Option<View<'_>>> {
         let key = &self.keys[i];
-        let shard = self.guards[self.engine.shard_of(key)].as_ref()?;
+        let shard = self.guards.get(self.engine.shard_of(key))?;
         shard.store.peek(key, self.when.now).map(|item| item.value.elements())
     }
 
     /// The string of the `i`-th key, empty if there is no item; `None` for a collection.
     pub(super) fn string(&self, i: usize) -> Option<&[u8]> {
         let key = &self.keys[i];
-        let shard = self.guards[self.engine.shard_of(key)].as_ref()?;
+        let shard = self.guards.get(self.engine.shard_of(key))?;
         shard.store.peek(key, self.when.now).map_or(Some(&[]), |item| item.value.string())
     }
 
     /// The `i`-th key in its store.
     pub(super) fn at(&mut self, i: usize) -> Target<'_> {
         let (key, When { now, access, .. }) = (&self.keys[i], self.when);
-        let guard = self.guards[self.engine.shard_of(key)].as_mut();
+        let guard = self.guards.get_mut(self.engine.shard_of(key));
         let shard = guard.expect("the shards of all keys are locked");
         Target { store: &mut shard.store, key, now, access }
     }
@@ -253,8 +246,8 @@ impl<'e, 'k> Locked<'e, 'k> {
     fn move_bound(&mut self, bytes: u64) {
         let [from, to] = [0, 1].map(|i| self.engine.shard_of(&self.keys[i]));
         if from != to {
-            let lost = self.guards[from].as_mut().map_or(0, |shard| shard.store.lose_bound(bytes));
-            if let Some(shard) = self.guards[to].as_mut() {
+            let lost = self.guards.get_mut(from).map_or(0, |shard| shard.store.lose_bound(bytes));
+            if let Some(shard) = self.guards.get_mut(to) {
                 shard.store.gain_bound(lost);
             }
         }
@@ -284,7 +277,7 @@ impl<'e, 'k> Locked<'e, 'k> {
 
 impl Drop for Locked<'_, '_> {
     fn drop(&mut self) {
-        log::join_deferred(self.guards.iter_mut().flatten());
+        log::join_deferred(self.guards.iter_mut());
     }
 }
 

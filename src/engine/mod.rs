@@ -7,6 +7,7 @@ mod execute;
 mod export;
 mod extents;
 mod glob;
+mod guards;
 mod journal;
 mod key;
 mod keys;

@@ -1,6 +1,7 @@
 //! Several commands under one lock: transactions and scripts. Nobody sees a part of what they do,
 //! neither clients nor whoever has the log. Knows no connection and no command by name.
 
+use super::guards::Guards;
 use super::keys::{Locked, When, execute_locked, mset};
 use super::{Duty, Engine, Key, Reservation, ShardGuard, Unserved, Watch, execute, log, space};
 use crate::command::reply::ReplyWriter;
@@ -98,7 +99,7 @@ impl<'c> Requirements<'c> {
 /// Locked shards, on which commands are executed one after the other, at the same time.
 pub struct Transaction<'e> {
     engine: &'e Engine,
-    guards: Vec<Option<ShardGuard<'e>>>,
+    guards: Guards<'e>,
     when: When,
     /// Whether a value has moved to another shard without its part of the memory limit.
     unbalanced: bool,
@@ -116,26 +117,48 @@ impl Engine {
         when: When,
         act: impl FnOnce(&mut Transaction<'_>) -> T,
     ) -> Result<T, Unserved> {
-        let groups = match reach {
-            Reach::Keys(names) => Some(names.iter().map(|name| Slot::of(name).group()).collect()),
-            Reach::Groups(groups) => Some(groups.clone()),
-            Reach::All => None,
-        };
-        let mut guards = self.lock_all_of(groups.as_ref());
-        for group in groups.iter().filter(|_| when.duty != Duty::Any).flat_map(GroupSet::iter) {
-            let guard = guards[self.shard_of_group(group)].as_ref();
-            guard.map_or(Ok(()), |shard| when.duty.check(shard, group))?;
+        match reach {
+            Reach::Keys(names) => {
+                self.transact_on(names.iter().map(|name| Slot::of(name).group()), when, act)
+            }
+            Reach::Groups(groups) => self.transact_on(groups.iter(), when, act),
+            Reach::All => Ok(self.transact_locked(Guards::all(self), when, act)),
         }
-        log::begin_together(guards.iter_mut().flatten(), when.now);
+    }
+
+    /// Like [`Engine::transact`], for the shards of these groups, which may be repeated.
+    ///
+    /// # Errors
+    /// When the node does not have the required role for a group: `act` was not called.
+    #[inline]
+    pub fn transact_on<T>(
+        &self,
+        groups: impl Iterator<Item = Group> + Clone,
+        when: When,
+        act: impl FnOnce(&mut Transaction<'_>) -> T,
+    ) -> Result<T, Unserved> {
+        let guards = Guards::of(self, groups.clone());
+        guards.check(self, groups, when.duty)?;
+        Ok(self.transact_locked(guards, when, act))
+    }
+
+    #[inline]
+    fn transact_locked<'e, T>(
+        &'e self,
+        guards: Guards<'e>,
+        when: When,
+        act: impl FnOnce(&mut Transaction<'_>) -> T,
+    ) -> T {
         let mut transaction = Transaction { engine: self, guards, when, unbalanced: false };
+        log::begin_together(transaction.guards.iter_mut(), when.now);
         let done = act(&mut transaction);
-        let Transaction { mut guards, unbalanced, .. } = transaction;
-        log::end_together(guards.iter_mut().flatten());
-        drop(guards);
+        log::end_together(transaction.guards.iter_mut());
+        let unbalanced = transaction.unbalanced;
+        drop(transaction);
         if unbalanced {
             self.divide(None);
         }
-        Ok(done)
+        done
     }
 
     /// Makes space for values that a transaction is going to store, without a lock and in steps.
@@ -168,22 +191,12 @@ impl Engine {
         };
         let room = self.make_room_for_several(needs.large.iter().copied(), when.now);
         let done = self.transact(reach, when, |transaction| {
-            needs.groups.iter().try_for_each(|group| transaction.check_group(group))?;
+            transaction.guards.check(self, needs.groups.iter(), when.duty)?;
             let changed = watches.iter().any(|watch| transaction.has_changed(watch));
             Ok((!changed).then(|| act(transaction)))
         });
         drop(room);
         done?
-    }
-
-    /// Locks the shards of these groups, or all, in ascending order.
-    fn lock_all_of(&self, groups: Option<&GroupSet>) -> Vec<Option<ShardGuard<'_>>> {
-        let mut wanted = vec![groups.is_none(); self.shard_count()];
-        for group in groups.into_iter().flat_map(GroupSet::iter) {
-            wanted[self.shard_of_group(group)] = true;
-        }
-        let lock = |(shard, &wanted): (usize, &bool)| wanted.then(|| self.lock(shard));
-        wanted.iter().enumerate().map(lock).collect()
     }
 }
 
@@ -198,21 +211,27 @@ impl Transaction<'_> {
         out: &mut W,
     ) -> Result<(), Outside> {
         match command {
-            Command::Key(name, op) => self.run_on_key(name, op, out),
+            Command::Key(name, op) => self.run_on_key(&self.key(name), op, out),
             Command::Keys(op) => self.run_on_keys(op, out),
             Command::Space(op) => self.run_on_all(op, out),
         }
     }
 
+    /// Hashes a key, for [`Transaction::run_on_key`].
+    #[inline]
+    pub fn key<'k>(&self, name: &'k [u8]) -> Key<'k> {
+        self.engine.key(name)
+    }
+
     /// Whether any shard is locked.
     pub fn holds_shards(&self) -> bool {
-        self.guards.iter().any(Option::is_some)
+        self.guards.len() > 0
     }
 
     /// Executes a command on all keys, for which all shards must be locked. In a cluster, the node
     /// must have the required role for all groups.
     fn run_on_all<W: ReplyWriter>(&mut self, op: &SpaceOp<'_>, out: &mut W) -> Result<(), Outside> {
-        let mut shards: Vec<_> = self.guards.iter_mut().flatten().collect();
+        let mut shards: Vec<_> = self.guards.iter_mut().collect();
         if shards.len() < self.engine.shard_count() {
             return Err(Outside::Unlocked);
         }
@@ -227,32 +246,35 @@ impl Transaction<'_> {
     /// Whether a key exists. It must be within reach.
     pub(super) fn has(&mut self, name: &[u8]) -> bool {
         let key = self.engine.key(name);
-        let guard = self.guards[self.engine.shard_of(&key)].as_mut();
+        let guard = self.guards.get_mut(self.engine.shard_of(&key));
         guard.is_some_and(|shard| shard.store().peek(&key, self.when.now).is_some())
     }
 
-    fn run_on_key<W: ReplyWriter>(
+    /// Like [`Transaction::run`], for a command on one key that is hashed already.
+    ///
+    /// # Errors
+    /// When the key is out of reach.
+    #[inline]
+    pub fn run_on_key<W: ReplyWriter>(
         &mut self,
-        name: &[u8],
+        key: &Key<'_>,
         op: &KeyOp<'_>,
         out: &mut W,
     ) -> Result<(), Outside> {
-        let key = self.engine.key(name);
-        self.check(&key)?;
-        let shard = self.engine.shard_of(&key);
-        let Some(guard) = &mut self.guards[shard] else { return Err(Outside::Unlocked) };
+        let guard = self.guards.get_mut(self.engine.shard_of(key)).ok_or(Outside::Unlocked)?;
+        self.when.duty.check(guard, key.group()).map_err(Outside::Unserved)?;
         if has_logged_too_much(guard) {
             out.error(TOO_MUCH);
             return Ok(());
         }
-        execute::execute(guard.store(), &key, op, self.when.now, self.when.access, out);
+        execute::execute(guard.store(), key, op, self.when.now, self.when.access, out);
         guard.write_rest(out);
         Ok(())
     }
 
     fn run_on_keys<W: ReplyWriter>(&mut self, op: &KeysOp<'_>, out: &mut W) -> Result<(), Outside> {
         op.keys().try_for_each(|name| self.check(&self.engine.key(name)))?;
-        if self.guards.iter_mut().flatten().any(has_logged_too_much) {
+        if self.guards.iter_mut().any(has_logged_too_much) {
             out.error(TOO_MUCH);
             return Ok(());
         }
@@ -268,19 +290,13 @@ impl Transaction<'_> {
             out.null_array();
         }
         self.guards = locked.give_back();
-        self.guards.iter_mut().flatten().for_each(|shard| shard.write_rest(out));
+        self.guards.iter_mut().for_each(|shard| shard.write_rest(out));
         Ok(())
-    }
-
-    /// Whether the node has the required role for a group within reach.
-    fn check_group(&self, group: Group) -> Result<(), Unserved> {
-        let guard = self.guards[self.engine.shard_of_group(group)].as_ref();
-        guard.map_or(Ok(()), |shard| self.when.duty.check(shard, group))
     }
 
     /// Whether a key can be used.
     fn check(&self, key: &Key<'_>) -> Result<(), Outside> {
-        match &self.guards[self.engine.shard_of(key)] {
+        match self.guards.get(self.engine.shard_of(key)) {
             Some(shard) => self.when.duty.check(shard, key.group()).map_err(Outside::Unserved),
             None => Err(Outside::Unlocked),
         }
@@ -288,6 +304,7 @@ impl Transaction<'_> {
 }
 
 /// Whether the commands so far have written more to a shard than its log may hold.
+#[inline]
 fn has_logged_too_much(guard: &mut ShardGuard<'_>) -> bool {
     let journal = guard.store().journal();
     journal.is_some_and(|journal| journal.deferred_bytes() > TRANSACTION_LOG_BYTES_MAX)

@@ -11,6 +11,12 @@ pub const SCRIPT_GRACE_MS_MIN: u64 = 2000;
 /// other workers check as often whether they still wait for a lock.
 pub const SCRIPT_RELIEF_MS: u64 = 20;
 
+/// Scripts that a worker finds without asking the node.
+pub const SCRIPTS_RECENT_MAX: usize = 32;
+
+/// Bytes for the command of a script that a worker keeps between two runs.
+pub const SCRIPT_COMMAND_BYTES_KEPT_MAX: usize = 16 * 1024;
+
 /// Memory of a running script.
 pub const SCRIPT_BYTES_MAX: usize = 64 << 20;
 

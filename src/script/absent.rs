@@ -137,7 +137,7 @@ impl Runner {
         &self,
         _scripting: &Scripting,
         _transaction: &mut Transaction<'_>,
-        _call: (Call<'_>, u64),
+        _call: Call<'_>,
         _session: &mut dyn SessionCommands,
         out: &mut W,
     ) -> RunReport {

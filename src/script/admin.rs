@@ -39,7 +39,7 @@ impl Scripting {
                 out.error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
             }
             ScriptOp::Flush => {
-                self.known.lock().clear();
+                self.flush();
                 out.simple("OK");
             }
             ScriptOp::Show => match self.named(args.get(0)) {

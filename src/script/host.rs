@@ -10,7 +10,7 @@ use crate::command::session::{ClusterOp, MemoryOp, NodeOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args, Command, Time};
 use crate::engine::{Outside, Transaction};
-use crate::limits::SCRIPT_BYTES_MAX;
+use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX};
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, Slot};
 use scripts::{Host, Reply};
@@ -35,10 +35,24 @@ pub(super) struct Commands<'t, 'e> {
     pub(super) wrote: bool,
     /// Whether a command needed a shard that is not locked.
     pub(super) was_outside: bool,
-    pub(super) collector: Collector,
+    pub(super) scratch: &'t mut Scratch,
+}
+
+/// Memory that all runs of a worker reuse.
+#[derive(Debug, Default)]
+pub(super) struct Scratch {
+    collector: Collector,
     /// The words of a command, one behind the other, and where they are.
-    pub(super) bytes: Vec<u8>,
-    pub(super) words: Vec<Arg>,
+    bytes: Vec<u8>,
+    words: Vec<Arg>,
+}
+
+impl Scratch {
+    /// As each run finds it.
+    pub(super) fn reset(&mut self) -> &mut Scratch {
+        self.collector.resp3 = false;
+        self
+    }
 }
 
 impl Commands<'_, '_> {
@@ -52,7 +66,7 @@ impl Commands<'_, '_> {
                     return Err("ERR Wrong number of args calling Redis command from script");
                 }
                 Some(_) => {
-                    self.collector.error(&refusal.text);
+                    self.scratch.collector.error(&refusal.text);
                     return Ok(());
                 }
             },
@@ -72,7 +86,7 @@ impl Commands<'_, '_> {
         if spec.name.starts_with("xread") && asks_to_block(args) {
             let text =
                 format!("ERR {} command is not allowed with BLOCK option from scripts", spec.name);
-            self.collector.error(&text);
+            self.scratch.collector.error(&text);
             return Ok(());
         }
         self.session.note(spec, args);
@@ -82,7 +96,7 @@ impl Commands<'_, '_> {
                 Err(NOT_ALLOWED)
             }
             Action::Session(op) => {
-                let done = self.session.run(spec, op, args, &mut self.collector);
+                let done = self.session.run(spec, op, args, &mut self.scratch.collector);
                 if done { Ok(()) } else { Err(NOT_ALLOWED) }
             }
         }
@@ -93,16 +107,20 @@ impl Commands<'_, '_> {
         spec: &'static Spec,
         command: &Command<'_>,
     ) -> Result<(), &'static str> {
+        let mut only = None;
         let refusal = match command {
-            Command::Key(name, _) => self.note(name),
-            Command::Keys(op) => op.keys().find_map(|name| self.note(name)),
+            Command::Key(name, op) => {
+                let (key, _) = only.insert((self.transaction.key(name), op));
+                self.note(name, key.group())
+            }
+            Command::Keys(op) => op.keys().find_map(|name| self.note(name, Slot::of(name).group())),
             Command::Space(_) => {
                 self.used = Group::all().collect();
                 None
             }
         };
         if let Some(text) = refusal {
-            self.collector.error(&text);
+            self.scratch.collector.error(&text);
             return Ok(());
         }
         if spec.is_write() && !self.wrote {
@@ -110,7 +128,10 @@ impl Commands<'_, '_> {
             self.run.write();
         }
         self.session.begin(spec, command);
-        let done = self.transaction.run(command, &mut self.collector);
+        let done = match &only {
+            Some((key, op)) => self.transaction.run_on_key(key, op, &mut self.scratch.collector),
+            None => self.transaction.run(command, &mut self.scratch.collector),
+        };
         self.session.end();
         match done {
             Ok(()) => Ok(()),
@@ -123,8 +144,8 @@ impl Commands<'_, '_> {
     }
 
     /// Notes that a key is used. Returns why it may not be.
-    fn note(&mut self, name: &[u8]) -> Option<String> {
-        self.used.insert(Slot::of(name).group());
+    fn note(&mut self, name: &[u8], group: Group) -> Option<String> {
+        self.used.insert(group);
         self.session.refusal(name)
     }
 }
@@ -156,7 +177,7 @@ impl Host for Commands<'_, '_> {
             return Reply::error(TOO_LONG);
         }
         let (mut bytes, mut words) =
-            (std::mem::take(&mut self.bytes), std::mem::take(&mut self.words));
+            (std::mem::take(&mut self.scratch.bytes), std::mem::take(&mut self.scratch.words));
         bytes.clear();
         words.clear();
         bytes.reserve(len);
@@ -166,8 +187,10 @@ impl Host for Commands<'_, '_> {
             words.push(Arg::Span { start, end: bytes.len() as u32 });
         }
         let done = self.execute(Args::new(&bytes, &words));
-        (self.bytes, self.words) = (bytes, words);
-        let reply = self.collector.take();
+        if bytes.capacity() + words.capacity() * size_of::<Arg>() <= SCRIPT_COMMAND_BYTES_KEPT_MAX {
+            (self.scratch.bytes, self.scratch.words) = (bytes, words);
+        }
+        let reply = self.scratch.collector.take();
         done.map_or_else(Reply::error, |()| reply)
     }
 
@@ -189,6 +212,6 @@ impl Host for Commands<'_, '_> {
     }
 
     fn set_resp(&mut self, version: u8) {
-        self.collector.resp3 = version == 3;
+        self.scratch.collector.resp3 = version == 3;
     }
 }

@@ -16,6 +16,8 @@ mod payload;
 #[cfg(feature = "scripts")]
 mod reach;
 #[cfg(feature = "scripts")]
+mod recent;
+#[cfg(feature = "scripts")]
 mod replies;
 #[cfg(feature = "scripts")]
 mod runner;
@@ -51,6 +53,8 @@ pub struct Call<'a> {
     pub args: Args<'a>,
     /// When and how it uses keys.
     pub when: When,
+    /// Monotonic nanoseconds since when its time counts: in a transaction, that of all scripts.
+    pub since: u64,
 }
 
 /// What a run did.

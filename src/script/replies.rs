@@ -148,7 +148,7 @@ impl ReplyWriter for Collector {
 
 /// Writes the reply of a script to a client.
 pub(super) fn write(reply: &Reply, out: &mut impl ReplyWriter) {
-    let line = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
+    let line = String::from_utf8_lossy;
     match reply {
         Reply::Simple(text) => out.simple(&line(text)),
         Reply::Error(text) => out.error(&line(text)),

@@ -1,13 +1,12 @@
 //! Runs scripts and functions on a worker: finds the program and its keys, locks their shards, and
 //! runs it there.
 
-use super::host::Commands;
+use super::host::{Commands, Scratch};
 use super::libraries::Found;
-use super::reach::uses_only_keys;
-use super::replies::{self, Collector};
+use super::recent::{Ready, Recent};
+use super::replies;
 use super::running::{Run, What};
 use super::{Call, RunReport, Scripting, SessionCommands};
-use crate::clock;
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
@@ -15,9 +14,9 @@ use crate::command::session::RunOp;
 use crate::engine::{Duty, Engine, Reach, Requirements, Transaction, Unserved};
 use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, SHARED_VALUE_BYTES_MIN};
 use cluster::group_set::GroupSet;
-use scripts::{Bounds, Flags, LOADED_MAX, Origin, Reply, Runtime, Script, Sha1};
+use scripts::{Bounds, Flags, Reply, Runtime};
+use smallvec::SmallVec;
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -27,22 +26,30 @@ pub struct Runner {
     run: Arc<Run>,
     /// Called when a run has taken long, and when it has ended then.
     late: Rc<dyn Fn(bool)>,
-    /// Scripts that use only the keys that they declare.
-    modest: RefCell<HashMap<Sha1, bool>>,
+    recent: RefCell<Recent>,
+    scratch: RefCell<Scratch>,
 }
+
+/// Keys or arguments of a call.
+type Words<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// What a call runs.
 enum Program {
-    Script(Arc<Script>),
+    Script(Rc<Ready>),
     Function(Found),
 }
 
 impl Program {
     fn flags(&self) -> Option<Flags> {
         match self {
-            Program::Script(script) => script.flags,
+            Program::Script(ready) => ready.script.flags,
             Program::Function(found) => Some(found.flags),
         }
+    }
+
+    /// Whether it is known to use only KEYS.
+    fn is_modest(&self) -> bool {
+        matches!(self, Program::Script(ready) if ready.is_modest())
     }
 }
 
@@ -62,7 +69,8 @@ impl Runner {
             runtime: RefCell::new(None),
             run: scripting.running.add(),
             late: Rc::new(late),
-            modest: RefCell::default(),
+            recent: RefCell::default(),
+            scratch: RefCell::default(),
         }
     }
 
@@ -87,12 +95,12 @@ impl Runner {
             }
         };
         let (keys, rest) = (call.args.from(3).take(count), call.args.from(3 + count));
-        let keys: Vec<&[u8]> = keys.iter().collect();
-        let large = (0..rest.len()).map(|i| rest.value(i));
-        let large = large.filter(|value| value.bytes().len() >= SHARED_VALUE_BYTES_MIN);
-        let first = keys.first().copied().unwrap_or_default();
-        let room = engine.make_room_for_several(large.map(|value| (first, value)), call.when.now);
-        let rest: Vec<&[u8]> = rest.iter().collect();
+        let is_large = |word: &[u8]| word.len() >= SHARED_VALUE_BYTES_MIN;
+        let room = rest.iter().any(is_large).then(|| {
+            let large = (0..rest.len()).map(|i| (keys.get(0), rest.value(i)));
+            engine.make_room_for_several(large.filter(|(_, v)| is_large(v.bytes())), call.when.now)
+        });
+        let (keys, rest): (Words<'_>, Words<'_>) = (keys.iter().collect(), rest.iter().collect());
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
         let result = started.run(engine, session);
         drop(room);
@@ -105,47 +113,30 @@ impl Runner {
     /// Whether a call runs a script or function that declares that it writes nothing. Compiles it,
     /// so that it takes less time later.
     pub fn reads_only(&self, scripting: &Scripting, op: RunOp, args: Args<'_>) -> bool {
-        let name = args.get(1);
-        let flags = match op {
-            RunOp::Eval | RunOp::EvalRo => {
-                scripting.script(name, Origin::Executed).ok().and_then(|script| script.flags)
-            }
-            RunOp::EvalSha | RunOp::EvalShaRo => {
-                scripting.named(name).and_then(|script| script.flags)
-            }
-            RunOp::Fcall | RunOp::FcallRo => {
-                scripting.libraries.find(name).map(|found| found.flags)
-            }
-        };
+        let flags = self.program(scripting, op, args.get(1)).ok().and_then(|found| found.flags());
         flags.is_some_and(|flags| flags.contains(Flags::NO_WRITES))
     }
 
     /// Adds what a call needs to the requirements of its transaction.
     pub fn require<'c>(&self, scripting: &Scripting, call: Call<'c>, needs: &mut Requirements<'c>) {
-        let name = call.args.get(1);
-        let script = match call.op {
-            RunOp::Eval | RunOp::EvalRo => scripting.known.lock().get(&Sha1::of(name)),
-            RunOp::EvalSha | RunOp::EvalShaRo => scripting.named(name),
-            RunOp::Fcall | RunOp::FcallRo => None,
-        };
-        let is_modest = script.is_some_and(|script| self.is_modest(&script));
+        let program = self.program(scripting, call.op, call.args.get(1));
+        let is_modest = program.is_ok_and(|program| program.is_modest());
         if let Ok(count) = keys(call) {
             let (keys, rest) = (call.args.from(3).take(count), call.args.from(3 + count));
             needs.add_script(keys, rest, is_modest);
         }
     }
 
-    /// Runs a script or function as a part of a transaction, and writes its reply. The time of all
-    /// scripts of the transaction counts together, since `since` in monotonic nanoseconds.
+    /// Runs a script or function as a part of a transaction, and writes its reply.
     pub fn run_within<W: ReplyWriter>(
         &self,
         scripting: &Scripting,
         transaction: &mut Transaction<'_>,
-        (call, since): (Call<'_>, u64),
+        call: Call<'_>,
         session: &mut dyn SessionCommands,
         out: &mut W,
     ) -> RunReport {
-        let found = match self.run.refusal(since) {
+        let found = match self.run.refusal(call.since) {
             Some(reason) => Err(format!("ERR {reason}")),
             None => self.find(scripting, call).and_then(|found| has_room(found, session)),
         };
@@ -156,10 +147,10 @@ impl Runner {
                 return RunReport::default();
             }
         };
-        let keys: Vec<&[u8]> = call.args.from(3).take(count).iter().collect();
-        let rest: Vec<&[u8]> = call.args.from(3 + count).iter().collect();
+        let keys: Words<'_> = call.args.from(3).take(count).iter().collect();
+        let rest: Words<'_> = call.args.from(3 + count).iter().collect();
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
-        let (reply, done, _) = started.run_within(transaction, since, session);
+        let (reply, done, _) = started.run_within(transaction, session);
         self.collect_garbage();
         replies::write(&reply, out);
         done
@@ -170,25 +161,31 @@ impl Runner {
     fn find(&self, scripting: &Scripting, call: Call<'_>) -> Result<(usize, Program), String> {
         self.prepare()?;
         if call.op.is_function() {
-            let program = program(scripting, call)?;
-            return Ok((keys(call)?, program));
+            let program = self.program(scripting, call.op, call.args.get(1))?;
+            return Ok((keys(call)?, allowed(program, call)?));
         }
-        Ok((keys(call)?, program(scripting, call)?))
+        let count = keys(call)?;
+        Ok((count, allowed(self.program(scripting, call.op, call.args.get(1))?, call)?))
+    }
+
+    /// What a command with this first argument runs.
+    fn program(&self, scripting: &Scripting, op: RunOp, name: &[u8]) -> Result<Program, String> {
+        let mut recent = self.recent.borrow_mut();
+        Ok(match op {
+            RunOp::Eval | RunOp::EvalRo => Program::Script(recent.with_source(scripting, name)?),
+            RunOp::EvalSha | RunOp::EvalShaRo => {
+                Program::Script(recent.named(scripting, name).ok_or(NO_SCRIPT)?)
+            }
+            RunOp::Fcall | RunOp::FcallRo => {
+                Program::Function(scripting.libraries.find(name).ok_or("ERR Function not found")?)
+            }
+        })
     }
 
     fn collect_garbage(&self) {
         if let Some(runtime) = &mut *self.runtime.borrow_mut() {
             runtime.collect_garbage();
         }
-    }
-
-    /// Whether a script is known to use only KEYS.
-    fn is_modest(&self, script: &Script) -> bool {
-        let mut known = self.modest.borrow_mut();
-        if known.len() >= LOADED_MAX {
-            known.clear();
-        }
-        *known.entry(script.sha1).or_insert_with(|| uses_only_keys(&script.source))
     }
 
     /// Makes the runtime if there is none yet. The error is the text of a reply.
@@ -220,11 +217,7 @@ impl Started<'_> {
         engine: &Engine,
         session: &mut dyn SessionCommands,
     ) -> Result<(Reply, RunReport), Unserved> {
-        let modest = match self.program {
-            Program::Script(script) => self.runner.is_modest(script),
-            Program::Function(_) => false,
-        };
-        if modest {
+        if self.program.is_modest() {
             let (reply, done, was_outside) =
                 self.run_on(engine, Reach::Keys(self.keys), session)?;
             if !was_outside || done.wrote {
@@ -246,22 +239,19 @@ impl Started<'_> {
         reach: Reach<'_>,
         session: &mut dyn SessionCommands,
     ) -> Result<(Reply, RunReport, bool), Unserved> {
-        engine.transact(reach, self.call.when, |transaction| {
-            self.run_within(transaction, clock::monotonic_nanos(), session)
-        })
+        engine.transact(reach, self.call.when, |transaction| self.run_within(transaction, session))
     }
 
-    /// Runs the program on locked shards; its time counts since `since`. Returns also whether it
-    /// needed another shard.
+    /// Runs the program on locked shards. Returns also whether it needed another shard.
     fn run_within(
         &self,
         transaction: &mut Transaction<'_>,
-        since: u64,
         session: &mut dyn SessionCommands,
     ) -> (Reply, RunReport, bool) {
         let Runner { run, late, .. } = self.runner;
         let flags = self.program.flags().unwrap_or_default();
-        run.begin(matches!(self.program, Program::Function(_)), self.what(), since);
+        run.begin(self.what(), self.call.since);
+        let mut scratch = self.runner.scratch.borrow_mut();
         let mut host = Commands {
             is_full: session.is_full() && !flags.contains(Flags::ALLOW_OOM),
             transaction,
@@ -272,15 +262,13 @@ impl Started<'_> {
             used: GroupSet::default(),
             wrote: false,
             was_outside: false,
-            collector: Collector::default(),
-            bytes: Vec::new(),
-            words: Vec::new(),
+            scratch: scratch.reset(),
         };
         let mut runtime = self.runner.runtime.borrow_mut();
         let reply = match (runtime.as_mut(), self.program) {
             (None, _) => Reply::Null,
-            (Some(runtime), Program::Script(script)) => {
-                runtime.eval(&mut host, script, self.keys, self.rest)
+            (Some(runtime), Program::Script(ready)) => {
+                runtime.eval(&mut host, &ready.script, self.keys, self.rest)
             }
             (Some(runtime), Program::Function(Found { library, name, .. })) => {
                 runtime.call(&mut host, library, name, self.keys, self.rest)
@@ -289,20 +277,20 @@ impl Started<'_> {
         if run.end() {
             late(false);
         }
-        if let (true, Program::Script(script)) = (host.was_outside, self.program) {
-            self.runner.modest.borrow_mut().insert(script.sha1, false);
+        if let (true, Program::Script(ready)) = (host.was_outside, self.program) {
+            self.runner.recent.borrow_mut().went_outside(ready);
         }
         (reply, RunReport { used: host.used, wrote: host.wrote }, host.was_outside)
     }
 
-    /// What others may learn about the run. Scripts have no name.
-    fn what(&self) -> What {
+    /// What others may learn about the run, if it is that of a function.
+    fn what(&self) -> Option<What> {
         match self.program {
-            Program::Script(_) => What::default(),
+            Program::Script(_) => None,
             Program::Function(found) => {
                 let words =
                     self.call.args.iter().take(8).map(|word| word[..word.len().min(128)].to_vec());
-                What { name: found.name.clone(), words: words.collect() }
+                Some(What { name: found.name.clone(), words: words.collect() })
             }
         }
     }
@@ -330,18 +318,8 @@ fn keys(call: Call<'_>) -> Result<usize, String> {
     if count > call.args.len().saturating_sub(3) { Err(KEYS_MISSING.into()) } else { Ok(count) }
 }
 
-/// What a call runs, if it may.
-fn program(scripting: &Scripting, call: Call<'_>) -> Result<Program, String> {
-    let name = call.args.get(1);
-    let program = match call.op {
-        RunOp::Eval | RunOp::EvalRo => Program::Script(scripting.script(name, Origin::Executed)?),
-        RunOp::EvalSha | RunOp::EvalShaRo => {
-            Program::Script(scripting.named(name).ok_or(NO_SCRIPT)?)
-        }
-        RunOp::Fcall | RunOp::FcallRo => {
-            Program::Function(scripting.libraries.find(name).ok_or("ERR Function not found")?)
-        }
-    };
+/// The program of a call, if it may run.
+fn allowed(program: Program, call: Call<'_>) -> Result<Program, String> {
     let flags = program.flags();
     let refuses = |wanted: Flags| flags.is_some_and(|flags| flags.contains(wanted));
     if call.op.is_read_only() && flags.is_some() && !refuses(Flags::NO_WRITES) {

@@ -132,15 +132,18 @@ impl Running {
 }
 
 impl Run {
-    /// A run begins whose time counts since `since` in monotonic nanoseconds.
-    pub(super) fn begin(&self, is_function: bool, what: What, since: u64) {
-        *self.what.lock() = what;
+    /// A run begins whose time counts since `since` in monotonic nanoseconds; `function` if it is
+    /// that of a function.
+    pub(super) fn begin(&self, function: Option<What>, since: u64) {
+        let is_function = function.is_some();
+        if let Some(what) = function {
+            *self.what.lock() = what;
+        }
         self.killed.store(false, Ordering::Relaxed);
         self.wrote.store(false, Ordering::Relaxed);
         self.is_function.store(is_function, Ordering::Relaxed);
-        if self.since.swap(since.max(1), Ordering::Relaxed) == 0 {
-            self.active.fetch_add(1, Ordering::Relaxed);
-        }
+        self.since.store(since.max(1), Ordering::Relaxed);
+        self.active.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Why no script may run whose time counts since `since`, if so.
@@ -149,12 +152,11 @@ impl Run {
         (nanos >= stop_nanos(self.nanos_max.load(Ordering::Relaxed))).then_some(TOO_LONG)
     }
 
-    /// Returns whether others know that it took long.
+    /// The run ends. Returns whether others know that it took long.
     pub(super) fn end(&self) -> bool {
-        if self.since.swap(0, Ordering::Relaxed) != 0 {
-            self.active.fetch_sub(1, Ordering::Relaxed);
-        }
-        self.is_late.swap(false, Ordering::Relaxed)
+        self.since.store(0, Ordering::Relaxed);
+        self.active.fetch_sub(1, Ordering::Relaxed);
+        self.is_late.load(Ordering::Relaxed) && self.is_late.swap(false, Ordering::Relaxed)
     }
 
     /// The run writes from now on.

@@ -8,12 +8,15 @@ use parking_lot::Mutex;
 use scripts::{Origin, Script, Scripts, Sha1};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// What a node knows of scripts and functions. All workers share it.
 #[derive(Debug)]
 pub struct Scripting {
     pub(super) known: Mutex<Scripts>,
+    /// Changes whenever a script may have been forgotten.
+    version: AtomicU64,
     pub(super) libraries: Libraries,
     pub(super) running: Running,
 }
@@ -22,6 +25,7 @@ impl Default for Scripting {
     fn default() -> Scripting {
         Scripting {
             known: Mutex::default(),
+            version: AtomicU64::new(0),
             libraries: Libraries::default(),
             running: Running::new(Duration::from_millis(SCRIPT_MS_MAX_DEFAULT)),
         }
@@ -58,7 +62,20 @@ impl Scripting {
         }
         let script = Arc::new(Script::compile(source)?);
         self.known.lock().insert(script.clone(), origin);
+        self.version.fetch_add(1, Ordering::Release);
         Ok(script)
+    }
+
+    /// Forgets all scripts.
+    pub(super) fn flush(&self) {
+        self.known.lock().clear();
+        self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// A number that changes whenever a script may have been forgotten.
+    #[inline]
+    pub(super) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     /// The source by which another node can run the same: of a script that is named by its hash,

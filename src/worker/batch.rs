@@ -9,11 +9,12 @@ use super::execute::{Batch, Progress, Tally};
 use super::long;
 use super::monitored;
 use super::pause::{Next, Pause};
-use super::plan::{KeyRule, Plan, plan};
+use super::plan::{Plan, plan};
 use super::postponed::Postponed;
 use super::route::Router;
 use super::session::Answer;
 use super::tracked;
+use super::transaction::Piece;
 use super::view::ClusterView;
 use crate::clock;
 use crate::command::session::SessionOp;
@@ -248,7 +249,7 @@ fn run_batch(
 
     let router = view.map(|view| Router::new(view, &state.session, began));
     let mut planned: Vec<Plan<'_>> = std::mem::take(plans);
-    make_plans(worker, &state.rule, router, commands, now, &mut planned);
+    make_plans(worker, state, router, commands, now, &mut planned);
     let keeps_copies = state.session.tracked.is_some();
     let tracked = keeps_copies.then(|| tracked::begin(&mut state.session, &planned, commands));
     let mark = out.mark();
@@ -266,7 +267,8 @@ fn run_batch(
     tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
     let Progress { rest, wrote, .. } = std::mem::take(&mut batch.last);
     let ended_nanos = clock::monotonic_nanos();
-    batch.finish(ended_nanos, &state.session, state.slow_nanos, &planned, |i| commands.args(i));
+    let begun = &planned[..executed.max(1)];
+    batch.finish(ended_nanos, &state.session, state.slow_nanos, begun, |i| commands.args(i));
 
     let done = &planned[..executed];
     if state.is_checked && state.node_flags.is_observed() {
@@ -287,7 +289,7 @@ fn run_batch(
         (executed, pause) = put_off(worker, state, left, commands, (executed, pause), is_full);
     }
     let last = executed.checked_sub(1).and_then(|i| planned.get(i));
-    state.pace(matches!(last, Some(Plan::Session { .. })), pause == Some(Pause::Primary));
+    state.pace(last, pause == Some(Pause::Primary));
     *plans = recycled(planned);
     let is_complete = executed == commands.spans.len();
     BatchEnd { at: commands.end(executed), is_complete, pause, ended_nanos }
@@ -337,11 +339,12 @@ fn recycled<'a>(mut plans: Vec<Plan<'_>>) -> Vec<Plan<'a>> {
     plans.into_iter().filter_map(|_| None).collect()
 }
 
-/// Plans commands in order, up to the first one for the session.
+/// Plans commands in order, up to the first one that may change the session. Scripts do not, nor do
+/// transactions that are there whole.
 #[inline]
 fn make_plans<'a>(
     worker: &Worker,
-    rule: &KeyRule,
+    state: &ConnectionState,
     router: Option<Router<'_>>,
     commands: Commands<'a>,
     now: Time,
@@ -349,16 +352,34 @@ fn make_plans<'a>(
 ) {
     let engine = &*worker.shared.engine;
     let mut random = clock::random_source();
-    for span in commands.spans {
+    let session = &state.session;
+    let is_plain =
+        || !state.is_checked && session.transaction.is_none() && session.tracked.is_none();
+    // Position of a MULTI whose EXEC has not been found yet.
+    let mut begun = None;
+    for (i, span) in commands.spans.iter().enumerate() {
         let args = commands.args_of(*span);
-        let plan = plan(engine, rule, args, now, random());
+        let plan = plan(engine, &state.rule, args, now, random());
         plans.push(match &router {
             None => plan,
             Some(router) => router.route(plan, args),
         });
-        if let Some(Plan::Session { .. }) = plans.last() {
-            break;
+        let Some(plan) = plans.last() else { break };
+        if begun.is_none() && !matches!(plan, Plan::Session { .. }) {
+            continue;
         }
+        match (begun, Piece::of(plan)) {
+            (None, Piece::Begin) if is_plain() => begun = Some(i),
+            (None, _) if plan.is_script() && is_plain() => {}
+            (None, _) => break,
+            (Some(_), Piece::Command) => {}
+            (Some(_), Piece::End) => begun = None,
+            (Some(multi), Piece::Begin | Piece::Other) => return plans.truncate(multi + 1),
+        }
+    }
+    if let Some(multi) = begun {
+        // The next batch begins with it and may have all of it. If this one does, it is queued.
+        plans.truncate(multi.max(1));
     }
 }
 

@@ -4,9 +4,10 @@
 use super::Worker;
 use super::no_primary::Patience;
 use super::node_status::{NodeFlags, Settings};
-use super::plan::KeyRule;
+use super::plan::{KeyRule, Plan};
 use super::postponed::Postponed;
 use super::session::{Replies, Session};
+use super::transaction::Piece;
 use crate::limits;
 use crate::resp::{DecodeLimits, Decoder};
 
@@ -87,11 +88,18 @@ impl ConnectionState {
         self.commands_max = if only_queues { limits::BATCH_QUEUED_MAX } else { 1 };
     }
 
-    /// Adapts the number of commands that are decoded together to how the last batch ended.
+    /// Adapts the number of commands that are decoded together to how the last batch ended: `last`
+    /// is the last plan that it executed.
     #[inline]
-    pub(super) fn pace(&mut self, ended_by_session: bool, no_primary: bool) {
-        if ended_by_session {
+    pub(super) fn pace(&mut self, last: Option<&Plan<'_>>, no_primary: bool) {
+        if let Some(plan @ Plan::Session { .. }) = last
+            && (self.is_checked || !plan.is_script())
+        {
             self.renew();
+            if !self.is_checked && Piece::of(plan) == Piece::End {
+                // The next transaction may be there whole.
+                self.commands_max = limits::BATCH_COMMANDS_MAX as u16;
+            }
         } else if no_primary {
             self.commands_max = 1;
         } else if !self.is_checked {

@@ -165,7 +165,7 @@ impl Errand {
         if router.is_none_or(|router| router.script(spec, args).is_some()) {
             return Err(Undone::Elsewhere);
         }
-        let done = script::run(worker, &mut session, Call { op, args, when }, answer);
+        let done = script::run(worker, &mut session, Call { op, args, when, since: began }, answer);
         let done = done.map_err(|_| Undone::Elsewhere)?;
         let nanos = clock::monotonic_nanos().saturating_sub(began);
         let index = CommandIndex(spec.id.index() as u16);

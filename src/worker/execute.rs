@@ -10,6 +10,7 @@ use super::prefetch;
 use super::route::slots;
 use super::session::{Answer, Call, Session};
 use super::slow;
+use super::transaction::Piece;
 use super::view::ClusterView;
 use crate::clock;
 use crate::command::reply::ReplyWriter;
@@ -18,12 +19,14 @@ use crate::command::spec::Spec;
 use crate::command::types::{SeveralOp, SeveralStreams, WaitOp};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Time};
 use crate::engine::{Access, Engine, Key, Rest, ShardGuard};
+use crate::limits;
 use crate::messages::Cause;
 use crate::metrics::CommandIndex;
 use crate::wal::log::Log;
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::{Group, Slot};
+use std::ops::ControlFlow;
 
 /// Counts of a batch for the metrics.
 #[derive(Default)]
@@ -62,6 +65,10 @@ pub(super) struct Progress {
     pub(super) is_again: bool,
     /// Whether a transaction has written.
     pub(super) wrote: bool,
+    /// Whether it or an earlier one is a script.
+    pub(super) has_scripts: bool,
+    /// Whether the time of the batch is too old for further commands.
+    pub(super) is_late: bool,
 }
 
 impl<'w> Batch<'w, '_> {
@@ -78,7 +85,8 @@ impl<'w> Batch<'w, '_> {
         let engine = &*self.worker.shared.engine;
         prefetch::batch(engine, plans);
         let mut held: Option<(usize, ShardGuard<'_>)> = None;
-        for (i, plan) in plans.iter().enumerate() {
+        let mut i = 0;
+        while let Some(plan) = plans.get(i) {
             if let Plan::Key { spec, shard, key, op } = plan
                 && !op.needs_room_with(0)
                 && let Some(locked) = self.lock_for(&mut held, *shard, key, op)
@@ -86,10 +94,11 @@ impl<'w> Batch<'w, '_> {
                 if self.view.is_some() && !locked.serves(key.group()) {
                     let duty = duty(self.view, session, spec);
                     if !duty.allows(locked, key.group()) {
-                        match self.no_primary(spec) {
-                            Some(pause) => return (i, Some(pause)),
-                            None => continue,
+                        if let Some(pause) = self.no_primary(spec) {
+                            return (i, Some(pause));
                         }
+                        i += 1;
+                        continue;
                     }
                 }
                 self.note_write(session, spec, key.group());
@@ -99,9 +108,7 @@ impl<'w> Batch<'w, '_> {
                 }
                 let index = CommandIndex(spec.id.index() as u16);
                 self.tally.count_key(index);
-                if self.answer.take_failed() {
-                    self.failed(index);
-                }
+                self.answer.count_failure(index);
                 if let KeyOp::Typed(_) = op {
                     self.last.rest = locked.take_rest();
                     if self.last.rest.is_some() {
@@ -110,25 +117,49 @@ impl<'w> Batch<'w, '_> {
                 }
             } else {
                 held = None;
-                if let Plan::Elsewhere { .. } = plan {
-                    let sent = self.send_run(session, &plans[i..], commands.from(i));
-                    if sent > 0 {
-                        return (i + sent, Some(Pause::Reply));
-                    }
-                }
-                let pause = self.execute_rare(session, plan);
-                if pause.is_some_and(Pause::retries) {
-                    return (i, pause);
-                }
-                if pause.is_some() || self.last.rest.is_some() {
-                    return (i + 1, pause);
+                match self.execute_first(session, &plans[i..], commands.from(i)) {
+                    ControlFlow::Continue(count) => i += count - 1,
+                    ControlFlow::Break((count, pause)) => return (i + count, pause),
                 }
             }
+            i += 1;
             if self.answer.output().len() >= output_max {
-                return (i + 1, None);
+                return (i, None);
             }
         }
         (plans.len(), None)
+    }
+
+    /// Executes the first plan, which is off the hot path, and those that belong to it. Returns
+    /// their number; if the batch ends with them, also why the connection pauses.
+    #[inline(never)]
+    fn execute_first(
+        &mut self,
+        session: &mut Session,
+        plans: &[Plan<'_>],
+        commands: Commands<'_>,
+    ) -> ControlFlow<(usize, Option<Pause>), usize> {
+        let plan = &plans[0];
+        let begins = Piece::of(plan) == Piece::Begin;
+        if begins && let Some(count) = self.exec_whole(session, plans) {
+            return ControlFlow::Continue(count);
+        }
+        if let Plan::Elsewhere { .. } = plan {
+            let sent = self.send_run(session, plans, commands);
+            if sent > 0 {
+                return ControlFlow::Break((sent, Some(Pause::Reply)));
+            }
+        }
+        if plan.is_script() && !std::mem::replace(&mut self.last.has_scripts, true) {
+            prefetch::scripts(&self.worker.shared.engine, plans);
+        }
+        match self.execute_rare(session, plan) {
+            Some(pause) => ControlFlow::Break((usize::from(!pause.retries()), Some(pause))),
+            None if begins || self.last.rest.is_some() || self.last.is_late => {
+                ControlFlow::Break((1, None))
+            }
+            None => ControlFlow::Continue(1),
+        }
     }
 
     /// Locks the shard of a command and keeps it locked for the next one; `None` if space must be
@@ -158,11 +189,6 @@ impl<'w> Batch<'w, '_> {
         if self.view.is_some() && spec.is_write() {
             session.note_write(group);
         }
-    }
-
-    #[cold]
-    fn failed(&self, index: CommandIndex) {
-        self.worker.metrics().failed(index);
     }
 
     /// Executes a plan that is not on a single key, or that was checked first. Returns why the
@@ -271,9 +297,7 @@ impl<'w> Batch<'w, '_> {
     /// Counts a command. It has a duration of its own if it began at `own_since`.
     pub(super) fn count(&mut self, index: usize, own_since: Option<u64>) {
         let index = CommandIndex(index as u16);
-        if self.answer.take_failed() {
-            self.failed(index);
-        }
+        self.answer.count_failure(index);
         if self.last.is_again {
             // A command that waits is one call, however often it looks.
             return;
@@ -281,7 +305,9 @@ impl<'w> Batch<'w, '_> {
         match own_since {
             None => self.tally.count(index),
             Some(since) => {
-                let nanos = clock::monotonic_nanos().saturating_sub(since);
+                let ended = clock::monotonic_nanos();
+                let nanos = ended.saturating_sub(since);
+                self.last.is_late = ended.saturating_sub(self.began) > limits::TURN_NANOS_MAX;
                 self.tally.own_nanos += nanos;
                 self.worker.metrics().calls(index, 1, nanos);
             }

@@ -35,6 +35,12 @@ impl Plan<'_> {
             Plan::Refused(refusal) => refusal.spec,
         }
     }
+
+    /// Whether it runs a script or function on this node.
+    #[inline]
+    pub(super) fn is_script(&self) -> bool {
+        matches!(self, Plan::Session { op: SessionOp::Run(_), .. })
+    }
 }
 
 /// Which keys are accepted.

@@ -43,6 +43,23 @@ pub(super) fn batch(engine: &Engine, plans: &[Plan<'_>]) {
     });
 }
 
+/// Prefetches the first key of each script among the plans, in the same two rounds.
+pub(super) fn scripts<'a>(engine: &Engine, plans: &[Plan<'a>]) {
+    if plans.len() < BATCH_MIN {
+        return;
+    }
+    let first_key = |plan: &Plan<'a>| match plan {
+        Plan::Session { spec, args, .. } if plan.is_script() && args.len() > 3 => {
+            let key = engine.key(args.get(3));
+            Some(Plan::Key { spec, shard: engine.shard_of(&key), key, op: KeyOp::Get })
+        }
+        _ => None,
+    };
+    let mut reads = Vec::with_capacity(plans.len());
+    reads.extend(plans.iter().filter_map(first_key));
+    batch(engine, &reads);
+}
+
 /// Approximate number of bytes that a command will add to the log, which is an upper bound.
 #[inline]
 fn log_bytes(key: &Key<'_>, op: &KeyOp<'_>) -> usize {

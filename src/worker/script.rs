@@ -32,7 +32,6 @@ const TOO_LONG: &str = "ERR script and arguments are too long to be forwarded";
 
 impl Batch<'_, '_> {
     /// Runs a script or function.
-    #[cold]
     pub(super) fn run_script(
         &mut self,
         session: &mut Session,
@@ -47,7 +46,7 @@ impl Batch<'_, '_> {
         let access = if is_silent { Access::Untouched } else { Access::Counted };
         let when = When { now: self.now, access, duty: duty(self.view, session, spec) };
         session.client.set_last_command(spec.id);
-        let call = script::Call { op, args, when };
+        let call = script::Call { op, args, when, since };
         let done = run(worker, session, call, &mut self.answer);
         let Ok(done) = done else { return self.no_primary(spec) };
         session.forget_caching();
@@ -165,9 +164,8 @@ impl Queued<'_> {
             return GroupSet::default();
         }
         let began = clock::monotonic_nanos();
-        let (scripting, call) = (&worker.shared.scripting, script::Call { op, args, when });
+        let (scripting, call) = (&worker.shared.scripting, script::Call { op, args, when, since });
         let mut commands = Commands::new(worker, session, call);
-        let call = (call, since);
         let done = worker.scripts.run_within(scripting, transaction, call, &mut commands, answer);
         let nanos = clock::monotonic_nanos().saturating_sub(began);
         worker.metrics().calls(CommandIndex(spec.id.index() as u16), 1, nanos);

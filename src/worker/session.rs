@@ -342,6 +342,14 @@ impl<'a> Answer<'a> {
         std::mem::take(&mut self.failed)
     }
 
+    /// Counts this command as failed if an error was written since the last one.
+    #[inline]
+    pub(super) fn count_failure(&mut self, command: CommandIndex) {
+        if self.take_failed() {
+            self.metrics.failed(command);
+        }
+    }
+
     #[inline(always)]
     fn encoder(&mut self) -> Encoder<'_> {
         Encoder::new(self.out, self.version)

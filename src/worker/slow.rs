@@ -20,11 +20,10 @@ pub(super) fn note<'a>(
     plans: &[Plan<'_>],
     args: impl Fn(usize) -> Args<'a>,
 ) {
-    let known = plans.iter().position(|plan| match plan {
-        Plan::Data { command, .. } => is_slow(command),
-        Plan::Session { .. } => true,
-        Plan::Key { .. } | Plan::Elsewhere { .. } | Plan::Refused(_) => false,
-    });
+    let is_long = |plan: &Plan<'_>| matches!(plan, Plan::Data { command, .. } if is_slow(command));
+    // A slow script ends its batch.
+    let for_session = || plans.iter().rposition(|plan| matches!(plan, Plan::Session { .. }));
+    let known = plans.iter().position(is_long).or_else(for_session);
     let i = known.unwrap_or(0);
     let Some(spec) = plans.get(i).and_then(Plan::spec) else { return };
     if spec.flags.contains(Flag::SkipSlowlog) && known.is_none() {

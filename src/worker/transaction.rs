@@ -1,10 +1,14 @@
 //! Transactions of connections: MULTI, EXEC, DISCARD, WATCH and UNWATCH. Commands after MULTI are
-//! copied to a queue, which EXEC executes as a whole. Knows no socket.
+//! copied to a queue, which EXEC executes as a whole, unless EXEC is already there. Knows no
+//! socket.
 
 mod apart;
 mod errand;
 mod exec;
 mod remote;
+mod whole;
+
+pub(super) use whole::Piece;
 
 use super::admission::ExecutedAt;
 use super::checked::changes_subscriptions;

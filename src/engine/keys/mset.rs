@@ -90,10 +90,10 @@ pub(in crate::engine) fn make_room<'e, 'v>(
 fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, expiry: SetExpiry) -> Result<(), Full> {
     let (bytes, items) = (total(each(pairs)), pairs.len() as u64 / 2);
     let plenty = |guard: &mut ShardGuard<'_>| guard.store().has_plenty(bytes, items);
-    let room = if locked.guards.iter_mut().flatten().all(plenty) {
+    let room = if locked.guards.iter_mut().all(plenty) {
         Ok(())
     } else {
-        (0..locked.guards.len()).try_for_each(|shard| make_sure(locked, shard, pairs))
+        (0..locked.engine.shard_count()).try_for_each(|shard| make_sure(locked, shard, pairs))
     };
     // From here on, only a lack of system memory could interrupt this.
     let mut put = |i| {
@@ -106,14 +106,14 @@ fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, expiry: SetExpiry) -> R
         at.put(pairs.value(2 * i + 1), deadline)
     };
     let done = room.and_then(|()| (0..pairs.len() / 2).try_for_each(&mut put));
-    locked.guards.iter_mut().flatten().for_each(|guard| guard.store().end_all());
+    locked.guards.iter_mut().for_each(|guard| guard.store().end_all());
     done
 }
 
 /// Makes space in a shard for everything it will receive.
 fn make_sure(locked: &mut Locked<'_, '_>, shard: usize, pairs: Args<'_>) -> Result<(), Full> {
     let Locked { engine, guards, keys, when, .. } = locked;
-    let Some(store) = guards[shard].as_mut().map(|guard| guard.store()) else { return Ok(()) };
+    let Some(store) = guards.get_mut(shard).map(|guard| guard.store()) else { return Ok(()) };
     if !keys.iter().any(|key| engine.shard_of(key) == shard) {
         return Ok(());
     }

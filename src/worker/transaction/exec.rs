@@ -9,12 +9,12 @@ use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
-use crate::engine::{self, Access, Duty, Requirements, Unserved, When};
+use crate::engine::{self, Access, Duty, Outside, Requirements, Unserved, When};
 use crate::messages::Cause;
 use crate::metrics::CommandIndex;
 use crate::resp::Output;
 use crate::script::Call;
-use crate::worker::execute::{Batch, note};
+use crate::worker::execute::{Batch, Tally, note};
 use crate::worker::pause::Pause;
 use crate::worker::plan::Plan;
 use crate::worker::route::{CROSS_SLOT, Elsewhere, Router};
@@ -120,14 +120,7 @@ impl Batch<'_, '_> {
     ) -> Result<Option<Pause>, Unserved> {
         let Transaction { queue: Some(queue), watches, .. } = transaction else { return Ok(None) };
         let engine = &*self.worker.shared.engine;
-        let no_touch = session.client.is_no_touch();
-        let access = if no_touch { Access::Untouched } else { Access::Counted };
-        let duty = match self.view {
-            None => Duty::Any,
-            Some(_) if session.readonly && !queue.writes => Duty::Copy,
-            Some(_) => Duty::Primary,
-        };
-        let when = When { now: self.now, access, duty };
+        let when = when(self, session, queue.writes);
         let needs = self.requirements(session, queue, when);
         let mut apart = queue.has_session.then(Apart::default);
         let done = engine.transact_planned(&needs, watches, when, |transaction| {
@@ -159,7 +152,7 @@ impl Batch<'_, '_> {
                 Action::Data(command) => needs.add(&command),
                 Action::Session(SessionOp::Run(op)) => {
                     let (scripting, call) =
-                        (&self.worker.shared.scripting, Call { op, args, when });
+                        (&self.worker.shared.scripting, Call { op, args, when, since: self.began });
                     self.worker.scripts.require(scripting, call, &mut needs);
                 }
                 Action::Session(_) => continue,
@@ -217,25 +210,14 @@ impl Batch<'_, '_> {
                 Ok(Request { spec, action: Action::Data(command) }) => {
                     let op = if let Command::Key(_, op) = command { Some(op) } else { None };
                     let _cause = Cause::new(client, spec, op).begin();
-                    if answer.room() == 0 && !spec.is_write() {
-                        answer.error(LONG_TRANSACTION);
-                    } else if transaction.run(command, &mut answer).is_err() {
-                        answer.error(HANDED_OVER);
-                    }
-                    let index = CommandIndex(spec.id.index() as u16);
-                    if answer.take_failed() {
-                        metrics.failed(index);
-                    }
-                    self.tally.count(index);
+                    run_data(spec, &mut answer, self.tally, |out| transaction.run(command, out));
                 }
                 Ok(Request { spec, action: Action::Session(op) }) if queue.runs_among_data(*op) => {
                     let _cause = Cause::new(client, spec, None).begin();
                     let queued = Queued { spec, op: *op, args, when, since };
                     let groups = queued.run(self.worker, session, transaction, &mut answer);
                     used = used.union(&groups);
-                    if answer.take_failed() {
-                        metrics.failed(CommandIndex(spec.id.index() as u16));
-                    }
+                    answer.count_failure(CommandIndex(spec.id.index() as u16));
                 }
                 Ok(Request { action: Action::Session(_), .. }) => {}
                 Err(refusal) => answer.error(&refusal.text),
@@ -280,4 +262,35 @@ impl Batch<'_, '_> {
         }
         pause
     }
+}
+
+/// When and how a transaction of a batch uses its keys.
+#[inline]
+pub(super) fn when(batch: &Batch<'_, '_>, session: &Session, writes: bool) -> When {
+    let access = if session.client.is_no_touch() { Access::Untouched } else { Access::Counted };
+    let duty = match batch.view {
+        None => Duty::Any,
+        Some(_) if session.readonly && !writes => Duty::Copy,
+        Some(_) => Duty::Primary,
+    };
+    When { now: batch.now, access, duty }
+}
+
+/// Executes a command on data by `run` and counts it. Reads are refused once there is no space for
+/// their replies.
+#[inline]
+pub(super) fn run_data<'o>(
+    spec: &Spec,
+    answer: &mut Answer<'o>,
+    tally: &mut Tally,
+    run: impl FnOnce(&mut Answer<'o>) -> Result<(), Outside>,
+) {
+    if answer.room() == 0 && !spec.is_write() {
+        answer.error(LONG_TRANSACTION);
+    } else if run(answer).is_err() {
+        answer.error(HANDED_OVER);
+    }
+    let index = CommandIndex(spec.id.index() as u16);
+    answer.count_failure(index);
+    tally.count(index);
 }
