@@ -354,6 +354,19 @@ for _, name in { "match", "gmatch", "gsub" } do
 end
 string.gfind = string.gmatch
 
+-- In a replacement, Lua takes any character after `%` as itself, and Luau only another `%`.
+local function unescaped(character)
+    return if find(character, "[%d%%]") then nil else character
+end
+
+local replace = string.gsub
+function string.gsub(text, pattern, replacement, ...)
+    if type(replacement) == "string" and find(replacement, "%%[^%d%%]") then
+        replacement = gsub(replacement, "%%(.)", unescaped)
+    end
+    return replace(text, pattern, replacement, ...)
+end
+
 local table = taken(table, {
     "concat", "foreach", "foreachi", "getn", "insert", "maxn", "remove", "sort",
 })

@@ -66,3 +66,18 @@ fn scripts_reply_as_in_redis() {
     }
     assert!(wrong.is_empty(), "{} scripts reply otherwise:\n{}", wrong.len(), wrong.join("\n"));
 }
+
+#[test]
+fn a_run_finds_nothing_of_the_last_one_in_keys_and_arguments() {
+    let (mut runtime, mut memory) = (runtime(), Memory::default());
+    let spoil = "KEYS.x = 1 ARGV[9] = 1 \
+                 setmetatable(ARGV, {__index = function() return 'left' end, __metatable = 1})";
+    let look = "local n = 0 for _ in pairs(KEYS) do n = n + 1 end \
+                return {n, #KEYS, #ARGV, ARGV[2] or 'none', ARGV[9] or 'none'}";
+    // From the second turn on both are loaded, so that they use the same tables.
+    for _ in 0..3 {
+        eval(&mut runtime, &mut memory, spoil, &["a", "b", "c"], &["1", "2"]);
+        let reply = eval(&mut runtime, &mut memory, look, &["a"], &["1"]);
+        assert_eq!(shown(&reply), r#"[1, 1, 1, "none", "none"]"#);
+    }
+}
