@@ -64,3 +64,13 @@ fn type_name(given: &[u8]) -> &[u8] {
     let names: [&[u8]; 6] = [b"string", b"list", b"set", b"zset", b"hash", b"stream"];
     names.into_iter().find(|name| name.eq_ignore_ascii_case(given)).unwrap_or(given)
 }
+
+/// MOVE, which needs a second database.
+pub(in crate::command) fn move_key(_: Call<'_>) -> Parsed<'_> {
+    Err("ERR MOVE is not allowed in cluster mode".into())
+}
+
+/// SWAPDB, which needs a second database.
+pub(in crate::command) fn swap_databases(_: Call<'_>) -> Parsed<'_> {
+    Err("ERR SWAPDB is not allowed in cluster mode".into())
+}

@@ -526,7 +526,9 @@ fn sample(spec: &spec::Spec) -> String {
 fn declared_keys_are_the_keys_touched() {
     // A command that only holds subcommands cannot be asked for by itself.
     let alone = |s: &&spec::Spec| s.subcommands().is_empty() || s.takes(1);
-    for spec in spec::all().iter().filter(alone) {
+    // These are refused whatever their arguments are.
+    let parses = |s: &&spec::Spec| !matches!(s.name, "move" | "swapdb");
+    for spec in spec::all().iter().filter(alone).filter(parses) {
         let line = sample(spec);
         with(&line, |args, result| {
             let request = match result {

@@ -2,7 +2,7 @@
 
 use crate::command::parse::space;
 use crate::command::spec::Flag::{Fast, ReadOnly, Write};
-use crate::command::spec::{Argument, Category, Docs, Family, Spec};
+use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
 
 /// The rows; subcommands follow their command.
 pub(super) const ROWS: &[Spec] = &[
@@ -53,6 +53,23 @@ pub(super) const ROWS: &[Spec] = &[
         .docs(
             &Docs::new("Returns the number of keys in the database.", "1.0.0", "server")
                 .complexity("O(1)"),
+        ),
+    Spec::new("move", 3, Family::Key, space::move_key)
+        .flags(&[Write, Fast])
+        .categories(&[Category::Keyspace])
+        .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update])])
+        .docs(
+            &Docs::new("Is refused, because there is only one database.", "1.0.0", "generic")
+                .complexity("O(1)")
+                .arguments(&[Argument::key("key", 0), Argument::integer("db")]),
+        ),
+    Spec::new("swapdb", 3, Family::Server, space::swap_databases)
+        .flags(&[Write, Fast])
+        .categories(&[Category::Keyspace, Category::Dangerous])
+        .docs(
+            &Docs::new("Is refused, because there is only one database.", "4.0.0", "server")
+                .complexity("O(1)")
+                .arguments(&[Argument::integer("index1"), Argument::integer("index2")]),
         ),
     Spec::new("flushall", -1, Family::Server, space::flush)
         .flags(&[Write])
