@@ -92,6 +92,8 @@ pub(super) fn run(options: &MigrateOptions) -> ExitCode {
     if !options.quiet && tally.seen() > 0 {
         // A closed pipe is not an error.
         let _ = write!(io::stdout(), "{tally}");
+    } else if !options.quiet && ended.is_ok() {
+        let _ = writeln!(io::stdout(), "The source has no keys to copy.");
     }
     match ended {
         Ok(()) if tally.is_complete() => ExitCode::SUCCESS,
