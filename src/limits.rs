@@ -46,7 +46,8 @@ pub use forward::{
 pub use log::{LOG_FRAMES_MAX, RECOVERY_MISSING_FILES_MAX, RECOVERY_WAITING_FRAMES_MAX};
 pub use messages::{
     BROADCAST_KEYS_MAX, MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX, MESSAGES_PIECE_BYTES,
-    MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS, SUBSCRIBERS_CALL_MS_MAX, SUBSCRIPTION_BYTES,
+    MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS, RELAY_CALL_MS_MAX, RELAY_KEPT_MS,
+    RELAY_PREFIX_BYTES_MAX, RELAY_RENEW_MS, SUBSCRIBERS_CALL_MS_MAX, SUBSCRIPTION_BYTES,
     SUBSCRIPTIONS_PART, TRACK_LOOK_MS,
 };
 pub use peer::{
@@ -77,8 +78,9 @@ pub use room::{
 pub use scripts::{
     FUNCTION_ATTEMPTS_MAX, FUNCTION_EDITS_MAX, FUNCTION_FOLLOW_MS_MAX, FUNCTION_LOAD_MS_MAX,
     FUNCTION_RETRY_MS, FUNCTION_SPREAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX,
-    SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_GRACE_MS_MIN, SCRIPT_MS_MAX_DEFAULT,
-    SCRIPT_RELIEF_MS, SCRIPT_REPLY_BYTES_MAX, SCRIPTS_RECENT_MAX,
+    SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_GRACE_MS_MIN, SCRIPT_LOCK_US,
+    SCRIPT_LONG_MS, SCRIPT_MS_MAX_DEFAULT, SCRIPT_RELIEF_MS, SCRIPT_REPLY_BYTES_MAX,
+    SCRIPT_WAIT_MS_MAX, SCRIPTS_RECENT_MAX,
 };
 
 /// Values longer than this get a reference-counted buffer of their own.
@@ -423,6 +425,10 @@ pub const LOG_EXPIRED_MS: u64 = 1000;
 /// Small values that the commands of a transaction may write to a shard, since they are kept for
 /// its log until the last one is done.
 pub const TRANSACTION_LOG_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// In all shards together they may take this part of the memory limit, …
+pub const TRANSACTION_LOG_PART: u64 = 4;
+/// … or this much if that is more.
+pub const TRANSACTION_LOG_BYTES_MIN: usize = 16 * 1024 * 1024;
 /// Commands between MULTI and EXEC. They take about 0.1 s, during which others wait.
 pub const TRANSACTION_COMMANDS_MAX: usize = 256 * 1024;
 /// Memory for them, without large values. All connections together have less than that on nodes

@@ -14,6 +14,7 @@ mod listen;
 mod memory;
 mod messages;
 mod neighbours;
+mod relay;
 mod returned;
 mod signals;
 mod storage;

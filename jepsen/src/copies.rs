@@ -21,7 +21,7 @@ pub struct Plan {
     pub fault: Fault,
     /// Keys that are read and written.
     pub keys: u64,
-    /// Clients that keep copies, spread over the nodes.
+    /// Clients that keep copies, spread over the nodes. Every other one is in BCAST mode.
     pub readers: usize,
     /// How long the fault lasts.
     pub event_ns: u64,
@@ -58,7 +58,7 @@ pub fn run(nodes: &mut Nodes, plan: &Plan, victim: u64) -> Result<Run, Failure> 
     let all: Vec<SocketAddr> = nodes.ids().iter().map(|id| nodes.forward(*id)).collect();
     let survivors: Vec<SocketAddr> = others.iter().map(|id| nodes.forward(*id)).collect();
     let readers: Vec<Reader> =
-        (0..plan.readers).map(|i| Reader::start(all[i % all.len()], &keys)).collect();
+        (0..plan.readers).map(|i| Reader::start(all[i % all.len()], &keys, i % 2 == 1)).collect();
     let mut run = Run::default();
     write(&all, &keys, 2 * SECOND);
     clock::wait(TOLD_NS_MAX);
@@ -172,7 +172,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn start(door: SocketAddr, keys: &[String]) -> Reader {
+    fn start(door: SocketAddr, keys: &[String], is_broadcast: bool) -> Reader {
         let (shelf, over) = (Shelf::default(), Arc::new(AtomicBool::new(false)));
         let (own, end, keys) = (shelf.clone(), over.clone(), keys.to_vec());
         let thread = thread::spawn(move || {
@@ -184,7 +184,7 @@ impl Reader {
                 if asker.is_none() || own.lock().is_deaf {
                     // Without its connections it does not know what has changed.
                     own.lock().copies.clear();
-                    asker = open(door, &own).ok();
+                    asker = open(door, &own, is_broadcast).ok();
                 }
                 let read = asker.as_mut().map(|asker| read(asker, &own, key));
                 if !matches!(read, Some(Ok(()))) {
@@ -204,12 +204,13 @@ impl Reader {
 }
 
 /// Connects twice: for reads, and for what the node tells about them.
-fn open(door: SocketAddr, shelf: &Shelf) -> Result<Asker, Failure> {
+fn open(door: SocketAddr, shelf: &Shelf, is_broadcast: bool) -> Result<Asker, Failure> {
     let mut inbox = Asker::connect(door, INBOX_MS_MAX)?;
     let Reply::Integer(id) = inbox.ask(&["CLIENT", "ID"])? else { return Err("no ID".into()) };
     inbox.ask(&["SUBSCRIBE", CHANNEL])?;
     let mut asker = Asker::connect(door, ASK_MS_MAX)?;
-    match asker.ask(&["CLIENT", "TRACKING", "ON", "REDIRECT", &id.to_string()])? {
+    let words = ["CLIENT", "TRACKING", "ON", "REDIRECT", &id.to_string(), "BCAST"];
+    match asker.ask(&words[..words.len() - usize::from(!is_broadcast)])? {
         Reply::Simple(_) => {}
         other => return Err(format!("{other:?}")),
     }

@@ -11,6 +11,10 @@ pub trait ReplyWriter {
     fn simple(&mut self, text: &str);
     /// An error, its code first: `ERR syntax error`. Line breaks are replaced by spaces.
     fn error(&mut self, text: &str);
+    /// An error that statistics have counted already: a script passes on that of a command.
+    fn repeated_error(&mut self, text: &str) {
+        self.error(text);
+    }
     /// An integer.
     fn integer(&mut self, value: i64);
     /// A string of bytes.

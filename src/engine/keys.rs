@@ -10,7 +10,7 @@ use super::execute::{Access, Held, Target, write_done};
 use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
-use super::{Duty, Engine, Full, ItemValue, Key, Unserved, Waits, log, types};
+use super::{Change, Duty, Engine, Full, ItemValue, Key, Unserved, Waits, log, types};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::SeveralOp;
 use crate::command::{KeysOp, Time};
@@ -209,6 +209,12 @@ impl<'e, 'k> Locked<'e, 'k> {
         self.keys[i].bytes
     }
 
+    /// Reports an event of the `i`-th key after its change, in the order that Redis has.
+    pub(super) fn announce(&mut self, i: usize, name: &'static str) {
+        let at = self.at(i);
+        at.store.tell(at.key.bytes, Change::Named(name));
+    }
+
     /// Whether two keys are the same.
     pub(super) fn are_same(&self, i: usize, j: usize) -> bool {
         self.keys[i].bytes == self.keys[j].bytes
@@ -308,6 +314,8 @@ fn rename<W: ReplyWriter>(locked: &mut Locked<'_, '_>, if_absent: bool, out: &mu
         }
         let Target { store, key, now, .. } = locked.at(0);
         store.remove_moved(key, now);
+        locked.announce(0, "rename_from");
+        locked.announce(1, "rename_to");
     }
     if if_absent { out.integer(1) } else { out.simple("OK") }
 }

@@ -3,7 +3,7 @@
 
 use super::{Engine, Store};
 use arc_swap::ArcSwap;
-use cluster::slot::Group;
+use cluster::slot::{Group, Slot};
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
@@ -28,12 +28,23 @@ pub enum Change {
     Evicted,
     /// Its deadline passed, which may be noticed late.
     Expired,
+    /// A replica's copy has expired or was evicted. The primary has its own report of that.
+    Dropped,
+    /// A read did not find it.
+    Missed,
+    /// Redis's name for the event, where the name of the command does not tell it. The change has a
+    /// report of its own.
+    Named(&'static str),
 }
+
+/// Names of events, for [`Change::Named`].
+pub(super) type Names = &'static [&'static str];
 
 impl Change {
     /// Whether it changes what readers of the key find.
     pub fn is_of_value(self) -> bool {
-        !matches!(self, Change::Added | Change::Groups | Change::Consumer)
+        use Change::{Deadline, Deleted, Dropped, Evicted, Expired, Value};
+        matches!(self, Value | Deadline | Deleted | Evicted | Expired | Dropped)
     }
 }
 
@@ -79,6 +90,12 @@ impl Engine {
         self.listeners.change(|all| all.push(listener.clone()));
     }
 
+    /// Whether anybody receives changes.
+    #[inline]
+    pub fn has_listeners(&self) -> bool {
+        self.listeners.any()
+    }
+
     /// `listener` receives no more changes, except of shards that are locked at the moment.
     pub fn remove_listener(&self, listener: &Arc<dyn Listener>) {
         self.listeners.change(|all| all.retain(|one| !Arc::ptr_eq(one, listener)));
@@ -90,15 +107,40 @@ impl Store {
     #[inline]
     pub(in crate::engine) fn tell(&self, key: &[u8], change: Change) {
         if self.listeners.any() {
-            self.listeners.all.load().iter().for_each(|listener| listener.changed(key, change));
+            self.tell_all(key, change);
         }
     }
 
-    /// Reports the change of the item at an offset.
+    #[inline(never)]
+    fn tell_all(&self, key: &[u8], change: Change) {
+        let names =
+            if matches!(change, Change::Value | Change::Deleted) { self.naming } else { &[] };
+        let listeners = self.listeners.all.load();
+        for change in names.iter().map(|name| Change::Named(name)).chain([change]) {
+            listeners.iter().for_each(|listener| listener.changed(key, change));
+        }
+    }
+
+    /// Reports these names before each change of a value that `act` makes.
+    #[inline]
+    pub(in crate::engine) fn named<T>(
+        &mut self,
+        names: Names,
+        act: impl FnOnce(&mut Store) -> T,
+    ) -> T {
+        self.naming = names;
+        let done = act(self);
+        self.naming = &[];
+        done
+    }
+
+    /// Reports that the item at an offset has expired or is evicted.
     #[inline]
     pub(in crate::engine) fn tell_at(&self, offset: u64, change: Change) {
         if self.listeners.any() {
-            self.tell(self.name_at(offset), change);
+            let key = self.name_at(offset);
+            let is_copy = self.is_replica_of(Slot::of(key).group());
+            self.tell_all(key, if is_copy { Change::Dropped } else { change });
         }
     }
 

@@ -3,11 +3,16 @@
 
 use super::guards::Guards;
 use super::keys::{Locked, When, execute_locked, mset};
-use super::{Duty, Engine, Key, Reservation, ShardGuard, Unserved, Watch, execute, log, space};
+use super::{
+    Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
+};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::SeveralOp;
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
-use crate::limits::{SHARED_VALUE_BYTES_MIN, TRANSACTION_LOG_BYTES_MAX};
+use crate::limits::{
+    SHARED_VALUE_BYTES_MIN, TRANSACTION_LOG_BYTES_MAX, TRANSACTION_LOG_BYTES_MIN,
+    TRANSACTION_LOG_PART,
+};
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, Slot};
 
@@ -240,6 +245,7 @@ impl Transaction<'_> {
             self.when.duty.check(shard, group).map_err(Outside::Unserved)?;
         }
         space::execute_locked(&mut shards, op, self.when.now, out);
+        shards.into_iter().for_each(|shard| end_command(shard, out));
         Ok(())
     }
 
@@ -261,20 +267,24 @@ impl Transaction<'_> {
         op: &KeyOp<'_>,
         out: &mut W,
     ) -> Result<(), Outside> {
-        let guard = self.guards.get_mut(self.engine.shard_of(key)).ok_or(Outside::Unlocked)?;
+        let shard = self.engine.shard_of(key);
+        let guard = self.guards.get_mut(shard).ok_or(Outside::Unlocked)?;
         self.when.duty.check(guard, key.group()).map_err(Outside::Unserved)?;
-        if has_logged_too_much(guard) {
+        if guard.store().deferred_bytes() > TRANSACTION_LOG_BYTES_MIN / SHARDS_MAX
+            && self.has_logged_too_much()
+        {
             out.error(TOO_MUCH);
             return Ok(());
         }
+        let guard = self.guards.get_mut(shard).ok_or(Outside::Unlocked)?;
         execute::execute(guard.store(), key, op, self.when.now, self.when.access, out);
-        guard.write_rest(out);
+        end_command(guard, out);
         Ok(())
     }
 
     fn run_on_keys<W: ReplyWriter>(&mut self, op: &KeysOp<'_>, out: &mut W) -> Result<(), Outside> {
         op.keys().try_for_each(|name| self.check(&self.engine.key(name)))?;
-        if self.guards.iter_mut().any(has_logged_too_much) {
+        if self.has_logged_too_much() {
             out.error(TOO_MUCH);
             return Ok(());
         }
@@ -290,8 +300,18 @@ impl Transaction<'_> {
             out.null_array();
         }
         self.guards = locked.give_back();
-        self.guards.iter_mut().for_each(|shard| shard.write_rest(out));
+        self.guards.iter_mut().for_each(|shard| end_command(shard, out));
         Ok(())
+    }
+
+    /// Whether the commands so far have written more than may wait for the log.
+    fn has_logged_too_much(&mut self) -> bool {
+        let part = self.engine.max_memory().map(|bytes| (bytes / TRANSACTION_LOG_PART) as usize);
+        let mut left = part.map_or(usize::MAX, |part| part.max(TRANSACTION_LOG_BYTES_MIN));
+        self.guards.iter_mut().map(|shard| shard.store().deferred_bytes()).any(|bytes| {
+            left = left.saturating_sub(bytes);
+            left == 0 || bytes > TRANSACTION_LOG_BYTES_MAX
+        })
     }
 
     /// Whether a key can be used.
@@ -303,11 +323,12 @@ impl Transaction<'_> {
     }
 }
 
-/// Whether the commands so far have written more to a shard than its log may hold.
+/// Completes the reply to a command, and frees the large values that it has removed. They cannot
+/// wait until the shard is unlocked, since a script may replace any number of them.
 #[inline]
-fn has_logged_too_much(guard: &mut ShardGuard<'_>) -> bool {
-    let journal = guard.store().journal();
-    journal.is_some_and(|journal| journal.deferred_bytes() > TRANSACTION_LOG_BYTES_MAX)
+fn end_command(shard: &mut ShardGuard<'_>, out: &mut impl ReplyWriter) {
+    shard.write_rest(out);
+    drop(shard.store().take_garbage());
 }
 
 #[cfg(test)]

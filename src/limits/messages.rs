@@ -21,5 +21,14 @@ pub const TRACK_LOOK_MS: u64 = 50;
 pub const SUBSCRIBERS_CALL_MS_MAX: u64 = 1000;
 /// Keys that one message to a client in BCAST mode names.
 pub const BROADCAST_KEYS_MAX: usize = 1024;
+/// Interval at which a node asks the others again to relay events and changes.
+pub const RELAY_RENEW_MS: u64 = 250;
+/// Longest wait for their answers.
+pub const RELAY_CALL_MS_MAX: u64 = 1000;
+/// Time after which a node relays nothing more to one that has not asked again.
+pub const RELAY_KEPT_MS: u64 = 10_000;
+/// Most bytes of the prefixes that a node names. With more it asks for the changes of all keys.
+pub const RELAY_PREFIX_BYTES_MAX: usize = 16 * 1024;
 
+const _: () = assert!(4 * (RELAY_RENEW_MS + RELAY_CALL_MS_MAX) < RELAY_KEPT_MS);
 const _: () = assert!(MESSAGES_CALL_BYTES_MAX < MESSAGES_QUEUE_BYTES_MAX);

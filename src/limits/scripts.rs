@@ -7,9 +7,14 @@ pub const SCRIPT_MS_MAX_DEFAULT: u64 = 5000;
 /// Shortest time between telling others of a script and stopping it: clients can end it meanwhile.
 pub const SCRIPT_GRACE_MS_MIN: u64 = 2000;
 
-/// While a script takes too long, its worker gives clients to other workers this often. Commands on
-/// other workers check as often whether they still wait for a lock.
+/// Time after which other workers serve the clients of one that runs a script.
+pub const SCRIPT_LONG_MS: u64 = 50;
+/// From then on it gives clients to other workers this often.
 pub const SCRIPT_RELIEF_MS: u64 = 20;
+/// A worker that waits for a lock checks this often whether a script takes long, …
+pub const SCRIPT_LOCK_US: u64 = 200;
+/// … in which case the client waits instead, and tries again after at most this time.
+pub const SCRIPT_WAIT_MS_MAX: u64 = 100;
 
 /// Scripts that a worker finds without asking the node.
 pub const SCRIPTS_RECENT_MAX: usize = 32;

@@ -28,6 +28,15 @@ impl Kind {
     pub const ALL: [Kind; 4] = [Kind::Channel, Kind::Pattern, Kind::Shard, Kind::Monitor];
 }
 
+/// Which subscribers receive a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// All.
+    All,
+    /// Those that forward commands.
+    Forwarding,
+}
+
 /// All subscriptions of a node.
 #[derive(Debug)]
 pub struct Channels {
@@ -62,17 +71,25 @@ impl Channels {
     /// Sends a message to all subscribers of a channel and returns their number. `kind` is that of
     /// the channel.
     pub fn publish(&self, kind: Kind, channel: &[u8], value: Value<'_>) -> usize {
+        self.publish_to(Audience::All, kind, channel, value)
+    }
+
+    /// Like [`Channels::publish`], for some of the subscribers.
+    pub fn publish_to(&self, to: Audience, kind: Kind, channel: &[u8], value: Value<'_>) -> usize {
         let table = self.table.read();
         let mut count = 0;
         if let Some(inboxes) = table.of(kind).get(channel) {
             let word: &[u8] = if kind == Kind::Shard { b"smessage" } else { b"message" };
-            count += send(inboxes, &Message::with_value(&[word, channel], value));
+            count += send(to, inboxes, &Message::with_value(&[word, channel], value));
         }
         if kind == Kind::Channel {
             let matching = table.of(Kind::Pattern).iter();
             for (pattern, inboxes) in matching.filter(|(pattern, _)| glob_match(pattern, channel)) {
-                count +=
-                    send(inboxes, &Message::with_value(&[b"pmessage", pattern, channel], value));
+                count += send(
+                    to,
+                    inboxes,
+                    &Message::with_value(&[b"pmessage", pattern, channel], value),
+                );
             }
         }
         count
@@ -81,8 +98,17 @@ impl Channels {
     /// Sends a message to all subscribers of a name.
     pub fn send(&self, kind: Kind, name: &[u8], message: &Message) {
         if let Some(inboxes) = self.table.read().of(kind).get(name) {
-            send(inboxes, message);
+            send(Audience::All, inboxes, message);
         }
+    }
+
+    /// Whether a client that forwards commands has a subscription for which `test` is true.
+    pub fn any_forwarding(&self, test: impl Fn(Kind, &[u8]) -> bool) -> bool {
+        let table = self.table.read();
+        Kind::ALL.into_iter().any(|kind| {
+            let mut chosen = table.of(kind).iter().filter(|(name, _)| test(kind, name));
+            chosen.any(|(_, inboxes)| inboxes.values().any(|inbox| inbox.forwards()))
+        })
     }
 
     /// The names with subscriptions of this kind that match a pattern, in order.
@@ -111,9 +137,9 @@ impl Channels {
     }
 }
 
-fn send(inboxes: &Inboxes, message: &Message) -> usize {
-    inboxes.values().for_each(|inbox| inbox.push(message));
-    inboxes.len()
+fn send(to: Audience, inboxes: &Inboxes, message: &Message) -> usize {
+    let chosen = inboxes.values().filter(|inbox| to == Audience::All || inbox.forwards());
+    chosen.inspect(|inbox| inbox.push(message)).count()
 }
 
 impl Table {

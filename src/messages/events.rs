@@ -1,12 +1,13 @@
 //! Keyspace notifications: tells subscribers what happened to keys, with the names and classes of
-//! Redis. A change of a key carries no command, so it is taken from [`Cause`].
+//! Redis. The name of most events is that of their command, which is taken from [`Cause`]; the
+//! engine names the others.
 
 use super::cause::Cause;
-use super::{Channels, Kind};
+use super::{Audience, Channels, Kind};
 use crate::command::Value;
 use crate::engine::{Change, Engine, Listener};
 use cluster::slot::Group;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,6 +23,8 @@ pub struct Events {
     channels: Arc<Channels>,
     /// A bit for each enabled letter.
     enabled: AtomicU32,
+    /// Other nodes that want events, with the bits of their letters.
+    relays: RwLock<Vec<(u32, Arc<dyn Relay>)>>,
     /// Whether changes are reported.
     is_listening: Mutex<bool>,
 }
@@ -29,24 +32,75 @@ pub struct Events {
 /// An event: its class and name.
 type Event = (u8, &'static str);
 
+/// Takes events to another node.
+pub trait Relay: Send + Sync {
+    /// An event with this class and name has happened to a key.
+    fn happened(&self, class: u8, name: &str, key: &[u8]);
+}
+
+/// Events are relayed until this is dropped.
+pub struct Relayed {
+    events: Arc<Events>,
+    to: Arc<dyn Relay>,
+}
+
+impl Drop for Relayed {
+    fn drop(&mut self) {
+        self.events.relays.write().retain(|(_, to)| !Arc::ptr_eq(to, &self.to));
+        self.events.listen();
+    }
+}
+
 impl Events {
     /// Creates it without events.
     pub fn new(engine: Arc<Engine>, channels: Arc<Channels>) -> Events {
         let (enabled, is_listening) = (AtomicU32::new(0), Mutex::new(false));
-        Events { engine, channels, enabled, is_listening }
+        Events { engine, channels, enabled, relays: RwLock::default(), is_listening }
     }
 
-    /// Whether any events are published.
+    /// Whether any events are published or relayed.
     pub fn are_on(&self) -> bool {
         *self.is_listening.lock()
     }
 
     /// Enables the events with these letters.
     pub fn enable(self: &Arc<Events>, letters: &str) {
-        let bits = letters.bytes().map(bits).fold(0, |all, bits| all | bits);
-        self.enabled.store(bits, Ordering::Relaxed);
-        let wanted = bits & bits_of(b"KE") != 0 && bits & !bits_of(b"KE") != 0;
+        self.enabled.store(bits_of(letters.as_bytes()), Ordering::Relaxed);
+        self.listen();
+    }
+
+    /// The letters of the classes that are published.
+    pub fn classes(&self) -> Vec<u8> {
+        let enabled = self.enabled.load(Ordering::Relaxed);
+        let classes = if enabled & bits_of(b"KE") == 0 { 0 } else { enabled & !bits_of(b"KE") };
+        LETTERS.iter().copied().filter(|letter| classes & bits(*letter) != 0).collect()
+    }
+
+    /// Relays the events of these classes, whichever are published here.
+    pub fn relay(self: &Arc<Events>, classes: &[u8], to: Arc<dyn Relay>) -> Relayed {
+        self.relays.write().push((bits_of(classes), to.clone()));
+        self.listen();
+        Relayed { events: self.clone(), to }
+    }
+
+    /// Publishes an event of another node to the clients that see the whole cluster.
+    pub fn happened_elsewhere(&self, class: u8, name: &[u8], key: &[u8]) {
+        self.publish((class, name), key, Audience::Forwarding);
+    }
+
+    /// Whether a subscription may match the channel of an event.
+    pub fn may_match(kind: Kind, name: &[u8]) -> bool {
+        let is_plain = |byte: &&u8| kind != Kind::Pattern || !b"*?[\\".contains(byte);
+        let plain = &name[..name.iter().take_while(is_plain).count()];
+        matches!(kind, Kind::Channel | Kind::Pattern)
+            && (plain.starts_with(b"__key")
+                || plain.len() < name.len() && b"__key".starts_with(plain))
+    }
+
+    /// Listens to changes while there are events to publish or relay.
+    fn listen(self: &Arc<Events>) {
         let mut is_listening = self.is_listening.lock();
+        let wanted = !self.classes().is_empty() || !self.relays.read().is_empty();
         if wanted != *is_listening {
             let listener: Arc<dyn Listener> = self.clone();
             match wanted {
@@ -57,18 +111,18 @@ impl Events {
         }
     }
 
-    fn publish(&self, (class, name): Event, key: &[u8]) {
+    fn publish(&self, (class, name): (u8, &[u8]), key: &[u8], to: Audience) {
         let enabled = self.enabled.load(Ordering::Relaxed);
         if enabled & bits(class) == 0 {
             return;
         }
         let publish = |letter, channel: &[u8], value| {
             if enabled & bits(letter) != 0 {
-                self.channels.publish(Kind::Channel, channel, Value::Slice(value));
+                self.channels.publish_to(to, Kind::Channel, channel, Value::Slice(value));
             }
         };
-        publish(b'K', &[&b"__keyspace@0__:"[..], key].concat(), name.as_bytes());
-        publish(b'E', &[&b"__keyevent@0__:"[..], name.as_bytes()].concat(), key);
+        publish(b'K', &[&b"__keyspace@0__:"[..], key].concat(), name);
+        publish(b'E', &[&b"__keyevent@0__:"[..], name].concat(), key);
     }
 }
 
@@ -80,7 +134,12 @@ impl fmt::Debug for Events {
 
 impl Listener for Events {
     fn changed(&self, key: &[u8], change: Change) {
-        events(change, Cause::current()).into_iter().flatten().for_each(|e| self.publish(e, key));
+        for (class, name) in events(change, Cause::current()).into_iter().flatten() {
+            self.publish((class, name.as_bytes()), key, Audience::All);
+            let relays = self.relays.read();
+            let wanted = relays.iter().filter(|(classes, _)| classes & bits(class) != 0);
+            wanted.for_each(|(_, to)| to.happened(class, name, key));
+        }
     }
 
     /// As in Redis, FLUSHALL has no event.
@@ -109,16 +168,33 @@ fn events(change: Change, cause: Cause) -> [Option<Event>; 2] {
         Change::Consumer => [Some((b't', "xgroup-createconsumer")), None],
         Change::Evicted => [Some((b'e', "evicted")), None],
         Change::Expired => [Some((b'x', "expired")), None],
+        Change::Named(name) => [Some((class_of(name), name)), None],
+        Change::Dropped => [None, None],
         _ if cause.command.is_empty() => [None, None],
+        Change::Missed => [Some((b'm', "keymiss")), None],
         Change::Deadline => [Some(deadline), None],
         // The whole item was written, because replicas may lack it.
         Change::Value if is_about_deadlines(cause.command) => [Some(deadline), None],
         Change::Value | Change::Groups => [own, Some(deadline).filter(|_| cause.sets_deadline)],
-        Change::Deleted if cause.command.starts_with("rename") => {
-            [Some((b'g', "rename_from")), None]
+        Change::Deleted if cause.command.starts_with("rename") => [None, None],
+        // The result is empty.
+        Change::Deleted if own.is_some_and(|(_, name)| name.ends_with("store")) => {
+            [Some(DELETED), None]
         }
         // The command has removed the last element of a collection.
         Change::Deleted => [own.filter(|(class, _)| b"lshz".contains(class)), Some(DELETED)],
+    }
+}
+
+/// The class of an event that the engine has named.
+fn class_of(name: &str) -> u8 {
+    match name {
+        "lpush" | "lpop" | "rpush" | "rpop" => b'l',
+        "sadd" | "srem" => b's',
+        "zadd" | "zincr" | "zpopmin" | "zpopmax" => b'z',
+        "hset" | "hdel" | "hexpire" | "hexpired" | "hpersist" => b'h',
+        "xadd" | "xtrim" => b't',
+        _ => b'g',
     }
 }
 
@@ -126,7 +202,8 @@ fn is_about_deadlines(command: &str) -> bool {
     matches!(command, "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex")
 }
 
-/// The event of a command that changes a value; `None` if it only changes deadlines or deletes.
+/// The event of a command that changes a value; `None` if it only changes deadlines or deletes,
+/// or if the engine names its events.
 fn written(command: &str) -> Option<Event> {
     let class = |class: u8, name: &'static str| Some((class, name));
     match command {
@@ -138,20 +215,16 @@ fn written(command: &str) -> Option<Event> {
         "incrbyfloat" => class(b'$', "incrbyfloat"),
         "setbit" | "bitfield" => class(b'$', "setbit"),
         "pfadd" | "pfmerge" => class(b'$', "pfadd"),
-        "rename" | "renamenx" => class(b'g', "rename_to"),
         "copy" => class(b'g', "copy_to"),
         "restore" => class(b'g', "restore"),
         "lpush" | "lpushx" => class(b'l', "lpush"),
         "rpush" | "rpushx" => class(b'l', "rpush"),
-        "lpop" | "blpop" | "lmpop" | "blmpop" => class(b'l', "lpop"),
-        "rpop" | "brpop" => class(b'l', "rpop"),
-        "lmove" | "blmove" | "rpoplpush" | "brpoplpush" => class(b'l', "lpush"),
         "linsert" => class(b'l', "linsert"),
         "lset" => class(b'l', "lset"),
         "lrem" => class(b'l', "lrem"),
         "ltrim" => class(b'l', "ltrim"),
         "sort" => class(b'l', "sortstore"),
-        "sadd" | "smove" => class(b's', "sadd"),
+        "sadd" => class(b's', "sadd"),
         "srem" => class(b's', "srem"),
         "spop" => class(b's', "spop"),
         "sinterstore" => class(b's', "sinterstore"),
@@ -160,7 +233,8 @@ fn written(command: &str) -> Option<Event> {
         "hset" | "hmset" | "hsetnx" => class(b'h', "hset"),
         "hincrby" => class(b'h', "hincrby"),
         "hincrbyfloat" => class(b'h', "hincrbyfloat"),
-        "hdel" => class(b'h', "hdel"),
+        "hdel" | "hgetdel" => class(b'h', "hdel"),
+        "hpersist" => class(b'h', "hpersist"),
         _ => written_in_order(command),
     }
 }
@@ -168,11 +242,8 @@ fn written(command: &str) -> Option<Event> {
 /// The same for sorted sets and streams.
 fn written_in_order(command: &str) -> Option<Event> {
     let (class, name) = match command {
-        "zadd" | "geoadd" => (b'z', "zadd"),
-        "zincrby" => (b'z', "zincr"),
+        "geoadd" => (b'z', "zadd"),
         "zrem" => (b'z', "zrem"),
-        "zpopmin" | "bzpopmin" | "zmpop" | "bzmpop" => (b'z', "zpopmin"),
-        "zpopmax" | "bzpopmax" => (b'z', "zpopmax"),
         "zremrangebyscore" => (b'z', "zremrangebyscore"),
         "zremrangebyrank" => (b'z', "zremrangebyrank"),
         "zremrangebylex" => (b'z', "zremrangebylex"),
@@ -182,9 +253,7 @@ fn written_in_order(command: &str) -> Option<Event> {
         "zrangestore" => (b'z', "zrangestore"),
         "geosearchstore" => (b'z', "geosearchstore"),
         "georadius" | "georadiusbymember" => (b'z', "georadiusstore"),
-        "xadd" => (b't', "xadd"),
-        "xdel" => (b't', "xdel"),
-        "xtrim" => (b't', "xtrim"),
+        "xdel" | "xdelex" | "xackdel" => (b't', "xdel"),
         "xsetid" => (b't', "xsetid"),
         "xgroup|create" => (b't', "xgroup-create"),
         "xgroup|destroy" => (b't', "xgroup-destroy"),
@@ -198,7 +267,7 @@ fn written_in_order(command: &str) -> Option<Event> {
 
 #[cfg(test)]
 mod tests {
-    use super::{bits, bits_of, events};
+    use super::{Events, Kind, bits, bits_of, events};
     use crate::engine::Change;
     use crate::messages::Cause;
 
@@ -221,13 +290,29 @@ mod tests {
         check("expire", true, Change::Value, &["expire"]);
         check("persist", false, Change::Deadline, &["persist"]);
         check("expire", true, Change::Deleted, &["del"]);
-        check("rename", false, Change::Deleted, &["rename_from"]);
-        check("rename", false, Change::Value, &["rename_to"]);
-        check("lpop", false, Change::Deleted, &["lpop", "del"]);
+        check("rename", false, Change::Deleted, &[]);
+        check("rename", false, Change::Named("rename_to"), &["rename_to"]);
+        check("lrem", false, Change::Deleted, &["lrem", "del"]);
+        check("sinterstore", false, Change::Deleted, &["del"]);
+        check("set", false, Change::Dropped, &[]);
         check("hdel", false, Change::Value, &["hdel"]);
         check("getdel", false, Change::Deleted, &["del"]);
         check("", false, Change::Value, &[]);
         check("", false, Change::Expired, &["expired"]);
+    }
+
+    #[test]
+    fn only_some_subscriptions_match_events() {
+        for name in ["*", "_?key*", "__keyevent@*__:expired", "__keyspace@0__:a", "[_]*"] {
+            assert!(Events::may_match(Kind::Pattern, name.as_bytes()), "{name}");
+        }
+        for name in ["news.*", "", "__", "_x*"] {
+            assert!(!Events::may_match(Kind::Pattern, name.as_bytes()), "{name}");
+        }
+        assert!(Events::may_match(Kind::Channel, b"__keyevent@0__:del"));
+        assert!(
+            !Events::may_match(Kind::Channel, b"*") && !Events::may_match(Kind::Shard, b"__key")
+        );
     }
 
     #[test]

@@ -10,8 +10,8 @@ mod together;
 mod tracking;
 
 pub use cause::{Cause, InForce};
-pub use channels::{Channels, Full, Kind, Subscriber};
-pub use events::Events;
+pub use channels::{Audience, Channels, Full, Kind, Subscriber};
+pub use events::{Events, Relay, Relayed};
 pub use message::{Message, Parts};
 pub use survey::{Selection, Subscribers, Survey, put, take};
 pub use tracking::{Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who};
@@ -26,5 +26,10 @@ pub trait Inbox: Debug + Send + Sync {
     /// Whether anyone still receives them.
     fn is_open(&self) -> bool {
         true
+    }
+
+    /// Whether its client forwards commands, and so sees the cluster as one node.
+    fn forwards(&self) -> bool {
+        false
     }
 }

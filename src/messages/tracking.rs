@@ -24,6 +24,8 @@ pub enum Who {
     Client(u64),
     /// Another node, for clients whose reads it forwards here.
     Node(NodeId),
+    /// Another node, for its clients in BCAST mode; each registration has a number of its own.
+    Relay(u64),
 }
 
 /// The options of CLIENT TRACKING.
@@ -40,6 +42,8 @@ pub struct TrackingOptions {
     pub no_loop: bool,
     /// REDIRECT: the client that receives the messages.
     pub redirect: Option<u64>,
+    /// Whether the client forwards commands, so that BCAST covers the keys of all nodes.
+    pub forwards: bool,
 }
 
 /// Receives the keys that other nodes have registered.
@@ -120,6 +124,11 @@ impl Tracked {
         self.tracker.is_broken()
     }
 
+    /// Tells the client that none of its copies is valid.
+    pub fn forget_all(&self) {
+        self.tracker.target.forget_all();
+    }
+
     /// Registers a key that is about to be read.
     pub fn remember(&self, key: &[u8]) {
         self.tracking.remember(self.tracker.who, key);
@@ -146,6 +155,13 @@ pub struct Tracking {
 struct Trackers {
     all: BTreeMap<Who, Arc<Tracker>>,
     broadcast: Vec<Arc<Tracker>>,
+}
+
+impl Trackers {
+    /// The clients in BCAST mode that forward commands.
+    fn forwarding(&self) -> impl Iterator<Item = &Tracker> {
+        self.broadcast.iter().map(|one| &**one).filter(|one| one.options.forwards)
+    }
 }
 
 type Keys = HashMap<Box<[u8]>, Vec<Who>>;
@@ -326,6 +342,24 @@ impl Tracking {
     /// Reports that a key of another node has changed.
     pub fn changed_elsewhere(&self, key: &[u8]) {
         self.invalidate(key, 0);
+    }
+
+    /// The prefixes for which clients in BCAST mode need the changes of other nodes.
+    pub fn prefixes_elsewhere(&self) -> BTreeSet<Bytes> {
+        let trackers = self.trackers.read();
+        trackers
+            .forwarding()
+            .flat_map(|one| one.options.broadcast.iter().flatten())
+            .cloned()
+            .collect()
+    }
+
+    /// Tells these clients that a key of another node has changed; `None`: any may have.
+    pub fn broadcast_elsewhere(&self, key: Option<&[u8]>) {
+        let keys = key.as_ref().map(std::slice::from_ref);
+        let (trackers, message) = (self.trackers.read(), Message::invalidation(keys));
+        let wants = |one: &&Tracker| key.is_none_or(|key| one.prefix_of(key).is_some());
+        trackers.forwarding().filter(wants).for_each(|one| one.target.send(&message));
     }
 
     /// Reports that all keys of other nodes may have changed. Only clients are told: nodes that

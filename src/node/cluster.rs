@@ -8,6 +8,7 @@ use super::functions::{FUNCTIONS_CALL, Functions};
 use super::handovers::{self, Handovers, VIEW_CALL};
 use super::messages::{MESSAGES_CALL, Post, SUBSCRIBERS_CALL, TRACK_CALL};
 use super::neighbours::{self, BOARD_CALL, Neighbourhood};
+use super::relay::RELAY_CALL;
 use super::returned::Returned;
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
@@ -266,6 +267,7 @@ fn calls(
         MESSAGES_CALL => post.receive(body),
         SUBSCRIBERS_CALL => post.answer(body),
         TRACK_CALL => post.track(from, body),
+        RELAY_CALL => post.relay(from, body),
         VIEW_CALL => handovers::answer(shared.clone(), body),
         BOARD_CALL => neighbours::answer(board.clone(), body),
         FUNCTIONS_CALL => functions.answer(body),

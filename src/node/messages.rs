@@ -8,10 +8,14 @@
 //!   published        kind of the channel u8 | channel as word | value as word
 //!   key changed      16 u8 | key as word
 //!   all changed      17 u8
+//!   BCAST, a key     18 u8 | key as word                          these three only to nodes that
+//!   BCAST, any key   19 u8                                        asked for them; see `relay`
+//!   event            20 u8 | class u8 | name as word | key as word
 //! SUBSCRIBERS_CALL   see `crate::messages::Survey`
 //! TRACK_CALL         keys as words, with an empty answer once they are registered
 //! ```
 
+use super::relay::{self, Relays};
 use crate::clock;
 use crate::command::Value;
 use crate::engine::Engine;
@@ -20,7 +24,7 @@ use crate::limits::{
     SHARED_VALUE_BYTES_MIN, SUBSCRIBERS_CALL_MS_MAX, TRACK_LOOK_MS,
 };
 use crate::messages::{
-    Kind, Remote, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put, take,
+    Kind, Relay, Remote, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put, take,
 };
 use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::{Messenger, Shared};
@@ -49,22 +53,32 @@ const PROTOCOL: u16 = 2;
 const CHANGED: u8 = 16;
 /// The message that any key may have changed.
 const ALL_CHANGED: &[u8] = &[17];
+/// The same two for clients in BCAST mode.
+const BROADCAST: u8 = 18;
+const ALL_BROADCAST: &[u8] = &[19];
+/// The first byte of an event.
+const EVENT: u8 = 20;
 
 /// Exchanges messages with other nodes.
 pub(super) struct Post {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     /// Set when the data plane is there.
     line: OnceLock<(Endpoint, Handle)>,
     queues: Mutex<BTreeMap<NodeId, Arc<Queue>>>,
     /// Nodes that have registered keys here.
     tracked: Mutex<BTreeMap<NodeId, Tracked>>,
+    pub(super) relays: Relays,
 }
 
 /// The post as the workers know it.
 struct Outgoing(Arc<Post>);
 
-/// The queue of a node as the table of tracked keys knows it.
-struct Line(Arc<Queue>);
+/// The queue of a node as tracked keys and events know it.
+pub(super) struct Line {
+    queue: Arc<Queue>,
+    /// Whether changes are for clients in BCAST mode.
+    is_broadcast: bool,
+}
 
 /// Messages for one node.
 struct Queue {
@@ -91,14 +105,27 @@ struct Waiting {
 
 impl Post {
     pub(super) fn new(shared: &Arc<Shared>) -> Arc<Post> {
-        let (queues, tracked) = Default::default();
-        Arc::new(Post { shared: shared.clone(), line: OnceLock::new(), queues, tracked })
+        let (queues, tracked, relays) = Default::default();
+        Arc::new(Post { shared: shared.clone(), line: OnceLock::new(), queues, tracked, relays })
     }
 
     /// Lets the workers publish over `endpoint`. Call it within the endpoint's runtime.
     pub(super) fn open(self: &Arc<Post>, endpoint: Endpoint) {
         let _ = self.line.set((endpoint, Handle::current()));
         let _ = self.shared.others.messenger.set(Box::new(Outgoing(self.clone())));
+        tokio::spawn(relay::renew(Arc::downgrade(self)));
+    }
+
+    /// The endpoint, once the data plane is there.
+    pub(super) fn endpoint(&self) -> Option<&Endpoint> {
+        self.line.get().map(|(endpoint, _)| endpoint)
+    }
+
+    /// What takes changes of keys to a node. It is told when some of them were lost.
+    pub(super) fn line(&self, node: NodeId, is_broadcast: bool) -> Option<Arc<Line>> {
+        let queue = self.queue(node)?;
+        queue.waiting.lock().tracks = true;
+        Some(Arc::new(Line { queue, is_broadcast }))
     }
 
     /// Delivers messages of another node.
@@ -112,12 +139,18 @@ impl Post {
     }
 
     fn deliver(&self, body: &mut Bytes) -> Option<()> {
-        let Shared { channels, tracking, engine, .. } = &*self.shared;
+        let Shared { channels, tracking, events, engine, .. } = &*self.shared;
         let first = body.try_get_u8().ok()?;
         if first == CHANGED {
             tracking.changed_elsewhere(&take(body)?);
         } else if first == ALL_CHANGED[0] {
             tracking.all_changed_elsewhere();
+        } else if first == BROADCAST {
+            tracking.broadcast_elsewhere(Some(&take(body)?));
+        } else if first == ALL_BROADCAST[0] {
+            tracking.broadcast_elsewhere(None);
+        } else if first == EVENT {
+            events.happened_elsewhere(body.try_get_u8().ok()?, &take(body)?, &take(body)?);
         } else {
             let (kind, channel, value) = (Kind::decode(first)?, take(body)?, take(body)?);
             let is_large = value.len() > SHARED_VALUE_BYTES_MIN;
@@ -130,12 +163,14 @@ impl Post {
 
     /// Registers keys for another node.
     pub(super) fn track(&self, node: NodeId, mut keys: Bytes) -> Answer {
-        let Some(queue) = self.queue(node) else { return Box::pin(async { None }) };
-        queue.waiting.lock().tracks = true;
+        let Some(line) = self.line(node, false) else { return Box::pin(async { None }) };
         let mut tracked = self.tracked.lock();
         let tracked = tracked.entry(node).or_insert_with(|| {
-            let target = Target::Node(Arc::new(Line(queue)));
-            self.shared.tracking.begin(Who::Node(node), TrackingOptions::default(), target)
+            self.shared.tracking.begin(
+                Who::Node(node),
+                TrackingOptions::default(),
+                Target::Node(line),
+            )
         });
         while let Some(key) = take(&mut keys) {
             tracked.remember(&key);
@@ -150,7 +185,7 @@ impl Post {
     }
 
     /// The other nodes that are up and know these calls.
-    fn others(&self) -> Vec<NodeId> {
+    pub(super) fn others(&self) -> Vec<NodeId> {
         let Some(view) = self.shared.views.get() else { return Vec::new() };
         let nodes = view.state().nodes.iter();
         let takes = nodes.filter(|(id, node)| {
@@ -236,6 +271,11 @@ impl Messenger for Outgoing {
         })
     }
 
+    fn relay(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        let post = self.0.clone();
+        post.has_news().then(|| Box::pin(async move { post.ask_for_news().await }) as Pin<Box<_>>)
+    }
+
     fn ask(&self, survey: &Survey) -> Pin<Box<dyn Future<Output = Subscribers> + Send>> {
         let Some((endpoint, _)) = self.0.line.get() else {
             return Box::pin(async { Subscribers::default() });
@@ -258,7 +298,7 @@ impl Messenger for Outgoing {
 
 impl fmt::Debug for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Line").field(&self.0.node).finish()
+        f.debug_tuple("Line").field(&self.queue.node).finish()
     }
 }
 
@@ -266,14 +306,24 @@ impl Remote for Line {
     fn forget(&self, keys: &[&[u8]]) {
         let mut message = Vec::new();
         for key in keys {
-            message.push(CHANGED);
+            message.push(if self.is_broadcast { BROADCAST } else { CHANGED });
             put(key, &mut message);
         }
-        self.0.add(message.into());
+        self.queue.add(message.into());
     }
 
     fn forget_all(&self) {
-        self.0.add(Bytes::from_static(ALL_CHANGED));
+        let message = if self.is_broadcast { ALL_BROADCAST } else { ALL_CHANGED };
+        self.queue.add(Bytes::from_static(message));
+    }
+}
+
+impl Relay for Line {
+    fn happened(&self, class: u8, name: &str, key: &[u8]) {
+        let mut message = vec![EVENT, class];
+        put(name.as_bytes(), &mut message);
+        put(key, &mut message);
+        self.queue.add(message.into());
     }
 }
 

@@ -1,6 +1,6 @@
 //! What takes the place of scripts in a build without them: all their commands are refused.
 
-use super::{Call, RunReport, SessionCommands};
+use super::{Call, Lateness, RunReport, SessionCommands};
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{FunctionOp, RunOp, ScriptOp};
@@ -104,7 +104,7 @@ pub struct Runner;
 
 impl Runner {
     /// Runs nothing.
-    pub fn new(_scripting: &Scripting, _late: impl Fn(bool) + 'static) -> Runner {
+    pub fn new(_scripting: &Scripting, _late: impl Fn(Lateness) + 'static) -> Runner {
         Runner
     }
 
@@ -127,6 +127,11 @@ impl Runner {
     /// Nothing runs that writes nothing.
     pub fn reads_only(&self, _scripting: &Scripting, _op: RunOp, _args: Args<'_>) -> bool {
         false
+    }
+
+    /// Nothing runs that uses any key.
+    pub fn is_modest(&self, _scripting: &Scripting, _op: RunOp, _args: Args<'_>) -> bool {
+        true
     }
 
     /// Nothing is required.

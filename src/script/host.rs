@@ -7,7 +7,7 @@ use crate::clock;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::{ClusterOp, MemoryOp, NodeOp, SessionOp};
-use crate::command::spec::{Flag, Spec};
+use crate::command::spec::{self, Flag, Spec};
 use crate::command::{Arg, Args, Command, Time};
 use crate::engine::{Outside, Transaction};
 use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX};
@@ -45,13 +45,21 @@ pub(super) struct Scratch {
     /// The words of a command, one behind the other, and where they are.
     bytes: Vec<u8>,
     words: Vec<Arg>,
+    /// The last error of a command in this run; empty without one.
+    last_error: Vec<u8>,
 }
 
 impl Scratch {
     /// As each run finds it.
     pub(super) fn reset(&mut self) -> &mut Scratch {
         self.collector.resp3 = false;
+        self.last_error.clear();
         self
+    }
+
+    /// Whether a script's error is the one that its last failed command got.
+    pub(super) fn repeats(&self, error: &[u8]) -> bool {
+        !self.last_error.is_empty() && error.starts_with(&self.last_error)
     }
 }
 
@@ -65,7 +73,8 @@ impl Commands<'_, '_> {
                 Some(spec) if !spec.takes(args.len()) => {
                     return Err("ERR Wrong number of args calling Redis command from script");
                 }
-                Some(_) => {
+                Some(spec) => {
+                    self.session.refused(Some(spec), refusal.text.as_bytes());
                     self.scratch.collector.error(&refusal.text);
                     return Ok(());
                 }
@@ -132,7 +141,9 @@ impl Commands<'_, '_> {
             Some((key, op)) => self.transaction.run_on_key(key, op, &mut self.scratch.collector),
             None => self.transaction.run(command, &mut self.scratch.collector),
         };
-        self.session.end();
+        if done.is_ok() {
+            self.session.end(self.scratch.collector.failure());
+        }
         match done {
             Ok(()) => Ok(()),
             Err(Outside::Unserved(_)) => Err(NOT_LOCAL),
@@ -190,8 +201,15 @@ impl Host for Commands<'_, '_> {
         if bytes.capacity() + words.capacity() * size_of::<Arg>() <= SCRIPT_COMMAND_BYTES_KEPT_MAX {
             (self.scratch.bytes, self.scratch.words) = (bytes, words);
         }
-        let reply = self.scratch.collector.take();
-        done.map_or_else(Reply::error, |()| reply)
+        let mut reply = self.scratch.collector.take();
+        if let Err(text) = done {
+            self.session.refused(spec::lookup(args[0]), text.as_bytes());
+            reply = Reply::error(text);
+        }
+        if let Reply::Error(text) = &reply {
+            self.scratch.last_error.clone_from(text);
+        }
+        reply
     }
 
     fn log(&mut self, level: u8, text: &[u8]) {

@@ -57,6 +57,17 @@ pub struct Call<'a> {
     pub since: u64,
 }
 
+/// What others have to know of a run that takes long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lateness {
+    /// Its worker's clients should be served elsewhere.
+    Long,
+    /// It has exceeded its time, so that clients get BUSY.
+    Busy,
+    /// It has ended.
+    Over,
+}
+
 /// What a run did.
 #[derive(Clone, Debug, Default)]
 pub struct RunReport {
@@ -84,8 +95,11 @@ pub trait SessionCommands {
     /// The script is about to execute this command on data.
     fn begin(&mut self, spec: &'static Spec, command: &Command<'_>);
 
-    /// That command has ended.
-    fn end(&mut self);
+    /// That command has ended, with this error if it failed.
+    fn end(&mut self, error: Option<&[u8]>);
+
+    /// A command of the script was not executed and gets this error.
+    fn refused(&mut self, spec: Option<&'static Spec>, error: &[u8]);
 
     /// Why no command may use this key, if so.
     fn refusal(&self, key: &[u8]) -> Option<String>;

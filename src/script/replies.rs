@@ -41,6 +41,11 @@ impl Collector {
         if is_long { Reply::error("OOM the reply is too long for a script") } else { reply }
     }
 
+    /// The text of the reply, if that is an error.
+    pub(super) fn failure(&self) -> Option<&[u8]> {
+        if let Some(Reply::Error(text)) = &self.done { Some(text) } else { None }
+    }
+
     /// Adds a value of so many bytes. Of a reply that is too long nothing is kept.
     fn add(&mut self, bytes: usize, reply: impl FnOnce() -> Reply) {
         self.bytes = self.bytes.saturating_add(bytes + size_of::<Reply>());

@@ -6,7 +6,7 @@ use super::libraries::Found;
 use super::recent::{Ready, Recent};
 use super::replies;
 use super::running::{Run, What};
-use super::{Call, RunReport, Scripting, SessionCommands};
+use super::{Call, Lateness, RunReport, Scripting, SessionCommands};
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
@@ -25,7 +25,7 @@ pub struct Runner {
     runtime: RefCell<Option<Runtime>>,
     run: Arc<Run>,
     /// Called when a run has taken long, and when it has ended then.
-    late: Rc<dyn Fn(bool)>,
+    late: Rc<dyn Fn(Lateness)>,
     recent: RefCell<Recent>,
     scratch: RefCell<Scratch>,
 }
@@ -62,9 +62,9 @@ const NO_MEMORY: &str = "OOM allow-oom flag is not set on the script, can not ru
 const NO_CLUSTER: &str = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
 
 impl Runner {
-    /// What a worker runs scripts with. `late` is called with true when a run has taken long, and
-    /// with false when it has ended.
-    pub fn new(scripting: &Scripting, late: impl Fn(bool) + 'static) -> Runner {
+    /// What a worker runs scripts with. `late` is called while a run takes long, and when such a
+    /// run has ended.
+    pub fn new(scripting: &Scripting, late: impl Fn(Lateness) + 'static) -> Runner {
         Runner {
             runtime: RefCell::new(None),
             run: scripting.running.add(),
@@ -106,7 +106,7 @@ impl Runner {
         drop(room);
         self.collect_garbage();
         let (reply, done) = result?;
-        replies::write(&reply, out);
+        self.answer(&reply, out);
         Ok(done)
     }
 
@@ -117,10 +117,14 @@ impl Runner {
         flags.is_some_and(|flags| flags.contains(Flags::NO_WRITES))
     }
 
+    /// Whether a call is known to use only the keys that it declares.
+    pub fn is_modest(&self, scripting: &Scripting, op: RunOp, args: Args<'_>) -> bool {
+        self.program(scripting, op, args.get(1)).is_ok_and(|program| program.is_modest())
+    }
+
     /// Adds what a call needs to the requirements of its transaction.
     pub fn require<'c>(&self, scripting: &Scripting, call: Call<'c>, needs: &mut Requirements<'c>) {
-        let program = self.program(scripting, call.op, call.args.get(1));
-        let is_modest = program.is_ok_and(|program| program.is_modest());
+        let is_modest = self.is_modest(scripting, call.op, call.args);
         if let Ok(count) = keys(call) {
             let (keys, rest) = (call.args.from(3).take(count), call.args.from(3 + count));
             needs.add_script(keys, rest, is_modest);
@@ -152,7 +156,7 @@ impl Runner {
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
         let (reply, done, _) = started.run_within(transaction, session);
         self.collect_garbage();
-        replies::write(&reply, out);
+        self.answer(&reply, out);
         done
     }
 
@@ -182,6 +186,16 @@ impl Runner {
         })
     }
 
+    /// Writes the reply of the last run.
+    fn answer(&self, reply: &Reply, out: &mut impl ReplyWriter) {
+        match reply {
+            Reply::Error(text) if self.scratch.borrow().repeats(text) => {
+                out.repeated_error(&String::from_utf8_lossy(text));
+            }
+            _ => replies::write(reply, out),
+        }
+    }
+
     fn collect_garbage(&self) {
         if let Some(runtime) = &mut *self.runtime.borrow_mut() {
             runtime.collect_garbage();
@@ -195,7 +209,7 @@ impl Runner {
             let (run, late) = (self.run.clone(), self.late.clone());
             let bounds =
                 Bounds { run_bytes_max: SCRIPT_BYTES_MAX, reply_bytes_max: SCRIPT_REPLY_BYTES_MAX };
-            let new = Runtime::new(bounds, move || run.check(|| late(true)));
+            let new = Runtime::new(bounds, move || run.check(&*late));
             *runtime = Some(new.map_err(|reason| format!("ERR no script can run: {reason}"))?);
         }
         Ok(())
@@ -275,7 +289,7 @@ impl Started<'_> {
             }
         };
         if run.end() {
-            late(false);
+            late(Lateness::Over);
         }
         if let (true, Program::Script(ready)) = (host.was_outside, self.program) {
             self.runner.recent.borrow_mut().went_outside(ready);

@@ -1,8 +1,9 @@
 //! Which scripts run now and for how long, and who ends them. A worker that runs a script serves
 //! nobody else, and others wait for its locks, so no script may run for ever.
 
+use super::Lateness;
 use crate::clock;
-use crate::limits::{SCRIPT_GRACE_MS_MIN, SCRIPT_RELIEF_MS};
+use crate::limits::{SCRIPT_GRACE_MS_MIN, SCRIPT_LONG_MS, SCRIPT_RELIEF_MS};
 use parking_lot::Mutex;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -166,7 +167,7 @@ impl Run {
 
     /// Whether the run has to end. `late` is called when it has taken so long that others are to
     /// know, and now and then from then on.
-    pub(super) fn check(&self, late: impl Fn()) -> ControlFlow<&'static str> {
+    pub(super) fn check(&self, late: impl Fn(Lateness)) -> ControlFlow<&'static str> {
         if self.killed.load(Ordering::Relaxed) {
             return ControlFlow::Break(KILLED);
         }
@@ -179,13 +180,13 @@ impl Run {
         let now = clock::monotonic_nanos();
         let nanos = now.saturating_sub(since);
         let nanos_max = self.nanos_max.load(Ordering::Relaxed);
-        if since == 0 || nanos < nanos_max {
+        if since == 0 || nanos < nanos_max.min(SCRIPT_LONG_MS * 1_000_000) {
             return ControlFlow::Continue(());
         }
         let is_told = self.is_late.swap(true, Ordering::Relaxed);
         let since_told = now.saturating_sub(self.told.load(Ordering::Relaxed));
         if !is_told || since_told >= SCRIPT_RELIEF_MS * 1_000_000 {
-            late();
+            late(if nanos < nanos_max { Lateness::Long } else { Lateness::Busy });
             self.told.store(clock::monotonic_nanos(), Ordering::Relaxed);
         }
         if nanos < stop_nanos(nanos_max) {

@@ -51,7 +51,7 @@ impl Server {
             ClientOp::Routing => routing(args.get(0), session, out),
             ClientOp::Reply => reply(args.get(0), session, out),
             ClientOp::Unblock => self.unblock(call.args, out),
-            ClientOp::Tracking => self.tracking(args, session, out),
+            ClientOp::Tracking => return self.tracking(args, call.may_wait, session, out),
             ClientOp::TrackingInfo => self.tracking_info(session, out),
             ClientOp::Caching => tracking::caching(args.get(0), session, out),
             ClientOp::GetRedir => out.integer(tracking::redirect(session.tracked.as_deref())),

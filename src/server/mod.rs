@@ -133,7 +133,7 @@ impl Sessions for Server {
             SessionOp::Help => introspect::help(call.spec, out),
             SessionOp::Connection(op) => return self.handshake(op, call, session, out),
             SessionOp::Transaction(_) => unreachable!("the worker executes transactions"),
-            SessionOp::Message(op) => return self.message(op, args, session, out),
+            SessionOp::Message(op) => return self.message(op, call, session, out),
             SessionOp::Client(op) => return self.client(op, call, session, out),
             SessionOp::Command(op) => introspect::execute(op, args, glob_match, out),
             SessionOp::Cluster(op) => self.clustered(op, call, session, out),

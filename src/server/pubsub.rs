@@ -4,9 +4,10 @@ use super::Server;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::MessageOp;
 use crate::command::{Args, parse};
-use crate::messages::{Kind, Selection, Subscriber, Subscribers, Survey};
-use crate::worker::{Answer, Client, Pause, Session, encoded};
+use crate::messages::{Events, Kind, Selection, Subscriber, Subscribers, Survey};
+use crate::worker::{Answer, Call, Client, Pause, Session, encoded};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use std::sync::Arc;
 
@@ -17,14 +18,21 @@ impl Server {
     pub(super) fn message(
         &self,
         op: MessageOp,
-        args: Args<'_>,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
+        let args = call.args;
         match op {
-            MessageOp::Subscribe => self.subscribe(Kind::Channel, args.from(1), session, out),
-            MessageOp::PSubscribe => self.subscribe(Kind::Pattern, args.from(1), session, out),
-            MessageOp::SSubscribe => self.subscribe(Kind::Shard, args.from(1), session, out),
+            MessageOp::Subscribe => {
+                return self.subscribe(Kind::Channel, args.from(1), session, out);
+            }
+            MessageOp::PSubscribe => {
+                return self.subscribe(Kind::Pattern, args.from(1), session, out);
+            }
+            MessageOp::SSubscribe => {
+                return self.subscribe(Kind::Shard, args.from(1), session, out);
+            }
             MessageOp::Unsubscribe => unsubscribe(Kind::Channel, args.from(1), session, out),
             MessageOp::PUnsubscribe => unsubscribe(Kind::Pattern, args.from(1), session, out),
             MessageOp::SUnsubscribe => unsubscribe(Kind::Shard, args.from(1), session, out),
@@ -39,16 +47,17 @@ impl Server {
             }
             MessageOp::Publish => self.publish(Kind::Channel, args, out),
             MessageOp::SPublish => self.publish(Kind::Shard, args, out),
-            MessageOp::Channels => return self.list(Kind::Channel, args, session, out),
-            MessageOp::ShardChannels => return self.list(Kind::Shard, args, session, out),
+            MessageOp::Channels => return self.list(Kind::Channel, call, session, out),
+            MessageOp::ShardChannels => return self.list(Kind::Shard, call, session, out),
             MessageOp::NumPat => {
                 let selection = Selection::All;
                 let survey = Survey { kind: Kind::Pattern, selection };
-                return self
-                    .find(survey, session, out, |found, out| out.integer(int(found.0.len())));
+                return self.find(survey, call, session, out, |found, out| {
+                    out.integer(int(found.0.len()))
+                });
             }
-            MessageOp::NumSub => return self.count(Kind::Channel, args, session, out),
-            MessageOp::ShardNumSub => return self.count(Kind::Shard, args, session, out),
+            MessageOp::NumSub => return self.count(Kind::Channel, call, session, out),
+            MessageOp::ShardNumSub => return self.count(Kind::Shard, call, session, out),
         }
         None
     }
@@ -61,10 +70,11 @@ impl Server {
     fn list(
         &self,
         kind: Kind,
-        args: Args<'_>,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
+        let args = call.args;
         let selection = match args.len() {
             2 => Selection::All,
             3 => Selection::Matching(Bytes::copy_from_slice(args.get(2))),
@@ -73,7 +83,7 @@ impl Server {
                 return None;
             }
         };
-        self.find(Survey { kind, selection }, session, out, |found, out| {
+        self.find(Survey { kind, selection }, call, session, out, |found, out| {
             out.array(found.0.len());
             found.0.keys().for_each(|name| out.bulk(name));
         })
@@ -82,13 +92,13 @@ impl Server {
     fn count(
         &self,
         kind: Kind,
-        args: Args<'_>,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let names: Vec<Bytes> = args.from(2).iter().map(Bytes::copy_from_slice).collect();
+        let names: Vec<Bytes> = call.args.from(2).iter().map(Bytes::copy_from_slice).collect();
         let survey = Survey { kind, selection: Selection::Named(names.clone()) };
-        self.find(survey, session, out, move |found, out| {
+        self.find(survey, call, session, out, move |found, out| {
             out.array(2 * names.len());
             for name in &names {
                 out.bulk(name);
@@ -98,15 +108,17 @@ impl Server {
     }
 
     /// Writes a reply about the subscriptions of the whole cluster, later if there are other nodes.
+    /// A command that may not wait learns those of this node.
     fn find(
         &self,
         survey: Survey,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
         write: impl Fn(&Subscribers, &mut dyn ReplyWriter) + Send + 'static,
     ) -> Option<Pause> {
         let mut found = self.shared.channels.find(&survey);
-        let Some(messenger) = self.shared.others.messenger.get() else {
+        let Some(messenger) = self.shared.others.messenger.get().filter(|_| call.may_wait) else {
             write(&found, out);
             return None;
         };
@@ -128,7 +140,35 @@ impl Server {
         })
     }
 
-    fn subscribe(&self, kind: Kind, names: Args<'_>, session: &mut Session, out: &mut Answer<'_>) {
+    /// Subscribes. A client that sees the whole cluster misses no event after the confirmation, so
+    /// that may have to wait for the other nodes.
+    fn subscribe(
+        &self,
+        kind: Kind,
+        names: Args<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        session.client.mail(&self.shared).set_forwards(session.forwards);
+        let confirmed = out.capture(|out| self.add_subscriptions(kind, names, session, out));
+        let is_for_events =
+            session.forwards && names.iter().any(|name| Events::may_match(kind, name));
+        let messenger = self.shared.others.messenger.get().filter(|_| is_for_events);
+        let Some(relayed) = messenger.and_then(|messenger| messenger.relay()) else {
+            out.raw(&confirmed);
+            return None;
+        };
+        session.answer_later(relayed.map(|()| confirmed));
+        Some(Pause::Reply)
+    }
+
+    fn add_subscriptions(
+        &self,
+        kind: Kind,
+        names: Args<'_>,
+        session: &Session,
+        out: &mut Answer<'_>,
+    ) {
         let client = session.client.clone();
         let mut subscriber = self.subscriber(&client);
         let subscriber = &mut *subscriber;

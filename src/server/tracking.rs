@@ -6,8 +6,9 @@ use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::messages::{Target, Tracked, TrackingOptions, Who};
-use crate::worker::{Answer, Session};
+use crate::worker::{Answer, Pause, Session};
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 const NOT_CACHING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking \
                            mode with OPTIN or OPTOUT mode enabled";
@@ -15,29 +16,54 @@ const OTHER_MODE: &str = "before disabling tracking for this client, and then re
                           a different mode.";
 
 impl Server {
-    /// CLIENT TRACKING.
-    pub(super) fn tracking(&self, args: Args<'_>, session: &mut Session, out: &mut Answer<'_>) {
+    /// CLIENT TRACKING. A client in BCAST mode that sees the whole cluster misses no change after
+    /// the reply, so that may have to wait for the other nodes.
+    pub(super) fn tracking(
+        &self,
+        args: Args<'_>,
+        may_wait: bool,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        if let Err(text) = self.set_tracking(args, session) {
+            out.error(&text);
+            return None;
+        }
+        let options = session.tracked.as_deref().map(Tracked::options);
+        let needs_others = options.is_some_and(|it| it.forwards && it.broadcast.is_some());
+        let messenger = self.shared.others.messenger.get().filter(|_| needs_others);
+        match messenger.and_then(|messenger| messenger.relay()) {
+            Some(relayed) if may_wait => {
+                let reply = out.capture(|out| out.simple("OK"));
+                session.answer_later(relayed.map(|()| reply));
+                return Some(Pause::Reply);
+            }
+            Some(relayed) => {
+                let tracking = self.shared.tracking.clone();
+                tokio::spawn(relayed.map(move |()| tracking.broadcast_elsewhere(None)));
+            }
+            None => {}
+        }
+        out.simple("OK");
+        None
+    }
+
+    fn set_tracking(&self, args: Args<'_>, session: &mut Session) -> Result<(), String> {
         let is = |word: &[u8]| args.get(0).eq_ignore_ascii_case(word);
-        let options = match self.options(args.from(1)) {
-            Ok(options) => options,
-            Err(text) => return out.error(&text),
-        };
+        let options = TrackingOptions { forwards: session.forwards, ..self.options(args.from(1))? };
         if is(b"off") {
             session.tracked = None;
-            return out.simple("OK");
+            return Ok(());
         }
         if !is(b"on") {
-            return out.error(errors::SYNTAX);
+            return Err(errors::SYNTAX.into());
         }
-        let options = match changed(session.tracked.as_deref(), options) {
-            Ok(options) => options,
-            Err(text) => return out.error(&text),
-        };
+        let options = changed(session.tracked.as_deref(), options)?;
         let receiver = match options.redirect {
             None => Some(session.client.clone()),
             Some(id) => self.shared.clients.all().into_iter().find(|client| client.id == id),
         };
-        let Some(receiver) = receiver else { return out.error(NO_RECEIVER) };
+        let receiver = receiver.ok_or(NO_RECEIVER)?;
         let (who, to) = (Who::Client(session.client.id), receiver.mail(&self.shared));
         let target = match options.redirect {
             None => Target::Client(to),
@@ -45,7 +71,7 @@ impl Server {
         };
         session.tracked = None;
         session.tracked = Some(Box::new(self.shared.tracking.begin(who, options, target)));
-        out.simple("OK");
+        Ok(())
     }
 
     fn options(&self, args: Args<'_>) -> Result<TrackingOptions, String> {

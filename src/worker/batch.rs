@@ -7,7 +7,6 @@ use super::checked;
 use super::connection_state::ConnectionState;
 use super::execute::{Batch, Progress, Tally};
 use super::long;
-use super::monitored;
 use super::pause::{Next, Pause};
 use super::plan::{Plan, plan};
 use super::postponed::Postponed;
@@ -271,9 +270,6 @@ fn run_batch(
     batch.finish(ended_nanos, &state.session, state.slow_nanos, begun, |i| commands.args(i));
 
     let done = &planned[..executed];
-    if state.is_checked && state.node_flags.is_observed() {
-        monitored::show(worker, &state.session, now, done, commands);
-    }
     if let Some(view) = view {
         if wrote_without_lease(view, began..ended_nanos, done, wrote) {
             // Another node may already be primary, so it is unknown whether these are valid.

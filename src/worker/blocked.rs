@@ -7,6 +7,7 @@ use super::connection::Connection;
 use super::connection_state::ConnectionState;
 use super::postponed::Postponed;
 use super::route::encoded;
+use super::serve::Gone;
 use super::session::Answer;
 use super::waiters::{Ticket, Unblocked, Wants};
 use crate::clock;
@@ -155,7 +156,7 @@ impl Connection {
         let is_there = tokio::select! {
             biased;
             // What a client that has hung up takes would be lost.
-            () = self.attend(Some(Duration::ZERO)) => false,
+            gone = self.until_gone(true) => gone == Gone::Behind,
             () = over => true,
         };
         drop(waiting);

@@ -6,6 +6,7 @@ use super::admission::{Admission, Asker, ExecutedAt, admission};
 use super::batch::Commands;
 use super::connection_state::ConnectionState;
 use super::execute::Batch;
+use super::monitored;
 use super::pause::Pause;
 use super::plan::Plan;
 use super::prefetch;
@@ -67,7 +68,8 @@ fn answered(
         state.session.replies = Replies::On;
     }
     let mark = batch.answer.output().mark();
-    let pause = if state.session.is_queueing() && transaction::is_queued(plan) {
+    let is_queued = state.session.is_queueing() && transaction::is_queued(plan);
+    let pause = if is_queued {
         batch.queue(&mut state.session, plan, args)
     } else {
         batch.execute_rare(&mut state.session, plan)
@@ -75,6 +77,10 @@ fn answered(
     if pause.is_some_and(Pause::retries) {
         state.session.replies = before;
         return pause;
+    }
+    // EXEC shows what was queued. A command that waits was shown at its first look.
+    if !is_queued && !batch.last.is_again {
+        monitored::show(batch.worker, &state.session, batch.now, plan, args);
     }
     let is_message = matches!(plan, Plan::Session { op: SessionOp::Message(op), .. }
         if changes_subscriptions(*op));

@@ -349,6 +349,8 @@ impl Connections {
             Some(State::Away(Away { client, wait: Some(wait), .. })) if client.is_ended() => {
                 wait.abort();
             }
+            // Its wait sends the messages.
+            Some(State::Away(Away { waker: Some(waker), .. })) => waker.wake_by_ref(),
             Some(State::Away(_) | State::Busy | State::Free) | None => {}
         }
     }

@@ -10,9 +10,10 @@ use super::prefetch;
 use super::route::slots;
 use super::session::{Answer, Call, Session};
 use super::slow;
-use super::transaction::Piece;
+use super::transaction::{EXEC, Piece};
 use super::view::ClusterView;
 use crate::clock;
+use crate::command::parse::Refusal;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
@@ -65,6 +66,8 @@ pub(super) struct Progress {
     pub(super) is_again: bool,
     /// Whether a transaction has written.
     pub(super) wrote: bool,
+    /// Whether EXEC executes it.
+    pub(super) is_in_exec: bool,
     /// Whether it or an earlier one is a script.
     pub(super) has_scripts: bool,
     /// Whether the time of the batch is too old for further commands.
@@ -256,11 +259,20 @@ impl<'w> Batch<'w, '_> {
                 self.go_elsewhere(session, spec, *args, elsewhere)
             }
             Plan::Refused(refusal) => {
+                self.answer_refusal(session, refusal);
+                None
+            }
+        }
+    }
+
+    fn answer_refusal(&mut self, session: &mut Session, refusal: &Refusal) {
+        match refusal.spec {
+            Some(spec) if spec.id == EXEC => self.refuse_exec(session, &refusal.text),
+            Some(spec) => self.refuse(spec, &refusal.text),
+            None => {
                 self.answer.error(&refusal.text);
                 self.answer.take_failed();
-                let index = refusal.spec.map(|spec| CommandIndex(spec.id.index() as u16));
-                self.worker.metrics().rejected(index);
-                None
+                self.worker.metrics().rejected(None);
             }
         }
     }
@@ -285,7 +297,8 @@ impl<'w> Batch<'w, '_> {
         let pause = if let SessionOp::Transaction(op) = op {
             self.transaction(session, op, spec, args)
         } else {
-            let call = Call { op, spec, args, now: self.now, worker: self.worker.index };
+            let (worker, may_wait) = (self.worker.index, !self.last.is_in_exec);
+            let call = Call { op, spec, args, now: self.now, worker, may_wait };
             self.worker.sessions.run(&call, session, &mut self.answer)
         };
         if !pause.is_some_and(Pause::retries) {

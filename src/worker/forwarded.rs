@@ -14,12 +14,12 @@ use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args};
 use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
+use crate::messages::Tracked;
 use crate::metrics::CommandIndex;
 use crate::resp::{Forwarding, Routed, Scope, split_command};
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
 use futures_util::FutureExt;
-use std::pin::Pin;
 
 /// Longest request to another node: a message contains more than its commands.
 pub(super) const REQUEST_BYTES_MAX: usize = PEER_DATA_MESSAGE_BYTES_MAX - 1024 * 1024;
@@ -127,12 +127,24 @@ impl Batch<'_, '_> {
 
     /// Forwards the commands, and returns whether the node can.
     pub(super) fn forward(&mut self, session: &mut Session, forwarding: Forwarding) -> bool {
+        let read = session.tracked.as_deref().map(|tracked| registered(tracked, &forwarding));
+        self.forward_reading(session, forwarding, read.unwrap_or_default())
+    }
+
+    /// Like [`Batch::forward`], once these tracked keys are registered at their nodes.
+    pub(super) fn forward_reading(
+        &mut self,
+        session: &mut Session,
+        forwarding: Forwarding,
+        read: Vec<Bytes>,
+    ) -> bool {
         let Some(forwarder) = self.worker.shared.others.forwarder.get() else { return false };
         forwarding.commands.iter().for_each(|command| self.count(command.spec.id.index(), None));
         self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
         let index = |command: &Routed| CommandIndex(command.spec.id.index() as u16);
         let commands = forwarding.commands.iter().map(index).collect();
-        let tracked = self.register(session, &forwarding);
+        let messenger = self.worker.shared.others.messenger.get().filter(|_| !read.is_empty());
+        let tracked = messenger.map(|messenger| messenger.track(read));
         let answer = forwarder.forward(forwarding);
         session.answer_in_parts(
             commands,
@@ -142,31 +154,6 @@ impl Batch<'_, '_> {
             },
         );
         true
-    }
-
-    /// Registers the keys that a tracking client reads at their nodes, before these are asked.
-    fn register(
-        &self,
-        session: &Session,
-        forwarding: &Forwarding,
-    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        let tracked = session.tracked.as_ref()?;
-        let messenger = self.worker.shared.others.messenger.get()?;
-        let mut keys = Vec::new();
-        let mut at = 0;
-        for command in &forwarding.commands {
-            let request =
-                &forwarding.requests[std::mem::replace(&mut at, command.end)..command.end];
-            if command.spec.flags.contains(Flag::ReadOnly) {
-                let words = split_command(request).unwrap_or_default();
-                let list: Vec<_> =
-                    words.iter().map(|word| Arg::Shared(Bytes::copy_from_slice(word))).collect();
-                let positions = command.spec.key_positions(Args::new(&[], &list));
-                let known = positions.filter_map(|at| words.get(at)).copied();
-                keys.extend(known.filter(|key| tracked.has(key)).map(Bytes::copy_from_slice));
-            }
-        }
-        (!keys.is_empty()).then(|| messenger.track(keys))
     }
 
     /// Handles a command on a group that this node no longer serves, or not yet.
@@ -184,6 +171,23 @@ impl Batch<'_, '_> {
         self.answer.take_failed();
         self.worker.metrics().rejected(Some(CommandIndex(spec.id.index() as u16)));
     }
+}
+
+/// The keys that these commands read and that are registered here for their client.
+fn registered(tracked: &Tracked, forwarding: &Forwarding) -> Vec<Bytes> {
+    let (mut keys, mut at) = (Vec::new(), 0);
+    for command in &forwarding.commands {
+        let request = &forwarding.requests[std::mem::replace(&mut at, command.end)..command.end];
+        if command.spec.flags.contains(Flag::ReadOnly) {
+            let words = split_command(request).unwrap_or_default();
+            let list: Vec<_> =
+                words.iter().map(|word| Arg::Shared(Bytes::copy_from_slice(word))).collect();
+            let positions = command.spec.key_positions(Args::new(&[], &list));
+            let known = positions.filter_map(|at| words.get(at)).copied();
+            keys.extend(known.filter(|key| tracked.has(key)).map(Bytes::copy_from_slice));
+        }
+    }
+    keys
 }
 
 /// The groups that a forwarded command concerns.

@@ -52,6 +52,11 @@ impl Load {
         (0..self.workers()).any(|worker| self.is_free(worker))
     }
 
+    /// Whether a script keeps any worker from serving its connections.
+    pub(super) fn any_stuck(&self) -> bool {
+        (0..self.workers()).any(|worker| !self.is_free(worker))
+    }
+
     fn is_free(&self, worker: usize) -> bool {
         !self.stuck[worker].load(Ordering::Relaxed)
     }

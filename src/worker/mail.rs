@@ -12,12 +12,15 @@ use parking_lot::Mutex;
 use std::fmt;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The messages for one client. Exists from its first subscription until it disconnects.
 pub struct Mail {
     client: Arc<Client>,
     shared: Arc<Shared>,
     waiting: Mutex<Waiting>,
+    /// Whether the client forwarded commands when it last subscribed.
+    forwards: AtomicBool,
 }
 
 /// Messages that the connection has not taken yet.
@@ -39,8 +42,8 @@ enum Piece {
 impl Client {
     /// What receives messages for this client.
     pub fn mail(self: &Arc<Client>, shared: &Arc<Shared>) -> Arc<Mail> {
-        let new =
-            || Mail { client: self.clone(), shared: shared.clone(), waiting: Mutex::default() };
+        let (waiting, forwards) = Default::default();
+        let new = || Mail { client: self.clone(), shared: shared.clone(), waiting, forwards };
         self.mail.lock().get_or_insert_with(|| Arc::new(new())).clone()
     }
 }
@@ -73,9 +76,18 @@ impl Inbox for Mail {
     fn is_open(&self) -> bool {
         !self.waiting.lock().is_over
     }
+
+    fn forwards(&self) -> bool {
+        self.forwards.load(Ordering::Relaxed)
+    }
 }
 
 impl Mail {
+    /// Notes whether the client forwards commands.
+    pub fn set_forwards(&self, forwards: bool) {
+        self.forwards.store(forwards, Ordering::Relaxed);
+    }
+
     /// Drops all messages, later ones too.
     pub(super) fn close(&self) {
         let mut waiting = self.waiting.lock();
@@ -154,7 +166,7 @@ impl Connection {
     /// Sends the messages that have arrived. They wait while a reply is incomplete.
     #[cold]
     pub(super) fn take_mail(&mut self, desk: &mut Desk, worker: &Worker) -> ControlFlow<Pause> {
-        if self.state.postponed.as_ref().is_some_and(|postponed| postponed.rest.is_some()) {
+        if self.is_within_reply() {
             return Continue(());
         }
         let Some(mail) = self.client().mail.lock().clone() else { return Continue(()) };
@@ -170,6 +182,11 @@ impl Connection {
             self.note_buffers();
         }
         Continue(())
+    }
+
+    /// Whether a long reply was begun and is not complete.
+    pub(super) fn is_within_reply(&self) -> bool {
+        self.state.postponed.as_ref().is_some_and(|postponed| postponed.rest.is_some())
     }
 
     /// The client has gone as far as others can tell, although it may still read its last replies.

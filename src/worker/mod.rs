@@ -82,7 +82,7 @@ use crate::limits;
 use crate::messages::{Channels, Events, Kind, Tracking};
 use crate::metrics::{Metrics, WorkerMetrics};
 use crate::resp::Output;
-use crate::script::{Runner, Scripting};
+use crate::script::{Lateness, Runner, Scripting};
 use crate::spare::Spare;
 use crate::wal::log::{Log, LogState};
 use batch::Tools;
@@ -324,11 +324,11 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
     })
 }
 
-/// What happens when a script of a worker takes too long.
-fn late(worker: Weak<Worker>) -> impl Fn(bool) {
-    move |is_late| {
+/// What happens when a script of a worker takes long.
+fn late(worker: Weak<Worker>) -> impl Fn(Lateness) {
+    move |lateness| {
         if let Some(worker) = worker.upgrade() {
-            worker.is_late(is_late);
+            worker.is_late(lateness);
         }
     }
 }

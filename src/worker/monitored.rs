@@ -1,8 +1,8 @@
 //! Shows executed commands to clients that sent MONITOR. Such a client is told every command, so
 //! that it is closed if it does not read them.
 
-use super::batch::Commands;
 use super::plan::Plan;
+use super::route::Elsewhere;
 use super::{Session, Worker};
 use crate::command::session::{ConnectionOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
@@ -10,29 +10,39 @@ use crate::command::{Args, Time};
 use crate::messages::{Kind, Message};
 use std::fmt::Display;
 
-/// Shows the first `count` commands of a client.
+/// Shows a command of a client that was executed or forwarded, and no other.
 #[cold]
-pub(super) fn show(
+pub(super) fn show(worker: &Worker, session: &Session, now: Time, plan: &Plan<'_>, args: Args<'_>) {
+    let spec = match plan {
+        Plan::Key { spec, .. }
+        | Plan::Data { spec, .. }
+        | Plan::Session { spec, .. }
+        | Plan::Elsewhere { spec, elsewhere: Elsewhere::Forward(_), .. } => spec,
+        Plan::Elsewhere { .. } | Plan::Refused(_) => return,
+    };
+    if is_watched(worker) {
+        show_one(worker, &session.client.peer, now, spec, args);
+    }
+}
+
+/// Shows a queued command or script that is about to be sent to another node.
+pub(super) fn show_forwarded(
     worker: &Worker,
     session: &Session,
     now: Time,
-    plans: &[Plan<'_>],
-    commands: Commands<'_>,
+    spec: &Spec,
+    args: Args<'_>,
 ) {
-    if !is_watched(worker) {
-        return;
-    }
-    for (i, plan) in plans.iter().enumerate() {
-        let Some(spec) = plan.spec().filter(|_| !matches!(plan, Plan::Refused(_))) else {
-            continue;
-        };
-        show_one(worker, &session.client.peer, now, spec, commands.args(i));
+    match spec.session_op() {
+        _ if !is_watched(worker) => {}
+        Some(SessionOp::Run(_)) => show_script(worker, session, now, args),
+        _ => show_one(worker, &session.client.peer, now, spec, args),
     }
 }
 
 /// Whether a client sees all commands.
 pub(super) fn is_watched(worker: &Worker) -> bool {
-    worker.shared.channels.count(Kind::Monitor) > 0
+    worker.shared.status.flags().is_observed() && worker.shared.channels.count(Kind::Monitor) > 0
 }
 
 /// Shows a command, which comes from a client's address or from a script. Those that run scripts

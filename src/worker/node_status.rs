@@ -265,9 +265,10 @@ impl NodeStatus {
         }
     }
 
-    /// Sets whether a script has run for too long.
+    /// Sets whether a script has run for too long, and lets those that wait for one look again.
     pub fn set_busy(&self, busy: bool) {
         self.set(BUSY, busy);
+        self.resumed.notify_waiters();
     }
 
     /// Sets whether the memory limit leaves no space for any data.

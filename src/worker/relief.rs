@@ -1,14 +1,15 @@
-//! Relief for a worker whose script takes too long: other workers serve its clients meanwhile, so
-//! that these learn of the script and can end it. Knows no script.
+//! Relief for a worker whose script takes long: other workers serve its clients meanwhile, and only
+//! those wait that need its shards. Knows no script.
 
-use super::Worker;
 use super::accept;
 use super::handover;
 use super::plan::Plan;
+use super::{Shared, Worker};
 use crate::command::Command;
 use crate::command::session::{NodeOp, SessionOp, TransactionOp};
 use crate::engine::ShardGuard;
-use crate::limits::{NEWCOMERS_MAX, SCRIPT_RELIEF_MS};
+use crate::limits::{NEWCOMERS_MAX, SCRIPT_LOCK_US};
+use crate::script::Lateness;
 use socket2::SockRef;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -27,14 +28,16 @@ impl Listeners {
 }
 
 impl Worker {
-    /// A script of this worker has begun to take too long or goes on to do so, or it has ended.
-    pub(super) fn is_late(self: &Rc<Worker>, is_late: bool) {
-        let status = &self.shared.status;
-        self.shared.load.set_stuck(self.index, is_late);
-        if status.flags().is_busy() != is_late {
-            status.set_busy(is_late);
+    /// A script of this worker has begun to take long or goes on to do so, or it has ended.
+    pub(super) fn is_late(self: &Rc<Worker>, lateness: Lateness) {
+        let (status, load) = (&self.shared.status, &self.shared.load);
+        load.set_stuck(self.index, lateness != Lateness::Over);
+        match lateness {
+            Lateness::Busy if !status.flags().is_busy() => status.set_busy(true),
+            Lateness::Over => status.set_busy(false),
+            Lateness::Long | Lateness::Busy => {}
         }
-        if is_late && self.shared.load.has_free() {
+        if lateness != Lateness::Over && load.has_free() {
             self.accept_for_others();
             handover::send_on(self);
             self.connections.hand_over(self);
@@ -56,41 +59,46 @@ impl Worker {
         }
     }
 
-    /// Whether a script that takes too long holds locks that a plan needs, so that it would wait
-    /// for it. Scripts hold all locks or few, so one of those that are needed is examined.
+    /// Whether a script that takes long holds locks that a plan needs, so that the worker would
+    /// wait for it.
     pub(super) fn is_locked_out(&self, plan: &Plan<'_>) -> bool {
-        if self.shared.scripting.is_idle() {
+        let Shared { scripting, engine, load, .. } = &*self.shared;
+        if scripting.is_idle() {
             return false;
         }
-        let engine = &self.shared.engine;
-        let shard_of = |name: &[u8]| engine.shard_of(&engine.key(name));
-        let shard = match plan {
-            Plan::Key { shard, .. } => *shard,
+        let is_held = |shard| self.lock(shard).is_none();
+        let has_held = |name: &[u8]| is_held(engine.shard_of(&engine.key(name)));
+        // Most scripts are short and hold all locks or few, so one stands for all at first.
+        let any_held = || (0..if load.any_stuck() { engine.shard_count() } else { 1 }).any(is_held);
+        match plan {
+            Plan::Key { shard, .. } => is_held(*shard),
             Plan::Data { command, .. } => match command {
-                Command::Key(name, _) => shard_of(name),
-                Command::Keys(op) => op.keys().next().map_or(0, shard_of),
-                Command::Space(_) => 0,
+                Command::Key(name, _) => has_held(name),
+                Command::Keys(op) => op.keys().any(has_held),
+                Command::Space(_) => any_held(),
             },
-            Plan::Session { op, args, .. } => match op {
-                SessionOp::Run(_) if args.len() > 3 => shard_of(args.get(3)),
-                SessionOp::Run(_) | SessionOp::Transaction(TransactionOp::Exec) => 0,
-                SessionOp::Node(NodeOp::Info | NodeOp::Stats) => {
-                    return (0..engine.shard_count()).any(|shard| self.lock(shard).is_none());
+            Plan::Session { spec, op, args } => match op {
+                SessionOp::Run(op) if self.scripts.is_modest(scripting, *op, *args) => {
+                    spec.key_positions(*args).any(|at| has_held(args.get(at)))
                 }
-                _ => return false,
+                SessionOp::Transaction(TransactionOp::Watch) => args.from(1).iter().any(has_held),
+                SessionOp::Run(_) | SessionOp::Transaction(TransactionOp::Exec) => any_held(),
+                SessionOp::Node(NodeOp::Info | NodeOp::Stats) => {
+                    (0..engine.shard_count()).any(is_held)
+                }
+                _ => false,
             },
-            Plan::Elsewhere { .. } | Plan::Refused(_) => return false,
-        };
-        self.lock(shard).is_none()
+            Plan::Elsewhere { .. } | Plan::Refused(_) => false,
+        }
     }
 
-    /// Locks a shard. `None` if a script takes too long meanwhile: the command is then refused.
+    /// Locks a shard. `None` if a script takes long meanwhile: the client waits, not the worker.
     #[inline]
     pub(super) fn lock(&self, shard: usize) -> Option<ShardGuard<'_>> {
-        const WAIT: Duration = Duration::from_millis(SCRIPT_RELIEF_MS);
+        const WAIT: Duration = Duration::from_micros(SCRIPT_LOCK_US);
         loop {
             let locked = self.shared.engine.lock_soon(shard, WAIT);
-            if locked.is_some() || self.shared.status.flags().is_busy() {
+            if locked.is_some() || self.shared.load.any_stuck() {
                 return locked;
             }
         }

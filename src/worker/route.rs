@@ -49,6 +49,10 @@ pub trait Messenger: Send + Sync {
     /// Registers keys at their nodes, whose values a client is about to read and keep.
     fn track(&self, keys: Vec<Bytes>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
+    /// Has the other nodes relay the events and changes that clients of this one need now, within a
+    /// limited time. `None` if they do so already.
+    fn relay(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
+
     /// Asks the other nodes, within a limited time. Those that do not answer are left out.
     fn ask(&self, survey: &Survey) -> Pin<Box<dyn Future<Output = Subscribers> + Send>>;
 }

@@ -23,6 +23,7 @@ use crate::messages::{Cause, InForce};
 use crate::metrics::CommandIndex;
 use crate::resp::{Forwarding, Output, Scope, Version, replay, write_command};
 use crate::script::{self, Scripting, SessionCommands};
+use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 
@@ -81,8 +82,14 @@ impl Batch<'_, '_> {
             self.refuse(spec, TOO_LONG);
             return None;
         }
+        monitored::show_forwarded(self.worker, session, self.now, spec, args);
+        let mut read = Vec::new();
+        tracked::note_queued(session, spec, args, false, |key| {
+            read.push(Bytes::copy_from_slice(key))
+        });
+        session.forget_caching();
         let forwarding = Forwarding::new(session.version, session.readonly);
-        if !self.forward(session, forwarding.of_transaction(spec, scope, request)) {
+        if !self.forward_reading(session, forwarding.of_transaction(spec, scope, request), read) {
             self.refuse(spec, NO_FORWARDER);
             return None;
         }
@@ -134,7 +141,7 @@ pub(super) fn run(
     worker.scripts.run(&shared.scripting, &shared.engine, call, &mut commands, answer)
 }
 
-/// A script or function of a transaction, or a command that changes which scripts are known.
+/// A script or function of a transaction, or a command for the session that runs in its place.
 pub(super) struct Queued<'a> {
     pub(super) spec: &'static Spec,
     pub(super) op: SessionOp,
@@ -155,7 +162,8 @@ impl Queued<'_> {
     ) -> GroupSet {
         let Queued { spec, op, args, when, since } = self;
         let SessionOp::Run(op) = op else {
-            let call = Call { op, spec, args, now: when.now, worker: worker.index };
+            let call =
+                Call { op, spec, args, now: when.now, worker: worker.index, may_wait: false };
             worker.sessions.run(&call, session, answer);
             return GroupSet::default();
         };
@@ -210,14 +218,18 @@ impl SessionCommands for Commands<'_> {
         args: Args<'_>,
         out: &mut dyn ReplyWriter,
     ) -> bool {
-        let mut output = Output::new();
+        let (mut output, began) = (Output::new(), clock::monotonic_nanos());
         let mut answer = Answer::new(&mut output, Version::Resp3, self.worker.metrics());
-        let call = Call { op, spec, args, now: self.now, worker: self.worker.index };
+        let call =
+            Call { op, spec, args, now: self.now, worker: self.worker.index, may_wait: false };
         if self.worker.sessions.run(&call, self.session, &mut answer).is_some() {
             // Its reply comes later, or the connection ends: neither is possible within a script.
             self.session.take_later();
             return false;
         }
+        let index = CommandIndex(spec.id.index() as u16);
+        answer.count_failure(index);
+        self.worker.metrics().calls(index, 1, clock::monotonic_nanos().saturating_sub(began));
         let mut reply = Vec::new();
         output.move_to(&mut reply);
         replay(&reply, out).is_some()
@@ -235,6 +247,7 @@ impl SessionCommands for Commands<'_> {
     fn begin(&mut self, spec: &'static Spec, command: &Command<'_>) {
         self.began = (CommandIndex(spec.id.index() as u16), clock::monotonic_nanos());
         let op = match command {
+            _ if !self.worker.shared.engine.has_listeners() => return self.cause = None,
             Command::Key(_, op) => Some(op),
             Command::Keys(_) => None,
             // Who keeps copies learns from the groups that all are gone.
@@ -245,10 +258,18 @@ impl SessionCommands for Commands<'_> {
         self.cause = Some(Cause::new(self.session.client.id, spec, op).begin());
     }
 
-    fn end(&mut self) {
-        let (index, began) = self.began;
-        let nanos = clock::monotonic_nanos().saturating_sub(began);
-        self.worker.metrics().calls(index, 1, nanos);
+    fn end(&mut self, error: Option<&[u8]>) {
+        let ((index, began), metrics) = (self.began, self.worker.metrics());
+        metrics.calls(index, 1, clock::monotonic_nanos().saturating_sub(began));
+        if let Some(text) = error {
+            metrics.failed(index);
+            metrics.error(&String::from_utf8_lossy(text));
+        }
+    }
+
+    fn refused(&mut self, spec: Option<&'static Spec>, error: &[u8]) {
+        self.worker.metrics().error(&String::from_utf8_lossy(error));
+        self.worker.metrics().rejected(spec.map(|spec| CommandIndex(spec.id.index() as u16)));
     }
 
     fn refusal(&self, key: &[u8]) -> Option<String> {

@@ -14,6 +14,7 @@ use crate::resp::ProtocolError;
 use futures_util::{StreamExt, stream};
 use std::future::poll_fn;
 use std::io;
+use std::ops::ControlFlow::{Break, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -28,6 +29,17 @@ const BEHIND: &str = "ERR Too many messages wait for this connection (server.sub
 /// The error for a command that does not fit beside those of other clients.
 const NO_ROOM: &str = "ERR command is too long for now: commands and answers that wait may take an \
                        eighth of memory.max_memory, all clients together";
+
+/// Why a client that waits cannot be served any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gone {
+    /// It has closed at least its sending side.
+    HungUp,
+    /// It has not read its messages.
+    Behind,
+    /// Its socket has failed.
+    Failed,
+}
 
 impl Connection {
     /// Waits for what the last turn paused for, or ends the connection. Returns whether there is a
@@ -96,13 +108,17 @@ impl Connection {
         let status = &worker.shared.status;
         let now = clock::monotonic_nanos();
         let (_, until) = status.pause_at(now);
-        let longest = Duration::from_nanos(until.saturating_sub(now));
+        let mut longest = Duration::from_nanos(until.saturating_sub(now));
+        if worker.shared.load.any_stuck() {
+            // The end of the script ends this wait too.
+            longest = longest.max(Duration::from_millis(limits::SCRIPT_WAIT_MS_MAX));
+        }
         let flags = self.state.node_flags;
         let waiting = self.waiting();
         tokio::select! {
             () = status.changed(flags, longest) => {}
-            // Waiting replies are still sent.
-            _ = self.flush() => status.changed(flags, longest).await,
+            // Waiting replies and messages are still sent.
+            _ = self.until_gone(true) => status.changed(flags, longest).await,
         }
         drop(waiting);
     }
@@ -149,18 +165,19 @@ impl Connection {
     async fn wait_for_reply(&mut self) -> bool {
         let Some(mut pending) = self.state.session.take_later() else { return true };
         let last = self.client().last_command().map_or(0, |command| command.index() as u16);
-        let last = CommandIndex(last);
+        let (last, mut is_first) = (CommandIndex(last), true);
         loop {
             let waiting = self.waiting();
             let part = tokio::select! {
                 biased;
                 part = pending.answer.next() => part,
-                () = self.attend(pending.grace) => {
+                () = self.attend(pending.grace, is_first) => {
                     pending.answer = Box::pin(stream::empty());
                     Some(encoded(self.state.session.version, |out| out.error(HUNG_UP)))
                 }
             };
             drop(waiting);
+            is_first = false;
             let Some(bytes) = part else { break };
             if bytes.is_empty() {
                 self.log_close("the rest of an answer cannot be had from another node");
@@ -180,19 +197,40 @@ impl Connection {
 
     /// Keeps sending waiting replies. With `grace`, it returns this time after the client hung up:
     /// the client may have closed only its sending side. Input stays in the socket.
-    pub(super) async fn attend(&mut self, grace: Option<Duration>) {
-        let flushed = self.flush().await;
-        let Some(grace) = grace else { return std::future::pending().await };
-        if flushed.is_ok() {
-            poll_fn(|cx| {
-                self.note(self.worker.connections.poll_ready(self.index(), cx));
-                if self.socket.is_ended() { Poll::Ready(()) } else { Poll::Pending }
-            })
-            .await;
-            if !grace.is_zero() {
-                tokio::time::sleep(grace).await;
+    async fn attend(&mut self, grace: Option<Duration>, sends_mail: bool) {
+        let Some(grace) = grace else {
+            let _ = self.flush().await;
+            return std::future::pending().await;
+        };
+        if self.until_gone(sends_mail).await == Gone::HungUp && !grace.is_zero() {
+            tokio::time::sleep(grace).await;
+        }
+    }
+
+    /// Keeps sending waiting replies, and with `sends_mail` the messages that arrive, until the
+    /// client cannot be served any more.
+    pub(super) async fn until_gone(&mut self, sends_mail: bool) -> Gone {
+        let (worker, sends_mail) = (self.worker.clone(), sends_mail && !self.is_within_reply());
+        while self.flush().await.is_ok() {
+            let has_hung_up = poll_fn(|cx| {
+                self.note(worker.connections.poll_ready(self.index(), cx));
+                let is_due = self.socket.is_ended() || sends_mail && self.client().has_mail();
+                if is_due { Poll::Ready(self.socket.is_ended()) } else { Poll::Pending }
+            });
+            if has_hung_up.await {
+                return Gone::HungUp;
+            }
+            match self.take_mail(&mut worker.desk.borrow_mut(), &worker) {
+                Continue(()) => {}
+                Break(Pause::Behind) => {
+                    // The next turn finds this too, and tells the client.
+                    self.client().set_mail(true);
+                    return Gone::Behind;
+                }
+                Break(_) => return Gone::Failed,
             }
         }
+        Gone::Failed
     }
 
     /// Appends a reply.

@@ -265,6 +265,8 @@ pub struct Call<'a> {
     pub now: Time,
     /// The worker.
     pub worker: usize,
+    /// Whether its reply may come later: not within a transaction or script.
+    pub may_wait: bool,
 }
 
 impl Call<'_> {
@@ -323,6 +325,14 @@ impl<'a> Answer<'a> {
         self.out.raw(bytes);
     }
 
+    /// Returns what `write` writes instead of sending it.
+    pub fn capture(&self, write: impl FnOnce(&mut Answer<'_>)) -> Bytes {
+        let (mut output, mut bytes) = (Output::new(), Vec::new());
+        write(&mut Answer::new(&mut output, self.version, self.metrics));
+        output.move_to(&mut bytes);
+        bytes.into()
+    }
+
     /// Begins a message of `len` values, which in RESP3 is not a reply.
     pub fn push(&mut self, len: usize) {
         self.out.raw(&[Message::first_byte(self.version)]);
@@ -363,8 +373,12 @@ impl ReplyWriter for Answer<'_> {
     }
     #[cold]
     fn error(&mut self, text: &str) {
-        self.failed = true;
         self.metrics.error(text);
+        self.repeated_error(text);
+    }
+    #[cold]
+    fn repeated_error(&mut self, text: &str) {
+        self.failed = true;
         self.encoder().error(text);
     }
     #[inline]

@@ -7,7 +7,7 @@ use super::session::Session;
 use crate::command::Args;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{Flag, Spec};
-use crate::messages::{Cause, InForce};
+use crate::messages::{Cause, InForce, Tracked};
 
 /// A batch of a tracking client. Its own changes are known as such.
 pub(super) struct Batch {
@@ -27,10 +27,8 @@ pub(super) fn begin(session: &mut Session, plans: &[Plan<'_>], commands: Command
     let is_queued = begins || session.is_queueing();
     // As in Redis, other subcommands of CLIENT do not take the argument of CLIENT CACHING. A script
     // takes it when it has ended.
-    let leaves_it = matches!(
-        plans.first(),
-        Some(Plan::Session { op: SessionOp::Client(_) | SessionOp::Run(_), .. })
-    );
+    let first = plans.first().and_then(Plan::spec).and_then(Spec::session_op);
+    let leaves_it = matches!(first, Some(SessionOp::Client(_) | SessionOp::Run(_)));
     let before = match is_queued || leaves_it {
         true => None,
         false => session.tracked.as_mut().and_then(|tracked| tracked.caching.take()),
@@ -57,17 +55,21 @@ fn runs_script(spec: &Spec) -> bool {
     matches!(spec.session_op(), Some(SessionOp::Run(_)))
 }
 
-/// Registers the keys that a queued command is about to read, and reports them to `visit`.
+/// Registers the keys that a queued command is about to read, and reports them to `visit`. For a
+/// script, which another node is about to run, these are all that it declares. `anyway`: whatever
+/// CLIENT CACHING says.
 pub(super) fn note_queued(
     session: &Session,
     spec: &Spec,
     args: Args<'_>,
+    anyway: bool,
     mut visit: impl FnMut(&[u8]),
 ) {
-    // What a script reads is registered when it does.
-    let is_read = spec.flags.contains(Flag::ReadOnly) && !runs_script(spec);
-    let tracked = session.tracked.as_ref().filter(|_| is_read);
-    if let Some(tracked) = tracked.filter(|tracked| tracked.registers(tracked.caching)) {
+    let is_read = spec.flags.contains(Flag::ReadOnly) || runs_script(spec);
+    let registers = |tracked: &&Tracked| {
+        tracked.registers(tracked.caching) || anyway && tracked.options().broadcast.is_none()
+    };
+    if let Some(tracked) = session.tracked.as_deref().filter(|_| is_read).filter(registers) {
         for key in spec.key_positions(args).map(|at| args.get(at)) {
             tracked.remember(key);
             visit(key);

@@ -61,6 +61,8 @@ struct Queue {
     has_scripts: bool,
     /// Whether a command is for the session.
     has_session: bool,
+    /// Whether a command may change which reads are tracked.
+    changes_tracking: bool,
     /// In a cluster, the slot of all keys so far.
     slot: Option<Slot>,
     /// Whether there are keys of several slots, or a command that all nodes execute.
@@ -68,7 +70,7 @@ struct Queue {
     /// Whether a command is on all keys.
     is_on_all: bool,
     /// Whether a command is only executed with all others at once: a script, one that would wait
-    /// for a key if it was alone, or one for the session other than PUBLISH.
+    /// for a key if it was alone, or one for the session that is not [`is_simple`].
     needs_all: bool,
 }
 
@@ -142,22 +144,28 @@ impl Queue {
 
     /// Notes what a command that was added requires.
     fn note(&mut self, spec: &Spec) {
-        use MessageOp::{Publish, SPublish};
         let is_script = matches!(spec.session_op(), Some(SessionOp::Run(_)));
         let is_on_data = spec.session_op().is_none() || is_script;
-        let is_message = matches!(spec.session_op(), Some(SessionOp::Message(Publish | SPublish)));
+        let is_simple = spec.session_op().is_some_and(is_simple);
         self.writes |= spec.is_write();
         self.needs_all |=
-            is_script || !is_on_data && !is_message || spec.flags.contains(Flag::Blocking);
+            is_script || !is_on_data && !is_simple || spec.flags.contains(Flag::Blocking);
         self.has_scripts |= is_script;
         self.has_data |= is_on_data;
         self.has_session |= !is_on_data;
+        self.changes_tracking |= spec.session_op().is_some_and(is_about_tracking);
     }
 
-    /// Whether a command for the session is executed with those on data, in their order: a script,
-    /// and what changes which scripts are known.
-    fn runs_among_data(&self, op: SessionOp) -> bool {
+    /// Whether a command for the session is executed by the node that has the keys: a script, and
+    /// what changes which scripts are known.
+    fn runs_at_keys(&self, op: SessionOp) -> bool {
         self.has_scripts && matches!(op, SessionOp::Run(_) | SessionOp::Script(_))
+    }
+
+    /// Whether a command for the session is executed in its place among those on data, if this node
+    /// has the keys. Others follow when the shards are unlocked, which they may need.
+    fn runs_among_data(&self, op: SessionOp) -> bool {
+        self.runs_at_keys(op) || is_simple(op) || is_about_tracking(op)
     }
 
     /// EXEC will refuse all commands, so they are not needed.
@@ -189,6 +197,26 @@ impl Queue {
         self.ends.push(self.args.len());
         true
     }
+}
+
+/// Whether a command for the session needs no shard and changes nothing for other commands.
+fn is_simple(op: SessionOp) -> bool {
+    use ConnectionOp::{Echo, Ping, Select};
+    use MessageOp::{Publish, SPublish};
+    matches!(
+        op,
+        SessionOp::Message(Publish | SPublish) | SessionOp::Connection(Ping | Echo | Select)
+    )
+}
+
+/// Whether a command changes or shows which reads are tracked.
+fn is_about_tracking(op: SessionOp) -> bool {
+    matches!(
+        op,
+        SessionOp::Client(
+            ClientOp::Tracking | ClientOp::Caching | ClientOp::TrackingInfo | ClientOp::GetRedir
+        )
+    )
 }
 
 /// Whether a command between MULTI and EXEC is queued or refused, and not executed at once.
@@ -252,14 +280,8 @@ impl Batch<'_, '_> {
         let refusal = match plan {
             // As in Redis, EXEC reports wrong arguments.
             Plan::Refused(refusal) if self.has_wrong_arguments(refusal, args) => None,
-            Plan::Refused(refusal) => {
+            Plan::Refused(_) => {
                 queue.abort();
-                if refusal.spec.is_some_and(|spec| spec.id == EXEC) {
-                    session.end_transaction();
-                    let why = refusal.text.strip_prefix("ERR ").unwrap_or(&refusal.text);
-                    self.answer.error(&format!("{DISCARDED}{why}"));
-                    return None;
-                }
                 return self.execute_rare(session, plan);
             }
             Plan::Session { spec, op, .. } if !may_be_queued(spec, *op) => Some(NO_MULTI),
@@ -305,6 +327,13 @@ impl Batch<'_, '_> {
         }
         self.answer.simple("QUEUED");
         None
+    }
+
+    /// Refuses EXEC, which ends a transaction and all watches.
+    pub(super) fn refuse_exec(&mut self, session: &mut Session, text: &str) {
+        session.end_transaction();
+        let why = text.strip_prefix("ERR ").unwrap_or(text);
+        self.refuse(spec::by_id(EXEC), &format!("{DISCARDED}{why}"));
     }
 
     /// Whether this node serves all keys, alone or in its cluster.

@@ -52,12 +52,15 @@ fn keys_of_several_slots_are_for_many_commands_at_once() {
     client.expect(
         ["+OK\r\n", &QUEUED.repeat(4), "*4\r\n+OK\r\n+OK\r\n:0\r\n$1\r\n1\r\n:2\r\n"].concat(),
     );
+    client.send("MULTI\nSELECT 0\nSET foo 1\nPING\nSET bar 2\nECHO x\nDEL foo bar\nEXEC\n");
+    client.expect(["+OK\r\n", &QUEUED.repeat(6), "*6\r\n+OK\r\n+OK\r\n+PONG\r\n+OK\r\n"].concat());
+    client.expect("$1\r\nx\r\n:2\r\n");
     // Who watches a key, or sends what runs on the node of the client, needs all of it at once.
     client.send("WATCH foo\nMULTI\nSET foo 3\nSET bar 3\nEXEC\n");
     client.expect(["+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n", CROSSED].concat());
     client.send("WATCH foo\nMULTI\nMSET foo 3 bar 3\nEXEC\nMULTI\nMSETNX foo 3 bar 3\nEXEC\n");
     client.expect(["+OK\r\n+OK\r\n", CROSSED, ABORTED, "+OK\r\n", CROSSED, ABORTED].concat());
-    for command in ["PING", "BLPOP list 0", "EVAL 'return 1' 1 foo"] {
+    for command in ["TIME", "BLPOP list 0", "EVAL 'return 1' 1 foo"] {
         client.send(format!("MULTI\nSET foo 3\nSET bar 3\n{command}\nEXEC\nEXISTS foo bar\n"));
         client.expect(["+OK\r\n", &QUEUED.repeat(3), CROSSED, ":0\r\n"].concat());
     }

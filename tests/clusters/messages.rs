@@ -1,7 +1,7 @@
 //! Messages between the nodes of a cluster: published ones, and changes of keys for clients that
 //! keep copies.
 
-use crate::cluster_nodes::{Nodes, within};
+use crate::cluster_nodes::{Nodes, check_answered, within};
 use crate::common::Client;
 use std::collections::BTreeSet;
 
@@ -92,4 +92,93 @@ fn copies_are_true_whichever_node_has_the_key() {
     within("a failover", || leads(&nodes) == Some(0));
     // At least the keys of the groups that moved are told.
     assert_eq!(reader.line(), ">2");
+}
+
+/// Keys of all nodes.
+fn keys() -> BTreeSet<String> {
+    (0..30).map(|i| format!("key:{i}")).collect()
+}
+
+#[test]
+fn a_plain_client_hears_of_the_prefixes_of_all_nodes() {
+    let mut nodes = Nodes::start(3, &[]);
+    nodes.until_well();
+    let mut reader = newer(&nodes, 1);
+    reader.check(&["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "key:"], "+OK\r\n");
+    // A node may be taken for dead on a busy machine, and then all copies are void instead.
+    let mut hears_of_all = |nodes: &Nodes| {
+        let mut writer = nodes.plain(2);
+        reader.send("ECHO now\r\n");
+        while reader.line() != "now" {}
+        for key in keys() {
+            check_answered(&mut writer, &["SET", &key, "1"], "+OK\r\n");
+        }
+        until_told(&mut reader, keys());
+    };
+    hears_of_all(&nodes);
+    nodes.kill(3);
+    nodes.start_one(3);
+    nodes.until_well();
+    hears_of_all(&nodes);
+}
+
+#[test]
+fn a_plain_client_gets_each_event_of_the_cluster_once() {
+    let nodes = Nodes::start(3, &[]);
+    nodes.until_well();
+    let (mut plain, mut clustered) = (nodes.plain(1), nodes.client(1));
+    plain.check(&["CONFIG", "SET", "notify-keyspace-events", "Ex"], "+OK\r\n");
+    let channel = "__keyevent@0__:expired";
+    for reader in [&mut plain, &mut clustered] {
+        reader.send_command(&["SUBSCRIBE", channel]);
+        reader.skip(6);
+    }
+    let mut writer = nodes.plain(2);
+    let next = |reader: &mut Client| {
+        reader.skip(6);
+        reader.line()
+    };
+    // Replicas remove their copies later than primaries, and so before the next round.
+    let mut told = Vec::new();
+    for round in ["first", "second"] {
+        for key in keys() {
+            writer.check(&["SET", &format!("{round}:{key}"), "1", "PX", "1500"], "+OK\r\n");
+        }
+        told.extend(keys().iter().map(|_| next(&mut plain)));
+    }
+    assert_eq!(told.iter().collect::<BTreeSet<_>>().len(), told.len(), "{told:?}");
+    // A cluster client asks each node for its own.
+    writer.send_command(&["PUBLISH", channel, "end"]);
+    let own = std::iter::repeat_with(|| next(&mut clustered)).take_while(|key| key != "end");
+    assert!((1..told.len() * 2 / 3).contains(&own.count()));
+}
+
+#[test]
+#[cfg(feature = "scripts")]
+fn what_scripts_and_transactions_read_on_other_nodes_is_tracked() {
+    let nodes = Nodes::start(3, &[]);
+    nodes.until_well();
+    let mut writer = nodes.plain(2);
+    let script = "EVAL_RO \"return redis.call('GET', KEYS[1])\" 1 KEY";
+    for (i, reads) in [
+        format!("CLIENT TRACKING ON|{script}"),
+        format!("CLIENT TRACKING ON OPTIN|CLIENT CACHING YES|{script}"),
+        format!("CLIENT TRACKING ON|MULTI|{script}|EXEC"),
+        "CLIENT TRACKING ON OPTIN|MULTI|CLIENT CACHING YES|GET KEY|EXEC".into(),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        for key in keys().into_iter().take(9).map(|key| format!("{i}:{key}")) {
+            let mut reader = newer(&nodes, 1);
+            reader.send(
+                format!("{reads}|ECHO read|")
+                    .replace("KEY|", &format!("{key}|"))
+                    .replace('|', "\r\n"),
+            );
+            while reader.line() != "read" {}
+            check_answered(&mut writer, &["SET", &key, "1"], "+OK\r\n");
+            until_told(&mut reader, [key].into());
+        }
+    }
 }

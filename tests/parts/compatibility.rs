@@ -34,12 +34,12 @@ Differences that concern all commands:
 - CLIENT LIST shows no free space of buffers, because idle connections have none.
 - INFO shows the memory of CrabCache's own allocator, in which collections are smaller, and counts
   no objects that were freed in the background.
-- INFO counts a script that fails, but not the errors of its commands.
+- A few [events of keys](messages.md#events-of-keys) differ.
 - A library of functions may use all of Lua while it is loaded. Redis allows only the registration.
 
 ## Redis's own tests
 Of the tests that Redis 7.0.15 passes as an external server, a node with two workers and a log
-passes 1,762 of 1,819, and 1,721 of 1,759 by the rules of a cluster. These are the others:
+passes 1,763 of 1,819, and 1,721 of 1,759 by the rules of a cluster. These are the others:
 
 | tests | units | reason |
 |---|---|---|
@@ -58,7 +58,6 @@ passes 1,762 of 1,819, and 1,721 of 1,759 by the rules of a cluster. These are t
 | 1 | introspection-2 | needs MIGRATE |
 | 1 | latency-monitor | expects the expiry of a large set to stall the server |
 | 1 | pause | expects CLIENT PAUSE to keep expired keys |
-| 1 | scripting | counts the errors of a script's commands; not run for a cluster |
 ";
 
 /// A line of the list.

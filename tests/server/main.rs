@@ -12,6 +12,7 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod elastic;
+mod events;
 mod faults;
 mod formats;
 mod limits;

@@ -360,3 +360,102 @@ fn functions_and_their_commands_are_as_in_redis() {
     client.send_command(&["EVAL_RO", "return redis.call('PUBLISH', 'a', 'b')", "0"]);
     assert!(client.line().starts_with("-ERR Write commands are not allowed from read-only"));
 }
+
+#[test]
+fn only_clients_that_need_its_shards_wait_for_a_long_script() {
+    let node = Node::start(&["server.workers=2", "memory.shards=16", "server.script_time=1h"]);
+    // One worker serves all of them. The keys `a` and `b` are in different shards.
+    let [mut client, mut waiter, mut other] = [(); 3].map(|()| node.connect());
+    for client in [&mut client, &mut waiter, &mut other] {
+        client.check(&["PING"], "+PONG\r\n");
+    }
+    other.check(&["SUBSCRIBE", "begun"], "*3\r\n$9\r\nsubscribe\r\n$5\r\nbegun\r\n:1\r\n");
+    let script = "redis.call('PUBLISH', 'begun', 'x') while true do redis.call('GET', KEYS[1]) end";
+    client.send_command(&["EVAL", script, "1", "a"]);
+    other.skip(7);
+    other.check(&["RESET"], "+RESET\r\n");
+    waiter.send("MULTI\r\nSET b 1\r\nGET a\r\nEXEC\r\n");
+    waiter.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    other.check(&["INCR", "b"], ":1\r\n");
+    other.check(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "b"], ":2\r\n");
+    waiter.check_nothing();
+    other.check(&["SCRIPT", "KILL"], "+OK\r\n");
+    assert!(client.line().contains("killed by user"));
+    waiter.expect("*2\r\n+OK\r\n$-1\r\n");
+}
+
+#[test]
+fn a_script_that_writes_without_end_stays_near_the_memory_limit() {
+    let script = "local s = ('x'):rep(1e6) \
+                  for i = 1, 600 do redis.call('SET', 'key' .. i, s) end return 1";
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = format!("data.dir={}", folder.path().display());
+    let refused = "-OOM the transaction writes more than its log may hold";
+    for (policy, reply) in [("wal.policy=none", ":1"), ("wal.policy=async", refused)] {
+        let limits = ["memory.max_memory=64MiB", "server.script_time=1h"];
+        let node = Node::start(&[&limits[..], &[&data, policy]].concat());
+        node.until("it serves", |client| {
+            client.send_command(&["DBSIZE"]);
+            client.line().starts_with(':')
+        });
+        let (mut client, before) = (node.connect(), node.resident_bytes_max());
+        client.send_command(&["EVAL", script, "0"]);
+        let line = client.line();
+        assert!(line.starts_with(reply), "{policy}: {line}");
+        let grown = node.resident_bytes_max() - before;
+        assert!(grown < 200 << 20, "{policy}: {grown}");
+    }
+}
+
+#[test]
+fn commands_behind_a_slow_script_have_their_own_time() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    let slow = "local function now() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end \
+                local began = now() while now() < began + 30000 do end";
+    // The first ones let the batches grow.
+    let mut all = b"GET none\r\n".repeat(20);
+    all.extend(b"SET a 1 PX 20\r\n");
+    all.extend(common::resp(&["EVAL", slow, "0"]));
+    all.extend(b"GET a\r\n");
+    client.send(all);
+    client.expect(format!("{}+OK\r\n$-1\r\n$-1\r\n", "$-1\r\n".repeat(20)));
+}
+
+#[test]
+fn no_worker_runs_a_script_that_was_flushed() {
+    let node = Node::start(&["server.workers=2", "server.elastic=false"]);
+    let mut clients: Vec<Client> = (0..8).map(|_| node.connect()).collect();
+    for client in &mut clients {
+        client.check(&["EVAL", "return 1", "0"], ":1\r\n");
+        client.check(&["EVALSHA", ONE, "0"], ":1\r\n");
+    }
+    clients[0].check(&["SCRIPT", "FLUSH"], "+OK\r\n");
+    for client in &mut clients {
+        client.check(&["EVALSHA", ONE, "0"], "-NOSCRIPT No matching script. Please use EVAL.\r\n");
+    }
+    clients[7].check(&["EVAL", "return 1", "0"], ":1\r\n");
+    clients[0].check(&["SCRIPT", "EXISTS", ONE], "*1\r\n:1\r\n");
+}
+
+#[test]
+fn errors_of_a_script_s_commands_are_counted_once() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.check(&["SET", "a", "x"], "+OK\r\n");
+    client.send_command(&["EVAL", "return redis.call('LPOP', 'a')", "0"]);
+    assert!(client.line().starts_with("-WRONGTYPE"));
+    client.check(&["EVAL_RO", "redis.pcall('DEL', 'a') return 1", "0"], ":1\r\n");
+    let info = client.text(&["INFO", "everything"]);
+    let line = |name: &str| info.lines().find(|line| line.starts_with(name)).unwrap_or_default();
+    for (name, end) in [
+        ("errorstat_WRONGTYPE:", "count=1"),
+        ("errorstat_ERR:", "count=1"),
+        ("cmdstat_lpop:", "rejected_calls=0,failed_calls=1"),
+        ("cmdstat_del:", "rejected_calls=1,failed_calls=0"),
+        ("cmdstat_eval:", "failed_calls=1"),
+        ("cmdstat_eval_ro:", "failed_calls=0"),
+    ] {
+        assert!(line(name).ends_with(end), "{name} {}", line(name));
+    }
+}

@@ -279,3 +279,55 @@ fn what_scripts_read_is_registered() {
     writer.check(&["SET", "c", "3"], "+OK\r\n");
     reader.expect(changed(&["c"]));
 }
+
+#[test]
+fn tracking_follows_the_order_of_a_transaction() {
+    let node = Node::start(&[]);
+    let (mut reader, mut writer) = (newer(&node), node.connect());
+    reader.send("MULTI\r\nGET b\r\nCLIENT TRACKING ON\r\nSET a 1\r\nGET a\r\nEXEC\r\n");
+    reader
+        .expect(format!("+OK\r\n{}*4\r\n_\r\n+OK\r\n+OK\r\n$1\r\n1\r\n", "+QUEUED\r\n".repeat(4)));
+    reader.check(&["PING"], "+PONG\r\n");
+    writer.check(&["MSET", "b", "2", "a", "2"], "+OK\r\n");
+    reader.expect(changed(&["a"]));
+
+    reader.send("CLIENT TRACKING OFF\r\nCLIENT TRACKING ON OPTIN\r\n");
+    reader.send("MULTI\r\nGET b\r\nCLIENT CACHING YES\r\nGET a\r\nEXEC\r\n");
+    reader.expect(format!("+OK\r\n+OK\r\n+OK\r\n{}", "+QUEUED\r\n".repeat(3)));
+    reader.expect("*3\r\n$1\r\n2\r\n+OK\r\n$1\r\n2\r\n");
+    writer.check(&["MSET", "b", "3", "a", "3"], "+OK\r\n");
+    reader.expect(changed(&["a"]));
+    reader.check(&["PING"], "+PONG\r\n");
+}
+
+#[test]
+fn a_client_that_waits_still_gets_its_messages() {
+    let node = Node::start(&["server.workers=2"]);
+    let (mut reader, mut writer) = (newer(&node), node.connect());
+    reader.check(&["SUBSCRIBE", "c"], ">3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
+    reader.send("CLIENT TRACKING ON\r\nGET a\r\nBLPOP q 0\r\n");
+    reader.expect("+OK\r\n_\r\n");
+    eventually("it waits", || writer.text(&["INFO", "clients"]).contains("blocked_clients:1"));
+    writer.check(&["SET", "a", "1"], "+OK\r\n");
+    reader.expect(changed(&["a"]));
+    writer.check(&["PUBLISH", "c", "x"], ":1\r\n");
+    reader.expect(">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nx\r\n");
+    writer.check(&["RPUSH", "q", "job"], ":1\r\n");
+    reader.expect("*2\r\n$1\r\nq\r\n$3\r\njob\r\n");
+}
+
+#[test]
+fn monitors_see_only_what_is_executed() {
+    let node = Node::start(&[]);
+    let (mut monitor, mut client) = (node.connect(), node.connect());
+    monitor.check(&["MONITOR"], "+OK\r\n");
+    let sent = "MULTI|SET a 1|DISCARD|WATCH a|INCR a|MULTI|SET a 2|EXEC|MULTI|SET a 3|PING|EXEC|\
+                GET|BLPOP q 0.01|ECHO end|";
+    client.send(sent.replace('|', "\r\n"));
+    let shown =
+        "MULTI|DISCARD|WATCH a|INCR a|MULTI|EXEC|MULTI|SET a 3|PING|EXEC|BLPOP q 0.01|ECHO end";
+    for expected in shown.split('|') {
+        let line = monitor.line().replace('"', "");
+        assert_eq!(line.split_once("] ").map(|(_, words)| words), Some(expected));
+    }
+}

@@ -21,6 +21,7 @@ const STORIES: &[&str] = &[
     "MULTI|SET a 1|DISCARD|GET a|DISCARD",
     "MULTI|SET a x|INCR a|APPEND a y|EXEC|GET a",
     "MULTI|EXEC now|EXEC",
+    "SET a 1|WATCH a|EXEC now|>SET a 2|MULTI|GET a|EXEC",
     "MULTI|SAVE|EXEC",
     "MULTI|SHUTDOWN|DISCARD",
     "MULTI|PING|SET a 1|ECHO hi|GET a|SELECT 0|SELECT 99|GET a|UNWATCH|EXEC",
@@ -364,4 +365,65 @@ fn transactions_of_any_length_are_queued_from_one_write() {
         let queued = "+QUEUED\r\n".repeat(len);
         client.expect(format!("+OK\r\n+OK\r\n{queued}*{len}\r\n{replies}:{count}\r\n"));
     }
+}
+
+#[test]
+fn how_transactions_are_cut_into_writes_changes_no_reply() {
+    const LINES: &[&str] = &[
+        "MULTI",
+        "MULTI",
+        "MULTI",
+        "EXEC",
+        "EXEC",
+        "EXEC",
+        "SET a 1",
+        "INCR a",
+        "INCR b",
+        "GET a",
+        "GET b",
+        "APPEND c x",
+        "RPUSH l x",
+        "LPOP l",
+        "INCR l",
+        "LRANGE l 0 -1",
+        "DEL b",
+        "SET b 7",
+    ];
+    const RARE: &[&str] =
+        &["DISCARD", "WATCH a", "PING", "MGET a b", "GET", "SET a 1 XY", "NOSUCH"];
+    let mut state = common::seed() | 1;
+    let mut pick = |count: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % count
+    };
+    let nodes = [Node::start(&[]), Node::start(&[])];
+    let [mut together, mut alone] = nodes
+        .each_ref()
+        .map(|node| BufReader::new(TcpStream::connect(node.address()).expect("it listens")));
+    for _ in 0..40 {
+        let mut line =
+            || if pick(25) == 0 { RARE[pick(RARE.len())] } else { LINES[pick(LINES.len())] };
+        let lines: Vec<String> = (0..150).map(|_| format!("{}\r\n", line())).collect();
+        together.get_mut().write_all(lines.concat().as_bytes()).expect("it takes commands");
+        for (i, line) in lines.iter().enumerate() {
+            alone.get_mut().write_all(line.as_bytes()).expect("it takes commands");
+            assert_eq!(read_reply(&mut together), read_reply(&mut alone), "{:?}", &lines[..=i]);
+        }
+    }
+    let calls = |node: &Node| {
+        let stats = node.connect().text(&["INFO", "commandstats"]);
+        let is_count = |part: &&str| !part.starts_with("usec");
+        stats.split([',', '\n']).filter(is_count).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(calls(&nodes[0]), calls(&nodes[1]));
+}
+
+#[test]
+fn commands_for_a_second_database_are_refused_as_in_a_cluster() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.check(&["SET", "a", "1"], "+OK\r\n");
+    client.check(&["MOVE", "a", "1"], "-ERR MOVE is not allowed in cluster mode\r\n");
+    client.check(&["SWAPDB", "0", "1"], "-ERR SWAPDB is not allowed in cluster mode\r\n");
+    client.check(&["GET", "a"], "$1\r\n1\r\n");
 }

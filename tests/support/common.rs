@@ -134,9 +134,18 @@ impl Node {
 
     /// Bytes of memory it holds.
     pub fn resident_bytes(&self) -> u64 {
+        self.memory("VmRSS:")
+    }
+
+    /// The most that it has held.
+    pub fn resident_bytes_max(&self) -> u64 {
+        self.memory("VmHWM:")
+    }
+
+    fn memory(&self, name: &str) -> u64 {
         let path = format!("/proc/{}/status", self.child.id());
         let text = std::fs::read_to_string(path).expect("a running process");
-        let line = text.lines().find(|line| line.starts_with("VmRSS:")).expect("VmRSS");
+        let line = text.lines().find(|line| line.starts_with(name)).expect(name);
         let kib: u64 = line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("KiB");
         kib * 1024
     }

@@ -105,6 +105,11 @@ impl Journal {
         self.deferred.iter().flatten().map(Deferred::own_bytes).sum()
     }
 
+    /// Bytes of the large values that wait.
+    pub(in crate::engine) fn deferred_large_bytes(&self) -> usize {
+        self.deferred.iter().flatten().map(|record| record.bytes() - record.own_bytes()).sum()
+    }
+
     /// Adds an effect to the record of its group that waits, if there is one. `header` is the one
     /// it would have had.
     pub(super) fn merge(&mut self, header: &Header, effect: &Effect<'_>, scope: Scope<'_>) -> bool {

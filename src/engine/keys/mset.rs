@@ -103,7 +103,12 @@ fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, expiry: SetExpiry) -> R
             SetExpiry::Keep => at.peek().and_then(|item| item.deadline),
             SetExpiry::At(deadline) => Some(deadline),
         };
-        at.put(pairs.value(2 * i + 1), deadline)
+        let expires = matches!(expiry, SetExpiry::At(deadline) if deadline > at.now);
+        at.put(pairs.value(2 * i + 1), deadline)?;
+        if expires {
+            locked.announce(i, "expire");
+        }
+        Ok(())
     };
     let done = room.and_then(|()| (0..pairs.len() / 2).try_for_each(&mut put));
     locked.guards.iter_mut().for_each(|guard| guard.store().end_all());

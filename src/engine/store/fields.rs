@@ -3,6 +3,7 @@
 use super::elements::each_edit;
 use super::{Key, Store};
 use crate::command::Time;
+use crate::engine::Change;
 use crate::limits::{REPLICA_EXPIRY_MS, UPKEEP_ITEMS_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -138,7 +139,12 @@ impl Store {
         expired.iter().for_each(|name| edits.remove(name));
         let removed = expired.len();
         // Removing needs no room.
-        let is_done = self.change(&key, Kind::Hash, &edits, now).is_ok();
+        let is_done =
+            self.named(&["hexpired"], |store| store.change(&key, Kind::Hash, &edits, now)).is_ok();
+        if is_done && removed > 0 && self.find(&key).is_none() {
+            // No command is there to which listeners could put down the deletion.
+            self.tell(name, Change::Named("del"));
+        }
         // What has expired and is still there is removed by the next step.
         let soonest = if is_done && removed > 0 { now.0 } else { now.0 + 1 };
         if let Some(next) = self.hash(&key, now).and_then(View::first_deadline) {

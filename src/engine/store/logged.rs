@@ -19,6 +19,21 @@ impl Store {
         self.journal.as_deref_mut()
     }
 
+    /// Memory that only the waiting records of a transaction keep in use: their own, and that of
+    /// large values which were deleted or evicted since.
+    #[inline]
+    pub(in crate::engine) fn deferred_bytes(&self) -> usize {
+        self.journal.as_ref().map_or(0, |journal| {
+            let stored = usize::try_from(self.bigs.bytes()).unwrap_or(usize::MAX);
+            journal.deferred_bytes() + journal.deferred_large_bytes().saturating_sub(stored)
+        })
+    }
+
+    /// Whether this node has only a replica of the group.
+    pub(in crate::engine) fn is_replica_of(&self, group: Group) -> bool {
+        self.roles.is_replica(self.local(group))
+    }
+
     /// Prefetches the memory for the next `bytes` of records.
     #[inline]
     pub(in crate::engine) fn prefetch_log(&self, bytes: usize) {

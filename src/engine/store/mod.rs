@@ -48,7 +48,7 @@ pub(super) use several::{Needs, SeveralRoom};
 
 use super::extents::{BigBuffer, Extents};
 use super::journal::Journal;
-use super::listen::Listeners;
+use super::listen::{Listeners, Names};
 use super::{Change, EngineOptions, HashSeed, Key, Policy, Rows};
 use crate::command::{Time, Value};
 use crate::limits::{SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX};
@@ -123,6 +123,8 @@ pub struct Store {
     pub(in crate::engine) rest: Option<Box<Rows>>,
     journal: Option<Box<Journal>>,
     pub(in crate::engine) listeners: Arc<Listeners>,
+    /// Names of the events of the change in progress; see [`Store::named`].
+    pub(in crate::engine) naming: Names,
 }
 
 impl Store {
@@ -167,6 +169,7 @@ impl Store {
             rest: None,
             journal: None,
             listeners,
+            naming: &[],
         };
         store.set_limits(None, None);
         store
@@ -253,6 +256,7 @@ impl Store {
     pub fn get(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
         let Some((at, word)) = self.find_live(key, now) else {
             self.counters.misses += 1;
+            self.tell(key.bytes, Change::Missed);
             if let Some(admission) = &mut self.admission {
                 admission.missed();
             }
@@ -270,6 +274,7 @@ impl Store {
     pub(super) fn get_untouched(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
         let Some((_, word)) = self.find_live(key, now) else {
             self.counters.misses += 1;
+            self.tell(key.bytes, Change::Missed);
             return None;
         };
         self.counters.hits += 1;

@@ -7,6 +7,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::types::FieldExpiry;
 use crate::command::{Args, ExpireCondition};
 use crate::engine::execute::{Target, wanted};
+use crate::engine::listen::Names;
 use values::{Edits, Field, Kind};
 
 const NO_FIELD: i64 = -2;
@@ -36,7 +37,7 @@ pub(super) fn expire(
             }
         });
     }
-    at.change(Kind::Hash, &edits)?;
+    at.change_as(if deadline <= now.0 { &["hdel"] } else { &["hexpire"] }, Kind::Hash, &edits)?;
     write_numbers(&results, out);
     Ok(())
 }
@@ -101,6 +102,7 @@ pub(super) fn get_expire(
         write_value(found, out);
         match (found, expiry) {
             (None, _) | (_, FieldExpiry::Keep) => {}
+            (Some(Field { deadline: None, .. }), FieldExpiry::Clear) => {}
             (Some(_), FieldExpiry::At(deadline)) if deadline <= now.0 => edits.remove(name),
             (Some(field), FieldExpiry::At(deadline)) => {
                 edits.field(&Field { deadline: Some(deadline), ..field });
@@ -108,8 +110,13 @@ pub(super) fn get_expire(
             (Some(field), FieldExpiry::Clear) => edits.field(&Field { deadline: None, ..field }),
         }
     }
+    let names: Names = match expiry {
+        FieldExpiry::At(deadline) if deadline <= now.0 => &["hdel"],
+        FieldExpiry::At(_) => &["hexpire"],
+        FieldExpiry::Clear | FieldExpiry::Keep => &["hpersist"],
+    };
     // Deadlines are what frees memory later: like those of keys, they may exceed the limit.
-    at.change_anyway(Kind::Hash, &edits)
+    at.named(names, |at| at.change_anyway(Kind::Hash, &edits))
 }
 
 /// HSETEX: 1 if the fields were set, 0 if the condition was false.
@@ -138,7 +145,12 @@ pub(super) fn set_expire(
             deadline => edits.field(&Field { name, value, deadline }),
         }
     }
-    at.change(Kind::Hash, &edits)?;
+    let names: Names = match expiry {
+        FieldExpiry::At(deadline) if deadline <= now.0 => &["hset", "hdel"],
+        FieldExpiry::At(_) => &["hset", "hexpire"],
+        FieldExpiry::Clear | FieldExpiry::Keep => &["hset"],
+    };
+    at.change_as(names, Kind::Hash, &edits)?;
     out.integer(1);
     Ok(())
 }

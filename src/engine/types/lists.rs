@@ -6,6 +6,7 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{End, FindOp, ListsOp, SeveralLists};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use crate::engine::listen::Names;
 use std::ops::Range;
 use values::{Edits, Kind, View};
 
@@ -149,7 +150,9 @@ pub(super) fn pop(
         return Ok(());
     }
     let mut edits = Edits::new();
-    edits.cut(places.start as u64, places.len() as u64);
+    if !places.is_empty() {
+        edits.cut(places.start as u64, places.len() as u64);
+    }
     if count.is_some() {
         out.array(places.len());
     }
@@ -160,7 +163,12 @@ pub(super) fn pop(
         }
     }
     // Removing needs no room, so it does not fail.
-    at.change(Kind::List, &edits)
+    at.change_as(popped(end), Kind::List, &edits)
+}
+
+/// The event of taking values from an end.
+fn popped(end: End) -> Names {
+    if end == End::Left { &["lpop"] } else { &["rpop"] }
 }
 
 /// LREM.
@@ -231,15 +239,18 @@ pub(super) fn execute_several(
             gone.cut(place as u64, 1);
             let is_same = locked.are_same(0, 1);
             let to_len = if is_same { len - 1 } else { to_len };
-            let to = if to == End::Left { 0 } else { to_len };
+            let (to, pushed) = if to == End::Left { (0, "lpush") } else { (to_len, "rpush") };
             let value_only = std::iter::once(value.as_slice());
             if is_same {
                 gone.splice(to as u64, 0, value_only);
                 locked.at(0).change(Kind::List, &gone)?;
+                locked.announce(0, pushed);
+                locked.announce(0, popped(from)[0]);
             } else {
                 new.splice(to as u64, 0, value_only);
                 locked.at(1).change(Kind::List, &new)?;
-                locked.at(0).change(Kind::List, &gone)?;
+                locked.announce(1, pushed);
+                locked.at(0).change_as(popped(from), Kind::List, &gone)?;
             }
             out.bulk(&value);
         }

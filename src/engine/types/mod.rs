@@ -27,6 +27,7 @@ pub use waiting::Waits;
 
 use super::execute::Target;
 use super::keys::Locked;
+use super::listen::Names;
 use super::{Full, Item};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{SeveralOp, TypedOp};
@@ -178,7 +179,7 @@ impl Target<'_> {
         let (view, mut edits) = (self.look(Kind::Hash)?, Edits::new());
         let expired = view.expired(self.now.0, usize::MAX);
         expired.into_iter().for_each(|name| edits.remove(name));
-        self.change(Kind::Hash, &edits)
+        self.change_as(&["hexpired"], Kind::Hash, &edits)
     }
 
     /// Replaces whatever the key has by a collection without a deadline. An empty one deletes it.
@@ -194,5 +195,17 @@ impl Target<'_> {
     /// elements left is deleted.
     pub(super) fn change(&mut self, kind: Kind, edits: &Edits) -> Result<(), Refusal> {
         Ok(self.store.change(self.key, kind, edits, self.now)?)
+    }
+
+    /// Like [`Target::change`], for a change whose events the name of its command does not tell.
+    pub(super) fn change_as(&mut self, names: Names, kind: Kind, edits: &Edits) -> Done {
+        self.named(names, |at| at.change(kind, edits))
+    }
+
+    /// Gives these names to the events of what `act` changes.
+    #[inline]
+    pub(super) fn named<T>(&mut self, names: Names, act: impl FnOnce(&mut Target<'_>) -> T) -> T {
+        let Target { key, now, access, .. } = *self;
+        self.store.named(names, |store| act(&mut Target { store, key, now, access }))
     }
 }

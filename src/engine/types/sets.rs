@@ -117,7 +117,10 @@ pub(super) fn execute_several(
                     new.add(member);
                 }
                 locked.at(1).change(Kind::Set, &new)?;
-                locked.at(0).change(Kind::Set, &gone)?;
+                locked.at(0).change_as(&["srem"], Kind::Set, &gone)?;
+                if !is_known {
+                    locked.announce(1, "sadd");
+                }
             }
             out.integer(1);
         }

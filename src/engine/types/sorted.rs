@@ -10,6 +10,7 @@ use crate::command::parse::number::float;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{AddHow, RangeOp, SortedOp};
 use crate::engine::execute::Target;
+use crate::engine::listen::Names;
 use std::collections::HashMap;
 use values::{Edits, Kind, View, member};
 
@@ -22,7 +23,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
             let new = incremented(at.look(kind)?, name, by)?;
             let mut edits = Edits::new();
             edits.score(name, new);
-            at.change(kind, &edits)?;
+            at.change_as(&["zincr"], kind, &edits)?;
             out.double(new);
         }
         SortedOp::Remove(names) => {
@@ -61,8 +62,8 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
             out.integer(places.len() as i64);
         }
         SortedOp::Pop { is_max, count } => match count {
-            Some(count) => pop(at, is_max, count, true, out)?,
-            None => pop(at, is_max, 1, false, out)?,
+            Some(count) => pop(at, is_max, count, Listed::Paired, out)?,
+            None => pop(at, is_max, 1, Listed::Flat, out)?,
         },
         SortedOp::Random { count, with_scores, chance } => {
             random(at.read(kind)?, (count, with_scores), Dice::new(chance), out);
@@ -119,7 +120,7 @@ fn add(at: &mut Target<'_>, pairs: Args<'_>, how: AddHow, out: &mut dyn ReplyWri
             changed += 1;
         }
     }
-    at.change(Kind::Sorted, &edits)?;
+    at.change_as(if how.incr { &["zincr"] } else { &["zadd"] }, Kind::Sorted, &edits)?;
     match how.incr {
         true => write_score(result, out),
         false => out.integer(if how.ch { changed } else { added }),
@@ -159,25 +160,44 @@ fn range(at: &mut Target<'_>, op: &RangeOp<'_>, out: &mut dyn ReplyWriter) -> Do
     Ok(())
 }
 
-/// ZPOPMIN, ZPOPMAX. With a count the reply is an array of pairs, else one flat pair.
+/// How a reply lists the members that were taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listed {
+    /// Names and scores in turn.
+    Flat,
+    /// Pairs in RESP3, flat in RESP2.
+    Paired,
+    /// Pairs in both.
+    Nested,
+}
+
+/// The event of taking members from an end.
+pub(super) fn popped(is_max: bool) -> Names {
+    if is_max { &["zpopmax"] } else { &["zpopmin"] }
+}
+
+/// ZPOPMIN, ZPOPMAX, and ZMPOP on the key that it has chosen.
 pub(super) fn pop(
     at: &mut Target<'_>,
     is_max: bool,
     count: u64,
-    is_nested: bool,
+    listed: Listed,
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let view = at.look(Kind::Sorted)?;
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(view.len());
     let start = if is_max { view.len() - count } else { 0 };
-    match is_nested {
-        true => out.pairs(count),
-        false => out.array(2 * count),
+    match listed {
+        Listed::Flat => out.array(2 * count),
+        Listed::Paired => out.pairs(count),
+        Listed::Nested => out.array(count),
     }
     let mut write = |element: &[u8]| {
         let member = member(element);
-        if is_nested {
-            out.pair();
+        match listed {
+            Listed::Flat => {}
+            Listed::Paired => out.pair(),
+            Listed::Nested => out.array(2),
         }
         out.bulk(member.name);
         out.double(member.score);
@@ -190,7 +210,7 @@ pub(super) fn pop(
     if count > 0 {
         edits.cut(start as u64, count as u64);
     }
-    at.change(Kind::Sorted, &edits)
+    at.change_as(popped(is_max), Kind::Sorted, &edits)
 }
 
 /// ZRANDMEMBER.

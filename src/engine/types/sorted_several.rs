@@ -72,12 +72,7 @@ pub(super) fn pop_from(
     let name = locked.name(i).to_vec();
     out.array(2);
     out.bulk(&name);
-    let count = count.min(locked.at(i).look(Kind::Sorted)?.len() as u64);
-    out.array(count as usize);
-    for _ in 0..count {
-        sorted::pop(&mut locked.at(i), is_max, 1, false, out)?;
-    }
-    Ok(())
+    sorted::pop(&mut locked.at(i), is_max, count, sorted::Listed::Nested, out)
 }
 
 /// The inputs from key `from` on: sorted sets, or sets.

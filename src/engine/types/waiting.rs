@@ -1,6 +1,6 @@
 //! Commands that wait for elements: take some if there are any, or report that there are none.
 
-use super::{Done, Refusal, lists, sorted_several};
+use super::{Done, Refusal, lists, sorted, sorted_several};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::{SeveralLists, Take, WaitOp};
 use crate::engine::keys::Locked;
@@ -51,7 +51,7 @@ pub(super) fn execute(locked: &mut Locked<'_, '_>, op: &WaitOp, out: &mut dyn Re
             out.bulk(member.name);
             out.double(member.score);
             edits.cut(place as u64, 1);
-            at.change(Kind::Sorted, &edits)
+            at.change_as(sorted::popped(is_max), Kind::Sorted, &edits)
         }
     }
 }

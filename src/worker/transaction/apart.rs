@@ -14,9 +14,10 @@ use crate::metrics::CommandIndex;
 use crate::resp::{Forwarding, Scope};
 use crate::worker::execute::Batch;
 use crate::worker::forwarded::{NO_FORWARDER, concerned};
+use crate::worker::monitored;
 use crate::worker::pause::Pause;
 use crate::worker::route::{Later, encoded};
-use crate::worker::session::Session;
+use crate::worker::session::{Call, Session};
 use crate::worker::tracked;
 use bytes::Bytes;
 use cluster::slot::Slot;
@@ -28,8 +29,8 @@ enum Step {
     Forwarded(&'static Spec, Scope),
     /// It publishes a message on channels of this kind.
     Published(Kind),
-    /// It was not understood, and this is its reply.
-    Refused(Bytes),
+    /// It was not understood or needs no other node, and this is its reply.
+    Answered(Bytes),
 }
 
 /// A part of the reply.
@@ -64,8 +65,8 @@ impl Iterator for Parts {
             let args = self.queue.command(self.taken);
             let (spec, scope) = match step {
                 Step::Forwarded(spec, scope) => (*spec, *scope),
-                Step::Refused(_) | Step::Published(_) if !is_first => break,
-                Step::Refused(reply) => {
+                Step::Answered(_) | Step::Published(_) if !is_first => break,
+                Step::Answered(reply) => {
                     self.taken += 1;
                     return Some(Part::Known(reply.clone()));
                 }
@@ -156,11 +157,12 @@ impl Batch<'_, '_> {
             Err(refusal) => {
                 let index = refusal.spec.map_or(0, |spec| spec.id.index());
                 let reply = encoded(session.version, |out| out.error(&refusal.text));
-                return (Step::Refused(reply), CommandIndex(index as u16));
+                return (Step::Answered(reply), CommandIndex(index as u16));
             }
         };
         let index = CommandIndex(spec.id.index() as u16);
         self.count(spec.id.index(), None);
+        monitored::show_forwarded(self.worker, session, self.now, spec, args);
         match action {
             Action::Session(SessionOp::Message(MessageOp::Publish)) => {
                 return (Step::Published(Kind::Channel), index);
@@ -168,11 +170,19 @@ impl Batch<'_, '_> {
             Action::Session(SessionOp::Message(MessageOp::SPublish)) => {
                 return (Step::Published(Kind::Shard), index);
             }
-            _ => {}
+            Action::Session(op) => {
+                let (worker, now) = (self.worker, self.now);
+                let call = Call { op, spec, args, now, worker: worker.index, may_wait: false };
+                let reply = self.answer.capture(|out| _ = worker.sessions.run(&call, session, out));
+                return (Step::Answered(reply), index);
+            }
+            Action::Data(_) => {}
         }
         let is_on_all = matches!(action, Action::Data(Command::Space(_)));
         let scope = if is_on_all { Scope::Everywhere } else { scope(spec, args) };
-        tracked::note_queued(session, spec, args, |key| read.push(Bytes::copy_from_slice(key)));
+        tracked::note_queued(session, spec, args, false, |key| {
+            read.push(Bytes::copy_from_slice(key))
+        });
         if spec.is_write() {
             session.note_writes(concerned(scope, spec, args));
         }

@@ -34,7 +34,7 @@ impl Queue {
     /// Whether a command is executed by the node of the keys, and not by that of the client.
     pub(super) fn travels(&self, args: Args<'_>) -> bool {
         match parse::parse(args, Time(0), 0) {
-            Ok(Request { action: Action::Session(op), .. }) => self.runs_among_data(op),
+            Ok(Request { action: Action::Session(op), .. }) => self.runs_at_keys(op),
             Ok(Request { action: Action::Data(_), .. }) | Err(_) => true,
         }
     }

@@ -1,5 +1,5 @@
-//! EXEC: executes the queued commands on data under one lock, then those for the session, and
-//! replies in the order in which they were queued.
+//! EXEC: executes the queued commands on data under one lock, then most of those for the session,
+//! and replies in the order in which they were queued.
 
 use super::{NOT_IN_CLUSTER, Queue, Transaction};
 use crate::clock;
@@ -15,6 +15,7 @@ use crate::metrics::CommandIndex;
 use crate::resp::Output;
 use crate::script::Call;
 use crate::worker::execute::{Batch, Tally, note};
+use crate::worker::monitored;
 use crate::worker::pause::Pause;
 use crate::worker::plan::Plan;
 use crate::worker::route::{CROSS_SLOT, Elsewhere, Router};
@@ -121,7 +122,7 @@ impl Batch<'_, '_> {
         let Transaction { queue: Some(queue), watches, .. } = transaction else { return Ok(None) };
         let engine = &*self.worker.shared.engine;
         let when = when(self, session, queue.writes);
-        let needs = self.requirements(session, queue, when);
+        let needs = self.requirements(queue, when);
         let mut apart = queue.has_session.then(Apart::default);
         let done = engine.transact_planned(&needs, watches, when, |transaction| {
             self.execute_queued(transaction, queue, session, when, apart.as_mut())
@@ -135,19 +136,14 @@ impl Batch<'_, '_> {
         let Some(Apart { mut output, ends }) = apart else { return Ok(None) };
         let mut replies = Vec::new();
         output.move_to(&mut replies);
-        Ok(self.execute_for_session(session, queue, &replies, &ends))
+        Ok(self.execute_for_session(session, queue, (&replies, &ends), Queue::runs_among_data))
     }
 
-    /// What the commands need, among which those that read are registered for a tracking client.
-    fn requirements<'q>(
-        &self,
-        session: &Session,
-        queue: &'q Queue,
-        when: When,
-    ) -> Requirements<'q> {
+    /// What the commands need.
+    fn requirements<'q>(&self, queue: &'q Queue, when: When) -> Requirements<'q> {
         let mut needs = Requirements::default();
         for args in queue.commands() {
-            let Ok(Request { spec, action }) = parse::parse(args, self.now, 0) else { continue };
+            let Ok(Request { action, .. }) = parse::parse(args, self.now, 0) else { continue };
             match action {
                 Action::Data(command) => needs.add(&command),
                 Action::Session(SessionOp::Run(op)) => {
@@ -155,9 +151,8 @@ impl Batch<'_, '_> {
                         (&self.worker.shared.scripting, Call { op, args, when, since: self.began });
                     self.worker.scripts.require(scripting, call, &mut needs);
                 }
-                Action::Session(_) => continue,
+                Action::Session(_) => {}
             }
-            tracked::note_queued(session, spec, args, |_| ());
         }
         needs
     }
@@ -204,12 +199,19 @@ impl Batch<'_, '_> {
         let mut answer = Answer::new(output, version, metrics).pausing_at(room);
         let (mut ends, mut used) = (ends, GroupSet::default());
         let (client, since) = (session.client.id, clock::monotonic_nanos());
+        let is_watched = monitored::is_watched(self.worker);
         for args in queue.commands() {
             let parsed = parse::parse(args, self.now, clock::random_u64());
+            if let Ok(Request { spec, .. }) = &parsed
+                && is_watched
+            {
+                monitored::show_one(self.worker, &session.client.peer, self.now, spec, args);
+            }
             match &parsed {
                 Ok(Request { spec, action: Action::Data(command) }) => {
                     let op = if let Command::Key(_, op) = command { Some(op) } else { None };
                     let _cause = Cause::new(client, spec, op).begin();
+                    tracked::note_queued(session, spec, args, false, |_| ());
                     run_data(spec, &mut answer, self.tally, |out| transaction.run(command, out));
                 }
                 Ok(Request { spec, action: Action::Session(op) }) if queue.runs_among_data(*op) => {
@@ -217,7 +219,12 @@ impl Batch<'_, '_> {
                     let queued = Queued { spec, op: *op, args, when, since };
                     let groups = queued.run(self.worker, session, transaction, &mut answer);
                     used = used.union(&groups);
-                    answer.count_failure(CommandIndex(spec.id.index() as u16));
+                    let index = CommandIndex(spec.id.index() as u16);
+                    answer.count_failure(index);
+                    // A script counts itself, with its own duration.
+                    if !matches!(op, SessionOp::Run(_)) {
+                        self.tally.count(index);
+                    }
                 }
                 Ok(Request { action: Action::Session(_), .. }) => {}
                 Err(refusal) => answer.error(&refusal.text),
@@ -231,16 +238,17 @@ impl Batch<'_, '_> {
     }
 
     /// Executes the commands for the session, and writes their replies between those to commands
-    /// on data. `ends` has where the replies up to each command end. Returns why the connection
-    /// pauses, if it does.
+    /// on data. `ends` has where the replies up to each command end, and `is_done` which commands
+    /// for the session are among them. Returns why the connection pauses, if it does.
     pub(super) fn execute_for_session(
         &mut self,
         session: &mut Session,
         queue: &Queue,
-        replies: &[u8],
-        ends: &[usize],
+        (replies, ends): (&[u8], &[usize]),
+        is_done: fn(&Queue, SessionOp) -> bool,
     ) -> Option<Pause> {
         let (mut from, mut pause) = (0, None);
+        self.last.is_in_exec = true;
         self.answer.array(queue.len());
         for (args, &to) in queue.commands().zip(ends) {
             self.answer.raw(&replies[from..to]);
@@ -249,7 +257,7 @@ impl Batch<'_, '_> {
             else {
                 continue;
             };
-            if queue.runs_among_data(op) {
+            if is_done(queue, op) {
                 continue;
             }
             match self.execute_rare(session, &Plan::Session { spec, op, args }) {
@@ -260,6 +268,7 @@ impl Batch<'_, '_> {
                 other => pause = pause.or(other),
             }
         }
+        self.last.is_in_exec = false;
         pause
     }
 }

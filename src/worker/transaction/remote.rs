@@ -2,7 +2,7 @@
 //! for which it gives tickets, and executes the queue as a whole, scripts included. Here the
 //! command waits for its reply, and is then executed again.
 
-use super::Transaction;
+use super::{Queue, Transaction};
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{RunOp, ScriptOp, SessionOp};
@@ -12,6 +12,7 @@ use crate::resp::{Forwarding, Scope, number, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::execute::Batch;
 use crate::worker::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
+use crate::worker::monitored;
 use crate::worker::pause::Pause;
 use crate::worker::route::COLLECTIONS_PROTOCOL;
 use crate::worker::script::write_script;
@@ -101,9 +102,11 @@ impl Batch<'_, '_> {
             return None;
         };
         let mut read = Vec::new();
-        for args in transaction.queue.as_ref()?.commands() {
+        for args in queue.commands() {
             if let Ok(Request { spec, .. }) = parse::parse(args, self.now, 0) {
-                tracked::note_queued(session, spec, args, |key| {
+                monitored::show_forwarded(self.worker, session, self.now, spec, args);
+                // A CLIENT CACHING among the commands is executed after them.
+                tracked::note_queued(session, spec, args, queue.changes_tracking, |key| {
                     read.push(Bytes::copy_from_slice(key));
                 });
             }
@@ -177,7 +180,16 @@ impl Batch<'_, '_> {
             at - from
         };
         let ends: Vec<usize> = queue.commands().map(&mut end).collect();
-        self.execute_for_session(session, &queue, &reply[from..], &ends)
+        let options = |session: &Session| session.tracked.as_ref().map(|it| it.options().clone());
+        let before = options(session);
+        let done = (&reply[from..], &ends[..]);
+        let pause = self.execute_for_session(session, &queue, done, Queue::runs_at_keys);
+        session.forget_caching();
+        if let Some(tracked) = session.tracked.as_ref().filter(|_| options(session) != before) {
+            // Tracking has begun or changed only after the other node executed the reads.
+            tracked.forget_all();
+        }
+        pause
     }
 
     /// Writes an encoded reply of another node.

@@ -17,6 +17,7 @@ use crate::command::types::{StreamCommand, StreamOp};
 use crate::command::{Args, Time};
 use crate::engine::Change;
 use crate::engine::execute::Target;
+use crate::engine::listen::Names;
 use entries::{Selected, Source, write_id};
 use std::borrow::Cow;
 use values::stream::{Counters, Id, Keep, NewFields, Stream};
@@ -112,13 +113,13 @@ fn get<'t>(at: &'t mut Target<'_>) -> Result<Option<&'t Stream>, Refusal> {
 
 fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
     let op = AddOp::parse(args)?;
-    let (last, block_len) = match look(at)? {
+    let (last, block_len, len) = match look(at)? {
         None if !op.creates => {
             out.null();
             return Ok(());
         }
-        None => (Id::MIN, 0),
-        Some(stream) => (stream.counters().last, stream.last_block_len()),
+        None => (Id::MIN, 0, 0),
+        Some(stream) => (stream.counters().last, stream.last_block_len(), stream.len()),
     };
     if last == Id::MAX {
         return Err(EXHAUSTED.into());
@@ -129,10 +130,14 @@ fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcom
         fields.push(op.fields.get(i), op.fields.get(i + 1));
     }
     edits.entry(id, &fields.as_fields(), block_len >= at.store.stream_block_entries);
+    let mut names: Names = &["xadd"];
     if let Some(TrimOp { keep: Keep::Newest(keep), is_approximate: false, .. }) = op.trim {
         edits.trim(keep);
+        if len >= keep {
+            names = &["xadd", "xtrim"];
+        }
     }
-    at.change(Kind::Stream, &edits)?;
+    at.change_as(names, Kind::Stream, &edits)?;
     if let Some(op) = op.trim.filter(|op| op.is_approximate || matches!(op.keep, Keep::From(_))) {
         trim_to(at, &op)?;
     }
@@ -213,7 +218,7 @@ fn trim_to(at: &mut Target<'_>, op: &TrimOp) -> Result<u64, Failure> {
     if excess > 0 {
         let mut edits = Edits::new();
         edits.trim(len - excess);
-        at.change_anyway(Kind::Stream, &edits)?;
+        at.named(&["xtrim"], |at| at.change_anyway(Kind::Stream, &edits))?;
     }
     Ok(excess)
 }
