@@ -36,6 +36,8 @@ pub(in crate::engine) struct Journal {
     time: GroupTime,
     /// Records of a command that locks several shards; they go into one frame when it is complete.
     deferred: Option<Vec<Deferred>>,
+    /// Their size, since a transaction began.
+    deferred_size: together::Size,
     /// Whether what waits becomes one record for each group.
     merging: bool,
     /// Whether records of different groups get separate frames.
@@ -127,6 +129,7 @@ impl Journal {
             touched: Vec::new(),
             time: GroupTime(0),
             deferred: None,
+            deferred_size: together::Size::default(),
             merging: false,
             apart: false,
             walks: Vec::new(),
@@ -409,6 +412,7 @@ impl Journal {
         let Some(deferred) = &mut self.deferred else { return };
         let mut record = Deferred::new(header, effect.encoded_bytes());
         record.add(effect, scope);
+        self.deferred_size.replace(together::Size::default(), record.size());
         deferred.push(record);
     }
 

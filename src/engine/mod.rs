@@ -202,7 +202,7 @@ impl Engine {
 
     /// Index of the group's shard.
     #[inline]
-    fn shard_of_group(&self, group: Group) -> usize {
+    pub fn shard_of_group(&self, group: Group) -> usize {
         usize::from(group.number()) & (self.shards.len() - 1)
     }
 

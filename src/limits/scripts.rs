@@ -14,7 +14,7 @@ pub const SCRIPT_RELIEF_MS: u64 = 20;
 /// A worker that waits for a lock checks this often whether a script takes long, …
 pub const SCRIPT_LOCK_US: u64 = 200;
 /// … in which case the client waits instead, and tries again after at most this time.
-pub const SCRIPT_WAIT_MS_MAX: u64 = 100;
+pub const SCRIPT_WAIT_MS_MAX: u8 = 100;
 
 /// Scripts that a worker finds without asking the node.
 pub const SCRIPTS_RECENT_MAX: usize = 32;

@@ -124,9 +124,9 @@ impl Tracked {
         self.tracker.is_broken()
     }
 
-    /// Tells the client that none of its copies is valid.
+    /// See [`Tracker::forget_all`].
     pub fn forget_all(&self) {
-        self.tracker.target.forget_all();
+        self.tracker.forget_all();
     }
 
     /// Registers a key that is about to be read.
@@ -464,6 +464,11 @@ impl Tracker {
             Target::Redirected { to, .. } => !to.is_open(),
             Target::Client(_) | Target::Node(_) => false,
         }
+    }
+
+    /// Tells the client that none of its copies is valid.
+    pub fn forget_all(&self) {
+        self.target.forget_all();
     }
 
     /// Which of its prefixes a key has, if any.

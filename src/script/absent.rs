@@ -142,7 +142,7 @@ impl Runner {
         &self,
         _scripting: &Scripting,
         _transaction: &mut Transaction<'_>,
-        _call: Call<'_>,
+        _call: (Call<'_>, u64),
         _session: &mut dyn SessionCommands,
         out: &mut W,
     ) -> RunReport {

@@ -53,8 +53,6 @@ pub struct Call<'a> {
     pub args: Args<'a>,
     /// When and how it uses keys.
     pub when: When,
-    /// Monotonic nanoseconds since when its time counts: in a transaction, that of all scripts.
-    pub since: u64,
 }
 
 /// What others have to know of a run that takes long.

@@ -7,6 +7,7 @@ use super::recent::{Ready, Recent};
 use super::replies;
 use super::running::{Run, What};
 use super::{Call, Lateness, RunReport, Scripting, SessionCommands};
+use crate::clock;
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
@@ -131,16 +132,17 @@ impl Runner {
         }
     }
 
-    /// Runs a script or function as a part of a transaction, and writes its reply.
+    /// Runs a script or function as a part of a transaction, and writes its reply. The time of all
+    /// scripts of the transaction counts together, since `since` in monotonic nanoseconds.
     pub fn run_within<W: ReplyWriter>(
         &self,
         scripting: &Scripting,
         transaction: &mut Transaction<'_>,
-        call: Call<'_>,
+        (call, since): (Call<'_>, u64),
         session: &mut dyn SessionCommands,
         out: &mut W,
     ) -> RunReport {
-        let found = match self.run.refusal(call.since) {
+        let found = match self.run.refusal(since) {
             Some(reason) => Err(format!("ERR {reason}")),
             None => self.find(scripting, call).and_then(|found| has_room(found, session)),
         };
@@ -154,7 +156,7 @@ impl Runner {
         let keys: Words<'_> = call.args.from(3).take(count).iter().collect();
         let rest: Words<'_> = call.args.from(3 + count).iter().collect();
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
-        let (reply, done, _) = started.run_within(transaction, session);
+        let (reply, done, _) = started.run_within(transaction, since, session);
         self.collect_garbage();
         self.answer(&reply, out);
         done
@@ -253,18 +255,22 @@ impl Started<'_> {
         reach: Reach<'_>,
         session: &mut dyn SessionCommands,
     ) -> Result<(Reply, RunReport, bool), Unserved> {
-        engine.transact(reach, self.call.when, |transaction| self.run_within(transaction, session))
+        engine.transact(reach, self.call.when, |transaction| {
+            self.run_within(transaction, clock::monotonic_nanos(), session)
+        })
     }
 
-    /// Runs the program on locked shards. Returns also whether it needed another shard.
+    /// Runs the program on locked shards; its time counts since `since`. Returns also whether it
+    /// needed another shard.
     fn run_within(
         &self,
         transaction: &mut Transaction<'_>,
+        since: u64,
         session: &mut dyn SessionCommands,
     ) -> (Reply, RunReport, bool) {
         let Runner { run, late, .. } = self.runner;
         let flags = self.program.flags().unwrap_or_default();
-        run.begin(self.what(), self.call.since);
+        run.begin(self.what(), since);
         let mut scratch = self.runner.scratch.borrow_mut();
         let mut host = Commands {
             is_full: session.is_full() && !flags.contains(Flags::ALLOW_OOM),

@@ -143,7 +143,15 @@ impl Sessions for Server {
             SessionOp::Save(op) => return self.saving(op, args.from(1), session, out),
             SessionOp::Shutdown => return self.shutdown(args.from(1), session, out),
             SessionOp::Debug => return self.debug(args, session, out),
-            SessionOp::Config(op) => self.configure(op, args.from(2), session.forwards, out),
+            SessionOp::Config(op) => {
+                let classes = self.shared.events.classes();
+                let reply =
+                    out.capture(|out| self.configure(op, args.from(2), session.forwards, out));
+                if call.may_wait && self.shared.events.classes() != classes {
+                    return self.answer_when_relayed(reply, session, out);
+                }
+                out.raw(&reply);
+            }
             SessionOp::Backup(op) => self.backup(op, args.from(2), out),
             SessionOp::Slowlog(op) => self.slowlog(op, args, out),
             SessionOp::Latency(op) => self.latency(op, args.from(2), out),

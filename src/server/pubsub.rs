@@ -140,8 +140,22 @@ impl Server {
         })
     }
 
-    /// Subscribes. A client that sees the whole cluster misses no event after the confirmation, so
-    /// that may have to wait for the other nodes.
+    /// Gives a reply once the other nodes relay all that the clients of this one need, so that
+    /// these miss nothing that follows it.
+    pub(super) fn answer_when_relayed(
+        &self,
+        reply: Bytes,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let Some(relayed) = self.shared.others.messenger.get().and_then(|it| it.relay()) else {
+            out.raw(&reply);
+            return None;
+        };
+        session.answer_later(relayed.map(|()| reply));
+        Some(Pause::Reply)
+    }
+
     fn subscribe(
         &self,
         kind: Kind,
@@ -151,15 +165,11 @@ impl Server {
     ) -> Option<Pause> {
         session.client.mail(&self.shared).set_forwards(session.forwards);
         let confirmed = out.capture(|out| self.add_subscriptions(kind, names, session, out));
-        let is_for_events =
-            session.forwards && names.iter().any(|name| Events::may_match(kind, name));
-        let messenger = self.shared.others.messenger.get().filter(|_| is_for_events);
-        let Some(relayed) = messenger.and_then(|messenger| messenger.relay()) else {
-            out.raw(&confirmed);
-            return None;
-        };
-        session.answer_later(relayed.map(|()| confirmed));
-        Some(Pause::Reply)
+        if session.forwards && names.iter().any(|name| Events::may_match(kind, name)) {
+            return self.answer_when_relayed(confirmed, session, out);
+        }
+        out.raw(&confirmed);
+        None
     }
 
     fn add_subscriptions(

@@ -31,18 +31,16 @@ impl Server {
         }
         let options = session.tracked.as_deref().map(Tracked::options);
         let needs_others = options.is_some_and(|it| it.forwards && it.broadcast.is_some());
+        if needs_others && may_wait {
+            return self.answer_when_relayed(out.capture(|out| out.simple("OK")), session, out);
+        }
         let messenger = self.shared.others.messenger.get().filter(|_| needs_others);
-        match messenger.and_then(|messenger| messenger.relay()) {
-            Some(relayed) if may_wait => {
-                let reply = out.capture(|out| out.simple("OK"));
-                session.answer_later(relayed.map(|()| reply));
-                return Some(Pause::Reply);
-            }
-            Some(relayed) => {
-                let tracking = self.shared.tracking.clone();
-                tokio::spawn(relayed.map(move |()| tracking.broadcast_elsewhere(None)));
-            }
-            None => {}
+        if let Some(relayed) = messenger.and_then(|messenger| messenger.relay()) {
+            // Until then the client may keep copies of whose changes nobody tells it.
+            let (tracking, who) = (self.shared.tracking.clone(), Who::Client(session.client.id));
+            tokio::spawn(
+                relayed.map(move |()| tracking.tracker(who).inspect(|it| it.forget_all())),
+            );
         }
         out.simple("OK");
         None

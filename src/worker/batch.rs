@@ -258,13 +258,16 @@ fn run_batch(
     let gate = worker.shared.log.as_deref().filter(|log| log.is_gating());
     let patient = view.is_none() || state.patience.may_last(began);
     let last = Progress { is_again: blocked.is_some(), ..Progress::default() };
-    let mut batch = Batch { worker, answer, now, tally, began, waits, gate, view, patient, last };
+    // The slow log names the command that ends a batch, and its time must not get old.
+    let nanos_max = state.slow_nanos.min(limits::TURN_NANOS_MAX);
+    let mut batch =
+        Batch { worker, answer, now, tally, began, waits, gate, view, patient, nanos_max, last };
     let (mut executed, mut pause) = match state.is_checked {
         true => checked::execute(&mut batch, state, &planned, commands),
         false => batch.execute(&mut state.session, output_max, &planned, commands),
     };
     tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
-    let Progress { rest, wrote, .. } = std::mem::take(&mut batch.last);
+    let Progress { rest, wrote, may_be_whole, .. } = std::mem::take(&mut batch.last);
     let ended_nanos = clock::monotonic_nanos();
     let begun = &planned[..executed.max(1)];
     batch.finish(ended_nanos, &state.session, state.slow_nanos, begun, |i| commands.args(i));
@@ -285,7 +288,7 @@ fn run_batch(
         (executed, pause) = put_off(worker, state, left, commands, (executed, pause), is_full);
     }
     let last = executed.checked_sub(1).and_then(|i| planned.get(i));
-    state.pace(last, pause == Some(Pause::Primary));
+    state.pace(last, may_be_whole, pause == Some(Pause::Primary));
     *plans = recycled(planned);
     let is_complete = executed == commands.spans.len();
     BatchEnd { at: commands.end(executed), is_complete, pause, ended_nanos }

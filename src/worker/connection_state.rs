@@ -7,7 +7,6 @@ use super::node_status::{NodeFlags, Settings};
 use super::plan::{KeyRule, Plan};
 use super::postponed::Postponed;
 use super::session::{Replies, Session};
-use super::transaction::Piece;
 use crate::limits;
 use crate::resp::{DecodeLimits, Decoder};
 
@@ -36,6 +35,8 @@ pub(super) struct ConnectionState {
     /// Most commands decoded together. Fewer after a command of the session, because that ends a
     /// batch.
     pub(super) commands_max: u16,
+    /// Milliseconds of its next wait for a shard that a script holds; they grow.
+    pub(super) locked_out_ms: u8,
 }
 
 impl ConnectionState {
@@ -54,6 +55,7 @@ impl ConnectionState {
             output_max: 0,
             is_checked: true,
             commands_max: 1,
+            locked_out_ms: 1,
         };
         state.renew();
         state
@@ -89,14 +91,14 @@ impl ConnectionState {
     }
 
     /// Adapts the number of commands that are decoded together to how the last batch ended: `last`
-    /// is the last plan that it executed.
+    /// is the last plan that it executed, and `may_be_whole` as in its `Progress`.
     #[inline]
-    pub(super) fn pace(&mut self, last: Option<&Plan<'_>>, no_primary: bool) {
+    pub(super) fn pace(&mut self, last: Option<&Plan<'_>>, may_be_whole: bool, no_primary: bool) {
         if let Some(plan @ Plan::Session { .. }) = last
             && (self.is_checked || !plan.is_script())
         {
             self.renew();
-            if !self.is_checked && Piece::of(plan) == Piece::End {
+            if !self.is_checked && may_be_whole {
                 // The next transaction may be there whole.
                 self.commands_max = limits::BATCH_COMMANDS_MAX as u16;
             }
@@ -145,7 +147,7 @@ impl ConnectionState {
     pub(super) fn look(&mut self, worker: &Worker) {
         let flags = worker.shared.status.flags();
         if flags != self.node_flags {
-            self.node_flags = flags;
+            (self.node_flags, self.locked_out_ms) = (flags, 1);
             *self.settings = worker.shared.status.settings();
             self.renew();
         }

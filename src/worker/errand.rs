@@ -5,6 +5,7 @@ use super::admission::{Admission, Asker, admission};
 use super::clients::Client;
 use super::execute::{Batch, Progress, Tally};
 use super::handover::Newcomer;
+use super::plan::Plan;
 use super::route::Router;
 use super::script;
 use super::session::{Answer, Session};
@@ -115,6 +116,9 @@ impl Errand {
         if let Some(refused) = refusal(shared, row, &mut answer) {
             return refused;
         }
+        if transaction.is_locked_out(worker) {
+            return Err(Undone::Paused);
+        }
         let mut session = Session::new(Client::of_other_node(worker.index), 0, shared);
         (session.readonly, session.version) = (self.readonly, self.version);
         let view = shared.views.load();
@@ -130,6 +134,7 @@ impl Errand {
             gate: shared.log.as_deref().filter(|log| log.is_gating()),
             view: Some(view),
             patient: false,
+            nanos_max: u64::MAX,
             last: Progress::default(),
         };
         if !batch.exec_of_other_node(&mut session, &transaction) {
@@ -165,7 +170,10 @@ impl Errand {
         if router.is_none_or(|router| router.script(spec, args).is_some()) {
             return Err(Undone::Elsewhere);
         }
-        let done = script::run(worker, &mut session, Call { op, args, when, since: began }, answer);
+        if worker.is_locked_out(&Plan::Session { spec, op: SessionOp::Run(op), args }) {
+            return Err(Undone::Paused);
+        }
+        let done = script::run(worker, &mut session, Call { op, args, when }, answer);
         let done = done.map_err(|_| Undone::Elsewhere)?;
         let nanos = clock::monotonic_nanos().saturating_sub(began);
         let index = CommandIndex(spec.id.index() as u16);

@@ -20,7 +20,6 @@ use crate::command::spec::Spec;
 use crate::command::types::{SeveralOp, SeveralStreams, WaitOp};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Time};
 use crate::engine::{Access, Engine, Key, Rest, ShardGuard};
-use crate::limits;
 use crate::messages::Cause;
 use crate::metrics::CommandIndex;
 use crate::wal::log::Log;
@@ -53,6 +52,8 @@ pub(super) struct Batch<'w, 'o> {
     pub(super) view: Option<&'o ClusterView>,
     /// Whether a command may wait for a primary.
     pub(super) patient: bool,
+    /// After so long it ends with the next command that has a duration of its own.
+    pub(super) nanos_max: u64,
     /// What is known of the last command.
     pub(super) last: Progress,
 }
@@ -66,11 +67,13 @@ pub(super) struct Progress {
     pub(super) is_again: bool,
     /// Whether a transaction has written.
     pub(super) wrote: bool,
+    /// Whether it ends a transaction of a kind that may arrive whole.
+    pub(super) may_be_whole: bool,
     /// Whether EXEC executes it.
     pub(super) is_in_exec: bool,
     /// Whether it or an earlier one is a script.
     pub(super) has_scripts: bool,
-    /// Whether the time of the batch is too old for further commands.
+    /// Whether the batch has taken too long for further commands.
     pub(super) is_late: bool,
 }
 
@@ -202,7 +205,7 @@ impl<'w> Batch<'w, '_> {
         let access = if no_touch { Access::Untouched } else { Access::Counted };
         let _cause = cause(session, plan).begin();
         let engine = &*self.worker.shared.engine;
-        if self.worker.is_locked_out(plan) {
+        if !self.last.is_in_exec && self.worker.is_locked_out(plan) {
             return Some(Pause::Resume);
         }
         match plan {
@@ -320,7 +323,7 @@ impl<'w> Batch<'w, '_> {
             Some(since) => {
                 let ended = clock::monotonic_nanos();
                 let nanos = ended.saturating_sub(since);
-                self.last.is_late = ended.saturating_sub(self.began) > limits::TURN_NANOS_MAX;
+                self.last.is_late = ended.saturating_sub(self.began) > self.nanos_max;
                 self.tally.own_nanos += nanos;
                 self.worker.metrics().calls(index, 1, nanos);
             }

@@ -2,6 +2,7 @@
 //! sent behind complete replies. Knows no channel.
 
 use super::connection::Connection;
+use super::connection_state::ConnectionState;
 use super::pause::Pause;
 use super::{Client, Desk, Shared, Worker};
 use crate::limits::MESSAGES_PIECE_BYTES;
@@ -184,9 +185,12 @@ impl Connection {
         Continue(())
     }
 
-    /// Whether a long reply was begun and is not complete.
+    /// Whether a command was executed and its reply is not complete: a long one, or that of a
+    /// transaction on another node.
     pub(super) fn is_within_reply(&self) -> bool {
-        self.state.postponed.as_ref().is_some_and(|postponed| postponed.rest.is_some())
+        let ConnectionState { postponed, session, .. } = &self.state;
+        postponed.as_ref().is_some_and(|postponed| postponed.rest.is_some())
+            || session.transaction.as_ref().is_some_and(|transaction| transaction.has_asked())
     }
 
     /// The client has gone as far as others can tell, although it may still read its last replies.

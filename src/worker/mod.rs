@@ -247,6 +247,8 @@ struct Worker {
     parting: Cell<usize>,
     /// Commands until the next one that [`HotKeys`] counts.
     until_hot: Cell<usize>,
+    /// Whether its script has exceeded its time.
+    is_busy: Cell<bool>,
 }
 
 /// Buffers that all connections of a worker use in turn: never held across an await.
@@ -304,6 +306,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             spare: Spare::new(),
             parting: Cell::new(0),
             until_hot: Cell::new(0),
+            is_busy: Cell::new(false),
         });
         worker.metrics().beat(clock::monotonic_nanos());
         tokio::task::spawn_local(handover::receive(worker.clone()));

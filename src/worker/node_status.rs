@@ -271,6 +271,12 @@ impl NodeStatus {
         self.resumed.notify_waiters();
     }
 
+    /// Lets those that wait for a script look again.
+    pub(super) fn wake(&self) {
+        self.flags.fetch_add(STEP, Ordering::Relaxed);
+        self.resumed.notify_waiters();
+    }
+
     /// Sets whether the memory limit leaves no space for any data.
     pub fn set_full(&self, full: bool) {
         self.set(FULL, full);

@@ -32,9 +32,11 @@ impl Worker {
     pub(super) fn is_late(self: &Rc<Worker>, lateness: Lateness) {
         let (status, load) = (&self.shared.status, &self.shared.load);
         load.set_stuck(self.index, lateness != Lateness::Over);
+        let was_busy = self.is_busy.replace(lateness == Lateness::Busy);
         match lateness {
             Lateness::Busy if !status.flags().is_busy() => status.set_busy(true),
-            Lateness::Over => status.set_busy(false),
+            Lateness::Over if was_busy => status.set_busy(false),
+            Lateness::Over => status.wake(),
             Lateness::Long | Lateness::Busy => {}
         }
         if lateness != Lateness::Over && load.has_free() {
@@ -62,14 +64,13 @@ impl Worker {
     /// Whether a script that takes long holds locks that a plan needs, so that the worker would
     /// wait for it.
     pub(super) fn is_locked_out(&self, plan: &Plan<'_>) -> bool {
-        let Shared { scripting, engine, load, .. } = &*self.shared;
+        let Shared { scripting, engine, .. } = &*self.shared;
         if scripting.is_idle() {
             return false;
         }
         let is_held = |shard| self.lock(shard).is_none();
         let has_held = |name: &[u8]| is_held(engine.shard_of(&engine.key(name)));
-        // Most scripts are short and hold all locks or few, so one stands for all at first.
-        let any_held = || (0..if load.any_stuck() { engine.shard_count() } else { 1 }).any(is_held);
+        let any_held = || (0..engine.shard_count()).any(is_held);
         match plan {
             Plan::Key { shard, .. } => is_held(*shard),
             Plan::Data { command, .. } => match command {
@@ -82,10 +83,7 @@ impl Worker {
                     spec.key_positions(*args).any(|at| has_held(args.get(at)))
                 }
                 SessionOp::Transaction(TransactionOp::Watch) => args.from(1).iter().any(has_held),
-                SessionOp::Run(_) | SessionOp::Transaction(TransactionOp::Exec) => any_held(),
-                SessionOp::Node(NodeOp::Info | NodeOp::Stats) => {
-                    (0..engine.shard_count()).any(is_held)
-                }
+                SessionOp::Run(_) | SessionOp::Node(NodeOp::Info | NodeOp::Stats) => any_held(),
                 _ => false,
             },
             Plan::Elsewhere { .. } | Plan::Refused(_) => false,

@@ -47,7 +47,7 @@ impl Batch<'_, '_> {
         let access = if is_silent { Access::Untouched } else { Access::Counted };
         let when = When { now: self.now, access, duty: duty(self.view, session, spec) };
         session.client.set_last_command(spec.id);
-        let call = script::Call { op, args, when, since };
+        let call = script::Call { op, args, when };
         let done = run(worker, session, call, &mut self.answer);
         let Ok(done) = done else { return self.no_primary(spec) };
         session.forget_caching();
@@ -172,8 +172,9 @@ impl Queued<'_> {
             return GroupSet::default();
         }
         let began = clock::monotonic_nanos();
-        let (scripting, call) = (&worker.shared.scripting, script::Call { op, args, when, since });
+        let (scripting, call) = (&worker.shared.scripting, script::Call { op, args, when });
         let mut commands = Commands::new(worker, session, call);
+        let call = (call, since);
         let done = worker.scripts.run_within(scripting, transaction, call, &mut commands, answer);
         let nanos = clock::monotonic_nanos().saturating_sub(began);
         worker.metrics().calls(CommandIndex(spec.id.index() as u16), 1, nanos);
@@ -246,15 +247,17 @@ impl SessionCommands for Commands<'_> {
 
     fn begin(&mut self, spec: &'static Spec, command: &Command<'_>) {
         self.began = (CommandIndex(spec.id.index() as u16), clock::monotonic_nanos());
+        // The last one ends before the next begins.
+        self.cause = None;
+        if !self.worker.shared.engine.has_listeners() {
+            return;
+        }
         let op = match command {
-            _ if !self.worker.shared.engine.has_listeners() => return self.cause = None,
             Command::Key(_, op) => Some(op),
             Command::Keys(_) => None,
             // Who keeps copies learns from the groups that all are gone.
             Command::Space(_) => return,
         };
-        // The last one ends before the next begins.
-        self.cause = None;
         self.cause = Some(Cause::new(self.session.client.id, spec, op).begin());
     }
 

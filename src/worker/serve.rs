@@ -111,7 +111,9 @@ impl Connection {
         let mut longest = Duration::from_nanos(until.saturating_sub(now));
         if worker.shared.load.any_stuck() {
             // The end of the script ends this wait too.
-            longest = longest.max(Duration::from_millis(limits::SCRIPT_WAIT_MS_MAX));
+            let millis = &mut self.state.locked_out_ms;
+            longest = longest.max(Duration::from_millis((*millis).into()));
+            *millis = millis.saturating_mul(2).min(limits::SCRIPT_WAIT_MS_MAX);
         }
         let flags = self.state.node_flags;
         let waiting = self.waiting();
@@ -220,8 +222,10 @@ impl Connection {
             if has_hung_up.await {
                 return Gone::HungUp;
             }
-            match self.take_mail(&mut worker.desk.borrow_mut(), &worker) {
-                Continue(()) => {}
+            let sent = self.take_mail(&mut worker.desk.borrow_mut(), &worker);
+            match sent {
+                // More may have arrived already.
+                Continue(()) => tokio::task::yield_now().await,
                 Break(Pause::Behind) => {
                     // The next turn finds this too, and tells the client.
                     self.client().set_mail(true);

@@ -326,9 +326,11 @@ impl<'a> Answer<'a> {
     }
 
     /// Returns what `write` writes instead of sending it.
-    pub fn capture(&self, write: impl FnOnce(&mut Answer<'_>)) -> Bytes {
+    pub fn capture(&mut self, write: impl FnOnce(&mut Answer<'_>)) -> Bytes {
         let (mut output, mut bytes) = (Output::new(), Vec::new());
-        write(&mut Answer::new(&mut output, self.version, self.metrics));
+        let mut answer = Answer::new(&mut output, self.version, self.metrics);
+        write(&mut answer);
+        self.failed |= answer.failed;
         output.move_to(&mut bytes);
         bytes.into()
     }

@@ -10,11 +10,12 @@ mod whole;
 
 pub(super) use whole::Piece;
 
+use super::Worker;
 use super::admission::ExecutedAt;
 use super::checked::changes_subscriptions;
 use super::execute::Batch;
 use super::pause::Pause;
-use super::plan::Plan;
+use super::plan::{KeyRule, Plan, plan};
 use super::route::{CROSS_SLOT, Elsewhere, Router};
 use super::session::Session;
 use super::view::ClusterView;
@@ -22,9 +23,12 @@ use crate::command::parse::{self, Refusal};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp, TransactionOp};
 use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::command::{Arg, Args, Command, Value};
+use crate::command::{Arg, Args, Command, Time, Value};
+use crate::config::Validation;
 use crate::engine::{Access, Duty, Watch, When};
-use crate::limits::{TRANSACTION_COMMANDS_MAX, TRANSACTION_QUEUE_BYTES_MAX, WATCHED_KEYS_MAX};
+use crate::limits::{
+    BATCH_COMMANDS_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_QUEUE_BYTES_MAX, WATCHED_KEYS_MAX,
+};
 use crate::resp::Scope;
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
@@ -72,6 +76,8 @@ struct Queue {
     /// Whether a command is only executed with all others at once: a script, one that would wait
     /// for a key if it was alone, or one for the session that is not [`is_simple`].
     needs_all: bool,
+    /// Whether a command is not a [`Piece::Command`].
+    needs_queue: bool,
 }
 
 /// Number of EXEC.
@@ -87,6 +93,11 @@ const TOO_LONG: &str = "ERR transaction is too long: there is no space for its c
 const TOO_MANY_KEYS: &str = "ERR too many keys are watched";
 
 impl Transaction {
+    /// Whether another node was asked, and its reply has not been passed on.
+    pub(super) fn has_asked(&self) -> bool {
+        self.asked.is_some()
+    }
+
     /// Whether commands are queued.
     pub(super) fn is_queueing(&self) -> bool {
         self.queue.is_some()
@@ -109,6 +120,23 @@ impl Transaction {
         let is_here = |slot: Slot| view.is_none_or(|v| v.primary_of().contains(slot.group()));
         let place = if slot.is_none_or(is_here) { ExecutedAt::Here } else { ExecutedAt::Forwarded };
         (spec::by_id(if writes { SET } else { GET }), place)
+    }
+
+    /// Whether a script that takes long holds a shard that EXEC needs.
+    pub(super) fn is_locked_out(&self, worker: &Worker) -> bool {
+        let engine = &worker.shared.engine;
+        let rule = KeyRule::new(Validation::Relaxed);
+        let mut commands = self.queue.iter().flat_map(Queue::commands);
+        let mut watched = self.watches.iter().flat_map(Watch::groups);
+        !worker.shared.scripting.is_idle()
+            && (commands.any(|args| worker.is_locked_out(&plan(engine, &rule, args, Time(0), 0)))
+                || watched.any(|group| worker.lock(engine.shard_of_group(group)).is_none()))
+    }
+
+    /// Whether one like it needs no queue if it arrives at once.
+    fn may_be_whole(&self) -> bool {
+        let is_plain = |queue: &Queue| !queue.needs_queue && queue.len() + 2 <= BATCH_COMMANDS_MAX;
+        !self.is_watching() && self.queue.as_ref().is_some_and(is_plain)
     }
 
     /// Memory that it takes, without large values.
@@ -312,6 +340,7 @@ impl Batch<'_, '_> {
         }
         let wrote = queue.writes;
         queue.note(spec);
+        queue.needs_queue |= Piece::of(plan) != Piece::Command;
         match plan {
             Plan::Data { command: Command::Space(_), .. } => queue.is_on_all = true,
             Plan::Elsewhere { elsewhere: Elsewhere::Forward(Scope::Everywhere), .. } => {

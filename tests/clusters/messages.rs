@@ -45,20 +45,22 @@ fn messages_reach_subscribers_of_every_node_in_order() {
     readers[..2].iter_mut().for_each(|reader| reader.expect(last));
 }
 
-/// Reads invalidations until all of these keys were among them.
-fn until_told(reader: &mut Client, mut keys: BTreeSet<String>) {
+/// Reads invalidations until all of these keys were among them. Returns false if all copies became
+/// void before that.
+fn until_told(reader: &mut Client, mut keys: BTreeSet<String>) -> bool {
     while !keys.is_empty() {
         assert_eq!(reader.line(), ">2");
         reader.skip(2);
         let head = reader.line();
         if head == "_" {
-            return;
+            return false;
         }
         for _ in 0..head[1..].parse().expect("a number") {
             reader.skip(1);
             keys.remove(&reader.line());
         }
     }
+    true
 }
 
 #[test]
@@ -105,7 +107,7 @@ fn a_plain_client_hears_of_the_prefixes_of_all_nodes() {
     nodes.until_well();
     let mut reader = newer(&nodes, 1);
     reader.check(&["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "key:"], "+OK\r\n");
-    // A node may be taken for dead on a busy machine, and then all copies are void instead.
+    // While nodes come and go, all copies are void instead.
     let mut hears_of_all = |nodes: &Nodes| {
         let mut writer = nodes.plain(2);
         reader.send("ECHO now\r\n");
@@ -113,36 +115,37 @@ fn a_plain_client_hears_of_the_prefixes_of_all_nodes() {
         for key in keys() {
             check_answered(&mut writer, &["SET", &key, "1"], "+OK\r\n");
         }
-        until_told(&mut reader, keys());
+        until_told(&mut reader, keys())
     };
-    hears_of_all(&nodes);
+    within("all keys", || hears_of_all(&nodes));
     nodes.kill(3);
     nodes.start_one(3);
     nodes.until_well();
-    hears_of_all(&nodes);
+    within("all keys after a restart", || hears_of_all(&nodes));
 }
 
 #[test]
 fn a_plain_client_gets_each_event_of_the_cluster_once() {
     let nodes = Nodes::start(3, &[]);
     nodes.until_well();
-    let (mut plain, mut clustered) = (nodes.plain(1), nodes.client(1));
-    plain.check(&["CONFIG", "SET", "notify-keyspace-events", "Ex"], "+OK\r\n");
     let channel = "__keyevent@0__:expired";
+    let (mut plain, mut clustered) = (nodes.plain(1), nodes.client(1));
     for reader in [&mut plain, &mut clustered] {
         reader.send_command(&["SUBSCRIBE", channel]);
         reader.skip(6);
     }
-    let mut writer = nodes.plain(2);
+    let mut writer = nodes.plain(1);
+    writer.check(&["CONFIG", "SET", "notify-keyspace-events", "Ex"], "+OK\r\n");
     let next = |reader: &mut Client| {
         reader.skip(6);
         reader.line()
     };
-    // Replicas remove their copies later than primaries, and so before the next round.
+    // The first expire at once. Replicas remove their copies later than primaries do.
     let mut told = Vec::new();
-    for round in ["first", "second"] {
+    for millis in ["1", "1500", "1501"] {
         for key in keys() {
-            writer.check(&["SET", &format!("{round}:{key}"), "1", "PX", "1500"], "+OK\r\n");
+            let words = ["SET", &format!("{millis}:{key}"), "1", "PX", millis];
+            check_answered(&mut writer, &words, "+OK\r\n");
         }
         told.extend(keys().iter().map(|_| next(&mut plain)));
     }
@@ -179,6 +182,24 @@ fn what_scripts_and_transactions_read_on_other_nodes_is_tracked() {
             while reader.line() != "read" {}
             check_answered(&mut writer, &["SET", &key, "1"], "+OK\r\n");
             until_told(&mut reader, [key].into());
+        }
+    }
+}
+
+#[test]
+fn an_invalidation_follows_the_reply_of_a_transaction_on_another_node() {
+    let nodes = Nodes::start(3, &[]);
+    nodes.until_well();
+    for key in keys() {
+        let mut reader = newer(&nodes, 1);
+        reader.check(&["CLIENT", "TRACKING", "ON"], "+OK\r\n");
+        reader.send(format!("MULTI\r\nGET {key}\r\nSET {key} new\r\n"));
+        reader.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+        reader.send("EXEC\r\n");
+        // On a busy machine all copies may be void first, or the transaction may be refused.
+        if reader.line() == ">2" {
+            reader.skip(2);
+            assert_eq!(reader.line(), "_", "{key} was told before its old value");
         }
     }
 }

@@ -459,3 +459,48 @@ fn errors_of_a_script_s_commands_are_counted_once() {
         assert!(line(name).ends_with(end), "{name} {}", line(name));
     }
 }
+
+#[test]
+fn a_transaction_that_meets_a_script_waits_as_a_whole() {
+    let sets =
+        ["server.workers=2", "server.elastic=false", "memory.shards=16", "server.script_time=1h"];
+    let node = Node::start(&sets);
+    // Some of these connections are on the worker that does not run the script.
+    let mut others: Vec<Client> = (0..8).map(|_| node.connect()).collect();
+    let (mut client, mut killer) = (node.connect(), node.connect());
+    for other in &mut others {
+        other.send("MULTI\r\nINCR b\r\nINFO nothing\r\nMGET a a\r\n");
+        other.skip(4);
+    }
+    killer.check(&["SUBSCRIBE", "begun"], "*3\r\n$9\r\nsubscribe\r\n$5\r\nbegun\r\n:1\r\n");
+    let script = "redis.call('PUBLISH', 'begun', 'x') while true do redis.call('GET', KEYS[1]) end";
+    client.send_command(&["EVAL", script, "1", "a"]);
+    killer.skip(7);
+    others.iter_mut().for_each(|other| other.send("EXEC\r\n"));
+    killer.check(&["RESET"], "+RESET\r\n");
+    killer.check(&["GET", "b"], "$-1\r\n");
+    killer.check(&["SCRIPT", "KILL"], "+OK\r\n");
+    for other in &mut others {
+        other.expect("*3\r\n");
+        other.skip(1);
+        other.expect("$0\r\n\r\n*2\r\n$-1\r\n$-1\r\n");
+    }
+}
+
+#[test]
+fn the_slow_log_names_the_script_that_was_slow() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.check(&["CONFIG", "SET", "slowlog-log-slower-than", "300"], "+OK\r\n");
+    let slow = "local function now() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end \
+                local began = now() while now() < began + 400 do end return 1";
+    let mut all = common::resp(&["EVAL", "return 1", "0"]).repeat(20);
+    all.extend(common::resp(&["EVAL", slow, "0", "this one"]));
+    all.extend(common::resp(&["EVAL", "return 1", "0"]));
+    client.send(all);
+    client.expect(":1\r\n".repeat(22));
+    client.send("SLOWLOG GET 99\r\nECHO end\r\n");
+    let lines: Vec<_> =
+        std::iter::repeat_with(|| client.line()).take_while(|it| it != "end").collect();
+    assert!(lines.iter().any(|line| line == "this one"), "{lines:?}");
+}

@@ -1,6 +1,7 @@
 //! Records whole large collections, where possible without reading them under the lock.
 
 use super::together::RECORD_BYTES_MAX;
+use super::together::Size;
 use super::{Deferred, Journal, Mode, Scope};
 use crate::command::effect::Effect;
 use crate::engine::export::Export;
@@ -43,6 +44,7 @@ impl Journal {
             None => self.in_one_frame(|journal| {
                 let mut record = Deferred::new(journal.next_header(local, Kind::Effects), 0);
                 record.export = Some(Box::new(export));
+                journal.deferred_size.replace(Size::default(), record.size());
                 journal.deferred.get_or_insert_default().push(record);
             }),
         }

@@ -22,6 +22,23 @@ pub(in crate::engine) struct Apart {
     value: Bytes,
 }
 
+/// Bytes of records that wait.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::engine) struct Size {
+    /// Without large values; with a collection, an upper bound.
+    pub(in crate::engine) own: usize,
+    /// Of large values, which they share with the store while that has them.
+    pub(in crate::engine) large: usize,
+}
+
+impl Size {
+    /// Counts a record with its new size instead of its old one.
+    pub(super) fn replace(&mut self, old: Size, new: Size) {
+        self.own = self.own.saturating_add(new.own) - old.own;
+        self.large = self.large.saturating_add(new.large) - old.large;
+    }
+}
+
 impl Deferred {
     /// A record without effects, with space for `bytes` of them.
     pub(super) fn new(header: Header, bytes: usize) -> Deferred {
@@ -58,13 +75,14 @@ impl Deferred {
 
     /// Bytes of its payload; with a collection, an upper bound.
     fn bytes(&self) -> usize {
-        self.own_bytes() + self.values.iter().map(|apart| apart.value.len()).sum::<usize>()
+        let Size { own, large } = self.size();
+        own + large
     }
 
-    /// Bytes of its payload without large values, which are shared with the store.
-    fn own_bytes(&self) -> usize {
+    pub(super) fn size(&self) -> Size {
         let export = self.export.as_ref().and_then(|export| export.encoded_bytes_max());
-        self.payload.len() + export.unwrap_or(0)
+        let large = self.values.iter().map(|apart| apart.value.len()).sum();
+        Size { own: self.payload.len() + export.unwrap_or(0), large }
     }
 
     /// Removes an earlier large value of the key that gets another one, so that a value which
@@ -93,6 +111,7 @@ impl Journal {
     /// called, and makes one record of those of a group.
     pub(in crate::engine) fn defer_together(&mut self) {
         (self.deferred, self.merging) = (Some(Vec::new()), true);
+        self.deferred_size = Size::default();
     }
 
     /// Whether records of different groups must not share a frame.
@@ -100,14 +119,9 @@ impl Journal {
         self.apart
     }
 
-    /// Bytes that wait, without large values.
-    pub(in crate::engine) fn deferred_bytes(&self) -> usize {
-        self.deferred.iter().flatten().map(Deferred::own_bytes).sum()
-    }
-
-    /// Bytes of the large values that wait.
-    pub(in crate::engine) fn deferred_large_bytes(&self) -> usize {
-        self.deferred.iter().flatten().map(|record| record.bytes() - record.own_bytes()).sum()
+    /// Size of what waits since [`Journal::defer_together`].
+    pub(in crate::engine) fn deferred_size(&self) -> Size {
+        self.deferred_size
     }
 
     /// Adds an effect to the record of its group that waits, if there is one. `header` is the one
@@ -117,13 +131,19 @@ impl Journal {
         let Some(record) = records.rev().find(|record| record.header.group == header.group) else {
             return false;
         };
+        let before = record.size();
         if let (Scope::Shared(..), Some(key)) = (scope, effect.key()) {
             record.supersede(key);
         }
-        if record.export.is_some() || record.bytes() + effect.encoded_bytes() > RECORD_BYTES_MAX {
+        let fits =
+            record.export.is_none() && record.bytes() + effect.encoded_bytes() <= RECORD_BYTES_MAX;
+        if fits {
+            record.add(effect, scope);
+        }
+        self.deferred_size.replace(before, record.size());
+        if !fits {
             return false;
         }
-        record.add(effect, scope);
         let seq = record.header.seq;
         let local = self.local(header.group);
         self.groups[local].seq = seq;

@@ -25,7 +25,8 @@ impl Store {
     pub(in crate::engine) fn deferred_bytes(&self) -> usize {
         self.journal.as_ref().map_or(0, |journal| {
             let stored = usize::try_from(self.bigs.bytes()).unwrap_or(usize::MAX);
-            journal.deferred_bytes() + journal.deferred_large_bytes().saturating_sub(stored)
+            let size = journal.deferred_size();
+            size.own + size.large.saturating_sub(stored)
         })
     }
 

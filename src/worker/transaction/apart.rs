@@ -174,6 +174,8 @@ impl Batch<'_, '_> {
                 let (worker, now) = (self.worker, self.now);
                 let call = Call { op, spec, args, now, worker: worker.index, may_wait: false };
                 let reply = self.answer.capture(|out| _ = worker.sessions.run(&call, session, out));
+                // Errors are counted when the parts are sent.
+                self.answer.take_failed();
                 return (Step::Answered(reply), index);
             }
             Action::Data(_) => {}

@@ -75,7 +75,11 @@ impl Batch<'_, '_> {
                 return pause;
             }
         }
+        if transaction.is_locked_out(self.worker) {
+            return Some(Pause::Resume);
+        }
         let transaction = session.transaction.take()?;
+        self.last.may_be_whole = transaction.may_be_whole();
         match self.carry_out(session, &transaction) {
             Ok(pause) => {
                 session.forget_caching();
@@ -148,7 +152,7 @@ impl Batch<'_, '_> {
                 Action::Data(command) => needs.add(&command),
                 Action::Session(SessionOp::Run(op)) => {
                     let (scripting, call) =
-                        (&self.worker.shared.scripting, Call { op, args, when, since: self.began });
+                        (&self.worker.shared.scripting, Call { op, args, when });
                     self.worker.scripts.require(scripting, call, &mut needs);
                 }
                 Action::Session(_) => {}

@@ -80,6 +80,7 @@ impl Batch<'_, '_> {
         }
         self.count(multi.id.index(), None);
         self.count(exec.id.index(), None);
+        self.last.may_be_whole = true;
         Some(end + 1)
     }
 }
