@@ -138,7 +138,7 @@ pub fn run_with(
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
-    runtime.spawn(note_numbers(server.clone()));
+    runtime.spawn(note_numbers(server.clone(), shared.clone()));
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
     let meter = meter(&config, numbers.iter().take(threads.len()).collect());
@@ -351,11 +351,14 @@ fn start_http(
 }
 
 /// Lets the node note its numbers for the dashboard, also while it loads.
-async fn note_numbers(server: Arc<Server>) {
+async fn note_numbers(server: Arc<Server>, shared: Arc<Shared>) {
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::board::PULSE_MS));
     loop {
         ticks.tick().await;
-        server.pulse();
+        // This thread also receives signals.
+        if !shared.script_holds_any() {
+            server.pulse();
+        }
     }
 }
 

@@ -325,6 +325,10 @@ impl Known {
     /// Reports to other nodes how far they are behind with this node's groups, and how much memory
     /// it has.
     pub(super) fn tell(&self) {
+        // This thread also extends the lease, which a wait for a shard would let end.
+        if self.shared.script_holds_any() {
+            return;
+        }
         self.keep_to_room();
         let lags = self.followers.lags().nodes;
         let mut body = self.told_room().to_le_bytes().to_vec();

@@ -1,5 +1,6 @@
 //! Connects the workers with forwarding, since these two rooms do not know each other.
 
+use crate::command::Command;
 use crate::command::spec::{self, CommandId, Spec};
 use crate::config::Validation;
 use crate::engine::Watch;
@@ -88,6 +89,10 @@ impl ClusterAccess for Known {
 
     fn pauses(&self, is_write: bool) -> bool {
         self.admission(is_write) == Admission::Wait
+    }
+
+    fn is_locked_out(&self, command: &Command<'_>) -> bool {
+        self.0.script_holds_keys_of(command)
     }
 
     fn carried_out(&self, spec: &'static Spec, nanos: u64, failed: bool) {

@@ -7,6 +7,7 @@ use super::checked;
 use super::connection_state::ConnectionState;
 use super::execute::{Batch, Progress, Tally};
 use super::long;
+use super::monitored;
 use super::pause::{Next, Pause};
 use super::plan::{Plan, plan};
 use super::postponed::Postponed;
@@ -264,6 +265,9 @@ fn run_batch(
         Batch { worker, answer, now, tally, began, waits, gate, view, patient, nanos_max, last };
     let (mut executed, mut pause) = match state.is_checked {
         true => checked::execute(&mut batch, state, &planned, commands),
+        false if state.node_flags.is_observed() => {
+            monitored::execute(&mut batch, &mut state.session, output_max, &planned, commands)
+        }
         false => batch.execute(&mut state.session, output_max, &planned, commands),
     };
     tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
@@ -352,8 +356,10 @@ fn make_plans<'a>(
     let engine = &*worker.shared.engine;
     let mut random = clock::random_source();
     let session = &state.session;
-    let is_plain =
-        || !state.is_checked && session.transaction.is_none() && session.tracked.is_none();
+    let is_plain = || {
+        let is_single = state.is_checked || state.node_flags.is_observed();
+        !is_single && session.transaction.is_none() && session.tracked.is_none()
+    };
     // Position of a MULTI whose EXEC has not been found yet.
     let mut begun = None;
     for (i, span) in commands.spans.iter().enumerate() {

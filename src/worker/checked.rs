@@ -78,9 +78,9 @@ fn answered(
         state.session.replies = before;
         return pause;
     }
-    // EXEC shows what was queued. A command that waits was shown at its first look.
-    if !is_queued && !batch.last.is_again {
-        monitored::show(batch.worker, &state.session, batch.now, plan, args);
+    // EXEC shows what was queued.
+    if !is_queued {
+        monitored::show(batch, &state.session, plan, args);
     }
     let is_message = matches!(plan, Plan::Session { op: SessionOp::Message(op), .. }
         if changes_subscriptions(*op));

@@ -79,7 +79,6 @@ impl ConnectionState {
             || self.node_flags.is_paused()
             || self.node_flags.is_loading()
             || self.node_flags.is_refusing()
-            || self.node_flags.is_observed()
             || self.node_flags.is_busy()
             || self.node_flags.is_full()
             || session.replies != Replies::On

@@ -136,10 +136,10 @@ impl<'w> Batch<'w, '_> {
         (plans.len(), None)
     }
 
-    /// Executes the first plan, which is off the hot path, and those that belong to it. Returns
+    /// Executes the first plan off the hot path, and those that belong to it. Returns
     /// their number; if the batch ends with them, also why the connection pauses.
     #[inline(never)]
-    fn execute_first(
+    pub(super) fn execute_first(
         &mut self,
         session: &mut Session,
         plans: &[Plan<'_>],
@@ -182,7 +182,7 @@ impl<'w> Batch<'w, '_> {
             // Release the lock before taking the next one: never hold two locks at once.
             *held = None;
             self.tally.runs.push((shard, 0));
-            *held = Some((shard, self.worker.lock(shard)?));
+            *held = Some((shard, self.worker.shared.lock(shard)?));
         }
         let (_, locked) = held.as_mut()?;
         let is_ready = !op.grows() || !locked.needs_room(key, op, self.now);

@@ -1,7 +1,11 @@
-//! Shows executed commands to clients that sent MONITOR. Such a client is told every command, so
-//! that it is closed if it does not read them.
+//! Executes commands so that others can follow them: each is the cause of its events, and is shown
+//! to clients that sent MONITOR. Such a client is closed if it does not read them.
 
+use super::batch::Commands;
+use super::execute::Batch;
+use super::pause::Pause;
 use super::plan::Plan;
+use super::prefetch;
 use super::route::Elsewhere;
 use super::{Session, Worker};
 use crate::command::session::{ConnectionOp, SessionOp};
@@ -9,10 +13,35 @@ use crate::command::spec::{Flag, Spec};
 use crate::command::{Args, Time};
 use crate::messages::{Kind, Message};
 use std::fmt::Display;
+use std::ops::ControlFlow;
+
+/// Like [`Batch::execute`], while someone wants to know of each command or of what it changes.
+#[cold]
+pub(super) fn execute(
+    batch: &mut Batch<'_, '_>,
+    session: &mut Session,
+    output_max: usize,
+    plans: &[Plan<'_>],
+    commands: Commands<'_>,
+) -> (usize, Option<Pause>) {
+    prefetch::batch(&batch.worker.shared.engine, plans);
+    let mut done = 0;
+    loop {
+        let flow = batch.execute_first(session, &plans[done..], commands.from(done));
+        let (ControlFlow::Continue(count) | ControlFlow::Break((count, _))) = flow;
+        for (i, plan) in plans.iter().enumerate().skip(done).take(count) {
+            show(batch, session, plan, commands.args(i));
+        }
+        done += count;
+        if flow.is_break() || done == plans.len() || batch.answer.output().len() >= output_max {
+            return (done, flow.break_value().and_then(|(_, pause)| pause));
+        }
+    }
+}
 
 /// Shows a command of a client that was executed or forwarded, and no other.
 #[cold]
-pub(super) fn show(worker: &Worker, session: &Session, now: Time, plan: &Plan<'_>, args: Args<'_>) {
+pub(super) fn show(batch: &Batch<'_, '_>, session: &Session, plan: &Plan<'_>, args: Args<'_>) {
     let spec = match plan {
         Plan::Key { spec, .. }
         | Plan::Data { spec, .. }
@@ -20,8 +49,9 @@ pub(super) fn show(worker: &Worker, session: &Session, now: Time, plan: &Plan<'_
         | Plan::Elsewhere { spec, elsewhere: Elsewhere::Forward(_), .. } => spec,
         Plan::Elsewhere { .. } | Plan::Refused(_) => return,
     };
-    if is_watched(worker) {
-        show_one(worker, &session.client.peer, now, spec, args);
+    // A command that waits was shown at its first look.
+    if is_watched(batch.worker) && !batch.last.is_again {
+        show_one(batch.worker, &session.client.peer, batch.now, spec, args);
     }
 }
 

@@ -64,30 +64,51 @@ impl Worker {
     /// Whether a script that takes long holds locks that a plan needs, so that the worker would
     /// wait for it.
     pub(super) fn is_locked_out(&self, plan: &Plan<'_>) -> bool {
-        let Shared { scripting, engine, .. } = &*self.shared;
+        let shared = &*self.shared;
+        let Shared { scripting, engine, .. } = shared;
         if scripting.is_idle() {
             return false;
         }
-        let is_held = |shard| self.lock(shard).is_none();
-        let has_held = |name: &[u8]| is_held(engine.shard_of(&engine.key(name)));
-        let any_held = || (0..engine.shard_count()).any(is_held);
+        let has_held = |name: &[u8]| shared.script_holds(engine.shard_of(&engine.key(name)));
         match plan {
-            Plan::Key { shard, .. } => is_held(*shard),
-            Plan::Data { command, .. } => match command {
-                Command::Key(name, _) => has_held(name),
-                Command::Keys(op) => op.keys().any(has_held),
-                Command::Space(_) => any_held(),
-            },
+            Plan::Key { shard, .. } => shared.script_holds(*shard),
+            Plan::Data { command, .. } => shared.script_holds_keys_of(command),
             Plan::Session { spec, op, args } => match op {
                 SessionOp::Run(op) if self.scripts.is_modest(scripting, *op, *args) => {
                     spec.key_positions(*args).any(|at| has_held(args.get(at)))
                 }
                 SessionOp::Transaction(TransactionOp::Watch) => args.from(1).iter().any(has_held),
-                SessionOp::Run(_) | SessionOp::Node(NodeOp::Info | NodeOp::Stats) => any_held(),
+                SessionOp::Run(_) | SessionOp::Node(NodeOp::Info | NodeOp::Stats) => {
+                    shared.script_holds_any()
+                }
                 _ => false,
             },
             Plan::Elsewhere { .. } | Plan::Refused(_) => false,
         }
+    }
+}
+
+impl Shared {
+    /// Whether a script that takes long holds a shard. Waits for one that has just begun, until it
+    /// ends or counts as long.
+    pub(super) fn script_holds(&self, shard: usize) -> bool {
+        !self.scripting.is_idle() && self.lock(shard).is_none()
+    }
+
+    /// The same for any shard. Threads that must not stand still ask before they lock all.
+    pub fn script_holds_any(&self) -> bool {
+        (0..self.engine.shard_count()).any(|shard| self.script_holds(shard))
+    }
+
+    /// The same for the shards that a command needs.
+    pub fn script_holds_keys_of(&self, command: &Command<'_>) -> bool {
+        let holds = |name: &[u8]| self.script_holds(self.engine.shard_of(&self.engine.key(name)));
+        !self.scripting.is_idle()
+            && match command {
+                Command::Key(name, _) => holds(name),
+                Command::Keys(op) => op.keys().any(holds),
+                Command::Space(_) => self.script_holds_any(),
+            }
     }
 
     /// Locks a shard. `None` if a script takes long meanwhile: the client waits, not the worker.
@@ -95,8 +116,8 @@ impl Worker {
     pub(super) fn lock(&self, shard: usize) -> Option<ShardGuard<'_>> {
         const WAIT: Duration = Duration::from_micros(SCRIPT_LOCK_US);
         loop {
-            let locked = self.shared.engine.lock_soon(shard, WAIT);
-            if locked.is_some() || self.shared.load.any_stuck() {
+            let locked = self.engine.lock_soon(shard, WAIT);
+            if locked.is_some() || self.load.any_stuck() {
                 return locked;
             }
         }

@@ -87,6 +87,7 @@ impl Batch<'_, '_> {
         tracked::note_queued(session, spec, args, false, |key| {
             read.push(Bytes::copy_from_slice(key))
         });
+        tracked::note_forwarded(self.worker, session, spec, args);
         session.forget_caching();
         let forwarding = Forwarding::new(session.version, session.readonly);
         if !self.forward_reading(session, forwarding.of_transaction(spec, scope, request), read) {

@@ -1,6 +1,7 @@
 //! Registers the keys that a tracking client reads, for a whole batch before it is executed: later
 //! changes are reported, and earlier ones only cost another read. Other clients never get here.
 
+use super::Worker;
 use super::batch::Commands;
 use super::plan::Plan;
 use super::session::Session;
@@ -74,6 +75,17 @@ pub(super) fn note_queued(
             tracked.remember(key);
             visit(key);
         }
+    }
+}
+
+/// Another node is about to execute this command. If it is a script that may read keys which it
+/// does not declare, nobody registers those, so its reply is followed by the end of all copies.
+pub(super) fn note_forwarded(worker: &Worker, session: &Session, spec: &Spec, args: Args<'_>) {
+    let tracked = session.tracked.as_ref().filter(|tracked| tracked.registers(tracked.caching));
+    if let (Some(tracked), Some(SessionOp::Run(op))) = (tracked, spec.session_op())
+        && !worker.scripts.is_modest(&worker.shared.scripting, op, args)
+    {
+        tracked.forget_all();
     }
 }
 

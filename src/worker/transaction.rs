@@ -130,7 +130,7 @@ impl Transaction {
         let mut watched = self.watches.iter().flat_map(Watch::groups);
         !worker.shared.scripting.is_idle()
             && (commands.any(|args| worker.is_locked_out(&plan(engine, &rule, args, Time(0), 0)))
-                || watched.any(|group| worker.lock(engine.shard_of_group(group)).is_none()))
+                || watched.any(|group| worker.shared.script_holds(engine.shard_of_group(group))))
     }
 
     /// Whether one like it needs no queue if it arrives at once.

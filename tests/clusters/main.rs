@@ -19,6 +19,8 @@ mod forward_scripts;
 mod forward_transactions;
 mod functions;
 mod jepsen;
+#[cfg(feature = "scripts")]
+mod long_scripts;
 mod messages;
 #[path = "../support/mount.rs"]
 mod mount;

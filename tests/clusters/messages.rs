@@ -203,3 +203,19 @@ fn an_invalidation_follows_the_reply_of_a_transaction_on_another_node() {
         }
     }
 }
+
+#[test]
+#[cfg(feature = "scripts")]
+fn what_a_script_reads_undeclared_on_another_node_is_not_kept() {
+    let nodes = Nodes::start(3, &[]);
+    nodes.until_well();
+    let mut writer = nodes.plain(2);
+    for key in keys().into_iter().take(9).map(|key| format!("{{{key}}}")) {
+        let (mut reader, other) = (newer(&nodes, 1), format!("{key}:v"));
+        reader.check(&["CLIENT", "TRACKING", "ON"], "+OK\r\n");
+        reader.send_command(&["EVAL_RO", "return redis.call('GET', KEYS[1] .. ':v')", "1", &key]);
+        reader.skip(1);
+        check_answered(&mut writer, &["SET", &other, "1"], "+OK\r\n");
+        until_told(&mut reader, [other].into());
+    }
+}

@@ -13,6 +13,7 @@ pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
 pub use server::Here;
 
+use crate::command::Command;
 use crate::command::spec::Spec;
 use crate::config::Validation;
 use crate::engine::Watch;
@@ -131,6 +132,9 @@ pub trait ClusterAccess: Send + Sync + 'static {
 
     /// Whether a client has paused all commands, or writes.
     fn pauses(&self, is_write: bool) -> bool;
+
+    /// Whether a script that takes long holds a shard that a command needs.
+    fn is_locked_out(&self, command: &Command<'_>) -> bool;
 
     /// Counts a command that was executed for another node.
     fn carried_out(&self, spec: &'static Spec, nanos: u64, failed: bool);

@@ -220,8 +220,11 @@ impl Work<'_> {
         self.refused[usize::from(request.spec.is_write())].as_deref()
     }
 
+    /// Whether a command has to wait. Its sender does that, since this thread serves all nodes.
     pub(super) fn is_paused(&self, parsed: &Parsed<'_>) -> bool {
-        parsed.as_ref().is_ok_and(|request| self.paused[usize::from(request.spec.is_write())])
+        let Ok(Request { spec, action }) = parsed else { return false };
+        self.paused[usize::from(spec.is_write())]
+            || matches!(action, Action::Data(command) if self.here.outlook.is_locked_out(command))
     }
 
     fn on_all_keys(

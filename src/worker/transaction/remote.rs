@@ -105,6 +105,7 @@ impl Batch<'_, '_> {
         for args in queue.commands() {
             if let Ok(Request { spec, .. }) = parse::parse(args, self.now, 0) {
                 monitored::show_forwarded(self.worker, session, self.now, spec, args);
+                tracked::note_forwarded(self.worker, session, spec, args);
                 // A CLIENT CACHING among the commands is executed after them.
                 tracked::note_queued(session, spec, args, queue.changes_tracking, |key| {
                     read.push(Bytes::copy_from_slice(key));
