@@ -34,7 +34,7 @@ pub struct Run {
     pub compared: usize,
     /// Those of them that were old soon after the last write, before the fault.
     pub old_before: usize,
-    /// The same once all was well again after it.
+    /// The same once all was well again after it, and those that stayed old after further writes.
     pub old_after: usize,
     /// How often a client was told to drop copies.
     pub told: u64,
@@ -42,6 +42,8 @@ pub struct Run {
 
 /// How soon after a write nobody has the old value any more.
 const TOLD_NS_MAX: u64 = 100 * MS;
+/// After this time an old copy is taken to stay for ever.
+const SETTLE_NS_MAX: u64 = 5 * SECOND;
 /// Between two reads of a client.
 const READ_NS: u64 = MS / 2;
 /// Between two writes of a client.
@@ -70,6 +72,17 @@ pub fn run(nodes: &mut Nodes, plan: &Plan, victim: u64) -> Result<Run, Failure> 
     nodes.well()?;
     clock::wait(TOLD_NS_MAX);
     run.old_after = compare(any, &keys, &readers, &mut run.compared)?;
+    // Nodes that come back make all copies void, which hides whether changes are still told.
+    write(&all, &keys, SECOND);
+    let until = now_ns() + SETTLE_NS_MAX;
+    loop {
+        clock::wait(TOLD_NS_MAX);
+        let old = compare(any, &keys, &readers, &mut run.compared)?;
+        if old == 0 || now_ns() > until {
+            run.old_after += old;
+            break;
+        }
+    }
     run.told = readers.iter().map(|reader| reader.shelf.lock().told).sum();
     readers.into_iter().try_for_each(Reader::end)?;
     Ok(run)

@@ -39,7 +39,8 @@ Differences that concern all commands:
 
 ## Redis's own tests
 Of the tests that Redis 7.0.15 passes as an external server, a node with two workers and a log
-passes 1,763 of 1,819, and 1,721 of 1,759 by the rules of a cluster. These are the others:
+passes 1,763 of 1,819, and 1,721 of 1,759 by the rules of a cluster; the suite runs with
+`--singledb`. These are the others:
 
 | tests | units | reason |
 |---|---|---|
