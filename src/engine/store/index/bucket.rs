@@ -111,14 +111,15 @@ impl Bucket {
         x.wrapping_sub(LOW) & !x & HIGH
     }
 
-    /// Finds the slot with `tag` for which `is_it` returns true.
-    #[inline]
-    pub(super) fn find(&self, tag: u32, mut is_it: impl FnMut(Word) -> bool) -> Option<usize> {
+    /// Finds the slot with `tag` for which `is_it` returns true. A reference passed as `impl FnMut`
+    /// would be called through a function that is not inlined.
+    #[inline(always)]
+    pub(super) fn find(&self, tag: u32, is_it: &mut impl FnMut(Word) -> bool) -> Option<usize> {
         let mut mask = self.candidates(tag);
         while mask != 0 {
             let slot = (mask.trailing_zeros() / 8) as usize;
             let word = self.slots[slot];
-            if word.tag() == tag && !word.is_empty() && is_it(word) {
+            if word.tag() == tag && !word.is_empty() && (*is_it)(word) {
                 return Some(slot);
             }
             mask &= mask - 1;
