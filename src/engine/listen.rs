@@ -1,7 +1,7 @@
 //! Reports changes of keys to whoever listens: watched keys, tracked keys, events, and commands
 //! that wait for a key. Without listeners, a write pays one branch.
 
-use super::{Engine, Store};
+use super::{Engine, Role, Store};
 use arc_swap::ArcSwap;
 use cluster::slot::{Group, Slot};
 use parking_lot::Mutex;
@@ -139,7 +139,7 @@ impl Store {
     pub(in crate::engine) fn tell_at(&self, offset: u64, change: Change) {
         if self.listeners.any() {
             let key = self.name_at(offset);
-            let is_copy = self.is_replica_of(Slot::of(key).group());
+            let is_copy = self.role(Slot::of(key).group()) == Role::Replica;
             self.tell_all(key, if is_copy { Change::Dropped } else { change });
         }
     }

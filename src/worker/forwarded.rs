@@ -143,8 +143,7 @@ impl Batch<'_, '_> {
         self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
         let index = |command: &Routed| CommandIndex(command.spec.id.index() as u16);
         let commands = forwarding.commands.iter().map(index).collect();
-        let messenger = self.worker.shared.others.messenger.get().filter(|_| !read.is_empty());
-        let tracked = messenger.map(|messenger| messenger.track(read));
+        let tracked = self.worker.shared.others.track(read);
         let answer = forwarder.forward(forwarding);
         session.answer_in_parts(
             commands,

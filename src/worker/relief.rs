@@ -65,11 +65,11 @@ impl Worker {
     /// wait for it.
     pub(super) fn is_locked_out(&self, plan: &Plan<'_>) -> bool {
         let shared = &*self.shared;
-        let Shared { scripting, engine, .. } = shared;
+        let scripting = &shared.scripting;
         if scripting.is_idle() {
             return false;
         }
-        let has_held = |name: &[u8]| shared.script_holds(engine.shard_of(&engine.key(name)));
+        let has_held = |name| shared.script_holds_key(name);
         match plan {
             Plan::Key { shard, .. } => shared.script_holds(*shard),
             Plan::Data { command, .. } => shared.script_holds_keys_of(command),
@@ -95,6 +95,11 @@ impl Shared {
         !self.scripting.is_idle() && self.lock(shard).is_none()
     }
 
+    /// Like [`Shared::script_holds`], for the shard of a key.
+    fn script_holds_key(&self, name: &[u8]) -> bool {
+        self.script_holds(self.engine.shard_of(&self.engine.key(name)))
+    }
+
     /// The same for any shard. Threads that must not stand still ask before they lock all.
     pub fn script_holds_any(&self) -> bool {
         (0..self.engine.shard_count()).any(|shard| self.script_holds(shard))
@@ -102,11 +107,10 @@ impl Shared {
 
     /// The same for the shards that a command needs.
     pub fn script_holds_keys_of(&self, command: &Command<'_>) -> bool {
-        let holds = |name: &[u8]| self.script_holds(self.engine.shard_of(&self.engine.key(name)));
         !self.scripting.is_idle()
             && match command {
-                Command::Key(name, _) => holds(name),
-                Command::Keys(op) => op.keys().any(holds),
+                Command::Key(name, _) => self.script_holds_key(name),
+                Command::Keys(op) => op.keys().any(|name| self.script_holds_key(name)),
                 Command::Space(_) => self.script_holds_any(),
             }
     }

@@ -110,6 +110,16 @@ pub struct Others {
     pub librarian: OnceLock<Arc<dyn Librarian>>,
 }
 
+impl Others {
+    /// Registers keys that a tracking client reads at their nodes; `None` if nothing is to be done.
+    pub(super) fn track(
+        &self,
+        keys: Vec<Bytes>,
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        self.messenger.get().filter(|_| !keys.is_empty()).map(|messenger| messenger.track(keys))
+    }
+}
+
 impl fmt::Debug for Others {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Others").finish_non_exhaustive()

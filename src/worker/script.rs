@@ -23,7 +23,6 @@ use crate::messages::{Cause, InForce};
 use crate::metrics::CommandIndex;
 use crate::resp::{Forwarding, Output, Scope, Version, replay, write_command};
 use crate::script::{self, Scripting, SessionCommands};
-use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 
@@ -83,11 +82,7 @@ impl Batch<'_, '_> {
             return None;
         }
         monitored::show_forwarded(self.worker, session, self.now, spec, args);
-        let mut read = Vec::new();
-        tracked::note_queued(session, spec, args, false, |key| {
-            read.push(Bytes::copy_from_slice(key))
-        });
-        tracked::note_forwarded(self.worker, session, spec, args);
+        let read = tracked::note_forwarded(self.worker, session, spec, args, false);
         session.forget_caching();
         let forwarding = Forwarding::new(session.version, session.readonly);
         if !self.forward_reading(session, forwarding.of_transaction(spec, scope, request), read) {

@@ -8,7 +8,8 @@ use super::session::Session;
 use crate::command::Args;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{Flag, Spec};
-use crate::messages::{Cause, InForce, Tracked};
+use crate::messages::{Cause, InForce};
+use bytes::Bytes;
 
 /// A batch of a tracking client. Its own changes are known as such.
 pub(super) struct Batch {
@@ -56,37 +57,39 @@ fn runs_script(spec: &Spec) -> bool {
     matches!(spec.session_op(), Some(SessionOp::Run(_)))
 }
 
-/// Registers the keys that a queued command is about to read, and reports them to `visit`. For a
-/// script, which another node is about to run, these are all that it declares. `anyway`: whatever
-/// CLIENT CACHING says.
-pub(super) fn note_queued(
+/// Registers the keys that a queued command on data is about to read on this node.
+pub(super) fn note_queued(session: &Session, spec: &Spec, args: Args<'_>) {
+    let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
+    if let Some(tracked) = tracked.filter(|tracked| tracked.registers(tracked.caching)) {
+        spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
+    }
+}
+
+/// Registers and returns the keys that a command is about to read on another node; those of a
+/// script are all that it declares. `anyway`: whatever CLIENT CACHING says.
+pub(super) fn note_forwarded(
+    worker: &Worker,
     session: &Session,
     spec: &Spec,
     args: Args<'_>,
     anyway: bool,
-    mut visit: impl FnMut(&[u8]),
-) {
+) -> Vec<Bytes> {
     let is_read = spec.flags.contains(Flag::ReadOnly) || runs_script(spec);
-    let registers = |tracked: &&Tracked| {
-        tracked.registers(tracked.caching) || anyway && tracked.options().broadcast.is_none()
-    };
-    if let Some(tracked) = session.tracked.as_deref().filter(|_| is_read).filter(registers) {
-        for key in spec.key_positions(args).map(|at| args.get(at)) {
-            tracked.remember(key);
-            visit(key);
-        }
-    }
-}
-
-/// Another node is about to execute this command. If it is a script that may read keys which it
-/// does not declare, nobody registers those, so its reply is followed by the end of all copies.
-pub(super) fn note_forwarded(worker: &Worker, session: &Session, spec: &Spec, args: Args<'_>) {
-    let tracked = session.tracked.as_ref().filter(|tracked| tracked.registers(tracked.caching));
-    if let (Some(tracked), Some(SessionOp::Run(op))) = (tracked, spec.session_op())
+    let Some(tracked) = session.tracked.as_ref().filter(|_| is_read) else { return Vec::new() };
+    let registers = tracked.registers(tracked.caching);
+    if let Some(SessionOp::Run(op)) = spec.session_op()
+        && registers
         && !worker.scripts.is_modest(&worker.shared.scripting, op, args)
     {
+        // Nobody registers the keys that it does not declare, so no copy outlives its reply.
         tracked.forget_all();
     }
+    let is_wanted = registers || anyway && tracked.options().broadcast.is_none();
+    if !is_wanted {
+        return Vec::new();
+    }
+    let keys = spec.key_positions(args).map(|at| args.get(at));
+    keys.inspect(|key| tracked.remember(key)).map(Bytes::copy_from_slice).collect()
 }
 
 /// Registers the keys that a command of a script is about to read. If it reads any, the client may

@@ -30,11 +30,6 @@ impl Store {
         })
     }
 
-    /// Whether this node has only a replica of the group.
-    pub(in crate::engine) fn is_replica_of(&self, group: Group) -> bool {
-        self.roles.is_replica(self.local(group))
-    }
-
     /// Prefetches the memory for the next `bytes` of records.
     #[inline]
     pub(in crate::engine) fn prefetch_log(&self, bytes: usize) {

@@ -116,8 +116,7 @@ impl Batch<'_, '_> {
         let mut read = Vec::new();
         let (steps, commands): (Vec<_>, Vec<_>) =
             queue.commands().map(|args| self.step(session, args, &mut read)).unzip();
-        let messenger = shared.others.messenger.get().filter(|_| !read.is_empty());
-        let registered = messenger.map(|messenger| messenger.track(read));
+        let registered = shared.others.track(read);
         self.worker.metrics().commands_forwarded.add(commands.len() as u64);
         self.answer.array(commands.len());
         let blank = Forwarding::new(session.version, session.readonly);
@@ -182,9 +181,7 @@ impl Batch<'_, '_> {
         }
         let is_on_all = matches!(action, Action::Data(Command::Space(_)));
         let scope = if is_on_all { Scope::Everywhere } else { scope(spec, args) };
-        tracked::note_queued(session, spec, args, false, |key| {
-            read.push(Bytes::copy_from_slice(key))
-        });
+        read.extend(tracked::note_forwarded(self.worker, session, spec, args, false));
         if spec.is_write() {
             session.note_writes(concerned(scope, spec, args));
         }

@@ -215,7 +215,7 @@ impl Batch<'_, '_> {
                 Ok(Request { spec, action: Action::Data(command) }) => {
                     let op = if let Command::Key(_, op) = command { Some(op) } else { None };
                     let _cause = Cause::new(client, spec, op).begin();
-                    tracked::note_queued(session, spec, args, false, |_| ());
+                    tracked::note_queued(session, spec, args);
                     run_data(spec, &mut answer, self.tally, |out| transaction.run(command, out));
                 }
                 Ok(Request { spec, action: Action::Session(op) }) if queue.runs_among_data(*op) => {

@@ -105,11 +105,9 @@ impl Batch<'_, '_> {
         for args in queue.commands() {
             if let Ok(Request { spec, .. }) = parse::parse(args, self.now, 0) {
                 monitored::show_forwarded(self.worker, session, self.now, spec, args);
-                tracked::note_forwarded(self.worker, session, spec, args);
                 // A CLIENT CACHING among the commands is executed after them.
-                tracked::note_queued(session, spec, args, queue.changes_tracking, |key| {
-                    read.push(Bytes::copy_from_slice(key));
-                });
+                let anyway = queue.changes_tracking;
+                read.extend(tracked::note_forwarded(self.worker, session, spec, args, anyway));
             }
         }
         if has_scripts && writes {
@@ -145,8 +143,7 @@ impl Batch<'_, '_> {
         let row = spec::by_id(if writes { SET } else { GET });
         let forwarding = Forwarding::new(session.version, session.readonly);
         let forwarding = forwarding.of_transaction(row, Scope::Group(group), request);
-        let messenger = self.worker.shared.others.messenger.get().filter(|_| !read.is_empty());
-        let registered = messenger.map(|messenger| messenger.track(read));
+        let registered = self.worker.shared.others.track(read);
         let (reply, asked) = (Arc::new(OnceLock::new()), forwarder.forward(forwarding));
         let kept = reply.clone();
         let keep = stream::once(async move {
