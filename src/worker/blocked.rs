@@ -7,7 +7,7 @@ use super::connection::Connection;
 use super::connection_state::ConnectionState;
 use super::postponed::Postponed;
 use super::route::encoded;
-use super::serve::Gone;
+use super::serve::{Gone, HUNG_UP};
 use super::session::Answer;
 use super::waiters::{Ticket, Unblocked, Wants};
 use crate::clock;
@@ -46,17 +46,27 @@ impl Blocked {
         Blocked { ticket, shared: shared.clone(), until }
     }
 
-    /// Waits for so long, or until CLIENT UNBLOCK. Returns the reply if the wait is over.
-    pub(super) async fn pause(&self, longest: Duration, version: Version) -> Option<Bytes> {
+    /// Waits for so long at most, and not beyond the end of the wait.
+    pub(super) async fn pause(&self, longest: Duration) {
         let left = self.until.map(|until| until.saturating_sub(clock::monotonic_nanos()));
         let longest = left.map_or(longest, |left| longest.min(Duration::from_nanos(left)));
         let _ = tokio::time::timeout(longest, self.ticket.woken()).await;
+    }
+
+    /// The reply if the wait was ended early.
+    pub(super) fn unblocked(&self, version: Version) -> Option<Bytes> {
         let unblocked = self.ticket.unblocked()?;
         Some(encoded(version, |out| write_end(Some(unblocked), out)))
     }
 
+    /// The reply if the wait was ended early or its time is over.
+    pub(super) fn ended(&self, version: Version) -> Option<Bytes> {
+        let timed_out = || self.has_ended().then(|| encoded(version, |out| write_end(None, out)));
+        self.unblocked(version).or_else(timed_out)
+    }
+
     /// Whether its time is over.
-    pub(super) fn has_ended(&self) -> bool {
+    fn has_ended(&self) -> bool {
         self.until.is_some_and(|until| until <= clock::monotonic_nanos())
     }
 }
@@ -65,6 +75,7 @@ impl Blocked {
 fn write_end(unblocked: Option<Unblocked>, out: &mut impl ReplyWriter) {
     match unblocked {
         Some(Unblocked::WithError) => out.error(UNBLOCKED),
+        Some(Unblocked::HungUp) => out.error(HUNG_UP),
         Some(Unblocked::AsTimeout) | None => out.null_array(),
     }
 }
@@ -108,12 +119,13 @@ fn keys(postponed: &Postponed) -> (Vec<Box<[u8]>>, Wants) {
     };
     let keys = KeysOp::Typed(names, op).keys().map(Box::from);
     match op {
-        SeveralOp::Wait(WaitOp { take, .. }) => match take {
-            // The second key is where the value goes.
-            Take::Move(..) => (keys.take(1).collect(), Wants::Values),
-            Take::Value(_) | Take::Values(..) => (keys.collect(), Wants::Values),
-            Take::Member(_) | Take::Members(..) => (keys.collect(), Wants::Members),
-        },
+        SeveralOp::Wait(WaitOp { take, .. }) => {
+            let wants = match take {
+                Take::Value(_) | Take::Values(..) | Take::Move(..) => Wants::Values,
+                Take::Member(_) | Take::Members(..) => Wants::Members,
+            };
+            (keys.take(take.sources_max()).collect(), wants)
+        }
         _ => (keys.collect(), Wants::Entries),
     }
 }

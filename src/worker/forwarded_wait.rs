@@ -1,5 +1,8 @@
-//! Commands that wait for a key of another node. That node answers at once, so they are sent again
+//! Commands that wait for a key of another node. That node answers at once, so it is asked again
 //! until there is something or their time is over.
+//!
+//! A request cannot be called back, and what it takes for a client that has hung up is lost. So a
+//! command that has found nothing is sent again only after EXISTS has found one of its keys.
 
 use super::Shared;
 use super::blocked::Blocked;
@@ -9,7 +12,7 @@ use crate::command::parse::{self, Action};
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
 use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN};
-use crate::resp::{Forwarding, Scope};
+use crate::resp::{Forwarding, Scope, Version};
 use bytes::Bytes;
 use cluster::slot::Slot;
 use futures_util::stream::{self, StreamExt};
@@ -31,6 +34,8 @@ struct Waiting {
 struct Request {
     scope: Scope,
     words: Vec<Bytes>,
+    /// The keys that it takes elements from. None for streams, which keep their entries.
+    sources: Vec<Bytes>,
 }
 
 impl Request {
@@ -41,8 +46,24 @@ impl Request {
         let request = |key: &[u8]| Request {
             scope: Scope::Group(Slot::of(key).group()),
             words: vec![name.clone(), Bytes::copy_from_slice(key), timeout.clone()],
+            sources: vec![Bytes::copy_from_slice(key)],
         };
         keys.iter().map(request).collect()
+    }
+
+    /// Whether the command may find something now, or the error reply of the question.
+    async fn has_source(&self, shared: &Shared, version: Version) -> Result<bool, Bytes> {
+        const EXISTS: spec::CommandId = spec::id_of("exists");
+        if self.sources.is_empty() {
+            return Ok(true);
+        }
+        let mut words: Vec<&[u8]> = vec![b"exists"];
+        words.extend(self.sources.iter().map(|key| &key[..]));
+        let (blank, to) = (Forwarding::new(version, false), (spec::by_id(EXISTS), self.scope));
+        match send(shared, &blank, to, words.into_iter()).next().await {
+            Some(reply) if reply.starts_with(b"-") => Err(reply),
+            reply => Ok(reply.as_deref() != Some(b":0\r\n")),
+        }
     }
 }
 
@@ -54,11 +75,14 @@ pub(super) fn answer(
     scope: Scope,
     blank: Forwarding,
 ) -> Option<Later> {
-    let (timeout_ms, ends) = wait_of(args)?;
+    let Wait { timeout_ms, ends, sources } = wait_of(args)?;
     let blocked = Blocked::begin(shared, client, (Vec::new(), Wants::Entries), timeout_ms);
     let requests = match scope {
         Scope::Keys => Request::of_keys(args),
-        _ => vec![Request { scope, words: args.iter().map(Bytes::copy_from_slice).collect() }],
+        Scope::Group(_) | Scope::Everywhere => {
+            let words = args.iter().map(Bytes::copy_from_slice).collect();
+            vec![Request { scope, words, sources }]
+        }
     };
     let waiting = Waiting { spec, requests, ends, blocked };
     let shared = shared.clone();
@@ -67,59 +91,80 @@ pub(super) fn answer(
     Some(Box::pin(all))
 }
 
-/// How long a command waits, and where it names the ends of streams.
-fn wait_of(args: Args<'_>) -> Option<(u64, Vec<(usize, usize)>)> {
-    let Ok(Action::Data(Command::Keys(KeysOp::Typed(_, op)))) =
+/// What the words of a command say about its wait.
+struct Wait {
+    timeout_ms: u64,
+    /// See [`Waiting::ends`].
+    ends: Vec<(usize, usize)>,
+    /// See [`Request::sources`].
+    sources: Vec<Bytes>,
+}
+
+fn wait_of(args: Args<'_>) -> Option<Wait> {
+    let Ok(Action::Data(Command::Keys(keys @ KeysOp::Typed(_, op)))) =
         parse::parse(args, Time(0), 0).map(|request| request.action)
     else {
         return None;
     };
     match op {
-        SeveralOp::Wait(op) => Some((op.timeout_ms, Vec::new())),
+        SeveralOp::Wait(op) => {
+            let sources = keys.keys().take(op.take.sources_max()).map(Bytes::copy_from_slice);
+            Some(Wait { timeout_ms: op.timeout_ms, ends: Vec::new(), sources: sources.collect() })
+        }
         SeveralOp::Streams(op) => {
             let read = ReadOp::parse(op.args, op.by_group).ok()?;
             let len = read.keys.len();
             let is_end = |i: &usize| read.ids.get(*i) == b"$";
             let ends = (0..len).filter(is_end).map(|i| (read.ids_at + i, read.ids_at - len + i));
-            Some((read.block?, ends.collect()))
+            Some(Wait { timeout_ms: read.block?, ends: ends.collect(), sources: Vec::new() })
         }
         _ => None,
     }
 }
 
 impl Waiting {
-    /// Sends the command until the reply is something, or the time is over.
+    /// Sends the command until the reply is something, or the wait is over.
     async fn found(mut self, shared: Arc<Shared>, blank: Forwarding) -> (Option<Bytes>, Later) {
         for (id, key) in std::mem::take(&mut self.ends) {
             self.requests[0].words[id] = self.end_of(&shared, &blank, key).await;
         }
-        let mut step = WAIT_AGAIN_MS_MIN;
+        let whole = |reply| -> (_, Later) { (Some(reply), Box::pin(stream::empty())) };
+        let (mut step, mut is_again) = (WAIT_AGAIN_MS_MIN, false);
         loop {
-            let mut nothing: (_, Later) = (None, Box::pin(stream::empty()));
-            for Request { scope, words } in &self.requests {
-                let words = words.iter().map(|word| &word[..]);
-                let mut later = send(&shared, &blank, (self.spec, *scope), words);
+            for request in &self.requests {
+                if is_again {
+                    let has_source = request.has_source(&shared, blank.version).await;
+                    match (has_source, self.blocked.unblocked(blank.version)) {
+                        (_, Some(reply)) | (Err(reply), None) => return whole(reply),
+                        (Ok(false), None) => continue,
+                        (Ok(true), None) => {}
+                    }
+                }
+                let words = request.words.iter().map(|word| &word[..]);
+                let mut later = send(&shared, &blank, (self.spec, request.scope), words);
                 let first = later.next().await;
                 if !matches!(first.as_deref(), Some(b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")) {
                     return (first, later);
                 }
-                nothing = (first, later);
+                if let Some(reply) = self.blocked.unblocked(blank.version) {
+                    return whole(reply);
+                }
             }
-            if self.blocked.has_ended() {
-                return nothing;
+            if let Some(reply) = self.blocked.ended(blank.version) {
+                return whole(reply);
             }
-            let step_ms = Duration::from_millis(step);
-            if let Some(reply) = self.blocked.pause(step_ms, blank.version).await {
-                return (Some(reply), Box::pin(stream::empty()));
+            self.blocked.pause(Duration::from_millis(step)).await;
+            if let Some(reply) = self.blocked.unblocked(blank.version) {
+                return whole(reply);
             }
-            step = (2 * step).min(WAIT_AGAIN_MS_MAX);
+            (step, is_again) = ((2 * step).min(WAIT_AGAIN_MS_MAX), true);
         }
     }
 
     /// The ID of a stream's last entry.
     async fn end_of(&self, shared: &Arc<Shared>, blank: &Forwarding, key: usize) -> Bytes {
         const XREVRANGE: spec::CommandId = spec::id_of("xrevrange");
-        let Request { scope, words } = &self.requests[0];
+        let Request { scope, words, .. } = &self.requests[0];
         let words: [&[u8]; 6] = [b"xrevrange", &words[key], b"+", b"-", b"count", b"1"];
         let to = (spec::by_id(XREVRANGE), *scope);
         let reply = send(shared, blank, to, words.into_iter()).next().await.unwrap_or_default();

@@ -6,6 +6,8 @@ use super::connection::Connection;
 use super::pause::Pause;
 use super::route::encoded;
 use super::session::Answer;
+use super::socket::Socket;
+use super::waiters::Unblocked;
 use crate::clock;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::limits;
@@ -21,7 +23,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The error for a client that hangs up while it waits: it may still read.
-const HUNG_UP: &str = "UNBLOCKED The client has hung up";
+pub(super) const HUNG_UP: &str = "UNBLOCKED The client has hung up";
 
 /// The error for a client that has not read its messages.
 const BEHIND: &str = "ERR Too many messages wait for this connection (server.subscriber_limit)";
@@ -172,11 +174,12 @@ impl Connection {
             let waiting = self.waiting();
             let part = tokio::select! {
                 biased;
-                part = pending.answer.next() => part,
+                // First, so that nothing more is requested for a client that has hung up.
                 () = self.attend(pending.grace, is_first) => {
                     pending.answer = Box::pin(stream::empty());
                     Some(encoded(self.state.session.version, |out| out.error(HUNG_UP)))
                 }
+                part = pending.answer.next() => part,
             };
             drop(waiting);
             is_first = false;
@@ -198,13 +201,16 @@ impl Connection {
     }
 
     /// Keeps sending waiting replies. With `grace`, it returns this time after the client hung up:
-    /// the client may have closed only its sending side. Input stays in the socket.
+    /// the client may have closed only its sending side. Input stays in the socket. A command that
+    /// waits for a key of another node is told to end.
     async fn attend(&mut self, grace: Option<Duration>, sends_mail: bool) {
         let Some(grace) = grace else {
             let _ = self.flush().await;
             return std::future::pending().await;
         };
-        if self.until_gone(sends_mail).await == Gone::HungUp && !grace.is_zero() {
+        let gone = self.until_found_gone(sends_mail, Socket::has_ended_by_now).await;
+        let was_waiting = self.worker.shared.waiters.end(self.client().id, Unblocked::HungUp);
+        if gone == Gone::HungUp || was_waiting {
             tokio::time::sleep(grace).await;
         }
     }
@@ -212,12 +218,18 @@ impl Connection {
     /// Keeps sending waiting replies, and with `sends_mail` the messages that arrive, until the
     /// client cannot be served any more.
     pub(super) async fn until_gone(&mut self, sends_mail: bool) -> Gone {
+        self.until_found_gone(sends_mail, Socket::is_ended).await
+    }
+
+    /// Like [`Connection::until_gone`]; `is_ended` is asked whenever the wait is polled.
+    async fn until_found_gone(&mut self, sends_mail: bool, is_ended: fn(&Socket) -> bool) -> Gone {
         let (worker, sends_mail) = (self.worker.clone(), sends_mail && !self.is_within_reply());
         while self.flush().await.is_ok() {
             let has_hung_up = poll_fn(|cx| {
                 self.note(worker.connections.poll_ready(self.index(), cx));
-                let is_due = self.socket.is_ended() || sends_mail && self.client().has_mail();
-                if is_due { Poll::Ready(self.socket.is_ended()) } else { Poll::Pending }
+                let is_ended = is_ended(&self.socket);
+                let is_due = is_ended || sends_mail && self.client().has_mail();
+                if is_due { Poll::Ready(is_ended) } else { Poll::Pending }
             });
             if has_hung_up.await {
                 return Gone::HungUp;

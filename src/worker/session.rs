@@ -11,7 +11,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::{Args, Time};
-use crate::limits::{HUNG_UP_MS_MAX, UNHEARD_MS_MAX};
+use crate::limits::{FORWARD_CALL_MS_MAX, HUNG_UP_MS_MAX, UNHEARD_MS_MAX};
 use crate::messages::{Message, Tracked};
 use crate::metrics::{CommandIndex, WorkerMetrics};
 use crate::resp::{Encoder, Output, Version, outcomes};
@@ -197,11 +197,11 @@ impl Session {
     }
 
     /// Like [`Session::answer_in_parts`], for a command that waits for something to take. It ends
-    /// when the client hangs up, since what it takes then would be lost.
+    /// when the client hangs up, once the request that is on its way has been answered.
     pub(super) fn answer_taker(&mut self, command: CommandIndex, answer: Later) {
         self.answer_in_parts(vec![command], answer);
         if let Some(pending) = &mut *self.client.pending.lock() {
-            pending.grace = Some(Duration::ZERO);
+            pending.grace = Some(Duration::from_millis(FORWARD_CALL_MS_MAX));
         }
     }
 

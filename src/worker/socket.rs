@@ -152,6 +152,12 @@ impl Socket {
         self.ready.ended
     }
 
+    /// Like [`Socket::is_ended`], also if a busy worker has not received the event yet. Takes a
+    /// system call.
+    pub(super) fn has_ended_by_now(&self) -> bool {
+        self.ready.ended || matches!(self.stream.peek(&mut [0]), Ok(0))
+    }
+
     /// Writes as much as the system accepts; 0 if nothing now.
     ///
     /// # Errors

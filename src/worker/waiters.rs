@@ -45,13 +45,15 @@ pub(super) enum Wants {
     Entries,
 }
 
-/// How CLIENT UNBLOCK ended a wait.
+/// How a wait was ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unblocked {
-    /// As if its time were over.
-    AsTimeout,
-    /// With an error.
-    WithError,
+    /// By CLIENT UNBLOCK, as if its time were over.
+    AsTimeout = 1,
+    /// By CLIENT UNBLOCK, with an error.
+    WithError = 2,
+    /// The client has hung up.
+    HungUp = 3,
 }
 
 impl Ticket {
@@ -65,12 +67,13 @@ impl Ticket {
         self.woken.store(false, Ordering::Release);
     }
 
-    /// How CLIENT UNBLOCK ended the wait, if it did.
+    /// How the wait was ended early, if it was.
     pub(super) fn unblocked(&self) -> Option<Unblocked> {
         match self.unblocked.load(Ordering::Acquire) {
             0 => None,
             1 => Some(Unblocked::AsTimeout),
-            _ => Some(Unblocked::WithError),
+            2 => Some(Unblocked::WithError),
+            _ => Some(Unblocked::HungUp),
         }
     }
 
@@ -141,9 +144,14 @@ impl Waiters {
 
     /// CLIENT UNBLOCK: whether the client waited.
     pub fn unblock(&self, client: u64, with_error: bool) -> bool {
+        self.end(client, if with_error { Unblocked::WithError } else { Unblocked::AsTimeout })
+    }
+
+    /// Ends the wait of a client, and returns whether it waited.
+    pub(super) fn end(&self, client: u64, how: Unblocked) -> bool {
         let queues = self.queues.lock();
         let Some(ticket) = queues.by_client.get(&client) else { return false };
-        ticket.unblocked.store(1 + u8::from(with_error), Ordering::Release);
+        ticket.unblocked.store(how as u8, Ordering::Release);
         ticket.woken.store(true, Ordering::Release);
         ticket.wake.notify_one();
         true
@@ -208,6 +216,7 @@ mod tests {
         }
         assert!(waiters.queues.lock().listener.is_none());
     }
+
     #[test]
     fn one_is_woken_for_each_type_that_a_key_may_have() {
         let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());

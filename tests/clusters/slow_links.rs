@@ -1,7 +1,7 @@
 //! Nodes that are far from each other, or reach each other badly. Real nodes as processes, and a
 //! relay between them.
 
-use crate::cluster_nodes::{Nodes, within};
+use crate::cluster_nodes::{Nodes, check_answered, within};
 use crate::relay::{HOST, Relay};
 use crabcache::clock::monotonic_nanos;
 use std::sync::atomic::Ordering;
@@ -54,6 +54,46 @@ fn nodes_form_a_cluster_and_fail_over_at_any_distance() {
         // A quiet machine needs a small part of this.
         assert!(formed_ms < 45_000, "{round_trip_ms} ms: formed in {formed_ms} ms");
         assert!(failed_ms < 30_000, "{round_trip_ms} ms: failed over in {failed_ms} ms");
+    }
+}
+
+/// Lists that node 2 leads.
+fn lists_of_node_2(nodes: &Nodes) -> impl Iterator<Item = String> {
+    let mut owner = nodes.client(2);
+    (0..).map(|i| format!("queue:{i}")).filter(move |key| {
+        owner.send_command(&["LLEN", key]);
+        owner.line() == ":0"
+    })
+}
+
+#[test]
+fn a_client_that_hangs_up_loses_no_element_of_a_distant_list() {
+    // Requests of node 1 are on their way for most of the time.
+    let (nodes, _relay, _) = far_apart(40, |_| {});
+    let (mut near, mut far) = (nodes.plain(1), nodes.plain(2));
+    let mut until_blocked = |clients: u8| {
+        let line = format!("blocked_clients:{clients}\r\n");
+        within(&line, || near.text(&["INFO", "clients"]).contains(&line));
+    };
+    for (round_trips, key) in lists_of_node_2(&nodes).take(6).enumerate() {
+        let mut gone = nodes.plain(1);
+        gone.send_command(&["BLPOP", &key, "0"]);
+        until_blocked(1);
+        let mut other = nodes.plain(1);
+        (0..round_trips).for_each(|_| check_answered(&mut other, &["LLEN", &key], ":0\r\n"));
+        drop(gone);
+        // What was on its way when the command began may still take an element.
+        if round_trips < 2 {
+            until_blocked(0);
+        }
+        check_answered(&mut far, &["RPUSH", &key, "job"], ":1\r\n");
+        until_blocked(0);
+        check_answered(&mut other, &["LLEN", &key], ":1\r\n");
+
+        // A client that closes only its sending side, as `nc` does, gets what it has taken.
+        other.send_command(&["BLPOP", &key, "0"]);
+        other.finish();
+        other.expect(format!("*2\r\n${}\r\n{key}\r\n$3\r\njob\r\n", key.len()));
     }
 }
 

@@ -33,6 +33,14 @@ pub enum Take {
     Members(bool, u64),
 }
 
+impl Take {
+    /// How many of the command's first keys it may take from. The second key of a move is where
+    /// the value goes.
+    pub fn sources_max(self) -> usize {
+        if matches!(self, Take::Move(..)) { 1 } else { usize::MAX }
+    }
+}
+
 /// The longest time to wait, about 290 million years.
 const TIMEOUT_MS_MAX: f64 = 9.2e18;
 

@@ -23,7 +23,7 @@ pub(super) fn execute(locked: &mut Locked<'_, '_>, op: &WaitOp, out: &mut dyn Re
         Take::Value(_) | Take::Move(..) | Take::Values(..) => Kind::List,
         Take::Member(_) | Take::Members(..) => Kind::Sorted,
     };
-    let sources = if matches!(op.take, Take::Move(..)) { 1 } else { locked.len() };
+    let sources = locked.len().min(op.take.sources_max());
     let Some(i) = first(locked, kind, sources, op.is_again)? else {
         locked.waits = Some(Waits { timeout_ms: op.timeout_ms, words: Vec::new() });
         return Ok(());
