@@ -3,6 +3,7 @@
 
 use super::core::Core;
 use super::message::AskPositions;
+use super::positions::Answer;
 use cluster::control::{Change, ControlCommand, ControlState, GroupChange, Position};
 use cluster::node::{Member, NodeId};
 use cluster::slot::Group;
@@ -29,13 +30,14 @@ impl Core {
         let mut asked = JoinSet::new();
         for (node, groups) in asks {
             let (core, ask) = (self.clone(), AskPositions { groups });
-            asked.spawn(async move { (node, core.positions_of(node, &ask).await) });
+            asked.spawn(async move { (node, core.positions_of(node, ask).await) });
         }
         let mut positions = Positions::new();
         for (node, answer) in asked.join_all().await {
             let start = state.nodes.get(&node).map(|known| known.start);
-            let answer = answer.filter(|answer| start == Some(answer.start));
-            for (group, epoch, seq) in answer.into_iter().flat_map(|answer| answer.copies) {
+            let Answer::Positions(answer) = answer else { continue };
+            let copies = answer.copies.into_iter().filter(|_| start == Some(answer.start));
+            for (group, epoch, seq) in copies {
                 positions.insert((node, group), Position { epoch, seq });
             }
         }

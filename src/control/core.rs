@@ -6,9 +6,10 @@ use super::election::Signs;
 use super::log::Log;
 use super::machine::{Applied, Watcher};
 use super::message::{
-    Affiliation, AskPositions, Iam, Join, Joined, Kind, Layout, Positions, Proposal, Proposed, Who,
+    Affiliation, AskPositions, Iam, Join, Joined, Kind, Layout, Proposal, Proposed, Who,
 };
 use super::pace::Pace;
+use super::positions::Reading;
 use super::publish::{Published, Shared};
 use super::pulse::now;
 use super::setback::Acknowledged;
@@ -50,6 +51,8 @@ pub(super) struct Core {
     /// Locked while a node is added or the membership changes, so that there is one change at a
     /// time.
     pub(super) seating: tokio::sync::Mutex<()>,
+    /// The latest read of this node's log positions, until its result is taken.
+    pub(super) reading: tokio::sync::Mutex<Option<Reading>>,
     /// Where another process answered, when it was looked for last, that is this node too and
     /// registered.
     pub(super) twin: Mutex<Option<String>>,
@@ -106,6 +109,7 @@ impl Core {
             seen: Mutex::default(),
             without: Mutex::default(),
             seating: tokio::sync::Mutex::default(),
+            reading: tokio::sync::Mutex::default(),
             twin: Mutex::default(),
             signs: Mutex::default(),
             outvoted: Notify::new(),
@@ -278,18 +282,11 @@ impl Core {
             },
             Some(Kind::Positions) if !is_member(&state, &caller) => Bytes::new(),
             Some(Kind::Positions) => match codec::decode::<AskPositions>(&body) {
-                Ok(ask) => encoded(&self.positions(&ask)),
+                Ok(ask) => self.tell_positions(ask).await,
                 Err(_) => Bytes::new(),
             },
             None => Bytes::new(),
         }
-    }
-
-    /// Log positions of this node's complete replicas.
-    pub(super) fn positions(&self, ask: &AskPositions) -> Positions {
-        let copies = (self.options.positions)(&ask.groups);
-        let copies = copies.into_iter().map(|(group, at)| (group, at.epoch, at.seq)).collect();
-        Positions { start: self.registration.start, copies }
     }
 }
 

@@ -1,16 +1,16 @@
 //! The work of the leader: forms the cluster, asks how far replicas are, and proposes the planner's
 //! changes. Decides nothing itself.
 
-use super::codec;
 use super::core::{Core, leader};
-use super::message::{AskPositions, Iam, Kind, Positions, Proposed};
+use super::message::{AskPositions, Iam, Proposed};
+use super::positions::Answer;
 use super::publish::Published;
 use super::pulse::now;
 use super::types::Metrics;
 use crate::clock;
 use crate::limits::{
-    CONTROL_FORM_MS_MAX, CONTROL_LOOK_MS, CONTROL_LOOK_MS_MIN, CONTROL_PLANNED_MS,
-    CONTROL_POSITIONS_MS_MAX, CONTROL_REST_MS, RAFT_FUNCTIONS_BYTES_MAX,
+    CONTROL_FORM_MS_MAX, CONTROL_LOOK_MS, CONTROL_LOOK_MS_MIN, CONTROL_PLANNED_MS, CONTROL_REST_MS,
+    RAFT_FUNCTIONS_BYTES_MAX,
 };
 use cluster::control::{ControlCommand, ControlState, Health, Position, plan, positions_wanted};
 use cluster::node::{ClusterId, NodeId, Registration};
@@ -196,28 +196,23 @@ impl Core {
         let mut asked = JoinSet::new();
         for (node, groups) in wanted {
             let (core, ask) = (self.clone(), AskPositions { groups });
-            asked.spawn(async move { (node, core.positions_of(node, &ask).await) });
+            asked.spawn(async move { (node, core.positions_of(node, ask).await) });
         }
         for (node, answer) in asked.join_all().await {
-            let current =
-                |at: &Positions| state.nodes.get(&node).map(|known| known.start) == Some(at.start);
-            let Some(answer) = answer.filter(current) else { continue };
+            let start = state.nodes.get(&node).map(|known| known.start);
+            let answer = match answer {
+                Answer::Positions(answer) if start == Some(answer.start) => answer,
+                Answer::Positions(_) | Answer::Silent => continue,
+                Answer::Busy => {
+                    health.busy.insert(node);
+                    continue;
+                }
+            };
             health.answered.insert(node);
             for (group, epoch, seq) in answer.copies {
                 health.positions.insert((node, group), Position { epoch, seq });
             }
         }
-    }
-
-    pub(super) async fn positions_of(&self, node: NodeId, ask: &AskPositions) -> Option<Positions> {
-        if node == self.me() {
-            return Some(self.positions(ask));
-        }
-        let transport = self.transport()?;
-        let body = codec::encode(ask).ok()?.into();
-        let bound = Duration::from_millis(CONTROL_POSITIONS_MS_MAX + 2 * self.round_trip_ms());
-        let answer = transport.call(node, Kind::Positions as u8, body, bound).await.ok()?;
-        codec::decode(&answer).ok()
     }
 
     /// Whether this node has recently received anything from another node, or is that node.

@@ -23,6 +23,7 @@ pub mod memory;
 mod message;
 mod network;
 mod pace;
+mod positions;
 #[doc(hidden)]
 pub mod probe;
 mod propose;
@@ -61,8 +62,8 @@ use std::thread::{self, JoinHandle};
 use tokio::sync::{mpsc, oneshot, watch};
 use transport::Bind;
 
-/// Returns the log positions of this node's complete replicas of these groups. Called on the
-/// control thread, so it must be fast.
+/// Returns the log positions of this node's complete replicas of these groups. It may block:
+/// the node then answers that it is busy.
 pub type PositionsHook = Box<dyn Fn(&[Group]) -> Vec<(Group, Position)> + Send + Sync>;
 
 /// Settings of a control plane.

@@ -78,6 +78,10 @@ pub const CONTROL_PLANNED_MS: u64 = 100;
 /// Longest wait for the positions of a node before a failover is decided without them; two round
 /// trips come on top.
 pub const CONTROL_POSITIONS_MS_MAX: u64 = 150;
+/// Longest wait of a node for its own positions before it answers that it is busy.
+pub const CONTROL_POSITIONS_READ_MS_MAX: u64 = CONTROL_POSITIONS_MS_MAX / 3;
+/// Longest time between two requests for the same positions that share one read.
+pub const CONTROL_POSITIONS_KEPT_MS_MAX: u64 = 1000;
 /// Time between two rounds of asking the seeds while this node is not of a cluster.
 pub const CONTROL_SEEK_MS: u64 = 200;
 /// Time without a leader after which a node asks around where the others are.

@@ -38,6 +38,10 @@ pub(super) fn fail_over(
     if !state.has_dead_primary(config, health) {
         return None;
     }
+    // It may have writes that no other replica has.
+    if config.in_sync.iter().any(|member| health.busy.contains(&member.node)) {
+        return None;
+    }
     let copies = state.live_holders(config, health).filter_map(|member| {
         let position = health.positions.get(&(member.node, group))?;
         Some((member, *position))

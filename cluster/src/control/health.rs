@@ -25,6 +25,8 @@ pub struct Health {
     pub down_since: BTreeMap<NodeId, Millis>,
     /// Nodes whose newest incarnation has reported the positions of its complete replicas.
     pub answered: BTreeSet<NodeId>,
+    /// Nodes that have answered that they cannot read their positions now.
+    pub busy: BTreeSet<NodeId>,
     /// The reported positions: only of complete replicas of the requested groups.
     pub positions: BTreeMap<(NodeId, Group), Position>,
     /// Nodes that cannot take another replica.

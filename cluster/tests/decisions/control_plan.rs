@@ -2,8 +2,8 @@
 //! executor stands in for the primaries. After every command the invariants; in the end rest.
 
 use cluster::control::{
-    Change, ControlCommand, ControlState, Credential, GroupChange, Health, Outcome, Position,
-    Replication, Settings, plan, positions_wanted,
+    Change, ControlCommand, ControlState, Credential, GroupChange, GroupConfig, Health, Outcome,
+    Position, Replication, Settings, plan, positions_wanted,
 };
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Protocols, Registration};
 use cluster::record::{Epoch, Seq};
@@ -470,6 +470,26 @@ fn a_copy_that_fell_behind_is_waited_for_where_no_other_is_left() {
         world.converge();
     }
     world.check_rest();
+}
+
+#[test]
+fn a_busy_replica_is_waited_for_since_it_may_be_the_best() {
+    let mut world = World::form(3, 8, 1);
+    world.state.settings.factor = 3;
+    world.converge();
+    assert!(world.state.groups().all(|(_, config)| config.in_sync(node(2)).is_some()));
+    let led = |world: &World| {
+        let by = |config: &GroupConfig| config.primary.map(|primary| primary.node);
+        world.state.groups().filter(|(_, config)| by(config) == Some(node(1))).count()
+    };
+    let before = led(&world);
+    world.kill(node(1));
+    world.health.busy.insert(node(2));
+    world.converge();
+    assert!(before > 0 && led(&world) == before);
+    world.health.busy.clear();
+    world.converge();
+    assert_eq!(led(&world), 0);
 }
 
 #[test]
