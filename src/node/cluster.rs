@@ -253,7 +253,7 @@ fn calls(
     server: &Arc<Server>,
 ) -> Calls {
     let (control, shared, functions) = (control.clone(), shared.clone(), functions.clone());
-    let board = Arc::downgrade(server);
+    let board = neighbours::Answerer::new(Arc::downgrade(server));
     Arc::new(move |from, kind, body| match kind {
         FORWARD_CALL => here.answer(body),
         COPIES_CALL => copies::answer(shared.clone(), followers.clone(), body),
@@ -269,7 +269,7 @@ fn calls(
         TRACK_CALL => post.track(from, body),
         RELAY_CALL => post.relay(from, body),
         VIEW_CALL => handovers::answer(shared.clone(), body),
-        BOARD_CALL => neighbours::answer(board.clone(), body),
+        BOARD_CALL => board.answer(body),
         FUNCTIONS_CALL => functions.answer(body),
         // Of a later version.
         _ => Box::pin(async { None }),

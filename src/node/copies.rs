@@ -423,6 +423,13 @@ async fn wait(
     if groups.iter().any(|group| !view.primary_of().contains(group)) {
         return 0;
     }
+    // This thread must not wait for a shard: it drives the links to other nodes.
+    while shared.script_holds_any() {
+        if clock::monotonic_nanos() >= until {
+            return 0;
+        }
+        sleep(Duration::from_millis(WAIT_STEP_MS)).await;
+    }
     let record = |group: Group| (group, shared.engine.log_position(group).1);
     let records: Vec<(Group, Seq)> = groups.iter().map(record).collect();
     loop {

@@ -6,8 +6,11 @@ use crate::server::Server;
 use crate::vitals::{Later, Neighbours};
 use bytes::Bytes;
 use cluster::node::NodeId;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 /// Kind of the calls that carry questions and answers, both in JSON.
 pub(super) const BOARD_CALL: u8 = 21;
@@ -25,7 +28,31 @@ impl Neighbours for Neighbourhood {
     }
 }
 
-/// Answers another node's question. There is no reply if it is of a later version.
-pub(super) fn answer(server: Weak<Server>, question: Bytes) -> Answer {
-    Box::pin(async move { server.upgrade()?.answer_neighbour(&question) })
+/// Answers the questions of other nodes.
+pub(super) struct Answerer {
+    server: Weak<Server>,
+    /// Held by the thread that answers, so that at most one waits for a shard.
+    turn: Arc<Mutex<()>>,
+}
+
+impl Answerer {
+    pub(super) fn new(server: Weak<Server>) -> Answerer {
+        Answerer { server, turn: Arc::default() }
+    }
+
+    /// Answers on another thread: a script may hold a shard for seconds, and the links to other
+    /// nodes break if their thread waits so long. There is no reply to a question of a later
+    /// version.
+    pub(super) fn answer(&self, question: Bytes) -> Answer {
+        let (server, turn) = (self.server.clone(), self.turn.clone());
+        Box::pin(async move {
+            let longest = Duration::from_millis(NEIGHBOURS_CALL_MS_MAX);
+            let turn = timeout(longest, turn.lock_owned()).await.ok()?;
+            let answered = spawn_blocking(move || {
+                let _turn = turn;
+                server.upgrade()?.answer_neighbour(&question)
+            });
+            answered.await.ok()?
+        })
+    }
 }
