@@ -7,7 +7,7 @@ use super::{
     Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
 };
 use crate::command::reply::ReplyWriter;
-use crate::command::types::SeveralOp;
+use crate::command::types::{SeveralOp, Take, WaitOp};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
 use crate::limits::{
     SHARED_VALUE_BYTES_MIN, TRANSACTION_LOG_BYTES_MAX, TRANSACTION_LOG_BYTES_MIN,
@@ -297,7 +297,12 @@ impl Transaction<'_> {
         self.unbalanced |= moves_bound && dividing.is_none();
         execute_locked(&mut locked, op, out);
         if locked.waits.take().is_some() {
-            out.null_array();
+            match op {
+                KeysOp::Typed(_, SeveralOp::Wait(WaitOp { take: Take::Move(..), .. })) => {
+                    out.null()
+                }
+                _ => out.null_array(),
+            }
         }
         self.guards = locked.give_back();
         self.guards.iter_mut().for_each(|shard| end_command(shard, out));
