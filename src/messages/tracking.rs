@@ -129,6 +129,15 @@ impl Tracked {
         self.tracker.forget_all();
     }
 
+    /// A function that tells the client that its copies of these keys are void.
+    pub fn voiding(&self, keys: Vec<Bytes>) -> impl FnOnce() + Send + use<> {
+        let tracker = self.tracker.clone();
+        move || {
+            let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
+            tracker.forget(&keys, &Message::invalidation(Some(&keys)));
+        }
+    }
+
     /// Registers a key that is about to be read.
     pub fn remember(&self, key: &[u8]) {
         self.tracking.remember(self.tracker.who, key);

@@ -14,5 +14,5 @@ pub use decode::{DecodeLimits, Decoder, Step};
 pub use encode::{Encoder, Version};
 pub use error::ProtocolError;
 pub use output::{Mark, Output};
-pub use request::{Forwarding, Routed, Scope, split_command, write_command};
+pub use request::{Forwarding, HangUp, Routed, Scope, split_command, write_command};
 pub use values::{number, outcomes, replay, value_end};

@@ -4,6 +4,8 @@ use super::encode::Version;
 use super::values::number;
 use crate::command::spec::Spec;
 use cluster::slot::Group;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Appends a command to `out` as RESP2.
 pub fn write_command<'a>(
@@ -64,6 +66,24 @@ pub struct Forwarding {
     pub readonly: bool,
     /// Whether `requests` form one transaction, represented by a single command.
     pub is_transaction: bool,
+    /// If this is raised, commands on one group that were not executed are not sent again.
+    pub hang_up: Option<HangUp>,
+}
+
+/// Tells whoever works for a client that it has hung up. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub struct HangUp(Arc<AtomicBool>);
+
+impl HangUp {
+    /// The client has hung up.
+    pub fn raise(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the client has hung up.
+    pub fn is_raised(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// A command in a [`Forwarding`].
@@ -86,6 +106,7 @@ impl Forwarding {
             version,
             readonly,
             is_transaction: false,
+            hang_up: None,
         }
     }
 

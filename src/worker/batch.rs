@@ -18,6 +18,7 @@ use super::transaction::Piece;
 use super::view::ClusterView;
 use crate::clock;
 use crate::command::session::SessionOp;
+use crate::command::spec::Flag;
 use crate::command::{Arg, Args, Time};
 use crate::engine::Rest;
 use crate::limits;
@@ -289,6 +290,7 @@ fn run_batch(
     }
     let (is_full, left) = (out.len() >= output_max, (rest, blocked));
     if left.0.is_some() || left.1.is_some() || pause.is_some() || is_full {
+        state.holds_taker = planned.get(executed).is_some_and(takes);
         (executed, pause) = put_off(worker, state, left, commands, (executed, pause), is_full);
     }
     let last = executed.checked_sub(1).and_then(|i| planned.get(i));
@@ -397,6 +399,11 @@ fn wrote_without_lease(
     wrote: bool,
 ) -> bool {
     !view.was_leased(time.start, time.end) && (wrote || executed.iter().any(writes))
+}
+
+/// Whether a plan is of a command that waits for something to take.
+fn takes(plan: &Plan<'_>) -> bool {
+    plan.spec().is_some_and(|spec| spec.is_write() && spec.flags.contains(Flag::Blocking))
 }
 
 /// Whether a plan is a write that is executed here.

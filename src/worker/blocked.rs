@@ -7,7 +7,7 @@ use super::connection::Connection;
 use super::connection_state::ConnectionState;
 use super::postponed::Postponed;
 use super::route::encoded;
-use super::serve::{Gone, HUNG_UP};
+use super::serve::Gone;
 use super::session::Answer;
 use super::waiters::{Ticket, Unblocked, Wants};
 use crate::clock;
@@ -53,13 +53,13 @@ impl Blocked {
         let _ = tokio::time::timeout(longest, self.ticket.woken()).await;
     }
 
-    /// The reply if the wait was ended early.
+    /// The reply if CLIENT UNBLOCK has ended the wait.
     pub(super) fn unblocked(&self, version: Version) -> Option<Bytes> {
         let unblocked = self.ticket.unblocked()?;
         Some(encoded(version, |out| write_end(Some(unblocked), out)))
     }
 
-    /// The reply if the wait was ended early or its time is over.
+    /// The reply if CLIENT UNBLOCK has ended the wait, or its time is over.
     pub(super) fn ended(&self, version: Version) -> Option<Bytes> {
         let timed_out = || self.has_ended().then(|| encoded(version, |out| write_end(None, out)));
         self.unblocked(version).or_else(timed_out)
@@ -75,7 +75,6 @@ impl Blocked {
 fn write_end(unblocked: Option<Unblocked>, out: &mut impl ReplyWriter) {
     match unblocked {
         Some(Unblocked::WithError) => out.error(UNBLOCKED),
-        Some(Unblocked::HungUp) => out.error(HUNG_UP),
         Some(Unblocked::AsTimeout) | None => out.null_array(),
     }
 }
@@ -169,7 +168,7 @@ impl Connection {
             biased;
             // What a client that has hung up takes would be lost.
             gone = self.until_gone(true) => gone == Gone::Behind,
-            () = over => true,
+            () = over => !self.socket().has_ended_by_now(),
         };
         drop(waiting);
         is_there

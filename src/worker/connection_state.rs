@@ -37,6 +37,8 @@ pub(super) struct ConnectionState {
     pub(super) commands_max: u16,
     /// Milliseconds of its next wait for a shard that a script holds; they grow.
     pub(super) locked_out_ms: u8,
+    /// Whether the command that is held back is one that waits for something to take.
+    pub(super) holds_taker: bool,
 }
 
 impl ConnectionState {
@@ -56,6 +58,7 @@ impl ConnectionState {
             is_checked: true,
             commands_max: 1,
             locked_out_ms: 1,
+            holds_taker: false,
         };
         state.renew();
         state

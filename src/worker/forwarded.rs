@@ -8,6 +8,7 @@ use super::pause::Pause;
 use super::plan::Plan;
 use super::route::Elsewhere;
 use super::session::Session;
+use super::tracked;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::HANDED_OVER;
 use crate::command::session::SessionOp;
@@ -16,7 +17,7 @@ use crate::command::{Arg, Args};
 use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
 use crate::messages::Tracked;
 use crate::metrics::CommandIndex;
-use crate::resp::{Forwarding, Routed, Scope, split_command};
+use crate::resp::{Forwarding, HangUp, Routed, Scope, split_command};
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
 use futures_util::FutureExt;
@@ -72,15 +73,18 @@ impl Batch<'_, '_> {
         args: Args<'_>,
         scope: Scope,
     ) -> bool {
-        let blank = Forwarding::new(session.version, session.readonly);
+        let hang_up = HangUp::default();
+        let mut blank = Forwarding::new(session.version, session.readonly);
+        blank.hang_up = Some(hang_up.clone());
         let (shared, client) = (&self.worker.shared, session.client.id);
         let answer = forwarded_wait::answer(shared, client, (spec, args), scope, blank);
         let Some(answer) = answer else { return false };
+        let answer = tracked::unkept(session, spec, args, answer);
         self.count(spec.id.index(), None);
         if spec.is_write() {
             session.note_writes(concerned(scope, spec, args));
         }
-        session.answer_taker(CommandIndex(spec.id.index() as u16), answer);
+        session.answer_taker(CommandIndex(spec.id.index() as u16), answer, hang_up);
         true
     }
 

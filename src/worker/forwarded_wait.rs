@@ -12,10 +12,11 @@ use crate::command::parse::{self, Action};
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
 use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN};
-use crate::resp::{Forwarding, Scope, Version};
+use crate::resp::{Forwarding, HangUp, Scope};
 use bytes::Bytes;
 use cluster::slot::Slot;
 use futures_util::stream::{self, StreamExt};
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,14 +53,15 @@ impl Request {
     }
 
     /// Whether the command may find something now, or the error reply of the question.
-    async fn has_source(&self, shared: &Shared, version: Version) -> Result<bool, Bytes> {
+    async fn has_source(&self, shared: &Shared, blank: &Forwarding) -> Result<bool, Bytes> {
         const EXISTS: spec::CommandId = spec::id_of("exists");
         if self.sources.is_empty() {
             return Ok(true);
         }
         let mut words: Vec<&[u8]> = vec![b"exists"];
         words.extend(self.sources.iter().map(|key| &key[..]));
-        let (blank, to) = (Forwarding::new(version, false), (spec::by_id(EXISTS), self.scope));
+        let blank = Forwarding { readonly: false, ..blank.clone() };
+        let to = (spec::by_id(EXISTS), self.scope);
         match send(shared, &blank, to, words.into_iter()).next().await {
             Some(reply) if reply.starts_with(b"-") => Err(reply),
             reply => Ok(reply.as_deref() != Some(b":0\r\n")),
@@ -123,21 +125,23 @@ fn wait_of(args: Args<'_>) -> Option<Wait> {
 }
 
 impl Waiting {
-    /// Sends the command until the reply is something, or the wait is over.
+    /// Sends the command until the reply is something, or the wait is over. There is no reply if
+    /// the client has hung up.
     async fn found(mut self, shared: Arc<Shared>, blank: Forwarding) -> (Option<Bytes>, Later) {
         for (id, key) in std::mem::take(&mut self.ends) {
             self.requests[0].words[id] = self.end_of(&shared, &blank, key).await;
         }
-        let whole = |reply| -> (_, Later) { (Some(reply), Box::pin(stream::empty())) };
+        let whole = |reply| -> (_, Later) { (reply, Box::pin(stream::empty())) };
         let (mut step, mut is_again) = (WAIT_AGAIN_MS_MIN, false);
         loop {
             for request in &self.requests {
                 if is_again {
-                    let has_source = request.has_source(&shared, blank.version).await;
-                    match (has_source, self.blocked.unblocked(blank.version)) {
-                        (_, Some(reply)) | (Err(reply), None) => return whole(reply),
-                        (Ok(false), None) => continue,
-                        (Ok(true), None) => {}
+                    let has_source = request.has_source(&shared, &blank).await;
+                    match (has_source, self.cut_short(&blank)) {
+                        (_, Break(reply)) => return whole(reply),
+                        (Err(error), Continue(())) => return whole(Some(error)),
+                        (Ok(false), Continue(())) => continue,
+                        (Ok(true), Continue(())) => {}
                     }
                 }
                 let words = request.words.iter().map(|word| &word[..]);
@@ -146,19 +150,27 @@ impl Waiting {
                 if !matches!(first.as_deref(), Some(b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")) {
                     return (first, later);
                 }
-                if let Some(reply) = self.blocked.unblocked(blank.version) {
+                if let Break(reply) = self.cut_short(&blank) {
                     return whole(reply);
                 }
             }
             if let Some(reply) = self.blocked.ended(blank.version) {
-                return whole(reply);
+                return whole(Some(reply));
             }
             self.blocked.pause(Duration::from_millis(step)).await;
-            if let Some(reply) = self.blocked.unblocked(blank.version) {
+            if let Break(reply) = self.cut_short(&blank) {
                 return whole(reply);
             }
             (step, is_again) = ((2 * step).min(WAIT_AGAIN_MS_MAX), true);
         }
+    }
+
+    /// Whether the wait ends before its time, and with what reply.
+    fn cut_short(&self, blank: &Forwarding) -> ControlFlow<Option<Bytes>> {
+        if blank.hang_up.as_ref().is_some_and(HangUp::is_raised) {
+            return Break(None);
+        }
+        self.blocked.unblocked(blank.version).map_or(Continue(()), |reply| Break(Some(reply)))
     }
 
     /// The ID of a stream's last entry.
@@ -182,7 +194,7 @@ fn send<'w>(
     (spec, scope): (&'static spec::Spec, Scope),
     words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
 ) -> Later {
-    let mut forwarding = Forwarding::new(blank.version, blank.readonly);
+    let mut forwarding = blank.clone();
     forwarding.add(spec, scope, words);
     match shared.others.forwarder.get() {
         Some(forwarder) => forwarder.forward(forwarding),

@@ -5,9 +5,8 @@ use super::clients::Client;
 use super::connection::Connection;
 use super::pause::Pause;
 use super::route::encoded;
-use super::session::Answer;
+use super::session::{Answer, OnHangUp};
 use super::socket::Socket;
-use super::waiters::Unblocked;
 use crate::clock;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::limits;
@@ -23,7 +22,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The error for a client that hangs up while it waits: it may still read.
-pub(super) const HUNG_UP: &str = "UNBLOCKED The client has hung up";
+const HUNG_UP: &str = "UNBLOCKED The client has hung up";
 
 /// The error for a client that has not read its messages.
 const BEHIND: &str = "ERR Too many messages wait for this connection (server.subscriber_limit)";
@@ -48,8 +47,11 @@ impl Connection {
     /// next turn.
     pub(super) async fn between(&mut self, pause: Pause) -> bool {
         match pause {
-            Pause::Resume => self.wait_for_resume().await,
-            Pause::Primary => self.wait_for_primary().await,
+            Pause::Resume | Pause::Primary => {
+                if !self.hold_back(pause).await {
+                    return false;
+                }
+            }
             Pause::Replicas => self.wait_for_replicas().await,
             Pause::Keys => {
                 if !self.wait_for_keys().await {
@@ -103,6 +105,20 @@ impl Connection {
         }
         self.wake();
         true
+    }
+
+    /// Waits while the next command cannot be executed. Returns whether the connection continues:
+    /// what a command such as BLPOP takes for a client that has hung up meanwhile would be lost.
+    async fn hold_back(&mut self, pause: Pause) -> bool {
+        match pause == Pause::Primary {
+            true => self.wait_for_primary().await,
+            false => self.wait_for_resume().await,
+        }
+        let is_left = std::mem::take(&mut self.state.holds_taker) && self.socket.has_ended_by_now();
+        if is_left {
+            self.part_with(HUNG_UP).await;
+        }
+        !is_left
     }
 
     async fn wait_for_resume(&mut self) {
@@ -174,14 +190,20 @@ impl Connection {
             let waiting = self.waiting();
             let part = tokio::select! {
                 biased;
-                // First, so that nothing more is requested for a client that has hung up.
-                () = self.attend(pending.grace, is_first) => {
+                // First, so that the command knows of a hang-up before it sends another request.
+                () = self.attend(&pending.on_hang_up, is_first) => {
                     pending.answer = Box::pin(stream::empty());
                     Some(encoded(self.state.session.version, |out| out.error(HUNG_UP)))
                 }
                 part = pending.answer.next() => part,
             };
             drop(waiting);
+            let is_left = matches!(&pending.on_hang_up, OnHangUp::Raise(it) if it.is_raised());
+            if is_left && is_first && part.is_none() {
+                // The commands behind it are not executed, as if it had waited on this node.
+                self.part_with(if self.socket.has_ended_by_now() { HUNG_UP } else { BEHIND }).await;
+                return false;
+            }
             is_first = false;
             let Some(bytes) = part else { break };
             if bytes.is_empty() {
@@ -200,19 +222,23 @@ impl Connection {
         true
     }
 
-    /// Keeps sending waiting replies. With `grace`, it returns this time after the client hung up:
-    /// the client may have closed only its sending side. Input stays in the socket. A command that
-    /// waits for a key of another node is told to end.
-    async fn attend(&mut self, grace: Option<Duration>, sends_mail: bool) {
-        let Some(grace) = grace else {
-            let _ = self.flush().await;
-            return std::future::pending().await;
-        };
-        let gone = self.until_found_gone(sends_mail, Socket::has_ended_by_now).await;
-        let was_waiting = self.worker.shared.waiters.end(self.client().id, Unblocked::HungUp);
-        if gone == Gone::HungUp || was_waiting {
-            tokio::time::sleep(grace).await;
+    /// Keeps sending waiting replies, and returns if the wait for another one has to end. Input
+    /// stays in the socket.
+    async fn attend(&mut self, on_hang_up: &OnHangUp, sends_mail: bool) {
+        match on_hang_up {
+            OnHangUp::Continue => drop(self.flush().await),
+            OnHangUp::EndSoon => {
+                if self.until_gone(sends_mail).await == Gone::HungUp {
+                    tokio::time::sleep(Duration::from_millis(limits::HUNG_UP_MS_MAX)).await;
+                }
+                return;
+            }
+            OnHangUp::Raise(hang_up) => {
+                self.until_found_gone(sends_mail, Socket::has_ended_by_now).await;
+                hang_up.raise();
+            }
         }
+        std::future::pending().await
     }
 
     /// Keeps sending waiting replies, and with `sends_mail` the messages that arrive, until the

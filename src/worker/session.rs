@@ -11,10 +11,10 @@ use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::{Args, Time};
-use crate::limits::{FORWARD_CALL_MS_MAX, HUNG_UP_MS_MAX, UNHEARD_MS_MAX};
+use crate::limits::UNHEARD_MS_MAX;
 use crate::messages::{Message, Tracked};
 use crate::metrics::{CommandIndex, WorkerMetrics};
-use crate::resp::{Encoder, Output, Version, outcomes};
+use crate::resp::{Encoder, HangUp, Output, Version, outcomes};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
@@ -49,13 +49,24 @@ pub struct Session {
     pub readonly: bool,
 }
 
+/// What becomes of a wait for a reply when the client hangs up. It may have closed only its sending
+/// side, and still read.
+pub(super) enum OnHangUp {
+    /// The wait continues until the reply is there.
+    Continue,
+    /// The wait ends after [`HUNG_UP_MS_MAX`](crate::limits::HUNG_UP_MS_MAX).
+    EndSoon,
+    /// This is raised. The command then ends without a reply, unless a request that is on its way
+    /// has taken something.
+    Raise(HangUp),
+}
+
 /// A reply that is not available yet.
 pub(super) struct Pending {
     pub(super) answer: Later,
     /// Whether the client wants it.
     pub(super) is_wanted: bool,
-    /// How long it is waited for when the client has hung up; `None`: until it is there.
-    pub(super) grace: Option<Duration>,
+    pub(super) on_hang_up: OnHangUp,
     /// Whether all of it is fetched even if the client has hung up.
     pub(super) is_whole: bool,
     /// The commands that it answers, in order; empty if it answers only the last one.
@@ -192,16 +203,16 @@ impl Session {
     pub fn answer_while_there(&mut self, answer: impl Future<Output = Bytes> + Send + 'static) {
         self.answer_later(answer);
         if let Some(pending) = &mut *self.client.pending.lock() {
-            pending.grace = Some(Duration::from_millis(HUNG_UP_MS_MAX));
+            pending.on_hang_up = OnHangUp::EndSoon;
         }
     }
 
-    /// Like [`Session::answer_in_parts`], for a command that waits for something to take. It ends
-    /// when the client hangs up, once the request that is on its way has been answered.
-    pub(super) fn answer_taker(&mut self, command: CommandIndex, answer: Later) {
+    /// Like [`Session::answer_in_parts`], for a command that waits for something to take. It is
+    /// told by `hang_up` to take nothing more, since that would be lost.
+    pub(super) fn answer_taker(&mut self, command: CommandIndex, answer: Later, hang_up: HangUp) {
         self.answer_in_parts(vec![command], answer);
         if let Some(pending) = &mut *self.client.pending.lock() {
-            pending.grace = Some(Duration::from_millis(FORWARD_CALL_MS_MAX));
+            pending.on_hang_up = OnHangUp::Raise(hang_up);
         }
     }
 
@@ -210,7 +221,7 @@ impl Session {
         let pending = Pending {
             answer,
             is_wanted: true,
-            grace: None,
+            on_hang_up: OnHangUp::Continue,
             is_whole: false,
             commands,
             answered: 0,

@@ -155,7 +155,12 @@ impl Socket {
     /// Like [`Socket::is_ended`], also if a busy worker has not received the event yet. Takes a
     /// system call.
     pub(super) fn has_ended_by_now(&self) -> bool {
-        self.ready.ended || matches!(self.stream.peek(&mut [0]), Ok(0))
+        use io::ErrorKind::{Interrupted, WouldBlock};
+        self.ready.ended
+            || match self.stream.peek(&mut [0]) {
+                Ok(n) => n == 0,
+                Err(error) => !matches!(error.kind(), WouldBlock | Interrupted),
+            }
     }
 
     /// Writes as much as the system accepts; 0 if nothing now.

@@ -4,12 +4,14 @@
 use super::Worker;
 use super::batch::Commands;
 use super::plan::Plan;
+use super::route::Later;
 use super::session::Session;
 use crate::command::Args;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{Flag, Spec};
 use crate::messages::{Cause, InForce};
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 
 /// A batch of a tracking client. Its own changes are known as such.
 pub(super) struct Batch {
@@ -90,6 +92,20 @@ pub(super) fn note_forwarded(
     }
     let keys = spec.key_positions(args).map(|at| args.get(at));
     keys.inspect(|key| tracked.remember(key)).map(Bytes::copy_from_slice).collect()
+}
+
+/// The reply to a command that waits for keys of another node, followed by their invalidation if
+/// the client may keep it. A registration there would be used up by the change that ends the wait.
+pub(super) fn unkept(session: &Session, spec: &Spec, args: Args<'_>, reply: Later) -> Later {
+    let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
+    let Some(tracked) = tracked else { return reply };
+    let keys = spec.key_positions(args).map(|at| args.get(at)).filter(|key| tracked.has(key));
+    let keys: Vec<Bytes> = keys.map(Bytes::copy_from_slice).collect();
+    if keys.is_empty() {
+        return reply;
+    }
+    let void = tracked.voiding(keys);
+    Box::pin(reply.chain(stream::once(async { void() }).filter_map(|()| async { None })))
 }
 
 /// Registers the keys that a command of a script is about to read. If it reads any, the client may

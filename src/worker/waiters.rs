@@ -45,15 +45,13 @@ pub(super) enum Wants {
     Entries,
 }
 
-/// How a wait was ended early.
+/// How CLIENT UNBLOCK ended a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unblocked {
-    /// By CLIENT UNBLOCK, as if its time were over.
-    AsTimeout = 1,
-    /// By CLIENT UNBLOCK, with an error.
-    WithError = 2,
-    /// The client has hung up.
-    HungUp = 3,
+    /// As if its time were over.
+    AsTimeout,
+    /// With an error.
+    WithError,
 }
 
 impl Ticket {
@@ -67,13 +65,12 @@ impl Ticket {
         self.woken.store(false, Ordering::Release);
     }
 
-    /// How the wait was ended early, if it was.
+    /// How CLIENT UNBLOCK ended the wait, if it did.
     pub(super) fn unblocked(&self) -> Option<Unblocked> {
         match self.unblocked.load(Ordering::Acquire) {
             0 => None,
             1 => Some(Unblocked::AsTimeout),
-            2 => Some(Unblocked::WithError),
-            _ => Some(Unblocked::HungUp),
+            _ => Some(Unblocked::WithError),
         }
     }
 
@@ -144,14 +141,9 @@ impl Waiters {
 
     /// CLIENT UNBLOCK: whether the client waited.
     pub fn unblock(&self, client: u64, with_error: bool) -> bool {
-        self.end(client, if with_error { Unblocked::WithError } else { Unblocked::AsTimeout })
-    }
-
-    /// Ends the wait of a client, and returns whether it waited.
-    pub(super) fn end(&self, client: u64, how: Unblocked) -> bool {
         let queues = self.queues.lock();
         let Some(ticket) = queues.by_client.get(&client) else { return false };
-        ticket.unblocked.store(how as u8, Ordering::Release);
+        ticket.unblocked.store(1 + u8::from(with_error), Ordering::Release);
         ticket.woken.store(true, Ordering::Release);
         ticket.wake.notify_one();
         true
