@@ -34,6 +34,7 @@ Differences that concern all commands:
 - CLIENT LIST shows no free space of buffers, because idle connections have none.
 - INFO shows the memory of CrabCache's own allocator, in which collections are smaller, and counts
   no objects that were freed in the background.
+- A script is known to EVALSHA as soon as its EVAL is queued in a transaction.
 - A few [events of keys](messages.md#events-of-keys) differ.
 - A library of functions may use all of Lua while it is loaded. Redis allows only the registration.
 
