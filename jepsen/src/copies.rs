@@ -34,7 +34,7 @@ pub struct Run {
     pub compared: usize,
     /// Those of them that were old soon after the last write, before the fault.
     pub old_before: usize,
-    /// The same once all was well again after it, and those that stayed old after further writes.
+    /// Those that stayed old once all was well again after it, or after further writes.
     pub old_after: usize,
     /// How often a client was told to drop copies.
     pub told: u64,
@@ -70,19 +70,10 @@ pub fn run(nodes: &mut Nodes, plan: &Plan, victim: u64) -> Result<Run, Failure> 
     nodes.mend_node(victim, plan.fault)?;
     write(&survivors, &keys, SECOND);
     nodes.well()?;
-    clock::wait(TOLD_NS_MAX);
-    run.old_after = compare(any, &keys, &readers, &mut run.compared)?;
+    run.old_after = stay_old(any, &keys, &readers, &mut run.compared)?;
     // Nodes that come back make all copies void, which hides whether changes are still told.
     write(&all, &keys, SECOND);
-    let until = now_ns() + SETTLE_NS_MAX;
-    loop {
-        clock::wait(TOLD_NS_MAX);
-        let old = compare(any, &keys, &readers, &mut run.compared)?;
-        if old == 0 || now_ns() > until {
-            run.old_after += old;
-            break;
-        }
-    }
+    run.old_after += stay_old(any, &keys, &readers, &mut run.compared)?;
     run.told = readers.iter().map(|reader| reader.shelf.lock().told).sum();
     readers.into_iter().try_for_each(Reader::end)?;
     Ok(run)
@@ -113,6 +104,23 @@ fn write(doors: &[SocketAddr], keys: &[String], ns: u64) {
             scope.spawn(|| drive(*door));
         }
     });
+}
+
+/// Number of copies that stay old although nobody writes.
+fn stay_old(
+    any: SocketAddr,
+    keys: &[String],
+    readers: &[Reader],
+    compared: &mut usize,
+) -> Result<usize, Failure> {
+    let until = now_ns() + SETTLE_NS_MAX;
+    loop {
+        clock::wait(TOLD_NS_MAX);
+        let old = compare(any, keys, readers, compared)?;
+        if old == 0 || now_ns() > until {
+            return Ok(old);
+        }
+    }
 }
 
 /// Number of copies that are not what the cluster has.

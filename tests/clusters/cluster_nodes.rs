@@ -325,6 +325,13 @@ impl Nodes {
         self.base + 90 + number
     }
 
+    /// A node's whole answer to a request for this path.
+    pub fn page(&self, number: u16, path: &str) -> String {
+        let mut client = self.try_connect(self.http_port(number)).expect("the node listens");
+        client.send(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"));
+        String::from_utf8(client.rest()).expect("text")
+    }
+
     /// Where clients reach a node.
     pub fn port(&self, number: u16) -> u16 {
         self.base + number
@@ -340,6 +347,20 @@ impl Nodes {
             !may_try_again(done.insert(output))
         });
         assert!(done.as_ref().is_some_and(|done| done.status.success()), "{words:?}: {done:?}");
+    }
+
+    /// Three nodes that are well, and that take a pause of a busy machine for no failure. For tests
+    /// in which no node fails.
+    pub fn steady() -> Nodes {
+        let nodes = Nodes::start(3, &[]);
+        nodes.steady_from_now();
+        nodes
+    }
+
+    /// See [`Nodes::steady`].
+    pub fn steady_from_now(&self) {
+        self.operate(1, &["config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s"]);
+        self.until_well();
     }
 
     /// Copies are made as fast as can be, and not so that clients notice nothing.

@@ -95,8 +95,7 @@ fn collections_are_whole_on_every_node_that_gets_them() {
 
 #[test]
 fn a_client_waits_for_a_list_of_another_node() {
-    let nodes = Nodes::start(3, &[]);
-    nodes.until_well();
+    let nodes = Nodes::steady();
     let (mut reader, mut writer) = (nodes.plain(1), nodes.plain(2));
     for i in 0..12 {
         let key = format!("queue:{i}");

@@ -7,8 +7,6 @@ use crate::mount::Mount;
 
 use cluster_nodes::{Nodes, answered, check_answered, within};
 use common::Client;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 
 /// Keys of all slots.
@@ -335,11 +333,7 @@ fn a_node_that_is_emptied_gives_up_nothing_for_a_group_larger_than_the_others() 
 
 /// What the metrics of a node say.
 fn metric(nodes: &Nodes, number: u16, name: &str) -> u64 {
-    let mut stream =
-        TcpStream::connect(("127.0.0.1", nodes.http_port(number))).expect("it listens");
-    write!(stream, "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("sent");
-    let mut page = String::new();
-    stream.read_to_string(&mut page).expect("an answer");
+    let page = nodes.page(number, "/metrics");
     let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.expect("a metric").parse().expect("a number")
 }

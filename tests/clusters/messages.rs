@@ -126,8 +126,7 @@ fn a_plain_client_hears_of_the_prefixes_of_all_nodes() {
 
 #[test]
 fn a_plain_client_gets_each_event_of_the_cluster_once() {
-    let nodes = Nodes::start(3, &[]);
-    nodes.until_well();
+    let nodes = Nodes::steady();
     let channel = "__keyevent@0__:expired";
     let (mut plain, mut clustered) = (nodes.plain(1), nodes.client(1));
     for reader in [&mut plain, &mut clustered] {
@@ -159,8 +158,7 @@ fn a_plain_client_gets_each_event_of_the_cluster_once() {
 #[test]
 #[cfg(feature = "scripts")]
 fn what_scripts_and_transactions_read_on_other_nodes_is_tracked() {
-    let nodes = Nodes::start(3, &[]);
-    nodes.until_well();
+    let nodes = Nodes::steady();
     let mut writer = nodes.plain(2);
     let script = "EVAL_RO \"return redis.call('GET', KEYS[1])\" 1 KEY";
     for (i, reads) in [
@@ -188,8 +186,7 @@ fn what_scripts_and_transactions_read_on_other_nodes_is_tracked() {
 
 #[test]
 fn an_invalidation_follows_the_reply_of_a_transaction_on_another_node() {
-    let nodes = Nodes::start(3, &[]);
-    nodes.until_well();
+    let nodes = Nodes::steady();
     for key in keys() {
         let mut reader = newer(&nodes, 1);
         reader.check(&["CLIENT", "TRACKING", "ON"], "+OK\r\n");
@@ -207,8 +204,7 @@ fn an_invalidation_follows_the_reply_of_a_transaction_on_another_node() {
 #[test]
 #[cfg(feature = "scripts")]
 fn what_a_script_reads_undeclared_on_another_node_is_not_kept() {
-    let nodes = Nodes::start(3, &[]);
-    nodes.until_well();
+    let nodes = Nodes::steady();
     let mut writer = nodes.plain(2);
     for key in keys().into_iter().take(9).map(|key| format!("{{{key}}}")) {
         let (mut reader, other) = (newer(&nodes, 1), format!("{key}:v"));
@@ -217,5 +213,20 @@ fn what_a_script_reads_undeclared_on_another_node_is_not_kept() {
         reader.skip(1);
         check_answered(&mut writer, &["SET", &other, "1"], "+OK\r\n");
         until_told(&mut reader, [other].into());
+    }
+}
+
+#[test]
+fn what_a_waiting_command_reads_on_another_node_is_not_kept() {
+    let nodes = Nodes::steady();
+    let mut writer = nodes.plain(2);
+    for key in keys().into_iter().take(9) {
+        let mut reader = newer(&nodes, 1);
+        writer.check(&["XADD", &key, "1-1", "f", "v"], "$3\r\n1-1\r\n");
+        reader.send(format!("CLIENT TRACKING ON\r\nXREAD BLOCK 0 STREAMS {key} 0\r\n"));
+        reader.expect("+OK\r\n%1\r\n");
+        while reader.line() != "v" {}
+        writer.check(&["XADD", &key, "2-1", "f", "v"], "$3\r\n2-1\r\n");
+        until_told(&mut reader, [key].into());
     }
 }

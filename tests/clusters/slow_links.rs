@@ -70,6 +70,7 @@ fn lists_of_node_2(nodes: &Nodes) -> impl Iterator<Item = String> {
 fn a_client_that_hangs_up_loses_no_element_of_a_distant_list() {
     // Requests of node 1 are on their way for most of the time.
     let (nodes, _relay, _) = far_apart(40, |_| {});
+    nodes.steady_from_now();
     let (mut near, mut far) = (nodes.plain(1), nodes.plain(2));
     let mut until_blocked = |clients: u8| {
         let line = format!("blocked_clients:{clients}\r\n");
@@ -77,17 +78,17 @@ fn a_client_that_hangs_up_loses_no_element_of_a_distant_list() {
     };
     for (round_trips, key) in lists_of_node_2(&nodes).take(6).enumerate() {
         let mut gone = nodes.plain(1);
-        gone.send_command(&["BLPOP", &key, "0"]);
+        gone.send(format!("BLPOP {key} 0\r\nRPUSH {key} behind\r\n"));
         until_blocked(1);
         let mut other = nodes.plain(1);
         (0..round_trips).for_each(|_| check_answered(&mut other, &["LLEN", &key], ":0\r\n"));
-        drop(gone);
+        gone.finish();
         // What was on its way when the command began may still take an element.
         if round_trips < 2 {
             until_blocked(0);
         }
         check_answered(&mut far, &["RPUSH", &key, "job"], ":1\r\n");
-        until_blocked(0);
+        assert_eq!(gone.rest(), b"-UNBLOCKED The client has hung up\r\n");
         check_answered(&mut other, &["LLEN", &key], ":1\r\n");
 
         // A client that closes only its sending side, as `nc` does, gets what it has taken.
@@ -95,6 +96,19 @@ fn a_client_that_hangs_up_loses_no_element_of_a_distant_list() {
         other.finish();
         other.expect(format!("*2\r\n${}\r\n{key}\r\n$3\r\njob\r\n", key.len()));
     }
+
+    // A command that the other node has refused is not sent again.
+    let (key, mut gone) = (lists_of_node_2(&nodes).next().expect("a key"), nodes.plain(1));
+    let mut owner = nodes.client(2);
+    owner.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
+    gone.send_command(&["BLPOP", &key, "0"]);
+    until_blocked(1);
+    gone.finish();
+    (0..3).for_each(|_| nodes.plain(1).check(&["LLEN", &key], ":0\r\n"));
+    owner.send(format!("CLIENT UNPAUSE\r\nRPUSH {key} job\r\n"));
+    owner.expect("+OK\r\n:1\r\n");
+    assert!(gone.rest().starts_with(b"-"));
+    owner.check(&["LLEN", &key], ":1\r\n");
 }
 
 #[test]

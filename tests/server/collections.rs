@@ -172,7 +172,7 @@ fn who_waits_first_is_served_first() {
         let mut client = node.connect();
         client.send_command(&["BLPOP", "q", "0"]);
         blocked(&node, 1);
-        drop(client);
+        client.finish();
         writer.check(&["RPUSH", "q", "3"], ":1\r\n");
         writer.check(&["LPOP", "q"], "$1\r\n3\r\n");
         blocked(&node, 0);
@@ -182,6 +182,22 @@ fn who_waits_first_is_served_first() {
     writer.check(&["BRPOP", "q", "0.01"], "*-1\r\n");
     writer.check(&["DEL", "other"], ":1\r\n");
     writer.check(&["BLMOVE", "q", "other", "LEFT", "LEFT", "0.01"], "*-1\r\n");
+    writer.send("MULTI\r\nBLMOVE q other LEFT LEFT 0\r\nBLPOP q 0\r\nEXEC\r\n");
+    writer.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$-1\r\n*-1\r\n");
+}
+
+#[test]
+fn a_client_that_hangs_up_during_a_pause_takes_nothing() {
+    let node = Node::start(&[]);
+    let (mut writer, mut gone) = (node.connect(), node.connect());
+    writer.check(&["RPUSH", "q", "job"], ":1\r\n");
+    writer.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
+    gone.send_command(&["BLPOP", "q", "0"]);
+    blocked(&node, 1);
+    gone.finish();
+    writer.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
+    assert_eq!(gone.rest(), b"-UNBLOCKED The client has hung up\r\n");
+    writer.check(&["LLEN", "q"], ":1\r\n");
 }
 
 #[test]
