@@ -98,13 +98,12 @@ pub(super) fn note_forwarded(
 /// the client may keep it. A registration there would be used up by the change that ends the wait.
 pub(super) fn unkept(session: &Session, spec: &Spec, args: Args<'_>, reply: Later) -> Later {
     let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
-    let Some(tracked) = tracked else { return reply };
-    let keys = spec.key_positions(args).map(|at| args.get(at)).filter(|key| tracked.has(key));
-    let keys: Vec<Bytes> = keys.map(Bytes::copy_from_slice).collect();
-    if keys.is_empty() {
+    let Some(tracked) = tracked.filter(|tracked| tracked.options().broadcast.is_none()) else {
         return reply;
-    }
-    let void = tracked.voiding(keys);
+    };
+    // Whether they are registered here does not matter: a change of a replica can use that up.
+    let keys = spec.key_positions(args).map(|at| Bytes::copy_from_slice(args.get(at)));
+    let void = tracked.voiding(keys.collect());
     Box::pin(reply.chain(stream::once(async { void() }).filter_map(|()| async { None })))
 }
 
