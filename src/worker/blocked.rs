@@ -167,8 +167,8 @@ impl Connection {
         let is_there = tokio::select! {
             biased;
             // What a client that has hung up takes would be lost.
-            gone = self.until_gone(true) => gone == Gone::Behind,
-            () = over => !self.socket().has_ended_by_now(),
+            gone = self.until_taker_gone(true) => gone == Gone::Behind,
+            () = over => true,
         };
         drop(waiting);
         is_there

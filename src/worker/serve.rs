@@ -6,7 +6,6 @@ use super::connection::Connection;
 use super::pause::Pause;
 use super::route::encoded;
 use super::session::{Answer, OnHangUp};
-use super::socket::Socket;
 use crate::clock;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::limits;
@@ -222,8 +221,7 @@ impl Connection {
         true
     }
 
-    /// Keeps sending waiting replies, and returns if the wait for another one has to end. Input
-    /// stays in the socket.
+    /// Keeps sending waiting replies, and returns if the wait for another one has to end.
     async fn attend(&mut self, on_hang_up: &OnHangUp, sends_mail: bool) {
         match on_hang_up {
             OnHangUp::Continue => drop(self.flush().await),
@@ -234,7 +232,7 @@ impl Connection {
                 return;
             }
             OnHangUp::Raise(hang_up) => {
-                self.until_found_gone(sends_mail, Socket::has_ended_by_now).await;
+                self.until_taker_gone(sends_mail).await;
                 hang_up.raise();
             }
         }
@@ -243,17 +241,35 @@ impl Connection {
 
     /// Keeps sending waiting replies, and with `sends_mail` the messages that arrive, until the
     /// client cannot be served any more.
-    pub(super) async fn until_gone(&mut self, sends_mail: bool) -> Gone {
-        self.until_found_gone(sends_mail, Socket::is_ended).await
+    async fn until_gone(&mut self, sends_mail: bool) -> Gone {
+        self.until_ended(sends_mail, |connection, _| connection.socket.is_ended()).await
     }
 
-    /// Like [`Connection::until_gone`]; `is_ended` is asked whenever the wait is polled.
-    async fn until_found_gone(&mut self, sends_mail: bool, is_ended: fn(&Socket) -> bool) -> Gone {
+    /// Like [`Connection::until_gone`], for a client that must take nothing once it has hung up.
+    /// Its further commands are read up to their limit, since the hang-up arrives behind them.
+    pub(super) async fn until_taker_gone(&mut self, sends_mail: bool) -> Gone {
+        let is_ended = |connection: &mut Connection, cx: &Context<'_>| {
+            let worker = connection.worker.clone();
+            let more = connection.read_early(&mut worker.desk.borrow_mut().read);
+            if matches!(more, Ok(true)) {
+                cx.waker().wake_by_ref();
+            }
+            more.is_err() || connection.socket.has_ended_by_now()
+        };
+        self.until_ended(sends_mail, is_ended).await
+    }
+
+    /// `is_ended` is asked whenever the wait is polled.
+    async fn until_ended(
+        &mut self,
+        sends_mail: bool,
+        is_ended: fn(&mut Connection, &Context<'_>) -> bool,
+    ) -> Gone {
         let (worker, sends_mail) = (self.worker.clone(), sends_mail && !self.is_within_reply());
         while self.flush().await.is_ok() {
             let has_hung_up = poll_fn(|cx| {
                 self.note(worker.connections.poll_ready(self.index(), cx));
-                let is_ended = is_ended(&self.socket);
+                let is_ended = is_ended(self, cx);
                 let is_due = is_ended || sends_mail && self.client().has_mail();
                 if is_due { Poll::Ready(is_ended) } else { Poll::Pending }
             });

@@ -187,6 +187,22 @@ fn who_waits_first_is_served_first() {
 }
 
 #[test]
+fn a_long_pipeline_behind_a_waiting_command_hides_no_hang_up() {
+    let node = Node::start(&[]);
+    let (mut writer, mut client) = (node.connect(), node.connect());
+    // More than the sockets hold.
+    let sets = format!("SET k {}\r\n", "v".repeat(1000)).repeat(12_000);
+    client.send(format!("BLPOP q 0\r\n{sets}"));
+    writer.check(&["RPUSH", "q", "job"], ":1\r\n");
+    client.expect(format!("*2\r\n$1\r\nq\r\n$3\r\njob\r\n{}", "+OK\r\n".repeat(12_000)));
+    client.send(format!("BLPOP q 0\r\n{sets}"));
+    client.finish();
+    client.expect_end();
+    writer.check(&["RPUSH", "q", "job"], ":1\r\n");
+    writer.check(&["LLEN", "q"], ":1\r\n");
+}
+
+#[test]
 fn a_client_that_hangs_up_during_a_pause_takes_nothing() {
     let node = Node::start(&[]);
     let (mut writer, mut gone) = (node.connect(), node.connect());
