@@ -327,7 +327,7 @@ fn has_another(node: &Node, from: &Caller) -> bool {
     node.fingerprint.zip(from.certificate).is_some_and(|(known, shown)| known != shown)
 }
 
-fn encoded<T: serde::Serialize>(answer: &T) -> Bytes {
+pub(super) fn encoded<T: serde::Serialize>(answer: &T) -> Bytes {
     codec::encode(answer).unwrap_or_default().into()
 }
 

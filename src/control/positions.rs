@@ -2,7 +2,7 @@
 //! for.
 
 use super::codec;
-use super::core::Core;
+use super::core::{Core, encoded};
 use super::message::{AskPositions, Kind, Positions};
 use super::pulse::now;
 use crate::limits::{
@@ -65,7 +65,7 @@ impl Core {
     /// The encoded answer to another node.
     pub(super) async fn tell_positions(&self, ask: AskPositions) -> Bytes {
         match self.positions(ask).await {
-            Some(positions) => codec::encode(&positions).map(Bytes::from).unwrap_or_default(),
+            Some(positions) => encoded(&positions),
             None => Bytes::from_static(BUSY),
         }
     }

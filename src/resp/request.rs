@@ -110,6 +110,11 @@ impl Forwarding {
         }
     }
 
+    /// Whether the client has hung up and must not have its commands executed any more.
+    pub fn is_abandoned(&self) -> bool {
+        self.hang_up.as_ref().is_some_and(HangUp::is_raised)
+    }
+
     /// Appends a command.
     pub fn add<'a>(
         &mut self,

@@ -59,10 +59,9 @@ impl Blocked {
         Some(encoded(version, |out| write_end(Some(unblocked), out)))
     }
 
-    /// The reply if CLIENT UNBLOCK has ended the wait, or its time is over.
-    pub(super) fn ended(&self, version: Version) -> Option<Bytes> {
-        let timed_out = || self.has_ended().then(|| encoded(version, |out| write_end(None, out)));
-        self.unblocked(version).or_else(timed_out)
+    /// The reply if its time is over.
+    pub(super) fn timed_out(&self, version: Version) -> Option<Bytes> {
+        self.has_ended().then(|| encoded(version, |out| write_end(None, out)))
     }
 
     /// Whether its time is over.

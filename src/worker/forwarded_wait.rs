@@ -12,7 +12,7 @@ use crate::command::parse::{self, Action};
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
 use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN};
-use crate::resp::{Forwarding, HangUp, Scope};
+use crate::resp::{Forwarding, Scope};
 use bytes::Bytes;
 use cluster::slot::Slot;
 use futures_util::stream::{self, StreamExt};
@@ -154,7 +154,7 @@ impl Waiting {
                     return whole(reply);
                 }
             }
-            if let Some(reply) = self.blocked.ended(blank.version) {
+            if let Some(reply) = self.blocked.timed_out(blank.version) {
                 return whole(Some(reply));
             }
             self.blocked.pause(Duration::from_millis(step)).await;
@@ -167,7 +167,7 @@ impl Waiting {
 
     /// Whether the wait ends before its time, and with what reply.
     fn cut_short(&self, blank: &Forwarding) -> ControlFlow<Option<Bytes>> {
-        if blank.hang_up.as_ref().is_some_and(HangUp::is_raised) {
+        if blank.is_abandoned() {
             return Break(None);
         }
         self.blocked.unblocked(blank.version).map_or(Continue(()), |reply| Break(Some(reply)))

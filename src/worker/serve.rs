@@ -249,12 +249,7 @@ impl Connection {
     /// Its further commands are read up to their limit, since the hang-up arrives behind them.
     pub(super) async fn until_taker_gone(&mut self, sends_mail: bool) -> Gone {
         let is_ended = |connection: &mut Connection, cx: &Context<'_>| {
-            let worker = connection.worker.clone();
-            let more = connection.read_early(&mut worker.desk.borrow_mut().read);
-            if matches!(more, Ok(true)) {
-                cx.waker().wake_by_ref();
-            }
-            more.is_err() || connection.socket.has_ended_by_now()
+            connection.poll_early(cx).is_err() || connection.socket.has_ended_by_now()
         };
         self.until_ended(sends_mail, is_ended).await
     }
@@ -388,13 +383,19 @@ impl Connection {
             if !is_behind {
                 return Poll::Ready(Ok(()));
             }
-            let worker = self.worker.clone();
-            if self.read_early(&mut worker.desk.borrow_mut().read)? {
-                cx.waker().wake_by_ref();
-            }
+            self.poll_early(cx)?;
             Poll::Pending
         })
         .await
+    }
+
+    /// Reads commands without executing them, and asks to be polled again if there may be more.
+    fn poll_early(&mut self, cx: &Context<'_>) -> io::Result<()> {
+        let worker = self.worker.clone();
+        if self.read_early(&mut worker.desk.borrow_mut().read)? {
+            cx.waker().wake_by_ref();
+        }
+        Ok(())
     }
 
     /// Counts the connection as waiting until the returned value is dropped.

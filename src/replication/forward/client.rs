@@ -14,7 +14,7 @@ use crate::limits::{
     FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
 };
 use crate::peer::Endpoint;
-use crate::resp::{Forwarding, HangUp, Routed, Scope, Version, value_end};
+use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::message::{Forward, Message, Undone};
@@ -334,11 +334,6 @@ impl Course {
         together(ready)
     }
 
-    /// Whether the client has hung up and must not have its commands executed any more.
-    fn is_abandoned(&self) -> bool {
-        self.commands.hang_up.as_ref().is_some_and(HangUp::is_raised)
-    }
-
     /// Returns all remaining replies. Commands that were not executed fail.
     fn give_up(&mut self) -> Bytes {
         for state in &mut self.states {
@@ -389,7 +384,7 @@ impl Exchange {
             }
             if more {
                 patience = RetryDeadline::new();
-            } else if !self.pause(&mut patience).await || course.is_abandoned() {
+            } else if !self.pause(&mut patience).await || course.commands.is_abandoned() {
                 return course.give_up();
             }
         }
