@@ -6,9 +6,7 @@ COPY Cargo.toml Cargo.lock ./
 COPY cluster cluster
 COPY jepsen jepsen
 COPY benches benches
-COPY rdb rdb
-COPY scripts scripts
-COPY values values
+COPY crates crates
 COPY src src
 COPY docs docs
 # Static; the random numbers straight from the system, since a static glibc does not find them.

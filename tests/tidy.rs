@@ -74,7 +74,8 @@ const DOORS: &[(&str, &[&str])] = &[
 ];
 
 /// Rooms that take time, chance and bytes as arguments; so does all of `cluster/`.
-const PURE: &[&str] = &["src/engine", "src/resp", "src/command", "cluster/src", "rdb/src"];
+const PURE: &[&str] =
+    &["src/engine", "src/resp", "src/command", "cluster/src", "crates/rdb/src"];
 
 /// What they never mention, tests aside.
 const IMPURE: &[&str] = &[
@@ -129,7 +130,7 @@ fn root() -> PathBuf {
 
 fn sources() -> Vec<Source> {
     let mut paths = Vec::new();
-    for folder in ["src", "cluster", "jepsen", "rdb", "tests", "benches", "fuzz"] {
+    for folder in ["src", "cluster", "jepsen", "crates", "tests", "benches", "fuzz"] {
         collect(&root().join(folder), &mut paths);
     }
     paths.sort();
