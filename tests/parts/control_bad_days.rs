@@ -1,4 +1,4 @@
-//! Bad days of the control plane, one test each; docs/operations.md describes what operators see.
+//! Bad days of the control plane, one test each; docs/failures.md describes what operators see.
 //! Knows no wire and no data.
 
 use crate::control_world;
