@@ -211,8 +211,8 @@ impl Large {
         None
     }
 
-    /// Frees about `parts` parts of its memory, and returns whether there is more. What other clones
-    /// share is not freed. The collection is only good for this and for being dropped then.
+    /// Frees about `parts` parts of its memory, and returns whether there is more. What other
+    /// clones share is not freed. The collection is only good for this and for being dropped then.
     pub fn free_some(&mut self, mut parts: usize) -> bool {
         match &mut self.form {
             Form::Plain(elements) => {

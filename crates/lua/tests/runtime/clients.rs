@@ -257,7 +257,10 @@ fn a_queue_of_hashes() {
         assert_eq!(reply, Reply::Bulk(id.into()));
     }
     assert_eq!(world.memory.published, ["bull:q:events mail", "bull:q:events mail"]);
-    let fields = r#"["ats", "1", "data", "{\"to\":\"x\"}", "delay", "0", "name", "mail", "opts", "{\"attempts\":3}", "priority", "0", "timestamp", "1700000000000"]"#;
+    let fields = concat!(
+        r#"["ats", "1", "data", "{\"to\":\"x\"}", "delay", "0", "name", "mail", "#,
+        r#""opts", "{\"attempts\":3}", "priority", "0", "timestamp", "1700000000000"]"#,
+    );
     let keys = ["bull:q:wait", "bull:q:active"];
     let args = ["bull:q:", "token", "30000"];
     world.expect(&format!("[{fields}, \"1\", 0, 0]"), TAKE, &keys, &args);

@@ -43,7 +43,8 @@ fn endless_scripts_are_stopped() {
         "local i = 0 while true do i = i + 1 end",
         "while true do redis.call('PING') end",
         "while true do pcall(function() while true do end end) end",
-        "while true do xpcall(function() while true do end end, function() while true do end end) end",
+        "while true do xpcall(function() while true do end end, function() while true do end end) \
+         end",
         "local function f() pcall(f) pcall(f) end f()",
         "local function f() return f() end while true do pcall(f) end",
         "coroutine.wrap(function() while true do end end)()",
@@ -54,13 +55,17 @@ fn endless_scripts_are_stopped() {
         "for _ in string.gmatch(string.rep('a', 100000), '.-.-.-b') do end",
         "string.find(string.rep('a', 4e6), string.rep('a', 2e6) .. 'b', 1, true) while true do end",
         "string.find(string.rep('a', 4e6), string.rep('a', 2e6) .. 'b') while true do end",
-        "pcall(string.match, string.rep('z', 2e6), '[' .. string.rep('a', 2e6) .. 'z]*') while true do end",
-        "local t = {} for i = 1, 1000 do t[i] = string.rep('a', 10000) .. i end while true do table.sort(t) end",
-        "local t, s = {}, {string.rep('a', 8e6) .. 1, string.rep('a', 8e6) .. 2} for i = 1, 1e5 do t[i] = s[i % 2 + 1] end table.sort(t)",
+        "pcall(string.match, string.rep('z', 2e6), '[' .. string.rep('a', 2e6) .. 'z]*') while \
+         true do end",
+        "local t = {} for i = 1, 1000 do t[i] = string.rep('a', 10000) .. i end while true do \
+         table.sort(t) end",
+        "local t, s = {}, {string.rep('a', 8e6) .. 1, string.rep('a', 8e6) .. 2} for i = 1, 1e5 \
+         do t[i] = s[i % 2 + 1] end table.sort(t)",
         "local t = {} for i = 1, 40 do t = {t, t} end return t",
         "local t = {} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
         "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t} end return cmsgpack.pack(t)",
-        "local t = {} for i = 1, 1e5 do t[i] = i end while true do cjson.decode(cjson.encode(t)) end",
+        "local t = {} for i = 1, 1e5 do t[i] = i end while true do cjson.decode(cjson.encode(t)) \
+         end",
         "while true do loadstring('return 1')() end",
         "return setmetatable({}, {__index = function(t, k) while true do end end}).x",
         "while true do table.concat({1, 2, 3}) end",
@@ -104,10 +109,12 @@ fn scripts_that_never_have_enough_are_stopped() {
         "local t = {} while true do t[#t + 1] = #t end",
         "local t = {} for i = 1, 1e9 do t[i .. ''] = i end",
         "local t = {} for i = 1, 1e4 do t[i] = string.rep('x', 1e6) end",
-        "local s = string.rep('x', 1e6) local t = {} for i = 1, 1e4 do t[i] = s end return table.concat(t)",
+        "local s = string.rep('x', 1e6) local t = {} for i = 1, 1e4 do t[i] = s end return \
+         table.concat(t)",
         "local s = string.rep('x', 1e7) return string.gsub(s, 'x', 'xxxxxxxx')",
         "local s = string.rep('[', 1e7) return cjson.decode('[' .. string.rep('1,', 1e7) .. '1]')",
-        "local s = string.rep('\\1', 1.5e7) return {cmsgpack.unpack('\\221\\0\\255\\255\\255' .. s)}",
+        "local s = string.rep('\\1', 1.5e7) return {cmsgpack.unpack('\\221\\0\\255\\255\\255' .. \
+         s)}",
         "local t = {} while true do t[#t + 1] = coroutine.create(function() end) end",
     ];
     for script in scripts {
@@ -176,9 +183,11 @@ fn no_script_sees_another() {
         "cjson.encode_number_precision(3) redis.setresp(3) math.randomseed(7) return 1",
         "KEYS[1] = 'changed' KEYS[2] = 'new' ARGV.x = 1 return 1",
         "pcall(rawset, _G, 'x', 1) pcall(rawset, string, 'x', 1) return 1",
-        "pcall(rawset, getmetatable(''), '__index', {}) pcall(rawset, getmetatable(_G), 'x', 1) return 1",
+        "pcall(rawset, getmetatable(''), '__index', {}) pcall(rawset, getmetatable(_G), 'x', 1) \
+         return 1",
         "pcall(setmetatable, _G, {}) pcall(setmetatable, string, {}) return 1",
-        "pcall(rawset, cjson.null, 'x', 1) pcall(table.insert, redis, 1) pcall(table.sort, redis) return 1",
+        "pcall(rawset, cjson.null, 'x', 1) pcall(table.insert, redis, 1) pcall(table.sort, redis) \
+         return 1",
         "coroutine.wrap(function() coroutine.yield() end)() return 1",
     ] {
         assert_eq!(reply(script), "1", "{script}");

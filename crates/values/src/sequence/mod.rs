@@ -1,6 +1,6 @@
-//! Many elements in order: a tree of packed leaves with the sums of each subtree beside its pointer.
-//! Clones share all memory; a change copies what is shared on the path to its leaf. Knows no
-//! commands and no types but the names of their elements.
+//! Many elements in order: a tree of packed leaves with the sums of each subtree beside its
+//! pointer. Clones share all memory; a change copies what is shared on the path to its leaf. Knows
+//! no commands and no types but the names of their elements.
 
 mod change;
 #[cfg(test)]
@@ -35,8 +35,8 @@ type Chunk = Vec<Entry>;
 /// A subtree.
 ///
 /// Marks separate neighbours: no element before this subtree has a greater mark than `mark`, and
-/// none in it or behind it has a smaller one. With equal marks, the subtree's first element decides.
-/// The mark of a chunk's first entry is not used: the one of the chunk itself is.
+/// none in it or behind it has a smaller one. With equal marks, the subtree's first element
+/// decides. The mark of a chunk's first entry is not used: the one of the chunk itself is.
 #[derive(Clone, Debug)]
 struct Entry {
     mark: u64,

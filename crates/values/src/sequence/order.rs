@@ -23,7 +23,8 @@ pub(crate) struct Names {
     secrets: RapidSecrets,
 }
 
-/// Hashes are cut to 52 bits: clients get them as cursors of scans, and some keep numbers as doubles.
+/// Hashes are cut to 52 bits: clients get them as cursors of scans, and some keep numbers as
+/// doubles.
 const HASH_SHIFT: u32 = 12;
 
 impl Names {

@@ -1,3 +1,5 @@
+//! Streams against a simple model.
+
 use super::{Counters, Delivery, Id, Keep, NewFields, Stream, group};
 use crate::{Edit, Edits, Kind, decode};
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
