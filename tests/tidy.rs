@@ -1,12 +1,13 @@
-//! Holds the code to its picture: which room may use which, what the pure ones never mention, and
-//! how long and wide things may be. docs/architecture.md explains the picture; this is the law.
+//! Checks the structure of the code: dependencies between modules, what pure modules may use, and
+//! the size of files. docs/architecture.md explains the rules. Clippy checks the length of
+//! functions and the `SAFETY:` comments.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Rooms of `src/`, lower ones first, each with the rooms it may use: its doors. Doors lead
-/// downward only. A new one is a decision: half a page in docs/decisions.
-const DOORS: &[(&str, &[&str])] = &[
+/// The modules of `src/`, each with the modules it may use, which must be listed before it. A new
+/// dependency needs half a page in docs/decisions.
+const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("folder", &[]),
     ("spare", &["limits"]),
@@ -73,11 +74,17 @@ const DOORS: &[(&str, &[&str])] = &[
     ("main", &["cli"]),
 ];
 
-/// Rooms that take time, chance and bytes as arguments; so does all of `cluster/`.
-const PURE: &[&str] =
-    &["src/engine", "src/resp", "src/command", "cluster/src", "crates/rdb/src"];
+/// Directories whose code takes time, randomness and bytes as arguments.
+const PURE: &[&str] = &[
+    "src/engine",
+    "src/resp",
+    "src/command",
+    "cluster/src",
+    "crates/rdb/src",
+    "crates/values/src",
+];
 
-/// What they never mention, tests aside.
+/// Names that pure code must not use outside its tests.
 const IMPURE: &[&str] = &[
     "tokio",
     "socket2",
@@ -92,13 +99,12 @@ const IMPURE: &[&str] = &[
     "tracing",
 ];
 
-/// Without the tests at their end.
+/// Not counting the tests at the end of a file.
 const FILE_LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 70;
 const LINE_CHARS_MAX: usize = 100;
 const ARCHITECTURE_LINES_MAX: usize = 250;
 
-/// A source file: as it is, and with comments and the insides of strings blanked.
+/// A source file. `code` is `text` with comments and literals replaced by spaces.
 struct Source {
     path: String,
     text: String,
@@ -106,18 +112,18 @@ struct Source {
 }
 
 impl Source {
-    /// Its room: the first name below `src/`.
-    fn room(&self) -> Option<&str> {
+    /// The top-level module of `src/` that contains the file.
+    fn module(&self) -> Option<&str> {
         let below = self.path.strip_prefix("src/")?;
         below.split('/').next()?.split('.').next()
     }
 
-    /// What stands before its tests, which come last.
+    /// The code before the test module, which comes last.
     fn code_without_tests(&self) -> &str {
         self.code.split("#[cfg(test)]\nmod ").next().unwrap_or_default()
     }
 
-    /// How many `super::` lead out of its room.
+    /// How many `super::` lead out of the top-level module.
     fn depth(&self) -> usize {
         let parts = self.path.trim_end_matches("/mod.rs").matches('/').count();
         parts.max(1)
@@ -130,16 +136,16 @@ fn root() -> PathBuf {
 
 fn sources() -> Vec<Source> {
     let mut paths = Vec::new();
-    for folder in ["src", "cluster", "jepsen", "crates", "tests", "benches", "fuzz"] {
-        collect(&root().join(folder), &mut paths);
+    for directory in ["src", "cluster", "jepsen", "crates", "tests", "benches", "fuzz"] {
+        collect(&root().join(directory), &mut paths);
     }
     paths.sort();
-    assert!(paths.len() > 20, "the sources are not where they were");
+    assert!(paths.len() > 20, "source files not found");
     paths.into_iter().map(|path| read(&path)).collect()
 }
 
-fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn collect(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() && !path.ends_with("target") {
             collect(&path, found);
@@ -151,7 +157,7 @@ fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
 
 fn read(path: &Path) -> Source {
     let text = fs::read_to_string(path).expect("a readable file");
-    let path = path.strip_prefix(root()).expect("a file of ours").display().to_string();
+    let path = path.strip_prefix(root()).expect("a file in the repository").display().to_string();
     let code = blank(&text);
     Source { path, text, code }
 }
@@ -162,35 +168,35 @@ fn report(findings: Vec<String>, rule: &str) {
 }
 
 #[test]
-fn doors_lead_downward() {
-    for (i, (room, doors)) in DOORS.iter().enumerate() {
-        for door in *doors {
-            let below = DOORS[..i].iter().any(|(lower, _)| lower == door);
-            assert!(below, "{room} may not have a door to {door}: it is not below");
+fn dependencies_have_no_cycles() {
+    for (i, (module, allowed)) in DEPENDENCIES.iter().enumerate() {
+        for dependency in *allowed {
+            let below = DEPENDENCIES[..i].iter().any(|(lower, _)| lower == dependency);
+            assert!(below, "{module} depends on {dependency}, which must be listed before it");
         }
     }
 }
 
 #[test]
-fn rooms_use_only_their_doors() {
+fn modules_use_only_listed_dependencies() {
     let mut findings = Vec::new();
     for source in sources() {
-        let Some(room) = source.room().filter(|room| *room != "lib") else { continue };
-        let Some((_, doors)) = DOORS.iter().find(|(name, _)| *name == room) else {
-            findings.push(format!("{}: {room} is not in the picture", source.path));
+        let Some(module) = source.module().filter(|module| *module != "lib") else { continue };
+        let Some((_, allowed)) = DEPENDENCIES.iter().find(|(name, _)| *name == module) else {
+            findings.push(format!("{}: {module} is not in DEPENDENCIES", source.path));
             continue;
         };
-        for used in rooms_used(&source) {
-            if used != room && !doors.contains(&used.as_str()) {
-                findings.push(format!("{}: {room} has no door to {used}", source.path));
+        for used in modules_used(&source) {
+            if used != module && !allowed.contains(&used.as_str()) {
+                findings.push(format!("{}: {module} may not use {used}", source.path));
             }
         }
     }
-    report(findings, "rooms use only their doors");
+    report(findings, "modules use only their listed dependencies");
 }
 
-/// The rooms that a file names by `crate::`, or by a module-level `use super::` out of its own.
-fn rooms_used(source: &Source) -> Vec<String> {
+/// The top-level modules that a file names with `crate::` or an unindented `use super::`.
+fn modules_used(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
     for prefix in ["crate::", "crabcache::"] {
         for (at, _) in source.code.match_indices(prefix) {
@@ -206,11 +212,11 @@ fn rooms_used(source: &Source) -> Vec<String> {
     }
     found.sort();
     found.dedup();
-    found.retain(|name| DOORS.iter().any(|(room, _)| room == name));
+    found.retain(|name| DEPENDENCIES.iter().any(|(module, _)| module == name));
     found
 }
 
-/// The first names of a path: of `a::b` a, of `{a::b, c::{d, e}}` a and c.
+/// Collects the first segments of a path: `a` for `a::b`, `a` and `c` for `{a::b, c::{d, e}}`.
 fn heads(path: &str, found: &mut Vec<String>) {
     let Some(group) = path.strip_prefix('{') else {
         found.push(path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect());
@@ -235,19 +241,19 @@ fn heads(path: &str, found: &mut Vec<String>) {
 }
 
 #[test]
-fn pure_rooms_know_no_world() {
+fn pure_modules_do_no_io() {
     let mut findings = Vec::new();
     for source in sources() {
-        if PURE.iter().any(|room| source.path.starts_with(room)) {
+        if PURE.iter().any(|directory| source.path.starts_with(directory)) {
             let code = source.code_without_tests();
             let mentioned = IMPURE.iter().filter(|word| mentions(code, word));
             findings.extend(mentioned.map(|word| format!("{}: mentions {word}", source.path)));
         }
     }
-    report(findings, "pure rooms take time, chance and bytes as arguments");
+    report(findings, "pure modules take time, randomness and bytes as arguments");
 }
 
-/// Whether `word` stands in `code` as a word.
+/// Whether `code` contains `word` as a whole word.
 fn mentions(code: &str, word: &str) -> bool {
     let joins = |c: char| c.is_alphanumeric() || c == '_';
     code.match_indices(word)
@@ -255,20 +261,28 @@ fn mentions(code: &str, word: &str) -> bool {
 }
 
 #[test]
-fn cluster_depends_on_no_runtime() {
-    let manifest = fs::read_to_string(root().join("cluster/Cargo.toml")).expect("a manifest");
+fn pure_crates_depend_on_no_runtime() {
     let names = ["tokio", "openraft", "quinn", "socket2", "libc", "rand", "getrandom", "tracing"];
-    let found = names.iter().filter(|name| manifest.contains(&format!("\n{name} =")));
-    report(found.map(|name| (*name).to_owned()).collect(), "cluster is pure");
+    let mut findings = Vec::new();
+    for directory in PURE.iter().filter_map(|path| path.strip_suffix("/src")) {
+        let path = root().join(directory).join("Cargo.toml");
+        let manifest = fs::read_to_string(path).expect("a manifest");
+        let found = names.iter().filter(|name| manifest.contains(&format!("\n{name} =")));
+        findings.extend(found.map(|name| format!("{directory}: {name}")));
+    }
+    report(findings, "pure crates depend on no runtime");
 }
 
 #[test]
-fn what_is_packaged_names_versions_and_no_machine() {
+fn packages_and_images_are_portable() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect("a file");
     let mut findings = Vec::new();
-    for path in ["Cargo.toml", "cluster/Cargo.toml", "jepsen/Cargo.toml"] {
-        // What only tests need is left out of a package.
-        let text = read(path).replace("\n[dev-dependencies]", "\0").replace("\n[", "\0[");
+    let crates = fs::read_dir(root().join("crates")).expect("a directory").flatten();
+    let crates = crates.map(|entry| format!("crates/{}/Cargo.toml", entry.file_name().display()));
+    let others = ["Cargo.toml", "cluster/Cargo.toml", "jepsen/Cargo.toml"].map(str::to_owned);
+    for path in crates.chain(others) {
+        // A published package has no dev-dependencies.
+        let text = read(&path).replace("\n[dev-dependencies]", "\0").replace("\n[", "\0[");
         let kept = text.split('\0').filter(|section| section.starts_with('['));
         let lines = kept.flat_map(str::lines).filter(|line| line.contains("{ path = "));
         let unnamed = lines.filter(|line| !line.contains("version = "));
@@ -276,10 +290,10 @@ fn what_is_packaged_names_versions_and_no_machine() {
     }
     for path in ["docker/Dockerfile", "docker/build.sh"] {
         if read(path).contains("x86_64-") {
-            findings.push(format!("{path}: builds for one kind of machine"));
+            findings.push(format!("{path}: builds for one architecture only"));
         }
     }
-    report(findings, "packages and images can be built by others");
+    report(findings, "path dependencies have versions, and images build on any architecture");
 }
 
 #[test]
@@ -289,13 +303,13 @@ fn jepsen_is_a_black_box() {
 }
 
 #[test]
-fn every_file_says_at_the_door_what_it_is_for() {
+fn every_file_has_a_module_comment() {
     let silent = sources().into_iter().filter(|s| !s.text.starts_with("//! "));
     report(silent.map(|s| s.path).collect(), "a file opens with a `//!` sentence");
 }
 
 #[test]
-fn files_and_lines_fit_the_screen() {
+fn files_and_lines_are_short() {
     let mut findings = Vec::new();
     for source in sources() {
         let lines = source.code_without_tests().lines().count();
@@ -316,36 +330,7 @@ fn files_and_lines_fit_the_screen() {
 }
 
 #[test]
-fn functions_fit_the_screen() {
-    let mut findings = Vec::new();
-    for source in sources() {
-        let lines: Vec<&str> = source.code.lines().collect();
-        for (start, line) in lines.iter().enumerate().filter(|(_, line)| mentions(line, "fn")) {
-            let length = function_lines(&lines[start..]);
-            if length > FUNCTION_LINES_MAX {
-                let name = line.trim();
-                findings.push(format!("{}:{}: {length} lines: {name}", source.path, start + 1));
-            }
-        }
-    }
-    report(findings, "functions have at most 70 lines");
-}
-
-/// Lines from a `fn` to the end of its body; 1 when it has none. Formatting is `rustfmt`'s, so
-/// the body ends with the first brace that stands where the `fn`'s line begins.
-fn function_lines(lines: &[&str]) -> usize {
-    let indent = lines[0].len() - lines[0].trim_start().len();
-    let opens = lines.iter().position(|line| line.ends_with('{'));
-    let ends = lines.iter().position(|line| line.ends_with(';') || line.ends_with('}'));
-    if opens.is_none_or(|opens| ends.is_some_and(|ends| ends < opens)) {
-        return 1;
-    }
-    let close = format!("{}}}", " ".repeat(indent));
-    1 + lines.iter().position(|line| line.starts_with(&close)).unwrap_or(0)
-}
-
-#[test]
-fn no_globs_of_our_own_modules() {
+fn no_glob_imports_of_own_modules() {
     let mut findings = Vec::new();
     for source in sources() {
         for (i, line) in source.code_without_tests().lines().enumerate() {
@@ -361,7 +346,7 @@ fn no_globs_of_our_own_modules() {
 }
 
 #[test]
-fn tests_neither_sleep_nor_hide() {
+fn tests_do_not_sleep_and_are_not_ignored() {
     let mut findings = Vec::new();
     for source in sources() {
         for word in ["#[ignore", "#[should_panic", "thread::sleep"] {
@@ -370,36 +355,23 @@ fn tests_neither_sleep_nor_hide() {
             }
         }
     }
-    report(findings, "tests wait for what they wait for, run always, and assert what they mean");
+    report(findings, "tests wait for conditions, always run, and assert their results");
 }
 
 #[test]
-fn every_unsafe_says_why_it_is_sound() {
-    let mut findings = Vec::new();
-    for source in sources() {
-        let text: Vec<&str> = source.text.lines().collect();
-        for (i, line) in source.code.lines().enumerate() {
-            let near = &text[i.saturating_sub(6)..=i];
-            let said =
-                near.iter().any(|line| line.contains("SAFETY:") || line.contains("# Safety"));
-            if mentions(line, "unsafe") && !line.contains("unsafe_op_in") && !said {
-                findings.push(format!("{}:{}: {}", source.path, i + 1, line.trim()));
-            }
-        }
-    }
-    report(findings, "every unsafe has its `SAFETY:` reason within six lines above");
-}
-
-#[test]
-fn the_architecture_has_a_paragraph_per_room_and_stays_short() {
+fn architecture_page_is_short_and_describes_every_module() {
     let text = fs::read_to_string(root().join("docs/architecture.md")).expect("the page");
     assert!(text.lines().count() <= ARCHITECTURE_LINES_MAX, "docs/architecture.md is too long");
-    let missing = DOORS.iter().filter(|(room, _)| !text.contains(&format!("**`{room}`**")));
-    report(missing.map(|(room, _)| (*room).to_owned()).collect(), "every room has its paragraph");
+    let missing =
+        DEPENDENCIES.iter().filter(|(module, _)| !text.contains(&format!("**`{module}`**")));
+    report(
+        missing.map(|(module, _)| (*module).to_owned()).collect(),
+        "every module has a paragraph",
+    );
 }
 
-/// Comments and the insides of strings and characters as spaces, so that words in them do not
-/// count; lines stay where they are.
+/// Replaces comments, strings and character literals with spaces, so that words in them do not
+/// count. Line numbers are kept.
 fn blank(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -454,7 +426,7 @@ fn quoted(rest: &str, quote: char) -> usize {
 }
 
 #[test]
-fn the_reader_of_code_sees_through_comments_and_strings() {
+fn scanner_ignores_comments_and_strings() {
     let text = "use crate::{a::b, c::{d, e}}; // crate::x\nlet s = \"crate::y \\\" \"; 'z' '\\''";
     let text = format!("{text} r#\"crate::w\"# &'a str crate::v");
     let source = Source { path: "src/a/mod.rs".into(), code: blank(&text), text };
@@ -464,6 +436,4 @@ fn the_reader_of_code_sees_through_comments_and_strings() {
     }
     assert_eq!(found, ["a", "c", "v"]);
     assert!(mentions(&source.code, "str") && !mentions(&source.code, "st"));
-    assert_eq!(function_lines(&["  fn a(", "    b: u8,", "  ) {", "    c", "  }", "}"]), 5);
-    assert_eq!(function_lines(&["fn a() {}", "fn b() {", "}"]), 1);
 }
