@@ -27,6 +27,8 @@ mod running;
 mod scripting;
 #[cfg(feature = "scripts")]
 mod shared;
+#[cfg(feature = "scripts")]
+mod tokens;
 
 #[cfg(not(feature = "scripts"))]
 pub use absent::{Edit, Runner, Scripting};

@@ -1,70 +1,84 @@
-//! Whether a script uses no other keys than KEYS, as far as its text shows. Then only their shards
-//! are locked; a script that builds names of keys holds all shards, as in Redis.
+//! Decides from its source whether a script uses no keys other than KEYS. If so, only their shards
+//! are locked; a script that builds key names locks all shards.
 
+use super::tokens::Token::{self, Assignment, Name, Number, Symbol};
+use super::tokens::tokens;
 use crate::command::spec::{self, KeyFlag, KeySpec};
 
 /// Whether each command of the script names its keys as `KEYS[1]`. Errs on the side of no.
 pub(super) fn uses_only_keys(source: &[u8]) -> bool {
-    let Ok(source) = std::str::from_utf8(source) else { return false };
-    let after = |word: &'static str| {
-        source.match_indices(word).map(move |(at, _)| (at, &source[at + word.len()..]))
+    let Some(tokens) = tokens(source) else { return false };
+    let is_understood = |at: usize| match (tokens[..at].last(), tokens[at], &tokens[at + 1..]) {
+        // A field that has the name of a global.
+        (Some(Symbol(b'.' | b':')), ..) => true,
+        // `_G` contains the API too, and code that is compiled at run time can do anything.
+        (_, Name(b"_G" | b"load" | b"loadstring"), _) => false,
+        (_, Name(b"redis" | b"server"), rest) => is_harmless(rest),
+        (before, Name(b"KEYS"), rest) => {
+            before == Some(&Symbol(b'#')) || rest.first() == Some(&Symbol(b'['))
+        }
+        _ => true,
     };
-    // `_G` has the API too, and a text that is compiled may name it in parts.
-    !source.contains("server.")
-        && !source.contains("_G")
-        && after("load").all(|(at, _)| source[..at].ends_with(is_of_name))
-        && after("redis").all(|(_, rest)| is_harmless(rest))
-        && after("KEYS").all(|(at, rest)| source[..at].ends_with('#') || is_read(rest))
+    (0..tokens.len()).all(is_understood) && !assigns_to_keys(&tokens)
 }
 
-fn is_of_name(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_'
-}
-
-/// Whether this follows the name of the API where it is used in a way that is understood.
-fn is_harmless(rest: &str) -> bool {
-    const WITHOUT_KEYS: [&str; 6] =
-        [".sha1hex(", ".error_reply(", ".status_reply(", ".log(", ".LOG_", ".replicate_commands("];
-    let args = rest.strip_prefix(".call(").or_else(|| rest.strip_prefix(".pcall("));
-    match args {
-        Some(args) => names_only_keys(args.trim_start()).unwrap_or(false),
-        None => WITHOUT_KEYS.iter().any(|name| rest.starts_with(name)),
+/// Whether these tokens, which follow `redis`, use no key or only KEYS.
+fn is_harmless(rest: &[Token<'_>]) -> bool {
+    match rest {
+        [Symbol(b'.'), Name(b"call" | b"pcall"), Symbol(b'('), args @ ..] => {
+            names_only_keys(args).unwrap_or(false)
+        }
+        [Symbol(b'.'), Name(name), ..] => !matches!(*name, b"call" | b"pcall"),
+        _ => false,
     }
 }
 
 /// Whether the arguments of a call are the name of a command, and `KEYS[1]` for each key.
-fn names_only_keys(args: &str) -> Option<bool> {
-    let quote = args.chars().next().filter(|c| matches!(c, '\'' | '"'))?;
-    let (name, rest) = args[1..].split_once(quote)?;
-    let spec = spec::lookup(name.as_bytes())?;
-    let [keys] = spec.key_specs else { return Some(spec.session_op().is_some()) };
+fn names_only_keys(args: &[Token<'_>]) -> Option<bool> {
+    let [Token::String(name), rest @ ..] = args else { return None };
+    let spec = spec::lookup(name)?;
+    let [keys] = spec.key_specs else {
+        return Some(spec.session_op().is_some() && ends_argument(rest));
+    };
     let KeySpec { first: 1, word: None, is_counted: false, last, .. } = *keys else { return None };
     if keys.flags.contains(&KeyFlag::Incomplete) {
         return None;
     }
-    let mut rest = element(rest.trim_start().strip_prefix(',')?)?;
+    let mut rest = after_key(rest)?;
     // Where all arguments are keys, each has to be one of KEYS.
-    while last != 0 && rest.starts_with(',') {
-        rest = element(&rest[1..])?;
+    while last != 0 && rest.first() == Some(&Symbol(b',')) {
+        rest = after_key(rest)?;
     }
-    Some(rest.starts_with([',', ')']))
+    Some(ends_argument(rest))
 }
 
-/// What follows `KEYS[1]` at the start of the text.
-fn element(text: &str) -> Option<&str> {
-    let (index, rest) = text.trim_start().strip_prefix("KEYS[")?.split_once(']')?;
-    index.bytes().all(|byte| byte.is_ascii_digit()).then(|| rest.trim_start())
+fn ends_argument(rest: &[Token<'_>]) -> bool {
+    matches!(rest, [Symbol(b',' | b')'), ..])
 }
 
-/// Whether this follows KEYS where an element of it is read.
-fn is_read(rest: &str) -> bool {
-    let Some((_, rest)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) else {
-        return false;
-    };
-    // `KEYS[1], other = …` is an assignment, too.
-    let listed = |c: char| c.is_alphanumeric() || " _,[].".contains(c);
-    let end = rest.trim_start_matches(listed);
-    !end.starts_with('=') || end.starts_with("==")
+/// What follows `, KEYS[1]` at the start of the tokens.
+fn after_key<'t, 's>(tokens: &'t [Token<'s>]) -> Option<&'t [Token<'s>]> {
+    tokens.strip_prefix(&[Symbol(b','), Name(b"KEYS"), Symbol(b'['), Number, Symbol(b']')])
+}
+
+/// Whether an element of KEYS is among the targets of an assignment, as in `KEYS[1], other = …`.
+fn assigns_to_keys(tokens: &[Token<'_>]) -> bool {
+    // Whether the current list of expressions includes KEYS, and the same outside each bracket.
+    let (mut has_keys, mut outer) = (false, Vec::new());
+    for (at, token) in tokens.iter().enumerate() {
+        match token {
+            Assignment if has_keys => return true,
+            Name(name) => {
+                let continues_list =
+                    matches!(tokens[..at].last(), Some(Symbol(b',' | b'.' | b':')));
+                has_keys = *name == b"KEYS" || has_keys && continues_list;
+            }
+            Symbol(b'(' | b'[' | b'{') => outer.push(std::mem::take(&mut has_keys)),
+            Symbol(b')' | b']' | b'}') => has_keys = outer.pop().unwrap_or(false),
+            _ => {}
+        }
+    }
+    false
 }
 
 #[cfg(test)]
@@ -83,6 +97,11 @@ mod tests {
             "local payload = ARGV[1] return redis.call('SET', KEYS[1], payload)",
             "return redis.call('DEL', KEYS[1], KEYS[2])",
             "if #KEYS == 2 and KEYS[1] == 'x' then return redis.call('TIME') end",
+            "return redis.call('INFO', 'server'):match('redis_version:(%d+)')",
+            "-- load the KEYS from redis\n--[==[ _G ]] server. ]==] return [[redis]], 'a\\'redis'",
+            "local redis_key, load_factor = cjson.decode(ARGV[1]).server.load, 1",
+            "local a, b = KEYS[1], KEYS[2] local c = server.call\t('GET',\n KEYS [ 1 ])",
+            "local t = {} t[KEYS[1]] = 1 redis.setresp(3) return KEYS[1] ~= 'x'",
         ] {
             assert!(uses_only_keys(script.as_bytes()), "{script}");
         }
@@ -110,6 +129,16 @@ mod tests {
             "return redis.call('SORT', KEYS[1], 'BY', 'x*')",
             "return redis.call('KEYS', '*')",
             "return redis.call(ARGV[1], KEYS[1])",
+            "KEYS[1]\t= 'x' return redis.call('GET', KEYS[1])",
+            "KEYS[1] -- comment\r\n = 'x' return redis.call('GET', KEYS[1])",
+            "KEYS[1] ..= 'x' return redis.call('GET', KEYS[1])",
+            "KEYS[1] += 1 return redis.call('GET', KEYS[1])",
+            "local t = {} KEYS[#t + 1], t[('x'):len()] = 'x' return redis.call('GET', KEYS[1])",
+            "return server .call('GET', 'x')",
+            "return 'a' .. redis.call('GET', 'x')",
+            "local n = 1. redis.call('GET', 'x')",
+            "return '--', redis.call('GET', 'x')",
+            "return `{redis.call('GET', 'x')}`",
         ] {
             assert!(!uses_only_keys(script.as_bytes()), "{script}");
         }
