@@ -58,6 +58,14 @@ impl Scripting {
 #[derive(Clone, Debug)]
 pub enum Edit {}
 
+impl Edit {
+    /// There is no edit to repeat.
+    #[must_use]
+    pub fn repeatable(self) -> Edit {
+        self
+    }
+}
+
 /// Libraries of a cluster, which this node does not know.
 impl Scripting {
     /// No subcommand makes a change.

@@ -26,9 +26,18 @@ pub enum Edit {
     Flush,
     /// The libraries of a FUNCTION DUMP are added.
     Restore(Vec<u8>, Policy),
+    /// An edit that also succeeds if the cluster has already applied it.
+    Repeatable(Box<Edit>),
 }
 
 impl Edit {
+    /// This edit for a cluster client, which sends it to every primary although the first one
+    /// applies it on all nodes.
+    #[must_use]
+    pub fn repeatable(self) -> Edit {
+        Edit::Repeatable(Box::new(self))
+    }
+
     /// The change that a subcommand of FUNCTION makes, whose arguments follow both names; `None` if
     /// it makes none. The error is the text of a reply.
     pub(super) fn read(op: FunctionOp, args: Args<'_>) -> Option<Result<Edit, String>> {
@@ -57,6 +66,7 @@ impl Edit {
             }
             Edit::Flush => libraries.clear(),
             Edit::Restore(payload, policy) => *libraries = restore(payload, libraries, *policy)?,
+            Edit::Repeatable(edit) => return edit.apply(libraries),
         }
         Ok(None)
     }

@@ -5,8 +5,8 @@ use crate::clock;
 use crate::folder;
 use crate::limits::{FUNCTION_LOAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX, SCRIPT_BYTES_MAX};
 use parking_lot::RwLock;
-use scripts::{Bounds, Flags, Host, Library, Reply, Runtime};
-use std::collections::BTreeMap;
+use scripts::{Bounds, Flags, Host, Library, Reply, Runtime, Sha1};
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::ops::ControlFlow;
@@ -26,6 +26,8 @@ pub(super) struct Libraries {
 #[derive(Debug, Default)]
 struct Kept {
     libraries: Shelf,
+    /// Digests of the names of the last [`LIBRARIES_MAX`] libraries that were removed.
+    removed: VecDeque<Sha1>,
     /// `None` if they are kept in memory only.
     folder: Option<PathBuf>,
 }
@@ -71,6 +73,12 @@ impl Libraries {
         self.kept.read().libraries.clone()
     }
 
+    /// Whether this node has a library with this name, or removed one recently.
+    pub(super) fn had(&self, name: &str) -> bool {
+        let kept = self.kept.read();
+        kept.libraries.contains_key(name) || kept.removed.contains(&Sha1::of(name.as_bytes()))
+    }
+
     /// Changes the libraries, on disk first. The error is the text of a reply.
     pub(super) fn change<T>(
         &self,
@@ -83,7 +91,12 @@ impl Libraries {
             save(folder, &libraries)
                 .map_err(|error| format!("ERR the libraries cannot be saved: {error}"))?;
         }
-        kept.libraries = libraries;
+        for name in std::mem::replace(&mut kept.libraries, libraries).keys() {
+            if !kept.libraries.contains_key(name) {
+                kept.removed.push_front(Sha1::of(name.as_bytes()));
+            }
+        }
+        kept.removed.truncate(LIBRARIES_MAX);
         Ok(result)
     }
 }

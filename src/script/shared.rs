@@ -1,6 +1,7 @@
 //! The libraries of functions of a node that belongs to a cluster, whose state has their sources.
 
 use super::libraries::{Shelf, learn};
+use super::payload::{Policy, restore};
 use super::{Edit, Scripting};
 use crate::command::Args;
 use crate::command::session::FunctionOp;
@@ -39,7 +40,8 @@ impl Scripting {
     ) -> Result<(FunctionsChange, Option<String>), String> {
         let before = self.compiled(functions)?;
         let mut after = before.clone();
-        let name = edit.apply(&mut after)?;
+        let name =
+            edit.apply(&mut after).or_else(|text| self.repeated(edit, &before).ok_or(text))?;
         let gone = before.keys().filter(|name| !after.contains_key(*name));
         let mut change: FunctionsChange = gone.map(|name| (name.clone(), None)).collect();
         for (name, library) in &after {
@@ -57,15 +59,29 @@ impl Scripting {
         Ok((change, name))
     }
 
+    /// The result of a repeatable edit, if `libraries` show that it has been applied.
+    fn repeated(&self, edit: &Edit, libraries: &Shelf) -> Option<Option<String>> {
+        let Edit::Repeatable(edit) = edit else { return None };
+        match &**edit {
+            Edit::Load { source, .. } => {
+                let same = libraries.values().find(|library| *library.source == **source)?;
+                Some(Some(same.name.clone()))
+            }
+            Edit::Delete(name) => self.libraries.had(name).then_some(None),
+            Edit::Restore(payload, _) => {
+                let restored = restore(payload, libraries, Policy::Replace).ok()?;
+                (sources(&restored) == sources(libraries)).then_some(None)
+            }
+            Edit::Flush | Edit::Repeatable(_) => None,
+        }
+    }
+
     /// Takes over the libraries of the cluster, on disk first.
     ///
     /// # Errors
     /// Why this is not possible now, for people.
     pub fn follow(&self, functions: &Functions) -> Result<(), String> {
         let next = self.compiled(functions)?;
-        let sources = |shelf: &Shelf| -> Vec<Arc<[u8]>> {
-            shelf.values().map(|library| library.source.clone()).collect()
-        };
         if sources(&self.libraries.all()) == sources(&next) {
             return Ok(());
         }
@@ -97,4 +113,8 @@ impl Scripting {
         };
         functions.libraries.iter().map(compiled).collect()
     }
+}
+
+fn sources(libraries: &Shelf) -> Vec<Arc<[u8]>> {
+    libraries.values().map(|library| library.source.clone()).collect()
 }

@@ -21,7 +21,9 @@ impl Server {
             scripting.function_command(op, args, out);
             return None;
         };
+        let has_peers = self.shared.views.get().is_some_and(|view| view.state().nodes.len() > 1);
         let edit = match edit {
+            Ok(edit) if has_peers && !session.forwards => edit.repeatable(),
             Ok(edit) => edit,
             Err(text) => {
                 out.error(&text);

@@ -54,7 +54,7 @@ fn a_library_that_one_node_loads_is_on_all() {
     let read = "#!lua name=reads\nredis.register_function('read', function(keys) \
                 return redis.call('INCR', keys[1]) end)";
     check_answered(&mut nodes.client(2), &["FUNCTION", "LOAD", read], "$5\r\nreads\r\n");
-    let again = answered(&mut nodes.client(3), &["FUNCTION", "LOAD", read]);
+    let again = answered(&mut nodes.plain(3), &["FUNCTION", "LOAD", read]);
     assert_eq!(again, "-ERR Library 'reads' already exists");
     // Ports that forward have the node of the key call it.
     for key in ["a", "b", "c", "d", "e", "f"] {
@@ -74,6 +74,36 @@ fn a_library_that_one_node_loads_is_on_all() {
         until_called(&nodes, number, "shared", ":2");
         until_called(&nodes, number, "read", "-ERR Function not found");
     }
+}
+
+#[test]
+fn cluster_clients_can_send_a_change_to_every_primary() {
+    let nodes = Nodes::start(2, &[]);
+    let on_all = |words: &[&str], reply: &str| {
+        (1..=2).for_each(|number| check_answered(&mut nodes.client(number), words, reply));
+    };
+    let (source, other) = (library("lib", 1), library("lib", 2));
+    on_all(&["FUNCTION", "LOAD", &source], "$3\r\nlib\r\n");
+    on_all(&["FUNCTION", "LOAD", &other], "-ERR Library 'lib' already exists\r\n");
+    on_all(&["FUNCTION", "DELETE", "lib"], "+OK\r\n");
+    on_all(&["FUNCTION", "DELETE", "misspelt"], "-ERR Library not found\r\n");
+    let deleted = answered(&mut nodes.plain(1), &["FUNCTION", "DELETE", "lib"]);
+    assert_eq!(deleted, "-ERR Library not found");
+
+    for (source, reply) in [(source, "+OK"), (other, "-ERR Library lib already exists")] {
+        let payload = rdb::dump_functions([source.as_bytes()]);
+        let head = format!("*3\r\n$8\r\nFUNCTION\r\n$7\r\nRESTORE\r\n${}\r\n", payload.len());
+        for number in 1..=2 {
+            let mut client = nodes.client(number);
+            within("a reply other than TRYAGAIN", || {
+                client.send([head.as_bytes(), &payload, b"\r\n"].concat());
+                let line = client.line();
+                assert!(line == reply || line.starts_with("-TRYAGAIN "), "{line}");
+                line == reply
+            });
+        }
+    }
+    until_called(&nodes, 2, "lib", ":1");
 }
 
 #[test]
