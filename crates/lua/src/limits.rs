@@ -35,6 +35,10 @@ pub(crate) const LISTS_KEPT_MAX: usize = 256;
 /// `string` use slower code that can be interrupted, or refuse. It is a few milliseconds' work.
 pub(crate) const SEARCH_STEPS_MAX: usize = 1 << 24;
 
+/// Longest repeated set, as in `[a-z]+`, that a pattern may apply to a string of any length. It is
+/// enough to list every printable ASCII character.
+pub(crate) const REPEATED_SET_BYTES_MAX: usize = 128;
+
 /// Steps of a function of ours after which it asks whether the script has to stop.
 pub(crate) const STEPS_UNCHECKED_MAX: u32 = 256;
 

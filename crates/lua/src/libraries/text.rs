@@ -1,10 +1,10 @@
-//! Searches in long texts. Luau asks whether a script has to stop only between steps of a search,
-//! and a step may compare a whole text with a whole pattern.
+//! Searches in long strings. Luau checks for an interrupt before each attempt to match a pattern,
+//! but not during a plain search, nor while a repeated set such as `[a-z]+` consumes a run.
 
 use mlua::{IntoLuaMulti, Lua, MultiValue, Table};
 
 use super::{Answer, Args, function};
-use crate::limits::SEARCH_STEPS_MAX;
+use crate::limits::{REPEATED_SET_BYTES_MAX, SEARCH_STEPS_MAX};
 
 /// Adds `find`, `check_pattern` and the length from which they are needed to `native`.
 pub(crate) fn add(lua: &Lua, native: &Table) -> mlua::Result<()> {
@@ -12,8 +12,9 @@ pub(crate) fn add(lua: &Lua, native: &Table) -> mlua::Result<()> {
     native.raw_set("find", function(lua, "find", |lua, args| find(lua, &args))?)?;
     let check = function(lua, "find", |lua, args| {
         let (text, pattern) = (args.string(lua, 0)?, args.string(lua, 1)?);
-        let length = longest_set(&pattern.as_bytes());
-        if text.as_bytes().len().saturating_mul(length) > SEARCH_STEPS_MAX {
+        let length = longest_repeated_set(&pattern.as_bytes());
+        let steps = text.as_bytes().len().saturating_mul(length);
+        if length > REPEATED_SET_BYTES_MAX && steps > SEARCH_STEPS_MAX {
             return Err("pattern too complex".into());
         }
         Ok(MultiValue::new())
@@ -37,36 +38,47 @@ fn find(lua: &Lua, args: &Args) -> Answer {
     })
 }
 
-/// The length of the longest `[set]` in a pattern. It is compared with one character in one step.
-fn longest_set(pattern: &[u8]) -> usize {
-    let (mut longest, mut start) = (1, None);
+/// The length of the longest `[set]` that is followed by `*` or `+`, without its brackets.
+fn longest_repeated_set(pattern: &[u8]) -> usize {
+    let (mut longest, mut start) = (0, None);
     let mut at = 0;
     while let Some(byte) = pattern.get(at) {
         match (byte, start) {
+            // The two characters after `%b` are delimiters.
+            (b'%', None) if pattern.get(at + 1) == Some(&b'b') => at += 3,
             (b'%', _) => at += 1,
-            (b'[', None) => start = Some(at),
-            // A bracket that comes first is a character of the set.
-            (b']', Some(open)) if at > open + 1 => {
-                longest = longest.max(at - open);
+            (b'[', None) => start = Some(at + 1),
+            // A bracket that comes first is a member of the set.
+            (b']', Some(first)) if !matches!(pattern[first..at], [] | [b'^']) => {
+                if matches!(pattern.get(at + 1), Some(b'*' | b'+')) {
+                    longest = longest.max(at - first);
+                }
                 start = None;
             }
             _ => {}
         }
         at += 1;
     }
-    start.map_or(longest, |open| longest.max(pattern.len() - open))
+    longest
 }
 
 #[cfg(test)]
 mod tests {
-    use super::longest_set;
+    use super::longest_repeated_set;
 
     #[test]
-    fn sets_are_measured() {
-        for (pattern, length) in
-            [("", 1), ("abc", 1), ("[abc]", 4), ("[]a]+[a]", 3), ("%[aaaa]", 1), ("x[abcdef", 7)]
-        {
-            assert_eq!(longest_set(pattern.as_bytes()), length, "{pattern}");
+    fn repeated_sets_are_measured() {
+        for (pattern, length) in [
+            ("abc*", 0),
+            ("[abc]", 0),
+            ("[abc]*", 3),
+            ("[]a]+[abcd]-", 2),
+            ("[^]a%]]+", 5),
+            ("%[aaaa]*", 0),
+            ("%b[x[]abc]+", 4),
+            ("x[abcdef", 0),
+        ] {
+            assert_eq!(longest_repeated_set(pattern.as_bytes()), length, "{pattern}");
         }
     }
 }

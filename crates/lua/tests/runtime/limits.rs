@@ -85,6 +85,25 @@ fn endless_scripts_are_stopped() {
 }
 
 #[test]
+fn only_very_long_repeated_sets_are_refused_on_long_strings() {
+    let mut runtime = runtime();
+    let mut reply =
+        |script: &str| shown(&eval(&mut runtime, &mut Memory::default(), script, &[], &[]));
+    let strip = "return #string.gsub(string.rep('ab!c', 250000), '[^a-zA-Z0-9_%-%.:/ ]', '')";
+    assert_eq!(reply(strip), "750000");
+    let id = "return string.match('id=5f;' .. string.rep('x', 4e6), '^id=([0-9a-f]+);')";
+    assert_eq!(reply(id), "\"5f\"");
+    let find = |set: u32, text: u32, suffix: &str| {
+        let pattern = format!("'[' .. string.rep('a', {set}) .. ']{suffix}'");
+        format!("return (string.find(string.rep('a', {text}), {pattern}))")
+    };
+    assert_eq!(reply(&find(128, 1_000_000, "+")), "1");
+    assert_eq!(reply(&find(129, 1_000_000, "")), "1");
+    assert_eq!(reply(&find(129, 1000, "+")), "1");
+    assert!(reply(&find(129, 1_000_000, "+")).contains("pattern too complex"));
+}
+
+#[test]
 fn garbage_is_no_reason_to_fail() {
     let (mut runtime, start) = impatient();
     start.set(now() + Duration::from_secs(3600));
