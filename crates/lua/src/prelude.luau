@@ -130,8 +130,8 @@ local redis = {
     REPL_SLAVE = 2,
     REPL_REPLICA = 2,
     REPL_ALL = 3,
-    REDIS_VERSION = "7.2.4",
-    REDIS_VERSION_NUM = 0x00070204,
+    REDIS_VERSION = "7.4.0",
+    REDIS_VERSION_NUM = 0x00070400,
     call = native.call,
     pcall = native.pcall,
     register_function = function(...)
@@ -143,7 +143,9 @@ function redis.sha1hex(...)
     if select("#", ...) ~= 1 then
         refuse("wrong number of arguments")
     end
-    return answered(native.sha1hex(...))
+    -- Other values, such as the `false` of a missing key, count as the empty string.
+    local text = ...
+    return answered(native.sha1hex(if type(text) == "string" or type(text) == "number" then text else ""))
 end
 
 function redis.error_reply(...)
@@ -257,14 +259,17 @@ local function signed(value)
     return if value >= 0x80000000 then value - 0x100000000 else value
 end
 
--- Luau cuts fractions off, Lua's `bit` rounds to the nearest even number.
+-- The 32 bits that Lua's `bit` takes from a number: it adds 2^52 + 2^51 and keeps the low bits of
+-- the sum's mantissa. That rounds fractions to even, and from 2^51 on it is not the number modulo
+-- 2^32. Hash functions in scripts depend on both.
 local function whole(value)
-    if type(value) == "number" and value % 1 ~= 0 then
-        local low = value // 1
-        local half = value - low
-        return if half > 0.5 or half == 0.5 and low % 2 == 1 then low + 1 else low
+    local number = if type(value) == "string" then tonumber(value) else value
+    if type(number) ~= "number" or number % 1 == 0 and math.abs(number) < 2 ^ 51 then
+        return value
+    elseif number - number ~= 0 then
+        return 0
     end
-    return value
+    return math.abs((math.frexp(number + (2 ^ 52 + 2 ^ 51)))) * 2 ^ 53 % 2 ^ 32
 end
 
 -- Makes a function of `bit32` one of `bit`.
@@ -305,7 +310,7 @@ local bit = {
 }
 
 function bit.tohex(value, digits)
-    digits = digits or 8
+    digits = if digits == nil then 8 else bit.tobit(digits)
     local text = format(if digits < 0 then "%08X" else "%08x", bit32.band(whole(value)))
     return sub(text, 9 - math.min(math.abs(digits), 8))
 end
@@ -326,6 +331,26 @@ local string = taken(string, {
     "sub", "upper",
 })
 
+-- A position in a string. Lua takes 64 bits of it, Luau only 32.
+local function position(value)
+    local number = if type(value) == "string" then tonumber(value) else value
+    return if type(number) == "number" then math.clamp(number, -2 ^ 30, 2 ^ 30) else value
+end
+
+-- Luau compiles `string.sub` and `string.byte` inline for positions within the string.
+for _, name in { "sub", "byte" } do
+    local slice = string[name]
+    string[name] = function(text, first, last)
+        return slice(text, position(first), position(last))
+    end
+end
+
+-- Where a search starts. Beyond the end of the string Lua 5.1 still matches an empty pattern.
+local function start(text, init)
+    init = position(init)
+    return if type(init) == "number" and type(text) == "string" then math.min(init, #text + 1) else init
+end
+
 -- Whether a search may take so long that it has to be one which can be interrupted.
 local function long(text, pattern)
     return type(text) == "string" and type(pattern) == "string"
@@ -334,6 +359,7 @@ end
 
 local rawfind = string.find
 function string.find(text, pattern, init, plain)
+    init = init and start(text, init)
     if not long(text, pattern) then
         return rawfind(text, pattern, init, plain)
     elseif plain or not rawfind(pattern, "[%^%$%*%+%?%.%(%)%[%]%%%-]") then
@@ -343,7 +369,15 @@ function string.find(text, pattern, init, plain)
     return rawfind(text, pattern, init)
 end
 
-for _, name in { "match", "gmatch", "gsub" } do
+local rawmatch = string.match
+function string.match(text, pattern, init)
+    if long(text, pattern) then
+        checked(native.check_pattern(text, pattern))
+    end
+    return rawmatch(text, pattern, init and start(text, init))
+end
+
+for _, name in { "gmatch", "gsub" } do
     local search = string[name]
     string[name] = function(text, pattern, ...)
         if long(text, pattern) then

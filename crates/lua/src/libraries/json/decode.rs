@@ -3,7 +3,7 @@
 
 use mlua::{Lua, Table, Value};
 
-use super::{NESTING_MAX, Settings};
+use super::{ARRAY_MARK, NESTING_MAX, Settings};
 use crate::libraries::{Answer, Failure};
 use crate::state::State;
 
@@ -122,6 +122,11 @@ impl Decoder<'_> {
     fn array(&mut self, depth: u32) -> Answer<Table> {
         self.descend(depth)?;
         let table = self.lua.create_table()?;
+        if self.settings.mark_arrays {
+            let mark = self.lua.create_table_from([(ARRAY_MARK, true)])?;
+            mark.set_readonly(true);
+            table.set_metatable(Some(mark))?;
+        }
         let mut token = self.token();
         if matches!(token.1, Token::ArrayEnd) {
             return Ok(table);

@@ -2,7 +2,7 @@
 
 use mlua::{Table, Value};
 
-use super::{Invalid, NESTING_MAX, Settings};
+use super::{ARRAY_MARK, Invalid, NESTING_MAX, Settings};
 use crate::libraries::{Answer, Failure};
 use crate::number;
 use crate::state::State;
@@ -54,6 +54,11 @@ impl Encoder<'_> {
 
     /// The last index of a table that is written as an array.
     fn array_length(&self, table: &Table) -> Answer<Option<usize>> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get::<bool>(ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
         let (mut last, mut count) = (0i64, 0i64);
         for pair in table.pairs::<Value, Value>() {
             self.state.step()?;

@@ -14,6 +14,9 @@ use crate::state::State;
 /// How deep JSON may be nested, whatever a script sets.
 const NESTING_MAX: u32 = 1000;
 
+/// The field of a metatable that marks its table as an array, even if that is empty.
+const ARRAY_MARK: &str = "__is_cjson_array";
+
 /// What a script can set. Each run begins with the defaults.
 #[derive(Clone, Copy)]
 pub(crate) struct Settings {
@@ -31,6 +34,8 @@ pub(crate) struct Settings {
     /// Whether infinity, NaN and hexadecimal numbers are read.
     decode_invalid: bool,
     keep_buffer: bool,
+    /// Whether decoded arrays get a metatable that makes `encode` write them as arrays.
+    mark_arrays: bool,
 }
 
 /// What becomes of numbers that JSON does not know.
@@ -53,6 +58,7 @@ impl Default for Settings {
             encode_invalid: Invalid::Refuse,
             decode_invalid: true,
             keep_buffer: true,
+            mark_arrays: false,
         }
     }
 }
@@ -97,7 +103,7 @@ fn one_argument(args: &Args) -> Answer<()> {
 /// Sets what the arguments say, if any, and returns what is set then.
 type Set = fn(&Lua, &Args, &mut Settings) -> Answer<Vec<Value>>;
 
-const SETTERS: [(&str, Set); 7] = [
+const SETTERS: [(&str, Set); 8] = [
     ("encode_sparse_array", |lua, args, settings| {
         set_bool(args, &mut settings.sparse_convert)?;
         set_integer(lua, args, 1, 0..=i64::from(i32::MAX), &mut settings.sparse_ratio)?;
@@ -139,6 +145,10 @@ const SETTERS: [(&str, Set); 7] = [
     ("decode_invalid_numbers", |_, args, settings| {
         set_bool(args, &mut settings.decode_invalid)?;
         Ok(vec![Value::Boolean(settings.decode_invalid)])
+    }),
+    ("decode_array_with_array_mt", |_, args, settings| {
+        set_bool(args, &mut settings.mark_arrays)?;
+        Ok(vec![Value::Boolean(settings.mark_arrays)])
     }),
     ("encode_keep_buffer", |_, args, settings| {
         set_bool(args, &mut settings.keep_buffer)?;
