@@ -487,12 +487,6 @@ pub const BACKUP_STEPS_MAX: usize = 256;
 pub const BACKUP_SHARED_BYTES_MIN: usize = 64 * 1024;
 /// A backup that is not read for this long is dropped.
 pub const BACKUP_IDLE_MS_MAX: u64 = 30_000;
-/// Longest wait of `crabcache backup` for a reply.
-pub const BACKUP_ANSWER_MS_MAX: u64 = 30_000;
-/// Longest line of a reply that it reads.
-pub const BACKUP_LINE_BYTES_MAX: usize = 64 * 1024;
-/// Most parts of a reply that it reads.
-pub const BACKUP_PARTS_MAX: usize = 64 * 1024;
 /// Most reasons that are told apart why keys of an RDB file are left out.
 pub const IMPORT_REASONS_MAX: usize = 32;
 /// Interval of its progress messages.

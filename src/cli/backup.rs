@@ -2,8 +2,7 @@
 //! a data folder from it, or from an RDB file. `wal::backup` knows the file formats.
 
 use super::WRONG_USE;
-use super::client::{Client, ClientError};
-use super::cluster::call::Target;
+use super::client::{Client, ClientError, ClientLimits, Target};
 use super::cluster::document::Status;
 use crate::clock;
 use crate::folder;
@@ -204,10 +203,8 @@ fn make(options: &BackupOptions) -> Result<BackupFacts, Failed> {
     if to.exists() && !options.replace {
         return Err(Failed::Told(format!("{} exists; --replace replaces it", to.display())));
     }
-    let mut client = Client::connect(&options.address)?;
-    if let Some(token) = target(options).token().map_err(|e| Failed::Told(e.to_string()))? {
-        client.ask(&[b"AUTH", token.expose().as_bytes()])?;
-    }
+    let connected = target(options).connect(ClientLimits::TRANSFER);
+    let mut client = connected.map_err(|error| Failed::Told(error.to_string()))?;
     let mut name = to.as_os_str().to_owned();
     name.push(".unfinished");
     let unfinished = PathBuf::from(name);
@@ -228,12 +225,12 @@ fn make(options: &BackupOptions) -> Result<BackupFacts, Failed> {
 /// Writes the node's backup to a file and syncs it.
 fn copy(client: &mut Client, path: &Path, options: &BackupOptions) -> Result<(), Failed> {
     let mut file = File::create(path).map_err(BackupError::io(path))?;
-    let id = client.ask(&[b"BACKUP", b"START"])?.into_bulk()?;
+    let id = client.call(&[b"BACKUP", b"START"])?.into_bulk()?;
     let (mut offset, mut progress) = (0, Progress::new(options.quiet, "read"));
     let began = clock::monotonic_nanos();
     loop {
         let at = offset.to_string();
-        let parts = client.ask(&[b"BACKUP", b"READ", &id, at.as_bytes()])?.into_array()?;
+        let parts = client.call(&[b"BACKUP", b"READ", &id, at.as_bytes()])?.into_array()?;
         if parts.is_empty() {
             break;
         }
@@ -245,7 +242,7 @@ fn copy(client: &mut Client, path: &Path, options: &BackupOptions) -> Result<(),
         progress.tell(offset);
         pace(began, offset, options.rate << 20);
     }
-    client.ask(&[b"BACKUP", b"END", &id])?;
+    client.call(&[b"BACKUP", b"END", &id])?;
     file.sync_all().map_err(BackupError::io(path))?;
     Ok(())
 }

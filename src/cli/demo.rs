@@ -5,7 +5,7 @@ mod add;
 mod nodes;
 mod told;
 
-use super::cluster::call::CallError;
+use super::client::CallError;
 use super::cluster::node_file::{NODE_FILE, NewNode, Ports, failed};
 use super::cluster::print;
 use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};

@@ -7,8 +7,6 @@ pub const ADMIN_MOVES_TOLD_MAX: usize = 64;
 pub const ADMIN_CALL_MS_MAX: u64 = 8000;
 /// Longest reply that the command line accepts.
 pub const ADMIN_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Most texts in such a reply.
-pub const ADMIN_REPLY_TEXTS_MAX: usize = 64;
 /// Interval at which a waiting command queries the cluster.
 pub const ADMIN_POLL_MS: u64 = 250;
 
@@ -48,6 +46,14 @@ pub const DEMO_LOG_LINES_TOLD: usize = 5;
 
 /// Bytes of commands that the command line collects before it sends them.
 pub const CLIENT_OUT_BYTES_MAX: usize = 256 * 1024;
+/// Longest line of a reply that the command line reads.
+pub const CLIENT_LINE_BYTES_MAX: usize = 64 * 1024;
+/// Deepest nesting of arrays in such a reply.
+pub const CLIENT_REPLY_DEPTH_MAX: u32 = 8;
+/// Longest wait of `crabcache backup` and `crabcache migrate` for a connection or a reply.
+pub const TRANSFER_CALL_MS_MAX: u64 = 30_000;
+/// Longest reply that they accept.
+pub const TRANSFER_REPLY_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 /// Keys that `crabcache migrate` asks for in one SCAN.
 pub const MIGRATE_SCAN_KEYS: usize = 512;
 /// Most values that it reads in one pipeline.

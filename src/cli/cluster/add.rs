@@ -1,7 +1,6 @@
 //! `crabcache cluster add`: creates certificate, token and settings for a new node, prints how to
 //! start it, and waits until it has its share.
 
-use super::call::{CallError, Target};
 use super::change::{say, until_balanced};
 use super::document::{Node, Status};
 use super::node_file::{NODE_FILE, NewNode, certified};
@@ -9,6 +8,7 @@ use super::ports::{NodePorts, host};
 use super::wait::{Progress, Watch};
 use super::{CallResult, Waiting, print};
 use crate::cli::Settings;
+use crate::cli::client::{CallError, Target};
 use crate::config::host_and_port;
 use crate::security::{Authority, JoinToken, check_listeners};
 use ::cluster::node::NodeId;

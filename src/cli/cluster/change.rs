@@ -1,11 +1,11 @@
 //! Commands that change a cluster. A node accepts or refuses each change, then the command waits
 //! until it is done. All can be repeated and interrupted: accepted changes continue by themselves.
 
-use super::call::{CallError, Target};
 use super::document::{Plan, Settings, Status, Wished, read};
 use super::show;
 use super::wait::{Progress, Watch, pause};
 use super::{CallResult, Waiting, print};
+use crate::cli::client::{CallError, Target};
 use crate::clock;
 use crate::config::{parse_duration, plural};
 use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_POLL_MS};

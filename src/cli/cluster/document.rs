@@ -1,7 +1,7 @@
 //! The JSON documents in which nodes describe their cluster, as values. Knows no wire and no
 //! terminal.
 
-use super::call::{CallError, Target};
+use crate::cli::client::{CallError, Target};
 use crate::vitals::{ClusterFacts, Finding, Groups, Member, headline};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -178,5 +178,6 @@ impl Node {
 
 /// Parses a JSON document.
 pub(in crate::cli) fn read<T: DeserializeOwned>(text: &str) -> Result<T, CallError> {
-    serde_json::from_str(text).map_err(|error| CallError::Nonsense(format!("{error} in {text}")))
+    serde_json::from_str(text)
+        .map_err(|error| CallError::UnexpectedReply(format!("{error} in {text}")))
 }

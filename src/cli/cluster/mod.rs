@@ -3,7 +3,6 @@
 
 pub(super) mod add;
 mod ca;
-pub(super) mod call;
 mod change;
 pub(super) mod document;
 pub(super) mod node_file;
@@ -11,7 +10,7 @@ mod ports;
 mod show;
 pub(super) mod wait;
 
-use call::{CallError, Target};
+use super::client::{CallError, Target};
 use clap::{Args, Subcommand};
 use std::io::{self, Write};
 use std::process::ExitCode;

@@ -1,6 +1,6 @@
 //! Writes the settings and the certificate of a new node. Knows no running node.
 
-use super::call::CallError;
+use crate::cli::client::CallError;
 use crate::config::{Config, Secret};
 use crate::security::{
     Authority, CA_CERT, Identity, JOIN_TOKEN, JoinToken, NODE_CERT, NODE_KEY, NodeName, is_written,

@@ -1,9 +1,9 @@
 //! Chooses address and ports of a new node. Refuses addresses under which it and the other nodes
 //! could not reach each other.
 
-use super::call::{CallError, Target};
 use super::document::Status;
 use super::node_file::Ports;
+use crate::cli::client::{CallError, Target};
 use crate::config::without_brackets;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

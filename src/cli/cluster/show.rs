@@ -1,9 +1,9 @@
 //! Formats a cluster's status for people: a summary, a table of nodes, and moves. Pure, except for
 //! the query itself.
 
-use super::call::{CallError, Target};
 use super::document::{Move, Node, Plan, Settings, Status, read};
 use super::print;
+use crate::cli::client::{CallError, Target};
 use crate::config::plural;
 use crate::limits::CLOCKS_APART_MS_MAX;
 use crate::vitals::{Finding, Level};

@@ -2,8 +2,8 @@
 //! itself, so it can be interrupted at any time.
 
 use super::Waiting;
-use super::call::{CallError, Target};
 use super::document::Status;
+use crate::cli::client::{CallError, Target};
 use crate::clock;
 use crate::limits::operators::{ADMIN_LINE_MS, ADMIN_POLL_MS, ADMIN_SILENT_MS_MAX};
 use std::io::{IsTerminal, Write};

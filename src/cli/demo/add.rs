@@ -2,8 +2,8 @@
 
 use super::nodes::{Ending, Nodes, check_ports, outside, target};
 use super::{DemoSite, MARK};
+use crate::cli::client::CallError;
 use crate::cli::cluster::add::token;
-use crate::cli::cluster::call::CallError;
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::{NODE_FILE, NewNode};
 use crate::cli::cluster::print;

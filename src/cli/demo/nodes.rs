@@ -1,6 +1,6 @@
 //! Nodes as child processes that end with this one: how to start, watch and stop them.
 
-use crate::cli::cluster::call::{CallError, Target};
+use crate::cli::client::{CallError, Target};
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::{Ports, failed};
 use crate::cli::cluster::print;

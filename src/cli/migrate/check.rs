@@ -1,7 +1,7 @@
 //! Compares some of the copied keys at the end.
 
 use super::tally::{Check, readable};
-use crate::cli::client::{Answer, Client, ClientError};
+use crate::cli::client::{Client, ClientError, Reply};
 use crate::limits::operators::MIGRATE_SAMPLE_KEYS;
 
 /// Some of the keys that were copied, each as likely as any other.
@@ -47,10 +47,10 @@ pub(super) fn compare(
 
 /// The value of a key, if it can be read.
 fn dump(client: &mut Client, key: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
-    match client.ask(&[b"DUMP", key]) {
-        Ok(Answer::Bulk(payload)) => Ok(Some(payload)),
-        Ok(Answer::Null) | Err(ClientError::Refused(_)) => Ok(None),
-        Ok(Answer::Line(_) | Answer::Array(_)) => Err(ClientError::Protocol),
+    match client.call(&[b"DUMP", key]) {
+        Ok(Reply::Bulk(payload)) => Ok(Some(payload)),
+        Ok(Reply::Null) | Err(ClientError::Refused(_)) => Ok(None),
+        Ok(_) => Err(ClientError::Protocol),
         Err(error) => Err(error),
     }
 }

@@ -7,7 +7,7 @@ use super::source::{self, forwards};
 use super::tally::Tally;
 use super::{Failed, MigrateOptions};
 use crate::cli::backup::pace;
-use crate::cli::client::{Answer, Client, ClientError};
+use crate::cli::client::{Client, ClientError, ClientLimits, Reply};
 use crate::cli::cluster::wait::{Line, pause};
 use crate::clock;
 use crate::limits::operators::{
@@ -44,10 +44,10 @@ pub(super) fn all(options: &MigrateOptions, tally: &mut Tally) -> Result<(), Fai
 
 fn connect_target(options: &MigrateOptions) -> Result<Client, Failed> {
     let target = options.target();
-    let mut client = Client::connect(&target.address())?;
+    let mut client = Client::connect(&target.address(), ClientLimits::TRANSFER)?;
     let token = target.token().map_err(|error| Failed::Usage(error.to_string()))?;
     if let Some(token) = token {
-        client.ask(&[b"AUTH", token.expose().as_bytes()])?;
+        client.call(&[b"AUTH", token.expose().as_bytes()])?;
     }
     forwards(&mut client)?;
     Ok(client)
@@ -55,15 +55,15 @@ fn connect_target(options: &MigrateOptions) -> Result<Client, Failed> {
 
 /// Keys of a server's database.
 fn size(client: &mut Client) -> Result<u64, ClientError> {
-    match client.ask(&[b"DBSIZE"])? {
-        Answer::Line(size) => size.parse().map_err(|_| ClientError::Protocol),
-        Answer::Bulk(_) | Answer::Null | Answer::Array(_) => Err(ClientError::Protocol),
+    match client.call(&[b"DBSIZE"])? {
+        Reply::Integer(size) => Ok(size.unsigned_abs()),
+        _ => Err(ClientError::Protocol),
     }
 }
 
 /// The unique ID of the running server, if it reports one.
 fn run_id(client: &mut Client) -> Result<Option<Vec<u8>>, ClientError> {
-    let info = match client.ask(&[b"INFO", b"server"]) {
+    let info = match client.call(&[b"INFO", b"server"]) {
         Ok(answer) => answer.into_bulk()?,
         Err(ClientError::Refused(_)) => return Ok(None),
         Err(error) => return Err(error),
@@ -146,13 +146,16 @@ impl Copier<'_> {
         copied: &mut dyn FnMut(&[u8]),
     ) -> Result<(), Failed> {
         for key in keys {
-            source.put(&[b"PTTL", key])?;
-            source.put(&[b"DUMP", key])?;
+            source.queue(&[b"PTTL", key])?;
+            source.queue(&[b"DUMP", key])?;
         }
         let (mut sent, mut largest) = (Vec::new(), 0);
         let mut ended = Vec::new();
         for key in keys {
-            match found(source.answer(), source.answer())? {
+            match found(
+                source.receive().and_then(Reply::into_result),
+                source.receive().and_then(Reply::into_result),
+            )? {
                 Ok(Found { payload, ttl_ms }) => {
                     self.tally.read(payload.len() as u64);
                     largest = largest.max(payload.len() as u64);
@@ -164,7 +167,7 @@ impl Copier<'_> {
         }
         self.window.saw(largest);
         for (key, kind) in sent {
-            let outcome = Outcome::of_restore(self.target.answer())?;
+            let outcome = Outcome::of_restore(self.target.receive().and_then(Reply::into_result))?;
             if outcome == Outcome::Copied {
                 copied(key);
             }
@@ -203,7 +206,7 @@ impl Copier<'_> {
         let name = [self.options.prefix.as_bytes(), key].concat();
         let ttl = ttl_ms.to_string();
         let words = [b"RESTORE", name.as_slice(), ttl.as_bytes(), payload, b"REPLACE"];
-        self.target.put(if self.options.replace { &words } else { &words[..4] })
+        self.target.queue(if self.options.replace { &words } else { &words[..4] })
     }
 }
 
@@ -218,10 +221,10 @@ fn scan(
     if let Some(pattern) = pattern {
         words.extend([b"MATCH", pattern.as_bytes()]);
     }
-    let mut parts = source.ask(&words)?.into_array()?.into_iter();
+    let mut parts = source.call(&words)?.into_array()?.into_iter();
     let (Some(next), Some(keys), None) = (parts.next(), parts.next(), parts.next()) else {
         return Err(ClientError::Protocol);
     };
-    let keys = keys.into_array()?.into_iter().map(Answer::into_bulk).collect::<Result<_, _>>()?;
+    let keys = keys.into_array()?.into_iter().map(Reply::into_bulk).collect::<Result<_, _>>()?;
     Ok((next.into_bulk()?, keys))
 }

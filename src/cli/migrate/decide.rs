@@ -1,6 +1,6 @@
 //! Interprets each reply during a migration. Pure.
 
-use crate::cli::client::{Answer, ClientError};
+use crate::cli::client::{ClientError, Reply};
 use crate::limits::operators::{MIGRATE_PIPELINE_BYTES, MIGRATE_PIPELINE_KEYS_MAX};
 
 /// The result of migrating one key.
@@ -68,10 +68,10 @@ impl Outcome {
     }
 
     /// Interprets the target's reply to RESTORE. Fails on a connection error.
-    pub(super) fn of_restore(reply: Result<Answer, ClientError>) -> Result<Outcome, ClientError> {
+    pub(super) fn of_restore(reply: Result<Reply, ClientError>) -> Result<Outcome, ClientError> {
         match reply {
-            Ok(Answer::Line(_)) => Ok(Outcome::Copied),
-            Ok(Answer::Bulk(_) | Answer::Null | Answer::Array(_)) => Err(ClientError::Protocol),
+            Ok(Reply::Status(_)) => Ok(Outcome::Copied),
+            Ok(_) => Err(ClientError::Protocol),
             Err(ClientError::Refused(text)) => Ok(Outcome::of_error(&text)),
             Err(error) => Err(error),
         }
@@ -80,19 +80,19 @@ impl Outcome {
 
 /// Interprets the source's replies to PTTL and DUMP. Fails on a connection error.
 pub(super) fn found(
-    ttl: Result<Answer, ClientError>,
-    payload: Result<Answer, ClientError>,
+    ttl: Result<Reply, ClientError>,
+    payload: Result<Reply, ClientError>,
 ) -> Result<Result<Found, Outcome>, ClientError> {
     let ttl_ms = match ttl {
-        Ok(Answer::Line(ttl)) => ttl.parse::<i64>().map_err(|_| ClientError::Protocol)?,
-        Ok(Answer::Bulk(_) | Answer::Null | Answer::Array(_)) => return Err(ClientError::Protocol),
+        Ok(Reply::Integer(ttl)) => ttl,
+        Ok(_) => return Err(ClientError::Protocol),
         Err(ClientError::Refused(text)) => return Ok(Err(Outcome::of_error(&text))),
         Err(error) => return Err(error),
     };
     let payload = match payload {
-        Ok(Answer::Bulk(payload)) => payload,
-        Ok(Answer::Null) => return Ok(Err(Outcome::Gone)),
-        Ok(Answer::Line(_) | Answer::Array(_)) => return Err(ClientError::Protocol),
+        Ok(Reply::Bulk(payload)) => payload,
+        Ok(Reply::Null) => return Ok(Err(Outcome::Gone)),
+        Ok(_) => return Err(ClientError::Protocol),
         Err(ClientError::Refused(text)) => return Ok(Err(Outcome::of_error(&text))),
         Err(error) => return Err(error),
     };
@@ -128,9 +128,9 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::{Found, Outcome, Window, found};
-    use crate::cli::client::{Answer, ClientError};
+    use crate::cli::client::{ClientError, Reply};
 
-    fn refused(text: &str) -> Result<Answer, ClientError> {
+    fn refused(text: &str) -> Result<Reply, ClientError> {
         Err(ClientError::Refused(text.to_owned()))
     }
 
@@ -154,15 +154,15 @@ mod tests {
 
     #[test]
     fn a_key_is_found_with_its_time() {
-        let line = |text: &str| Ok(Answer::Line(text.into()));
-        let bulk = || Ok(Answer::Bulk(b"x".to_vec()));
+        let line = |text: &str| Ok(text.parse().map_or(Reply::Null, Reply::Integer));
+        let bulk = || Ok(Reply::Bulk(b"x".to_vec()));
         let value = |ttl_ms| Ok(Found { payload: b"x".to_vec(), ttl_ms });
         assert_eq!(found(line("-1"), bulk()).unwrap(), value(0));
         assert_eq!(found(line("5000"), bulk()).unwrap(), value(5000));
         for ttl in ["-2", "0"] {
             assert_eq!(found(line(ttl), bulk()).unwrap(), Err(Outcome::Gone));
         }
-        assert_eq!(found(line("-1"), Ok(Answer::Null)).unwrap(), Err(Outcome::Gone));
+        assert_eq!(found(line("-1"), Ok(Reply::Null)).unwrap(), Err(Outcome::Gone));
         let busy = found(line("-1"), refused("LOADING soon")).unwrap();
         assert_eq!(busy, Err(Outcome::Again("LOADING soon".into())));
         assert!(found(bulk(), bulk()).is_err() && found(line("x"), bulk()).is_err());

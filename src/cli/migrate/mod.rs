@@ -8,8 +8,7 @@ mod source;
 mod tally;
 
 use super::WRONG_USE;
-use super::client::ClientError;
-use super::cluster::call::Target;
+use super::client::{ClientError, Target};
 use clap::Args;
 use std::fmt;
 use std::io::{self, Write};

@@ -1,7 +1,7 @@
 //! Finds the servers that hold the source's keys: itself, or the primaries of its cluster.
 
 use super::{Failed, MigrateOptions};
-use crate::cli::client::{Answer, Client, ClientError};
+use crate::cli::client::{Client, ClientError, ClientLimits, Reply};
 use crate::config::{Secret, Text};
 
 /// Environment variables for credentials, which must not appear on a command line.
@@ -12,12 +12,12 @@ const PASSWORD_VARIABLE: &str = "CRABCACHE_FROM_PASSWORD";
 pub(super) fn connect(options: &MigrateOptions) -> Result<Vec<Client>, Failed> {
     let (user, password) = (user(options), password(options)?);
     let open = |address: &str| -> Result<Client, Failed> {
-        let mut client = Client::connect(address)?;
+        let mut client = Client::connect(address, ClientLimits::TRANSFER)?;
         if let Some(password) = &password {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(user.as_ref().map(String::as_bytes));
             words.push(password.expose().as_bytes());
-            client.ask(&words)?;
+            client.call(&words)?;
         }
         Ok(client)
     };
@@ -31,7 +31,7 @@ pub(super) fn connect(options: &MigrateOptions) -> Result<Vec<Client>, Failed> {
     if options.db > 0 {
         let number = options.db.to_string();
         for client in &mut clients {
-            client.ask(&[b"SELECT", number.as_bytes()]).map_err(|error| {
+            client.call(&[b"SELECT", number.as_bytes()]).map_err(|error| {
                 Failed::Usage(format!("database {number} of the source: {error}"))
             })?;
         }
@@ -41,7 +41,7 @@ pub(super) fn connect(options: &MigrateOptions) -> Result<Vec<Client>, Failed> {
 
 /// Makes a CrabCache answer for its whole cluster; false if the server is another one.
 pub(super) fn forwards(client: &mut Client) -> Result<bool, ClientError> {
-    match client.ask(&[b"CLIENT", b"ROUTING", b"FORWARD"]) {
+    match client.call(&[b"CLIENT", b"ROUTING", b"FORWARD"]) {
         Ok(_) => Ok(true),
         Err(ClientError::Refused(text)) if text.starts_with("NOAUTH") => {
             Err(ClientError::Refused(text))
@@ -53,7 +53,7 @@ pub(super) fn forwards(client: &mut Client) -> Result<bool, ClientError> {
 
 fn find(client: &mut Client, options: &MigrateOptions) -> Result<Vec<String>, Failed> {
     let host = options.from.rsplit_once(':').map_or(options.from.as_str(), |(host, _)| host);
-    match client.ask(&[b"CLUSTER", b"SLOTS"]) {
+    match client.call(&[b"CLUSTER", b"SLOTS"]) {
         Ok(slots) => primaries(slots, host).ok_or_else(|| ClientError::Protocol.into()),
         // No cluster, or no such command.
         Err(ClientError::Refused(_)) => Ok(Vec::new()),
@@ -63,17 +63,17 @@ fn find(client: &mut Client, options: &MigrateOptions) -> Result<Vec<String>, Fa
 
 /// The addresses of the primaries in a reply to CLUSTER SLOTS. A node that has no name is at the
 /// `host` that was asked.
-fn primaries(slots: Answer, host: &str) -> Option<Vec<String>> {
+fn primaries(slots: Reply, host: &str) -> Option<Vec<String>> {
     let mut found = Vec::new();
     for range in slots.into_array().ok()? {
         let primary = range.into_array().ok()?.into_iter().nth(2)?;
         let mut parts = primary.into_array().ok()?.into_iter();
         let name = match parts.next()? {
-            Answer::Bulk(name) if !name.is_empty() => String::from_utf8(name).ok()?,
-            Answer::Bulk(_) | Answer::Null => host.to_owned(),
-            Answer::Line(_) | Answer::Array(_) => return None,
+            Reply::Bulk(name) if !name.is_empty() => String::from_utf8(name).ok()?,
+            Reply::Bulk(_) | Reply::Null => host.to_owned(),
+            _ => return None,
         };
-        let Answer::Line(port) = parts.next()? else { return None };
+        let Reply::Integer(port) = parts.next()? else { return None };
         let is_bare = name.contains(':') && !name.starts_with('[');
         let address = if is_bare { format!("[{name}]:{port}") } else { format!("{name}:{port}") };
         if !found.contains(&address) {
@@ -99,29 +99,29 @@ fn password(options: &MigrateOptions) -> Result<Option<Secret>, Failed> {
 #[cfg(test)]
 mod tests {
     use super::primaries;
-    use crate::cli::client::Answer;
+    use crate::cli::client::Reply;
 
-    fn range(host: Answer, port: &str) -> Answer {
-        let line = |text: &str| Answer::Line(text.into());
-        let node = |host| Answer::Array(vec![host, line(port), Answer::Bulk(b"id".to_vec())]);
-        let replica = node(Answer::Bulk(b"replica".to_vec()));
-        Answer::Array(vec![line("0"), line("9"), node(host), replica])
+    fn range(host: Reply, port: &str) -> Reply {
+        let line = |text: &str| text.parse().map_or(Reply::Null, Reply::Integer);
+        let node = |host| Reply::Array(vec![host, line(port), Reply::Bulk(b"id".to_vec())]);
+        let replica = node(Reply::Bulk(b"replica".to_vec()));
+        Reply::Array(vec![line("0"), line("9"), node(host), replica])
     }
 
     #[test]
     fn primaries_are_found_once_each() {
-        let name = |name: &str| Answer::Bulk(name.into());
+        let name = |name: &str| Reply::Bulk(name.into());
         let slots = vec![
             range(name("a"), "1"),
             range(name("::1"), "2"),
             range(name("a"), "1"),
             range(name(""), "3"),
-            range(Answer::Null, "4"),
+            range(Reply::Null, "4"),
         ];
-        let found = primaries(Answer::Array(slots), "host").unwrap();
+        let found = primaries(Reply::Array(slots), "host").unwrap();
         assert_eq!(found, ["a:1", "[::1]:2", "host:3", "host:4"]);
-        assert_eq!(primaries(Answer::Array(vec![]), "host"), Some(vec![]));
-        for odd in [Answer::Null, Answer::Array(vec![Answer::Array(vec![])])] {
+        assert_eq!(primaries(Reply::Array(vec![]), "host"), Some(vec![]));
+        for odd in [Reply::Null, Reply::Array(vec![Reply::Array(vec![])])] {
             assert_eq!(primaries(odd, "host"), None);
         }
     }
