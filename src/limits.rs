@@ -141,6 +141,8 @@ const _: () = assert!(BENCH_OUT_BYTES_MAX <= VALUE_BYTES_MAX);
 /// Largest table of LCS, in cells of one bit (Redis: four bytes each, up to `proto-max-bulk-len`).
 /// It also bounds the time: a cell takes a few nanoseconds of one worker, without a lock.
 pub const LCS_CELLS_MAX: usize = VALUE_BYTES_MAX / 4;
+/// Most vertices of GEOSEARCH BYPOLYGON. Each candidate is tested against every edge.
+pub const POLYGON_VERTICES_MAX: usize = 4096;
 /// Most steps for matching a name against a pattern. More steps count as no match.
 pub const GLOB_STEPS_MAX: usize = 1024 * 1024;
 /// Items that SCAN or KEYS visits while it holds a lock.

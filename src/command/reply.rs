@@ -31,6 +31,11 @@ pub trait ReplyWriter {
     fn set(&mut self, len: usize);
     /// A number with a fraction.
     fn double(&mut self, value: f64);
+    /// A number with a fraction whose digits the caller has chosen: a double in RESP3, a string
+    /// elsewhere.
+    fn decimal(&mut self, digits: &str) {
+        self.bulk(digits.as_bytes());
+    }
     /// True or false (1 or 0 where the protocol has no booleans).
     fn boolean(&mut self, value: bool);
     /// Text meant for people, as INFO gives it.

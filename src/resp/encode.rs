@@ -181,10 +181,13 @@ impl ReplyWriter for Encoder<'_> {
     }
 
     fn double(&mut self, value: f64) {
-        let text = double_text(value);
+        self.decimal(&double_text(value));
+    }
+
+    fn decimal(&mut self, digits: &str) {
         match self.version {
-            Version::Resp2 => self.bulk(text.as_bytes()),
-            Version::Resp3 => self.line(b',', &text),
+            Version::Resp2 => self.bulk(digits.as_bytes()),
+            Version::Resp3 => self.line(b',', digits),
         }
     }
 

@@ -123,6 +123,12 @@ impl ReplyWriter for Collector {
             self.bulk(double_text(value).as_bytes());
         }
     }
+    fn decimal(&mut self, digits: &str) {
+        match digits.parse() {
+            Ok(value) if self.resp3 => self.double(value),
+            _ => self.bulk(digits.as_bytes()),
+        }
+    }
     fn boolean(&mut self, value: bool) {
         self.add(0, || Reply::Boolean(value));
     }

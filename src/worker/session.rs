@@ -438,6 +438,9 @@ impl ReplyWriter for Answer<'_> {
     fn double(&mut self, value: f64) {
         self.encoder().double(value);
     }
+    fn decimal(&mut self, digits: &str) {
+        self.encoder().decimal(digits);
+    }
     fn boolean(&mut self, value: bool) {
         self.encoder().boolean(value);
     }

@@ -10,6 +10,7 @@ mod control_cluster;
 mod control_quic;
 mod control_slow;
 mod control_world;
+mod data_commands;
 mod engine_clocks;
 mod engine_large;
 mod engine_log;

@@ -4,6 +4,15 @@ use crate::command::spec::Flag::{DenyOom, ReadOnly, Write};
 use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
 use crate::command::types::geo;
 
+const POLYGON: Argument = Argument::block(
+    "polygon",
+    &[
+        Argument::integer("num-vertices").token("BYPOLYGON"),
+        Argument::block("vertices", &[Argument::double("longitude"), Argument::double("latitude")])
+            .multiple(),
+    ],
+);
+
 /// The rows.
 pub(super) const ROWS: &[Spec] = &[
     Spec::new("geoadd", -5, Family::SortedSets, geo::geoadd)
@@ -127,7 +136,8 @@ pub(super) const ROWS: &[Spec] = &[
                         )
                         .token("FROMLONLAT"),
                     ],
-                ),
+                )
+                .optional(),
                 Argument::one_of(
                     "by",
                     &[
@@ -162,6 +172,7 @@ pub(super) const ROWS: &[Spec] = &[
                                 ),
                             ],
                         ),
+                        POLYGON,
                     ],
                 ),
                 Argument::one_of(
@@ -216,7 +227,8 @@ pub(super) const ROWS: &[Spec] = &[
                         )
                         .token("FROMLONLAT"),
                     ],
-                ),
+                )
+                .optional(),
                 Argument::one_of(
                     "by",
                     &[
@@ -251,6 +263,7 @@ pub(super) const ROWS: &[Spec] = &[
                                 ),
                             ],
                         ),
+                        POLYGON,
                     ],
                 ),
                 Argument::one_of(

@@ -4,6 +4,7 @@ use super::{SeveralOp, TypedOp, on_key, on_several};
 use crate::command::parse::{Call, Parsed, number};
 use crate::command::reply::errors;
 use crate::command::{Args, Names};
+use crate::limits::POLYGON_VERTICES_MAX;
 use std::borrow::Cow;
 
 /// An operation on positions.
@@ -91,6 +92,13 @@ pub enum Shape {
     Circle(f64),
     /// Width and height.
     Box(f64, f64),
+    /// Within a polygon; see [`SearchArgs::vertices`].
+    Polygon {
+        /// Position of the first longitude among the arguments of the search.
+        start: usize,
+        /// Number of vertices.
+        vertices: usize,
+    },
 }
 
 type Refused = Cow<'static, str>;
@@ -208,6 +216,39 @@ impl<'a> SearchArgs<'a> {
         self.read("", true).ok()
     }
 
+    /// Longitude and latitude of each vertex of a [`Shape::Polygon`].
+    pub fn vertices(self, start: usize, count: usize) -> impl Iterator<Item = (f64, f64)> + 'a {
+        (0..count).filter_map(move |i| self.vertex(start + 2 * i).ok())
+    }
+
+    fn vertex(self, i: usize) -> Result<(f64, f64), Refused> {
+        position(self.args.get(i), self.args.get(i + 1))
+    }
+
+    /// Reads the polygon whose number of vertices is argument `i`, and returns its centre and that
+    /// number. The centre is the mean of the vertices in space, projected to the surface.
+    fn polygon(self, i: usize) -> Result<(Centre<'a>, usize), Refused> {
+        let count = number::integer(self.args.get(i)).ok_or("ERR invalid number of vertices")?;
+        let given = (self.args.len() - i - 1) / 2;
+        let count = usize::try_from(count).ok().filter(|count| (3..=given).contains(count));
+        let count = count.ok_or("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")?;
+        if count > POLYGON_VERTICES_MAX {
+            return Err(format!(
+                "ERR GEOSEARCH BYPOLYGON can have at most {POLYGON_VERTICES_MAX} vertices"
+            )
+            .into());
+        }
+        let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+        for vertex in 0..count {
+            let (longitude, latitude) = self.vertex(i + 1 + 2 * vertex)?;
+            let (longitude, latitude) = (longitude.to_radians(), latitude.to_radians());
+            x += latitude.cos() * longitude.cos();
+            y += latitude.cos() * longitude.sin();
+            z += latitude.sin();
+        }
+        Ok((Centre::At(y.atan2(x).to_degrees(), z.atan2(x.hypot(y)).to_degrees()), count))
+    }
+
     fn read(self, name: &str, may_store: bool) -> Result<Search<'a>, Refused> {
         let SearchArgs { args, form } = self;
         let (mut from, mut shape, mut metres, mut i) = (None, None, 1.0, 0);
@@ -251,6 +292,16 @@ impl<'a> SearchArgs<'a> {
                     shape = Some(Shape::Box(width, height));
                     metres = unit(args.get(i + 3))?;
                     4
+                }
+                b"bypolygon"
+                    if form == SearchForm::New
+                        && left >= 1
+                        && shape.is_none()
+                        && from.is_none() =>
+                {
+                    let (centre, vertices) = self.polygon(i + 1)?;
+                    (from, shape) = (Some(centre), Some(Shape::Polygon { start: i + 2, vertices }));
+                    2 + 2 * vertices
                 }
                 _ => options.read(args.from(i), form, may_store)?,
             };
@@ -329,7 +380,8 @@ impl<'a> SearchOptions<'a> {
         let [with_position, with_distance, with_hash] = self.with;
         let stores = self.store.is_some() || name == "geosearchstore";
         if stores && (with_position || with_distance || with_hash) {
-            let what = if self.store.is_some() { "STORE option in GEORADIUS" } else { name };
+            let what =
+                if self.store.is_some() { "STORE option in GEORADIUS" } else { "GEOSEARCHSTORE" };
             let text = format!(
                 "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             );

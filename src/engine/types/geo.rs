@@ -1,6 +1,6 @@
 //! Commands on positions, which are the scores of a sorted set.
 
-use super::globe::Position;
+use super::globe::{Area, Position};
 use super::{Done, Refusal};
 use crate::command::Args;
 use crate::command::parse::number::float;
@@ -8,6 +8,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::types::{Centre, GeoOp, Search, SearchArgs, Shape};
 use crate::engine::execute::Target;
 use crate::engine::keys::Locked;
+use std::collections::HashMap;
 use values::{Collection, Edit, Edits, Kind, View, member, score_bytes};
 
 /// Executes `op` and writes its reply.
@@ -46,7 +47,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &GeoOp<'_>, out: &mut dyn ReplyWr
         GeoOp::Search(args) => {
             let Some(search) = args.parse() else { return Ok(()) };
             let view = at.read(kind)?;
-            write(&search, &find(view, &search)?, out);
+            write(&search, &find(view, &search, args)?, out);
         }
     }
     Ok(())
@@ -54,8 +55,8 @@ pub(super) fn execute(at: &mut Target<'_>, op: &GeoOp<'_>, out: &mut dyn ReplyWr
 
 fn write_position(position: Position, out: &mut dyn ReplyWriter) {
     out.array(2);
-    out.bulk(coordinate(position.longitude).as_bytes());
-    out.bulk(coordinate(position.latitude).as_bytes());
+    out.decimal(&coordinate(position.longitude));
+    out.decimal(&coordinate(position.latitude));
 }
 
 /// Seventeen digits behind the point, without zeros at the end.
@@ -72,16 +73,21 @@ fn add(
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let (view, mut edits, mut added, mut changed) = (at.look(Kind::Sorted)?, Edits::new(), 0, 0);
+    // The scores that this command has set so far: a member may be named twice.
+    let mut known = HashMap::new();
     for i in (0..places.len()).step_by(3) {
         let degrees = |i| float(places.get(i)).unwrap_or(0.0);
         let name = places.get(i + 2);
-        let old = view.score(name);
+        let old = known.get(name).copied().or_else(|| view.score(name));
         if nx && old.is_some() || xx && old.is_none() {
             continue;
         }
         let new = Position { longitude: degrees(i), latitude: degrees(i + 1) }.score();
         if old != Some(new) {
             edits.score(name, new);
+            if places.len() > 3 {
+                known.insert(name, new);
+            }
             added += i64::from(old.is_none());
             changed += 1;
         }
@@ -98,33 +104,50 @@ struct Found<'a> {
     metres: f64,
 }
 
-fn find<'a>(view: View<'a>, search: &Search<'_>) -> Result<Vec<Found<'a>>, Refusal> {
+/// The area of a search, in metres; `None` if the key does not exist.
+fn area(
+    view: View<'_>,
+    search: &Search<'_>,
+    args: SearchArgs<'_>,
+) -> Result<Option<Area>, Refusal> {
     let centre = match search.from {
         Centre::At(longitude, latitude) => Position { longitude, latitude },
-        Centre::Member(_) if view.is_empty() => return Ok(Vec::new()),
+        Centre::Member(_) if view.is_empty() => return Ok(None),
         Centre::Member(name) => {
             let score = view.score(name);
             let missing = Refusal::Other("ERR could not decode requested zset member");
             Position::of_score(score.ok_or(missing)?)
         }
     };
-    let shape = match search.shape {
-        Shape::Circle(radius) => Shape::Circle(radius * search.unit),
-        Shape::Box(width, height) => Shape::Box(width * search.unit, height * search.unit),
-    };
-    let enough = search.count.filter(|_| search.any).unwrap_or(usize::MAX);
-    let mut found = Vec::new();
-    for scores in centre.cover(shape) {
-        let from = view.count_while(|one| member(one).score < *scores.start());
-        for one in view.members_from(from).take_while(|one| one.score <= *scores.end()) {
-            let distance = centre.distance_within(Position::of_score(one.score), shape);
-            let new = distance.map(|metres| Found { name: one.name, score: one.score, metres });
-            found.extend(new);
-            if found.len() >= enough {
-                break;
-            }
+    Ok(Some(match search.shape {
+        Shape::Circle(radius) => Area::Circle { centre, radius: radius * search.unit },
+        Shape::Box(width, height) => {
+            Area::Box { centre, width: width * search.unit, height: height * search.unit }
         }
-    }
+        Shape::Polygon { start, vertices } => {
+            let vertices = args.vertices(start, vertices);
+            let vertices = vertices.map(|(longitude, latitude)| Position { longitude, latitude });
+            Area::Polygon { centre, vertices: vertices.collect() }
+        }
+    }))
+}
+
+fn find<'a>(
+    view: View<'a>,
+    search: &Search<'_>,
+    args: SearchArgs<'_>,
+) -> Result<Vec<Found<'a>>, Refusal> {
+    let Some(area) = area(view, search, args)? else { return Ok(Vec::new()) };
+    let candidates = area.cover().into_iter().flat_map(|scores| {
+        let from = view.count_while(|one| member(one).score < *scores.start());
+        view.members_from(from).take_while(move |one| one.score <= *scores.end())
+    });
+    let inside = candidates.filter_map(|one| {
+        let metres = area.distance_if_inside(Position::of_score(one.score))?;
+        Some(Found { name: one.name, score: one.score, metres })
+    });
+    let enough = search.count.filter(|_| search.any).unwrap_or(usize::MAX);
+    let mut found: Vec<_> = inside.take(enough).collect();
     match search.is_descending {
         Some(false) => found.sort_by(|a, b| a.metres.total_cmp(&b.metres)),
         Some(true) => found.sort_by(|a, b| b.metres.total_cmp(&a.metres)),
@@ -163,7 +186,7 @@ pub(super) fn store(
 ) -> Done {
     let Some(search) = args.parse() else { return Ok(()) };
     let (seed, view) = (locked.seed(), locked.look_all(1, Kind::Sorted)?[0]);
-    let found = find(view, &search)?;
+    let found = find(view, &search, args)?;
     let (len, mut result) = (found.len(), Collection::new(Kind::Sorted, seed));
     for one in &found {
         let distance = one.metres / search.unit;

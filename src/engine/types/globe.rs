@@ -1,7 +1,7 @@
 //! Positions as interleaved cells of 52 bits, and distances between them, with Redis's constants.
 //! Pure.
 
-use crate::command::types::{LATITUDE_MAX, LONGITUDE_MAX, Shape};
+use crate::command::types::{LATITUDE_MAX, LONGITUDE_MAX};
 use std::ops::RangeInclusive;
 
 /// Bits of each coordinate.
@@ -54,8 +54,8 @@ fn cell(value: f64, max: f64) -> u32 {
 }
 
 fn centre(cell: u32, max: f64) -> f64 {
-    let width = 2.0 * max / f64::from(1u32 << STEP);
-    (-max + (f64::from(cell) + 0.5) * width).clamp(-max, max)
+    let edge = |cell: f64| -max + cell / f64::from(1u32 << STEP) * (2.0 * max);
+    ((edge(f64::from(cell)) + edge(f64::from(cell) + 1.0)) / 2.0).clamp(-max, max)
 }
 
 impl Position {
@@ -88,68 +88,123 @@ impl Position {
         })
     }
 
-    /// Metres to another position.
+    /// Metres to another position. The order of the operations decides the last digits, which
+    /// STOREDIST stores.
     pub(super) fn distance(self, to: Position) -> f64 {
         let (a, b) = (self.latitude.to_radians(), to.latitude.to_radians());
+        let v = ((to.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
+        if v == 0.0 {
+            return EARTH_METRES * (b - a).abs();
+        }
         let u = ((b - a) / 2.0).sin();
-        let v = ((to.longitude - self.longitude).to_radians() / 2.0).sin();
         2.0 * EARTH_METRES * (u * u + a.cos() * b.cos() * v * v).sqrt().min(1.0).asin()
     }
+}
 
-    /// Metres to another position if that is within an area around this one, given in metres.
-    pub(super) fn distance_within(self, to: Position, shape: Shape) -> Option<f64> {
-        let distance = self.distance(to);
-        let is_inside = match shape {
-            Shape::Circle(radius) => distance <= radius,
-            Shape::Box(width, height) => {
-                let across = Position { latitude: to.latitude, ..self };
-                let along = Position { longitude: to.longitude, ..self };
-                to.distance(across) <= width / 2.0 && to.distance(along) <= height / 2.0
+/// The area of a search. Lengths are in metres.
+pub(super) enum Area {
+    Circle {
+        centre: Position,
+        radius: f64,
+    },
+    Box {
+        centre: Position,
+        width: f64,
+        height: f64,
+    },
+    /// Its edges are straight on a map of longitudes and latitudes.
+    Polygon {
+        centre: Position,
+        vertices: Vec<Position>,
+    },
+}
+
+impl Area {
+    /// Metres from the centre to a position, if that is inside.
+    pub(super) fn distance_if_inside(&self, to: Position) -> Option<f64> {
+        match *self {
+            Area::Circle { centre, radius } => {
+                Some(centre.distance(to)).filter(|metres| *metres <= radius)
             }
-        };
-        is_inside.then_some(distance)
-    }
-
-    /// Scores that together contain all positions in an area around this one, given in metres.
-    pub(super) fn cover(self, shape: Shape) -> Vec<RangeInclusive<f64>> {
-        let (width, height) = match shape {
-            Shape::Circle(radius) => (radius, radius),
-            Shape::Box(width, height) => (width / 2.0, height / 2.0),
-        };
-        let up = (height / EARTH_METRES).to_degrees();
-        let (south, north) = (self.latitude - up, self.latitude + up);
-        // Degrees of longitude are the shortest where the area is farthest from the equator.
-        let shortest = south.abs().max(north.abs()).min(90.0).to_radians().cos();
-        let aside = (width / EARTH_METRES / shortest.max(1e-9)).to_degrees() * 1.01;
-        let wide = 2.0 * aside / (2.0 * LONGITUDE_MAX);
-        let high = (north - south) / (2.0 * LATITUDE_MAX);
-        let cells = |steps: u32| f64::from(1u32 << steps);
-        let fits = |steps: &u32| wide.max(high) * cells(*steps) <= CELLS_MAX - 1.0;
-        let Some(steps) = (1..=STEP).rev().find(fits).filter(|_| wide < 0.5) else {
-            return vec![0.0..=f64::MAX];
-        };
-        let of = |value: f64, max: f64| ((value + max) / (2.0 * max) * cells(steps)).floor() as i64;
-        let last = (1i64 << steps) - 1;
-        let rows = of(south, LATITUDE_MAX).clamp(0, last)..=of(north, LATITUDE_MAX).clamp(0, last);
-        let columns =
-            of(self.longitude - aside, LONGITUDE_MAX)..=of(self.longitude + aside, LONGITUDE_MAX);
-        let mut found = Vec::new();
-        for x in columns.map(|x| x.rem_euclid(last + 1) as u32) {
-            for y in rows.clone() {
-                let (cell, shift) = (spread(x) << 1 | spread(y as u32), 2 * (STEP - steps));
-                found.push(cell << shift);
+            Area::Box { centre, width, height } => {
+                let across = Position { latitude: to.latitude, ..centre };
+                let along = Position { longitude: to.longitude, ..centre };
+                let is_inside =
+                    to.distance(across) <= width / 2.0 && to.distance(along) <= height / 2.0;
+                is_inside.then(|| centre.distance(to))
+            }
+            Area::Polygon { centre, ref vertices } => {
+                encloses(vertices, to).then(|| centre.distance(to))
             }
         }
-        found.sort_unstable();
-        found.dedup();
-        let size = 1u64 << (2 * (STEP - steps));
-        found.iter().map(|from| *from as f64..=(from + size - 1) as f64).collect()
     }
+
+    /// Ranges of scores that together contain all positions in the area.
+    pub(super) fn cover(&self) -> Vec<RangeInclusive<f64>> {
+        match *self {
+            Area::Circle { centre, radius } => cover_around(centre, radius, radius),
+            Area::Box { centre, width, height } => cover_around(centre, width / 2.0, height / 2.0),
+            Area::Polygon { ref vertices, .. } => {
+                let extent = |degrees: fn(&Position) -> f64| {
+                    let widen = |(min, max): (f64, f64), one| (min.min(one), max.max(one));
+                    vertices.iter().map(degrees).fold((f64::MAX, f64::MIN), widen)
+                };
+                cover_between(extent(|at| at.longitude), extent(|at| at.latitude))
+            }
+        }
+    }
+}
+
+/// Whether a ray from a position to the east crosses an odd number of a polygon's edges.
+fn encloses(vertices: &[Position], at: Position) -> bool {
+    let edges = vertices.iter().zip(vertices.iter().cycle().skip(1));
+    let crossed = edges.filter(|(a, b)| {
+        let part = (at.latitude - a.latitude) / (b.latitude - a.latitude);
+        (a.latitude > at.latitude) != (b.latitude > at.latitude)
+            && at.longitude < a.longitude + part * (b.longitude - a.longitude)
+    });
+    crossed.count() % 2 == 1
+}
+
+/// Covers what is at most so many metres to either side of a position, and north or south of it.
+fn cover_around(centre: Position, across: f64, along: f64) -> Vec<RangeInclusive<f64>> {
+    let up = (along / EARTH_METRES).to_degrees();
+    let (south, north) = (centre.latitude - up, centre.latitude + up);
+    // Degrees of longitude are the shortest where the area is farthest from the equator.
+    let shortest = south.abs().max(north.abs()).min(90.0).to_radians().cos();
+    let aside = (across / EARTH_METRES / shortest.max(1e-9)).to_degrees() * 1.01;
+    cover_between((centre.longitude - aside, centre.longitude + aside), (south, north))
+}
+
+/// Covers what is between two longitudes and two latitudes.
+fn cover_between((west, east): (f64, f64), (south, north): (f64, f64)) -> Vec<RangeInclusive<f64>> {
+    let wide = (east - west) / (2.0 * LONGITUDE_MAX);
+    let high = (north - south) / (2.0 * LATITUDE_MAX);
+    let cells = |steps: u32| f64::from(1u32 << steps);
+    let fits = |steps: &u32| wide.max(high) * cells(*steps) <= CELLS_MAX - 1.0;
+    let Some(steps) = (1..=STEP).rev().find(fits).filter(|_| wide < 0.5) else {
+        return vec![0.0..=f64::MAX];
+    };
+    let of = |value: f64, max: f64| ((value + max) / (2.0 * max) * cells(steps)).floor() as i64;
+    let last = (1i64 << steps) - 1;
+    let rows = of(south, LATITUDE_MAX).clamp(0, last)..=of(north, LATITUDE_MAX).clamp(0, last);
+    let columns = of(west, LONGITUDE_MAX)..=of(east, LONGITUDE_MAX);
+    let mut found = Vec::new();
+    for x in columns.map(|x| x.rem_euclid(last + 1) as u32) {
+        for y in rows.clone() {
+            let (cell, shift) = (spread(x) << 1 | spread(y as u32), 2 * (STEP - steps));
+            found.push(cell << shift);
+        }
+    }
+    found.sort_unstable();
+    found.dedup();
+    let size = 1u64 << (2 * (STEP - steps));
+    found.iter().map(|from| *from as f64..=(from + size - 1) as f64).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Position, Shape};
+    use super::{Area, Position};
 
     const PALERMO: Position = Position { longitude: 13.361389, latitude: 38.115556 };
     const CATANIA: Position = Position { longitude: 15.087269, latitude: 37.502669 };
@@ -177,7 +232,7 @@ mod tests {
             };
             let (centre, to) = (at(), at());
             let metres = centre.distance(to) * 1.000_001;
-            let cover = centre.cover(Shape::Circle(metres));
+            let cover = Area::Circle { centre, radius: metres }.cover();
             let score = to.score();
             assert!(cover.iter().any(|cells| cells.contains(&score)), "{centre:?} {to:?}");
         }
