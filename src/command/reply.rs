@@ -67,8 +67,8 @@ pub trait ReplyWriter {
 /// The shortest decimal that parses back to `value`, formatted like Redis's fpconv_dtoa: plain for
 /// moderate exponents, otherwise scientific with a signed exponent.
 pub fn double_text(value: f64) -> String {
-    // Up to here every whole number is exact. Clients parse such scores as integers.
-    const WHOLE_MAX: f64 = (1u64 << 53) as f64;
+    // Up to here Redis writes all digits of a whole number. Clients parse such scores as integers.
+    const WHOLE_MAX: f64 = (1u64 << 62) as f64;
     if (1.0..=WHOLE_MAX).contains(&value.abs()) && value as i64 as f64 == value {
         return itoa::Buffer::new().format(value as i64).into();
     }

@@ -57,8 +57,18 @@ pub fn unsigned(text: &[u8]) -> Option<u64> {
 /// Longest text that is parsed as a floating-point number, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
 const FLOAT_BYTES_MAX: usize = 5 * 1024;
 
-/// Parses a number with optional fraction and exponent, or an infinity; NaN is refused.
+/// Parses a number with optional fraction and exponent, or an infinity. NaN is refused, and so is a
+/// number that is too large or too close to zero for a double.
 pub fn float(text: &[u8]) -> Option<f64> {
+    let value = saturating_float(text)?;
+    let mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let is_out_of_range = (value.is_infinite() || value == 0.0)
+        && mantissa.copied().any(|byte| matches!(byte, b'1'..=b'9'));
+    (!is_out_of_range).then_some(value)
+}
+
+/// Like [`float`], but a number outside of the range of a double becomes an infinity or zero.
+pub fn saturating_float(text: &[u8]) -> Option<f64> {
     if text.len() >= FLOAT_BYTES_MAX {
         return None;
     }
@@ -100,7 +110,7 @@ mod tests {
             assert_eq!(float(text.as_bytes()), Some(value), "{text}");
         }
         assert_eq!(float(b"inf"), Some(f64::INFINITY));
-        for text in ["", " 1", "1 ", "nan", "abc", "1.2.3"] {
+        for text in ["", " 1", "1 ", "nan", "abc", "1.2.3", "1e400", "-1E400", "1e-400"] {
             assert_eq!(float(text.as_bytes()), None, "{text}");
         }
         assert_eq!(float(&[b'1'; 6000]), None);

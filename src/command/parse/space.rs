@@ -2,6 +2,7 @@
 
 use super::{Action, Call, Parsed, number};
 use crate::command::reply::errors;
+use crate::command::types::NOVALUES_ONLY_IN_HSCAN;
 use crate::command::{Command, ScanOp, SpaceOp};
 
 fn on_space(op: SpaceOp<'_>) -> Parsed<'_> {
@@ -42,7 +43,9 @@ pub(in crate::command) fn scan(call: Call<'_>) -> Parsed<'_> {
     let mut i = 2;
     while i < args.len() {
         let is = |name: &str| args.get(i).eq_ignore_ascii_case(name.as_bytes());
-        if i + 1 >= args.len() {
+        if is("novalues") {
+            return Err(NOVALUES_ONLY_IN_HSCAN.into());
+        } else if i + 1 >= args.len() {
             return Err(errors::SYNTAX.into());
         } else if is("count") {
             let count = u64::try_from(call.integer(i + 1)?).ok().filter(|&count| count > 0);

@@ -110,7 +110,19 @@ pub(super) const ROWS: &[Spec] = &[
             &Docs::new("Perform bitwise operations between strings.", "2.6.0", "bitmap")
                 .complexity("O(N)")
                 .arguments(&[
-                    Argument::string("operation"),
+                    Argument::one_of(
+                        "operation",
+                        &[
+                            Argument::flag("and", "AND"),
+                            Argument::flag("or", "OR"),
+                            Argument::flag("xor", "XOR"),
+                            Argument::flag("not", "NOT"),
+                            Argument::flag("diff", "DIFF").since("8.2.0"),
+                            Argument::flag("diff1", "DIFF1").since("8.2.0"),
+                            Argument::flag("andor", "ANDOR").since("8.2.0"),
+                            Argument::flag("one", "ONE").since("8.2.0"),
+                        ],
+                    ),
                     Argument::key("destkey", 0),
                     Argument::key("key", 1).multiple(),
                 ]),

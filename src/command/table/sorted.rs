@@ -110,16 +110,20 @@ pub(super) const ROWS: &[Spec] = &[
             .complexity("O(N) where N is the number of members being requested.")
             .arguments(&[Argument::key("key", 0), Argument::string("member").multiple()]),
         ),
-    Spec::new("zrank", 3, Family::SortedSets, sorted::zrank)
+    Spec::new("zrank", -3, Family::SortedSets, sorted::zrank)
         .flags(&[ReadOnly, Fast])
         .categories(&[Category::SortedSet])
         .keys(&[KeySpec::at(1, &[KeyFlag::Ro, KeyFlag::Access])])
         .docs(
             &Docs::new("Determine the index of a member in a sorted set.", "2.0.0", "sorted-set")
                 .complexity("O(log(N))")
-                .arguments(&[Argument::key("key", 0), Argument::string("member")]),
+                .arguments(&[
+                    Argument::key("key", 0),
+                    Argument::string("member"),
+                    Argument::flag("withscore", "WITHSCORE").since("7.2.0").optional(),
+                ]),
         ),
-    Spec::new("zrevrank", 3, Family::SortedSets, sorted::zrevrank)
+    Spec::new("zrevrank", -3, Family::SortedSets, sorted::zrevrank)
         .flags(&[ReadOnly, Fast])
         .categories(&[Category::SortedSet])
         .keys(&[KeySpec::at(1, &[KeyFlag::Ro, KeyFlag::Access])])
@@ -131,7 +135,11 @@ pub(super) const ROWS: &[Spec] = &[
                 "sorted-set",
             )
             .complexity("O(log(N))")
-            .arguments(&[Argument::key("key", 0), Argument::string("member")]),
+            .arguments(&[
+                Argument::key("key", 0),
+                Argument::string("member"),
+                Argument::flag("withscore", "WITHSCORE").since("7.2.0").optional(),
+            ]),
         ),
     Spec::new("zcount", 4, Family::SortedSets, sorted::zcount)
         .flags(&[ReadOnly, Fast])
@@ -546,6 +554,7 @@ pub(super) const ROWS: &[Spec] = &[
                 Argument::integer("cursor"),
                 Argument::pattern("pattern").token("MATCH").optional(),
                 Argument::integer("count").token("COUNT").optional(),
+                Argument::flag("noscores", "NOSCORES").optional(),
             ]),
         ),
 ];

@@ -4,6 +4,18 @@ use crate::command::spec::Flag::{DenyOom, ReadOnly, Write};
 use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
 use crate::command::types::sorted;
 
+const AGGREGATE: Argument = Argument::one_of(
+    "aggregate",
+    &[
+        Argument::flag("sum", "SUM"),
+        Argument::flag("min", "MIN"),
+        Argument::flag("max", "MAX"),
+        Argument::flag("count", "COUNT").since("8.8.0"),
+    ],
+)
+.token("AGGREGATE")
+.optional();
+
 /// The rows.
 pub(super) const ROWS: &[Spec] = &[
     Spec::new("zunion", -3, Family::SortedSets, sorted::zunion)
@@ -21,16 +33,7 @@ pub(super) const ROWS: &[Spec] = &[
                     Argument::integer("numkeys"),
                     Argument::key("key", 0).multiple(),
                     Argument::integer("weight").token("WEIGHTS").optional().multiple(),
-                    Argument::one_of(
-                        "aggregate",
-                        &[
-                            Argument::flag("sum", "SUM"),
-                            Argument::flag("min", "MIN"),
-                            Argument::flag("max", "MAX"),
-                        ],
-                    )
-                    .token("AGGREGATE")
-                    .optional(),
+                    AGGREGATE,
                     Argument::flag("withscores", "WITHSCORES").optional(),
                 ]),
         ),
@@ -49,16 +52,7 @@ pub(super) const ROWS: &[Spec] = &[
                     Argument::integer("numkeys"),
                     Argument::key("key", 0).multiple(),
                     Argument::integer("weight").token("WEIGHTS").optional().multiple(),
-                    Argument::one_of(
-                        "aggregate",
-                        &[
-                            Argument::flag("sum", "SUM"),
-                            Argument::flag("min", "MIN"),
-                            Argument::flag("max", "MAX"),
-                        ],
-                    )
-                    .token("AGGREGATE")
-                    .optional(),
+                    AGGREGATE,
                     Argument::flag("withscores", "WITHSCORES").optional(),
                 ]),
         ),
@@ -124,16 +118,7 @@ pub(super) const ROWS: &[Spec] = &[
                 Argument::integer("numkeys"),
                 Argument::key("key", 1).multiple(),
                 Argument::integer("weight").token("WEIGHTS").optional().multiple(),
-                Argument::one_of(
-                    "aggregate",
-                    &[
-                        Argument::flag("sum", "SUM"),
-                        Argument::flag("min", "MIN"),
-                        Argument::flag("max", "MAX"),
-                    ],
-                )
-                .token("AGGREGATE")
-                .optional(),
+                AGGREGATE,
             ]),
         ),
     Spec::new("zinterstore", -4, Family::SortedSets, sorted::zinterstore)
@@ -160,16 +145,7 @@ pub(super) const ROWS: &[Spec] = &[
                 Argument::integer("numkeys"),
                 Argument::key("key", 1).multiple(),
                 Argument::integer("weight").token("WEIGHTS").optional().multiple(),
-                Argument::one_of(
-                    "aggregate",
-                    &[
-                        Argument::flag("sum", "SUM"),
-                        Argument::flag("min", "MIN"),
-                        Argument::flag("max", "MAX"),
-                    ],
-                )
-                .token("AGGREGATE")
-                .optional(),
+                AGGREGATE,
             ]),
         ),
     Spec::new("zdiffstore", -4, Family::SortedSets, sorted::zdiffstore)

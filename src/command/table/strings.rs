@@ -96,7 +96,14 @@ pub(super) const ROWS: &[Spec] = &[
                 Argument::string("value"),
                 Argument::one_of(
                     "condition",
-                    &[Argument::flag("nx", "NX"), Argument::flag("xx", "XX")],
+                    &[
+                        Argument::flag("nx", "NX"),
+                        Argument::flag("xx", "XX"),
+                        Argument::string("ifeq-value").token("IFEQ").since("8.4.0"),
+                        Argument::string("ifne-value").token("IFNE").since("8.4.0"),
+                        Argument::string("ifdeq-digest").token("IFDEQ").since("8.4.0"),
+                        Argument::string("ifdne-digest").token("IFDNE").since("8.4.0"),
+                    ],
                 )
                 .since("2.6.12")
                 .optional(),

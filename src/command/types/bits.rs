@@ -132,6 +132,12 @@ pub(in crate::command) fn bitop(call: Call<'_>) -> Parsed<'_> {
             return Err("ERR BITOP NOT must be called with a single source key.".into());
         }
         b"not" => BitwiseOp::Not,
+        name @ (b"diff" | b"diff1" | b"andor") if call.args.len() == 4 => {
+            let name = String::from_utf8_lossy(name).to_ascii_uppercase();
+            return Err(
+                format!("ERR BITOP {name} must be called with at least two source keys.").into()
+            );
+        }
         b"diff" => BitwiseOp::Diff,
         b"diff1" => BitwiseOp::Diff1,
         b"andor" => BitwiseOp::AndOr,

@@ -2,9 +2,10 @@
 
 use super::{TypedOp, on_key};
 use crate::command::parse::{Call, Parsed};
-use crate::command::reply::errors;
 use crate::command::{SetExpiry, Value};
 use std::borrow::Cow;
+
+const INVALID_CONDITION: &str = "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE";
 
 /// An operation that compares the value of a string.
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +96,7 @@ pub(in crate::command) fn delex(call: Call<'_>) -> Parsed<'_> {
     let args = call.args;
     let how = match args.len() {
         2 => None,
-        4 => Some(Compare::named(args.get(2)).ok_or(errors::SYNTAX)?),
+        4 => Some(Compare::named(args.get(2)).ok_or(INVALID_CONDITION)?),
         _ => return Err(call.wrong_number()),
     };
     how.map_or(Ok(()), |how| how.check(args.get(3)))?;

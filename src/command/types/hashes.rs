@@ -181,7 +181,7 @@ pub(in crate::command) fn hrandfield(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn hscan(call: Call<'_>) -> Parsed<'_> {
-    hash(call, HashOp::Scan(element_scan(call, true)?))
+    hash(call, HashOp::Scan(element_scan(call, Some(b"novalues"))?))
 }
 
 /// The words behind `FIELDS numfields`, which stands at argument `i`; `each` belong to a field.

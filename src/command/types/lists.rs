@@ -60,6 +60,12 @@ pub enum ListsOp<'a> {
     Trim(i64, i64),
     /// LPOS.
     Find(FindOp<'a>),
+    /// LINDEX or LSET with an index that is no integer. A missing key or a wrong type is reported
+    /// before that.
+    InvalidIndex {
+        /// LSET.
+        is_write: bool,
+    },
 }
 
 /// LPOS with its options.
@@ -144,11 +150,12 @@ pub(in crate::command) fn lrange(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn lindex(call: Call<'_>) -> Parsed<'_> {
-    list(call, ListsOp::Index(call.integer(2)?))
+    list(call, call.integer(2).map_or(ListsOp::InvalidIndex { is_write: false }, ListsOp::Index))
 }
 
 pub(in crate::command) fn lset(call: Call<'_>) -> Parsed<'_> {
-    list(call, ListsOp::Set(call.integer(2)?, call.args.get(3)))
+    let set = |index| ListsOp::Set(index, call.args.get(3));
+    list(call, call.integer(2).map_or(ListsOp::InvalidIndex { is_write: true }, set))
 }
 
 pub(in crate::command) fn linsert(call: Call<'_>) -> Parsed<'_> {
@@ -177,20 +184,15 @@ pub(in crate::command) fn lpos(call: Call<'_>) -> Parsed<'_> {
         if i + 1 >= args.len() {
             return Err(errors::SYNTAX.into());
         }
-        let number = call.integer(i + 1)?;
+        let unsigned = call.integer(i + 1).ok().and_then(|number| u64::try_from(number).ok());
         match args.get(i).to_ascii_lowercase().as_slice() {
-            b"rank" => match number {
+            b"rank" => match call.integer(i + 1)? {
                 0 => return Err(RANK.into()),
-                i64::MIN => return Err("ERR value is out of range".into()),
+                i64::MIN => return Err(super::NOT_NEGATABLE.into()),
                 rank => op.rank = rank,
             },
-            b"count" => {
-                op.count = Some(u64::try_from(number).map_err(|_| "ERR COUNT can't be negative")?);
-            }
-            b"maxlen" => {
-                op.compared_max =
-                    u64::try_from(number).map_err(|_| "ERR MAXLEN can't be negative")?;
-            }
+            b"count" => op.count = Some(unsigned.ok_or("ERR COUNT can't be negative")?),
+            b"maxlen" => op.compared_max = unsigned.ok_or("ERR MAXLEN can't be negative")?,
             _ => return Err(errors::SYNTAX.into()),
         }
     }

@@ -91,7 +91,7 @@ pub struct ElementScan<'a> {
     pub pattern: Option<&'a [u8]>,
     /// COUNT, at least 1.
     pub count: u32,
-    /// NOVALUES of HSCAN.
+    /// NOVALUES of HSCAN, NOSCORES of ZSCAN.
     pub is_bare: bool,
 }
 
@@ -111,19 +111,21 @@ fn counted<'a>(call: Call<'a>, i: usize) -> Result<(Args<'a>, Args<'a>), Cow<'st
     let rest = call.args.from(i + 1);
     match usize::try_from(count) {
         Ok(count) if count <= rest.len() => Ok((rest.take(count), rest.from(count))),
-        _ => Err("ERR Number of keys can't be greater than number of args".into()),
+        _ => Err(errors::SYNTAX.into()),
     }
 }
 
 /// The LIMIT of SINTERCARD and ZINTERCARD.
 fn limit_of(rest: Args<'_>) -> Result<u64, Cow<'static, str>> {
-    match rest.len() {
-        0 => Ok(0),
-        2 if rest.get(0).eq_ignore_ascii_case(b"limit") => number::integer(rest.get(1))
-            .and_then(|limit| u64::try_from(limit).ok())
-            .ok_or("ERR LIMIT can't be negative".into()),
-        _ => Err(errors::SYNTAX.into()),
+    let mut limit = 0;
+    for i in (0..rest.len()).step_by(2) {
+        if i + 1 == rest.len() || !rest.get(i).eq_ignore_ascii_case(b"limit") {
+            return Err(errors::SYNTAX.into());
+        }
+        let given = number::integer(rest.get(i + 1)).and_then(|limit| u64::try_from(limit).ok());
+        limit = given.ok_or("ERR LIMIT can't be negative")?;
     }
+    Ok(limit)
 }
 
 /// The COUNT of LMPOP and ZMPOP.
@@ -140,15 +142,20 @@ fn pop_count(rest: Args<'_>) -> Result<u64, Cow<'static, str>> {
 
 /// The options of HRANDFIELD and ZRANDMEMBER: a count, and whether the word follows.
 fn random_options(call: Call<'_>, word: &[u8]) -> Result<(Option<i64>, bool), Cow<'static, str>> {
+    if call.args.len() == 2 {
+        return Ok((None, false));
+    }
+    let count = random_count(call, 2)?;
     match call.args.len() {
-        2 => Ok((None, false)),
-        3 => Ok((Some(random_count(call, 2)?), false)),
-        4 if call.args.get(3).eq_ignore_ascii_case(word) => {
-            Ok((Some(random_count(call, 2)?), true))
-        }
+        3 => Ok((Some(count), false)),
+        4 if call.args.get(3).eq_ignore_ascii_case(word) => Ok((Some(count), true)),
         _ => Err(errors::SYNTAX.into()),
     }
 }
+
+/// The error for the smallest integer, where the sign of an argument has a meaning of its own.
+const NOT_NEGATABLE: &str = "ERR value is out of range, value must between -9223372036854775807 \
+     and 9223372036854775807";
 
 /// Most elements that a command chooses with repetitions.
 const RANDOM_COUNT_MAX: i64 = 10_000_000;
@@ -156,13 +163,20 @@ const RANDOM_COUNT_MAX: i64 = 10_000_000;
 /// Argument `i` as the number of elements to choose at random.
 fn random_count(call: Call<'_>, i: usize) -> Result<i64, Cow<'static, str>> {
     match call.integer(i)? {
+        i64::MIN => Err(NOT_NEGATABLE.into()),
         count if count < -RANDOM_COUNT_MAX => Err("ERR value is out of range".into()),
         count => Ok(count),
     }
 }
 
-/// The arguments of HSCAN, SSCAN and ZSCAN.
-fn element_scan(call: Call<'_>, is_hash: bool) -> Result<ElementScan<'_>, Cow<'static, str>> {
+pub(in crate::command) const NOVALUES_ONLY_IN_HSCAN: &str =
+    "ERR NOVALUES option can only be used in HSCAN";
+
+/// The arguments of HSCAN, SSCAN and ZSCAN. `names_only` is the option that omits values or scores.
+fn element_scan<'a>(
+    call: Call<'a>,
+    names_only: Option<&[u8]>,
+) -> Result<ElementScan<'a>, Cow<'static, str>> {
     let args = call.args;
     let cursor = std::str::from_utf8(args.get(2)).ok().and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or("ERR invalid cursor")?;
@@ -176,11 +190,12 @@ fn element_scan(call: Call<'_>, is_hash: bool) -> Result<ElementScan<'_>, Cow<'s
                 ..1 => return Err(errors::SYNTAX.into()),
                 count => scan.count = u32::try_from(count).unwrap_or(u32::MAX),
             },
-            b"novalues" if is_hash => {
+            word if Some(word) == names_only => {
                 scan.is_bare = true;
                 i += 1;
                 continue;
             }
+            b"novalues" => return Err(NOVALUES_ONLY_IN_HSCAN.into()),
             _ => return Err(errors::SYNTAX.into()),
         }
         i += 2;

@@ -125,7 +125,7 @@ pub(in crate::command) fn srandmember(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn sscan(call: Call<'_>) -> Parsed<'_> {
-    set(call, SetsOp::Scan(element_scan(call, false)?))
+    set(call, SetsOp::Scan(element_scan(call, None)?))
 }
 
 pub(in crate::command) fn smove(call: Call<'_>) -> Parsed<'_> {
@@ -163,6 +163,9 @@ pub(in crate::command) fn sdiffstore(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn sintercard(call: Call<'_>) -> Parsed<'_> {
+    if call.integer(1).is_ok_and(|count| count > call.args.len() as i64 - 2) {
+        return Err("ERR Number of keys can't be greater than number of args".into());
+    }
     let (words, rest) = super::counted(call, 1)?;
     let limit = super::limit_of(rest)?;
     let op = SeveralOp::Sets(SeveralSets::CountCommon { limit });

@@ -154,16 +154,17 @@ pub enum Aggregate {
     Min,
     /// The highest.
     Max,
+    /// The sum of the weights of the sets that contain the member.
+    Count,
 }
 
 type Refused = Cow<'static, str>;
 
 /// A bound by score: the score, and whether it is excluded.
 pub fn score_bound(text: &[u8]) -> Option<(f64, bool)> {
-    match text {
-        [b'(', rest @ ..] => number::float(rest).map(|score| (score, true)),
-        _ => number::float(text).map(|score| (score, false)),
-    }
+    let (digits, is_excluded) = text.strip_prefix(b"(").map_or((text, false), |rest| (rest, true));
+    let score = if digits.is_empty() { 0.0 } else { number::saturating_float(digits)? };
+    Some((score, is_excluded))
 }
 
 /// A bound by member.
@@ -335,7 +336,8 @@ fn range(
         }
         i += 1;
     }
-    if limit.is_some() && by == By::Rank {
+    // A count of -1 means no limit, and Redis then ignores the offset.
+    if by == By::Rank && limit.take().is_some_and(|(_, count)| count != -1) {
         return Err(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
                     or BYLEX"
@@ -358,7 +360,7 @@ pub(in crate::command) fn zrange(call: Call<'_>) -> Parsed<'_> {
 }
 
 fn old_range(call: Call<'_>, by: By, is_back: bool) -> Parsed<'_> {
-    sorted(call, SortedOp::Range(range(call.args, 2, Some((by, is_back)), by != By::Lex)?))
+    sorted(call, SortedOp::Range(range(call.args, 2, Some((by, is_back)), true)?))
 }
 
 pub(in crate::command) fn zrevrange(call: Call<'_>) -> Parsed<'_> {
@@ -426,12 +428,12 @@ pub(in crate::command) fn zrandmember(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn zscan(call: Call<'_>) -> Parsed<'_> {
-    sorted(call, SortedOp::Scan(element_scan(call, false)?))
+    sorted(call, SortedOp::Scan(element_scan(call, Some(b"noscores"))?))
 }
 
 /// Refuses a number of keys, which is argument `at`, below 1.
 fn needs_key(call: Call<'_>, at: usize) -> Result<(), Refused> {
-    if number::integer(call.args.get(at)).is_some_and(|count| count < 1) {
+    if call.integer(at)? < 1 {
         let name = call.spec.name;
         return Err(format!("ERR at least 1 input key is needed for '{name}' command").into());
     }
@@ -441,11 +443,7 @@ fn needs_key(call: Call<'_>, at: usize) -> Result<(), Refused> {
 fn combine(call: Call<'_>, how: super::Combine, is_stored: bool) -> Parsed<'_> {
     let at = 1 + usize::from(is_stored);
     needs_key(call, at)?;
-    let (words, rest) =
-        counted(call, at).map_err(|_| match number::integer(call.args.get(at)) {
-            Some(_) => errors::SYNTAX,
-            None => errors::NOT_AN_INTEGER,
-        })?;
+    let (words, rest) = counted(call, at)?;
     let (mut weights, mut aggregate) = (rest.take(0), Aggregate::Sum);
     let (mut with_scores, mut i) = (false, 0);
     let may_aggregate = how != super::Combine::Diff;
@@ -463,6 +461,7 @@ fn combine(call: Call<'_>, how: super::Combine, is_stored: bool) -> Parsed<'_> {
                     b"sum" => Aggregate::Sum,
                     b"min" => Aggregate::Min,
                     b"max" => Aggregate::Max,
+                    b"count" => Aggregate::Count,
                     _ => return Err(errors::SYNTAX.into()),
                 };
                 i += 1;

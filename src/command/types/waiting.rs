@@ -46,8 +46,8 @@ const TIMEOUT_MS_MAX: f64 = 9.2e18;
 
 /// Argument `i` as a time in seconds, in milliseconds.
 fn timeout(call: Call<'_>, i: usize) -> Result<u64, Cow<'static, str>> {
-    let seconds =
-        number::float(call.args.get(i)).ok_or("ERR timeout is not a float or out of range")?;
+    let seconds = number::saturating_float(call.args.get(i))
+        .ok_or("ERR timeout is not a float or out of range")?;
     match seconds * 1000.0 {
         ..0.0 => Err("ERR timeout is negative".into()),
         ms if ms > TIMEOUT_MS_MAX => Err("ERR timeout is out of range".into()),

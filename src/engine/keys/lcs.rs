@@ -9,6 +9,7 @@ use crate::limits::LCS_CELLS_MAX;
 
 const TOO_LARGE: &str =
     "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
+const NOT_STRINGS: &str = "ERR The specified keys must contain string values";
 const LEN_AND_IDX: &str = "ERR If you want both the length and indexes, please just use IDX.";
 
 /// Executes LCS and writes its reply.
@@ -18,21 +19,20 @@ pub(super) fn lcs<W: ReplyWriter>(
     when: When,
     out: &mut W,
 ) -> Result<(), Unserved> {
-    let values = read(&mut Locked::new(engine, [op.a, op.b].into_iter(), when)?);
+    let values = read(&mut Locked::new(engine, [op.a, op.b].into_iter(), when)?, op);
     write(values, op, out);
     Ok(())
 }
 
 /// The same under locks that stay.
 pub(super) fn lcs_locked<W: ReplyWriter>(locked: &mut Locked<'_, '_>, op: &LcsOp<'_>, out: &mut W) {
-    write(read(locked), op, out);
+    write(read(locked, op), op, out);
 }
 
-fn write<W: ReplyWriter>(values: Option<(Held, Held)>, op: &LcsOp<'_>, out: &mut W) {
+fn write<W: ReplyWriter>(values: Result<(Held, Held), &str>, op: &LcsOp<'_>, out: &mut W) {
     match values {
-        _ if op.len && op.idx => out.error(LEN_AND_IDX),
-        Some((a, b)) => compare(a.bytes(), b.bytes(), op, out),
-        None => out.error(TOO_LARGE),
+        Ok((a, b)) => compare(a.bytes(), b.bytes(), op, out),
+        Err(text) => out.error(text),
     }
 }
 
@@ -52,22 +52,21 @@ fn compare<W: ReplyWriter>(a: &[u8], b: &[u8], op: &LcsOp<'_>, out: &mut W) {
     out.bulk(&common);
 }
 
-/// Returns the two values, or `None` if their table would be too large. A missing key counts as
-/// empty.
-fn read(locked: &mut Locked<'_, '_>) -> Option<(Held, Held)> {
-    let mut cells = 1usize;
-    for i in 0..2 {
-        let len = locked.at(i).peek().map_or(0, |item| item.value.bytes().len());
-        cells = cells.saturating_mul(len + 1);
+/// Returns the two values, or the error to reply. A missing key counts as empty.
+fn read(locked: &mut Locked<'_, '_>, op: &LcsOp<'_>) -> Result<(Held, Held), &'static str> {
+    let len = |i| locked.string(i).map(<[u8]>::len).ok_or(NOT_STRINGS);
+    let cells = (len(0)? + 1).saturating_mul(len(1)? + 1);
+    if op.len && op.idx {
+        return Err(LEN_AND_IDX);
     }
     if cells > LCS_CELLS_MAX {
-        return None;
+        return Err(TOO_LARGE);
     }
     let mut held = |i| match locked.at(i).get() {
         Some(item) => Held::of(item.value),
         None => Held::small(|_| ()),
     };
-    Some((held(0), held(1)))
+    Ok((held(0), held(1)))
 }
 
 /// A sequence of bytes that both values contain.

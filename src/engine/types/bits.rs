@@ -20,7 +20,11 @@ pub(super) fn execute(at: &mut Target<'_>, op: &BitsOp<'_>, out: &mut dyn ReplyW
         }
         BitsOp::Count(range) => {
             let value = string(at.get())?;
-            out.integer(count(value, bits_of(&range, value.len())) as i64);
+            // Unlike BITPOS, BITCOUNT compares negative bounds before it clamps them.
+            let is_reversed =
+                range.start.zip(range.end).is_some_and(|(start, end)| end < start && start < 0);
+            let bits = if is_reversed { 0..0 } else { bits_of(&range, value.len()) };
+            out.integer(count(value, bits) as i64);
         }
         BitsOp::Find(bit, range) => {
             let item = at.get();
@@ -89,7 +93,9 @@ fn fields(at: &mut Target<'_>, words: Args<'_>, out: &mut dyn ReplyWriter) -> Do
             FieldOp::Get(field) => replies.push(Some(value.get(field))),
             FieldOp::Set(field, new) => {
                 let old = value.get(field);
-                let new = fitting(field, new.into(), overflow);
+                // For an unsigned field, a negative value is a large one.
+                let new = if field.is_signed { new.into() } else { (new as u64).into() };
+                let new = fitting(field, new, overflow);
                 replies.push(new.inspect(|new| value.put(field, *new)).map(|_| old));
             }
             FieldOp::IncrBy(field, by) => {
@@ -150,9 +156,6 @@ fn bits_of(range: &BitRange, len: usize) -> Range<u64> {
     let len = len as i64 * 8 / unit;
     let place = |i: i64| if i < 0 { i.saturating_add(len).max(0) } else { i };
     let (start, end) = (range.start.unwrap_or(0), range.end.unwrap_or(-1));
-    if start < 0 && end < 0 && start > end {
-        return 0..0;
-    }
     let (start, end) = (place(start), place(end).min(len - 1));
     if start > end { 0..0 } else { (start * unit) as u64..((end + 1) * unit) as u64 }
 }

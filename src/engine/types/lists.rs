@@ -73,6 +73,11 @@ pub(super) fn execute(at: &mut Target<'_>, op: &ListsOp<'_>, out: &mut dyn Reply
             at.change(Kind::List, &edits)?;
             out.simple("OK");
         }
+        ListsOp::InvalidIndex { is_write } => match at.look(Kind::List)?.len() {
+            0 if is_write => return Err(Refusal::Other(errors::NO_SUCH_KEY)),
+            0 => out.null(),
+            _ => return Err(Refusal::Other(errors::NOT_AN_INTEGER)),
+        },
         ListsOp::Find(ref op) => find(at.read(Kind::List)?, op, out),
     }
     Ok(())

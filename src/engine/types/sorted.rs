@@ -70,7 +70,8 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
         }
         SortedOp::Scan(ref op) => {
             let now = at.now;
-            scan(at.read(kind)?, op, (Row::Scored, now), out);
+            let row = if op.is_bare { Row::Member } else { Row::Scored };
+            scan(at.read(kind)?, op, (row, now), out);
         }
     }
     Ok(())
@@ -84,7 +85,7 @@ fn write_score(score: Option<f64>, out: &mut dyn ReplyWriter) {
 }
 
 fn incremented(view: View<'_>, name: &[u8], by: f64) -> Result<f64, Refusal> {
-    let new = view.score(name).unwrap_or(0.0) + by;
+    let new = view.score(name).map_or(by, |old| old + by);
     if new.is_nan() { Err(Refusal::Other(NAN_SCORE)) } else { Ok(new) }
 }
 
@@ -101,8 +102,8 @@ fn add(at: &mut Target<'_>, pairs: Args<'_>, how: AddHow, out: &mut dyn ReplyWri
             continue;
         }
         let mut new = float(pairs.get(i)).ok_or(Refusal::Other(errors::NOT_A_FLOAT))?;
-        if how.incr {
-            new += old.unwrap_or(0.0);
+        if let Some(old) = old.filter(|_| how.incr) {
+            new += old;
             if new.is_nan() {
                 return Err(Refusal::Other(NAN_SCORE));
             }

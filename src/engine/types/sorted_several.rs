@@ -94,6 +94,25 @@ fn score(view: View<'_>, element: &[u8]) -> f64 {
     if view.kind() == Kind::Set { 1.0 } else { member(element).score }
 }
 
+/// An input of a union or an intersection.
+#[derive(Clone, Copy)]
+struct Weighted<'a> {
+    view: View<'a>,
+    weight: f64,
+}
+
+impl Weighted<'_> {
+    /// What an element contributes to the score of its member. Zero times infinity is NaN.
+    fn score(self, element: &[u8], aggregate: Aggregate) -> f64 {
+        match aggregate {
+            Aggregate::Count => self.weight,
+            Aggregate::Sum | Aggregate::Min | Aggregate::Max => {
+                score(self.view, element) * self.weight
+            }
+        }
+    }
+}
+
 /// Members with their scores, in order.
 fn combine<'a>(
     views: &[View<'a>],
@@ -101,44 +120,75 @@ fn combine<'a>(
     weights: Args<'_>,
     aggregate: Aggregate,
 ) -> Vec<(f64, &'a [u8])> {
-    let mut scores: HashMap<&'a [u8], (f64, usize)> = HashMap::new();
-    for (i, view) in views.iter().enumerate() {
-        let weight = float(weights.get(i)).filter(|_| !weights.is_empty()).unwrap_or(1.0);
-        for element in view.iter() {
-            let (name, new) = (name(*view, element), score(*view, element));
-            if how == Combine::Diff {
-                match i {
-                    0 => drop(scores.insert(name, (new, 1))),
-                    _ => drop(scores.remove(name)),
-                }
-                continue;
-            }
-            // Zero times infinity counts as zero.
-            let new = if (new * weight).is_nan() { 0.0 } else { new * weight };
-            match scores.get_mut(name) {
-                Some((old, seen)) => {
-                    *old = joined(*old, new, aggregate);
-                    *seen += 1;
-                }
-                None if how == Combine::Inter && i > 0 => {}
-                None => drop(scores.insert(name, (new, 1))),
-            }
-        }
-    }
-    let wanted = if how == Combine::Inter { views.len() } else { 1 };
-    let found = scores.into_iter().filter(|(_, (_, seen))| *seen >= wanted);
-    let mut members: Vec<_> = found.map(|(name, (score, _))| (score, name)).collect();
-    members.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then_with(|| a.1.cmp(b.1)));
+    let mut members = match how {
+        Combine::Union => union(&smallest_first(views, weights), aggregate),
+        Combine::Inter => intersection(&smallest_first(views, weights), aggregate),
+        Combine::Diff => difference(views),
+    };
+    // Adding zero turns -0 into 0, so that the two are equal.
+    members.sort_unstable_by(|a, b| (a.0 + 0.0).total_cmp(&(b.0 + 0.0)).then_with(|| a.1.cmp(b.1)));
     members
 }
 
-fn joined(a: f64, b: f64, aggregate: Aggregate) -> f64 {
+/// The inputs in the order in which Redis adds their scores, which decides how sums are rounded.
+fn smallest_first<'a>(views: &[View<'a>], weights: Args<'_>) -> Vec<Weighted<'a>> {
+    let weights = weights.iter().filter_map(float).chain(std::iter::repeat(1.0));
+    let mut inputs: Vec<_> =
+        views.iter().zip(weights).map(|(&view, weight)| Weighted { view, weight }).collect();
+    inputs.sort_by_key(|input| input.view.len());
+    inputs
+}
+
+fn union<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, &'a [u8])> {
+    let mut scores: HashMap<&'a [u8], f64> = HashMap::new();
+    for input in inputs {
+        for element in input.view.iter() {
+            let new = zero_if_nan(input.score(element, aggregate));
+            let known = scores.entry(name(input.view, element));
+            known.and_modify(|old| *old = joined(*old, new, aggregate)).or_insert(new);
+        }
+    }
+    scores.into_iter().map(|(name, score)| (score, name)).collect()
+}
+
+fn intersection<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, &'a [u8])> {
+    let Some((first, others)) = inputs.split_first() else { return Vec::new() };
+    let common = |element: &'a [u8]| {
+        let name = name(first.view, element);
+        let mut score = zero_if_nan(first.score(element, aggregate));
+        for other in others {
+            score = joined(score, other.score(other.view.find(name)?, aggregate), aggregate);
+        }
+        Some((score, name))
+    };
+    first.view.iter().filter_map(common).collect()
+}
+
+fn difference<'a>(views: &[View<'a>]) -> Vec<(f64, &'a [u8])> {
+    let Some((&first, others)) = views.split_first() else { return Vec::new() };
+    let mut scores: HashMap<&'a [u8], f64> =
+        first.iter().map(|element| (name(first, element), score(first, element))).collect();
+    for &other in others {
+        if other.len() > scores.len() {
+            scores.retain(|name, _| other.find(name).is_none());
+        } else {
+            other.iter().for_each(|element| _ = scores.remove(name(other, element)));
+        }
+    }
+    scores.into_iter().map(|(name, score)| (score, name)).collect()
+}
+
+fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+fn joined(old: f64, new: f64, aggregate: Aggregate) -> f64 {
     match aggregate {
         // Opposite infinities make zero.
-        Aggregate::Sum if (a + b).is_nan() => 0.0,
-        Aggregate::Sum => a + b,
-        Aggregate::Min => a.min(b),
-        Aggregate::Max => a.max(b),
+        Aggregate::Sum | Aggregate::Count => zero_if_nan(old + new),
+        Aggregate::Min if new < old => new,
+        Aggregate::Max if new > old => new,
+        Aggregate::Min | Aggregate::Max => old,
     }
 }
 

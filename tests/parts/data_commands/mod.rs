@@ -2,6 +2,8 @@
 //! those of Redis 8.8, or of Valkey 9.1 for its own options.
 
 mod geo;
+mod sorted_sets;
+mod strings_and_lists;
 
 use crate::engine_ops::{run, words};
 use crabcache::command::Time;
