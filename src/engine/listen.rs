@@ -28,13 +28,16 @@ pub enum Change {
     Evicted,
     /// Its deadline passed, which may be noticed late.
     Expired,
-    /// A replica's copy has expired or was evicted. The primary has its own report of that.
+    /// It was removed, and the event is reported separately: by the primary, if a replica's copy
+    /// has expired or was evicted.
     Dropped,
     /// A read did not find it.
     Missed,
     /// Redis's name for the event, where the name of the command does not tell it. The change has a
     /// report of its own.
     Named(&'static str),
+    /// A pending entry of its stream may have been idle for as long as a blocked client requires.
+    Claimable,
 }
 
 /// Names of events, for [`Change::Named`].

@@ -169,7 +169,7 @@ fn events(change: Change, cause: Cause) -> [Option<Event>; 2] {
         Change::Evicted => [Some((b'e', "evicted")), None],
         Change::Expired => [Some((b'x', "expired")), None],
         Change::Named(name) => [Some((class_of(name), name)), None],
-        Change::Dropped => [None, None],
+        Change::Dropped | Change::Claimable => [None, None],
         _ if cause.command.is_empty() => [None, None],
         Change::Missed => [Some((b'm', "keymiss")), None],
         Change::Deadline => [Some(deadline), None],

@@ -189,6 +189,11 @@ fn unknown_subcommand(command: &Spec, name: &[u8]) -> String {
     format!("ERR unknown subcommand '{name}'. Try {} HELP.", command.name.to_ascii_uppercase())
 }
 
+/// An argument as an error quotes it, shortened if it is long.
+pub(super) fn quoted(word: &[u8]) -> Cow<'_, str> {
+    preview(word, PREVIEW_BYTES_MAX)
+}
+
 fn preview(bytes: &[u8], bytes_max: usize) -> Cow<'_, str> {
     let bytes = c_string(bytes);
     String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)])

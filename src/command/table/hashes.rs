@@ -2,7 +2,7 @@
 
 use crate::command::spec::Flag::{DenyOom, Fast, ReadOnly, Write};
 use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
-use crate::command::types::hashes;
+use crate::command::types::{field_expiry, hashes};
 
 /// The rows.
 pub(super) const ROWS: &[Spec] = &[
@@ -216,9 +216,10 @@ pub(super) const ROWS: &[Spec] = &[
                     Argument::integer("cursor"),
                     Argument::pattern("pattern").token("MATCH").optional(),
                     Argument::integer("count").token("COUNT").optional(),
+                    Argument::flag("novalues", "NOVALUES").since("7.4.0").optional(),
                 ]),
         ),
-    Spec::new("hexpire", -6, Family::Hashes, hashes::hexpire)
+    Spec::new("hexpire", -6, Family::Hashes, field_expiry::hexpire)
         .flags(&[Write, DenyOom, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
@@ -245,7 +246,7 @@ pub(super) const ROWS: &[Spec] = &[
                     .token("FIELDS"),
                 ]),
         ),
-    Spec::new("hpexpire", -6, Family::Hashes, hashes::hpexpire)
+    Spec::new("hpexpire", -6, Family::Hashes, field_expiry::hpexpire)
         .flags(&[Write, DenyOom, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
@@ -272,7 +273,7 @@ pub(super) const ROWS: &[Spec] = &[
                     .token("FIELDS"),
                 ]),
         ),
-    Spec::new("hexpireat", -6, Family::Hashes, hashes::hexpireat)
+    Spec::new("hexpireat", -6, Family::Hashes, field_expiry::hexpireat)
         .flags(&[Write, DenyOom, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
@@ -299,7 +300,7 @@ pub(super) const ROWS: &[Spec] = &[
                     .token("FIELDS"),
                 ]),
         ),
-    Spec::new("hpexpireat", -6, Family::Hashes, hashes::hpexpireat)
+    Spec::new("hpexpireat", -6, Family::Hashes, field_expiry::hpexpireat)
         .flags(&[Write, DenyOom, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
@@ -330,7 +331,7 @@ pub(super) const ROWS: &[Spec] = &[
                 .token("FIELDS"),
             ]),
         ),
-    Spec::new("httl", -5, Family::Hashes, hashes::httl)
+    Spec::new("httl", -5, Family::Hashes, field_expiry::httl)
         .flags(&[ReadOnly, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Ro, KeyFlag::Access])])
@@ -346,7 +347,7 @@ pub(super) const ROWS: &[Spec] = &[
                     .token("FIELDS"),
                 ]),
         ),
-    Spec::new("hpttl", -5, Family::Hashes, hashes::hpttl)
+    Spec::new("hpttl", -5, Family::Hashes, field_expiry::hpttl)
         .flags(&[ReadOnly, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Ro, KeyFlag::Access])])
@@ -362,7 +363,7 @@ pub(super) const ROWS: &[Spec] = &[
                     .token("FIELDS"),
                 ]),
         ),
-    Spec::new("hexpiretime", -5, Family::Hashes, hashes::hexpiretime)
+    Spec::new("hexpiretime", -5, Family::Hashes, field_expiry::hexpiretime)
         .flags(&[ReadOnly, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Ro, KeyFlag::Access])])
@@ -382,7 +383,7 @@ pub(super) const ROWS: &[Spec] = &[
                 .token("FIELDS"),
             ]),
         ),
-    Spec::new("hpexpiretime", -5, Family::Hashes, hashes::hpexpiretime)
+    Spec::new("hpexpiretime", -5, Family::Hashes, field_expiry::hpexpiretime)
         .flags(&[ReadOnly, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Ro, KeyFlag::Access])])
@@ -402,7 +403,7 @@ pub(super) const ROWS: &[Spec] = &[
                 .token("FIELDS"),
             ]),
         ),
-    Spec::new("hpersist", -5, Family::Hashes, hashes::hpersist)
+    Spec::new("hpersist", -5, Family::Hashes, field_expiry::hpersist)
         .flags(&[Write, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
@@ -418,7 +419,7 @@ pub(super) const ROWS: &[Spec] = &[
                     .token("FIELDS"),
                 ]),
         ),
-    Spec::new("hgetdel", -5, Family::Hashes, hashes::hgetdel)
+    Spec::new("hgetdel", -5, Family::Hashes, field_expiry::hgetdel)
         .flags(&[Write, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Delete])])
@@ -434,7 +435,7 @@ pub(super) const ROWS: &[Spec] = &[
                     .token("FIELDS"),
                 ]),
         ),
-    Spec::new("hgetex", -5, Family::Hashes, hashes::hgetex)
+    Spec::new("hgetex", -5, Family::Hashes, field_expiry::hgetex)
         .flags(&[Write, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update])])
@@ -465,7 +466,7 @@ pub(super) const ROWS: &[Spec] = &[
                 .token("FIELDS"),
             ]),
         ),
-    Spec::new("hsetex", -6, Family::Hashes, hashes::hsetex)
+    Spec::new("hsetex", -6, Family::Hashes, field_expiry::hsetex)
         .flags(&[Write, DenyOom, Fast])
         .categories(&[Category::Hash])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Update])])
@@ -474,6 +475,11 @@ pub(super) const ROWS: &[Spec] = &[
                 .complexity("O(N) where N is the number of specified fields.")
                 .arguments(&[
                     Argument::key("key", 0),
+                    Argument::one_of(
+                        "key-condition",
+                        &[Argument::flag("nx", "NX"), Argument::flag("xx", "XX")],
+                    )
+                    .optional(),
                     Argument::one_of(
                         "condition",
                         &[Argument::flag("fnx", "FNX"), Argument::flag("fxx", "FXX")],
@@ -492,7 +498,14 @@ pub(super) const ROWS: &[Spec] = &[
                     .optional(),
                     Argument::block(
                         "fields",
-                        &[Argument::integer("numfields"), Argument::string("field").multiple()],
+                        &[
+                            Argument::integer("numfields"),
+                            Argument::block(
+                                "data",
+                                &[Argument::string("field"), Argument::string("value")],
+                            )
+                            .multiple(),
+                        ],
                     )
                     .token("FIELDS"),
                 ]),

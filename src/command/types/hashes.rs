@@ -4,7 +4,6 @@ use super::{ElementScan, TypedOp, element_scan, on_key};
 use crate::command::parse::{Call, Parsed};
 use crate::command::reply::errors;
 use crate::command::{Args, ExpireCondition, LongDouble};
-use std::borrow::Cow;
 
 /// An operation on a hash.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +84,17 @@ pub enum HashOp<'a> {
         /// The pairs.
         pairs: Args<'a>,
     },
+    /// HSETEX with NX or XX.
+    SetExpireIf {
+        /// XX: only if the key exists; NX: only if it does not.
+        key_exists: bool,
+        /// What happens to the deadlines.
+        expiry: FieldExpiry,
+        /// FNX: only if none of the fields exists; FXX: only if all do.
+        if_there: Option<bool>,
+        /// The pairs.
+        pairs: Args<'a>,
+    },
 }
 
 /// What happens to the deadlines of fields.
@@ -98,12 +108,7 @@ pub enum FieldExpiry {
     At(u64),
 }
 
-type Refused = Cow<'static, str>;
-
-/// The latest deadline of a field, as in Redis.
-const DEADLINE_MAX: u64 = (1 << 46) - 1;
-
-fn hash<'a>(call: Call<'a>, op: HashOp<'a>) -> Parsed<'a> {
+pub(super) fn hash<'a>(call: Call<'a>, op: HashOp<'a>) -> Parsed<'a> {
     on_key(call, TypedOp::Hash(op))
 }
 
@@ -182,130 +187,4 @@ pub(in crate::command) fn hrandfield(call: Call<'_>) -> Parsed<'_> {
 
 pub(in crate::command) fn hscan(call: Call<'_>) -> Parsed<'_> {
     hash(call, HashOp::Scan(element_scan(call, Some(b"novalues"))?))
-}
-
-/// The words behind `FIELDS numfields`, which stands at argument `i`; `each` belong to a field.
-fn fields(call: Call<'_>, i: usize, each: usize) -> Result<Args<'_>, Refused> {
-    if !call.args.get(i).eq_ignore_ascii_case(b"fields") {
-        let text = "ERR Mandatory argument FIELDS is missing or not at the right position";
-        return Err(text.into());
-    }
-    let count = call.integer(i + 1).ok().and_then(|count| usize::try_from(count).ok());
-    let count = count.filter(|count| *count > 0);
-    let count = count.ok_or("ERR Parameter `numFields` should be greater than 0")?;
-    let words = call.args.from(i + 2);
-    if Some(words.len()) != count.checked_mul(each) {
-        return Err("ERR The `numfields` parameter must match the number of arguments".into());
-    }
-    Ok(words)
-}
-
-/// A time as a deadline in milliseconds.
-fn deadline(call: Call<'_>, i: usize, (is_absolute, unit): (bool, u64)) -> Result<u64, Refused> {
-    let time = call.integer(i)?;
-    let base = if is_absolute { 0 } else { call.now.0 };
-    u64::try_from(time)
-        .ok()
-        .and_then(|time| time.checked_mul(unit)?.checked_add(base))
-        .filter(|at| *at <= DEADLINE_MAX)
-        .ok_or_else(|| call.invalid_expire())
-}
-
-fn expire(call: Call<'_>, how: (bool, u64)) -> Parsed<'_> {
-    let at = deadline(call, 2, how)?;
-    let (mut condition, mut i) = (ExpireCondition::default(), 4);
-    match call.args.get(3).to_ascii_lowercase().as_slice() {
-        b"nx" => condition.nx = true,
-        b"xx" => condition.xx = true,
-        b"gt" => condition.gt = true,
-        b"lt" => condition.lt = true,
-        _ => i = 3,
-    }
-    hash(call, HashOp::Expire { at, condition, fields: fields(call, i, 1)? })
-}
-
-pub(in crate::command) fn hexpire(call: Call<'_>) -> Parsed<'_> {
-    expire(call, (false, 1000))
-}
-
-pub(in crate::command) fn hpexpire(call: Call<'_>) -> Parsed<'_> {
-    expire(call, (false, 1))
-}
-
-pub(in crate::command) fn hexpireat(call: Call<'_>) -> Parsed<'_> {
-    expire(call, (true, 1000))
-}
-
-pub(in crate::command) fn hpexpireat(call: Call<'_>) -> Parsed<'_> {
-    expire(call, (true, 1))
-}
-
-fn ttl(call: Call<'_>, absolute: bool, millis: bool) -> Parsed<'_> {
-    hash(call, HashOp::Ttl { absolute, millis, fields: fields(call, 2, 1)? })
-}
-
-pub(in crate::command) fn httl(call: Call<'_>) -> Parsed<'_> {
-    ttl(call, false, false)
-}
-
-pub(in crate::command) fn hpttl(call: Call<'_>) -> Parsed<'_> {
-    ttl(call, false, true)
-}
-
-pub(in crate::command) fn hexpiretime(call: Call<'_>) -> Parsed<'_> {
-    ttl(call, true, false)
-}
-
-pub(in crate::command) fn hpexpiretime(call: Call<'_>) -> Parsed<'_> {
-    ttl(call, true, true)
-}
-
-pub(in crate::command) fn hpersist(call: Call<'_>) -> Parsed<'_> {
-    hash(call, HashOp::Persist(fields(call, 2, 1)?))
-}
-
-pub(in crate::command) fn hgetdel(call: Call<'_>) -> Parsed<'_> {
-    hash(call, HashOp::GetDelete(fields(call, 2, 1)?))
-}
-
-/// Parses the options of HGETEX and HSETEX, and returns the position of FIELDS.
-fn expiry(
-    call: Call<'_>,
-    may_clear: bool,
-) -> Result<(Option<FieldExpiry>, Option<bool>, usize), Refused> {
-    let (mut expiry, mut if_there, mut i) = (None, None, 2);
-    while i < call.args.len() {
-        let word = call.args.get(i).to_ascii_lowercase();
-        let new = match word.as_slice() {
-            b"fields" => break,
-            b"ex" => FieldExpiry::At(deadline(call, i + 1, (false, 1000))?),
-            b"px" => FieldExpiry::At(deadline(call, i + 1, (false, 1))?),
-            b"exat" => FieldExpiry::At(deadline(call, i + 1, (true, 1000))?),
-            b"pxat" => FieldExpiry::At(deadline(call, i + 1, (true, 1))?),
-            b"persist" if may_clear => FieldExpiry::Clear,
-            b"keepttl" if !may_clear => FieldExpiry::Keep,
-            b"fnx" | b"fxx" if !may_clear && if_there.is_none() => {
-                if_there = Some(word == b"fxx");
-                i += 1;
-                continue;
-            }
-            _ => return Err(errors::SYNTAX.into()),
-        };
-        if expiry.replace(new).is_some() {
-            return Err(errors::SYNTAX.into());
-        }
-        i += if matches!(new, FieldExpiry::At(_)) { 2 } else { 1 };
-    }
-    Ok((expiry, if_there, i))
-}
-
-pub(in crate::command) fn hgetex(call: Call<'_>) -> Parsed<'_> {
-    let (expiry, _, at) = expiry(call, true)?;
-    hash(call, HashOp::GetExpire(expiry.unwrap_or(FieldExpiry::Keep), fields(call, at, 1)?))
-}
-
-pub(in crate::command) fn hsetex(call: Call<'_>) -> Parsed<'_> {
-    let (expiry, if_there, at) = expiry(call, false)?;
-    let expiry = expiry.unwrap_or(FieldExpiry::Clear);
-    hash(call, HashOp::SetExpire { expiry, if_there, pairs: fields(call, at, 2)? })
 }

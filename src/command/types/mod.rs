@@ -2,6 +2,7 @@
 
 pub(in crate::command) mod bits;
 pub(in crate::command) mod conditional;
+pub(in crate::command) mod field_expiry;
 pub(in crate::command) mod geo;
 pub(in crate::command) mod hashes;
 pub(in crate::command) mod lists;

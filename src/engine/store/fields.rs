@@ -1,4 +1,5 @@
-//! Deadlines of fields: which hashes have to be looked at, and when. Knows no command.
+//! Timers of collections: when a field of a hash expires, and when a blocked client can claim an
+//! entry of a stream. Knows no command.
 
 use super::elements::each_edit;
 use super::{Key, Store};
@@ -80,6 +81,12 @@ impl FieldDeadlines {
         true
     }
 
+    /// Whether a key is to be looked at now.
+    fn is_due(&self, key: &[u8], now: Time) -> bool {
+        self.by_time.first().is_some_and(|(at, _)| *at <= now)
+            && self.by_key.get(key).is_some_and(|at| *at <= now)
+    }
+
     /// A key to be looked at now.
     fn take_due(&mut self, now: Time) -> Option<Arc<[u8]>> {
         let (_, name) = self.by_time.first().filter(|(at, _)| *at <= now)?;
@@ -93,6 +100,37 @@ impl Store {
     /// Whether some fields of the hash may have expired, and are still stored.
     pub(in crate::engine) fn may_have_expired_fields(&self, key: &Key<'_>) -> bool {
         self.fields.by_key.contains_key(key.bytes)
+    }
+
+    /// Removes a hash whose fields have all expired, so that a command does not find it before the
+    /// sweep does.
+    #[inline]
+    pub(in crate::engine) fn expire_hash(&mut self, key: &Key<'_>, now: Time) {
+        if !self.fields.by_key.is_empty() {
+            self.expire_hash_if_due(key, now);
+        }
+    }
+
+    #[inline(never)]
+    fn expire_hash_if_due(&mut self, key: &Key<'_>, now: Time) {
+        let local = self.local(key.group());
+        if self.fields.is_due(key.bytes, now)
+            && !self.roles.is_replica(local)
+            && self.hash(key, now).is_some_and(|view| view.expired_len(now.0) == view.len())
+            && let Some((at, word)) = self.find_live(key, now)
+        {
+            // `Change::Deleted` would be published as an event of the current command.
+            for change in [Change::Named("hexpired"), Change::Named("del"), Change::Dropped] {
+                self.tell(key.bytes, change);
+            }
+            self.log_delete(local, word.offset());
+            self.drop_item(local, &at);
+        }
+    }
+
+    /// Reports [`Change::Claimable`] for a stream at this time, or earlier.
+    pub(in crate::engine) fn report_claimable_at(&mut self, key: &Key<'_>, at: Time) {
+        self.fields.add(key.bytes, at);
     }
 
     /// Remembers when fields that were just set expire.
@@ -134,7 +172,10 @@ impl Store {
             self.fields.add(name, Time(now.0 + REPLICA_EXPIRY_MS));
             return 0;
         }
-        let Some(view) = self.hash(&key, now) else { return 0 };
+        let Some(view) = self.hash(&key, now) else {
+            self.tell(name, Change::Claimable);
+            return 0;
+        };
         let (expired, mut edits) = (view.expired(now.0, UPKEEP_ITEMS_MAX), Edits::new());
         expired.iter().for_each(|name| edits.remove(name));
         let removed = expired.len();

@@ -8,9 +8,43 @@ use crate::command::types::FieldExpiry;
 use crate::command::{Args, ExpireCondition};
 use crate::engine::execute::{Target, wanted};
 use crate::engine::listen::Names;
-use values::{Edits, Field, Kind};
+use std::collections::HashMap;
+use values::{Edits, Field, Kind, View};
 
 const NO_FIELD: i64 = -2;
+
+/// A hash with the changes that a command has made so far, which may name a field twice.
+struct Draft<'a> {
+    view: View<'a>,
+    now: Time,
+    /// `None` for a deleted field.
+    changed: HashMap<&'a [u8], Option<Field<'a>>>,
+    edits: Edits,
+}
+
+impl<'a> Draft<'a> {
+    fn new(view: View<'a>, now: Time) -> Draft<'a> {
+        Draft { view, now, changed: HashMap::new(), edits: Edits::new() }
+    }
+
+    fn get(&self, name: &[u8]) -> Option<Field<'a>> {
+        self.changed.get(name).copied().unwrap_or_else(|| live(self.view, name, self.now))
+    }
+
+    /// Changes the deadline of a field, or deletes the field if the deadline has passed.
+    fn set_deadline(&mut self, field: Field<'a>, deadline: Option<u64>) {
+        let new = Some(Field { deadline, ..field }).filter(|new| !new.is_expired(self.now.0));
+        match &new {
+            Some(new) => self.edits.field(new),
+            None => self.edits.remove(field.name),
+        }
+        self.changed.insert(field.name, new);
+    }
+
+    fn into_edits(self) -> Edits {
+        self.edits
+    }
+}
 
 /// HEXPIRE and its kin. For each field: -2 if it is missing, 0 if the condition was false, 1 if the
 /// deadline was set, 2 if it has passed and the field was deleted.
@@ -21,22 +55,19 @@ pub(super) fn expire(
     names: Args<'_>,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let (view, now, mut edits) = (at.look(Kind::Hash)?, at.now, Edits::new());
+    let (now, mut draft) = (at.now, Draft::new(at.look(Kind::Hash)?, at.now));
     let mut results = Vec::with_capacity(names.len());
     for name in names.iter() {
-        results.push(match live(view, name, now) {
+        results.push(match draft.get(name) {
             None => NO_FIELD,
             Some(field) if !wanted(condition, field.deadline.map(Time), Time(deadline)) => 0,
-            Some(_) if deadline <= now.0 => {
-                edits.remove(name);
-                2
-            }
             Some(field) => {
-                edits.field(&Field { deadline: Some(deadline), ..field });
-                1
+                draft.set_deadline(field, Some(deadline));
+                if deadline <= now.0 { 2 } else { 1 }
             }
         });
     }
+    let edits = draft.into_edits();
     at.change_as(if deadline <= now.0 { &["hdel"] } else { &["hexpire"] }, Kind::Hash, &edits)?;
     write_numbers(&results, out);
     Ok(())
@@ -70,18 +101,19 @@ pub(super) fn ttl(
 
 /// HPERSIST. For each field: -2 if it is missing, -1 if it had no deadline, 1 if that was removed.
 pub(super) fn persist(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyWriter) -> Done {
-    let (view, now, mut edits) = (at.look(Kind::Hash)?, at.now, Edits::new());
+    let mut draft = Draft::new(at.look(Kind::Hash)?, at.now);
     let mut results = Vec::with_capacity(names.len());
     for name in names.iter() {
-        results.push(match live(view, name, now) {
+        results.push(match draft.get(name) {
             None => NO_FIELD,
             Some(Field { deadline: None, .. }) => -1,
             Some(field) => {
-                edits.field(&Field { deadline: None, ..field });
+                draft.set_deadline(field, None);
                 1
             }
         });
     }
+    let edits = draft.into_edits();
     at.change(Kind::Hash, &edits)?;
     write_numbers(&results, out);
     Ok(())
@@ -95,21 +127,19 @@ pub(super) fn get_expire(
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let now = at.now;
-    let (view, mut edits) = (at.read(Kind::Hash)?, Edits::new());
+    let mut draft = Draft::new(at.read(Kind::Hash)?, now);
     out.array(names.len());
     for name in names.iter() {
-        let found = live(view, name, now);
+        let found = draft.get(name);
         write_value(found, out);
         match (found, expiry) {
             (None, _) | (_, FieldExpiry::Keep) => {}
             (Some(Field { deadline: None, .. }), FieldExpiry::Clear) => {}
-            (Some(_), FieldExpiry::At(deadline)) if deadline <= now.0 => edits.remove(name),
-            (Some(field), FieldExpiry::At(deadline)) => {
-                edits.field(&Field { deadline: Some(deadline), ..field });
-            }
-            (Some(field), FieldExpiry::Clear) => edits.field(&Field { deadline: None, ..field }),
+            (Some(field), FieldExpiry::At(deadline)) => draft.set_deadline(field, Some(deadline)),
+            (Some(field), FieldExpiry::Clear) => draft.set_deadline(field, None),
         }
     }
+    let edits = draft.into_edits();
     let names: Names = match expiry {
         FieldExpiry::At(deadline) if deadline <= now.0 => &["hdel"],
         FieldExpiry::At(_) => &["hexpire"],

@@ -54,18 +54,31 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
             fields::ttl(at, (absolute, millis), fields, out)?;
         }
         HashOp::Persist(names) => fields::persist(at, names, out)?,
-        HashOp::GetDelete(names) => {
-            let view = at.read(kind)?;
-            out.array(names.len());
-            names.iter().for_each(|name| write_value(live(view, name, now), out));
-            delete(at, names)?;
-        }
+        HashOp::GetDelete(names) => get_delete(at, names, out)?,
         HashOp::GetExpire(expiry, names) => fields::get_expire(at, expiry, names, out)?,
         HashOp::SetExpire { expiry, if_there, pairs } => {
             fields::set_expire(at, expiry, if_there, pairs, out)?;
         }
+        HashOp::SetExpireIf { key_exists, expiry, if_there, pairs } => {
+            if at.look(kind)?.is_empty() == key_exists {
+                out.integer(0);
+            } else {
+                fields::set_expire(at, expiry, if_there, pairs, out)?;
+            }
+        }
     }
     Ok(())
+}
+
+/// HGETDEL. A field that is named again is already deleted.
+fn get_delete(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyWriter) -> Done {
+    let (now, mut given) = (at.now, Given::default());
+    let view = at.read(Kind::Hash)?;
+    out.array(names.len());
+    for name in names.iter() {
+        write_value(live(view, name, now).filter(|_| given.is_new(name)), out);
+    }
+    delete(at, names).map(drop)
 }
 
 /// HSET, HMSET. Setting a field removes its deadline.

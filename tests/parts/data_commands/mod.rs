@@ -2,6 +2,7 @@
 //! those of Redis 8.8, or of Valkey 9.1 for its own options.
 
 mod geo;
+mod hashes;
 mod sorted_sets;
 mod strings_and_lists;
 
