@@ -1,5 +1,6 @@
 //! Rows of the command table: consumer groups of streams.
 
+use super::streams::REFERENCES;
 use crate::command::session::SessionOp;
 use crate::command::spec::Flag::{Blocking, DenyOom, Fast, Loading, ReadOnly, Stale, Write};
 use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
@@ -34,6 +35,7 @@ pub(super) const ROWS: &[Spec] = &[
                 .token("GROUP"),
                 Argument::integer("count").token("COUNT").optional(),
                 Argument::integer("milliseconds").token("BLOCK").optional(),
+                Argument::integer("min-idle-time").token("CLAIM").since("8.4.0").optional(),
                 Argument::flag("noack", "NOACK").optional(),
                 Argument::block(
                     "streams",
@@ -74,15 +76,7 @@ pub(super) const ROWS: &[Spec] = &[
             .arguments(&[
                 Argument::key("key", 0),
                 Argument::string("group"),
-                Argument::one_of(
-                    "condition",
-                    &[
-                        Argument::flag("keepref", "KEEPREF"),
-                        Argument::flag("delref", "DELREF"),
-                        Argument::flag("acked", "ACKED"),
-                    ],
-                )
-                .optional(),
+                REFERENCES,
                 Argument::block(
                     "ids",
                     &[Argument::integer("numids"), Argument::string("id").multiple()],

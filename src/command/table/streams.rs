@@ -5,6 +5,17 @@ use crate::command::spec::Flag::{Blocking, DenyOom, Fast, Loading, ReadOnly, Sta
 use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
 use crate::command::types::streams;
 
+/// What removing entries does to the pending entries of consumer groups.
+pub(super) const REFERENCES: Argument = Argument::one_of(
+    "condition",
+    &[
+        Argument::flag("keepref", "KEEPREF"),
+        Argument::flag("delref", "DELREF"),
+        Argument::flag("acked", "ACKED"),
+    ],
+)
+.optional();
+
 /// The rows; subcommands follow their command.
 pub(super) const ROWS: &[Spec] = &[
     Spec::new("xadd", -5, Family::Streams, streams::xadd)
@@ -35,6 +46,7 @@ pub(super) const ROWS: &[Spec] = &[
             .arguments(&[
                 Argument::key("key", 0),
                 Argument::flag("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
+                REFERENCES.since("8.2.0"),
                 Argument::block(
                     "trim",
                     &[
@@ -148,15 +160,7 @@ pub(super) const ROWS: &[Spec] = &[
             .complexity("O(1) for each entry.")
             .arguments(&[
                 Argument::key("key", 0),
-                Argument::one_of(
-                    "condition",
-                    &[
-                        Argument::flag("keepref", "KEEPREF"),
-                        Argument::flag("delref", "DELREF"),
-                        Argument::flag("acked", "ACKED"),
-                    ],
-                )
-                .optional(),
+                REFERENCES,
                 Argument::block(
                     "ids",
                     &[Argument::integer("numids"), Argument::string("id").multiple()],
@@ -203,6 +207,7 @@ pub(super) const ROWS: &[Spec] = &[
                             .optional(),
                             Argument::string("threshold"),
                             Argument::integer("count").token("LIMIT").since("6.2.0").optional(),
+                            REFERENCES.since("8.2.0"),
                         ],
                     ),
                 ]),

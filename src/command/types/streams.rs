@@ -296,6 +296,7 @@ struct TrimWords {
     keep: Option<Keep>,
     is_approximate: bool,
     limit: Option<u64>,
+    references: Option<References>,
 }
 
 impl TrimWords {
@@ -327,11 +328,15 @@ impl TrimWords {
             self.limit = Some(limit.map_err(|_| "ERR The LIMIT argument must be >= 0.")?);
             return Ok(Some(i + 2));
         }
+        if let (None, Some(references)) = (self.references, References::named(word)) {
+            self.references = Some(references);
+            return Ok(Some(i + 1));
+        }
         Ok(None)
     }
 
-    fn finish(self) -> Result<Option<TrimOp>, Refused> {
-        let TrimWords { keep, is_approximate, limit } = self;
+    fn finish(self) -> Result<(Option<TrimOp>, References), Refused> {
+        let TrimWords { keep, is_approximate, limit, references } = self;
         if limit.is_some_and(|limit| limit > 0) && keep.is_none() {
             let text = "ERR syntax error, LIMIT cannot be used without specifying a trimming \
                  strategy";
@@ -341,7 +346,8 @@ impl TrimWords {
             let text = "ERR syntax error, LIMIT cannot be used without the special ~ option";
             return Err(text.into());
         }
-        Ok(keep.map(|keep| TrimOp { keep, is_approximate, limit }))
+        let trim = keep.map(|keep| TrimOp { keep, is_approximate, limit });
+        Ok((trim, references.unwrap_or(References::Keep)))
     }
 }
 
@@ -351,6 +357,14 @@ impl<'a> AddOp<'a> {
     /// # Errors
     /// Redis's text.
     pub fn parse(args: Args<'a>) -> Result<AddOp<'a>, Refused> {
+        AddOp::parse_with_references(args).map(|(op, _)| op)
+    }
+
+    /// Like [`AddOp::parse`], and also returns KEEPREF, DELREF or ACKED.
+    ///
+    /// # Errors
+    /// Redis's text.
+    pub fn parse_with_references(args: Args<'a>) -> Result<(AddOp<'a>, References), Refused> {
         let (mut trim, mut creates, mut i) = (TrimWords::default(), true, 2);
         let id = loop {
             if i >= args.len() {
@@ -369,14 +383,14 @@ impl<'a> AddOp<'a> {
                 break NewId::At(id(word, 0)?);
             }
         };
-        let (trim, fields) = (trim.finish()?, args.from(i + 1));
+        let ((trim, references), fields) = (trim.finish()?, args.from(i + 1));
         if fields.is_empty() || !fields.len().is_multiple_of(2) {
             return Err(wrong_number(spec::by_id(XADD)).into());
         }
         if id == NewId::At(Id::MIN) {
             return Err("ERR The ID specified in XADD must be greater than 0-0".into());
         }
-        Ok(AddOp { id, creates, trim, fields })
+        Ok((AddOp { id, creates, trim, fields }, references))
     }
 }
 
@@ -386,12 +400,21 @@ impl TrimOp {
     /// # Errors
     /// Redis's text.
     pub fn parse(args: Args<'_>) -> Result<TrimOp, Refused> {
+        TrimOp::parse_with_references(args).map(|(op, _)| op)
+    }
+
+    /// Like [`TrimOp::parse`], and also returns KEEPREF, DELREF or ACKED.
+    ///
+    /// # Errors
+    /// Redis's text.
+    pub fn parse_with_references(args: Args<'_>) -> Result<(TrimOp, References), Refused> {
         let (mut trim, mut i) = (TrimWords::default(), 2);
         while i < args.len() {
             i = trim.take(args, i)?.ok_or(errors::SYNTAX)?;
         }
         let text = "ERR syntax error, XTRIM must be called with a trimming strategy";
-        trim.finish()?.ok_or(text.into())
+        let (op, references) = trim.finish()?;
+        Ok((op.ok_or(text)?, references))
     }
 }
 

@@ -188,39 +188,41 @@ impl Stream {
 
     /// Number of entries that a group has still to read, if it can be known.
     pub fn lag(&self, group: &Group) -> Option<i64> {
-        let read = match group.read() {
-            _ if self.counters.added == 0 => return Some(0),
-            Some(read) if !self.has_deleted_from(group.last()) => Some(read),
-            _ => self.read_up_to(group.last()),
-        };
-        read.map(|read| self.counters.added.wrapping_sub(read) as i64)
+        let Some(first) = self.first_id() else { return Some(0) };
+        if group.last() < first && self.counters.deleted < first {
+            return Some(self.len as i64);
+        }
+        let counted = group.read().filter(|_| !self.has_deleted_from(group.last()));
+        let read = counted.or_else(|| self.read_up_to(group.last()))?;
+        Some(self.counters.added.wrapping_sub(read) as i64)
     }
 
     /// Number of entries that a group has read after it receives the one with this ID, if it can be
-    /// known; `read` is the number before.
-    pub fn read_after(&self, read: Option<u64>, id: Id) -> Option<u64> {
+    /// known; `last` and `read` are its last ID and that number before. Entries that were removed
+    /// before the group reached them count as read.
+    pub fn read_after(&self, (last, read): (Id, Option<u64>), id: Id) -> Option<u64> {
+        let skips_none =
+            self.first_id().is_some_and(|first| first <= last) && !self.has_deleted_from(last);
         match read {
-            Some(read) if !self.has_deleted_from(id) => Some(read.saturating_add(1)),
+            Some(read) if skips_none => Some(read.saturating_add(1)),
+            _ if self.counters.added == 0 => read,
             _ => self.read_up_to(id),
         }
     }
 
-    /// Whether entries may be missing from this ID on.
+    /// Whether entries were deleted from this ID on.
     fn has_deleted_from(&self, id: Id) -> bool {
-        let deleted = self.counters.deleted;
-        deleted != Id::MIN && id <= deleted && self.first_id().is_some_and(|first| first <= deleted)
+        self.counters.deleted != Id::MIN && id <= self.counters.deleted
     }
 
     /// Number of entries that were ever added up to this ID, if it can be known.
     fn read_up_to(&self, id: Id) -> Option<u64> {
         let Counters { last, deleted, added } = self.counters;
-        let Some(first) = self.first_id() else {
-            return (added == 0 || id <= last).then_some(added);
-        };
-        if added == 0 || id == last {
+        let first = self.first_id()?;
+        if id == last {
             return Some(added);
         }
-        if id > first || deleted >= first && deleted != Id::MIN {
+        if id > first || id != Id::MIN && id < deleted || deleted >= first {
             return None;
         }
         Some(added.saturating_sub(self.len).saturating_add(u64::from(id == first)))

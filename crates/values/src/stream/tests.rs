@@ -361,8 +361,8 @@ fn lag_is_known_unless_entries_are_missing() {
     edits.delete_entries(&[Id::new(2, 0)]);
     apply(&mut stream, &edits);
     assert_eq!(lags(&stream), [None, None, Some(2), Some(0)]);
-    assert_eq!(stream.read_after(Some(3), Id::new(4, 0)), Some(4));
-    assert_eq!(stream.read_after(Some(0), Id::new(1, 0)), None);
+    assert_eq!(stream.read_after((Id::new(3, 0), Some(3)), Id::new(4, 0)), Some(4));
+    assert_eq!(stream.read_after((Id::MIN, Some(0)), Id::new(1, 0)), None);
     let mut edits = Edits::new();
     edits.delete_entries(&[Id::new(4, 0)]);
     apply(&mut stream, &edits);

@@ -34,6 +34,17 @@ impl<'a> ReadOp<'a> {
     /// # Errors
     /// Redis's text.
     pub fn parse(args: Args<'a>, by_group: bool) -> Result<ReadOp<'a>, Refused> {
+        ReadOp::parse_with_claim(args, by_group).map(|(op, _)| op)
+    }
+
+    /// Like [`ReadOp::parse`], and also returns the minimum idle time of CLAIM, in milliseconds.
+    ///
+    /// # Errors
+    /// Redis's text.
+    pub fn parse_with_claim(
+        args: Args<'a>,
+        by_group: bool,
+    ) -> Result<(ReadOp<'a>, Option<u64>), Refused> {
         let none = args.from(args.len());
         let mut op = ReadOp {
             count: 0,
@@ -44,7 +55,7 @@ impl<'a> ReadOp<'a> {
             ids: none,
             ids_at: 0,
         };
-        let mut i = 1;
+        let (mut claim, mut i) = (None, 1);
         while i < args.len() && op.keys.is_empty() {
             let (word, more) = (args.get(i), args.len() - i - 1);
             if is(word, "block") && more > 0 {
@@ -54,32 +65,24 @@ impl<'a> ReadOp<'a> {
                 op.count = u64::try_from(integer(args.get(i + 1))?).unwrap_or(0);
                 i += 2;
             } else if is(word, "streams") && more > 0 {
-                let (name, id) = if by_group { ("xreadgroup", '>') } else { ("xread", '$') };
                 if !more.is_multiple_of(2) {
-                    let text = format!(
-                        "ERR Unbalanced '{name}' list of streams: for each stream key an ID or \
-                         '{id}' must be specified."
-                    );
-                    return Err(text.into());
+                    return Err(unbalanced(by_group));
                 }
                 let words = args.from(i + 1);
                 (op.keys, op.ids) = (words.take(more / 2), words.from(more / 2));
                 op.ids_at = i + 1 + more / 2;
             } else if is(word, "group") && more > 1 {
+                needs_group("GROUP", by_group)?;
                 op.group = Some((args.get(i + 1), args.get(i + 2)));
                 i += 3;
             } else if is(word, "noack") {
+                needs_group("NOACK", by_group)?;
                 (op.no_ack, i) = (true, i + 1);
+            } else if is(word, "claim") && more > 0 {
+                needs_group("CLAIM", by_group)?;
+                (claim, i) = (Some(min_idle_time(args.get(i + 1))?), i + 2);
             } else {
                 return Err(errors::SYNTAX.into());
-            }
-            if !by_group && (op.group.is_some() || op.no_ack) {
-                let option = if op.no_ack { "NOACK" } else { "GROUP" };
-                let text = format!(
-                    "ERR The {option} option is only supported by XREADGROUP. You called XREAD \
-                     instead."
-                );
-                return Err(text.into());
             }
         }
         if op.keys.is_empty() {
@@ -88,8 +91,33 @@ impl<'a> ReadOp<'a> {
         if by_group && op.group.is_none() {
             return Err("ERR Missing GROUP option for XREADGROUP".into());
         }
-        Ok(op)
+        Ok((op, claim))
     }
+}
+
+fn unbalanced(by_group: bool) -> Refused {
+    let (name, ids) = if by_group { ("xreadgroup", " or '>'") } else { ("xread", ", '+', or '$'") };
+    format!(
+        "ERR Unbalanced '{name}' list of streams: for each stream key an ID{ids} must be specified."
+    )
+    .into()
+}
+
+/// Refuses an option of XREADGROUP in XREAD.
+fn needs_group(option: &str, by_group: bool) -> Result<(), Refused> {
+    if by_group {
+        return Ok(());
+    }
+    Err(format!(
+        "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+    )
+    .into())
+}
+
+fn min_idle_time(text: &[u8]) -> Result<u64, Refused> {
+    let millis =
+        number::integer(text).ok_or("ERR min-idle-time is not an integer or out of range")?;
+    u64::try_from(millis).map_err(|_| "ERR min-idle-time must be a positive integer".into())
 }
 
 fn timeout(text: &[u8]) -> Result<u64, Refused> {
@@ -117,6 +145,18 @@ pub enum References {
     Acknowledged,
 }
 
+impl References {
+    /// The option with this name.
+    pub(super) fn named(word: &[u8]) -> Option<References> {
+        let all = [
+            ("keepref", References::Keep),
+            ("delref", References::Delete),
+            ("acked", References::Acknowledged),
+        ];
+        all.into_iter().find(|(name, _)| is(word, name)).map(|(_, references)| references)
+    }
+}
+
 impl DeleteOp {
     /// Parses all arguments.
     ///
@@ -127,9 +167,6 @@ impl DeleteOp {
         while i < args.len() {
             let word = args.get(i);
             let new = match word.to_ascii_lowercase().as_slice() {
-                b"keepref" => References::Keep,
-                b"delref" => References::Delete,
-                b"acked" => References::Acknowledged,
                 b"ids" if found.is_none() && i + 1 < args.len() => {
                     let count = number::integer(args.get(i + 1));
                     let count = count.and_then(|count| usize::try_from(count).ok());
@@ -144,7 +181,7 @@ impl DeleteOp {
                     i += 2 + count;
                     continue;
                 }
-                _ => return Err(errors::SYNTAX.into()),
+                _ => References::named(word).ok_or(errors::SYNTAX)?,
             };
             if references.replace(new).is_some() {
                 return Err(errors::SYNTAX.into());

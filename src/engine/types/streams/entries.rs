@@ -20,6 +20,18 @@ pub(super) enum Source {
         /// Name of the consumer.
         consumer: Box<[u8]>,
     },
+    /// The entries of XREADGROUP with CLAIM.
+    Claimed(VecDeque<Claimed>),
+}
+
+/// An entry that XREADGROUP with CLAIM returns. A new one has zeros.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Claimed {
+    pub(super) id: Id,
+    /// Milliseconds since its previous delivery.
+    pub(super) idle: u64,
+    /// Number of its previous deliveries.
+    pub(super) deliveries: u64,
 }
 
 /// Entries that a reply contains.
@@ -40,6 +52,7 @@ impl Selected {
                 let places = usize::try_from(max).unwrap_or(usize::MAX);
                 group.pending_of(consumer, from).take(places).count() as u64
             }),
+            Source::Claimed(entries) => entries.len() as u64,
         };
         Selected { source, from, to, left }
     }
@@ -58,7 +71,7 @@ impl Selected {
             done >= LONG_STEP_ELEMENTS_MAX as u64 || room == 0
         };
         let left = self.left as usize;
-        match &self.source {
+        match &mut self.source {
             Source::Forward => {
                 for entry in stream.range(self.from, self.to).take(left) {
                     write_entry(&entry, out);
@@ -87,6 +100,14 @@ impl Selected {
                         }
                     }
                     if is_enough(delivery.id, out.room()) {
+                        break;
+                    }
+                }
+            }
+            Source::Claimed(entries) => {
+                while let Some(claimed) = entries.pop_front() {
+                    write_claimed(stream, claimed, out);
+                    if is_enough(claimed.id, out.room()) {
                         break;
                     }
                 }
@@ -158,6 +179,21 @@ pub(super) fn write_key(key: &[u8], selected: &Selected, out: &mut dyn ReplyWrit
 pub(super) fn write_entry(entry: &Entry<'_>, out: &mut dyn ReplyWriter) {
     out.array(2);
     write_id(entry.id, out);
+    write_fields(entry, out);
+}
+
+fn write_claimed(stream: &Stream, claimed: Claimed, out: &mut dyn ReplyWriter) {
+    out.array(4);
+    write_id(claimed.id, out);
+    match stream.get(claimed.id) {
+        Some(entry) => write_fields(&entry, out),
+        None => out.null_array(),
+    }
+    out.integer(claimed.idle as i64);
+    out.integer(claimed.deliveries as i64);
+}
+
+fn write_fields(entry: &Entry<'_>, out: &mut dyn ReplyWriter) {
     out.array(2 * entry.fields.len());
     for (name, value) in entry.fields.iter() {
         out.bulk(name);

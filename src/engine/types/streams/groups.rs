@@ -6,7 +6,7 @@ use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::streams::{GroupOp, PendingOp, ids};
 use crate::engine::execute::Target;
-use values::stream::{Consumer, Delivery, Group, Id, Stream};
+use values::stream::{Consumer, Counters, Delivery, Group, Id, Stream};
 use values::{Edits, Kind};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE \
@@ -34,17 +34,18 @@ pub(super) fn create(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWri
     if stream.is_some_and(|stream| stream.group(op.name).is_some()) {
         return Err("BUSYGROUP Consumer Group name already exists".into());
     }
-    set_group(at, &op, stream.map_or(Id::MIN, |stream| stream.counters().last), out)
+    set_group(at, &op, stream.map(|stream| *stream.counters()).unwrap_or_default(), out)
 }
 
 fn set_group(
     at: &mut Target<'_>,
     op: &GroupOp<'_>,
-    last: Id,
+    counters: Counters,
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
     let mut edits = Edits::new();
-    edits.group(op.name, op.last.unwrap_or(last), op.read);
+    let read = op.read.map(|read| read.min(counters.added));
+    edits.group(op.name, op.last.unwrap_or(counters.last), read);
     at.change(Kind::Stream, &edits)?;
     out.simple("OK");
     Ok(())
@@ -53,8 +54,8 @@ fn set_group(
 pub(super) fn set(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
     let op = GroupOp::parse(args, false)?;
     let (stream, _) = existing(at, op.name)?;
-    let last = stream.counters().last;
-    set_group(at, &op.with_id(args, false)?, last, out)
+    let counters = *stream.counters();
+    set_group(at, &op.with_id(args, false)?, counters, out)
 }
 
 /// The stream and the group, which must be there.

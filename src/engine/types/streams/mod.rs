@@ -6,13 +6,14 @@ mod entries;
 mod groups;
 mod info;
 mod read;
+mod trim;
 
 pub(in crate::engine) use entries::Entries;
 pub(super) use read::read;
 
 use super::{Done, Refusal};
 use crate::command::reply::{ReplyWriter, errors};
-use crate::command::types::streams::{AddOp, CountersOp, NewId, RangeOp, TrimOp};
+use crate::command::types::streams::{AddOp, CountersOp, NewId, RangeOp, References, TrimOp};
 use crate::command::types::{StreamCommand, StreamOp};
 use crate::command::{Args, Time};
 use crate::engine::Change;
@@ -23,8 +24,6 @@ use std::borrow::Cow;
 use values::stream::{Counters, Id, Keep, NewFields, Stream};
 use values::{Edits, Kind, Large, View};
 
-/// Most blocks that an approximate trimming removes, unless LIMIT says otherwise.
-const TRIM_BLOCKS_MAX: u64 = 100;
 const EXHAUSTED: &str =
     "ERR The stream has exhausted the last possible ID, unable to add more items";
 const NOT_LARGER: &str =
@@ -41,7 +40,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &StreamOp<'_>, out: &mut dyn Repl
         StreamCommand::Delete => delete::delete(at, args, out),
         StreamCommand::DeleteWith => delete::delete_with(at, args, false, out),
         StreamCommand::AcknowledgeAndDelete => delete::delete_with(at, args, true, out),
-        StreamCommand::Trim => trim(at, args, out),
+        StreamCommand::Trim => trim::trim(at, args, out),
         StreamCommand::SetId => set_id(at, args, out),
         StreamCommand::Acknowledge => groups::acknowledge(at, args, out),
         StreamCommand::Pending => groups::pending(at, args, out),
@@ -112,7 +111,7 @@ fn get<'t>(at: &'t mut Target<'_>) -> Result<Option<&'t Stream>, Refusal> {
 }
 
 fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
-    let op = AddOp::parse(args)?;
+    let (op, references) = AddOp::parse_with_references(args)?;
     let (last, block_len, len) = match look(at)? {
         None if !op.creates => {
             out.null();
@@ -130,16 +129,22 @@ fn add(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcom
         fields.push(op.fields.get(i), op.fields.get(i + 1));
     }
     edits.entry(id, &fields.as_fields(), block_len >= at.store.stream_block_entries);
-    let mut names: Names = &["xadd"];
-    if let Some(TrimOp { keep: Keep::Newest(keep), is_approximate: false, .. }) = op.trim {
+    let (mut names, mut trim): (Names, _) = (&["xadd"], op.trim);
+    // The common case needs no second change.
+    if let (
+        Some(TrimOp { keep: Keep::Newest(keep), is_approximate: false, .. }),
+        References::Keep,
+    ) = (trim, references)
+    {
         edits.trim(keep);
+        trim = None;
         if len >= keep {
             names = &["xadd", "xtrim"];
         }
     }
     at.change_as(names, Kind::Stream, &edits)?;
-    if let Some(op) = op.trim.filter(|op| op.is_approximate || matches!(op.keep, Keep::From(_))) {
-        trim_to(at, &op)?;
+    if let Some(op) = trim {
+        trim::trim_to(at, &op, references)?;
     }
     write_id(id, out);
     Ok(())
@@ -201,26 +206,6 @@ fn report_consumer(at: &Target<'_>, is_new: bool) {
     if is_new {
         at.store.tell(at.key.bytes, Change::Consumer);
     }
-}
-
-fn trim(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
-    let op = TrimOp::parse(args)?;
-    out.integer(trim_to(at, &op)? as i64);
-    Ok(())
-}
-
-/// Trims the stream, if there is one, and returns how many entries were removed.
-fn trim_to(at: &mut Target<'_>, op: &TrimOp) -> Result<u64, Failure> {
-    let limit = op.limit.unwrap_or(TRIM_BLOCKS_MAX * at.store.stream_block_entries as u64);
-    let limit = op.is_approximate.then_some(limit);
-    let Some(stream) = look(at)? else { return Ok(0) };
-    let (excess, len) = (stream.excess(op.keep, limit), stream.len());
-    if excess > 0 {
-        let mut edits = Edits::new();
-        edits.trim(len - excess);
-        at.named(&["xtrim"], |at| at.change_anyway(Kind::Stream, &edits))?;
-    }
-    Ok(excess)
 }
 
 fn set_id(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {

@@ -1,18 +1,19 @@
 //! XREAD and XREADGROUP.
 
-use super::entries::{Entries, Selected, Source, write_key};
+use super::entries::{Claimed, Entries, Selected, Source, write_key};
 use super::{Done, Failure, Outcome, finish, look, of, report_consumer};
+use crate::command::Time;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::SeveralStreams;
 use crate::command::types::streams::{ReadOp, id};
 use crate::engine::keys::Locked;
 use crate::engine::types::{Refusal, Rows, Waits};
-use values::stream::{Delivery, Id, Stream};
+use std::collections::VecDeque;
+use values::stream::{Delivery, Group, Id, Stream};
 use values::{Edits, Kind};
 
-const DOLLAR: &str = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read \
-     the history of this consumer by specifying a proper ID, or use the > ID to get new messages. \
-     The $ ID would just return an empty result set.";
+/// Shortest interval at which a blocked CLAIM looks for entries that have become pending.
+const CLAIM_RETRY_MS_MIN: u64 = 100;
 const GREATER: &str = "ERR The > ID can be specified only when calling XREADGROUP using the GROUP \
      <group> <consumer> option.";
 
@@ -23,6 +24,8 @@ enum Start {
     Behind(Id),
     /// Entries that no consumer of the group has received.
     New,
+    /// CLAIM: pending entries that have been idle for so many milliseconds, and then new ones.
+    IdleOrNew(u64),
 }
 
 /// Executes XREAD or XREADGROUP and writes the reply.
@@ -32,21 +35,21 @@ pub(in crate::engine::types) fn read(
     out: &mut dyn ReplyWriter,
 ) -> Done {
     let ignores_others = op.is_again && !op.by_group;
-    let done = ReadOp::parse(op.args, op.by_group)
+    let done = ReadOp::parse_with_claim(op.args, op.by_group)
         .map_err(Failure::Text)
-        .and_then(|op| read_all(locked, &op, ignores_others, out));
+        .and_then(|(op, claim)| read_all(locked, (&op, claim), ignores_others, out));
     finish(done, out)
 }
 
 fn read_all(
     locked: &mut Locked<'_, '_>,
-    op: &ReadOp<'_>,
+    (op, claim): (&ReadOp<'_>, Option<u64>),
     ignores_others: bool,
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
     let mut starts = Vec::new();
     for i in 0..locked.len() {
-        match start(locked, op, i) {
+        match start(locked, (op, claim), i) {
             Err(Failure::Refusal(Refusal::WrongType)) if ignores_others => {}
             start => starts.push((i, start?)),
         }
@@ -60,16 +63,38 @@ fn read_all(
         lists.extend(selected.map(|selected| (i, selected)));
     }
     if let (true, Some(timeout_ms)) = (lists.is_empty(), op.block) {
+        if let (Some((group, _)), Some(idle_min)) = (op.group, claim) {
+            wake_when_claimable(locked, group, idle_min)?;
+        }
         locked.waits = Some(Waits { timeout_ms, words: ends(locked, op)? });
         return Ok(());
     }
     write(locked, lists, out)
 }
 
-/// The IDs to read behind the next time, where `$` asked for the end of a stream.
+/// Makes a client that is about to block try again when a pending entry has been idle long enough.
+fn wake_when_claimable(locked: &mut Locked<'_, '_>, group: &[u8], idle_min: u64) -> Done {
+    for i in 0..locked.len() {
+        let at = locked.at(i);
+        let Some(stream) = look(&at)? else { continue };
+        let pending = stream.group(group).into_iter().flat_map(|group| group.pending_from(Id::MIN));
+        // An entry that another consumer receives from now on is due no earlier than this.
+        let mut due = at.now.0.saturating_add(idle_min.max(CLAIM_RETRY_MS_MIN));
+        for (delivery, _) in pending {
+            let idle_at = delivery.time.saturating_add(idle_min);
+            if idle_at < due && stream.get(delivery.id).is_some() {
+                due = idle_at;
+            }
+        }
+        at.store.report_claimable_at(at.key, Time(due));
+    }
+    Ok(())
+}
+
+/// The IDs to read behind the next time, where `$` or `+` asked for the end of a stream.
 fn ends(locked: &Locked<'_, '_>, op: &ReadOp<'_>) -> Result<Vec<(usize, Vec<u8>)>, Refusal> {
     let mut words = Vec::new();
-    for i in (0..locked.len()).filter(|i| op.ids.get(*i) == b"$") {
+    for i in (0..locked.len()).filter(|i| matches!(op.ids.get(*i), b"$" | b"+")) {
         let last = stream(locked, i)?.map_or(Id::MIN, |stream| stream.counters().last);
         words.push((op.ids_at + i, format!("{}-{}", last.ms, last.seq).into_bytes()));
     }
@@ -85,7 +110,11 @@ fn stream<'l>(locked: &'l Locked<'_, '_>, i: usize) -> Result<Option<&'l Stream>
 }
 
 /// Where to read the `i`-th stream.
-fn start(locked: &Locked<'_, '_>, op: &ReadOp<'_>, i: usize) -> Result<Start, Failure> {
+fn start(
+    locked: &Locked<'_, '_>,
+    (op, claim): (&ReadOp<'_>, Option<u64>),
+    i: usize,
+) -> Result<Start, Failure> {
     let stream = stream(locked, i)?;
     if let Some((group, _)) = op.group
         && stream.and_then(|stream| stream.group(group)).is_none()
@@ -98,13 +127,26 @@ fn start(locked: &Locked<'_, '_>, op: &ReadOp<'_>, i: usize) -> Result<Start, Fa
         );
         return Err(Failure::Text(text.into()));
     }
+    let end = stream.map_or(Id::MIN, |stream| stream.counters().last);
     match (op.ids.get(i), op.group) {
-        (b"$", Some(_)) => Err(DOLLAR.into()),
-        (b"$", None) => Ok(Start::Behind(stream.map_or(Id::MIN, |stream| stream.counters().last))),
-        (b">", Some(_)) => Ok(Start::New),
+        (&[id @ (b'$' | b'+')], Some(_)) => Err(meaningless_for_group(id.into())),
+        (b"$", None) => Ok(Start::Behind(end)),
+        (b"+", None) => Ok(Start::Behind(
+            stream.and_then(Stream::last_id).and_then(Id::previous).unwrap_or(end),
+        )),
+        (b">", Some(_)) => Ok(claim.map_or(Start::New, Start::IdleOrNew)),
         (b">", None) => Err(GREATER.into()),
         (text, _) => Ok(Start::Behind(id(text, 0)?)),
     }
+}
+
+fn meaningless_for_group(id: char) -> Failure {
+    let text = format!(
+        "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the \
+         history of this consumer by specifying a proper ID, or use the > ID to get new messages. \
+         The {id} ID would just return an empty result set."
+    );
+    Failure::Text(text.into())
 }
 
 /// Entries for XREAD, if there are any.
@@ -127,56 +169,107 @@ fn deliver(
     let Some(stream) = look(&at)? else { return Ok(None) };
     let Some(group) = stream.group(group_name) else { return Ok(None) };
     let count = if op.count == 0 { u64::MAX } else { op.count };
-    let (mut edits, known) = (Edits::new(), group.consumer(consumer));
-    let (is_new, mut active) = (known.is_none(), known.and_then(|c| c.active));
-    let (selected, mut deliveries) =
-        (select_for(stream, group_name, consumer, from, count), vec![]);
-    match from {
-        Start::New if selected.len() > 0 => {
-            let (mut last, mut read) = (group.last(), group.read());
-            for entry in stream.range(last.next().unwrap_or(Id::MAX), Id::MAX).take(selected.len())
-            {
-                read = stream.read_after(read, entry.id);
-                last = entry.id;
-                deliveries.push(Delivery { id: entry.id, time: now, count: 1 });
-            }
-            edits.group(group_name, last, read);
-            if op.no_ack {
-                deliveries.clear();
-            } else {
-                active = Some(now);
-            }
-        }
-        Start::New => {}
-        Start::Behind(id) => {
-            let pending = group.pending_of(consumer, id.next().unwrap_or(Id::MAX));
-            let there = pending.take(selected.len()).filter(|one| stream.get(one.id).is_some());
-            deliveries.extend(there.map(|one| Delivery {
-                time: now,
-                count: one.count.saturating_add(1),
-                ..one
-            }));
-        }
-    }
+    let mut read = GroupRead {
+        stream,
+        group,
+        group_name,
+        now,
+        no_ack: op.no_ack,
+        edits: Edits::new(),
+        deliveries: Vec::new(),
+    };
+    let selected = match from {
+        Start::New => read.new_entries(count, |_| {}),
+        Start::IdleOrNew(idle_min) => read.idle_and_new_entries(idle_min, count),
+        Start::Behind(id) => read.history(consumer, id, count),
+    };
+    let GroupRead { mut edits, deliveries, .. } = read;
+    let (known, is_history) = (group.consumer(consumer), matches!(from, Start::Behind(_)));
+    let is_active = !is_history && !deliveries.is_empty();
+    let active = if is_active { Some(now) } else { known.and_then(|known| known.active) };
     edits.consumer(group_name, consumer, now, active);
     if !deliveries.is_empty() {
         edits.deliver(group_name, consumer, deliveries.into_iter());
     }
-    report_consumer(&at, is_new);
+    report_consumer(&at, known.is_none());
     at.change_anyway(Kind::Stream, &edits)?;
-    Ok((selected.len() > 0 || from != Start::New).then_some(selected))
+    Ok((selected.len() > 0 || is_history).then_some(selected))
 }
 
-fn select_for(stream: &Stream, group: &[u8], consumer: &[u8], from: Start, count: u64) -> Selected {
-    let (source, last) = match from {
-        Start::New => (Source::Forward, stream.group(group).map_or(Id::MAX, |group| group.last())),
-        Start::Behind(id) => {
-            (Source::Pending { group: group.into(), consumer: consumer.into() }, id)
+/// Selects the entries of one stream for XREADGROUP, and collects the changes of the group.
+struct GroupRead<'a> {
+    stream: &'a Stream,
+    group: &'a Group,
+    group_name: &'a [u8],
+    now: u64,
+    no_ack: bool,
+    edits: Edits,
+    /// Entries that are pending for the consumer afterwards.
+    deliveries: Vec<Delivery>,
+}
+
+impl GroupRead<'_> {
+    /// Selects entries that the group has not received, and calls `visit` for each.
+    fn new_entries(&mut self, count: u64, mut visit: impl FnMut(Id)) -> Selected {
+        let (mut last, mut read) = (self.group.last(), self.group.read());
+        let selected = self.select(Source::Forward, last, count);
+        for entry in self.stream.range(last.next().unwrap_or(Id::MAX), Id::MAX).take(selected.len())
+        {
+            (last, read) = (entry.id, self.stream.read_after((last, read), entry.id));
+            visit(entry.id);
+            if !self.no_ack {
+                self.deliveries.push(Delivery { id: entry.id, time: self.now, count: 1 });
+            }
         }
-    };
-    match last.next() {
-        Some(first) => Selected::new(stream, source, (first, Id::MAX), count),
-        None => Selected::new(stream, source, (Id::MAX, Id::MIN), 0),
+        if selected.len() > 0 {
+            self.edits.group(self.group_name, last, read);
+        }
+        selected
+    }
+
+    /// Claims the entries that have been idle the longest, and fills up with new ones.
+    fn idle_and_new_entries(&mut self, idle_min: u64, count: u64) -> Selected {
+        let (stream, now) = (self.stream, self.now);
+        let pending = self.group.pending_from(Id::MIN).map(|(delivery, _)| delivery);
+        let mut idle: Vec<_> =
+            pending.filter(|one| now.saturating_sub(one.time) >= idle_min).collect();
+        idle.sort_by_key(|one| one.time);
+        let existing = idle.into_iter().filter(|one| stream.get(one.id).is_some());
+        let mut entries = VecDeque::new();
+        for one in existing.take(usize::try_from(count).unwrap_or(usize::MAX)) {
+            let idle = now.saturating_sub(one.time);
+            entries.push_back(Claimed { id: one.id, idle, deliveries: one.count });
+            self.deliver_again(one);
+        }
+        let left = count - entries.len() as u64;
+        self.new_entries(left, |id| entries.push_back(Claimed { id, idle: 0, deliveries: 0 }));
+        Selected::new(stream, Source::Claimed(entries), (Id::MIN, Id::MAX), count)
+    }
+
+    /// Selects the pending entries of a consumer behind an ID.
+    fn history(&mut self, consumer: &[u8], behind: Id, count: u64) -> Selected {
+        let (stream, group) = (self.stream, self.group);
+        let source = Source::Pending { group: self.group_name.into(), consumer: consumer.into() };
+        let selected = self.select(source, behind, count);
+        let pending = group.pending_of(consumer, behind.next().unwrap_or(Id::MAX));
+        let existing = pending.take(selected.len()).filter(|one| stream.get(one.id).is_some());
+        existing.for_each(|one| self.deliver_again(one));
+        selected
+    }
+
+    fn deliver_again(&mut self, old: Delivery) {
+        self.deliveries.push(Delivery {
+            time: self.now,
+            count: old.count.saturating_add(1),
+            ..old
+        });
+    }
+
+    fn select(&self, source: Source, behind: Id, count: u64) -> Selected {
+        match behind.next() {
+            Some(first) => Selected::new(self.stream, source, (first, Id::MAX), count),
+            None => Selected::new(self.stream, source, (Id::MAX, Id::MIN), 0),
+        }
     }
 }
 
