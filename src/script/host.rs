@@ -92,12 +92,6 @@ impl Commands<'_, '_> {
         if self.is_full && !self.wrote && spec.flags.contains(Flag::DenyOom) {
             return Err(errors::OUT_OF_MEMORY);
         }
-        if spec.name.starts_with("xread") && asks_to_block(args) {
-            let text =
-                format!("ERR {} command is not allowed with BLOCK option from scripts", spec.name);
-            self.scratch.collector.error(&text);
-            return Ok(());
-        }
         self.session.note(spec, args);
         match action {
             Action::Data(command) => self.execute_on_data(spec, &command),
@@ -159,14 +153,6 @@ impl Commands<'_, '_> {
         self.used.insert(group);
         self.session.refusal(name)
     }
-}
-
-/// Whether a command that reads streams would wait for entries.
-fn asks_to_block(args: Args<'_>) -> bool {
-    let mut options = args.iter().take_while(|word| !word.eq_ignore_ascii_case(b"streams"));
-    // The names of a group and its consumer are no options.
-    let from = if args.get(1).eq_ignore_ascii_case(b"group") { 4 } else { 1 };
-    options.nth(from - 1).is_some() && options.any(|word| word.eq_ignore_ascii_case(b"block"))
 }
 
 /// Whether a command that is not about data locks shards, which would wait for ever for those that

@@ -7,6 +7,7 @@ mod backup;
 mod bench_load;
 #[path = "../support/bench_server.rs"]
 mod bench_server;
+mod blocking_options;
 mod cli;
 mod collections;
 #[path = "../support/common.rs"]

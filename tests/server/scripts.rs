@@ -66,9 +66,6 @@ fn commands_that_scripts_may_not_use_are_refused() {
     refused(&["EVAL", "return 1", "-1"], "ERR Number of keys can't be negative");
     refused(&["EVAL", "return 1", "1"], "ERR Number of keys can't be greater than number of args");
     refused(&["FCALL", "f", "x"], "ERR Function not found");
-    let waits = "return redis.call('XREAD', 'BLOCK', 0, 'STREAMS', 's', '$')";
-    let text = "ERR xread command is not allowed with BLOCK option from scripts";
-    refused(&["EVAL", waits, "0"], text);
     refused(
         &["EVAL", "return +", "0"],
         "ERR Error compiling script (new function): user_script:1:",

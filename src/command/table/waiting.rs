@@ -1,13 +1,13 @@
 //! Rows of the command table: waiting.
 
-use crate::command::spec::Flag::{Blocking, DenyOom, Fast, NoScript, Write};
+use crate::command::spec::Flag::{Blocking, DenyOom, Fast, Write};
 use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
 use crate::command::types::waiting;
 
 /// The rows.
 pub(super) const ROWS: &[Spec] = &[
     Spec::new("blpop", -3, Family::Lists, waiting::blpop)
-        .flags(&[Write, NoScript, Blocking])
+        .flags(&[Write, Blocking])
         .categories(&[Category::List])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Delete]).to(-2, 1)])
         .docs(
@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Spec] = &[
             .arguments(&[Argument::key("key", 0).multiple(), Argument::double("timeout")]),
         ),
     Spec::new("brpop", -3, Family::Lists, waiting::brpop)
-        .flags(&[Write, NoScript, Blocking])
+        .flags(&[Write, Blocking])
         .categories(&[Category::List])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Delete]).to(-2, 1)])
         .docs(
@@ -37,7 +37,7 @@ pub(super) const ROWS: &[Spec] = &[
             .arguments(&[Argument::key("key", 0).multiple(), Argument::double("timeout")]),
         ),
     Spec::new("blmove", 6, Family::Lists, waiting::blmove)
-        .flags(&[Write, DenyOom, NoScript, Blocking])
+        .flags(&[Write, DenyOom, Blocking])
         .categories(&[Category::List])
         .keys(&[
             KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Delete]),
@@ -66,7 +66,7 @@ pub(super) const ROWS: &[Spec] = &[
             ]),
         ),
     Spec::new("brpoplpush", 4, Family::Lists, waiting::brpoplpush)
-        .flags(&[Write, DenyOom, NoScript, Blocking])
+        .flags(&[Write, DenyOom, Blocking])
         .categories(&[Category::List])
         .keys(&[
             KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Delete]),
@@ -114,7 +114,7 @@ pub(super) const ROWS: &[Spec] = &[
             ]),
         ),
     Spec::new("bzpopmin", -3, Family::SortedSets, waiting::bzpopmin)
-        .flags(&[Write, NoScript, Blocking, Fast])
+        .flags(&[Write, Blocking, Fast])
         .categories(&[Category::SortedSet])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Delete]).to(-2, 1)])
         .docs(
@@ -129,7 +129,7 @@ pub(super) const ROWS: &[Spec] = &[
             .arguments(&[Argument::key("key", 0).multiple(), Argument::double("timeout")]),
         ),
     Spec::new("bzpopmax", -3, Family::SortedSets, waiting::bzpopmax)
-        .flags(&[Write, NoScript, Blocking, Fast])
+        .flags(&[Write, Blocking, Fast])
         .categories(&[Category::SortedSet])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Delete]).to(-2, 1)])
         .docs(
