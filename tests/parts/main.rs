@@ -3,7 +3,6 @@
 #[path = "../support/bench_server.rs"]
 mod bench_server;
 mod bench_trace;
-mod compatibility;
 mod config;
 mod control_bad_days;
 mod control_cluster;

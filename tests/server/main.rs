@@ -12,6 +12,7 @@ mod cli;
 mod collections;
 #[path = "../support/common.rs"]
 mod common;
+mod compatibility;
 mod elastic;
 mod events;
 mod faults;
