@@ -206,6 +206,20 @@ fn a_limit_and_an_empty_start_are_kept() {
 }
 
 #[test]
+fn an_unusable_trace_fails_before_the_server_is_flushed() {
+    let folder = TempDir::new().unwrap();
+    let server = Server::start(Manners::default());
+    let trace = write(&folder, "t", "1\n");
+    replay(&server, &trace, "").unwrap();
+    let header_only = write(&folder, "header", "time,id\n");
+    for unusable in [header_only, folder.path().join("missing")] {
+        let result = replay(&server, &unusable, "--flush");
+        assert!(matches!(result, Err(Failure::Broken(_))), "{result:?}");
+    }
+    assert_eq!(replay(&server, &trace, "").unwrap()["trace"]["hits"], 1);
+}
+
+#[test]
 fn large_values_do_not_jam_a_window() {
     let folder = TempDir::new().unwrap();
     let lines: String = (0..120).map(|i| format!("{i} {} 200000\n", i % 60)).collect();
@@ -244,7 +258,7 @@ fn compressed_traces_are_known_by_their_first_bytes() {
         let torn = write(&folder, "torn", &packed[..packed.len() - 5]);
         let result = replay(&Server::start(Manners::default()), &torn, "");
         let Err(Failure::Broken(text)) = result else { panic!("{program}: {result:?}") };
-        assert!(text.contains(&format!("{program} ended with")), "{text}");
+        assert!(text.contains(&format!("{program} failed")), "{text}");
     }
 }
 
@@ -268,17 +282,17 @@ fn what_is_wrong_with_a_trace_is_said_with_its_place() {
             Ok(json) => panic!("{json}"),
         }
     };
-    check(b"1\n2\nthree\n", "", "bad: 3: 'three' is not a number");
-    check(b"1 0 68\n2 1\n", "", "bad: 2: too few fields");
-    check(b"a,b\n1,2\n", "", "bad: 1: no column is called id");
-    check(b"\0\0\0\x01\0\0", "", "bad: 2: ");
+    check(b"1\n2\nthree\n", "", "bad: line 3: 'three' is not a numeric ID");
+    check(b"1 0 68\n2 1\n", "", "bad: line 2: too few fields");
+    check(b"a,b\n1,2\n", "", "bad: line 1: no ID column in 'a,b'");
+    check(b"\0\0\0\x01\0\0", "", "bad: record 2: the file ends inside this record");
     check(b"", "", "bad: the trace is empty");
     check(b"1 2\n", "", "--trace-format");
-    check(b"1\n", "--trace-format arc", "bad: 1: too few fields");
+    check(b"1\n", "--trace-format arc", "bad: line 1: too few fields");
     check(b"100\n", "--key-size 3", "--key-size 3 is too small");
     check(b"1 2 99999999999\n", "", "give a --value-size");
     let endless = vec![b'1'; 100_000];
-    check(&endless, "", "bad: 1: the line is too long");
+    check(&endless, "--trace-format lirs", "bad: line 1: the line is longer than 65536 bytes");
     let result = replay(&server, &folder.path().join("none"), "");
     let Err(Failure::Broken(text)) = result else { panic!("{result:?}") };
     assert!(text.contains("none: "), "{text}");

@@ -96,18 +96,22 @@ impl From<BenchError> for Failure {
 fn bench(options: &BenchOptions) -> Result<Report, BenchError> {
     let target = options.target()?;
     let job = options.job(target.clone())?;
-    if options.flush() {
-        target.control()?.flush_all()?;
-    }
+    let flush = || if options.flush() { target.control()?.flush_all() } else { Ok(()) };
     let server = target.to_string();
     match job {
         Job::Load { team, phases } => {
+            flush()?;
             poll::raise_open_files_limit();
             let phases = load(&team, &phases)?;
             let settings = Some(options.settings());
             Ok(Report { server, settings, phases, trace: None })
         }
-        Job::Replay(plan) => replay(server, &plan),
+        Job::Replay(plan) => {
+            // Opened first, so that a mistyped path does not cost the server its data.
+            let trace = Trace::open(&plan.path, plan.format)?;
+            flush()?;
+            replay(server, &plan, trace)
+        }
     }
 }
 
@@ -124,8 +128,8 @@ fn load(team: &Team, phases: &[Phase]) -> Result<Vec<PhaseReport>, BenchError> {
     Ok(reports)
 }
 
-fn replay(server: String, plan: &ReplayPlan) -> Result<Report, BenchError> {
-    let replayed = plan.run()?;
+fn replay(server: String, plan: &ReplayPlan, trace: Trace) -> Result<Report, BenchError> {
+    let replayed = plan.run(trace)?;
     let phase = PhaseReport::new("replay", 1, &replayed.measured);
     let trace = TraceReport::new(plan.path.display().to_string(), plan.window, &replayed);
     Ok(Report { server, settings: None, phases: vec![phase], trace: Some(trace) })

@@ -56,8 +56,7 @@ pub(super) struct Hits {
 
 impl ReplayPlan {
     /// Replays the trace to its end or to the limit.
-    pub(super) fn run(&self) -> Result<Replayed, BenchError> {
-        let trace = Trace::open(&self.path, self.format)?;
+    pub(super) fn run(&self, trace: Trace) -> Result<Replayed, BenchError> {
         let format = trace.format();
         let poller = Poller::new().map_err(BenchError::io("making an epoll set"))?;
         let connection = Connection::new(self.target.connect()?, &poller, 0)?;
@@ -285,10 +284,10 @@ impl Hits {
     fn count(&mut self, access: Access, outcome: &Outcome<'_>) {
         let size = access.size.unwrap_or(0);
         self.accesses += 1;
-        self.accessed_bytes += size;
+        self.accessed_bytes = self.accessed_bytes.saturating_add(size);
         if *outcome == Outcome::Found {
             self.hits += 1;
-            self.hit_bytes += size;
+            self.hit_bytes = self.hit_bytes.saturating_add(size);
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The bytes of a trace file, decompressed by the system's own programs where need be.
+//! Reads a trace file as lines or fixed-size records, through gzip, xz or zstd if it is compressed.
 
+use crate::limits::BENCH_TRACE_LINE_BYTES_MAX;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek};
 use std::path::Path;
@@ -13,6 +14,10 @@ const BUFFER_BYTES: usize = 256 * 1024;
 pub(super) struct Input {
     reader: BufReader<Box<dyn Read>>,
     peek: Vec<u8>,
+    /// The number of the line that was read last, or could not be read; the first is 1.
+    line_number: u64,
+    /// Whether the last line ended with CR, so that a following LF belongs to it.
+    after_cr: bool,
     unpacker: Option<Unpacker>,
 }
 
@@ -26,10 +31,14 @@ impl Input {
     pub(super) fn open(path: &Path) -> Result<Input, String> {
         let mut file = File::open(path).map_err(|error| error.to_string())?;
         let magic = read_up_to(&mut file, 6).map_err(|error| error.to_string())?;
-        file.rewind().map_err(|error| error.to_string())?;
         let Some(program) = unpacker_of(&magic) else {
-            return Input::new(Box::new(file), None);
+            return Input::new(Box::new(Cursor::new(magic).chain(file)), None);
         };
+        file.rewind().map_err(|error| {
+            format!(
+                "cannot rewind the input ({error}): decompress a piped trace with {program} -dc"
+            )
+        })?;
         let mut child = Command::new(program)
             .arg("-dc")
             .stdin(Stdio::from(file))
@@ -37,12 +46,12 @@ impl Input {
             .spawn()
             .map_err(|error| {
                 format!(
-                    "compressed by {program}, and the program {program} does not start \
-                     ({error}): install it, or decompress the file"
+                    "cannot run {program} to decompress the trace ({error}): install it, or \
+                     decompress the file first"
                 )
             })?;
         let Some(output) = child.stdout.take() else {
-            return Err(format!("{program} has no output"));
+            return Err(format!("cannot read the output of {program}"));
         };
         Input::new(Box::new(output), Some(Unpacker { program, child }))
     }
@@ -51,7 +60,7 @@ impl Input {
         let peek = read_up_to(&mut reader, PEEK_BYTES).map_err(|error| error.to_string())?;
         let whole: Box<dyn Read> = Box::new(Cursor::new(peek.clone()).chain(reader));
         let reader = BufReader::with_capacity(BUFFER_BYTES, whole);
-        let mut input = Input { reader, peek, unpacker };
+        let mut input = Input { reader, peek, line_number: 0, after_cr: false, unpacker };
         if input.peek.is_empty() {
             input.end().map_err(|error| error.to_string())?;
         }
@@ -63,21 +72,38 @@ impl Input {
         &self.peek
     }
 
-    /// Reads a line, without its end, into `line`; false at the end of the trace.
-    pub(super) fn line(&mut self, line: &mut Vec<u8>, bytes_max: usize) -> io::Result<bool> {
+    /// The number of the line that `line` read last; the first is 1.
+    pub(super) fn line_number(&self) -> u64 {
+        self.line_number
+    }
+
+    /// Reads a line into `line`, without its LF, CRLF or CR. Returns false at the end of the trace.
+    pub(super) fn line(&mut self, line: &mut Vec<u8>) -> io::Result<bool> {
         line.clear();
-        let limit = bytes_max as u64 + 1;
-        if self.reader.by_ref().take(limit).read_until(b'\n', line)? == 0 {
-            self.end()?;
-            return Ok(false);
+        self.line_number += 1;
+        if std::mem::take(&mut self.after_cr) && self.reader.fill_buf()?.starts_with(b"\n") {
+            self.reader.consume(1);
         }
-        if line.len() > bytes_max {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the line is too long"));
+        loop {
+            let buffer = self.reader.fill_buf()?;
+            if buffer.is_empty() {
+                self.end()?;
+                return Ok(!line.is_empty());
+            }
+            let end = memchr::memchr2(b'\n', b'\r', buffer);
+            let length = end.unwrap_or(buffer.len());
+            if line.len() + length > BENCH_TRACE_LINE_BYTES_MAX {
+                let text = format!("the line is longer than {BENCH_TRACE_LINE_BYTES_MAX} bytes");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+            }
+            line.extend_from_slice(&buffer[..length]);
+            if let Some(end) = end {
+                self.after_cr = buffer[end] == b'\r';
+                self.reader.consume(end + 1);
+                return Ok(true);
+            }
+            self.reader.consume(length);
         }
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        }
-        Ok(true)
     }
 
     /// Reads `N` bytes; `None` at the end of the trace.
@@ -87,18 +113,25 @@ impl Input {
             return Ok(None);
         }
         let mut record = [0; N];
-        self.reader.read_exact(&mut record)?;
-        Ok(Some(record))
+        match self.reader.read_exact(&mut record) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                self.end()?;
+                let text = "the file ends inside this record: it is truncated, or has another \
+                            format (set --trace-format)";
+                Err(io::Error::new(error.kind(), text))
+            }
+            result => result.map(|()| Some(record)),
+        }
     }
 
-    /// At the end: was it the end of the file, or of a program that gave up?
+    /// Called at the end of the input. Fails if the decompressor failed before the end of the file.
     fn end(&mut self) -> io::Result<()> {
         let Some(mut unpacker) = self.unpacker.take() else { return Ok(()) };
         let status = unpacker.child.wait()?;
         if status.success() {
             return Ok(());
         }
-        Err(io::Error::other(format!("{} ended with {status}", unpacker.program)))
+        Err(io::Error::other(format!("{} failed ({status})", unpacker.program)))
     }
 }
 

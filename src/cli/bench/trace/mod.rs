@@ -1,13 +1,18 @@
-//! Reads cache traces: one access after another, from files as their authors publish them,
-//! compressed or not. Knows no server.
+//! Reads cache traces in the formats that they are published in, compressed or not.
 
 mod binary;
+mod csv;
+mod field;
 mod format;
 mod input;
+mod parser;
+#[cfg(test)]
+mod tests;
 
 pub use format::Format;
-use format::{Parser, UTF8_MARK};
+use format::{NO_ACCESSES, UTF8_MARK, reject_utf16};
 use input::Input;
+use parser::Parser;
 use std::fmt;
 use std::path::Path;
 
@@ -22,8 +27,9 @@ pub struct Access {
     pub size: Option<u64>,
 }
 
-/// Why a trace cannot be read: names the file and, where it can, the line.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Why a trace cannot be read. The message names the file and, where possible, the line.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct TraceError(String);
 
 impl TraceError {
@@ -32,62 +38,58 @@ impl TraceError {
     }
 }
 
-impl fmt::Display for TraceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for TraceError {}
-
 /// An open trace: an iterator over its accesses, which ends after the first error.
 pub struct Trace {
-    input: Input,
     parser: Parser,
     name: String,
+    /// The first item, which `open` reads to find out whether the trace is empty.
+    first: Option<Result<Access, TraceError>>,
     failed: bool,
 }
 
 impl Trace {
-    /// Opens a trace; without a format, its first bytes decide.
+    /// Opens a trace. Without a format, it is detected from the first bytes.
     ///
     /// # Errors
-    /// There is no such file, or no way to read it.
+    /// The file cannot be read, its format or header is not recognised, or it has no accesses.
     pub fn open(path: &Path, format: Option<Format>) -> Result<Trace, TraceError> {
         let name = path.display().to_string();
-        let in_file = |text: String| TraceError::new(&name, text);
-        let mut input = Input::open(path).map_err(in_file)?;
-        let format = match format {
-            Some(format) => format,
-            None => Format::detect(input.peek()).map_err(in_file)?,
-        };
-        if format.is_text() && input.peek().starts_with(UTF8_MARK) {
-            let _mark: Option<[u8; 3]> = input.record().map_err(|e| in_file(e.to_string()))?;
-        }
-        let parser = Parser::new(format, &mut input).map_err(|wrong| in_file(wrong.to_string()))?;
-        Ok(Trace { input, parser, name, failed: false })
+        let parser = open_parser(path, format).map_err(|text| TraceError::new(&name, text))?;
+        let mut trace = Trace { parser, name, first: None, failed: false };
+        trace.first = Some(trace.next().ok_or_else(|| TraceError::new(&trace.name, NO_ACCESSES))?);
+        Ok(trace)
     }
 
-    /// The format it is read as.
+    /// The format that the trace is read as.
     pub fn format(&self) -> Format {
         self.parser.format()
     }
+}
+
+fn open_parser(path: &Path, format: Option<Format>) -> Result<Parser, String> {
+    let mut input = Input::open(path)?;
+    let format = match format {
+        Some(format) => format,
+        None => Format::detect(input.peek())?,
+    };
+    if format.is_text() {
+        reject_utf16(input.peek())?;
+        if input.peek().starts_with(UTF8_MARK) {
+            let _mark: Option<[u8; 3]> = input.record().map_err(|error| error.to_string())?;
+        }
+    }
+    Parser::new(format, input).map_err(|error| error.to_string())
 }
 
 impl Iterator for Trace {
     type Item = Result<Access, TraceError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.failed {
-            return None;
+        if self.first.is_some() || self.failed {
+            return self.first.take();
         }
-        match self.parser.next(&mut self.input) {
-            Ok(Some(access)) => Some(Ok(access)),
-            Ok(None) => None,
-            Err(wrong) => {
-                self.failed = true;
-                Some(Err(TraceError::new(&self.name, wrong)))
-            }
-        }
+        let access = self.parser.next().map_err(|error| TraceError::new(&self.name, error));
+        self.failed = access.is_err();
+        access.transpose()
     }
 }
