@@ -290,7 +290,7 @@ fn what_is_wrong_with_a_trace_is_said_with_its_place() {
     check(b"1 2\n", "", "--trace-format");
     check(b"1\n", "--trace-format arc", "bad: line 1: too few fields");
     check(b"100\n", "--key-size 3", "--key-size 3 is too small");
-    check(b"1 2 99999999999\n", "", "give a --value-size");
+    check(b"1 2 99999999999\n", "", "set --value-size");
     let endless = vec![b'1'; 100_000];
     check(&endless, "--trace-format lirs", "bad: line 1: the line is longer than 65536 bytes");
     let result = replay(&server, &folder.path().join("none"), "");

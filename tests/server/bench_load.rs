@@ -180,11 +180,11 @@ fn a_run_that_breaks_off_says_why_and_what_it_had() {
     let answer: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\r\n";
     let server = Server::start(Manners { answer: Some(answer), ..Manners::default() });
     let Some(Failure::Broken(text)) = bench(&server, "-n 10 -k 10").1 else { panic!() };
-    assert!(text.starts_with("not the Redis protocol: "), "{text}");
+    assert!(text.starts_with("invalid reply from the server: "), "{text}");
 
     let server = Server::start(Manners { answer: Some(b"+A\r\n+B\r\n"), ..Manners::default() });
     let Some(Failure::Broken(text)) = bench(&server, "-n 10 -k 10").1 else { panic!() };
-    assert!(text.contains("a reply without a request"), "{text}");
+    assert!(text.contains("more replies than requests"), "{text}");
 }
 
 #[test]

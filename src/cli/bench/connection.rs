@@ -40,8 +40,10 @@ impl Connection {
         poller: &Poller,
         token: usize,
     ) -> Result<Connection, BenchError> {
-        stream.set_nonblocking(true).map_err(BenchError::io("setting a socket up"))?;
-        poller.add(stream.as_fd(), token).map_err(BenchError::io("watching a socket"))?;
+        stream.set_nonblocking(true).map_err(BenchError::io("configure a socket"))?;
+        poller
+            .add(stream.as_fd(), token)
+            .map_err(BenchError::io("register a socket with epoll"))?;
         Ok(Connection {
             stream,
             token,
@@ -90,7 +92,7 @@ impl Connection {
                     return self.watch_write(poller, true);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(broken("sending", error)),
+                Err(error) => return Err(broken("send to the server", error)),
             }
         }
         self.out.clear();
@@ -119,7 +121,7 @@ impl Connection {
                 Ok(count)
             }
             Err(error) if is_retry(error.kind()) => Ok(0),
-            Err(error) => Err(broken("receiving", error)),
+            Err(error) => Err(broken("read from the server", error)),
         }
     }
 
@@ -140,7 +142,7 @@ impl Connection {
             })
             .map_err(BenchError::Protocol)?;
         if unasked {
-            return Err(BenchError::Protocol("a reply without a request".to_owned()));
+            return Err(BenchError::Protocol("more replies than requests".to_owned()));
         }
         Ok(before - self.waiting.len())
     }
@@ -160,7 +162,7 @@ impl Connection {
         self.write_watched = write;
         poller
             .watch(self.stream.as_fd(), self.token, write)
-            .map_err(BenchError::io("watching a socket"))
+            .map_err(BenchError::io("register a socket with epoll"))
     }
 }
 
@@ -168,9 +170,9 @@ fn is_retry(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
-fn broken(doing: &'static str, source: std::io::Error) -> BenchError {
+fn broken(action: &'static str, source: std::io::Error) -> BenchError {
     match source.kind() {
         ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => BenchError::Closed,
-        _ => BenchError::Io { doing, source },
+        _ => BenchError::Io { action, source },
     }
 }

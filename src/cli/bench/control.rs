@@ -26,7 +26,10 @@ impl Target {
         let connect = |source| BenchError::Connect { address: format!("{host}:{port}"), source };
         let mut addresses = (host, port).to_socket_addrs().map_err(connect)?;
         let address = addresses.next().ok_or_else(|| {
-            connect(std::io::Error::new(std::io::ErrorKind::NotFound, "the host has no address"))
+            connect(std::io::Error::new(
+                std::io::ErrorKind::NotFound,
+                "the host name has no address",
+            ))
         })?;
         Ok(Target { host: host.to_owned(), address, token })
     }
@@ -45,7 +48,7 @@ impl Target {
             .set_nodelay(true)
             .and_then(|()| stream.set_read_timeout(Some(limit)))
             .and_then(|()| stream.set_write_timeout(Some(limit)))
-            .map_err(BenchError::io("setting a socket up"))?;
+            .map_err(BenchError::io("configure a socket"))?;
         let mut control = Control { reader: BufReader::new(stream) };
         if let Some(token) = &self.token {
             control.command("AUTH", &[token.as_bytes()])?;
@@ -92,7 +95,7 @@ impl Control {
         let all: Vec<&[u8]> =
             std::iter::once(name.as_bytes()).chain(args.iter().copied()).collect();
         put_command(&mut request, &all);
-        self.reader.get_mut().write_all(&request).map_err(BenchError::io("sending"))?;
+        self.reader.get_mut().write_all(&request).map_err(BenchError::io("send to the server"))?;
         let line = self.line()?;
         match line.split_first() {
             Some((b'+' | b':', text)) => Ok(text.to_vec()),
@@ -100,7 +103,10 @@ impl Control {
                 Err(BenchError::Refused { command: name, reply: text.escape_ascii().to_string() })
             }
             Some((b'$' | b'=', digits)) => self.body(digits),
-            _ => Err(BenchError::Protocol(format!("reply to {name}: {}", line.escape_ascii()))),
+            _ => Err(BenchError::Protocol(format!(
+                "unexpected reply to {name}: {}",
+                line.escape_ascii()
+            ))),
         }
     }
 
@@ -109,21 +115,23 @@ impl Control {
         (&mut self.reader)
             .take(BENCH_CONTROL_REPLY_BYTES_MAX as u64)
             .read_until(b'\n', &mut line)
-            .map_err(BenchError::io("receiving"))?;
+            .map_err(BenchError::io("read from the server"))?;
         match line.strip_suffix(b"\r\n") {
             Some(text) => Ok(text.to_vec()),
             None if line.is_empty() => Err(BenchError::Closed),
-            None => Err(BenchError::Protocol("a reply line without its end".to_owned())),
+            None => Err(BenchError::Protocol("a line does not end with CRLF".to_owned())),
         }
     }
 
     fn body(&mut self, digits: &[u8]) -> Result<Vec<u8>, BenchError> {
         let length = read_length(digits).map_err(BenchError::Protocol)?;
         if length > BENCH_CONTROL_REPLY_BYTES_MAX {
-            return Err(BenchError::Protocol(format!("a reply of {length} bytes")));
+            return Err(BenchError::Protocol(format!(
+                "{length} bytes is too long for a setup reply"
+            )));
         }
         let mut body = vec![0; length + 2];
-        self.reader.read_exact(&mut body).map_err(BenchError::io("receiving"))?;
+        self.reader.read_exact(&mut body).map_err(BenchError::io("read from the server"))?;
         body.truncate(length);
         Ok(body)
     }

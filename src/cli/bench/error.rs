@@ -1,62 +1,35 @@
 //! Errors that end a benchmark early. Error replies of the server are counted, not raised.
 
 use super::trace::TraceError;
-use std::fmt;
 use std::io;
 
-/// Why a benchmark could not start or could not go on.
-#[derive(Debug)]
+/// Why a benchmark could not start or could not finish.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum BenchError {
-    /// Options that make no sense together.
+    /// Options that are out of range or conflict with each other.
+    #[error("{0}")]
     Usage(String),
-    /// No connection to this address.
+    #[error("cannot connect to {address}: {source}")]
     Connect { address: String, source: io::Error },
-    /// The server answered a command of the set-up with this error.
+    /// A setup command, such as AUTH, got an error reply.
+    #[error("the server refused {command}: {reply}")]
     Refused { command: &'static str, reply: String },
-    /// The server closed a connection.
+    #[error("the server closed the connection")]
     Closed,
-    /// The server sent something that is no reply.
+    #[error("invalid reply from the server: {0}")]
     Protocol(String),
-    /// No reply arrived for `seconds` seconds.
+    #[error("the server has not replied for {seconds} s, with {waiting} requests pending")]
     Stalled { seconds: u64, waiting: usize },
-    /// The operating system failed at something.
-    Io { doing: &'static str, source: io::Error },
-    /// The trace cannot be read.
-    Trace(TraceError),
+    /// A system call failed. `action` completes the phrase "cannot …".
+    #[error("cannot {action}: {source}")]
+    Io { action: &'static str, source: io::Error },
+    #[error(transparent)]
+    Trace(#[from] TraceError),
 }
 
 impl BenchError {
-    /// For `map_err`: wraps an I/O error with the activity that failed.
-    pub(super) fn io(doing: &'static str) -> impl Fn(io::Error) -> BenchError {
-        move |source| BenchError::Io { doing, source }
+    /// For `map_err`: wraps an I/O error with the action that failed.
+    pub(super) fn io(action: &'static str) -> impl Fn(io::Error) -> BenchError {
+        move |source| BenchError::Io { action, source }
     }
 }
-
-impl From<TraceError> for BenchError {
-    fn from(error: TraceError) -> BenchError {
-        BenchError::Trace(error)
-    }
-}
-
-impl fmt::Display for BenchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BenchError::Usage(text) => f.write_str(text),
-            BenchError::Trace(error) => error.fmt(f),
-            BenchError::Connect { address, source } => {
-                write!(f, "cannot connect to {address}: {source}")
-            }
-            BenchError::Refused { command, reply } => {
-                write!(f, "the server refused {command}: {reply}")
-            }
-            BenchError::Closed => f.write_str("the server closed the connection"),
-            BenchError::Protocol(text) => write!(f, "not the Redis protocol: {text}"),
-            BenchError::Stalled { seconds, waiting } => {
-                write!(f, "no reply for {seconds} s, {waiting} requests waiting")
-            }
-            BenchError::Io { doing, source } => write!(f, "{doing}: {source}"),
-        }
-    }
-}
-
-impl std::error::Error for BenchError {}

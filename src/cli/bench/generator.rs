@@ -52,7 +52,7 @@ impl Generator {
         gauge: Arc<Gauge>,
         abort: Arc<AtomicBool>,
     ) -> Result<Generator, BenchError> {
-        let poller = Poller::new().map_err(BenchError::io("making an epoll set"))?;
+        let poller = Poller::new().map_err(BenchError::io("create an epoll instance"))?;
         let connections = streams
             .into_iter()
             .enumerate()
@@ -114,7 +114,10 @@ impl Run {
         self.begin(now)?;
         while self.producing || self.in_flight > 0 {
             let until = self.wake_at(now);
-            self.generator.poller.wait(now, until).map_err(BenchError::io("waiting"))?;
+            self.generator
+                .poller
+                .wait(now, until)
+                .map_err(BenchError::io("wait for socket events"))?;
             for index in 0..self.generator.poller.count() {
                 if let Some(ready) = self.generator.poller.ready(index) {
                     self.serve(ready)?;

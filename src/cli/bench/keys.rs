@@ -26,7 +26,7 @@ impl Distribution {
         if theta > 0.0 && theta <= THETA_MAX {
             Ok(Distribution::Zipf(theta))
         } else {
-            Err(format!("theta must be above 0 and at most {THETA_MAX}"))
+            Err(format!("THETA must be greater than 0 and at most {THETA_MAX}"))
         }
     }
 }

@@ -77,7 +77,7 @@ pub fn measure(options: &BenchOptions, out: &mut dyn Write) -> Result<(), Failur
     text.map_err(std::io::Error::from)
         .and_then(|text| out.write_all(text.as_bytes()))
         .and_then(|()| out.flush())
-        .map_err(BenchError::io("writing the result"))?;
+        .map_err(BenchError::io("write the report"))?;
     match report.failure() {
         Some(failure) => Err(Failure::Broken(failure.to_owned())),
         None => Ok(()),

@@ -26,83 +26,83 @@ const SECONDS_MAX: f64 = 30.0 * 24.0 * 3600.0;
 const RATE_MAX: f64 = 1e9;
 const TTL_SECONDS_MAX: u64 = 100 * 365 * 24 * 3600;
 
-/// Measures a server that speaks the Redis protocol under load.
+/// Benchmarks any server that speaks the Redis protocol.
 #[derive(Debug, Clone, clap::Args)]
 pub struct BenchOptions {
-    /// Host of the server
+    /// Server host
     #[arg(long, default_value = "127.0.0.1")]
     host: String,
-    /// Port of the server
+    /// Server port
     #[arg(short, long, default_value_t = 7001)]
     port: u16,
     /// Token for AUTH [default: environment variable CRABCACHE_TOKEN, if set]
     #[arg(long)]
     token: Option<String>,
-    /// Connections, all threads together [default: 50]
+    /// Total number of connections [default: 50]
     #[arg(short, long, value_name = "N")]
     connections: Option<usize>,
-    /// Threads that generate load
+    /// Number of load generator threads
     #[arg(short, long, value_name = "N", default_value_t = 1)]
     threads: usize,
-    /// Requests in flight on each connection
+    /// Pipeline depth: requests in flight per connection
     #[arg(short = 'P', long, value_name = "N", default_value_t = 1)]
     pipeline: usize,
     /// Stop after this many requests
     #[arg(short = 'n', long, value_name = "N")]
     requests: Option<u64>,
-    /// Stop after this many seconds [default: 10, without --requests]
+    /// Stop after this many seconds [default: 10, unless --requests is set]
     #[arg(short, long, value_name = "S")]
     seconds: Option<f64>,
-    /// Seconds of warm-up that do not count, in runs limited by --seconds
+    /// Warm-up time in seconds, excluded from the results; only for time-limited runs
     #[arg(long, value_name = "S", default_value_t = 0.5)]
     warmup: f64,
-    /// Number of different keys
+    /// Number of distinct keys
     #[arg(short, long, value_name = "N", default_value_t = 1_000_000)]
     keys: u64,
-    /// Bytes per key: 'k', zeros, and the key's number
+    /// Key size in bytes; a key is 'k' followed by a zero-padded number
     #[arg(long, value_name = "BYTES", default_value_t = 32)]
     key_size: usize,
-    /// Bytes per value, or MIN-MAX [default: 128, or the trace's sizes]
+    /// Value size in bytes, or a range MIN-MAX [default: 128, or the trace's sizes]
     #[arg(short = 'd', long, value_name = "BYTES", value_parser = Span::parse)]
     value_size: Option<Span>,
-    /// uniform, or zipf:THETA
+    /// Key popularity: uniform, or zipf:THETA
     #[arg(long, value_name = "NAME", default_value = "zipf:0.99",
           value_parser = Distribution::parse)]
     distribution: Distribution,
-    /// Share of GETs among the requests; the rest are SETs
-    #[arg(short, long, value_name = "SHARE", default_value_t = 0.9)]
+    /// Fraction of requests that are GETs, from 0 to 1; the rest are SETs
+    #[arg(short, long, value_name = "FRACTION", default_value_t = 0.9)]
     reads: f64,
-    /// Seconds until keys expire, or MIN-MAX
+    /// TTL of written keys in seconds, or a range MIN-MAX
     #[arg(long, value_name = "S", value_parser = Span::parse)]
     ttl: Option<Span>,
-    /// Write every key once before the run; with --requests 0 do only that
+    /// Write every key once before the run; add --requests 0 to only fill
     #[arg(long)]
     fill: bool,
-    /// Empty the server first (FLUSHALL)
+    /// Delete all keys on the server first (FLUSHALL)
     #[arg(long)]
     flush: bool,
-    /// Open loop: send this many requests per second, whatever the server does
+    /// Open loop: send this many requests per second, without waiting for replies
     #[arg(long, value_name = "PER-SECOND")]
     rate: Option<f64>,
-    /// Spacing of the requests in an open loop
-    #[arg(long, value_name = "HOW", default_value = "constant", requires = "rate")]
+    /// How requests are spaced in an open loop
+    #[arg(long, value_name = "PATTERN", default_value = "constant", requires = "rate")]
     arrivals: Arrivals,
-    /// Replay a cache trace instead: GET, and SET after a miss
+    /// Replay a cache trace instead of generating load: GET, and SET after a miss
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "connections", "threads", "pipeline", "requests", "seconds", "warmup", "keys",
         "distribution", "reads", "fill", "rate",
     ])]
     trace: Option<PathBuf>,
-    /// The trace's format [default: recognised by its first bytes]
+    /// Trace format: lirs, arc, sized, csv, u32be, u64be, u64le or oracleGeneral [default: auto]
     #[arg(long, value_name = "FORMAT", requires = "trace", value_parser = parse_format)]
     trace_format: Option<TraceFormat>,
     /// Replay at most this many accesses of the trace
     #[arg(long, value_name = "N", requires = "trace")]
     limit: Option<u64>,
-    /// Accesses of a trace that are in flight together; 1 keeps strict order [default: 64]
+    /// Number of trace accesses to pipeline; 1 keeps strict order [default: 64]
     #[arg(long, value_name = "N", requires = "trace")]
     window: Option<usize>,
-    /// Seed of the random keys and values
+    /// Seed for the random keys and values
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Print the result as JSON
@@ -269,7 +269,7 @@ fn within<T: PartialOrd + std::fmt::Display>(
     if value >= min && value <= max {
         Ok(())
     } else {
-        Err(format!("{name} must be from {min} to {max}, not {value}"))
+        Err(format!("{name} must be between {min} and {max}, not {value}"))
     }
 }
 

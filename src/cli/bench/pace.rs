@@ -7,9 +7,9 @@ use super::random::Random;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Arrivals {
-    /// At equal distances.
+    /// Evenly spaced.
     Constant,
-    /// As independent clients come: exponentially distributed distances.
+    /// Exponentially distributed intervals, as from independent clients.
     Poisson,
 }
 

@@ -58,7 +58,7 @@ impl ReplayPlan {
     /// Replays the trace to its end or to the limit.
     pub(super) fn run(&self, trace: Trace) -> Result<Replayed, BenchError> {
         let format = trace.format();
-        let poller = Poller::new().map_err(BenchError::io("making an epoll set"))?;
+        let poller = Poller::new().map_err(BenchError::io("create an epoll instance"))?;
         let connection = Connection::new(self.target.connect()?, &poller, 0)?;
         let mut meter = CpuMeter::new(self.target.control().ok());
         meter.start();
@@ -215,7 +215,7 @@ impl Replay<'_> {
         self.watchdog.heard(now);
         while !done(&self.connection) {
             let until = self.watchdog.tick(now);
-            self.poller.wait(now, until).map_err(BenchError::io("waiting"))?;
+            self.poller.wait(now, until).map_err(BenchError::io("wait for socket events"))?;
             now = monotonic_nanos();
             for index in 0..self.poller.count() {
                 if let Some(ready) = self.poller.ready(index) {
@@ -255,7 +255,8 @@ impl Replay<'_> {
         if fits {
             return Ok(());
         }
-        let text = format!("--key-size {} is too small for a key of the trace", self.plan.key_size);
+        let text =
+            format!("--key-size {} is too small for the IDs in the trace", self.plan.key_size);
         Err(BenchError::Usage(text))
     }
 
@@ -267,8 +268,8 @@ impl Replay<'_> {
             return Ok(size as usize);
         }
         let text = format!(
-            "a value of {size} bytes, more than the limit of {VALUE_BYTES_MAX}: give a \
-             --value-size"
+            "an object has {size} bytes, more than the limit of {VALUE_BYTES_MAX}: set \
+             --value-size to override the trace's sizes"
         );
         Err(TraceError::new(&self.plan.path.display().to_string(), text).into())
     }

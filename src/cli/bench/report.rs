@@ -144,24 +144,25 @@ impl PhaseReport {
         if self.generator_busy > BUSY_SHARE && self.seconds > BUSY_SECONDS_MIN {
             let percent = self.generator_busy * 100.0;
             warnings.push(format!(
-                "the generator's threads were {percent:.0} % busy: the server may be faster than \
-                 this; try more --threads"
+                "the load generator was {percent:.0} % busy and may be the bottleneck: raise \
+                 --threads"
             ));
         }
         if self.unsent > 0 {
             warnings.push(format!(
-                "{} requests were due but no connection was free: the server did not keep up with \
-                 the rate, and the latencies exclude them",
+                "{} scheduled requests were not sent because all connections were busy: the server \
+                 did not keep up with the rate, and the reported latencies are too low",
                 self.unsent
             ));
         }
         if self.unanswered > 0 {
-            warnings.push(format!("{} requests were never answered", self.unanswered));
+            warnings.push(format!("{} requests got no reply", self.unanswered));
         }
         if self.name == "run"
             && self.get.as_ref().is_some_and(|get| get.misses + get.errors == get.requests)
         {
-            warnings.push("no GET found its key: use --fill to write all keys first".to_owned());
+            warnings
+                .push("every GET missed or failed: use --fill to write all keys first".to_owned());
         }
         warnings
     }

@@ -38,9 +38,9 @@ impl fmt::Display for Settings {
             write!(f, ", TTL {ttl} s")?;
         }
         match self.rate {
-            None => write!(f, ", closed loop: latency counts from when a request is sent"),
+            None => write!(f, ", closed loop: latency is measured from send time"),
             Some(rate) => {
-                write!(f, ", open loop at {rate}/s: latency counts from when a request is due")
+                write!(f, ", open loop at {rate}/s: latency is measured from scheduled time")
             }
         }
     }
@@ -92,7 +92,7 @@ impl fmt::Display for PhaseReport {
             writeln!(f, "warning: {warning}")?;
         }
         match &self.failure {
-            Some(failure) => writeln!(f, "ended early: {failure}"),
+            Some(failure) => writeln!(f, "aborted: {failure}"),
             None => Ok(()),
         }
     }

@@ -73,7 +73,7 @@ impl Team {
                     // Fails only if the main thread is gone, and then nobody wants the result.
                     let _ = sender.send(generator.run(pace, timeline));
                 })
-                .map_err(BenchError::io("starting a thread"))?;
+                .map_err(BenchError::io("start a thread"))?;
         }
         drop(sender);
         let (tally, failure) = gather(&results, &gauges, phase.name, measure_from, &mut meter);

@@ -159,7 +159,7 @@ impl Scanner {
 
     fn keep(&mut self, bytes: &[u8]) -> Result<(), String> {
         if self.line.len() + bytes.len() > BENCH_REPLY_LINE_BYTES_MAX {
-            return Err("a reply line does not end".to_owned());
+            return Err(format!("a line is longer than {BENCH_REPLY_LINE_BYTES_MAX} bytes"));
         }
         self.line.extend_from_slice(bytes);
         Ok(())
@@ -170,21 +170,21 @@ impl Scanner {
 /// reply, which has then been passed to `each`.
 fn read_line(line: &[u8], each: &mut impl FnMut(Outcome<'_>)) -> Result<usize, String> {
     let [first, text @ .., b'\r', b'\n'] = line else {
-        return Err(format!("a reply line without its end: {}", printable(line)));
+        return Err(format!("a line does not end with CRLF: {}", printable(line)));
     };
     match (first, text) {
         (b'$', b"-1") | (b'_', b"") => each(Outcome::Missing),
         (b'$', digits) => return read_length(digits).map(|length| length + 2),
         (b'+' | b':', _) => each(Outcome::Done),
         (b'-', text) => each(Outcome::Failed(text)),
-        _ => return Err(format!("not a reply to GET or SET: {}", printable(line))),
+        _ => return Err(format!("unexpected reply to GET or SET: {}", printable(line))),
     }
     Ok(0)
 }
 
 /// Reads the length of a value.
 pub(super) fn read_length(digits: &[u8]) -> Result<usize, String> {
-    let wrong = || format!("not a length: {}", printable(digits));
+    let wrong = || format!("invalid bulk string length: {}", printable(digits));
     if digits.is_empty() || digits.len() > 10 {
         return Err(wrong());
     }

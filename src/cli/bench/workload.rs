@@ -16,12 +16,17 @@ pub(super) struct Span {
 impl Span {
     /// Reads `N` or `MIN-MAX`.
     pub(super) fn parse(text: &str) -> Result<Span, String> {
-        let number = |text: &str| text.parse().map_err(|_| format!("'{text}' is not a number"));
+        let number =
+            |text: &str| text.parse().map_err(|_| format!("'{text}' is not a whole number"));
         let (min, max) = match text.split_once('-') {
             Some((min, max)) => (number(min)?, number(max)?),
             None => (number(text)?, number(text)?),
         };
-        if min <= max { Ok(Span { min, max }) } else { Err(format!("{min} is above {max}")) }
+        if min <= max {
+            Ok(Span { min, max })
+        } else {
+            Err(format!("the minimum {min} is greater than the maximum {max}"))
+        }
     }
 
     /// A number of the span.
