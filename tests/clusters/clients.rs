@@ -117,7 +117,7 @@ fn redis_py_notices_nothing_when_nodes_come_and_go() {
 fn redis_py_goes_on_when_a_node_dies() {
     let Some(python) = python() else { return };
     let dir = tempfile::tempdir().expect("a folder");
-    let mut demo = Demo::start(dir.path());
+    let mut demo = Demo::with_default_timeouts(dir.path());
     let mut client = Steady::start(&python, demo.base + 1);
     demo.kill(3);
     client.go_on(1000);
@@ -148,26 +148,8 @@ fn redis_rs_works() {
 
 #[test]
 fn redis_rs_notices_nothing_when_nodes_come_and_go() {
-    let nothing = [Seen::default(), Seen::default()];
-    // On a busy machine a node may be taken for dead meanwhile, which is another story.
-    for _ in 0..TRIES {
-        let (seen, was_silent) = nodes_come_and_go();
-        if !was_silent || seen == nothing {
-            assert_eq!(seen, nothing);
-            return;
-        }
-    }
-    panic!("nodes that nobody ends are taken for dead each time");
-}
-
-/// Times that a story begins again.
-const TRIES: usize = 5;
-
-/// What clients see of a node that is added and removed, and whether another one was silent.
-fn nodes_come_and_go() -> ([Seen; 2], bool) {
     let dir = tempfile::tempdir().expect("a folder");
     let mut demo = Demo::start(dir.path());
-    let before = demo.silences();
     let clients = PROTOCOLS.map(|protocol| Busy::start(demo.base + 1, protocol));
     demo.add();
     demo.text(&["rebalance", "--timeout", "300"]);
@@ -175,16 +157,14 @@ fn nodes_come_and_go() -> ([Seen; 2], bool) {
     demo.text(&["remove", "4", "--timeout", "300"]);
     demo.stop_other(4);
     clients.iter().for_each(|client| client.go_on(1000));
-    let seen = clients.map(Busy::end);
-    let was_silent = demo.silences() > before;
+    assert_eq!(clients.map(Busy::end), [Seen::default(), Seen::default()]);
     demo.stop();
-    (seen, was_silent)
 }
 
 #[test]
 fn redis_rs_goes_on_when_a_node_dies() {
     let dir = tempfile::tempdir().expect("a folder");
-    let mut demo = Demo::start(dir.path());
+    let mut demo = Demo::with_default_timeouts(dir.path());
     let clients = PROTOCOLS.map(|protocol| Busy::start(demo.base + 1, protocol));
     demo.kill(3);
     clients.iter().for_each(|client| client.go_on(1000));

@@ -3,15 +3,14 @@
 #![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
 use crate::common::{Client, resp};
+use crate::ports::{self, ClusterLock};
 use crabcache::clock::monotonic_nanos;
-use crabcache::worker::check_free;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -20,8 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Time between two looks.
 const STEP: Duration = Duration::from_millis(20);
 
-/// Blocks of ports that this process has looked at.
-static TAKEN: AtomicU16 = AtomicU16::new(0);
+/// Cluster settings under which a stall of a busy machine is not a failure.
+pub const STEADY: &[&str] = &["config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s"];
 
 /// Nodes 1 to so many.
 pub struct Nodes {
@@ -36,6 +35,7 @@ pub struct Nodes {
     host: &'static str,
     /// Where they listen for each other.
     bind: &'static str,
+    _lock: ClusterLock,
 }
 
 /// A process that does not outlive a failed test.
@@ -91,21 +91,10 @@ pub fn may_try_again(done: &Output) -> bool {
     !done.status.success() && error.contains("you can safely try again")
 }
 
-/// A base at which nobody listened a moment ago. Below the ports of demos: a node that is started
-/// again needs those that it had.
+/// Reserves the ports of `count` nodes, and those of [`Nodes::run_second`].
 fn free_base(count: u16) -> u16 {
-    let tcp = |port: u16| check_free((Ipv4Addr::LOCALHOST, port).into()).is_ok();
-    let udp = |port: u16| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-    let all = |base: &u16| {
-        (1..=count).all(|i| {
-            let peers = udp(base + 40 + i) && udp(base + 60 + i);
-            peers && tcp(base + i) && tcp(base + 20 + i) && tcp(base + 90 + i)
-        })
-    };
-    // Those of other tests of this process, and of others', are not looked at again.
-    let first = u16::try_from(std::process::id() % 25).expect("small") * 8;
-    let next = || 10_000 + (first + TAKEN.fetch_add(1, Ordering::Relaxed)) % 100 * 100;
-    (0..100).map(|_| next()).find(all).expect("free ports")
+    let of_nodes = (1..=count).flat_map(|i| [0, 20, 40, 60, 90].map(|offset| offset + i));
+    ports::reserve(&of_nodes.chain(81..=84).collect::<Vec<_>>())
 }
 
 fn crabcache(words: &[&str]) -> Command {
@@ -115,7 +104,7 @@ fn crabcache(words: &[&str]) -> Command {
 }
 
 impl Nodes {
-    /// Starts them, with these settings each, and waits until they are one cluster.
+    /// Starts them, with these settings each, and waits until they are one [`STEADY`] cluster.
     pub fn start(count: u16, sets: &[&str]) -> Nodes {
         Nodes::start_with(count, sets, (0, ""))
     }
@@ -125,11 +114,21 @@ impl Nodes {
         let mut nodes = Nodes::prepare(count, sets, special);
         (1..=count).for_each(|number| nodes.start_one(number));
         nodes.until_well();
+        nodes.steady_from_now();
+        nodes
+    }
+
+    /// Like [`Nodes::start`] with the default timeouts, for tests of failure detection.
+    pub fn with_default_timeouts(count: u16, sets: &[&str]) -> Nodes {
+        let mut nodes = Nodes::prepare(count, sets, (0, ""));
+        (1..=count).for_each(|number| nodes.start_one(number));
+        nodes.until_well();
         nodes
     }
 
     /// Certificates, folders and ports: all that they need to start.
     pub fn prepare(count: u16, sets: &[&str], special: (u16, &str)) -> Nodes {
+        let lock = ClusterLock::acquire();
         let dir = tempfile::tempdir().expect("a folder");
         let ca = dir.path().join("ca").display().to_string();
         let done = crabcache(&["cluster", "ca", "init", "--dir", &ca]).output().expect("it runs");
@@ -146,6 +145,7 @@ impl Nodes {
             running: Vec::new(),
             host: "127.0.0.1",
             bind: "127.0.0.1",
+            _lock: lock,
         };
         for number in 1..=count {
             let (name, out) = (number.to_string(), nodes.folder(number).display().to_string());
@@ -349,17 +349,14 @@ impl Nodes {
         assert!(done.as_ref().is_some_and(|done| done.status.success()), "{words:?}: {done:?}");
     }
 
-    /// Three nodes that are well, and that take a pause of a busy machine for no failure. For tests
-    /// in which no node fails.
+    /// Three nodes without further settings.
     pub fn steady() -> Nodes {
-        let nodes = Nodes::start(3, &[]);
-        nodes.steady_from_now();
-        nodes
+        Nodes::start(3, &[])
     }
 
-    /// See [`Nodes::steady`].
+    /// Applies [`STEADY`] to a cluster that was started node by node.
     pub fn steady_from_now(&self) {
-        self.operate(1, &["config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s"]);
+        self.operate(1, STEADY);
         self.until_well();
     }
 

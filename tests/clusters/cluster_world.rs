@@ -10,16 +10,13 @@ use cluster::published::Published;
 use cluster::record::Epoch;
 use cluster::slot::{GROUPS, Group};
 use cluster::topology::{Holders, Topology};
-use crabcache::clock::monotonic_nanos;
 use crabcache::config::Config;
-use crabcache::limits::FORWARD_WAIT_MS_MAX;
 use crabcache::node::{self, Environment};
 use crabcache::wal::files::{Files, SystemFiles};
 use crabcache::worker::{ClusterView, Lease, Shared, ViewParts};
 use std::cell::Cell;
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
-use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
@@ -51,23 +48,6 @@ pub struct Local {
 
 /// Who keeps a group, as positions among the nodes: the primary first.
 pub type Placement = dyn Fn(Group) -> Vec<usize>;
-
-/// Times that a story begins again.
-const TRIES: usize = 5;
-
-/// Tells a story in which commands wait for a primary, which they do for two seconds. Where the
-/// machine stands still meanwhile, nobody can see what else would have come of them: then it begins
-/// again.
-pub fn in_time(story: impl Fn()) {
-    for _ in 1..TRIES {
-        let begun = monotonic_nanos();
-        let Err(cause) = panic::catch_unwind(AssertUnwindSafe(&story)) else { return };
-        if monotonic_nanos() - begun < FORWARD_WAIT_MS_MAX * 1_000_000 / 2 {
-            panic::resume_unwind(cause);
-        }
-    }
-    story();
-}
 
 impl World {
     /// So many nodes that share the groups evenly, in runs.

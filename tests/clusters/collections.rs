@@ -19,12 +19,7 @@ fn fill(client: &mut Client) -> Vec<(Vec<String>, String)> {
         let [list, set, sorted, hash] =
             ["list", "set", "sorted", "hash"].map(|kind| format!("{kind}:{i}"));
         let keys = [&list, &set, &sorted, &hash].map(String::as_str);
-        // Where a node loses its lease, nobody knows what it has done: then all of it again.
-        within("collections", || {
-            let is_empty = answered(client, &[&["DEL"], &keys[..]].concat()).starts_with(':');
-            is_empty
-                && (0..len).step_by(500).all(|from| add(client, keys, from..len.min(from + 500)))
-        });
+        (0..len).step_by(500).for_each(|from| add(client, keys, from..len.min(from + 500)));
         let last = (len - 1).to_string();
         let bulk = format!("${}\r\n{last}\r\n", last.len());
         known(&["LLEN", &list], format!(":{len}\r\n"));
@@ -39,11 +34,8 @@ fn fill(client: &mut Client) -> Vec<(Vec<String>, String)> {
     // Replicas receive neither the collection again nor the whole bitmap.
     let value = "v".repeat(10_000);
     let push = [&["RPUSH", "{r}old"][..], &[value.as_str(); 20]].concat();
-    within("a renamed list", || {
-        answered(client, &["DEL", "{r}old"]);
-        answered(client, &push).starts_with(":20")
-            && answered(client, &["RENAME", "{r}old", "{r}new"]).starts_with("+OK")
-    });
+    client.check(&push, ":20\r\n");
+    client.check(&["RENAME", "{r}old", "{r}new"], "+OK\r\n");
     known(&["LLEN", "{r}new"], ":20\r\n".into());
     known(&["EXISTS", "{r}old"], ":0\r\n".into());
     for bit in ["1000000", "7", "3000000"] {
@@ -53,20 +45,17 @@ fn fill(client: &mut Client) -> Vec<(Vec<String>, String)> {
     checks
 }
 
-/// Adds these members to a list, a set, a sorted set and a hash; whether all were taken.
-fn add(client: &mut Client, [list, set, sorted, hash]: [&str; 4], members: Range<usize>) -> bool {
+/// Adds these members to a list, a set, a sorted set and a hash.
+fn add(client: &mut Client, [list, set, sorted, hash]: [&str; 4], members: Range<usize>) {
     let part: Vec<String> = members.map(|n| n.to_string()).collect();
     let part: Vec<&str> = part.iter().map(String::as_str).collect();
     let pairs: Vec<&str> = part.iter().flat_map(|n| [*n, *n]).collect();
     let all = [("RPUSH", list, &part), ("SADD", set, &part), ("ZADD", sorted, &pairs)];
-    all.into_iter().chain([("HSET", hash, &pairs)]).all(|(name, key, words)| {
+    for (name, key, words) in all.into_iter().chain([("HSET", hash, &pairs)]) {
         client.send_command(&[&[name, key], &words[..]].concat());
-        let Some(line) = client.line_or_end() else {
-            client.reconnect();
-            return false;
-        };
-        line.starts_with(':')
-    })
+        let line = client.line();
+        assert!(line.starts_with(':'), "{name} {key}: {line}");
+    }
 }
 
 fn check(client: &mut Client, known: &[(Vec<String>, String)]) {

@@ -38,21 +38,11 @@ fn write(client: &mut Client, count: usize, value: &str) -> bool {
     lasted
 }
 
-/// The same, until so many other nodes have all of it.
+/// The same, and waits until so many other nodes have all of it.
+#[track_caller]
 fn write_copied(client: &mut Client, count: usize, value: &str, copies: u32) {
-    within("copies of what was written", || {
-        write(client, count, value) && are_copied(client, copies)
-    });
-}
-
-/// Waits until so many other nodes have what was written. Not so where one took over meanwhile, as
-/// happens on a busy machine: then something may be lost.
-fn are_copied(client: &mut Client, copies: u32) -> bool {
-    client.send_command(&["WAIT", &copies.to_string(), "60000"]);
-    let said = client.line();
-    let is_so = said == format!(":{copies}");
-    assert!(is_so || said.starts_with("-UNCERTAIN "), "{said}");
-    is_so
+    assert!(write(client, count, value), "the node closed the connection");
+    client.check(&["WAIT", &copies.to_string(), "60000"], &format!(":{copies}\r\n"));
 }
 
 #[test]
@@ -90,7 +80,7 @@ fn wait_tells_of_groups_that_went_from_another_node_to_a_third() {
     let [mut settled, mut writer, mut other] = [(); 3].map(|()| nodes.plain(1));
     // That took time, and is settled all the same.
     write_copied(&mut settled, 200, "a value", 2);
-    within("writes by one connection", || write(&mut writer, 200, "another"));
+    assert!(write(&mut writer, 200, "another"));
     nodes.kill(2);
     write(&mut other, 200, "a third");
     writer.send_command(&["WAIT", "1", "60000"]);
@@ -153,7 +143,7 @@ fn what_is_damaged_on_disk_is_fetched_from_the_other_copy() {
 
 #[test]
 fn a_copy_that_answers_nothing_stops_nobody() {
-    let nodes = Nodes::start(3, &[]);
+    let nodes = Nodes::with_default_timeouts(3, &[]);
     let mut plain = nodes.plain(1);
     write_copied(&mut plain, 100, "before", 1);
     nodes.pause(3);
@@ -175,7 +165,7 @@ fn a_copy_that_answers_nothing_stops_nobody() {
 
 #[test]
 fn who_was_paused_while_others_took_over_takes_no_more_writes() {
-    let nodes = Nodes::start(3, &[]);
+    let nodes = Nodes::with_default_timeouts(3, &[]);
     // However long it had been promised.
     nodes.operate(1, &["config", "set", "lease=5s"]);
     let (mut client, mut other) = (nodes.client(3), nodes.client(3));
@@ -217,9 +207,7 @@ fn the_largest_values_are_copied() {
     let value = "L".repeat(63 * 1024 * 1024);
     write(&mut plain, 2, &value);
     nodes.until_well();
-    if !are_copied(&mut plain, 1) {
-        write_copied(&mut plain, 2, &value, 1);
-    }
+    plain.check(&["WAIT", "1", "60000"], ":1\r\n");
     // Whole copies of them, too.
     nodes.kill(3);
     within("a primary for all", || {

@@ -2,16 +2,15 @@
 //! with the test. Kills, brings back, adds; asks as clients and as operators do.
 #![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
-use crate::cluster_nodes::may_try_again;
+use crate::cluster_nodes::{STEADY, may_try_again};
 use crate::common::{Client, eventually};
+use crate::ports::{self, ClusterLock};
 use crabcache::clock::monotonic_nanos;
-use crabcache::worker::check_free;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -22,26 +21,14 @@ pub struct Demo {
     pub dir: PathBuf,
     /// Nodes that were started beside it.
     others: BTreeMap<u16, Child>,
+    _lock: ClusterLock,
 }
 
-/// A base at which nobody listened a moment ago, for so many nodes. Tests that run beside each
-/// other look at different ones, between the ports of other clusters and those of single servers: a
-/// node that is started again needs those that it had.
-fn free_base(nodes: u16) -> u16 {
-    static DEMOS: AtomicU16 = AtomicU16::new(0);
-    let free = |port: u16| check_free((Ipv4Addr::LOCALHOST, port).into()).is_ok();
-    let offsets = [0, 200, 2089];
-    let all =
-        |base: &u16| (1..=nodes).all(|i| offsets.iter().all(|offset| free(base + offset + i)));
-    let start = 20_000 + u16::try_from(std::process::id() % 100).expect("small") * 60;
-    let mine = DEMOS.fetch_add(1, Ordering::Relaxed) % DEMOS_MAX;
-    (0..10).map(|i| start + (i * DEMOS_MAX + mine) * 10).find(all).expect("free ports")
+/// Reserves the ports of a demo with up to four nodes.
+fn free_base() -> u16 {
+    let offsets = (1..=4).flat_map(|i| [0, 100, 200, 300, 2089].map(|offset| offset + i));
+    ports::reserve(&offsets.collect::<Vec<_>>())
 }
-
-/// Times that a demo is started until it is healthy.
-const STARTS_MAX: usize = 3;
-/// Most demos of a test program that run at a time.
-const DEMOS_MAX: u16 = 10;
 
 /// The program, with nothing of this process's environment.
 pub fn crabcache(words: &[&str]) -> Command {
@@ -69,20 +56,26 @@ fn told(mut command: Command, words: &str) -> Result<(Child, Vec<String>), Vec<S
 }
 
 impl Demo {
-    /// Three nodes that keep their data in `dir`.
+    /// Three [`STEADY`] nodes that keep their data in `dir`.
     pub fn start(dir: &Path) -> Demo {
-        Demo::start_at(dir, free_base(4))
+        let demo = Demo::with_default_timeouts(dir);
+        demo.text(STEADY);
+        demo
+    }
+
+    /// The same for tests of failure detection.
+    pub fn with_default_timeouts(dir: &Path) -> Demo {
+        Demo::start_at(dir, free_base())
     }
 
     /// The same with these ports: the nodes that were there before.
     pub fn start_at(dir: &Path, base: u16) -> Demo {
         let (name, port) = (dir.to_str().expect("a name"), base.to_string());
         let words = ["demo", "--dir", name, "--port-base", &port, "--memory", "32MiB"];
-        // A busy machine may need longer than a demo waits. The next one goes on where it ended.
-        let mut starts = (0..STARTS_MAX).map(|_| told(crabcache(&words), "Ctrl-C"));
-        let (child, told) = starts.find_map(Result::ok).expect("a demo that starts");
+        let lock = ClusterLock::acquire();
+        let (child, told) = told(crabcache(&words), "Ctrl-C").expect("a demo that starts");
         assert!(told.iter().any(|line| line.contains(" nodes is ready")), "{told:#?}");
-        Demo { child, base, dir: dir.to_owned(), others: BTreeMap::new() }
+        Demo { child, base, dir: dir.to_owned(), others: BTreeMap::new(), _lock: lock }
     }
 
     /// A connection to a node, as of a client that knows clusters.
@@ -146,19 +139,6 @@ impl Demo {
             says(&last)
         });
         assert!(happened, "never: {what}; {last}");
-    }
-
-    /// How often one of the first three nodes was taken for dead. Others take over then, and its
-    /// last writes may be lost: copies are asynchronous.
-    pub fn silences(&self) -> usize {
-        let is_silence =
-            |line: &&str| line.contains("a node does not answer") && !line.contains("node=4");
-        let of = |node: u16| {
-            let log = self.dir.join(format!("node-{node}")).join("log");
-            let log = std::fs::read_to_string(log).unwrap_or_default();
-            log.lines().filter(is_silence).count()
-        };
-        (1..=4).map(of).sum()
     }
 
     fn process_of(&self, node: u16) -> String {

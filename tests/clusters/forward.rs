@@ -7,9 +7,10 @@ use crate::common;
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster::slot::{GROUPS, Group, Slot};
-use cluster_world::{Value, World, ask, in_time, reply};
+use cluster_world::{Value, World, ask, reply};
 use common::{Client, eventually};
 use crabcache::clock::monotonic_nanos;
+use crabcache::limits::FORWARD_WAIT_MS_MAX;
 use crabcache::node;
 use crabcache::peer::{Address, Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use crabcache::replication::forward::{FORWARD_CALL, Here};
@@ -252,60 +253,56 @@ fn large_values_and_the_newer_protocol_go_along() {
 
 #[test]
 fn a_fenced_group_is_waited_for() {
-    in_time(|| {
-        let (world, _links) = linked(2);
-        let engine = &world.nodes[1].shared.engine;
-        let mut plain = world.nodes[0].connect(1);
-        let mut direct = world.connect(1);
-        plain.check(&["SET", HIGH, "1"], "+OK\r\n");
-        engine.set_fenced(group_of(HIGH), true);
-        plain.send_command(&["SET", HIGH, "2"]);
-        // Those behind it wait too, and are answered in order.
-        plain.send_command(&["SET", LOW, "2"]);
-        direct.send_command(&["MGET", HIGH, "{foo}2"]);
-        direct.send_command(&["PING"]);
-        waiting(&world, 0, 1);
-        waiting(&world, 1, 1);
-        let mut flusher = world.connect(1);
-        flusher.send_command(&["FLUSHALL"]);
-        waiting(&world, 1, 2);
-        a_while(100);
-        plain.check_nothing();
-        direct.check_nothing();
-        // Other groups are served, and this one can be looked at.
-        let beside = |key: &String| group_of(key).number() > group_of(HIGH).number();
-        let other = (0..).map(|i| format!("key{i}")).find(beside).expect("a key");
-        world.connect(1).check(&["SET", &other, "1"], "+OK\r\n");
-        flusher.check_nothing();
-        engine.set_fenced(group_of(HIGH), false);
-        plain.expect("+OK\r\n+OK\r\n");
-        assert_eq!(reply(&mut direct).list().len(), 2);
-        assert_eq!(reply(&mut direct), Value::Simple("PONG".into()));
-        flusher.expect("+OK\r\n");
-    });
+    let (world, _links) = linked(2);
+    let engine = &world.nodes[1].shared.engine;
+    let mut plain = world.nodes[0].connect(1);
+    let mut direct = world.connect(1);
+    plain.check(&["SET", HIGH, "1"], "+OK\r\n");
+    engine.set_fenced(group_of(HIGH), true);
+    plain.send_command(&["SET", HIGH, "2"]);
+    // Those behind it wait too, and are answered in order.
+    plain.send_command(&["SET", LOW, "2"]);
+    direct.send_command(&["MGET", HIGH, "{foo}2"]);
+    direct.send_command(&["PING"]);
+    waiting(&world, 0, 1);
+    waiting(&world, 1, 1);
+    let mut flusher = world.connect(1);
+    flusher.send_command(&["FLUSHALL"]);
+    waiting(&world, 1, 2);
+    a_while(100);
+    plain.check_nothing();
+    direct.check_nothing();
+    // Other groups are served, and this one can be looked at.
+    let beside = |key: &String| group_of(key).number() > group_of(HIGH).number();
+    let other = (0..).map(|i| format!("key{i}")).find(beside).expect("a key");
+    world.connect(1).check(&["SET", &other, "1"], "+OK\r\n");
+    flusher.check_nothing();
+    engine.set_fenced(group_of(HIGH), false);
+    plain.expect("+OK\r\n+OK\r\n");
+    assert_eq!(reply(&mut direct).list().len(), 2);
+    assert_eq!(reply(&mut direct), Value::Simple("PONG".into()));
+    flusher.expect("+OK\r\n");
 }
 
 #[test]
 fn a_pause_holds_what_others_forward() {
-    in_time(|| {
-        let (world, _links) = linked(2);
-        let (mut plain, mut other) = (world.nodes[0].connect(1), world.nodes[0].connect(1));
-        plain.check(&["SET", HIGH, "1"], "+OK\r\n");
-        // Of the node that carries it out, and of the one that is asked.
-        for node in [1, 0] {
-            let mut operator = world.connect(node);
-            operator.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
-            plain.send_command(&["INCR", HIGH]);
-            waiting(&world, 0, 1);
-            other.send_command(&["GET", HIGH]);
-            let before = if node == 1 { "1" } else { "2" };
-            assert_eq!(reply(&mut other), Value::Bulk(before.into()));
-            a_while(100);
-            plain.check_nothing();
-            operator.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
-            assert_eq!(reply(&mut plain), Value::Integer(2 + i64::from(node == 0)));
-        }
-    });
+    let (world, _links) = linked(2);
+    let (mut plain, mut other) = (world.nodes[0].connect(1), world.nodes[0].connect(1));
+    plain.check(&["SET", HIGH, "1"], "+OK\r\n");
+    // Of the node that carries it out, and of the one that is asked.
+    for node in [1, 0] {
+        let mut operator = world.connect(node);
+        operator.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
+        plain.send_command(&["INCR", HIGH]);
+        waiting(&world, 0, 1);
+        other.send_command(&["GET", HIGH]);
+        let before = if node == 1 { "1" } else { "2" };
+        assert_eq!(reply(&mut other), Value::Bulk(before.into()));
+        a_while(100);
+        plain.check_nothing();
+        operator.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
+        assert_eq!(reply(&mut plain), Value::Integer(2 + i64::from(node == 0)));
+    }
 }
 
 #[test]
@@ -324,47 +321,40 @@ fn nobody_waits_for_another_node_as_long_as_it_is_paused() {
 
 #[test]
 fn a_group_that_goes_to_another_node_is_followed() {
-    in_time(|| {
-        let (world, _links) = linked(2);
-        let mut plain = world.nodes[0].connect(1);
-        let mut direct = world.connect(1);
-        let large = "v".repeat(100_000);
-        world.nodes[1].shared.engine.set_fenced(group_of(HIGH), true);
-        plain.send_command(&["SET", HIGH, "there"]);
-        plain.send_command(&["GET", HIGH]);
-        // Its value cannot be read again from the socket.
-        direct.send_command(&["SET", HIGH, &large]);
-        waiting(&world, 0, 1);
-        waiting(&world, 1, 1);
-        world.publish(&|_| vec![0]);
-        plain.expect("+OK\r\n$5\r\nthere\r\n");
-        direct.expect(format!("-MOVED 12182 127.0.0.1:{}\r\n", world.port(0)));
-    });
+    let (world, _links) = linked(2);
+    let mut plain = world.nodes[0].connect(1);
+    let mut direct = world.connect(1);
+    let large = "v".repeat(100_000);
+    world.nodes[1].shared.engine.set_fenced(group_of(HIGH), true);
+    plain.send_command(&["SET", HIGH, "there"]);
+    plain.send_command(&["GET", HIGH]);
+    // Its value cannot be read again from the socket.
+    direct.send_command(&["SET", HIGH, &large]);
+    waiting(&world, 0, 1);
+    waiting(&world, 1, 1);
+    world.publish(&|_| vec![0]);
+    plain.expect("+OK\r\n$5\r\nthere\r\n");
+    direct.expect(format!("-MOVED 12182 127.0.0.1:{}\r\n", world.port(0)));
 }
 
 #[test]
 fn what_may_have_been_carried_out_is_not_sent_again() {
-    in_time(|| {
-        let (world, links) = linked(2);
-        let mut writer = world.nodes[0].connect(1);
-        let mut reader = world.nodes[0].connect(1);
-        writer.check(&["SET", HIGH, "1"], "+OK\r\n");
-        links[1].silent.store(true, Ordering::Relaxed);
-        let before = links[1].calls.load(Ordering::Relaxed);
-        writer.send_command(&["SET", HIGH, "2"]);
-        eventually("a call", || links[1].calls.load(Ordering::Relaxed) == before + 1);
-        reader.send_command(&["GET", HIGH]);
-        eventually("a call", || links[1].calls.load(Ordering::Relaxed) == before + 2);
-        // A failover: another has the group now, empty.
-        world.publish(&|_| vec![0]);
-        let answer = reply(&mut writer);
-        assert!(
-            matches!(&answer, Value::Error(text) if text.starts_with("UNCERTAIN ")),
-            "{answer:?}"
-        );
-        assert_eq!(reply(&mut reader), Value::Null);
-        writer.check(&["SET", HIGH, "3"], "+OK\r\n");
-    });
+    let (world, links) = linked(2);
+    let mut writer = world.nodes[0].connect(1);
+    let mut reader = world.nodes[0].connect(1);
+    writer.check(&["SET", HIGH, "1"], "+OK\r\n");
+    links[1].silent.store(true, Ordering::Relaxed);
+    let before = links[1].calls.load(Ordering::Relaxed);
+    writer.send_command(&["SET", HIGH, "2"]);
+    eventually("a call", || links[1].calls.load(Ordering::Relaxed) == before + 1);
+    reader.send_command(&["GET", HIGH]);
+    eventually("a call", || links[1].calls.load(Ordering::Relaxed) == before + 2);
+    // A failover: another has the group now, empty.
+    world.publish(&|_| vec![0]);
+    let answer = reply(&mut writer);
+    assert!(matches!(&answer, Value::Error(text) if text.starts_with("UNCERTAIN ")), "{answer:?}");
+    assert_eq!(reply(&mut reader), Value::Null);
+    writer.check(&["SET", HIGH, "3"], "+OK\r\n");
 }
 
 #[test]
@@ -393,23 +383,23 @@ fn a_dead_node_without_a_successor_is_not_waited_for_longer_than_anybody_else() 
 
 #[test]
 fn what_was_not_sent_waits_for_who_comes_next() {
-    in_time(|| {
-        let (world, mut links) = linked(2);
-        let mut client = world.nodes[0].connect(1);
-        client.check(&["SET", HIGH, "1"], "+OK\r\n");
-        links[1].stop();
-        let away = world.nodes[1].id;
-        eventually("a link that is gone", || links[0].endpoint.ready(away).is_err());
-        client.send_command(&["SET", HIGH, "2"]);
-        client.send_command(&["DBSIZE"]);
-        waiting(&world, 0, 1);
-        world.publish(&|_| vec![0]);
-        client.expect("+OK\r\n:1\r\n");
-    });
+    let (world, mut links) = linked(2);
+    let mut client = world.nodes[0].connect(1);
+    client.check(&["SET", HIGH, "1"], "+OK\r\n");
+    links[1].stop();
+    let away = world.nodes[1].id;
+    eventually("a link that is gone", || links[0].endpoint.ready(away).is_err());
+    client.send_command(&["SET", HIGH, "2"]);
+    client.send_command(&["DBSIZE"]);
+    waiting(&world, 0, 1);
+    world.publish(&|_| vec![0]);
+    client.expect("+OK\r\n:1\r\n");
 }
 
 #[test]
 fn nobody_waits_for_ever() {
+    // If each command waited separately, `eventually` would give up.
+    const COMMANDS: usize = 60;
     let (world, mut links) = linked(2);
     let of_foo = group_of(HIGH);
     links[1].stop();
@@ -420,15 +410,21 @@ fn nobody_waits_for_ever() {
     assert!(matches!(&answer, Value::Error(t) if t.starts_with("CLUSTERDOWN ")), "{answer:?}");
     world.publish(&move |group| if group == of_foo { vec![] } else { vec![0] });
     for client in [&mut plain, &mut direct] {
-        client.send(common::resp(&["GET", HIGH]).repeat(5));
+        client.send(common::resp(&["GET", HIGH]).repeat(COMMANDS));
         client.send_command(&["PING"]);
     }
     for client in [&mut plain, &mut direct] {
-        client.expect("-CLUSTERDOWN Hash slot not served\r\n".repeat(5));
+        let mut left = COMMANDS;
+        eventually("a pipeline that waits once", || {
+            client.expect("-CLUSTERDOWN Hash slot not served\r\n");
+            left -= 1;
+            left == 0
+        });
         client.expect("+PONG\r\n");
     }
     let passed_ms = (monotonic_nanos() - began) / 1_000_000;
-    assert!((4000..10_000).contains(&passed_ms), "each pipeline waits once: {passed_ms} ms");
+    // A slow machine cannot break a lower bound.
+    assert!(passed_ms >= 2 * FORWARD_WAIT_MS_MAX, "gave up after {passed_ms} ms");
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //! is killed; then one is added and one removed. What has to hold always is asserted here; how long
 //! things take is what `jepsen` measures.
 
+use crate::cluster_nodes::STEADY;
+use crate::ports::ClusterLock;
 use jepsen::clock::SECOND;
 use jepsen::copies::{self, Plan as CopiesPlan};
 use jepsen::failover::{self, Plan as FailoverPlan};
@@ -10,7 +12,8 @@ use jepsen::nodes::{Fault, Nodes, Setup};
 use jepsen::resize::{self, Plan as ResizePlan};
 use std::path::PathBuf;
 
-fn nodes() -> Nodes {
+fn nodes() -> (ClusterLock, Nodes) {
+    let lock = ClusterLock::acquire();
     let setup = Setup {
         binary: PathBuf::from(env!("CARGO_BIN_EXE_crabcache")),
         nodes: 3,
@@ -18,12 +21,12 @@ fn nodes() -> Nodes {
         memory: "64MiB".into(),
         keep: false,
     };
-    Nodes::start(&setup).expect("three nodes that are one cache")
+    (lock, Nodes::start(&setup).expect("three nodes that are one cache"))
 }
 
 #[test]
 fn a_killed_node_is_replaced_and_comes_back() {
-    let mut nodes = nodes();
+    let (_lock, mut nodes) = nodes();
     let plan = FailoverPlan {
         fault: Fault::Kill,
         rate: 500,
@@ -46,7 +49,9 @@ fn a_killed_node_is_replaced_and_comes_back() {
 
 #[test]
 fn a_node_comes_and_goes_and_every_key_stays() {
-    let mut nodes = nodes();
+    let (_lock, mut nodes) = nodes();
+    let address = nodes.clients(1).to_string();
+    nodes.tool(&[&["cluster"], STEADY, &["--address", &address]].concat()).expect("settings");
     let plan = ResizePlan {
         keys: 2000,
         connections: 10,
@@ -70,7 +75,7 @@ fn a_node_comes_and_goes_and_every_key_stays() {
 
 #[test]
 fn nobody_keeps_an_old_copy_after_a_fault() {
-    let mut nodes = nodes();
+    let (_lock, mut nodes) = nodes();
     for (victim, fault) in [(2, Fault::Kill), (3, Fault::Stop)] {
         let plan = CopiesPlan { fault, keys: 200, readers: 6, event_ns: 2 * SECOND };
         let run = copies::run(&mut nodes, &plan, victim).expect("a story");

@@ -35,8 +35,7 @@ fn its_node_serves_other_shards_meanwhile_also_for_other_nodes() {
         "memory.shards=2",
         "cluster.replication_factor=1",
     ];
-    let nodes = Nodes::start(3, &sets);
-    nodes.until_well();
+    let nodes = Nodes::with_default_timeouts(3, &sets);
     let [mut client, mut other] = [nodes.client(1), nodes.client(1)];
     let (held, free) = (key_of(&mut client, true), key_of(&mut client, false));
     let script = "redis.call('PUBLISH', 'begun', 'x') while true do redis.call('GET', KEYS[1]) end";
@@ -55,8 +54,7 @@ fn its_node_serves_other_shards_meanwhile_also_for_other_nodes() {
 #[test]
 fn a_third_node_takes_over_from_one_that_dies_meanwhile() {
     let sets = ["server.workers=2", "server.script_time=1h"];
-    let mut nodes = Nodes::start(3, &sets);
-    nodes.until_well();
+    let mut nodes = Nodes::with_default_timeouts(3, &sets);
     let [mut client, mut other] = [nodes.client(1), nodes.client(1)];
     let mut doomed = nodes.client(2);
     let mut keys = Vec::new();
@@ -84,7 +82,6 @@ fn a_third_node_takes_over_from_one_that_dies_meanwhile() {
 #[test]
 fn the_questions_of_other_nodes_break_no_link_meanwhile() {
     let nodes = Nodes::start(3, &["server.workers=2", "server.script_time=1h"]);
-    nodes.steady_from_now();
     let [mut client, mut other] = [nodes.client(1), nodes.client(1)];
     let key = key_of(&mut client, true);
     let (mut waiter, mut worker) = (nodes.plain(3), nodes.plain(2));

@@ -6,7 +6,7 @@ use crate::common;
 
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::slot::{GROUPS, Slot};
-use cluster_world::{Value, World, ask, in_time};
+use cluster_world::{Value, World, ask};
 use common::eventually;
 use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
 use crabcache::{clock, node};
@@ -119,21 +119,19 @@ fn a_new_topology_is_told_at_once() {
 /// Sent there at once they would be sent back, and again: libraries give up after 5 to 16 times.
 #[test]
 fn nobody_is_sent_to_a_new_primary_that_has_not_been_heard_of() {
-    in_time(|| {
-        let world = World::start(2, &[]);
-        let halves = |group: cluster::slot::Group| vec![usize::from(group.number() >= GROUPS / 2)];
-        let of_foo = Slot::of(HIGH.as_bytes()).group();
-        world.publish_with(&halves, |parts| parts.handovers.insert(of_foo));
-        let (mut client, mut other) = (world.connect(0), world.connect(0));
-        client.send_command(&["GET", HIGH]);
-        eventually("a client that waits", || {
-            other.text(&["INFO", "clients"]).contains("\r\nblocked_clients:1\r\n")
-        });
-        let moved = |slot: u16| format!("-MOVED {slot} 127.0.0.1:{}\r\n", world.port(1));
-        other.check(&["GET", "hello world"], &moved(Slot::of(b"hello world").number()));
-        world.publish(&halves);
-        client.expect(moved(12182));
+    let world = World::start(2, &[]);
+    let halves = |group: cluster::slot::Group| vec![usize::from(group.number() >= GROUPS / 2)];
+    let of_foo = Slot::of(HIGH.as_bytes()).group();
+    world.publish_with(&halves, |parts| parts.handovers.insert(of_foo));
+    let (mut client, mut other) = (world.connect(0), world.connect(0));
+    client.send_command(&["GET", HIGH]);
+    eventually("a client that waits", || {
+        other.text(&["INFO", "clients"]).contains("\r\nblocked_clients:1\r\n")
     });
+    let moved = |slot: u16| format!("-MOVED {slot} 127.0.0.1:{}\r\n", world.port(1));
+    other.check(&["GET", "hello world"], &moved(Slot::of(b"hello world").number()));
+    world.publish(&halves);
+    client.expect(moved(12182));
 }
 
 #[test]

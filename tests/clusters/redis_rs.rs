@@ -12,8 +12,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Times that it tries to connect at first.
-const TRIES_MAX: u32 = 20;
 /// Tasks that write and read back over one connection.
 const TASKS: u64 = 4;
 /// Keys of each.
@@ -21,20 +19,13 @@ const KEYS: u64 = 500;
 /// Keys that are asked for together.
 const MANY: usize = 300;
 
-/// With its own settings. A busy machine may need more than one try.
+/// Connects with the library's default settings.
 async fn connect(port: u16, protocol: ProtocolVersion) -> ClusterConnection {
     let client = ClusterClientBuilder::new([format!("redis://127.0.0.1:{port}")])
         .use_protocol(protocol)
         .build()
         .expect("settings");
-    let mut tries = 1;
-    loop {
-        match client.get_async_connection().await {
-            Ok(connection) => return connection,
-            Err(error) => assert!(tries < TRIES_MAX, "no cluster: {error}"),
-        }
-        tries += 1;
-    }
+    client.get_async_connection().await.expect("a cluster")
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {

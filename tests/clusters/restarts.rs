@@ -1,8 +1,7 @@
 //! Restarts of nodes that keep their data in memory only, by scripts that know little.
 
-use crate::cluster_nodes::{Nodes, answered, check_answered, within};
+use crate::cluster_nodes::{Nodes, check_answered, within};
 use crate::common::resp;
-use std::io::{BufRead, BufReader, Write};
 
 const KEYS: usize = 20_000;
 
@@ -12,19 +11,12 @@ fn filled(count: u16, sets: &[&str]) -> Nodes {
     let nodes = Nodes::start(count, &sets);
     let value = "x".repeat(100);
     let set = |i: usize| resp(&["SET", &format!("key:{i}"), &value]);
-    // On a busy machine a node may be taken for dead meanwhile, or close the connection since it
-    // lost its lease: then all is written again.
-    within("all keys", || {
-        let mut client = nodes.plain(1);
-        let mut replies = BufReader::new(client.stream().try_clone().expect("a socket")).lines();
-        let are_answered = (0..KEYS).step_by(1000).all(|first| {
-            let part: Vec<u8> = (first..first + 1000).flat_map(set).collect();
-            let is_sent = client.stream().write_all(&part).is_ok();
-            is_sent && replies.by_ref().take(1000).map_while(Result::ok).count() == 1000
-        });
-        let all = format!(":{KEYS}");
-        are_answered && answered(&mut client, &["DBSIZE"]) == all && nodes.is_well(1)
-    });
+    let mut client = nodes.plain(1);
+    for first in (0..KEYS).step_by(1000) {
+        client.send((first..first + 1000).flat_map(set).collect::<Vec<u8>>());
+        client.expect("+OK\r\n".repeat(1000));
+    }
+    has_all(&nodes);
     nodes.operate(1, &["config", "set", "resync_rate=500000"]);
     nodes
 }

@@ -117,7 +117,7 @@ fn a_node_says_that_it_goes_by_a_topology_only_when_it_does() {
 
 #[test]
 fn a_second_process_with_the_certificate_of_a_running_node_ends_and_disturbs_nobody() {
-    let mut nodes = Nodes::start(3, &[]);
+    let mut nodes = Nodes::with_default_timeouts(3, &[]);
     let started = |nodes: &Nodes| {
         let status = nodes.status(1).expect("a node that answers");
         status["nodes"].as_array().expect("a list")[2]["incarnation"].clone()
@@ -125,16 +125,12 @@ fn a_second_process_with_the_certificate_of_a_running_node_ends_and_disturbs_nob
     let before = started(&nodes);
     let mut client = nodes.plain(3);
     check_answered(&mut client, &["SET", "kept", "by the first"], "+OK\r\n");
-    // A busy machine may silence a node too, but not each time.
-    let is_quiet = (0..3).any(|_| {
-        let from = nodes.said(1).len();
-        let said = nodes.run_second(3);
-        assert!(said.contains("cannot join a cluster: node 3 is already running at 127.0.0.1:"));
-        nodes.until_well();
-        assert_eq!(started(&nodes), before);
-        !nodes.said(1)[from..].contains("a node does not answer")
-    });
-    assert!(is_quiet, "{}", nodes.said(1));
+    let from = nodes.said(1).len();
+    let said = nodes.run_second(3);
+    assert!(said.contains("cannot join a cluster: node 3 is already running at 127.0.0.1:"));
+    nodes.until_well();
+    assert_eq!(started(&nodes), before);
+    assert!(!nodes.said(1)[from..].contains("a node does not answer"), "{}", nodes.said(1));
     check_answered(&mut client, &["GET", "kept"], "$12\r\nby the first\r\n");
 }
 

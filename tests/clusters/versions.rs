@@ -75,14 +75,8 @@ impl World {
         let pairs = keys().flat_map(|key| [key, value.to_owned()]);
         let words: Vec<String> = ["MSET".to_owned()].into_iter().chain(pairs).collect();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        // On a busy machine another node may take over meanwhile, without what was written last.
-        within("copies of all keys", || {
-            check_answered(&mut client, &words, "+OK\r\n");
-            client.send_command(&["WAIT", "1", "60000"]);
-            let said = client.line();
-            assert!(said == ":1" || said.starts_with("-UNCERTAIN "), "{said}");
-            said == ":1"
-        });
+        check_answered(&mut client, &words, "+OK\r\n");
+        client.check(&["WAIT", "1", "60000"], ":1\r\n");
     }
 
     /// All keys have this value, whoever is asked.
@@ -109,6 +103,7 @@ fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
         world.start(number, 1, max);
     }
     world.until_well(1);
+    world.nodes.steady_from_now();
     world.write(3, "old");
     world.check("old");
 

@@ -78,17 +78,13 @@ fn a_majority_that_lost_its_disks_is_no_cluster_of_its_own() {
 
 #[test]
 fn a_cut_in_one_direction_stops_nobody_else() {
-    for leader_sends in [true, false] {
-        // Where the machine stands still for a while, a node may be taken for dead because of that.
-        let is_borne = (0..4).any(|_| only_the_deaf_loses_groups(leader_sends));
-        assert!(is_borne, "somebody else is taken for dead; the leader is cut: {leader_sends}");
-    }
+    [true, false].into_iter().for_each(only_the_deaf_loses_groups);
 }
 
-/// Cuts the way from the leader to another node, or the way back. Whether nobody but who does not
-/// hear the leader loses any group, for longer than it takes to call a node dead.
-fn only_the_deaf_loses_groups(leader_sends: bool) -> bool {
-    let world = World::formed(3);
+/// Cuts the way from the leader to another node, or the way back. Only a node that does not hear
+/// the leader may lose groups, for longer than it takes to declare a node dead.
+fn only_the_deaf_loses_groups(leader_sends: bool) {
+    let world = World::formed_with(3, control_world::steady());
     let owners = |number| {
         let topology = world.published(number).topology.clone();
         Group::all().map(|group| topology.owner(group)).collect::<Vec<_>>()
@@ -105,17 +101,15 @@ fn only_the_deaf_loses_groups(leader_sends: bool) -> bool {
     let keeps = |(before, now): (&Option<NodeId>, &Option<NodeId>)| {
         now.is_some() && (before == now || leader_sends && *before == Some(node(deaf)))
     };
-    let until = monotonic_nanos() + 1_500_000_000;
+    let until = monotonic_nanos() + 15 * u64::from(world.settings.heartbeat_ms) * 1_000_000;
     for other in (100..200).cycle().take_while(|_| monotonic_nanos() < until) {
         world.set_moves(third, other);
-        if !before.iter().zip(&owners(third)).all(keeps) {
-            return false;
-        }
+        let are_kept = before.iter().zip(&owners(third)).all(keeps);
+        assert!(are_kept, "another node was declared dead; the leader is cut: {leader_sends}");
     }
     world.set_moves(third, 21);
     world.network.heal();
     world.all_know(&ALL, 21);
-    true
 }
 
 /// A world whose node `number` has a disk that can be full.

@@ -7,9 +7,7 @@ use cluster::control::{ControlCommand, Outcome, Settings};
 use cluster::node::Phase;
 use cluster::slot::Group;
 use control_world::{World, decided, node};
-use crabcache::clock::monotonic_nanos;
 use crabcache::control::{ControlError, Published, Store};
-use crabcache::limits::CONTROL_CALL_MS_MAX;
 use std::path::Path;
 use std::time::Duration;
 
@@ -35,19 +33,10 @@ fn three_blank_nodes_form_one_cluster() {
     (1..=3).for_each(|number| sees_what_it_asked_for(&world, number));
 }
 
-/// Who asked for something sees it there at once, unless the node hears of it too late.
+/// A node sees its own decision as soon as it has the result.
 fn sees_what_it_asked_for(world: &World, number: u16) {
-    let by = u64::from(number);
-    for moves in (0..10).map(|n| 10 * number + n) {
-        let begun = monotonic_nanos();
-        world.set_moves(by, moves);
-        let (seen, ms) = (world.published(by), (monotonic_nanos() - begun) / 1_000_000);
-        if seen.state.settings.moves_max == moves {
-            return;
-        }
-        assert!(ms >= CONTROL_CALL_MS_MAX, "node {by} had its answer in {ms} ms and sees nothing");
-    }
-    panic!("node {by} hears of everything too late");
+    world.set_moves(number.into(), 10 * number);
+    assert_eq!(world.published(number.into()).state.settings.moves_max, 10 * number);
 }
 
 #[test]
@@ -239,18 +228,13 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn a_second_process_of_a_node_is_sent_away_while_the_first_one_runs() {
-    for copied in [false, true] {
-        // Where the machine stands still for a while, the first one may not answer in time when it
-        // is asked whether it runs, and loses its place.
-        let is_sent_away = (0..3).any(|_| second_is_sent_away(copied));
-        assert!(is_sent_away, "the second one is let in; its store is a copy: {copied}");
-    }
+    [false, true].into_iter().for_each(second_is_sent_away);
 }
 
-/// Whether a second process of node 3 is sent away, with a store of its own or a copy of the first
+/// A second process of node 3 is sent away, with a store of its own or a copy of the first
 /// one's, and then let in when the first one is gone.
-fn second_is_sent_away(copied: bool) -> bool {
-    let mut world = World::formed(3);
+fn second_is_sent_away(copied: bool) {
+    let mut world = World::formed_with(3, control_world::steady());
     if copied {
         world.stop(3);
         copy(&world.folder(3), &world.folder(31));
@@ -260,7 +244,7 @@ fn second_is_sent_away(copied: bool) -> bool {
     world.start_as(3, 31, "second-31:7101");
     world.wait(31, "answered", |p| p.must_end.is_some() || p.me.is_some());
     let second = world.published(31);
-    let Some(why) = second.must_end.as_deref() else { return false };
+    let why = second.must_end.as_deref().expect("the second process is refused");
     assert!(why.starts_with("node 3 is already running at node-3:7101"), "{why}");
     assert_eq!(second.me, None);
     // Nobody has taken the first one for dead, or asked the second one instead of it.
@@ -271,5 +255,4 @@ fn second_is_sent_away(copied: bool) -> bool {
     world.stop(3);
     world.start_as(3, 33, "second-33:7101");
     world.wait(33, "let in", |p| p.me.is_some() && p.leader.is_some());
-    true
 }

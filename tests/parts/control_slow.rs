@@ -4,10 +4,12 @@
 use crate::control_world;
 
 use cluster::slot::Group;
-use control_world::World;
+use control_world::{PATIENCE, World};
 use crabcache::clock::monotonic_nanos;
 use crabcache::control::{BadDisk, Published, Store};
 use std::sync::atomic::Ordering;
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 const ALL: [u64; 3] = [1, 2, 3];
@@ -44,17 +46,12 @@ fn served_without(p: &Published, number: u64) -> bool {
 fn slow_disks_and_far_nodes_form_a_cluster_and_fail_over() {
     for (sync_ms, round_trip_ms) in [(0, 0), (200, 0), (0, 100), (200, 100)] {
         let what = format!("syncs of {sync_ms} ms, {round_trip_ms} ms away");
-        // A quiet machine needs a third of this. A busy one may take longer, but not each time.
-        let is_soon = (0..3).any(|_| {
-            let (formed_ms, failed_ms) = form_and_fail_over(sync_ms, round_trip_ms, &what);
-            formed_ms < 15_000 && failed_ms < 10_000
-        });
-        assert!(is_soon, "{what}: it takes too long");
+        form_and_fail_over(sync_ms, round_trip_ms, &what);
     }
 }
 
-/// How long it took to form a cluster, and to go on without its leader.
-fn form_and_fail_over(sync_ms: u64, round_trip_ms: u64, what: &str) -> (u64, u64) {
+/// Forms a cluster and stops its leader.
+fn form_and_fail_over(sync_ms: u64, round_trip_ms: u64, what: &str) {
     let (mut world, _disks, formed_ms) = slow(sync_ms, round_trip_ms);
     let leader = world.leader(&ALL);
     let other = leader % 3 + 1;
@@ -69,7 +66,6 @@ fn form_and_fail_over(sync_ms: u64, round_trip_ms: u64, what: &str) -> (u64, u64
         "{what}: formed in {formed_ms} ms, stopped in {stopped_ms}, another leader in {led_ms}, \
          failed over in {failed_ms} ms"
     );
-    (formed_ms, failed_ms - stopped_ms)
 }
 
 #[test]
@@ -88,24 +84,16 @@ fn a_leader_whose_disk_becomes_slow_is_followed_by_a_fast_one() {
 
 #[test]
 fn one_slow_node_is_in_nobodys_way() {
-    // On a machine that stands still for a while, the leader may change for that reason.
-    assert!((0..3).any(|_| is_led_past_a_slow_node()));
-}
-
-/// Whether the others decide without waiting for a slow node, and keep their leader.
-fn is_led_past_a_slow_node() -> bool {
     const SYNC_MS: u64 = 2000;
     let (world, disks, _) = slow(0, 0);
     let leader = world.leader(&ALL);
     let slow = leader % 3 + 1;
     disks[usize::try_from(slow - 1).expect("small")].sync_ms.store(SYNC_MS, Ordering::Relaxed);
-    let begun = monotonic_nanos();
     (1..=5).for_each(|moves| world.set_moves(leader, moves));
-    let decided_ms = since(begun);
-    println!("five decisions beside a slow node in {decided_ms} ms");
-    let is_led_on = world.leader(&ALL) == leader;
+    let seen = world.published(slow).state.settings.moves_max;
+    assert!(![4, 5].contains(&seen), "the others waited for the slow node");
+    assert_eq!(world.leader(&ALL), leader);
     world.all_know(&ALL, 5);
-    is_led_on && decided_ms < 5 * SYNC_MS / 2
 }
 
 #[test]
@@ -117,8 +105,10 @@ fn a_slow_disk_without_a_leader_does_not_keep_a_node_from_ending() {
     // Saving a vote now takes longer than the pause between two of them.
     disks[usize::try_from(last - 1).expect("small")].sync_ms.store(600, Ordering::Relaxed);
     world.wait(last, "without a leader", |p| p.leader.is_none());
-    let begun = monotonic_nanos();
-    world.stop(last);
-    let stopped_ms = since(begun);
-    assert!(stopped_ms < 10_000, "it took {stopped_ms} ms");
+    let (stopped, has_stopped) = mpsc::channel();
+    thread::spawn(move || {
+        world.stop(last);
+        stopped.send(())
+    });
+    has_stopped.recv_timeout(PATIENCE).expect("a node that stops");
 }

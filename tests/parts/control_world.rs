@@ -19,7 +19,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 /// Longest wait for anything; far more than it takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The cluster.
 pub(crate) struct World {
@@ -33,6 +33,11 @@ pub(crate) struct World {
 
 pub(crate) fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("a node")
+}
+
+/// Settings under which a stall of a busy machine is not a failure.
+pub(crate) fn steady() -> Settings {
+    Settings { heartbeat_ms: 400, lease_ms: 4000, in_sync_timeout_ms: 2000, ..Settings::default() }
 }
 
 /// Where a node listens at first.

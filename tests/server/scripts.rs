@@ -3,7 +3,7 @@
 
 use crate::common;
 
-use common::{Client, Node};
+use common::{Client, Node, eventually};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -241,25 +241,20 @@ fn a_long_script_keeps_no_client_of_its_worker_waiting() {
     for client in [&mut client, &mut next, &mut other, &mut killer] {
         client.check(&["PING"], "+PONG\r\n");
     }
-    // On a machine that stands still, the script may be stopped before it is seen.
-    let is_killed = (0..20).any(|_| {
-        client.send_command(&["EVAL", "while true do redis.pcall('PING') end", "0"]);
-        next.send_command(&["GET", "a"]);
-        let is_busy = (0..100).any(|_| {
-            other.send_command(&["GET", "a"]);
-            other.line().starts_with("-BUSY ")
-        });
-        let mut newcomer = node.connect();
-        newcomer.send_command(&["FUNCTION", "KILL"]);
-        let refusal = newcomer.line();
-        killer.send_command(&["SCRIPT", "KILL"]);
-        let is_told = killer.line() == "+OK";
-        let line = client.line();
-        assert!(line.starts_with("-ERR Script "), "{line}");
-        next.skip(1);
-        is_busy && is_told && refusal.starts_with("-BUSY ") && line.contains("killed by user")
+    client.send_command(&["EVAL", "while true do redis.pcall('PING') end", "0"]);
+    next.send_command(&["GET", "a"]);
+    eventually("a BUSY reply", || {
+        other.send_command(&["GET", "a"]);
+        other.line().starts_with("-BUSY ")
     });
-    assert!(is_killed);
+    let mut newcomer = node.connect();
+    newcomer.send_command(&["FUNCTION", "KILL"]);
+    let refusal = newcomer.line();
+    assert!(refusal.starts_with("-BUSY "), "{refusal}");
+    killer.check(&["SCRIPT", "KILL"], "+OK\r\n");
+    let line = client.line();
+    assert!(line.starts_with("-ERR Script ") && line.contains("killed by user"), "{line}");
+    next.skip(1);
     for mut client in [client, next, other, killer] {
         client.check(&["GET", "a"], "$-1\r\n");
     }
@@ -268,19 +263,24 @@ fn a_long_script_keeps_no_client_of_its_worker_waiting() {
 #[test]
 fn a_command_that_arrives_together_with_a_long_script_can_end_it() {
     let node = Node::start(&["server.workers=2", "server.script_time=50ms"]);
-    // The two commands may also be executed in the other order.
-    let is_killed = (0..20).any(|_| {
-        let [mut client, mut killer] = [(); 2].map(|()| node.connect());
-        killer.check(&["PING"], "+PONG\r\n");
-        client.check(&["PING"], "+PONG\r\n");
-        node.signal("SIGSTOP");
-        client.send_command(&["EVAL", "while true do end", "0"]);
-        killer.send_command(&["SCRIPT", "KILL"]);
-        node.signal("SIGCONT");
-        let is_told = killer.line() == "+OK";
-        client.line().contains("killed by user") && is_told
-    });
-    assert!(is_killed);
+    let [mut client, mut killer] = [(); 2].map(|()| node.connect());
+    killer.check(&["PING"], "+PONG\r\n");
+    client.check(&["PING"], "+PONG\r\n");
+    node.signal("SIGSTOP");
+    client.send_command(&["EVAL", "while true do end", "0"]);
+    killer.send_command(&["SCRIPT", "KILL"]);
+    node.signal("SIGCONT");
+    // The node may execute SCRIPT KILL first, and then needs another.
+    let reply = killer.line();
+    if reply != "+OK" {
+        assert!(reply.starts_with("-NOTBUSY "), "{reply}");
+        eventually("a script that runs", || {
+            killer.send_command(&["SCRIPT", "KILL"]);
+            killer.line() == "+OK"
+        });
+    }
+    let line = client.line();
+    assert!(line.contains("killed by user"), "{line}");
 }
 
 #[test]
@@ -298,11 +298,7 @@ fn scripts_that_write_nothing_run_while_writes_are_paused() {
     let [mut client, mut writer] = [(); 2].map(|()| node.connect());
     let library = "#!lua name=a\nredis.register_function{function_name='one', \
                    callback=function() return 1 end, flags={'no-writes'}}";
-    // On a busy machine it may take too long to load.
-    node.until("the library is loaded", |client| {
-        client.send_command(&["FUNCTION", "LOAD", "REPLACE", library]);
-        client.line() == "$1" && client.line() == "a"
-    });
+    client.check(&["FUNCTION", "LOAD", library], "$1\r\na\r\n");
     client.check(&["CLIENT", "PAUSE", "1000000", "WRITE"], "+OK\r\n");
     writer.send_command(&["EVAL", "return 2", "0"]);
     let reads = "#!lua flags=no-writes\nreturn 1";

@@ -10,8 +10,7 @@ use scripts::{Bounds, DEPTH_MAX, Reply, Runtime, SOURCE_BYTES_MAX};
 use crate::memory::{Memory, eval, runtime, shown};
 
 const MEMORY_BYTES_MAX: usize = 32 << 20;
-/// When scripts are told to stop, and how much later they have to be over. Machines that test are
-/// busy, so this is more than what is promised.
+/// When scripts are told to stop, and how much more processor time they may use.
 const RUN_MS_MAX: u128 = 50;
 const LATE_MS_MAX: u128 = 10_000;
 
@@ -27,7 +26,15 @@ fn impatient() -> (Runtime, Rc<Cell<Instant>>) {
     (runtime.expect("a runtime"), start)
 }
 
-/// The only clock of these tests.
+/// Processor time of this thread, which does not depend on what else the machine does.
+fn cpu_ms() -> u128 {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("a thread");
+    let fields = stat.rsplit(") ").next().expect("fields").split(' ');
+    // utime and stime, in hundredths of a second.
+    fields.skip(11).take(2).map(|ticks| 10 * ticks.parse::<u128>().expect("a number")).sum()
+}
+
+/// The clock that stops scripts.
 #[allow(clippy::disallowed_methods)]
 fn now() -> Instant {
     Instant::now()
@@ -72,12 +79,13 @@ fn endless_scripts_are_stopped() {
     ];
     for script in scripts {
         start.set(now());
+        let before = cpu_ms();
         let reply = shown(&eval(&mut runtime, &mut Memory::default(), script, &[], &[]));
-        let elapsed = now().duration_since(start.get()).as_millis();
+        let used = cpu_ms() - before;
         let is_stopped = reply.starts_with("-ERR Script killed by user")
             || reply.starts_with("-ERR pattern too complex");
         assert!(is_stopped, "{script}: {reply}");
-        assert!(elapsed < RUN_MS_MAX + LATE_MS_MAX, "{script}: stopped after {elapsed} ms");
+        assert!(used < RUN_MS_MAX + LATE_MS_MAX, "{script}: stopped after {used} ms");
     }
     // However long the machine takes, this one is not late.
     start.set(now() + Duration::from_secs(3600));
@@ -138,11 +146,12 @@ fn scripts_that_never_have_enough_are_stopped() {
     ];
     for script in scripts {
         start.set(now());
+        let before = cpu_ms();
         let reply = shown(&eval(&mut runtime, &mut Memory::default(), script, &[], &[]));
-        let elapsed = now().duration_since(start.get()).as_millis();
+        let used = cpu_ms() - before;
         let stopped = reply.contains("not enough memory") || reply.contains("killed by user");
         assert!(stopped, "{script}: {}", &reply[..reply.len().min(200)]);
-        assert!(elapsed < RUN_MS_MAX + LATE_MS_MAX, "{script}: stopped after {elapsed} ms");
+        assert!(used < RUN_MS_MAX + LATE_MS_MAX, "{script}: stopped after {used} ms");
         runtime.collect_garbage();
         assert!(runtime.used_bytes() < 8 << 20, "{script} leaves {}", runtime.used_bytes());
     }
