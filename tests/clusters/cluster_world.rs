@@ -3,6 +3,7 @@
 #![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
 use crate::common::Client;
+use crate::replies::read_reply;
 use cluster::control::ControlState;
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, Incarnation, Node, NodeId, Phase, Protocols};
@@ -10,12 +11,12 @@ use cluster::published::Published;
 use cluster::record::Epoch;
 use cluster::slot::{GROUPS, Group};
 use cluster::topology::{Holders, Topology};
+use crabcache::command::reply::Reply;
 use crabcache::config::Config;
 use crabcache::node::{self, Environment};
 use crabcache::wal::files::{Files, SystemFiles};
 use crabcache::worker::{ClusterView, Lease, Shared, ViewParts};
 use std::cell::Cell;
-use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -252,26 +253,25 @@ pub fn ask(client: &mut Client, words: &[&str]) -> Value {
 
 /// Reads a reply.
 pub fn reply(client: &mut Client) -> Value {
-    let line = client.line();
-    let (kind, rest) = line.split_at(1);
-    let number = || rest.parse::<i64>().unwrap_or_else(|_| panic!("no number: {line}"));
-    match kind {
-        "+" => Value::Simple(rest.into()),
-        "-" => Value::Error(rest.into()),
-        ":" => Value::Integer(number()),
-        "_" => Value::Null,
-        "$" | "*" if number() < 0 => Value::Null,
-        "$" => Value::Bulk(string(client, number())),
-        "=" => Value::Verbatim(string(client, number())[4..].into()),
-        "*" => Value::Array((0..number()).map(|_| reply(client)).collect()),
-        "~" => Value::Set((0..number()).map(|_| reply(client)).collect()),
-        "%" => Value::Map((0..number()).map(|_| (reply(client), reply(client))).collect()),
-        _ => panic!("no reply: {line}"),
-    }
+    read_reply(client.stream()).into()
 }
 
-fn string(client: &mut Client, len: i64) -> String {
-    let mut bytes = vec![0; usize::try_from(len).expect("a length") + 2];
-    client.stream().read_exact(&mut bytes).expect("a string");
-    String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into_owned()
+impl From<Reply> for Value {
+    fn from(reply: Reply) -> Value {
+        let all = |list: Vec<Reply>| list.into_iter().map(Value::from).collect();
+        match reply {
+            Reply::Simple(text) => Value::Simple(text),
+            Reply::Error(text) => Value::Error(text),
+            Reply::Integer(number) => Value::Integer(number),
+            Reply::Bulk(bytes) => Value::Bulk(String::from_utf8_lossy(&bytes).into_owned()),
+            Reply::Verbatim(text) => Value::Verbatim(text),
+            Reply::Null => Value::Null,
+            Reply::Array(list) => Value::Array(all(list)),
+            Reply::Set(list) => Value::Set(all(list)),
+            Reply::Map(pairs) => {
+                Value::Map(pairs.into_iter().map(|(k, v)| (k.into(), v.into())).collect())
+            }
+            Reply::Double(_) | Reply::Boolean(_) => panic!("unexpected reply: {reply:?}"),
+        }
+    }
 }

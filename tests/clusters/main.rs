@@ -33,6 +33,8 @@ mod ports;
 mod redis_rs;
 #[path = "../support/relay.rs"]
 mod relay;
+#[path = "../support/replies.rs"]
+mod replies;
 mod restarts;
 mod slow_links;
 mod trust;

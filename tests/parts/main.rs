@@ -28,6 +28,8 @@ mod playbooks;
 #[path = "../support/ports.rs"]
 mod ports;
 mod replication_streams;
+#[path = "../support/replies.rs"]
+mod replies;
 mod resp_properties;
 mod resp_stream;
 mod wal_lane;

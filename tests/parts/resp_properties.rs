@@ -1,13 +1,14 @@
 //! What holds for every stream of commands and for every answer: the codec against itself cut in
 //! pieces, against what was put in, and against small models.
 
+use crate::replies::read_reply;
 use crate::resp_stream;
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::Bytes;
-use crabcache::command::reply::{Reply, ReplyBuilder, ReplyWriter};
+use crabcache::command::reply::Reply;
 use crabcache::limits::SHARED_VALUE_BYTES_MIN;
 use crabcache::resp::{DecodeLimits, Encoder, Output, ProtocolError, Version};
 use proptest::collection::vec;
@@ -132,12 +133,12 @@ proptest! {
         replies.iter().for_each(|r| r.write(&mut Encoder::new(&mut out, Version::Resp3)));
         let bytes = collect(&out);
         prop_assert_eq!(bytes.len(), out.len());
-        let mut builder = ReplyBuilder::default();
+        let mut read = Vec::new();
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
-            read_value(&mut rest, &mut builder);
+            read.push(read_reply(&mut rest));
         }
-        prop_assert_eq!(builder.finish(), replies);
+        prop_assert_eq!(read, replies);
     }
 
     #[test]
@@ -193,37 +194,6 @@ fn reply() -> impl Strategy<Value = Reply> {
             vec((inner.clone(), inner), 0..4).prop_map(Reply::Map),
         ]
     })
-}
-
-/// Reads one line of RESP3, and the text behind it where there is any.
-fn read_value(rest: &mut &[u8], builder: &mut ReplyBuilder) {
-    let end = rest.windows(2).position(|w| w == b"\r\n").expect("a whole line");
-    let line = std::str::from_utf8(&rest[1..end]).expect("text");
-    let kind = rest[0];
-    *rest = &rest[end + 2..];
-    let number = || line.parse::<usize>().expect("a length");
-    match kind {
-        b'+' => builder.simple(line),
-        b'-' => builder.error(line),
-        b':' => builder.integer(line.parse().expect("an integer")),
-        b'_' => builder.null(),
-        b',' => builder.double(line.parse().expect("a double")),
-        b'#' => builder.boolean(line == "t"),
-        b'*' => builder.array(number()),
-        b'%' => builder.map(number()),
-        b'~' => builder.set(number()),
-        b'$' | b'=' => {
-            let (text, behind) = rest.split_at(number());
-            *rest = behind.strip_prefix(b"\r\n").expect("an end");
-            match text.strip_prefix(b"txt:") {
-                Some(text) if kind == b'=' => {
-                    builder.verbatim(std::str::from_utf8(text).expect("text"));
-                }
-                _ => builder.bulk(text),
-            }
-        }
-        other => panic!("no such type: {other}"),
-    }
 }
 
 /// What one can do with an output.

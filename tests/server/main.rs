@@ -29,6 +29,8 @@ mod rdb;
 #[path = "../parts/engine_ops/redis.rs"]
 #[allow(dead_code, unreachable_pub, reason = "each test program uses its part")]
 mod redis;
+#[path = "../support/replies.rs"]
+mod replies;
 #[cfg(feature = "scripts")]
 mod script_transactions;
 #[cfg(feature = "scripts")]

@@ -3,6 +3,7 @@
 
 use crate::common;
 use crate::ports;
+use crate::replies::{Frame, read_frame};
 
 use common::{Client, Node};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -53,23 +54,25 @@ impl Redis {
 
 /// A string reply; none for null.
 fn bulk(client: &mut Client) -> Option<Vec<u8>> {
-    let head = client.line();
-    let length = head.strip_prefix('$').expect("a string").parse::<usize>().ok()?;
-    let mut bytes = vec![0; length + 2];
-    client.stream().read_exact(&mut bytes).expect("a string");
-    bytes.truncate(length);
-    Some(bytes)
+    match read_frame(client.stream()) {
+        Frame::String(_, bytes) => Some(bytes),
+        Frame::Line(line) if line == "$-1" => None,
+        other => panic!("not a string: {other:?}"),
+    }
 }
 
 /// A whole reply, with a line for each of its parts.
 fn reply(client: &mut Client) -> String {
-    let head = client.line();
-    let count = head[1..].parse::<usize>().unwrap_or(0);
-    match &head[..1] {
-        "$" if head != "$-1" => client.line(),
-        "*" => (0..count).map(|_| reply(client) + "\n").collect(),
-        _ => head,
+    fn text(frame: Frame) -> String {
+        match frame {
+            Frame::Line(line) => line,
+            Frame::String(_, bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            Frame::Aggregate(_, frames) => {
+                frames.into_iter().map(|part| text(part) + "\n").collect()
+            }
+        }
     }
+    text(read_frame(client.stream()))
 }
 
 fn ask(client: &mut Client, line: &str) -> String {

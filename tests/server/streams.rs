@@ -2,6 +2,7 @@
 //! entries, groups and what is pending.
 
 use crate::common;
+use crate::replies::{Frame, read_frame};
 
 use common::{Node, resp, seed};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -25,22 +26,16 @@ impl<S: Read + Write> Peer<S> {
     fn run(&mut self, words: &[String]) -> Sent {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         self.0.get_mut().write_all(&resp(&words)).expect("sent");
-        self.reply()
+        read_frame(&mut self.0).into()
     }
+}
 
-    fn reply(&mut self) -> Sent {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("a reply");
-        match line.trim_end().split_at(1) {
-            ("*", len) if len != "-1" => {
-                Sent::List((0..len.parse().expect("a length")).map(|_| self.reply()).collect())
-            }
-            ("$", len) if len != "-1" => {
-                let mut bytes = vec![0; len.parse::<usize>().expect("a length") + 2];
-                self.0.read_exact(&mut bytes).expect("a string");
-                Sent::Text(String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into_owned())
-            }
-            _ => Sent::Text(line.trim_end().to_owned()),
+impl From<Frame> for Sent {
+    fn from(frame: Frame) -> Sent {
+        match frame {
+            Frame::Line(line) => Sent::Text(line.trim_end().to_owned()),
+            Frame::String(_, bytes) => Sent::Text(String::from_utf8_lossy(&bytes).into_owned()),
+            Frame::Aggregate(_, frames) => Sent::List(frames.into_iter().map(Sent::from).collect()),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Transactions of one node: replies as Redis gives them, beside other clients, and on disk.
 
 use crate::common;
-use crate::redis::{Redis, read_reply};
+use crate::redis::Redis;
+use crate::replies::read_reply;
 
 use common::{Node, eventually, resp};
 use std::io::{BufReader, Read, Write};

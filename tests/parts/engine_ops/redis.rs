@@ -1,7 +1,6 @@
-//! A real Redis to compare with, where one is installed: its process, and as much of its protocol
-//! as the replies need.
+//! A real Redis to compare with, where one is installed.
 
-use bytes::Bytes;
+use crate::replies::read_reply;
 use crabcache::command::reply::Reply;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -57,28 +56,6 @@ impl Redis {
     pub fn connect(&self) -> BufReader<UnixStream> {
         let socket = self.folder.path().join("redis.sock");
         BufReader::new(UnixStream::connect(socket).expect("a connection"))
-    }
-}
-
-/// Reads a reply in the older protocol.
-pub fn read_reply(stream: &mut impl BufRead) -> Reply {
-    let mut line = String::new();
-    stream.read_line(&mut line).expect("a reply");
-    let (kind, rest) = line.trim_end().split_at(1);
-    let number = || rest.parse::<i64>().expect("a number");
-    match kind {
-        "+" => Reply::Simple(rest.into()),
-        "-" => Reply::Error(rest.into()),
-        ":" => Reply::Integer(number()),
-        "$" | "*" if number() < 0 => Reply::Null,
-        "$" => {
-            let mut bytes = vec![0; number() as usize + 2];
-            stream.read_exact(&mut bytes).expect("a string");
-            bytes.truncate(bytes.len() - 2);
-            Reply::Bulk(Bytes::from(bytes))
-        }
-        "*" => Reply::Array((0..number()).map(|_| read_reply(stream)).collect()),
-        _ => panic!("no reply: {line}"),
     }
 }
 
