@@ -9,11 +9,12 @@ use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_crabcache");
 /// Longest wait for a cluster to become as it should be, on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// Time between two looks.
@@ -98,7 +99,11 @@ fn free_base(count: u16) -> u16 {
 }
 
 fn crabcache(words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
+    command(Path::new(PROGRAM), words)
+}
+
+fn command(program: &Path, words: &[&str]) -> Command {
+    let mut command = Command::new(program);
     command.args(words).env_clear().stdin(Stdio::null());
     command
 }
@@ -226,10 +231,19 @@ impl Nodes {
         sets
     }
 
+    /// Starts a node from another binary.
+    pub fn start_program(&mut self, number: u16, program: &Path) {
+        self.spawn(number, program, &[]);
+    }
+
     fn start_with_more(&mut self, number: u16, more: &[String]) {
+        self.spawn(number, Path::new(PROGRAM), more);
+    }
+
+    fn spawn(&mut self, number: u16, program: &Path, more: &[String]) {
         let sets = [&self.settings(number), more].concat();
         let log = File::options().create(true).append(true).open(self.log(number)).expect("a file");
-        let mut command = crabcache(&["server"]);
+        let mut command = command(program, &["server"]);
         sets.iter().for_each(|set| {
             command.args(["--set", set]);
         });
@@ -337,6 +351,11 @@ impl Nodes {
         self.base + number
     }
 
+    /// Where plain clients reach a node.
+    pub fn forward_port(&self, number: u16) -> u16 {
+        self.base + 20 + number
+    }
+
     /// `crabcache cluster` with these words, asking a node.
     pub fn operate(&self, asked: u16, words: &[&str]) {
         let address = format!("127.0.0.1:{}", self.port(asked));
@@ -367,7 +386,7 @@ impl Nodes {
 
     /// A connection that forwards.
     pub fn plain(&self, number: u16) -> Client {
-        self.try_connect(self.base + 20 + number).expect("the node listens")
+        self.try_connect(self.forward_port(number)).expect("the node listens")
     }
 
     /// One that is sent on.
