@@ -129,6 +129,7 @@ fn a_node_that_joins_brings_its_libraries() {
     nodes.start_with_seeds(2, &seeds[..2]);
     nodes.until_well();
     nodes.steady_from_now();
+    nodes.hurry();
     load(&nodes, 1, "both", 1);
     load(&nodes, 1, "early", 1);
     // What the third had when it was alone.

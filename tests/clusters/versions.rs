@@ -104,6 +104,7 @@ fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
     }
     world.until_well(1);
     world.nodes.steady_from_now();
+    world.nodes.hurry();
     world.write(3, "old");
     world.check("old");
 

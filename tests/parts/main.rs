@@ -1,14 +1,9 @@
-//! What a node is made of, each part alone: engine, protocol, log, links between nodes, Raft.
+//! What a node is made of, each part alone: engine, protocol, log, links between nodes.
 
 #[path = "../support/bench_server.rs"]
 mod bench_server;
 mod bench_trace;
 mod config;
-mod control_bad_days;
-mod control_cluster;
-mod control_quic;
-mod control_slow;
-mod control_world;
 mod data_commands;
 mod engine_clocks;
 mod engine_large;
@@ -20,6 +15,7 @@ mod engine_replica;
 mod engine_room;
 mod engine_scripts;
 mod engine_threads;
+#[path = "../support/folders.rs"]
 mod folders;
 mod peer_links;
 mod peer_trust;

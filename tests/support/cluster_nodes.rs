@@ -22,6 +22,8 @@ const STEP: Duration = Duration::from_millis(20);
 
 /// Cluster settings under which a stall of a busy machine is not a failure.
 pub const STEADY: &[&str] = &["config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s"];
+/// Cluster settings under which groups move as fast as possible.
+pub const HURRY: &[&str] = &["config", "set", "resync_rate=0", "moves_max=256"];
 
 /// Nodes 1 to so many.
 pub struct Nodes {
@@ -381,7 +383,7 @@ impl Nodes {
 
     /// Copies are made as fast as can be, and not so that clients notice nothing.
     pub fn hurry(&self) {
-        self.operate(1, &["config", "set", "resync_rate=0", "moves_max=256"]);
+        self.operate(1, HURRY);
     }
 
     /// A connection that forwards.

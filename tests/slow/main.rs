@@ -1,0 +1,34 @@
+//! The slow tier: clusters under faults, client libraries, and other tests that take long. Plain
+//! `cargo test` leaves it out; run it with `cargo test --workspace --test slow`.
+
+mod blackout;
+mod clients;
+#[path = "../support/cluster_nodes.rs"]
+mod cluster_nodes;
+#[path = "../support/common.rs"]
+mod common;
+mod control_bad_days;
+mod control_cluster;
+mod control_quic;
+mod control_slow;
+mod control_world;
+mod copies;
+mod demo;
+#[path = "../support/demo_world.rs"]
+mod demo_world;
+mod examples;
+#[path = "../support/folders.rs"]
+mod folders;
+mod jepsen;
+#[cfg(feature = "scripts")]
+mod long_scripts;
+#[path = "../support/mount.rs"]
+mod mount;
+#[path = "../support/ports.rs"]
+mod ports;
+mod redis_rs;
+#[path = "../support/relay.rs"]
+mod relay;
+mod restarts;
+mod slow_links;
+mod trust;
