@@ -29,6 +29,9 @@ mod ports;
 mod redis_rs;
 #[path = "../support/relay.rs"]
 mod relay;
+#[path = "../support/replies.rs"]
+mod replies;
 mod restarts;
 mod slow_links;
 mod trust;
+mod upgrade;

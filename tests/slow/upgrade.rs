@@ -1,0 +1,146 @@
+//! A rolling upgrade from the previous release under load. `CRABCACHE_PREVIOUS` is the path of that
+//! release's binary, which `.ci/previous` builds.
+
+use crate::cluster_nodes::{Nodes, within};
+use crate::common::{PATIENCE, resp};
+use crate::replies::{Frame, read_frame};
+use crabcache::config::Config;
+use crabcache::node::Environment;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// Most rounds of a writer, and the pause that keeps its load light.
+const ROUNDS_MAX: usize = 30_000;
+const PAUSE: Duration = Duration::from_millis(10);
+/// Rounds through each node at each stage: enough to reach the groups of every other node.
+const ROUNDS_PER_STAGE: usize = 40;
+
+const SCRIPT: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
+/// The errors that a client must expect while a node restarts.
+const TRANSIENT: [&str; 4] = ["-CLUSTERDOWN ", "-TRYAGAIN ", "-UNCERTAIN ", "-LOADING "];
+
+/// Ends the writers, also when the test fails.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Sends commands and reads these lines. Returns `None` after a transient error or a disconnect.
+fn exchange(stream: &mut BufReader<TcpStream>, commands: &[&[&str]], lines: &[&str]) -> Option<()> {
+    let request: Vec<u8> = commands.iter().flat_map(|words| resp(words)).collect();
+    stream.get_mut().write_all(&request).ok()?;
+    for expected in lines {
+        let line = stream.lines().next()?.ok()?;
+        if TRANSIENT.iter().any(|code| line.starts_with(code)) {
+            return None;
+        }
+        assert_eq!(line, *expected, "{commands:?}");
+    }
+    Some(())
+}
+
+/// Writes keys with a command, a transaction and a script, and appends the acknowledged ones to
+/// `keys`. The value of each key is its name.
+fn write_round(stream: &mut BufReader<TcpStream>, id: &str, keys: &mut Vec<String>) -> Option<()> {
+    let key = format!("plain:{id}");
+    exchange(stream, &[&["SET", &key, &key]], &["+OK"])?;
+    keys.push(key);
+    let [a, b] = ["a", "b"].map(|name| format!("{{multi:{id}}}{name}"));
+    let commands: [&[&str]; 4] = [&["MULTI"], &["SET", &a, &a], &["SET", &b, &b], &["EXEC"]];
+    exchange(stream, &commands, &["+OK", "+QUEUED", "+QUEUED", "*2", "+OK", "+OK"])?;
+    keys.extend([a, b]);
+    if cfg!(feature = "scripts") {
+        let key = format!("script:{id}");
+        exchange(stream, &[&["EVAL", SCRIPT, "1", &key, &key]], &["+OK"])?;
+        keys.push(key);
+    }
+    Some(())
+}
+
+/// Writes through one forwarding port until `stop`, counts the complete rounds, and returns the
+/// acknowledged keys.
+fn write(port: u16, rounds: &AtomicUsize, stop: &AtomicBool) -> Vec<String> {
+    let connect = || {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
+        stream.set_read_timeout(Some(PATIENCE)).ok()?;
+        Some(BufReader::new(stream))
+    };
+    let (mut keys, mut connection) = (Vec::new(), None);
+    for round in (0..ROUNDS_MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
+        connection = connection.or_else(connect).and_then(|mut stream| {
+            write_round(&mut stream, &format!("{port}:{round}"), &mut keys)?;
+            rounds.fetch_add(1, Ordering::Relaxed);
+            Some(stream)
+        });
+        thread::park_timeout(PAUSE);
+    }
+    keys
+}
+
+fn assert_all_stored(nodes: &Nodes, number: u16, keys: &[String]) {
+    let mut client = nodes.plain(number);
+    for part in keys.chunks(500) {
+        client.send(part.iter().flat_map(|key| resp(&["GET", key])).collect::<Vec<u8>>());
+        for key in part {
+            let value = Frame::String('$', key.clone().into_bytes());
+            assert_eq!(read_frame(client.stream()), value, "{key} through node {number}");
+        }
+    }
+}
+
+#[test]
+fn rolling_upgrade_under_load_loses_no_key() {
+    let Some(previous) = std::env::var_os("CRABCACHE_PREVIOUS").map(PathBuf::from) else {
+        eprintln!("not run: CRABCACHE_PREVIOUS does not name the previous release's binary");
+        return;
+    };
+    let mut nodes = Nodes::prepare(3, &["cluster.leave_wait=1m"], (0, ""));
+    (1..=3).for_each(|number| nodes.start_program(number, &previous));
+    nodes.until_well();
+    nodes.steady_from_now();
+    nodes.hurry();
+    let (stop, rounds) = (AtomicBool::new(false), [(); 3].map(|()| AtomicUsize::new(0)));
+    let keys = thread::scope(|scope| {
+        let writers = [1, 2, 3].map(|number| {
+            let (port, rounds) = (nodes.forward_port(number), &rounds[usize::from(number) - 1]);
+            let stop = &stop;
+            scope.spawn(move || write(port, rounds, stop))
+        });
+        let stopper = Stop(&stop);
+        let write_more = || {
+            for (count, writer) in rounds.iter().zip(&writers) {
+                let goal = count.load(Ordering::Relaxed) + ROUNDS_PER_STAGE;
+                within("writes through every node", || {
+                    assert!(!writer.is_finished(), "a writer has failed");
+                    count.load(Ordering::Relaxed) >= goal
+                });
+            }
+        };
+        write_more();
+        for number in 1..=3 {
+            nodes.stop(number);
+            nodes.start_one(number);
+            within("a node that is ready", || nodes.is(number, "--ready"));
+            // The upgraded node gets its share of primaries, so that the others forward to it.
+            nodes.operate(number, &["rebalance"]);
+            write_more();
+        }
+        let newest = Environment::new(&Config::default()).protocols.max;
+        within("the newest protocol", || {
+            (1..=3).all(|number| nodes.status(number).is_some_and(|s| s["protocol"] == newest))
+        });
+        write_more();
+        drop(stopper);
+        writers.map(|writer| writer.join().expect("a writer")).concat()
+    });
+    nodes.until_well();
+    (1..=3).for_each(|number| assert_all_stored(&nodes, number, &keys));
+    println!("{} acknowledged keys survived the upgrade", keys.len());
+}
