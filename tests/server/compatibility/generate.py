@@ -166,7 +166,7 @@ def main() -> None:
     print("# Written by generate.py. Columns: command, option, since, and arity or example.")
     print("# setup: " + "; ".join(SETUP))
     for (name, token), (since, detail) in sorted(facts.items()):
-        print("\t".join([name, token, since, detail]).rstrip())
+        print(f"{name}\t{token}\t{since}\t{detail}".rstrip())
 
 
 if __name__ == "__main__":
