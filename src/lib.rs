@@ -32,6 +32,7 @@ pub mod limits;
 pub mod messages;
 #[doc(hidden)]
 pub mod metrics;
+mod nonblocking;
 #[doc(hidden)]
 pub mod peer;
 #[doc(hidden)]

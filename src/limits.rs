@@ -284,6 +284,8 @@ pub const DRAIN_STEP_MS: u64 = 5;
 pub const SHARDS_PER_WORKER: usize = 8;
 /// Time between two divisions of the memory bound between shards.
 pub const REBALANCE_MS: u64 = 250;
+/// Longest wait for a shard by a thread that must not block, once per long command.
+pub const SHARD_TRY_LOCK_MS_MAX: u64 = 5;
 /// Wrong passwords from one address in a second.
 pub const AUTH_FAILURES_PER_SECOND_MAX: u32 = 10;
 /// Addresses whose wrong passwords are counted.

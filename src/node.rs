@@ -1,6 +1,7 @@
 //! Builds a node from its parts, starts it and stops it. Nothing else knows all parts.
 
 mod admin;
+mod call_thread;
 mod cluster;
 mod copies;
 mod error;
@@ -11,6 +12,7 @@ mod handovers;
 mod incomplete;
 mod last_save;
 mod listen;
+mod maintenance;
 mod memory;
 mod messages;
 mod neighbours;
@@ -23,11 +25,12 @@ mod vote;
 use crate::clock;
 use crate::command::spec;
 use crate::config::{Config, WalPolicy};
-use crate::engine::{self, Engine, EngineOptions};
+use crate::engine::{self, Engine, EngineOptions, StatsReader};
 use crate::http::{self, HttpServer, HttpState};
 use crate::limits;
 use crate::messages::{Channels, Events, Tracking};
 use crate::metrics::{CommandIndex, Commands, Metrics};
+use crate::nonblocking::NonBlocking;
 use crate::script::Scripting;
 use crate::server::{Dashboard, Identity, Server};
 use crate::wal::files::{Files, SystemFiles};
@@ -41,6 +44,7 @@ use ::cluster::node::Protocols;
 use cluster::{Cluster, Membership};
 pub use error::NodeError;
 use listen::Doors;
+use maintenance::Maintenance;
 use memory::Preparer;
 use signals::Signals;
 use std::io;
@@ -138,7 +142,7 @@ pub fn run_with(
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
-    runtime.spawn(note_numbers(server.clone(), shared.clone()));
+    runtime.spawn(note_numbers(server.clone()));
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
     let meter = meter(&config, numbers.iter().take(threads.len()).collect());
@@ -149,7 +153,7 @@ pub fn run_with(
             let loading =
                 storage::Loading { config: config.clone(), storage, shared: &shared, snapshots };
             let loaded = loading.start(&server)?;
-            runtime.block_on(load(&mut signals, &mut ending, loaded, &server))?
+            run_nonblocking(&runtime, load(&mut signals, &mut ending, loaded, &server))?
         }
         None => Restored::default(),
     };
@@ -163,11 +167,19 @@ pub fn run_with(
         serve_alone(&ready, storage.is_some());
     }
 
+    let maintenance = Maintenance::start(shared.engine.clone(), server.clone())?;
     let watch = watch_over(&mut signals, &shared, &server, &mut ending, &threads, meter);
-    let lost = runtime.block_on(watch);
+    let lost = run_nonblocking(&runtime, watch);
     ready.store(false, Ordering::Release);
     server.end();
+    drop(maintenance);
     Parts { threads, http, cluster, snapshots, log }.stop(lost)
+}
+
+/// Runs the main thread's tasks until `task` ends. They handle signals, so none may block.
+fn run_nonblocking<T>(runtime: &runtime::Runtime, task: impl Future<Output = T>) -> T {
+    let _nonblocking = NonBlocking::enter();
+    runtime.block_on(task)
 }
 
 /// Lets the node keep the libraries of functions in a folder, and loads those that are there.
@@ -340,7 +352,7 @@ fn start_http(
     let board = Arc::new(Dashboard(server.clone()));
     let server = server.clone();
     let state = HttpState {
-        engine: shared.engine.clone(),
+        stats: StatsReader::new(shared.engine.clone()),
         metrics: shared.metrics.clone(),
         facts: Arc::new(move || server.facts()),
         ready: ready.clone(),
@@ -351,14 +363,11 @@ fn start_http(
 }
 
 /// Lets the node note its numbers for the dashboard, also while it loads.
-async fn note_numbers(server: Arc<Server>, shared: Arc<Shared>) {
+async fn note_numbers(server: Arc<Server>) {
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::board::PULSE_MS));
     loop {
         ticks.tick().await;
-        // This thread also receives signals.
-        if !shared.script_holds_any() {
-            server.pulse();
-        }
+        server.pulse();
     }
 }
 
@@ -386,7 +395,7 @@ fn start_workers(
     listeners.into_iter().enumerate().map(start).collect()
 }
 
-/// Waits until the node is to end; samples rates and divides memory between shards meanwhile.
+/// Waits until the node is to end; samples rates and the load meanwhile.
 /// Tells a worker that ended by itself.
 async fn watch_over(
     signals: &mut Signals,
@@ -404,7 +413,6 @@ async fn watch_over(
     let mut repeats = tokio::time::Instant::now();
     let load_tick = Duration::from_millis(limits::LOAD_TICK_MS);
     let mut load = tokio::time::interval_at(tokio::time::Instant::now() + load_tick, load_tick);
-    let mut rebalance = tokio::time::interval(Duration::from_millis(limits::REBALANCE_MS));
     loop {
         tokio::select! {
             // The order matters: workers that were told to stop have not stopped unexpectedly.
@@ -431,7 +439,6 @@ async fn watch_over(
                 tracing::info!("stopping");
             }
             _ = ticks.tick() => {
-                server.sweep();
                 shared.observe();
                 shared.metrics.sample(clock::monotonic_nanos());
                 if let Some(index) = threads.iter().position(JoinHandle::is_finished) {
@@ -443,10 +450,6 @@ async fn watch_over(
                 if let Some(meter) = &mut meter {
                     weigh(shared, meter, &mut elastic);
                 }
-                continue;
-            }
-            _ = rebalance.tick() => {
-                shared.engine.rebalance();
                 continue;
             }
         }

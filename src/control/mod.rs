@@ -47,6 +47,7 @@ use std::collections::BTreeSet;
 
 use crate::clock;
 use crate::limits::CONTROL_PROPOSALS_MAX;
+use crate::nonblocking::NonBlocking;
 use cluster::control::{ControlCommand, Outcome, Position, Settings, TokenHash};
 use cluster::node::{Addresses, ClusterId, Fingerprint, NodeId, Protocols, Registration};
 use cluster::slot::Group;
@@ -181,6 +182,7 @@ impl Control {
         let thread = thread::Builder::new()
             .name("control".into())
             .spawn(move || {
+                let _nonblocking = NonBlocking::enter();
                 clock::give_way();
                 run::run(options, registration, of_thread, queue, stopped, &started);
             })

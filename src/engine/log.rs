@@ -418,6 +418,7 @@ impl Engine {
         if !self.log.dirty[shard].swap(false, Ordering::AcqRel) {
             return;
         }
+        guard.store().publish_stats();
         let Some(journal) = guard.store().journal() else { return };
         let mut piece = spare.pop().unwrap_or_default();
         journal.take(&mut piece);

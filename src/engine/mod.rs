@@ -17,6 +17,7 @@ mod long;
 mod names;
 mod peek;
 mod policy;
+mod published;
 mod replica;
 mod room;
 mod served;
@@ -39,6 +40,7 @@ pub use long::Rest;
 pub use names::Found;
 pub use peek::ShardPeek;
 pub use policy::Policy;
+pub use published::StatsReader;
 pub use replica::{Count, FollowError, Followed};
 pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};
@@ -51,7 +53,7 @@ pub use watch::Watch;
 
 use crate::command::reply::ReplyWriter;
 use crate::command::{Command, KeyOp, Time};
-use crate::limits;
+use crate::{limits, nonblocking};
 use cluster::record::Seq;
 use cluster::slot::{Group, Slot};
 use extents::Extents;
@@ -125,6 +127,8 @@ pub fn suitable_shards(wanted: usize, max_memory: Option<u64>, max_items: Option
 /// All data of a node.
 pub struct Engine {
     shards: Box<[ShardCell]>,
+    /// What each shard has published for readers that cannot wait for its lock.
+    published: Box<[Arc<published::Published>]>,
     seed: HashSeed,
     max_memory: AtomicU64,
     max_items: AtomicU64,
@@ -161,16 +165,19 @@ impl Engine {
         options.shards = options.shards.clamp(1, SHARDS_MAX).next_power_of_two();
         let listeners = Arc::<listen::Listeners>::default();
         let free = Arc::<FreeMemory>::default();
+        let mut published = Vec::new();
         let shards = (0..options.shards)
             .map(|_| {
                 let shared = (arena.clone(), extents.clone(), listeners.clone());
                 let mut store = Store::new(&options, shared);
                 store.loans.free = (options.shards > 1).then(|| free.clone());
+                published.push(store.published.clone());
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
         let engine = Engine {
             shards,
+            published: published.into(),
             seed: HashSeed::new(options.hash_seed),
             max_memory: AtomicU64::new(u64::MAX),
             max_items: AtomicU64::new(u64::MAX),
@@ -251,7 +258,7 @@ impl Engine {
     /// Sets the node's limits on memory and on the number of items, and divides them between the
     /// shards.
     pub fn set_limits(&self, max_memory: Option<u64>, max_items: Option<u64>) {
-        let _dividing = self.dividing.lock();
+        let _dividing = self.dividing();
         let (memory, items) = (max_memory.unwrap_or(u64::MAX), max_items.unwrap_or(u64::MAX));
         let old_memory = self.max_memory.swap(memory, Ordering::Relaxed);
         let old_items = self.max_items.swap(items, Ordering::Relaxed);
@@ -308,8 +315,10 @@ impl Engine {
     }
 
     /// Locks a shard. Lock several only in ascending order, and never hold a lock across an await.
+    /// The wait has no bound; see [`Engine::try_lock`] and [`StatsReader`] for alternatives.
     #[inline]
     pub fn lock(&self, shard: usize) -> ShardGuard<'_> {
+        nonblocking::assert_may_block();
         ShardGuard { shard: Some(self.shards[shard].0.lock()), arena: &self.arena }
     }
 

@@ -15,7 +15,6 @@ use crate::limits::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 /// Amounts that are set aside from the memory limit.
 #[derive(Debug, Default)]
@@ -188,8 +187,8 @@ impl Engine {
         let ceiling = self.ceiling.load(Ordering::Relaxed) != u64::MAX
             || self.aside.ceiling_bytes.load(Ordering::Relaxed) != 0;
         // Others who need space would wait too, as long as a script has the lock of a shard.
-        let is_free = |shard| self.lock_soon(shard, Duration::from_millis(1)).is_some();
-        if (several || loose || ceiling) && (0..self.shards.len()).all(is_free) {
+        let all_free = self.publish_all();
+        if (several || loose || ceiling) && all_free {
             self.divide(None);
         }
     }
@@ -213,7 +212,7 @@ impl Engine {
     }
 
     fn divide_with(&self, wanting: Option<(usize, u64)>, of_copy: u64) {
-        let _dividing = self.dividing.lock();
+        let _dividing = self.dividing();
         let was_below = self.raise_ceiling();
         let (max_memory, spare) = self.bound_with(of_copy);
         let max_items = self.max_items.load(Ordering::Relaxed);
@@ -334,6 +333,7 @@ impl Engine {
 
     /// Prevents others from dividing the limits while it is held. Take it before locking any shard.
     pub(super) fn dividing(&self) -> MutexGuard<'_, ()> {
+        crate::nonblocking::assert_may_block();
         self.dividing.lock()
     }
 

@@ -205,7 +205,11 @@ impl Engine {
     }
 }
 
-impl Transaction<'_> {
+impl<'e> Transaction<'e> {
+    pub(super) fn locked_shards(&mut self) -> impl Iterator<Item = &mut ShardGuard<'e>> {
+        self.guards.iter_mut()
+    }
+
     /// Executes a command and writes its whole reply, however long it is.
     ///
     /// # Errors

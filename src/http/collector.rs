@@ -37,8 +37,8 @@ impl Collector for NodeCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let HttpState { engine, metrics, facts, ready, redis_compat, .. } = &self.state;
-        let reading = Reading::now(engine, metrics, facts());
+        let HttpState { stats, metrics, facts, ready, redis_compat, .. } = &self.state;
+        let reading = Reading::now(stats, metrics, facts());
         families(&reading, ready.load(Ordering::Acquire), *redis_compat)
     }
 }

@@ -7,6 +7,7 @@ use crate::limits::{
     ACCEPT_RETRY_MS, HTTP_CONNECTION_MS_MAX, HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX,
     HTTP_HEAD_MS_MAX, HTTP_STOP_MS_MAX,
 };
+use crate::nonblocking::NonBlocking;
 use crate::spare::{Accepted, Spare};
 use axum::Router;
 use hyper::server::conn::http1;
@@ -84,6 +85,7 @@ pub fn serve_at_most(
     // A node whose health nobody can ask for is taken for a dead one.
     let spare = Spare::new();
     let thread = thread::Builder::new().name("http".into()).spawn(move || {
+        let _nonblocking = NonBlocking::enter();
         let result = runtime.block_on(accept(listener, spare, router, stopped, connections));
         if let Err(error) = result {
             tracing::error!(%error, "the HTTP listener ended");

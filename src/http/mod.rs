@@ -11,7 +11,7 @@ mod listen;
 
 pub use listen::{HttpServer, serve, serve_at_most};
 
-use crate::engine::Engine;
+use crate::engine::StatsReader;
 use crate::metrics::{Metrics, NodeFacts};
 use crate::vitals::Board;
 use axum::Router;
@@ -28,8 +28,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Sources of the pages.
 #[derive(Clone)]
 pub struct HttpState {
-    /// The engine, for its statistics.
-    pub engine: Arc<Engine>,
+    /// Statistics of the shards.
+    pub stats: StatsReader,
     /// Counters of the workers.
     pub metrics: Arc<Metrics>,
     /// Returns the node's current facts.

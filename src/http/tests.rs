@@ -1,7 +1,7 @@
 //! The HTTP listener seen from a client: pages, status codes, the form of the metrics.
 
 use super::{HttpServer, HttpState, serve};
-use crate::engine::{Engine, EngineOptions};
+use crate::engine::{Engine, EngineOptions, StatsReader};
 use crate::limits::{HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX};
 use crate::metrics::{CommandIndex, Commands, FollowerFacts, Metrics, NodeFacts};
 use crate::vitals::{Board, Later, Question, Reply};
@@ -79,8 +79,9 @@ impl Node {
             change(&mut facts);
             facts
         };
+        let engine = Engine::new(&EngineOptions { shards: 4, ..Default::default() });
         let state = HttpState {
-            engine: Arc::new(Engine::new(&EngineOptions { shards: 4, ..Default::default() })),
+            stats: StatsReader::new(Arc::new(engine)),
             metrics: Arc::clone(&metrics),
             facts: Arc::new(facts),
             ready: Arc::clone(&ready),

@@ -25,7 +25,7 @@ pub use metric::{Metric, Number, Part, Source};
 pub use process::{Process, system_memory_bytes, system_name};
 pub use pulse::PulseTotals;
 pub use rates::{Rates, Sample};
-pub use reading::{Reading, shard_stats};
+pub use reading::Reading;
 pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
 pub use table::METRICS;
 pub use worker::{Totals, WorkerCounters, WorkerMetrics};

@@ -1,7 +1,7 @@
 //! All numbers of a node at one moment. INFO, STATS and `/metrics` are made from it.
 
 use super::{Metrics, NodeFacts, Process, Rates, Snapshot};
-use crate::engine::{Engine, StoreStats};
+use crate::engine::{StatsReader, StoreStats};
 
 /// All numbers of a node at one moment.
 #[derive(Clone, Debug)]
@@ -28,9 +28,9 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Collects the current numbers. Locks each shard briefly, one after another.
-    pub fn now(engine: &Engine, metrics: &Metrics, facts: NodeFacts) -> Reading {
-        let shards = shard_stats(engine);
+    /// Collects the current numbers. Never blocks on a shard.
+    pub fn now(engine: &StatsReader, metrics: &Metrics, facts: NodeFacts) -> Reading {
+        let shards = engine.shards();
         let used_bytes = shards.iter().map(|shard| shard.used_bytes).sum();
         Reading {
             facts,
@@ -70,9 +70,4 @@ impl Reading {
     pub fn mean_ttl_ms(&self) -> u64 {
         StoreStats::mean_ttl_ms(&self.shards, self.facts.unix_ms)
     }
-}
-
-/// Statistics of each shard. Locks them briefly, one after another.
-pub fn shard_stats(engine: &Engine) -> Vec<StoreStats> {
-    (0..engine.shard_count()).map(|i| engine.lock(i).store().stats()).collect()
 }

@@ -2,6 +2,7 @@
 //! hands what one of them says to the others and to the workers. Holds no logic of its own.
 
 use super::admin::Admin;
+use super::call_thread::CallThread;
 use super::copies::{self, COPIES_CALL, FAREWELL_CALL, Heard, Known, LAGS_CALL};
 use super::forward;
 use super::functions::{FUNCTIONS_CALL, Functions};
@@ -15,6 +16,7 @@ use crate::clock;
 use crate::config::{self, Config, WalPolicy};
 use crate::control::{self, Control, ControlOptions, Published, Store, quic};
 use crate::limits;
+use crate::nonblocking::NonBlocking;
 use crate::peer::{self, Plane};
 use crate::replication::forward::{FORWARD_CALL, Here};
 use crate::replication::{Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, World};
@@ -52,6 +54,7 @@ const HASH_SEED: &str = "crabcache hash seed";
 pub(super) struct Cluster {
     control: Arc<Control>,
     replicator: Arc<Replicator>,
+    call_thread: Arc<CallThread>,
     stop: watch::Sender<bool>,
     /// Why the cluster refuses this node, if it does.
     refused: Arc<OnceLock<String>>,
@@ -126,6 +129,8 @@ impl Cluster {
         let (notified, pressed, post) = (shared.clone(), shared.clone(), Post::new(shared));
         let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
         let told = (followers.clone(), heard.clone());
+        let call_thread = Arc::new(CallThread::start("forwarded")?);
+        let forwarded = (here.clone(), call_thread.clone());
         let replicator = Replicator::start(ReplicatorOptions {
             endpoint: data_endpoint(config),
             identity: membership.identity,
@@ -140,7 +145,7 @@ impl Cluster {
                 // If a snapshot is being written, another one will follow.
                 let _ = asked.as_ref().map(|snapshots| snapshots.begin(Purpose::Rewrite));
             }),
-            calls: calls(&control, here.clone(), shared, told, (post.clone(), &functions), &server),
+            calls: calls(&control, forwarded, shared, told, (post.clone(), &functions), &server),
             on_endpoint: opening(shared.clone(), here, post),
             backlog_bytes: backlog_bytes(config),
             damaged,
@@ -174,7 +179,7 @@ impl Cluster {
             pressed: Cell::new(false),
         };
         let glue = glue.start(proposals, stopped)?;
-        Ok(Cluster { control, replicator: Arc::new(replicator), stop, refused, glue })
+        Ok(Cluster { control, replicator: Arc::new(replicator), call_thread, stop, refused, glue })
     }
 
     /// Ends everything that changes data, and begins to end the rest.
@@ -184,6 +189,7 @@ impl Cluster {
             tracing::error!("the cluster thread panicked");
         }
         self.replicator.shutdown();
+        self.call_thread.stop();
         self.control.begin_shutdown();
         Parted { control: self.control, refused: self.refused.get().cloned() }
     }
@@ -246,7 +252,7 @@ fn opening(
 /// Calls that other nodes can make on the data plane.
 fn calls(
     control: &Arc<Control>,
-    here: Arc<Here>,
+    (here, call_thread): (Arc<Here>, Arc<CallThread>),
     shared: &Arc<Shared>,
     (followers, heard): (Arc<Followers>, Arc<Heard>),
     (post, functions): (Arc<Post>, &Arc<Functions>),
@@ -255,7 +261,7 @@ fn calls(
     let (control, shared, functions) = (control.clone(), shared.clone(), functions.clone());
     let board = neighbours::Answerer::new(Arc::downgrade(server));
     Arc::new(move |from, kind, body| match kind {
-        FORWARD_CALL => here.answer(body),
+        FORWARD_CALL => call_thread.run(here.answer(body)),
         COPIES_CALL => copies::answer(shared.clone(), followers.clone(), body),
         LAGS_CALL => heard.take(from, body),
         FAREWELL_CALL => {
@@ -263,6 +269,11 @@ fn calls(
             followers.set_ends(from, ends);
             control.set_ending(from, ends);
             Box::pin(async { Some(Bytes::new()) })
+        }
+        // Making space for a large message may evict items.
+        MESSAGES_CALL if body.len() > limits::SHARED_VALUE_BYTES_MIN => {
+            let post = post.clone();
+            call_thread.run(Box::pin(async move { post.receive(body).await }))
         }
         MESSAGES_CALL => post.receive(body),
         SUBSCRIBERS_CALL => post.answer(body),
@@ -389,6 +400,7 @@ impl Glue {
     }
 
     fn run(self, proposals: mpsc::Receiver<Vec<GroupChange>>, stopped: watch::Receiver<bool>) {
+        let _nonblocking = NonBlocking::enter();
         clock::give_way();
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(self.serve(proposals, stopped)),

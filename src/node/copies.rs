@@ -9,6 +9,7 @@
 use super::vote::{self, Vote};
 use crate::clock;
 use crate::control::Control;
+use crate::engine::{Engine, StatsReader};
 use crate::limits::{
     ANNOUNCED_NODES_MAX, FAREWELL_MS_MAX, HANDOVER_DECIDED_MS_MAX, HANDOVER_LOOK_MS,
     HANDOVER_MS_MAX, LAG_HEARD_MS_MAX, LAG_REPEATS, LAG_TELL_MS, LEASE_LOOK_MS, LEAVE_CUT_OFF_MS,
@@ -285,7 +286,7 @@ impl Known {
     /// failed.
     fn is_telling(&self, ms: u64) -> bool {
         let Some(view) = self.shared.views.get() else { return false };
-        let serves = |group| self.shared.engine.serves(group);
+        let serves = |group| self.shared.engine.try_serves(group) == Some(true);
         match view.handovers().is_empty() {
             true => ms < HANDOVER_DECIDED_MS_MAX && !view.primary_of().iter().all(serves),
             false => ms < HANDOVER_MS_MAX,
@@ -303,7 +304,8 @@ impl Known {
     /// The value of `room` that is reported to other nodes.
     fn told_room(&self) -> u64 {
         let engine = &self.shared.engine;
-        engine.max_memory().map_or(u64::MAX, |max| told(self.room(), max, engine.used_bytes()))
+        let used = || StatsReader::new(engine.clone()).used_bytes();
+        engine.max_memory().map_or(u64::MAX, |max| told(self.room(), max, used()))
     }
 
     /// Limits the groups that this node leads to the memory of the nodes with their replicas.
@@ -325,10 +327,6 @@ impl Known {
     /// Reports to other nodes how far they are behind with this node's groups, and how much memory
     /// it has.
     pub(super) fn tell(&self) {
-        // This thread also extends the lease, which a wait for a shard would let end.
-        if self.shared.script_holds_any() {
-            return;
-        }
         self.keep_to_room();
         let lags = self.followers.lags().nodes;
         let mut body = self.told_room().to_le_bytes().to_vec();
@@ -423,15 +421,7 @@ async fn wait(
     if groups.iter().any(|group| !view.primary_of().contains(group)) {
         return 0;
     }
-    // This thread must not wait for a shard: it drives the links to other nodes.
-    while shared.script_holds_any() {
-        if clock::monotonic_nanos() >= until {
-            return 0;
-        }
-        sleep(Duration::from_millis(WAIT_STEP_MS)).await;
-    }
-    let record = |group: Group| (group, shared.engine.log_position(group).1);
-    let records: Vec<(Group, Seq)> = groups.iter().map(record).collect();
+    let Some(records) = last_records(&shared.engine, groups, until).await else { return 0 };
     loop {
         let of_each = records.iter().map(|(group, seq)| followers.copies(*group, *seq));
         let copies = of_each.min().unwrap_or(0);
@@ -440,6 +430,28 @@ async fn wait(
         }
         sleep(Duration::from_millis(WAIT_STEP_MS)).await;
     }
+}
+
+/// The last log record of each group; `None` if a long command holds a shard until the deadline.
+async fn last_records(
+    engine: &Engine,
+    groups: &GroupSet,
+    until_nanos: u64,
+) -> Option<Vec<(Group, Seq)>> {
+    let mut records = Vec::new();
+    for group in groups.iter() {
+        loop {
+            if let Some(seq) = engine.try_log_seq(group) {
+                records.push((group, seq));
+                break;
+            }
+            if clock::monotonic_nanos() >= until_nanos {
+                return None;
+            }
+            sleep(Duration::from_millis(WAIT_STEP_MS)).await;
+        }
+    }
+    Some(records)
 }
 
 fn nanos(time: Duration) -> u64 {

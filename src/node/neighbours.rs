@@ -31,7 +31,7 @@ impl Neighbours for Neighbourhood {
 /// Answers the questions of other nodes.
 pub(super) struct Answerer {
     server: Weak<Server>,
-    /// Held by the thread that answers, so that at most one waits for a shard.
+    /// Held by the thread that answers, so that there is at most one.
     turn: Arc<Mutex<()>>,
 }
 
@@ -40,9 +40,8 @@ impl Answerer {
         Answerer { server, turn: Arc::default() }
     }
 
-    /// Answers on another thread: a script may hold a shard for seconds, and the links to other
-    /// nodes break if their thread waits so long. There is no reply to a question of a later
-    /// version.
+    /// Answers on another thread: listing many clients takes too long for the thread that drives
+    /// the links to other nodes. There is no reply to a question of a later version.
     pub(super) fn answer(&self, question: Bytes) -> Answer {
         let (server, turn) = (self.server.clone(), self.turn.clone());
         Box::pin(async move {

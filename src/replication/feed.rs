@@ -19,6 +19,9 @@ pub(super) struct Feed {
     bytes_max: u64,
     queue: Mutex<Queue>,
     more: Condvar,
+    /// Locked during [`Feed::fill`], so that the pieces of two callers stay in order. `queue`
+    /// cannot serve for this: filling waits for shards, and [`Feed::look`] must not.
+    filling: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +53,7 @@ pub(super) struct Waits {
 impl Feed {
     /// An empty one that keeps `bytes_max`, or one piece where that is larger.
     pub(super) fn new(bytes_max: u64) -> Feed {
-        Feed { bytes_max, queue: Mutex::default(), more: Condvar::new() }
+        Feed { bytes_max, queue: Mutex::default(), more: Condvar::new(), filling: Mutex::new(()) }
     }
 
     /// Adds the newest piece.
@@ -62,9 +65,9 @@ impl Feed {
     /// Takes what the engine has recorded, where no log on disk does that.
     pub(super) fn fill(&self, engine: &Engine) {
         let mut pieces = Vec::new();
-        // Locked meanwhile: pieces of two callers would not be in order.
-        let mut queue = self.queue.lock();
+        let _filling = self.filling.lock();
         engine.take_log(&mut Vec::new(), &mut pieces);
+        let mut queue = self.queue.lock();
         pieces.into_iter().for_each(|piece| queue.push(piece, self.bytes_max));
     }
 
@@ -81,13 +84,16 @@ impl Feed {
         queue.take()
     }
 
-    /// Looks how much waits, and what `engine` has recorded where no log on disk takes it: what is
-    /// much there comes here. To be called often, and not by the data thread.
+    /// Whether so much has piled up in an engine without a log on disk that [`Feed::fill`] should
+    /// not wait for the data thread.
+    pub(super) fn needs_fill(&self, engine: &Engine) -> bool {
+        engine.log_bytes() > self.bytes_max / 2
+    }
+
+    /// Returns how much waits, here or in an `engine` without a log on disk. To be called often,
+    /// and not by the data thread.
     pub(super) fn look(&self, engine: Option<&Engine>, now: Millis) -> Waits {
         let recorded = engine.map_or(0, Engine::log_bytes);
-        if let Some(engine) = engine.filter(|_| recorded > self.bytes_max / 2) {
-            self.fill(engine);
-        }
         let mut queue = self.queue.lock();
         let bytes = queue.bytes;
         queue.pressure.look(bytes, self.bytes_max, now);

@@ -17,6 +17,7 @@ mod streams;
 use crate::clock;
 use crate::engine::Engine;
 use crate::limits;
+use crate::nonblocking::NonBlocking;
 use crate::peer::{self, Answer, Endpoint, Handler, Receiver};
 use crate::security::{Identity, Peer};
 use crate::wal::log::Log;
@@ -239,6 +240,7 @@ impl Replicator {
         // Handle no incoming traffic until the engine knows which groups it serves.
         begun.recv().map_err(|_| io::Error::other("the data thread ended at its start"))?;
         let drive = move || {
+            let _nonblocking = NonBlocking::enter();
             wire.block_on(async {
                 tokio::select! {
                     _ = ended => {}
@@ -289,6 +291,11 @@ struct Watched {
 /// Holds writers back while the data thread does not take what they write, for ever.
 async fn hold_writers_back(Watched { feed, delay }: Watched, engine: Option<Arc<Engine>>) {
     loop {
+        if let Some(engine) = engine.clone().filter(|engine| feed.needs_fill(engine)) {
+            let feed = feed.clone();
+            // An error means that the runtime is shutting down.
+            let _ = tokio::task::spawn_blocking(move || feed.fill(&engine)).await;
+        }
         let waits = feed.look(engine.as_deref(), Millis(clock::boot_millis()));
         delay.set(Cause::Feed, waits.delay_ms);
         let is_calm = waits.bytes == 0;

@@ -12,12 +12,18 @@ use crate::wal::backup::BackupStream;
 use crate::worker::Answer;
 use cluster::record::Salt;
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const NONE: &str = "ERR no such backup: it ended, or was not read for too long";
 
 /// The backup in progress, if there is one.
 #[derive(Debug, Default)]
-pub(super) struct Backups(Mutex<Option<Backup>>);
+pub(super) struct Backups {
+    /// Locked while the backup reads shards, which may take long.
+    current: Mutex<Option<Backup>>,
+    /// Whether `current` has a backup, for threads that must not wait for its lock.
+    is_busy: AtomicBool,
+}
 
 #[derive(Debug)]
 struct Backup {
@@ -36,38 +42,38 @@ impl Backup {
 impl Backups {
     /// Whether a backup is in progress.
     pub(super) fn is_busy(&self) -> bool {
-        self.0.lock().is_some()
+        self.is_busy.load(Ordering::Relaxed)
     }
 
-    /// Drops a backup that has not been read for too long.
-    fn sweep(&self, nanos: u64) {
-        let mut backup = self.0.lock();
+    /// Drops a backup that has not been read for too long, then calls `act` with what is left.
+    fn update(&self, nanos: u64, act: impl FnOnce(&mut Option<Backup>)) {
+        let mut backup = self.current.lock();
         if let Some(idle) = backup.take_if(|b| b.idle_ms(nanos) > BACKUP_IDLE_MS_MAX) {
             tracing::warn!(id = idle.id, "dropped a backup that was not being read");
         }
+        act(&mut backup);
+        self.is_busy.store(backup.is_some(), Ordering::Relaxed);
     }
 }
 
 impl Server {
-    /// Drops an abandoned backup. Call this regularly.
+    /// Drops an abandoned backup. Call this regularly, on a thread that may wait for shards.
     pub fn sweep(&self) {
-        self.backups.sweep(clock::monotonic_nanos());
+        self.backups.update(clock::monotonic_nanos(), |_| {});
     }
 
     /// Executes a subcommand of BACKUP; `args` exclude both names.
     pub(super) fn backup(&self, op: BackupOp, args: Args<'_>, out: &mut Answer<'_>) {
         let nanos = clock::monotonic_nanos();
-        self.backups.sweep(nanos);
-        let mut backup = self.backups.0.lock();
-        match op {
-            BackupOp::Start => self.begin(&mut backup, nanos, out),
+        self.backups.update(nanos, |backup| match op {
+            BackupOp::Start => self.begin(backup, nanos, out),
             BackupOp::Status => status(backup.as_ref(), nanos, out),
-            BackupOp::Read => read(&mut backup, args, nanos, out),
+            BackupOp::Read => read(backup, args, nanos, out),
             BackupOp::End => match backup.take_if(|backup| backup.id.as_bytes() == args.get(0)) {
                 Some(_) => out.simple("OK"),
                 None => out.error(NONE),
             },
-        }
+        });
     }
 
     fn begin(&self, backup: &mut Option<Backup>, nanos: u64, out: &mut Answer<'_>) {

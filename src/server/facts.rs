@@ -100,8 +100,8 @@ impl Server {
         let monotonic_nanos = clock::monotonic_nanos();
         let since_ms = monotonic_nanos.saturating_sub(identity.started_nanos) / 1_000_000;
         let (seen, findings) = self.seen_last();
-        let current = self.current.lock();
-        let config = &current.config;
+        let saves = self.save_facts();
+        let config = self.config.lock();
         let latest = self.shared.slowlog.latest(1).pop();
         let (records, followers) = self.followers();
         NodeFacts {
@@ -130,12 +130,12 @@ impl Server {
             max_clients: config.server.max_clients as u64,
             loading: self.shared.status.flags().is_loading(),
             settled: self.is_settled(),
-            saves: self.save_facts(),
+            saves,
             cluster_enabled: self.shared.views.is_on(),
             cluster: self.cluster_figures(),
             records,
             followers,
-            log: self.log_facts(&current.config),
+            log: self.log_facts(&config),
             seen,
             findings,
             write_delay_ms: self.shared.pressure.delay_ms(),

@@ -30,7 +30,7 @@ use crate::command::introspect;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::config::{Config, Key};
-use crate::engine::glob_match;
+use crate::engine::{StatsReader, glob_match};
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
 use crate::wal::snapshotter::Snapshotter;
@@ -47,7 +47,12 @@ pub struct Server {
     shared: Arc<Shared>,
     identity: Identity,
     statistics: Statistics,
-    current: Mutex<Current>,
+    shard_stats: StatsReader,
+    /// Locked only briefly, since threads that must not block read it.
+    config: Mutex<Config>,
+    /// Settings changed by CONFIG SET since the start or the last CONFIG REWRITE. The lock also
+    /// serialises changes of the settings, which may wait for shards or the disk.
+    changed_settings: Mutex<Vec<&'static Key>>,
     tokens: Tokens,
     attempts: Attempts,
     ending: Ending,
@@ -75,13 +80,6 @@ impl Ending {
     }
 }
 
-/// The current settings.
-struct Current {
-    config: Config,
-    /// Settings changed by CONFIG SET since the start or the last CONFIG REWRITE.
-    changed: Vec<&'static Key>,
-}
-
 impl Server {
     /// Creates the server of this node. `ending` becomes true when a client stops the node.
     pub fn new(
@@ -90,10 +88,13 @@ impl Server {
         identity: Identity,
         ending: watch::Sender<bool>,
     ) -> Server {
+        let shard_stats = StatsReader::new(shared.engine.clone());
         Server {
-            statistics: Statistics::new(shared.engine.clone(), shared.metrics.clone()),
+            statistics: Statistics::new(shard_stats.clone(), shared.metrics.clone()),
+            shard_stats,
             tokens: Tokens::new(&config.server.tokens),
-            current: Mutex::new(Current { config, changed: Vec::new() }),
+            config: Mutex::new(config),
+            changed_settings: Mutex::default(),
             attempts: Attempts::default(),
             ending: Ending { shared: shared.clone(), told: ending },
             shared,

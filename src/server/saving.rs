@@ -67,7 +67,7 @@ async fn save_last(
     shared: Arc<Shared>,
     snapshots: &Snapshotter,
 ) -> (Option<HeldWrites>, Result<(), String>) {
-    let leads = Group::all().any(|group| shared.engine.serves(group));
+    let leads = Group::all().any(|group| shared.engine.try_serves(group) != Some(false));
     let held = if leads { Some(HeldWrites::hold(shared).await) } else { None };
     let saved = snapshots.written(snapshots.begin_last(Purpose::Save)).await;
     (held, saved)
@@ -144,7 +144,7 @@ impl Server {
 
     /// Whether the node saves when it stops, because no log contains everything.
     pub(super) fn saves_at_end(&self) -> bool {
-        self.snapshots.is_some() && self.current.lock().config.wal.policy == WalPolicy::None
+        self.snapshots.is_some() && self.config.lock().wal.policy == WalPolicy::None
     }
 
     /// The work to be done before the node stops: handing over groups and saving data. `None` if
@@ -205,16 +205,12 @@ impl Server {
 impl Server {
     /// Number of changes after these records. Groups that arrived later count completely.
     fn changes_since(&self, saved: &[(Group, Seq)]) -> u64 {
-        let engine = &self.shared.engine;
         let saved: BTreeMap<Group, Seq> = saved.iter().copied().collect();
-        let mut here = Vec::new();
-        engine.each_log_position(|group, seq| here.push((group, seq)));
-        here.retain(|(group, _)| engine.is_whole(*group));
         let since = |(group, seq): (Group, Seq)| match saved.get(&group) {
             Some(saved) if *saved <= seq => seq.0 - saved.0,
             Some(_) | None => seq.0,
         };
-        here.into_iter().map(since).sum()
+        self.shard_stats.log_positions().into_iter().map(since).sum()
     }
 }
 

@@ -1,6 +1,6 @@
 //! CONFIG: shows and changes settings while the node runs.
 
-use super::{Current, Server};
+use super::Server;
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ConfigOp;
@@ -21,7 +21,7 @@ impl Server {
         match op {
             ConfigOp::Get => {
                 let patterns: Vec<&[u8]> = args.iter().collect();
-                let found = redis::get(&self.current.lock().config, &patterns);
+                let found = redis::get(&self.config.lock(), &patterns);
                 out.map(found.len());
                 for (name, value) in &found {
                     let hidden = forwards && name.eq_ignore_ascii_case("cluster-enabled");
@@ -44,8 +44,8 @@ impl Server {
         }
         let pairs: Vec<(&[u8], &[u8])> =
             (0..args.len()).step_by(2).map(|i| (args.get(i), args.get(i + 1))).collect();
-        let mut current = self.current.lock();
-        let Current { config, changed } = &mut *current;
+        let mut changed = self.changed_settings.lock();
+        let config = &self.config.lock().clone();
         let mut next = config.clone();
         match redis::set(&mut next, &pairs).and_then(|()| self.check(config, &next)) {
             Ok(()) => {
@@ -54,8 +54,8 @@ impl Server {
                         changed.push(key);
                     }
                 }
-                *config = next;
-                self.apply(config);
+                self.config.lock().clone_from(&next);
+                self.apply(&next);
                 out.simple("OK");
             }
             Err(text) => out.error(&text),
@@ -68,10 +68,11 @@ impl Server {
         let Some(path) = self.config_file() else {
             return out.error("ERR The server is running without a config file");
         };
-        let mut current = self.current.lock();
-        match config::rewrite(path, &current.config, &current.changed) {
+        let mut changed = self.changed_settings.lock();
+        let current = self.config.lock().clone();
+        match config::rewrite(path, &current, &changed) {
             Ok(()) => {
-                current.changed.clear();
+                changed.clear();
                 tracing::info!(path = %path.display(), "CONFIG REWRITE executed with success");
                 out.simple("OK");
             }

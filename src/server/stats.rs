@@ -3,15 +3,15 @@
 
 mod document;
 
-use crate::engine::{Engine, StoreStats};
-use crate::metrics::{Metrics, NodeFacts, Reading, Snapshot, shard_stats};
+use crate::engine::{StatsReader, StoreStats};
+use crate::metrics::{Metrics, NodeFacts, Reading, Snapshot};
 use document::Document;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Source of the numbers for INFO, STATS and LATENCY.
 pub struct Statistics {
-    engine: Arc<Engine>,
+    engine: StatsReader,
     metrics: Arc<Metrics>,
     /// Counts before the last CONFIG RESETSTAT, which are subtracted. This way, each counter keeps
     /// its single writer.
@@ -25,12 +25,11 @@ struct Baseline {
 
 impl Statistics {
     /// Creates statistics for this engine and these workers.
-    pub fn new(engine: Arc<Engine>, metrics: Arc<Metrics>) -> Statistics {
+    pub fn new(engine: StatsReader, metrics: Arc<Metrics>) -> Statistics {
         Statistics { engine, metrics, baseline: Mutex::new(None) }
     }
 
-    /// Collects the current numbers, with totals since the last reset. Locks each shard briefly,
-    /// one after another.
+    /// Collects the current numbers, with totals since the last reset. Never blocks on a shard.
     pub fn reading(&self, facts: NodeFacts) -> Reading {
         let mut reading = Reading::now(&self.engine, &self.metrics, facts);
         if let Some(baseline) = &*self.baseline.lock() {
@@ -44,7 +43,7 @@ impl Statistics {
 
     /// CONFIG RESETSTAT: restarts counting at zero.
     pub fn reset(&self) {
-        let (counted, shards) = (self.metrics.snapshot(), shard_stats(&self.engine));
+        let (counted, shards) = (self.metrics.snapshot(), self.engine.shards());
         *self.baseline.lock() = Some(Baseline { counted, shards });
     }
 
@@ -83,7 +82,7 @@ pub fn json(reading: &Reading) -> String {
 #[cfg(test)]
 pub(super) mod tests {
     use super::{Statistics, hit_ratio, json};
-    use crate::engine::{Engine, EngineOptions, StoreStats};
+    use crate::engine::{Engine, EngineOptions, StatsReader, StoreStats};
     use crate::metrics::{CommandIndex, Commands, Metrics, NodeFacts, Process, Rates, Reading};
     use serde_json::Value;
     use std::sync::Arc;
@@ -216,7 +215,7 @@ pub(super) mod tests {
     fn a_reset_hides_what_was_before() {
         let engine = Arc::new(Engine::new(&EngineOptions { shards: 2, ..Default::default() }));
         let metrics = Arc::new(Metrics::new(1, TABLE));
-        let statistics = Statistics::new(engine, Arc::clone(&metrics));
+        let statistics = Statistics::new(StatsReader::new(engine), Arc::clone(&metrics));
         metrics.worker(0).calls(CommandIndex(0), 5, 100);
         assert_eq!(statistics.reading(NodeFacts::default()).counted.commands_processed, 5);
         statistics.reset();

@@ -17,6 +17,7 @@ mod forward;
 mod forward_scripts;
 mod forward_transactions;
 mod functions;
+mod held_shards;
 mod messages;
 mod one_node;
 mod one_node_clients;

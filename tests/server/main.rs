@@ -24,6 +24,8 @@ mod mount;
 mod open_files;
 #[path = "../support/ports.rs"]
 mod ports;
+#[cfg(feature = "scripts")]
+mod probes;
 mod protocol;
 mod rdb;
 #[path = "../parts/engine_ops/redis.rs"]

@@ -63,6 +63,7 @@ struct Weighing {
 impl Store {
     /// Performs one bounded maintenance step, and returns whether more should follow at once.
     pub fn upkeep(&mut self, now: Time) -> bool {
+        self.publish_stats();
         if let Some(journal) = &mut self.journal {
             journal.upkeep(now);
         }

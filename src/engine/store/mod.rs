@@ -49,6 +49,7 @@ pub(super) use several::{Needs, SeveralRoom};
 use super::extents::{BigBuffer, Extents};
 use super::journal::Journal;
 use super::listen::{Listeners, Names};
+use super::published::Published;
 use super::{Change, EngineOptions, HashSeed, Key, Policy, Rows};
 use crate::command::{Time, Value};
 use crate::limits::{SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX};
@@ -125,6 +126,7 @@ pub struct Store {
     pub(in crate::engine) listeners: Arc<Listeners>,
     /// Names of the events of the change in progress; see [`Store::named`].
     pub(in crate::engine) naming: Names,
+    pub(in crate::engine) published: Arc<Published>,
 }
 
 impl Store {
@@ -170,6 +172,7 @@ impl Store {
             journal: None,
             listeners,
             naming: &[],
+            published: Arc::default(),
         };
         store.set_limits(None, None);
         store

@@ -44,7 +44,8 @@ impl Server {
         self.board.others.set(neighbours);
     }
 
-    /// Answers another node, only about this one. `None` if the question is of a later version.
+    /// Answers another node, only about this one. `None` if the question is of a later version,
+    /// or about a key that a long command has locked.
     pub fn answer_neighbour(&self, question: &[u8]) -> Option<Bytes> {
         let answer = match serde_json::from_slice(question).ok()? {
             Question::Overview | Question::Findings => serde_json::to_vec(&self.vitals()),
@@ -52,7 +53,7 @@ impl Server {
             Question::Node(_) => serde_json::to_vec(&self.detail()),
             Question::Clients => serde_json::to_vec(&self.busiest_clients()),
             Question::Traffic => serde_json::to_vec(&self.traffic()),
-            Question::Key(name) => serde_json::to_vec(&self.found(&name)),
+            Question::Key(name) => serde_json::to_vec(&self.found(&name)?),
         };
         answer.ok().map(Bytes::from)
     }

@@ -2,8 +2,8 @@
 
 use super::super::Server;
 use crate::clock;
-use crate::command::{Command, KeyOp};
-use crate::engine::{Access, Duty};
+use crate::command::KeyOp;
+use crate::engine::{Access, Key, Shard};
 use crate::limits::KEY_BYTES_MAX;
 use crate::resp::{Encoder, Output, Version, number};
 use crate::vitals::{Question, Reply};
@@ -26,28 +26,22 @@ pub(super) struct Found {
 }
 
 impl Server {
-    /// A key of this node.
-    pub(super) fn found(&self, name: &[u8]) -> Found {
-        let slot = Slot::of(name);
-        let ttl_ms = self.number_of(name, KeyOp::Ttl { absolute: false, millis: true });
-        Found {
-            slot: slot.number(),
-            group: slot.group().number(),
+    /// Looks up a key of this node; `None` while a long command holds its shard.
+    pub(super) fn found(&self, name: &[u8]) -> Option<Found> {
+        let engine = &self.shared.engine;
+        let key = engine.key(name);
+        let mut shard = engine.try_lock(engine.shard_of(&key))?;
+        let ttl_ms = integer_reply(&mut shard, &key, &KeyOp::Ttl { absolute: false, millis: true });
+        let bytes = integer_reply(&mut shard, &key, &KeyOp::MemoryUsage);
+        drop(shard);
+        Some(Found {
+            slot: Slot::of(name).number(),
+            group: key.group().number(),
             node: self.number().unwrap_or(0),
             exists: ttl_ms.is_some_and(|ms| ms != -2),
-            bytes: self.number_of(name, KeyOp::MemoryUsage).unwrap_or(0),
+            bytes: bytes.unwrap_or(0),
             ttl_ms: ttl_ms.unwrap_or(-1),
-        }
-    }
-
-    /// What a command about a key answers, if that is a number. The key does not count as used.
-    fn number_of(&self, name: &[u8], op: KeyOp<'_>) -> Option<i64> {
-        let mut output = Output::new();
-        let mut answer = Encoder::new(&mut output, Version::Resp3);
-        let (command, engine) = (Command::Key(name, op), &self.shared.engine);
-        let asked = Access::Untouched;
-        engine.execute_for(&command, Duty::Primary, clock::now(), asked, &mut answer).ok()?;
-        Some(number(output.as_one()?, 0, b':')?.0)
+        })
     }
 
     /// Finds a key on whichever node serves it.
@@ -67,7 +61,21 @@ impl Server {
                 let silent = || Reply::Nothing(format!("node {owner} does not answer"));
                 text.map_or_else(silent, Reply::Json)
             }
-            _ => Reply::Json(serde_json::to_string(&self.found(&name)).unwrap_or_default()),
+            _ => match self.found(&name) {
+                Some(found) => Reply::Json(serde_json::to_string(&found).unwrap_or_default()),
+                None => Reply::Nothing("a long command has locked this key; try again".into()),
+            },
         }
     }
+}
+
+/// The integer reply of a command on a key that this node serves. It does not count as an access.
+fn integer_reply(shard: &mut Shard, key: &Key<'_>, op: &KeyOp<'_>) -> Option<i64> {
+    if !shard.serves(key.group()) {
+        return None;
+    }
+    let mut output = Output::new();
+    let mut reply = Encoder::new(&mut output, Version::Resp3);
+    shard.execute_as(key, op, clock::now(), Access::Untouched, &mut reply);
+    Some(number(output.as_one()?, 0, b':')?.0)
 }

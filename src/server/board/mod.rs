@@ -21,12 +21,15 @@ use parking_lot::Mutex;
 use pulse::Counted;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// What a node remembers for its operators.
 #[derive(Default)]
 pub(super) struct Notes {
     inner: Mutex<Inner>,
     data_limit: Mutex<DataLimit>,
+    /// Whether the engine has yet to receive a change of `data_limit`.
+    is_data_limit_due: AtomicBool,
     others: Arc<Others>,
 }
 
@@ -82,7 +85,7 @@ impl Server {
     /// What this node reports about itself.
     fn vitals(&self) -> Vitals {
         let facts = self.facts();
-        let page = page(&self.current.lock().config);
+        let page = page(&self.config.lock());
         let view = self.shared.views.get();
         let reached = view.as_ref().and_then(|view| view.reached(view.me(), 0));
         let inner = self.board.inner.lock();

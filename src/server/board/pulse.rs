@@ -9,9 +9,10 @@ use crate::clock;
 use crate::config::{Config, machine};
 use crate::limits::board::{DISK_RATE_NANOS, EVENTS_MAX};
 use crate::limits::{MAX_MEMORY_BYTES_MIN, WORKER_STALL_MS_MAX, board};
-use crate::metrics::{Distribution, NodeFacts, Process, PulseTotals, shard_stats};
+use crate::metrics::{Distribution, NodeFacts, Process, PulseTotals};
 use crate::vitals::{CgroupMemory, ClusterFacts, Disk, Finding, Pulse, Series, Signs, Totals};
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 /// Error codes of commands that a node could not serve.
 const REFUSED: [&str; 4] = ["OOM", "MISCONF", "CLUSTERDOWN", "UNCERTAIN"];
@@ -95,9 +96,9 @@ impl Server {
     pub fn pulse(&self) {
         let facts = self.facts();
         let counted = self.shared.metrics.pulse();
-        let shards = shard_stats(&self.shared.engine);
+        let shards = self.shard_stats.shards();
         let seen = self.seen();
-        let place = DataFolder::of(&self.current.lock().config);
+        let place = DataFolder::of(&self.config.lock());
         let cgroup = cgroup();
         let sum = |number: fn(&crate::engine::StoreStats) -> u64| -> u64 {
             shards.iter().map(number).sum()
@@ -152,24 +153,39 @@ impl Server {
         inner.seen = seen.zip(cluster).map(|(seen, facts)| seen_cluster(&seen, facts.groups));
     }
 
-    /// Lowers the memory limit of the data while the control group is nearly full, and returns it
-    /// if it is lower than that of the settings.
+    /// Decides on a lower memory limit for the data while the control group is nearly full, and
+    /// returns it. [`Server::apply_data_limit`] puts it into effect.
     fn limit_data(&self, cgroup: Option<CgroupMemory>, used_bytes: u64) -> Option<u64> {
-        let (current, engine) = (self.current.lock(), &self.shared.engine);
-        let memory = &current.config.memory;
-        let max_bytes = memory.max_bytes().filter(|bytes| *bytes >= MAX_MEMORY_BYTES_MIN)?;
-        let least_bytes = engine.max_memory_min();
+        let max_bytes = self.configured_memory_limit()?;
         let mut limit = self.board.data_limit.lock();
         let was_lower = limit.lowered_bytes().is_some();
         limit.look(cgroup, used_bytes, max_bytes);
+        let least_bytes = self.shared.engine.max_memory_min();
         let lowered_bytes = limit.lowered_bytes().map(|bytes| bytes.max(least_bytes));
         let lowered_bytes = lowered_bytes.filter(|bytes| *bytes < max_bytes);
-        // CONFIG SET may have raised it meanwhile.
+        // Also without a change, since CONFIG SET may have raised the limit meanwhile.
         if was_lower || lowered_bytes.is_some() {
-            let bytes = lowered_bytes.unwrap_or(max_bytes).max(least_bytes);
-            engine.set_limits(Some(bytes), memory.items_bound());
+            self.board.is_data_limit_due.store(true, Ordering::Relaxed);
         }
         lowered_bytes
+    }
+
+    /// Gives the engine the memory limit that [`Server::pulse`] has decided on. Call this
+    /// regularly, on a thread that may wait for shards.
+    pub fn apply_data_limit(&self) {
+        if !self.board.is_data_limit_due.swap(false, Ordering::Relaxed) {
+            return;
+        }
+        let _no_config_set = self.changed_settings.lock();
+        let Some(max_bytes) = self.configured_memory_limit() else { return };
+        let lowered_bytes = self.board.data_limit.lock().lowered_bytes();
+        let bytes = lowered_bytes.map_or(max_bytes, |bytes| bytes.min(max_bytes));
+        let (engine, items) = (&self.shared.engine, self.config.lock().memory.items_bound());
+        engine.set_limits(Some(bytes.max(engine.max_memory_min())), items);
+    }
+
+    fn configured_memory_limit(&self) -> Option<u64> {
+        self.config.lock().memory.max_bytes().filter(|bytes| *bytes >= MAX_MEMORY_BYTES_MIN)
     }
 }
 

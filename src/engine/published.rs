@@ -1,0 +1,201 @@
+//! Access to shards for threads that must not wait for them: a lock attempt with a short bound, and
+//! statistics that each shard publishes outside its lock.
+//!
+//! A reader refreshes the statistics itself if it gets the lock, so they are exact unless a command
+//! holds the shard. Maintenance publishes them too, which keeps the fallback recent.
+
+use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
+use crate::limits::SHARD_TRY_LOCK_MS_MAX;
+use cluster::record::Seq;
+use cluster::slot::Group;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// The last published state of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Published {
+    stats: Mutex<StoreStats>,
+    /// The last log record of each group that is stored completely.
+    positions: Mutex<Vec<(Group, Seq)>>,
+    /// Whether the shard was last found locked for long, so that waiting again is pointless.
+    is_held: AtomicBool,
+}
+
+impl Store {
+    /// Publishes the statistics. Background work calls this right after it has taken the lock, so
+    /// that a reader that collides with it still sees every acknowledged write.
+    pub(super) fn publish_stats(&self) {
+        *self.published.stats.lock() = self.stats();
+        self.published.is_held.store(false, Ordering::Relaxed);
+    }
+
+    /// Publishes the statistics and the log positions.
+    pub(super) fn publish(&mut self) {
+        self.publish_stats();
+        let mut positions = Vec::new();
+        if let Some(journal) = self.journal() {
+            journal.each_position(|group, seq| positions.push((group, seq)));
+        }
+        positions.retain(|(group, _)| self.is_whole(*group));
+        *self.published.positions.lock() = positions;
+    }
+}
+
+impl Engine {
+    /// Locks a shard unless a long command holds it. Any thread may call this, also one that holds
+    /// shards. Only the first attempt during a long command waits, for a few milliseconds.
+    pub fn try_lock(&self, shard: usize) -> Option<ShardGuard<'_>> {
+        let is_held = &self.published[shard].is_held;
+        let wait_ms = if is_held.load(Ordering::Relaxed) { 0 } else { SHARD_TRY_LOCK_MS_MAX };
+        let guard = self.lock_soon(shard, Duration::from_millis(wait_ms));
+        is_held.store(guard.is_none(), Ordering::Relaxed);
+        guard
+    }
+
+    /// Like [`Engine::serves`]; `None` while a long command holds the shard.
+    pub fn try_serves(&self, group: Group) -> Option<bool> {
+        Some(self.try_lock(self.shard_of_group(group))?.serves(group))
+    }
+
+    /// Like [`Engine::log_seq`]; `None` while a long command holds the shard.
+    pub fn try_log_seq(&self, group: Group) -> Option<Seq> {
+        Some(self.try_lock(self.shard_of_group(group))?.log_seq(group))
+    }
+
+    /// Publishes the state of each shard that is free, and returns whether all were.
+    pub(super) fn publish_all(&self) -> bool {
+        self.refresh(Store::publish)
+    }
+
+    fn refresh(&self, publish: impl Fn(&mut Store)) -> bool {
+        let mut all_free = true;
+        for shard in 0..self.shard_count() {
+            match self.try_lock(shard) {
+                Some(mut guard) => publish(guard.store()),
+                None => {
+                    all_free = false;
+                    // A script may hold every shard: wait for one of them at most.
+                    let others = &self.published[shard..];
+                    others.iter().for_each(|other| other.is_held.store(true, Ordering::Relaxed));
+                }
+            }
+        }
+        all_free
+    }
+}
+
+impl Transaction<'_> {
+    /// Publishes the state of the locked shards, so that a [`StatsReader`] on this thread sees the
+    /// transaction's writes and does not wait for its locks.
+    pub fn publish_stats(&mut self) {
+        for guard in self.locked_shards() {
+            guard.store().publish();
+            guard.store().published.is_held.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Reads the statistics of an engine without blocking on a shard. For a shard that a long command
+/// holds, it returns the figures from before that command.
+#[derive(Clone)]
+pub struct StatsReader(Arc<Engine>);
+
+impl StatsReader {
+    /// Creates a reader for this engine.
+    pub fn new(engine: Arc<Engine>) -> StatsReader {
+        StatsReader(engine)
+    }
+
+    /// The statistics of each shard.
+    pub fn shards(&self) -> Vec<StoreStats> {
+        self.0.refresh(|store| store.publish_stats());
+        self.0.published.iter().map(|shard| *shard.stats.lock()).collect()
+    }
+
+    /// Memory held by the shards.
+    pub fn used_bytes(&self) -> u64 {
+        self.shards().iter().map(|shard| shard.used_bytes).sum()
+    }
+
+    /// The last log record of each group that is stored completely; empty without a log.
+    pub fn log_positions(&self) -> Vec<(Group, Seq)> {
+        self.0.publish_all();
+        self.0.published.iter().flat_map(|shard| shard.positions.lock().clone()).collect()
+    }
+
+    /// See [`Engine::loose_bytes`].
+    pub fn loose_bytes(&self) -> u64 {
+        self.0.loose_bytes()
+    }
+
+    /// See [`Engine::incoming_bytes`].
+    pub fn incoming_bytes(&self) -> u64 {
+        self.0.incoming_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StatsReader;
+    use crate::command::reply::ReplyBuilder;
+    use crate::command::{Command, KeyOp, Time, Value};
+    use crate::engine::{Access, Duty, Engine, EngineOptions, Reach, When};
+    use crate::nonblocking::NonBlocking;
+    use std::sync::Arc;
+
+    fn engine() -> (Arc<Engine>, StatsReader) {
+        let engine = Arc::new(Engine::new(&EngineOptions { shards: 2, ..Default::default() }));
+        (engine.clone(), StatsReader::new(engine))
+    }
+
+    fn set(engine: &Engine, name: &[u8]) {
+        let command = Command::Key(name, KeyOp::GetSet(Value::Slice(b"1")));
+        engine.execute(&command, Time(1), &mut ReplyBuilder::default());
+    }
+
+    fn items(reader: &StatsReader) -> u64 {
+        let _marked = NonBlocking::enter();
+        reader.shards().iter().map(|shard| shard.items).sum()
+    }
+
+    #[test]
+    fn a_held_shard_reports_its_last_published_figures() {
+        let (engine, reader) = engine();
+        set(&engine, b"{a}1");
+        assert_eq!(items(&reader), 1);
+        set(&engine, b"{a}2");
+        engine.rebalance();
+        set(&engine, b"{a}3");
+        let key = engine.key(b"a");
+        let held = engine.lock(engine.shard_of(&key));
+        assert_eq!(items(&reader), 2);
+        assert_eq!(engine.try_serves(key.group()), None);
+        drop(held);
+        assert_eq!(items(&reader), 3);
+        assert_eq!(engine.try_serves(key.group()), Some(true));
+    }
+
+    #[test]
+    fn a_transaction_can_publish_the_shards_that_it_holds() {
+        let (engine, reader) = engine();
+        set(&engine, b"a");
+        let when = When { now: Time(1), duty: Duty::Any, access: Access::Counted };
+        let seen = engine.transact(Reach::All, when, |transaction| {
+            transaction.publish_stats();
+            items(&reader)
+        });
+        assert_eq!(seen, Ok(1));
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    fn a_non_blocking_thread_cannot_lock_a_shard() {
+        use std::panic::{AssertUnwindSafe, catch_unwind};
+        let (engine, _) = engine();
+        let _marked = NonBlocking::enter();
+        assert!(catch_unwind(AssertUnwindSafe(|| drop(engine.lock(0)))).is_err());
+        assert!(engine.try_lock(0).is_some());
+    }
+}

@@ -1,0 +1,41 @@
+//! The thread that answers calls of other nodes that need shard locks, such as forwarded commands.
+//! The data plane's own thread cannot: its links break if it waits for a few seconds.
+
+use crate::peer::{self, Answer};
+use parking_lot::Mutex;
+use std::io;
+use std::thread::{self, JoinHandle};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+/// The running thread. The transport limits how many calls a node may have open, and so the queue.
+pub(super) struct CallThread {
+    runtime: Handle,
+    /// The thread ends when the sender is dropped.
+    running: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
+}
+
+impl CallThread {
+    pub(super) fn start(name: &str) -> io::Result<CallThread> {
+        let runtime = peer::runtime()?;
+        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        let run = move || drop(runtime.block_on(stopped));
+        let thread = thread::Builder::new().name(name.into()).spawn(run)?;
+        Ok(CallThread { runtime: handle, running: Mutex::new(Some((stop, thread))) })
+    }
+
+    /// Computes a reply on this thread. Calls start in the order in which they are passed in.
+    pub(super) fn run(&self, reply: Answer) -> Answer {
+        let task = self.runtime.spawn(reply);
+        Box::pin(async move { task.await.ok()? })
+    }
+
+    /// Ends the thread. Calls that are unfinished or arrive later get no reply.
+    pub(super) fn stop(&self) {
+        let Some((stop, thread)) = self.running.lock().take() else { return };
+        drop(stop);
+        if thread.join().is_err() {
+            tracing::error!("the thread for calls of other nodes panicked");
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Health probes, metrics and the dashboard answer while shards are locked for a long time.
+
+use crate::common::{Client, Node, eventually};
+use crate::ports;
+use std::net::{Ipv4Addr, TcpStream};
+
+/// Its text does not show which keys it uses, so it holds all shards.
+const ENDLESS: &str = "local call = redis.call call('PUBLISH', 'begun', 'x') while true do end";
+
+fn request(port: u16, path: &str) -> Client {
+    let mut client = Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a port"));
+    client.send(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"));
+    client
+}
+
+fn response(mut client: Client) -> String {
+    String::from_utf8(client.rest()).expect("text")
+}
+
+#[test]
+fn http_answers_while_a_script_holds_all_shards() {
+    let (port, directory) = (ports::free_port(), tempfile::tempdir().expect("a directory"));
+    let node = Node::start(&[
+        "server.workers=2",
+        "server.script_time=1h",
+        &format!("http.port={port}"),
+        &format!("data.dir={}", directory.path().display()),
+    ]);
+    eventually("ready", || response(request(port, "/ready")).starts_with("HTTP/1.1 200"));
+    let [mut script, mut other] = [node.connect(), node.connect()];
+    script.check(&["SET", "k", "v"], "+OK\r\n");
+    assert!(response(request(port, "/metrics")).contains("\ncrabcache_items 1\n"));
+    other.send_command(&["SUBSCRIBE", "begun"]);
+    other.skip(6);
+    script.send_command(&["EVAL", ENDLESS, "0"]);
+    other.skip(7);
+
+    let scrape = request(port, "/metrics");
+    for path in ["/health", "/ready"] {
+        let probe = response(request(port, path));
+        assert!(probe.contains("\"uptime_seconds\""), "{path}: {probe}");
+    }
+    assert!(response(scrape).contains("\ncrabcache_items 1\n"));
+    assert!(response(request(port, "/v1/vitals")).starts_with("HTTP/1.1 200"));
+    assert!(response(request(port, "/v1/key?name=k")).contains("try again"));
+
+    // Only this ends the script, so all responses came while it ran.
+    node.connect().check(&["SCRIPT", "KILL"], "+OK\r\n");
+    assert!(script.line().contains("killed"));
+    eventually("the key is found", || {
+        response(request(port, "/v1/key?name=k")).contains("\"exists\":true")
+    });
+}
