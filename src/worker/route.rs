@@ -339,5 +339,7 @@ fn spans_slots(op: &KeysOp<'_>) -> bool {
 pub fn encoded(version: Version, write: impl FnOnce(&mut Encoder<'_>)) -> Bytes {
     let mut out = Output::new();
     write(&mut Encoder::new(&mut out, version));
-    Bytes::copy_from_slice(out.as_one().unwrap_or_default())
+    let mut bytes = Vec::new();
+    out.move_to(&mut bytes);
+    bytes.into()
 }
