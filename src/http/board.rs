@@ -106,7 +106,8 @@ async fn refusal(pages: &Pages, headers: &HeaderMap) -> Option<Response> {
         return Some((StatusCode::UNAUTHORIZED, login, why).into_response());
     }
     let host = text(header::HOST).unwrap_or_default();
-    if token.is_none() && !is_local(host) {
+    // A node without tokens admits any header, so a token proves nothing there.
+    if pages.state.board.admits(None) && !is_local(host) {
         let why = "without tokens (server.tokens) the dashboard is not shown under a name with \
                    dots: use the address, such as http://127.0.0.1:9090/\n";
         return Some((StatusCode::MISDIRECTED_REQUEST, why).into_response());

@@ -19,8 +19,10 @@ const TABLE: Commands = Commands {
     family: |i| ["get", "set", "server"][usize::from(i.0)],
 };
 
-/// A dashboard that answers with what it was asked, and wants a token for a question about node 9.
-struct Desk;
+/// A dashboard that answers with what it was asked, and may require a token.
+struct Desk {
+    token: Option<&'static [u8]>,
+}
 
 impl Board for Desk {
     fn ask(&self, question: Question) -> Later<Reply> {
@@ -33,7 +35,7 @@ impl Board for Desk {
     }
 
     fn admits(&self, token: Option<&[u8]>) -> bool {
-        token.is_none_or(|token| token == b"secret")
+        self.token.is_none() || token == self.token
     }
 }
 
@@ -52,6 +54,10 @@ impl Node {
 
     /// The same, with other facts.
     fn start_with(redis_compat: bool, change: fn(&mut NodeFacts)) -> Node {
+        Node::start_behind(Desk { token: None }, redis_compat, change)
+    }
+
+    fn start_behind(desk: Desk, redis_compat: bool, change: fn(&mut NodeFacts)) -> Node {
         let metrics = Arc::new(Metrics::new(2, TABLE));
         let ready = Arc::new(AtomicBool::new(true));
         let seconds = Arc::new(AtomicU64::new(1));
@@ -86,7 +92,7 @@ impl Node {
             facts: Arc::new(facts),
             ready: Arc::clone(&ready),
             redis_compat,
-            board: Arc::new(Desk),
+            board: Arc::new(desk),
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         Node { server: serve(listener, state).unwrap(), metrics, ready, seconds }
@@ -185,16 +191,20 @@ fn the_dashboard_passes_questions_on() {
 
 #[test]
 fn only_local_names_and_right_tokens_see_the_dashboard() {
-    let node = Node::start(false);
-    let ask = |more: &str| {
+    let ask = |node: &Node, more: &str| {
         let mut stream = node.connect();
         write!(stream, "GET /v1/vitals HTTP/1.1\r\nConnection: close\r\n{more}\r\n\r\n").unwrap();
         read_answer(&mut stream).0
     };
-    assert_eq!(ask("Host: 127.0.0.1:9090"), 200);
-    assert_eq!(ask("Host: stranger.example"), 421);
-    assert_eq!(ask("Host: stranger.example\r\nAuthorization: Bearer secret"), 200);
-    assert_eq!(ask("Host: x\r\nAuthorization: Bearer wrong"), 401);
+    let open = Node::start(false);
+    assert_eq!(ask(&open, "Host: 127.0.0.1:9090"), 200);
+    assert_eq!(ask(&open, "Host: stranger.example"), 421);
+    assert_eq!(ask(&open, "Host: stranger.example\r\nAuthorization: Bearer anything"), 421);
+    assert_eq!(ask(&open, "Host: stranger.example\r\nAuthorization: Basic OnM="), 421);
+    let guarded = Node::start_behind(Desk { token: Some(b"secret") }, false, |_| ());
+    assert_eq!(ask(&guarded, "Host: stranger.example\r\nAuthorization: Bearer secret"), 200);
+    assert_eq!(ask(&guarded, "Host: x\r\nAuthorization: Bearer wrong"), 401);
+    assert_eq!(ask(&guarded, "Host: x"), 401);
 }
 
 #[test]
