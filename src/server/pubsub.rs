@@ -107,8 +107,8 @@ impl Server {
         })
     }
 
-    /// Writes a reply about the subscriptions of the whole cluster, later if there are other nodes.
-    /// A command that may not wait learns those of this node.
+    /// Writes a reply about the subscriptions of this node, which cluster clients add up. A
+    /// forwarding connection gets those of the whole cluster, if its command may wait.
     fn find(
         &self,
         survey: Survey,
@@ -118,7 +118,8 @@ impl Server {
         write: impl Fn(&Subscribers, &mut dyn ReplyWriter) + Send + 'static,
     ) -> Option<Pause> {
         let mut found = self.shared.channels.find(&survey);
-        let Some(messenger) = self.shared.others.messenger.get().filter(|_| call.may_wait) else {
+        let asks_all = session.forwards && call.may_wait;
+        let Some(messenger) = self.shared.others.messenger.get().filter(|_| asks_all) else {
             write(&found, out);
             return None;
         };

@@ -32,6 +32,8 @@ fn messages_reach_subscribers_of_every_node_in_order() {
         count == ":3"
     });
     writer.check(&["PUBSUB", "CHANNELS"], "*1\r\n$1\r\na\r\n");
+    // Cluster clients add up the nodes themselves.
+    nodes.client(2).check(&["PUBSUB", "NUMSUB", "a"], "*2\r\n$1\r\na\r\n:1\r\n");
     writer.send((0..COUNT).map(|i| format!("PUBLISH a {i:04}\r\n")).collect::<String>());
     writer.expect(":1\r\n".repeat(COUNT));
     let message = |i| format!(">3\r\n$7\r\nmessage\r\n$1\r\na\r\n$4\r\n{i:04}\r\n");
