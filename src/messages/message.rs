@@ -68,7 +68,7 @@ impl Message {
             }
             None => {
                 head.extend_from_slice(b"_\r\n");
-                older.extend_from_slice(b"*-1\r\n");
+                older.extend_from_slice(b"$-1\r\n");
             }
         }
         Message { head: head.into(), value: None, form: Form::Invalidation(older.into()) }
@@ -189,7 +189,7 @@ mod tests {
             (resp2, resp3)
         );
         let all = Message::invalidation(None);
-        assert!(text(&all, Version::Resp2).ends_with("invalidate\r\n*-1\r\n"));
+        assert!(text(&all, Version::Resp2).ends_with("invalidate\r\n$-1\r\n"));
         assert!(text(&all, Version::Resp3).ends_with("invalidate\r\n_\r\n"));
     }
 }

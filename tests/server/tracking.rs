@@ -139,7 +139,7 @@ fn older_clients_are_told_by_another_connection() {
     let head = format!("*3\r\n$7\r\nmessage\r\n$20\r\n{channel}\r\n");
     listener.expect(format!("{head}*1\r\n$1\r\na\r\n"));
     writer.check(&["FLUSHALL"], "+OK\r\n");
-    listener.expect(format!("{head}*-1\r\n"));
+    listener.expect(format!("{head}$-1\r\n"));
     // Its messages have nowhere to go from now on, although it has not closed its side yet.
     listener.check(&["QUIT"], "+OK\r\n");
     eventually("a broken redirection", || reader.text(&["CLIENT", "INFO"]).contains(" flags=tR "));
