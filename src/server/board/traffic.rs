@@ -3,6 +3,7 @@
 use super::super::Server;
 use super::brief;
 use crate::clock;
+use crate::command::{Arg, Args, spec};
 use crate::limits::board::{HOT_KEY_BYTES_MAX, ROWS_MAX};
 use crate::metrics::{CommandIndex, PulseTotals};
 use crate::worker::SlowEntry;
@@ -119,12 +120,22 @@ impl Slow {
     }
 }
 
-/// A command with its first argument, which is a key or a pattern. Values are not shown.
-fn shown(args: &[Vec<u8>]) -> String {
-    let first: Vec<_> = args.iter().take(2).map(|arg| brief(arg)).collect();
-    match args.len().saturating_sub(2) {
-        0 => first.join(" "),
-        more => format!("{} … {more} more", first.join(" ")),
+/// A command with its subcommand and its first key. Other arguments may be values, or contain them
+/// as a script does, and are only counted.
+fn shown(words: &[Vec<u8>]) -> String {
+    let list: Vec<Arg> = words.iter().map(|word| Arg::Shared(word.clone().into())).collect();
+    let args = Args::new(&[], &list);
+    let command = spec::lookup(args.get(0));
+    let subcommand = command.and_then(|command| spec::subcommand(command, args.get(1)));
+    let key = subcommand.or(command).and_then(|spec| match spec.name {
+        "keys" => Some(1),
+        _ => spec.key_positions(args).next(),
+    });
+    let positions = [Some(0), subcommand.map(|_| 1), key].into_iter().flatten();
+    let visible: Vec<String> = positions.filter_map(|at| Some(brief(words.get(at)?))).collect();
+    match words.len() - visible.len() {
+        0 => visible.join(" "),
+        more => format!("{} … {more} more", visible.join(" ")),
     }
 }
 
@@ -164,6 +175,12 @@ mod tests {
             super::shown(&args)
         };
         assert_eq!(shown("SET user:1 secret"), "SET user:1 … 1 more");
+        assert_eq!(shown("EVAL return'secret' 1 user:1 secret"), "EVAL user:1 … 3 more");
+        assert_eq!(shown("EVAL return'secret' 0 secret"), "EVAL … 3 more");
+        assert_eq!(shown("ECHO secret"), "ECHO … 1 more");
+        assert_eq!(shown("PING secret"), "PING … 1 more");
+        assert_eq!(shown("SCRIPT LOAD return'secret'"), "SCRIPT LOAD … 1 more");
+        assert_eq!(shown("OBJECT ENCODING user:1"), "OBJECT ENCODING user:1");
         assert_eq!(
             (shown("KEYS user:*"), shown("DBSIZE")),
             ("KEYS user:*".into(), "DBSIZE".into())
