@@ -63,6 +63,10 @@ const _: () = assert!(MEMORY_GROUP_PERCENT_WELL < MEMORY_GROUP_PERCENT_MAX);
 pub const HOT_EVERY: usize = 64;
 /// Keys that are counted.
 pub const HOT_KEYS_MAX: usize = 64;
+/// A key is reported as hot if it was certainly in this many samples, …
+pub const HOT_SAMPLES_MIN: u64 = 4;
+/// … and in one of this many.
+pub const HOT_PART_MAX: u64 = 200;
 /// Bytes of a key that are kept.
 pub const HOT_KEY_BYTES_MAX: usize = 128;
 /// Commands are counted for so long after somebody has looked.

@@ -6,6 +6,7 @@ use super::route::Elsewhere;
 use crate::command::Args;
 use crate::limits::board::{
     HOT_EVERY, HOT_GLANCE_NANOS, HOT_HALF_NANOS, HOT_KEY_BYTES_MAX, HOT_KEYS_MAX, HOT_NANOS,
+    HOT_PART_MAX, HOT_SAMPLES_MIN,
 };
 use crate::resp::Scope;
 use cluster::slot::{GROUPS, Slot};
@@ -25,11 +26,20 @@ pub struct HotKeys {
 pub struct Counts {
     /// All samples.
     pub total: u64,
-    /// Keys with their counts. A count may be too high by those of keys that made way for it.
-    pub keys: Vec<(Box<[u8]>, u64)>,
+    keys: Vec<Candidate>,
     /// Samples by group; empty before the first.
     pub groups: Vec<u32>,
     halved_nanos: u64,
+}
+
+/// A key in the Space-Saving table, where a new key replaces the rarest one and inherits its count.
+#[derive(Clone, Debug)]
+struct Candidate {
+    key: Box<[u8]>,
+    /// Samples of this key and of those that it replaced.
+    count: u64,
+    /// Samples that were certainly of this key.
+    own: u64,
 }
 
 impl HotKeys {
@@ -93,17 +103,24 @@ impl HotKeys {
 }
 
 impl Counts {
+    /// The keys that stand out from sampling noise, each with a lower bound of its samples.
+    pub fn hot_keys(&self) -> impl Iterator<Item = (&[u8], u64)> {
+        let least = HOT_SAMPLES_MIN.max(self.total / HOT_PART_MAX);
+        self.keys.iter().filter(move |one| one.own >= least).map(|one| (&*one.key, one.own))
+    }
+
     fn add(&mut self, key: &[u8], slot: Slot) {
         self.total += 1;
         self.groups.resize(usize::from(GROUPS), 0);
         self.groups[usize::from(slot.group().number())] += 1;
         let key = &key[..key.len().min(HOT_KEY_BYTES_MAX)];
-        if let Some((_, count)) = self.keys.iter_mut().find(|(known, _)| **known == *key) {
-            *count += 1;
+        if let Some(known) = self.keys.iter_mut().find(|one| *one.key == *key) {
+            known.count += 1;
+            known.own += 1;
         } else if self.keys.len() < HOT_KEYS_MAX {
-            self.keys.push((key.into(), 1));
-        } else if let Some(rarest) = self.keys.iter_mut().min_by_key(|(_, count)| *count) {
-            *rarest = (key.into(), rarest.1 + 1);
+            self.keys.push(Candidate { key: key.into(), count: 1, own: 1 });
+        } else if let Some(rarest) = self.keys.iter_mut().min_by_key(|one| one.count) {
+            *rarest = Candidate { key: key.into(), count: rarest.count + 1, own: 1 };
         }
     }
 
@@ -118,8 +135,8 @@ impl Counts {
     fn halve(&mut self) {
         self.total /= 2;
         self.groups.iter_mut().for_each(|count| *count /= 2);
-        self.keys.iter_mut().for_each(|(_, count)| *count /= 2);
-        self.keys.retain(|(_, count)| *count > 0);
+        self.keys.iter_mut().for_each(|one| (one.count, one.own) = (one.count / 2, one.own / 2));
+        self.keys.retain(|one| one.count > 0);
     }
 }
 
@@ -140,9 +157,17 @@ mod tests {
             add(&mut counts, &if i % 20 == 0 { "hot".into() } else { format!("key:{i}") });
         }
         assert_eq!((counts.total, counts.keys.len()), (20_000, HOT_KEYS_MAX));
-        let hottest = counts.keys.iter().max_by_key(|(_, count)| *count).expect("a key");
-        assert_eq!((&*hottest.0, hottest.1 >= 1000), (&b"hot"[..], true));
+        assert_eq!(counts.hot_keys().collect::<Vec<_>>(), [(&b"hot"[..], 1000)]);
         assert_eq!(counts.groups.iter().sum::<u32>(), 20_000);
+    }
+
+    #[test]
+    fn keys_that_are_used_once_are_not_hot() {
+        let mut counts = Counts::default();
+        for i in 0..5000 {
+            add(&mut counts, &format!("key:{i}"));
+            assert_eq!(counts.hot_keys().count(), 0);
+        }
     }
 
     #[test]

@@ -99,7 +99,7 @@ impl Server {
         Traffic {
             rates,
             slow: slow.iter().map(|entry| Slow::new(entry, node)).collect(),
-            hot: counts.keys.iter().map(|(key, count)| (name(key), share(*count))).collect(),
+            hot: counts.hot_keys().map(|(key, count)| (name(key), share(count))).collect(),
             groups: counts.groups.iter().map(|count| share((*count).into()) * ops).collect(),
             ops,
             samples: counts.total,
