@@ -10,7 +10,7 @@ use cluster::record::Seq;
 use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The last published state of one shard.
@@ -19,6 +19,8 @@ pub(super) struct Published {
     stats: Mutex<StoreStats>,
     /// The last log record of each group that is stored completely.
     positions: Mutex<Vec<(Group, Seq)>>,
+    /// Items in the groups that this node is the primary of.
+    primary_items: AtomicU64,
     /// Whether the shard was last found locked for long, so that waiting again is pointless.
     is_held: AtomicBool,
 }
@@ -31,9 +33,10 @@ impl Store {
         self.published.is_held.store(false, Ordering::Relaxed);
     }
 
-    /// Publishes the statistics and the log positions.
+    /// Publishes the statistics and the state of the groups.
     pub(super) fn publish(&mut self) {
         self.publish_stats();
+        self.published.primary_items.store(self.primary_items(), Ordering::Relaxed);
         let mut positions = Vec::new();
         if let Some(journal) = self.journal() {
             journal.each_position(|group, seq| positions.push((group, seq)));
@@ -123,6 +126,12 @@ impl StatsReader {
     pub fn log_positions(&self) -> Vec<(Group, Seq)> {
         self.0.publish_all();
         self.0.published.iter().flat_map(|shard| shard.positions.lock().clone()).collect()
+    }
+
+    /// Number of items in the groups that this node is the primary of.
+    pub fn primary_items(&self) -> u64 {
+        self.0.publish_all();
+        self.0.published.iter().map(|shard| shard.primary_items.load(Ordering::Relaxed)).sum()
     }
 
     /// See [`Engine::loose_bytes`].

@@ -16,6 +16,17 @@ pub struct FollowerFacts {
     pub lag_ms: u64,
 }
 
+/// The keyspace section of INFO.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyspaceFacts {
+    /// All keys.
+    pub keys: u64,
+    /// Keys with a TTL.
+    pub expiring_keys: u64,
+    /// Their mean TTL in milliseconds.
+    pub mean_ttl_ms: u64,
+}
+
 /// Statistics of scripts and functions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptFacts {
@@ -91,6 +102,8 @@ pub struct NodeFacts {
     pub run_id: String,
     /// The system, as `uname -srm` gives it.
     pub os: String,
+    /// The keys of the whole cluster, if INFO is to report those instead of the node's.
+    pub cluster_keyspace: Option<KeyspaceFacts>,
     /// Process number.
     pub process_id: u32,
     /// Path of the program.

@@ -19,7 +19,9 @@ mod worker;
 pub use counter::Counter;
 pub use disk::{LoadFacts, LoadMeter, LogFacts, LogHealth, RecoveryFacts, SaveFacts};
 pub use errors::ERROR_CODES;
-pub use facts::{FollowerFacts, Groups, MessageFacts, NodeFacts, ScriptFacts, SeenCluster};
+pub use facts::{
+    FollowerFacts, Groups, KeyspaceFacts, MessageFacts, NodeFacts, ScriptFacts, SeenCluster,
+};
 pub use histogram::{Distribution, Recorder};
 pub use metric::{Metric, Number, Part, Source};
 pub use process::{Process, system_memory_bytes, system_name};

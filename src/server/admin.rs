@@ -3,13 +3,14 @@
 use super::Server;
 use super::facts::VERSION;
 use super::info;
+use super::keyspace::{self, KeyCounts};
 use super::saving::Then;
 use super::stats;
 use crate::clock;
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::NodeOp;
-use crate::worker::{Answer, Pause, Session};
+use crate::worker::{Answer, Call, Pause, Session, encoded};
 
 const CRAB: &str = "
     _~^~^~_
@@ -19,14 +20,16 @@ const CRAB: &str = "
 ";
 
 impl Server {
-    /// Executes a command that reports on the node; `args` include its name.
-    pub(super) fn node(&self, op: NodeOp, args: Args<'_>, session: &Session, out: &mut Answer<'_>) {
+    /// Executes a command that reports on the node.
+    pub(super) fn node(
+        &self,
+        op: NodeOp,
+        call: &Call<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
         match op {
-            NodeOp::Info => {
-                let mut reading = self.statistics.reading(self.facts());
-                reading.facts.cluster_enabled &= !session.forwards;
-                out.verbatim(&info::render(&reading, args.from(1).iter()));
-            }
+            NodeOp::Info => return self.info(call, session, out),
             NodeOp::Stats => {
                 let text = stats::json(&self.statistics.reading(self.facts()));
                 out.bulk(text.as_bytes());
@@ -46,6 +49,28 @@ impl Server {
             }
             NodeOp::Lolwut => out.verbatim(&format!("{CRAB}\nCrabCache {VERSION}\n")),
         }
+        None
+    }
+
+    /// INFO. It never blocks on a shard. A forwarding connection gets the keys of all nodes, if its
+    /// command may wait.
+    fn info(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+        let (sections, peers) = (call.args.from(1), self.peers());
+        let mut reading = self.statistics.reading(self.facts());
+        reading.facts.cluster_enabled &= !session.forwards;
+        let asks_all = session.forwards && call.may_wait && info::has_keyspace(sections.iter());
+        if !asks_all || peers.up().is_empty() {
+            out.verbatim(&info::render(&reading, sections.iter()));
+            return None;
+        }
+        let (own, version) = (KeyCounts::of(&self.shard_stats), session.version);
+        let sections: Vec<Vec<u8>> = sections.iter().map(<[u8]>::to_vec).collect();
+        session.answer_later(async move {
+            reading.facts.cluster_keyspace = Some(keyspace::of_cluster(&peers, own).await);
+            let text = info::render(&reading, sections.iter().map(Vec::as_slice));
+            encoded(version, |out| out.verbatim(&text))
+        });
+        Some(Pause::Reply)
     }
 
     /// Stops the node after saving what must be saved. There is no reply: the connection closes, as

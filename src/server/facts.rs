@@ -110,6 +110,7 @@ impl Server {
             build_id: identity.build_id.clone(),
             run_id: identity.run_id.clone(),
             os: identity.os.clone(),
+            cluster_keyspace: None,
             process_id: std::process::id(),
             executable: identity.executable.clone(),
             config_file: identity

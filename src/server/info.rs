@@ -4,7 +4,7 @@
 mod persistence;
 
 use super::stats::hit_ratio;
-use crate::metrics::{METRICS, Metric, Number, Reading};
+use crate::metrics::{KeyspaceFacts, METRICS, Metric, Number, Reading};
 use persistence::persistence;
 use std::fmt::{Display, Write};
 
@@ -52,6 +52,11 @@ pub fn render<'n>(reading: &Reading, names: impl Iterator<Item = &'n [u8]>) -> S
         (section.write)(&mut text, reading);
     }
     text.0
+}
+
+/// Whether these names select the keyspace section.
+pub(super) fn has_keyspace<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
+    SECTIONS.iter().zip(wanted(names)).any(|(section, wanted)| wanted && section.name == "keyspace")
 }
 
 fn wanted<'n>(names: impl Iterator<Item = &'n [u8]>) -> [bool; SECTIONS.len()] {
@@ -310,11 +315,15 @@ fn latencystats(text: &mut Text, reading: &Reading) {
 }
 
 fn keyspace(text: &mut Text, reading: &Reading) {
-    let items = reading.sum(|s| s.items);
-    if items > 0 {
-        let deadlines = reading.sum(|s| s.items_with_deadline);
-        let ttl_ms = reading.mean_ttl_ms();
-        text.line(format_args!("db0:keys={items},expires={deadlines},avg_ttl={ttl_ms}"));
+    let own = || KeyspaceFacts {
+        keys: reading.sum(|s| s.items),
+        expiring_keys: reading.sum(|s| s.items_with_deadline),
+        mean_ttl_ms: reading.mean_ttl_ms(),
+    };
+    let KeyspaceFacts { keys, expiring_keys, mean_ttl_ms } =
+        reading.facts.cluster_keyspace.unwrap_or_else(own);
+    if keys > 0 {
+        text.line(format_args!("db0:keys={keys},expires={expiring_keys},avg_ttl={mean_ttl_ms}"));
     }
 }
 

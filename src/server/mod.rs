@@ -14,7 +14,9 @@ mod facts;
 mod functions;
 mod handshake;
 pub mod info;
+mod keyspace;
 mod open_files;
+mod peers;
 mod pubsub;
 mod reports;
 mod saving;
@@ -140,7 +142,7 @@ impl Sessions for Server {
             SessionOp::Cluster(op) => self.clustered(op, call, session, out),
             SessionOp::Wait => return self.wait(args, session, out),
             SessionOp::Crabcache(op) => return self.admin_cluster(op, args, session, out),
-            SessionOp::Node(op) => self.node(op, args, session, out),
+            SessionOp::Node(op) => return self.node(op, call, session, out),
             SessionOp::Save(op) => return self.saving(op, args.from(1), session, out),
             SessionOp::Shutdown => return self.shutdown(args.from(1), session, out),
             SessionOp::Debug => return self.debug(args, session, out),

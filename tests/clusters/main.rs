@@ -28,3 +28,4 @@ mod ports;
 #[path = "../support/replies.rs"]
 mod replies;
 mod versions;
+mod whole_cluster;

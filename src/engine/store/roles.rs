@@ -121,6 +121,13 @@ impl Store {
         state.role == Role::Replica && !state.copying || self.serves(group)
     }
 
+    /// Number of items in the groups that the node is the primary of.
+    pub(in crate::engine) fn primary_items(&self) -> u64 {
+        let groups = self.roles.groups.iter().enumerate();
+        let led = groups.filter(|(_, group)| group.role == Role::Primary);
+        led.map(|(local, _)| u64::from(self.index.count(local))).sum()
+    }
+
     /// Whether the whole group is here.
     pub(in crate::engine) fn is_whole(&self, group: Group) -> bool {
         let state = &self.roles.groups[self.local(group)];

@@ -47,6 +47,9 @@ impl Server {
     /// Answers another node, only about this one. `None` if the question is of a later version,
     /// or about a key that a long command has locked.
     pub fn answer_neighbour(&self, question: &[u8]) -> Option<Bytes> {
+        if let Ok(query) = serde_json::from_slice(question) {
+            return self.answer_peer(&query);
+        }
         let answer = match serde_json::from_slice(question).ok()? {
             Question::Overview | Question::Findings => serde_json::to_vec(&self.vitals()),
             Question::Events => serde_json::to_vec(&self.board.inner.lock().events),

@@ -9,6 +9,7 @@ mod pulse;
 mod traffic;
 
 pub use answer::Dashboard;
+pub(super) use others::Others;
 
 use super::Server;
 use super::admin_cluster::status::Seen;
@@ -16,7 +17,6 @@ use crate::clock;
 use crate::limits::board::NAME_CHARS_MAX;
 use crate::metrics::{Groups, SeenCluster};
 use crate::vitals::{DataLimit, Finding, History, Lines, Since, Vitals, headline};
-use others::Others;
 use parking_lot::Mutex;
 use pulse::Counted;
 use std::collections::VecDeque;
@@ -30,7 +30,7 @@ pub(super) struct Notes {
     data_limit: Mutex<DataLimit>,
     /// Whether the engine has yet to receive a change of `data_limit`.
     is_data_limit_due: AtomicBool,
-    others: Arc<Others>,
+    pub(super) others: Arc<Others>,
 }
 
 #[derive(Default)]

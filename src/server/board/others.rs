@@ -6,13 +6,14 @@ use crate::limits::board::{NEIGHBOURS_ASK_MS, NEIGHBOURS_FRESH_MS, NEIGHBOURS_MS
 use crate::vitals::{Neighbours, Question};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The other nodes, with what they said last.
 #[derive(Default)]
-pub(super) struct Others {
+pub(in crate::server) struct Others {
     neighbours: OnceLock<Arc<dyn Neighbours>>,
     rounds: Mutex<BTreeMap<&'static str, Arc<Round>>>,
 }
@@ -45,7 +46,11 @@ impl Others {
     }
 
     /// Asks one node.
-    pub(super) async fn ask_one(&self, node: u64, question: &Question) -> Option<Bytes> {
+    pub(in crate::server) async fn ask_one(
+        &self,
+        node: u64,
+        question: &impl Serialize,
+    ) -> Option<Bytes> {
         let neighbours = self.neighbours.get()?.clone();
         let asked = neighbours.ask(node, encoded(question));
         tokio::time::timeout(Duration::from_millis(NEIGHBOURS_MS_MAX), asked).await.ok()?
@@ -102,7 +107,7 @@ impl Round {
     }
 }
 
-fn encoded(question: &Question) -> Bytes {
+fn encoded(question: &impl Serialize) -> Bytes {
     // Questions always have a JSON form.
     serde_json::to_vec(question).unwrap_or_default().into()
 }

@@ -1,0 +1,60 @@
+//! Queries between nodes for commands that report on the whole cluster. They travel as JSON over
+//! the dashboard's channel; a node of an older version does not reply to them.
+
+use super::board::Others;
+use super::{Server, keyspace};
+use crate::worker::Shared;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A query about the node that receives it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum PeerQuery {
+    /// Its key counts.
+    Keyspace,
+}
+
+/// Sends queries to the other nodes.
+#[derive(Clone)]
+pub(super) struct Peers {
+    pub(super) shared: Arc<Shared>,
+    channel: Arc<Others>,
+}
+
+impl Server {
+    pub(super) fn peers(&self) -> Peers {
+        Peers { shared: self.shared.clone(), channel: self.board.others.clone() }
+    }
+
+    /// Replies to another node. Never blocks on a shard.
+    pub(super) fn answer_peer(&self, query: &PeerQuery) -> Option<Bytes> {
+        let reply = match query {
+            PeerQuery::Keyspace => serde_json::to_vec(&keyspace::KeyCounts::of(&self.shard_stats)),
+        };
+        reply.ok().map(Bytes::from)
+    }
+}
+
+impl Peers {
+    /// The numbers of the other nodes that are up.
+    pub(super) fn up(&self) -> Vec<u64> {
+        let Some(view) = self.shared.views.get() else { return Vec::new() };
+        let members = view.state().nodes.iter().filter(|(_, node)| node.is_member());
+        let up = members.map(|(id, _)| *id).filter(|id| *id != view.me() && view.is_up(*id));
+        up.map(|id| id.number()).collect()
+    }
+
+    /// Queries all other nodes that are up, and returns the replies that arrive in time.
+    pub(super) async fn ask_all<T: DeserializeOwned>(&self, query: &PeerQuery) -> Vec<(u64, T)> {
+        let nodes = self.up();
+        let replies = join_all(nodes.iter().map(|node| self.channel.ask_one(*node, query))).await;
+        let parse = |(node, reply): (u64, Option<Bytes>)| {
+            Some((node, serde_json::from_slice(&reply?).ok()?))
+        };
+        nodes.into_iter().zip(replies).filter_map(parse).collect()
+    }
+}

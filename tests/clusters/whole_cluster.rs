@@ -1,0 +1,23 @@
+//! Commands that report on all nodes of a cluster.
+
+use crate::cluster_nodes::{Nodes, check_answered, within};
+
+#[test]
+fn forwarding_port_reports_on_the_whole_cluster() {
+    let nodes = Nodes::start(3, &["wal.policy=async"]);
+    nodes.steady_from_now();
+    info_counts_each_key_once(&nodes);
+}
+
+fn info_counts_each_key_once(nodes: &Nodes) {
+    let mut client = nodes.plain(1);
+    check_answered(&mut client, &["MSET", "a", "1", "b", "2", "c", "3", "d", "4"], "+OK\r\n");
+    for key in ["e", "f"] {
+        check_answered(&mut client, &["SET", key, "5", "EX", "9000"], "+OK\r\n");
+    }
+    // The number of keys with a TTL is exact once the replicas have them.
+    within("the keys of all nodes", || {
+        client.text(&["INFO", "keyspace"]).contains("db0:keys=6,expires=2,avg_ttl=8")
+    });
+    assert!(client.text(&["INFO", "everything"]).contains("# Keyspace\r\ndb0:keys="));
+}
