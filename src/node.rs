@@ -364,10 +364,18 @@ fn start_http(
 
 /// Lets the node note its numbers for the dashboard, also while it loads.
 async fn note_numbers(server: Arc<Server>) {
+    tokio::spawn(compare_policies(server.clone()));
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::board::PULSE_MS));
     loop {
         ticks.tick().await;
         server.pulse();
+    }
+}
+
+async fn compare_policies(server: Arc<Server>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(limits::board::POLICIES_COMPARE_MS)).await;
+        server.compare_policies().await;
     }
 }
 

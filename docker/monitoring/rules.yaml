@@ -78,6 +78,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "The clocks of nodes differ", playbook: "clocks_differ"}
+      - alert: CrabPoliciesDiffer
+        expr: max by (job) (crabcache_finding{code="policies_differ"}) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "Nodes have different eviction policies", playbook: "policies_differ"}
       - alert: CrabHitsFell
         expr: job:crabcache_hit_ratio:30m < 0.8 * (job:crabcache_hit_ratio:30m offset 1d) and on (job) sum by (job) (rate(crabcache_evictions_total[30m])) > 0
         for: 15m

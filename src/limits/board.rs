@@ -12,6 +12,8 @@ pub const POINTS_PER_DAY_POINT: usize = 30;
 pub const DAY_POINTS_MAX: usize = 288;
 /// Longest wait for other nodes' numbers.
 pub const NEIGHBOURS_MS_MAX: u64 = 400;
+/// Interval at which a node compares its eviction policy with those of the others.
+pub const POLICIES_COMPARE_MS: u64 = 5000;
 /// Other nodes are asked at most this often.
 pub const NEIGHBOURS_ASK_MS: u64 = 1000;
 /// A call to another node lasts this long at most. Its answer may be of use to the next question.

@@ -16,6 +16,8 @@ use std::sync::Arc;
 pub(super) enum PeerQuery {
     /// Its key counts.
     Keyspace,
+    /// The name of its eviction policy.
+    EvictionPolicy,
 }
 
 /// Sends queries to the other nodes.
@@ -34,6 +36,7 @@ impl Server {
     pub(super) fn answer_peer(&self, query: &PeerQuery) -> Option<Bytes> {
         let reply = match query {
             PeerQuery::Keyspace => serde_json::to_vec(&keyspace::KeyCounts::of(&self.shard_stats)),
+            PeerQuery::EvictionPolicy => serde_json::to_vec(self.eviction_policy()),
         };
         reply.ok().map(Bytes::from)
     }

@@ -4,6 +4,7 @@ use super::Finding;
 use crate::limits::CLOCKS_APART_MS_MAX;
 use crate::limits::board::COPIES_BEHIND_MS_MAX;
 use crate::metrics::Groups;
+use std::collections::BTreeMap;
 
 /// A cluster as seen by one node.
 #[derive(Clone, Debug, Default)]
@@ -104,6 +105,16 @@ impl ClusterFacts {
         }
         found
     }
+}
+
+/// The finding for nodes with different eviction policies, given each node's policy.
+pub fn policies_differ(policies: &BTreeMap<u64, String>) -> Option<Finding> {
+    let first = policies.values().next()?;
+    policies.values().any(|policy| policy != first).then(|| {
+        let each = policies.iter().map(|(node, policy)| format!("node {node} has {policy}"));
+        Finding::new("policies_differ", None, "nodes have different eviction policies".into())
+            .detail(each.collect::<Vec<_>>().join(", "))
+    })
 }
 
 impl Member {

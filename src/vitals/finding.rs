@@ -29,7 +29,7 @@ impl Level {
 }
 
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 22] = [
+pub const CODES: [(&str, Level); 23] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("groups_unserved", Level::Bad),
@@ -49,6 +49,7 @@ pub const CODES: [(&str, Level); 22] = [
     ("slow", Level::Attention),
     ("copies_behind", Level::Attention),
     ("clocks_differ", Level::Attention),
+    ("policies_differ", Level::Attention),
     ("one_copy", Level::Attention),
     ("moving", Level::Notice),
     ("loading", Level::Notice),

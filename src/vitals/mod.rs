@@ -10,7 +10,7 @@ mod question;
 mod signs;
 
 pub use crate::metrics::Groups;
-pub use cluster::{ClusterFacts, Member};
+pub use cluster::{ClusterFacts, Member, policies_differ};
 pub use data_limit::DataLimit;
 pub use finding::{CODES, Finding, Level, Since, headline};
 pub use history::{History, Pulse, Series, Totals};

@@ -7,6 +7,7 @@ fn forwarding_port_reports_on_the_whole_cluster() {
     let nodes = Nodes::start(3, &["wal.policy=async"]);
     nodes.steady_from_now();
     info_counts_each_key_once(&nodes);
+    different_policies_are_a_finding(&nodes);
 }
 
 fn info_counts_each_key_once(nodes: &Nodes) {
@@ -20,4 +21,18 @@ fn info_counts_each_key_once(nodes: &Nodes) {
         client.text(&["INFO", "keyspace"]).contains("db0:keys=6,expires=2,avg_ttl=8")
     });
     assert!(client.text(&["INFO", "everything"]).contains("# Keyspace\r\ndb0:keys="));
+}
+
+fn different_policies_are_a_finding(nodes: &Nodes) {
+    let set = |node| {
+        nodes.plain(node).check(&["CONFIG", "SET", "maxmemory-policy", "noeviction"], "+OK\r\n");
+    };
+    let metric = "crabcache_finding{code=\"policies_differ\",level=\"attention\"} 1";
+    set(1);
+    within("the finding", || {
+        nodes.page(2, "/metrics").contains(metric)
+            && nodes.page(2, "/v1/findings").contains("node 1 has noeviction, node 2 has allkeys")
+    });
+    [2, 3].into_iter().for_each(set);
+    within("its end", || !nodes.page(2, "/metrics").contains(metric));
 }

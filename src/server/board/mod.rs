@@ -13,10 +13,11 @@ pub(super) use others::Others;
 
 use super::Server;
 use super::admin_cluster::status::Seen;
+use super::peers::PeerQuery;
 use crate::clock;
 use crate::limits::board::NAME_CHARS_MAX;
 use crate::metrics::{Groups, SeenCluster};
-use crate::vitals::{DataLimit, Finding, History, Lines, Since, Vitals, headline};
+use crate::vitals::{DataLimit, Finding, History, Lines, Since, Vitals, headline, policies_differ};
 use parking_lot::Mutex;
 use pulse::Counted;
 use std::collections::VecDeque;
@@ -44,6 +45,8 @@ struct Inner {
     since: Since,
     cluster_since: Since,
     seen: Option<SeenCluster>,
+    /// The finding of the last comparison of eviction policies.
+    policies: Option<Finding>,
     /// What was executed between the last two looks.
     traffic: traffic::Rates,
     /// Commands of each client when somebody asked last.
@@ -78,8 +81,23 @@ impl Server {
 
     fn cluster_findings(&self, seen: &Seen) -> Vec<Finding> {
         let mut findings = seen.facts().findings();
-        self.board.inner.lock().cluster_since.date(&mut findings, clock::now().0);
+        let inner = self.board.inner.lock();
+        findings.extend(inner.policies.clone());
+        inner.cluster_since.date(&mut findings, clock::now().0);
         findings
+    }
+
+    /// Compares the eviction policies of all nodes, since CONFIG SET changes only one. Call it
+    /// every `limits::board::POLICIES_COMPARE_MS`.
+    pub async fn compare_policies(&self) {
+        let Some(me) = self.number() else { return };
+        let mut policies = self.peers().ask_all(&PeerQuery::EvictionPolicy).await;
+        policies.push((me, self.eviction_policy().to_owned()));
+        self.board.inner.lock().policies = policies_differ(&policies.into_iter().collect());
+    }
+
+    pub(super) fn eviction_policy(&self) -> &'static str {
+        self.config.lock().memory.policy_in_force().name()
     }
 
     /// What this node reports about itself.

@@ -203,6 +203,7 @@ impl Inner {
         let mut changes = self.since.update(&mut own, now_ms);
         self.own = own;
         if let Some(mut cluster) = cluster {
+            cluster.extend(self.policies.clone());
             let (begun, ended) = self.cluster_since.update(&mut cluster, now_ms);
             changes.0.extend(begun);
             changes.1.extend(ended);
