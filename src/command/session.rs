@@ -19,7 +19,7 @@ pub enum SessionOp {
     Command(CommandOp),
     /// CLUSTER, READONLY, READWRITE and ASKING.
     Cluster(ClusterOp),
-    /// WAIT.
+    /// WAIT and WAITAOF.
     Wait,
     /// CRABCACHE.
     Crabcache(CrabcacheOp),

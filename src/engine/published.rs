@@ -6,7 +6,7 @@
 
 use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
-use cluster::record::Seq;
+use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -62,9 +62,12 @@ impl Engine {
         Some(self.try_lock(self.shard_of_group(group))?.serves(group))
     }
 
-    /// Like [`Engine::log_seq`]; `None` while a long command holds the shard.
-    pub fn try_log_seq(&self, group: Group) -> Option<Seq> {
-        Some(self.try_lock(self.shard_of_group(group))?.log_seq(group))
+    /// Like [`Engine::log_position`]; `None` while a long command holds the shard.
+    pub fn try_log_position(&self, group: Group) -> Option<(Epoch, Seq)> {
+        let mut shard = self.try_lock(self.shard_of_group(group))?;
+        let position = shard.store().journal().map(|journal| journal.position(group));
+        let (epoch, seq, _) = position.unwrap_or_default();
+        Some((epoch, seq))
     }
 
     /// Publishes the state of each shard that is free, and returns whether all were.

@@ -441,7 +441,7 @@ async fn last_records(
     let mut records = Vec::new();
     for group in groups.iter() {
         loop {
-            if let Some(seq) = engine.try_log_seq(group) {
+            if let Some((_, seq)) = engine.try_log_position(group) {
                 records.push((group, seq));
                 break;
             }

@@ -140,6 +140,9 @@ impl Sessions for Server {
             SessionOp::Client(op) => return self.client(op, call, session, out),
             SessionOp::Command(op) => introspect::execute(op, args, glob_match, out),
             SessionOp::Cluster(op) => self.clustered(op, call, session, out),
+            SessionOp::Wait if call.spec.name == "waitaof" => {
+                return self.wait_aof(args, session, out);
+            }
             SessionOp::Wait => return self.wait(args, session, out),
             SessionOp::Crabcache(op) => return self.admin_cluster(op, args, session, out),
             SessionOp::Node(op) => return self.node(op, call, session, out),

@@ -2,6 +2,7 @@
 //! the dashboard's channel; a node of an older version does not reply to them.
 
 use super::board::Others;
+use super::cluster::wait_aof::{self, LastRecord};
 use super::{Server, keyspace};
 use crate::worker::Shared;
 use bytes::Bytes;
@@ -18,6 +19,10 @@ pub(super) enum PeerQuery {
     Keyspace,
     /// The name of its eviction policy.
     EvictionPolicy,
+    /// The last log record of each group that it serves.
+    LastRecords,
+    /// The groups of which it has these records on disk.
+    SyncedGroups(Vec<LastRecord>),
 }
 
 /// Sends queries to the other nodes.
@@ -37,6 +42,10 @@ impl Server {
         let reply = match query {
             PeerQuery::Keyspace => serde_json::to_vec(&keyspace::KeyCounts::of(&self.shard_stats)),
             PeerQuery::EvictionPolicy => serde_json::to_vec(self.eviction_policy()),
+            PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),
+            PeerQuery::SyncedGroups(records) => {
+                serde_json::to_vec(&wait_aof::synced_groups(&self.shared, records))
+            }
         };
         reply.ok().map(Bytes::from)
     }

@@ -4,9 +4,9 @@ use crate::cluster_nodes::{Nodes, check_answered, within};
 
 #[test]
 fn forwarding_port_reports_on_the_whole_cluster() {
-    let nodes = Nodes::start(3, &["wal.policy=async"]);
-    nodes.steady_from_now();
+    let nodes = Nodes::start(3, &["wal.policy=async", "cluster.replication_factor=2"]);
     info_counts_each_key_once(&nodes);
+    waitaof_counts_primaries_and_replicas(&nodes);
     different_policies_are_a_finding(&nodes);
 }
 
@@ -35,4 +35,14 @@ fn different_policies_are_a_finding(nodes: &Nodes) {
     });
     [2, 3].into_iter().for_each(set);
     within("its end", || !nodes.page(2, "/metrics").contains(metric));
+}
+
+fn waitaof_counts_primaries_and_replicas(nodes: &Nodes) {
+    let mut client = nodes.plain(1);
+    check_answered(&mut client, &["MSET", "a", "7", "b", "7", "c", "7"], "+OK\r\n");
+    client.check(&["WAITAOF", "1", "1", "0"], "*2\r\n:1\r\n:1\r\n");
+    // There is no second replica, so this ends with its timeout.
+    client.send_command(&["WAITAOF", "1", "2", "200"]);
+    client.skip(2);
+    assert_ne!(client.line(), ":2");
 }

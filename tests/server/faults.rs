@@ -114,6 +114,21 @@ const FAULTS: [(&[Call], Outcome); 4] = [
 ];
 
 #[test]
+fn waitaof_confirms_only_what_is_synced() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let site = Site::start(folder.path(), &["wal.policy=async"]);
+    let mut client = site.connect();
+    set(&mut client, "a");
+    client.check(&["WAITAOF", "1", "0", "0"], "*2\r\n:1\r\n:0\r\n");
+    site.fail(&[Call::Sync], Outcome::Error(libc::EIO));
+    set(&mut client, "b");
+    client.check(&["WAITAOF", "1", "0", "100"], "*2\r\n:0\r\n:0\r\n");
+    site.mend();
+    client.check(&["WAITAOF", "1", "0", "0"], "*2\r\n:1\r\n:0\r\n");
+    site.stop().expect("a clean stop");
+}
+
+#[test]
 fn read_only_refuses_writes_says_so_and_goes_on_once_the_disk_is_well() {
     for (calls, outcome) in FAULTS {
         let folder = tempfile::tempdir().expect("a folder");

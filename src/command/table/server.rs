@@ -83,6 +83,23 @@ pub(super) const ROWS: &[Spec] = &[
             .complexity("O(1)")
             .arguments(&[Argument::integer("numreplicas"), Argument::integer("timeout")]),
         ),
+    Spec::session("waitaof", 4, Family::Server, SessionOp::Wait)
+        .flags(&[NoScript])
+        .categories(&[Category::Connection])
+        .tips(&["request_policy:all_shards", "response_policy:agg_min"])
+        .docs(
+            &Docs::new(
+                "Waits until earlier writes are synced to disk on primaries and replicas.",
+                "7.2.0",
+                "generic",
+            )
+            .complexity("O(1)")
+            .arguments(&[
+                Argument::integer("numlocal"),
+                Argument::integer("numreplicas"),
+                Argument::integer("timeout"),
+            ]),
+        ),
     Spec::session("lolwut", -1, Family::Server, SessionOp::Node(NodeOp::Lolwut))
         .flags(&[ReadOnly, Fast])
         .docs(

@@ -5,6 +5,7 @@ mod nodes;
 mod refused;
 mod slots;
 mod wait;
+pub(super) mod wait_aof;
 
 use super::Server;
 use crate::command::Args;

@@ -29,8 +29,18 @@ struct Wait {
 
 /// Writes that no replica had are lost when another node takes over a group, and the new primary
 /// does not know of them.
-const TAKEN: &str = "UNCERTAIN Another node has taken over groups that this connection wrote to: \
-                     its last writes there may be lost";
+pub(super) const TAKEN: &str = "UNCERTAIN Another node has taken over groups that this connection \
+                                wrote to: its last writes there may be lost";
+
+/// Parses a timeout in milliseconds, where 0 means the longest.
+pub(super) fn parse_timeout(word: &[u8]) -> Result<u64, &'static str> {
+    match number::integer(word) {
+        Some(0) => Ok(limits::WAIT_MS_MAX),
+        Some(ms @ 1..) => Ok(ms.unsigned_abs().min(limits::WAIT_MS_MAX)),
+        Some(_) => Err("ERR timeout is negative"),
+        None => Err("ERR timeout is not an integer or out of range"),
+    }
+}
 
 impl Server {
     pub(in crate::server) fn wait(
@@ -43,19 +53,7 @@ impl Server {
             out.error(errors::NOT_AN_INTEGER);
             return None;
         };
-        let timeout = match number::integer(args.get(2)) {
-            Some(ms @ 0..) => ms.unsigned_abs(),
-            Some(_) => {
-                out.error("ERR timeout is negative");
-                return None;
-            }
-            None => {
-                out.error("ERR timeout is not an integer or out of range");
-                return None;
-            }
-        };
-        let timeout = if timeout == 0 { limits::WAIT_MS_MAX } else { timeout };
-        let nanos = timeout.min(limits::WAIT_MS_MAX) * 1_000_000;
+        let nanos = parse_timeout(args.get(2)).map_err(|text| out.error(text)).ok()? * 1_000_000;
         let until_nanos = clock::monotonic_nanos().saturating_add(nanos);
         let wanted = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX);
         let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));

@@ -37,11 +37,16 @@ impl Log {
             if clock::monotonic_nanos() >= until_nanos {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            self.asked.store(true, Ordering::Release);
-            self.bell.ring();
+            self.request_sync();
             self.became_durable.wait_for(&mut state, Duration::from_millis(limits::WAL_IDLE_MS));
         }
         Ok(())
+    }
+
+    /// Asks the log's thread to sync now, whatever the policy.
+    pub fn request_sync(&self) {
+        self.asked.store(true, Ordering::Release);
+        self.bell.ring();
     }
 
     /// Whether a group's record and all records before it are on disk.

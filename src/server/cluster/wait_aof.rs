@@ -1,0 +1,173 @@
+//! WAITAOF: waits until earlier writes are synced to the log of their primaries and replicas.
+//!
+//! It covers the writes of all clients to all groups, which include those of the connection
+//! wherever they were executed. The node first collects the last record of each group from its
+//! primary, then polls all nodes until enough of them have these records on disk.
+
+use super::super::Server;
+use super::super::peers::{PeerQuery, Peers};
+use super::wait::{TAKEN, parse_timeout};
+use crate::command::Args;
+use crate::command::parse::number;
+use crate::command::reply::{ReplyWriter, errors};
+use crate::limits::{WAIT_REASK_MS, WAIT_STEP_MS};
+use crate::wal::log::LogState;
+use crate::worker::{Answer, Pause, Session, Shared, encoded};
+use cluster::record::Seq;
+use cluster::slot::{GROUPS, Group};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The last log record of a group at its primary: group, epoch and sequence number.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(in crate::server) struct LastRecord(u16, u64, u64);
+
+/// How many nodes have synced the records; the smallest numbers of any group.
+#[derive(Clone, Copy, Debug, Default)]
+struct Synced {
+    /// 1 or 0.
+    primaries: u64,
+    replicas: u64,
+}
+
+impl Server {
+    pub(in crate::server) fn wait_aof(
+        &self,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let (wanted, longest) = parse(args).map_err(|text| out.error(text)).ok()?;
+        if wanted.primaries > 0 && self.shared.log.is_none() {
+            out.error(
+                "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+            );
+            return None;
+        }
+        let (peers, version) = (self.peers(), session.version);
+        let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));
+        let forget_writes = session.forget_writes_later();
+        session.answer_while_there(async move {
+            let mut synced = Synced::default();
+            // After a timeout the reply has the numbers of the last round.
+            let _ = timeout(longest, wait(&peers, wanted, &mut synced)).await;
+            let copies = peers.shared.others.copies.get();
+            if copies.zip(wrote).is_some_and(|(copies, (groups, at))| copies.took(&groups, at)) {
+                forget_writes();
+                return encoded(version, |out| out.error(TAKEN));
+            }
+            encoded(version, |out| {
+                out.array(2);
+                out.integer(synced.primaries.cast_signed());
+                out.integer(synced.replicas.cast_signed());
+            })
+        });
+        Some(Pause::Reply)
+    }
+}
+
+fn parse(args: Args<'_>) -> Result<(Synced, Duration), &'static str> {
+    let primaries = match number::integer(args.get(1)) {
+        Some(count @ 0..=1) => count.unsigned_abs(),
+        Some(_) => return Err("ERR value is out of range, value must between 0 and 1"),
+        None => return Err(errors::NOT_AN_INTEGER),
+    };
+    let replicas = number::integer(args.get(2)).and_then(|count| u64::try_from(count).ok());
+    let replicas = replicas.ok_or("ERR value is out of range, must be positive")?;
+    Ok((Synced { primaries, replicas }, Duration::from_millis(parse_timeout(args.get(3))?)))
+}
+
+/// Updates `synced` until it reaches `wanted`.
+async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
+    let shared = &peers.shared;
+    // A node without a cluster has no replicas, however long anyone waits.
+    let replicas = if shared.views.is_on() { wanted.replicas } else { 0 };
+    let (mut records, mut pause_ms) = (BTreeMap::new(), WAIT_STEP_MS);
+    let mut topology = None;
+    loop {
+        // A new primary may never get the last records of a failed one.
+        let current = shared.views.get().map(|view| view.topology().version());
+        if std::mem::replace(&mut topology, current) != current {
+            records.clear();
+        }
+        if records.len() < usize::from(GROUPS) {
+            let others = peers.ask_all::<Vec<LastRecord>>(&PeerQuery::LastRecords).await;
+            let found = others.into_iter().flat_map(|(_, found)| found).chain(last_records(shared));
+            for record in found.filter(|record| record.0 < GROUPS) {
+                records.entry(record.0).or_insert(record);
+            }
+        }
+        if records.len() == usize::from(GROUPS) {
+            *synced = count_synced(peers, records.values().copied().collect()).await;
+        }
+        if synced.primaries >= wanted.primaries && synced.replicas >= replicas {
+            return;
+        }
+        sleep(Duration::from_millis(pause_ms)).await;
+        pause_ms = (2 * pause_ms).min(WAIT_REASK_MS);
+    }
+}
+
+async fn count_synced(peers: &Peers, records: Vec<LastRecord>) -> Synced {
+    let own = synced_groups(&peers.shared, &records);
+    let Some(view) = peers.shared.views.get() else {
+        return Synced { primaries: u64::from(own.len() == records.len()), replicas: 0 };
+    };
+    let others = peers.ask_all(&PeerQuery::SyncedGroups(records)).await;
+    let by_node: BTreeMap<u64, BTreeSet<u16>> =
+        others.into_iter().chain([(view.me().number(), own)]).collect();
+    let mut least = Synced { primaries: 1, replicas: u64::MAX };
+    for (group, config) in view.state().groups() {
+        let mut count = Synced::default();
+        // A replica that is not in sync may have the record, but not the data before it.
+        for member in &config.in_sync {
+            let synced = by_node.get(&member.node.number());
+            let has = u64::from(synced.is_some_and(|groups| groups.contains(&group.number())));
+            match config.primary == Some(*member) {
+                true => count.primaries = has,
+                false => count.replicas += has,
+            }
+        }
+        least.primaries = least.primaries.min(count.primaries);
+        least.replicas = least.replicas.min(count.replicas);
+    }
+    least
+}
+
+/// The last record of each group that this node serves. Groups that a long command has locked are
+/// left out.
+pub(in crate::server) fn last_records(shared: &Shared) -> Vec<LastRecord> {
+    let record = |group: Group| {
+        let (epoch, seq) = shared.engine.try_log_position(group)?;
+        let serves = shared.engine.try_serves(group)?;
+        serves.then_some(LastRecord(group.number(), epoch.0, seq.0))
+    };
+    Group::all().filter_map(record).collect()
+}
+
+/// The groups whose records this node has on disk. Requests a sync if any is missing.
+pub(in crate::server) fn synced_groups(shared: &Shared, records: &[LastRecord]) -> BTreeSet<u16> {
+    let Some(log) = shared.log.as_ref().filter(|log| log.state() == LogState::Well) else {
+        return BTreeSet::new();
+    };
+    let (mut synced, mut needs_sync) = (BTreeSet::new(), false);
+    for &LastRecord(number, epoch, seq) in records {
+        let Some(group) = Group::new(number) else { continue };
+        // The log of an earlier epoch may have other records under the same numbers.
+        let position = shared.engine.try_log_position(group);
+        if position.is_none_or(|(at_epoch, at_seq)| at_epoch.0 < epoch || at_seq.0 < seq) {
+            continue;
+        }
+        if log.is_durable(group, Seq(seq)) {
+            synced.insert(number);
+        } else {
+            needs_sync = true;
+        }
+    }
+    if needs_sync {
+        log.request_sync();
+    }
+    synced
+}
