@@ -1,7 +1,7 @@
 //! CLIENT: inspects and controls connections, for their owners and for administrators.
 
 use super::Server;
-use super::client_filter::{self, Filter};
+use super::client_filter::Filter;
 use super::handshake::{CLIENT_NAMES, name_error};
 use super::tracking;
 use crate::clock;
@@ -60,13 +60,14 @@ impl Server {
     }
 
     fn client_list(&self, words: Args<'_>, session: &Session, out: &mut Answer<'_>) {
-        let filter = match client_filter::list(words.from(2)) {
+        let filter = match Filter::for_list(words.from(2), session.client.id) {
             Ok(filter) => filter,
             Err(text) => return out.error(&text),
         };
         let now = clock::monotonic_nanos();
         let clients = self.shared.clients.all();
-        let shown = clients.iter().filter(|client| filter.takes(client, now));
+        let shown =
+            clients.iter().filter(|client| filter.selects(client, &self.shared.tracking, now));
         let line = |client: &Arc<Client>| {
             let own = (client.id == session.client.id).then_some(words);
             line(client, &self.shared.tracking, now, own)
@@ -81,7 +82,7 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         let own = &session.client;
-        let filter = match client_filter::kill(args, own.id) {
+        let filter = match Filter::for_kill(args, own.id) {
             Ok(filter) => filter,
             Err(text) => {
                 out.error(&text);
@@ -90,12 +91,14 @@ impl Server {
         };
         let now = clock::monotonic_nanos();
         let clients = self.shared.clients.all();
-        let doomed: Vec<&Arc<Client>> =
-            clients.iter().filter(|client| filter.takes(client, now)).collect();
+        let doomed: Vec<&Arc<Client>> = clients
+            .iter()
+            .filter(|client| filter.selects(client, &self.shared.tracking, now))
+            .collect();
         doomed.iter().filter(|client| client.id != own.id).for_each(|client| client.abort());
-        match (&filter, doomed.is_empty()) {
-            (Filter::Address(_), true) => out.error("ERR No such client"),
-            (Filter::Address(_), false) => out.simple("OK"),
+        match (args.len(), doomed.is_empty()) {
+            (1, true) => out.error("ERR No such client"),
+            (1, false) => out.simple("OK"),
             _ => out.integer(i64::try_from(doomed.len()).unwrap_or(i64::MAX)),
         }
         // A client that kills its own connection gets a reply first.
@@ -200,18 +203,11 @@ fn reply(word: &[u8], session: &mut Session, out: &mut Answer<'_>) {
     }
 }
 
-/// A client in the format of CLIENT LIST. The one that asks has sent these words.
-fn line(client: &Client, tracking: &Tracking, now: u64, words: Option<Args<'_>>) -> String {
-    let seconds = |since: u64| now.saturating_sub(since) / 1_000_000_000;
-    let names = client.names.lock().clone();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let mut flags = String::new();
-    let [sub, psub, ssub] =
-        [Kind::Channel, Kind::Pattern, Kind::Shard].map(|kind| client.subscriptions(kind));
+/// The flags of a client in CLIENT LIST.
+pub(super) fn flags(client: &Client, tracking: &Tracking) -> String {
     let tracker = tracking.tracker(Who::Client(client.id));
     let tracker = tracker.as_deref();
-    let redirect =
-        tracker.map_or(-1, |t| i64::try_from(t.options.redirect.unwrap_or(0)).unwrap_or(i64::MAX));
+    let mut flags = String::new();
     for (is, letter) in [
         (client.subscriptions(Kind::Monitor) > 0, 'O'),
         (client.is_subscriber(), 'P'),
@@ -229,6 +225,21 @@ fn line(client: &Client, tracking: &Tracking, now: u64, words: Option<Args<'_>>)
     if flags.is_empty() {
         flags.push('N');
     }
+    flags
+}
+
+/// A client in the format of CLIENT LIST. The one that asks has sent these words.
+fn line(client: &Client, tracking: &Tracking, now: u64, words: Option<Args<'_>>) -> String {
+    let seconds = |since: u64| now.saturating_sub(since) / 1_000_000_000;
+    let names = client.names.lock().clone();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let flags = flags(client, tracking);
+    let [sub, psub, ssub] =
+        [Kind::Channel, Kind::Pattern, Kind::Shard].map(|kind| client.subscriptions(kind));
+    let tracker = tracking.tracker(Who::Client(client.id));
+    let tracker = tracker.as_deref();
+    let redirect =
+        tracker.map_or(-1, |t| i64::try_from(t.options.redirect.unwrap_or(0)).unwrap_or(i64::MAX));
     let mut asked = Vec::new();
     words.into_iter().for_each(|words| write_command(words.iter(), &mut asked));
     let (query, output) =

@@ -1,17 +1,44 @@
-//! Selects clients for CLIENT LIST and CLIENT KILL. Pure.
+//! Selects clients for CLIENT LIST and CLIENT KILL, with the filters of Redis and Valkey.
 
+use super::client::flags;
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::errors;
+use crate::messages::Tracking;
 use crate::worker::Client;
+use std::mem::discriminant;
 
-/// Selects clients.
+/// The flags that CLIENT LIST can show in Redis or Valkey.
+const KNOWN_FLAGS: &[u8] = b"AbBcdeEiIMNOPrRStTuUx";
+
+/// Selects the clients that meet all of its conditions.
+#[derive(Debug, Default)]
+pub(super) struct Filter {
+    /// Each condition, and whether a client must meet it or must not.
+    conditions: Vec<(Condition, bool)>,
+    /// The asking client, if it is left out.
+    skipped_id: Option<u64>,
+}
+
 #[derive(Debug)]
-pub(super) enum Filter {
-    /// The old form of CLIENT KILL: the client with this address.
+enum Condition {
+    Ids(Vec<u64>),
+    Type(Type),
+    /// There is one user, whom every client has.
+    DefaultUser,
     Address(Vec<u8>),
-    /// Clients with all of these properties.
-    Properties(Properties),
+    LocalAddress(Vec<u8>),
+    Ip(Vec<u8>),
+    AgeSecondsMin(u64),
+    IdleSecondsMin(u64),
+    Name(Vec<u8>),
+    Library(Vec<u8>),
+    LibraryVersion(Vec<u8>),
+    /// All of these flags.
+    Flags(Vec<u8>),
+    Database(u64),
+    /// A capability of CLIENT CAPA, which no client has.
+    Capability,
 }
 
 /// A type of clients.
@@ -25,97 +52,144 @@ enum Type {
     Node,
 }
 
-/// Required properties of a client. Missing ones match every client.
-#[derive(Debug, Default)]
-pub(super) struct Properties {
-    ids: Option<Vec<u64>>,
-    not_id: Option<u64>,
-    address: Option<Vec<u8>>,
-    local: Option<Vec<u8>>,
-    age_seconds_min: Option<u64>,
-    kind: Option<Type>,
-}
-
 impl Filter {
-    /// Whether the client is selected.
-    pub(super) fn takes(&self, client: &Client, now_nanos: u64) -> bool {
-        let is = |wanted: &[u8], is: String| wanted == is.as_bytes();
-        match self {
-            Filter::Address(wanted) => is(wanted, client.peer.to_string()),
-            Filter::Properties(p) => {
-                let age = now_nanos.saturating_sub(client.opened_nanos) / 1_000_000_000;
-                p.kind.is_none_or(|kind| kind.takes(client))
-                    && p.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
-                    && p.not_id != Some(client.id)
-                    && p.address.as_ref().is_none_or(|a| is(a, client.peer.to_string()))
-                    && p.local.as_ref().is_none_or(|a| is(a, client.local.to_string()))
-                    && p.age_seconds_min.is_none_or(|min| age >= min)
+    /// Parses the arguments of CLIENT LIST, sent by client `own`.
+    pub(super) fn for_list(args: Args<'_>, own: u64) -> Result<Filter, String> {
+        // No client has an ID of 0 or less, but Redis accepts it here.
+        let id = |id: i64| Ok(u64::try_from(id).unwrap_or(0));
+        let filter = Filter::default().parse(args, own, id);
+        filter.map_err(|error| match error.as_str() {
+            errors::SYNTAX if args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"id") => {
+                "ERR Invalid client ID".into()
             }
+            _ => error,
+        })
+    }
+
+    /// Parses the arguments of CLIENT KILL, sent by client `own`. A single one is an address.
+    pub(super) fn for_kill(args: Args<'_>, own: u64) -> Result<Filter, String> {
+        if args.len() == 1 {
+            let conditions = vec![(Condition::Address(args.get(0).to_vec()), true)];
+            return Ok(Filter { conditions, skipped_id: None });
         }
+        const BAD_ID: &str = "ERR client-id should be greater than 0";
+        if args.get(0).eq_ignore_ascii_case(b"id") && number::integer(args.get(1)).is_none() {
+            return Err(BAD_ID.into());
+        }
+        let id = |id: i64| u64::try_from(id).ok().filter(|id| *id > 0).ok_or(BAD_ID);
+        Filter { skipped_id: Some(own), ..Filter::default() }.parse(args, own, id)
+    }
+
+    fn parse(
+        mut self,
+        mut args: Args<'_>,
+        own: u64,
+        check_id: impl Fn(i64) -> Result<u64, &'static str>,
+    ) -> Result<Filter, String> {
+        while !args.is_empty() {
+            if args.len() < 2 {
+                return Err(errors::SYNTAX.into());
+            }
+            let (word, value) = (args.get(0).to_ascii_lowercase(), args.get(1));
+            let option = word.strip_prefix(b"not-").unwrap_or(&word);
+            let is_required = option.len() == word.len();
+            let mut values = 1;
+            match option {
+                b"skipme" | b"maxage" | b"idle" if !is_required => {
+                    return Err(errors::SYNTAX.into());
+                }
+                b"skipme" if value.eq_ignore_ascii_case(b"yes") => self.skipped_id = Some(own),
+                b"skipme" if value.eq_ignore_ascii_case(b"no") => self.skipped_id = None,
+                b"id" => {
+                    let ids = args.from(1).iter().map_while(number::integer).map(&check_id);
+                    let ids = ids.collect::<Result<Vec<u64>, _>>()?;
+                    if ids.is_empty() {
+                        return Err(errors::SYNTAX.into());
+                    }
+                    values = ids.len();
+                    self.set(Condition::Ids(ids), is_required);
+                }
+                _ => self.set(Condition::parse(option, value)?, is_required),
+            }
+            args = args.from(1 + values);
+        }
+        Ok(self)
+    }
+
+    /// Adds a condition. Of a repeated option, the last one counts.
+    fn set(&mut self, condition: Condition, is_required: bool) {
+        let new = (discriminant(&condition), is_required);
+        self.conditions.retain(|(old, required)| (discriminant(old), *required) != new);
+        self.conditions.push((condition, is_required));
+    }
+
+    /// Whether the client is selected.
+    pub(super) fn selects(&self, client: &Client, tracking: &Tracking, now_nanos: u64) -> bool {
+        let is_met = |(condition, is_required): &(Condition, bool)| {
+            condition.holds(client, tracking, now_nanos) == *is_required
+        };
+        self.skipped_id != Some(client.id) && self.conditions.iter().all(is_met)
     }
 }
 
-/// Parses the arguments of CLIENT LIST.
-pub(super) fn list(args: Args<'_>) -> Result<Filter, String> {
-    let mut properties = Properties::default();
-    if args.is_empty() {
-        return Ok(Filter::Properties(properties));
+impl Condition {
+    fn parse(option: &[u8], value: &[u8]) -> Result<Condition, String> {
+        let text = || String::from_utf8_lossy(value);
+        let seconds = |name: &str| match number::integer(value) {
+            Some(seconds @ 1..) => Ok(seconds.unsigned_abs()),
+            Some(_) => Err(format!("ERR {name} should be greater than 0")),
+            None => Err(format!("ERR {name} is not an integer or out of range")),
+        };
+        let letters = |name: &str, known: &[u8]| match value.iter().all(|one| known.contains(one)) {
+            true => Ok(value.to_vec()),
+            false => Err(format!("ERR Unknown {name} found in the provided filter: {}", text())),
+        };
+        Ok(match option {
+            b"type" => Condition::Type(Type::parse(value)?),
+            b"user" if value == b"default" => Condition::DefaultUser,
+            b"user" => return Err(format!("ERR No such user '{}'", text())),
+            b"addr" => Condition::Address(value.to_vec()),
+            b"laddr" => Condition::LocalAddress(value.to_vec()),
+            b"ip" => Condition::Ip(value.to_vec()),
+            b"maxage" => Condition::AgeSecondsMin(seconds("maxage")?),
+            b"idle" => Condition::IdleSecondsMin(seconds("idle")?),
+            b"name" => Condition::Name(value.to_vec()),
+            b"lib-name" => Condition::Library(value.to_vec()),
+            b"lib-ver" => Condition::LibraryVersion(value.to_vec()),
+            // Every client has all of no letters, and a blank argument must not close them all.
+            b"flags" | b"capa" if value.is_empty() => return Err(errors::SYNTAX.into()),
+            b"flags" => Condition::Flags(letters("flags", KNOWN_FLAGS)?),
+            b"capa" => letters("capa", b"r").map(|_| Condition::Capability)?,
+            b"db" => Condition::Database(
+                number::unsigned(value).ok_or("ERR DB is not an integer or out of range")?,
+            ),
+            _ => return Err(errors::SYNTAX.into()),
+        })
     }
-    if args.get(0).eq_ignore_ascii_case(b"type") && args.len() == 2 {
-        properties.kind = Some(Type::parse(args.get(1))?);
-    } else if args.get(0).eq_ignore_ascii_case(b"id") && args.len() > 1 {
-        // No client has an ID of 0 or less, but Redis accepts it.
-        let id = |word: &[u8]| number::integer(word).map(|id| u64::try_from(id).unwrap_or(0));
-        let ids: Option<Vec<u64>> = args.from(1).iter().map(id).collect();
-        properties.ids = Some(ids.ok_or("ERR Invalid client ID")?);
-    } else {
-        return Err(errors::SYNTAX.into());
-    }
-    Ok(Filter::Properties(properties))
-}
 
-/// Parses the arguments of CLIENT KILL, sent by client `own`.
-pub(super) fn kill(args: Args<'_>, own: u64) -> Result<Filter, String> {
-    if args.len() == 1 {
-        return Ok(Filter::Address(args.get(0).to_vec()));
-    }
-    if !args.len().is_multiple_of(2) {
-        return Err(errors::SYNTAX.into());
-    }
-    let mut properties = Properties { not_id: Some(own), ..Properties::default() };
-    for i in (0..args.len()).step_by(2) {
-        kill_option(args.get(i), args.get(i + 1), own, &mut properties)?;
-    }
-    Ok(Filter::Properties(properties))
-}
-
-fn kill_option(
-    option: &[u8],
-    value: &[u8],
-    own: u64,
-    properties: &mut Properties,
-) -> Result<(), String> {
-    match option.to_ascii_lowercase().as_slice() {
-        b"id" => {
-            let id = number::unsigned(value).filter(|id| *id > 0);
-            properties.ids = Some(vec![id.ok_or("ERR client-id should be greater than 0")?]);
+    fn holds(&self, client: &Client, tracking: &Tracking, now_nanos: u64) -> bool {
+        let seconds_since = |nanos: u64| now_nanos.saturating_sub(nanos) / 1_000_000_000;
+        match self {
+            Condition::Ids(ids) => ids.contains(&client.id),
+            Condition::Type(Type::Normal) => !client.is_subscriber(),
+            Condition::Type(Type::Subscriber) => client.is_subscriber(),
+            Condition::Type(Type::Node) | Condition::Capability => false,
+            Condition::DefaultUser => true,
+            Condition::Address(wanted) => wanted == client.peer.to_string().as_bytes(),
+            Condition::LocalAddress(wanted) => wanted == client.local.to_string().as_bytes(),
+            Condition::Ip(wanted) => wanted == client.peer.ip().to_string().as_bytes(),
+            Condition::AgeSecondsMin(least) => seconds_since(client.opened_nanos) >= *least,
+            Condition::IdleSecondsMin(least) => seconds_since(client.heard_nanos.get()) >= *least,
+            Condition::Name(wanted) => client.names.lock().name == *wanted,
+            Condition::Library(wanted) => client.names.lock().library == *wanted,
+            Condition::LibraryVersion(wanted) => client.names.lock().library_version == *wanted,
+            Condition::Flags(wanted) => {
+                let flags = flags(client, tracking);
+                wanted.iter().all(|flag| flags.as_bytes().contains(flag))
+            }
+            Condition::Database(number) => *number == 0,
         }
-        b"type" => properties.kind = Some(Type::parse(value)?),
-        b"addr" => properties.address = Some(value.to_vec()),
-        b"laddr" => properties.local = Some(value.to_vec()),
-        b"maxage" => {
-            let age = number::unsigned(value).filter(|age| *age > 0);
-            properties.age_seconds_min = Some(age.ok_or("ERR maxage should be greater than 0")?);
-        }
-        b"user" if value == b"default" => {}
-        b"user" => {
-            return Err(format!("ERR No such user '{}'", String::from_utf8_lossy(value)));
-        }
-        b"skipme" if value.eq_ignore_ascii_case(b"yes") => properties.not_id = Some(own),
-        b"skipme" if value.eq_ignore_ascii_case(b"no") => properties.not_id = None,
-        _ => return Err(errors::SYNTAX.into()),
     }
-    Ok(())
 }
 
 impl Type {
@@ -123,16 +197,8 @@ impl Type {
         match kind.to_ascii_lowercase().as_slice() {
             b"normal" => Ok(Type::Normal),
             b"pubsub" => Ok(Type::Subscriber),
-            b"master" | b"replica" | b"slave" => Ok(Type::Node),
+            b"master" | b"primary" | b"replica" | b"slave" => Ok(Type::Node),
             _ => Err(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(kind))),
-        }
-    }
-
-    fn takes(self, client: &Client) -> bool {
-        match self {
-            Type::Normal => !client.is_subscriber(),
-            Type::Subscriber => client.is_subscriber(),
-            Type::Node => false,
         }
     }
 }

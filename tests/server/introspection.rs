@@ -1,6 +1,6 @@
 //! Options and subcommands of the commands that report on a node and its clients.
 
-use crate::common::Node;
+use crate::common::{Client, Node};
 
 #[test]
 fn waitaof_checks_its_arguments_and_needs_a_log() {
@@ -16,4 +16,60 @@ fn waitaof_checks_its_arguments_and_needs_a_log() {
         client.send_command(&[&["WAITAOF"][..], &args].concat());
         assert!(client.line().contains(error), "{args:?}");
     }
+}
+
+/// The names of the clients that CLIENT LIST selects, in alphabetical order.
+fn listed(client: &mut Client, filters: &str) -> String {
+    let words: Vec<&str> = ["CLIENT", "LIST"].into_iter().chain(filters.split(' ')).collect();
+    let list = client.text(&words);
+    let mut names: Vec<&str> = list.split(' ').filter_map(|f| f.strip_prefix("name=")).collect();
+    names.sort_unstable();
+    names.concat()
+}
+
+#[test]
+fn client_filters_combine_and_can_be_negated() {
+    let node = Node::start(&[]);
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(|name| {
+        let mut client = node.connect();
+        client.check(&["CLIENT", "SETNAME", name], "+OK\r\n");
+        client
+    });
+    b.check(&["CLIENT", "SETINFO", "LIB-NAME", "rq"], "+OK\r\n");
+    b.check(&["CLIENT", "NO-TOUCH", "ON"], "+OK\r\n");
+    b.send_command(&["CLIENT", "ID"]);
+    let id = b.line()[1..].to_owned();
+    c.send_command(&["SUBSCRIBE", "news"]);
+    c.skip(6);
+    for (filters, names) in [
+        ("NAME b", "b"),
+        ("not-name b", "ac"),
+        ("NOT-NAME b SKIPME yes", "c"),
+        ("LIB-NAME rq", "b"),
+        ("NOT-LIB-NAME rq NOT-TYPE pubsub", "a"),
+        ("FLAGS T", "b"),
+        ("FLAGS TP", ""),
+        ("NOT-FLAGS N", "bc"),
+        (&format!("ID {id} 999 TYPE normal"), "b"),
+        (&format!("NOT-ID {id} 999"), "ac"),
+        ("IP 127.0.0.1 DB 0 USER default NOT-CAPA r", "abc"),
+        ("NOT-IP 127.0.0.1", ""),
+        ("NOT-USER default", ""),
+        ("IDLE 9000", ""),
+    ] {
+        assert_eq!(listed(&mut a, filters), names, "{filters}");
+    }
+    for (filters, error) in [
+        (["FLAGS", "Q"], "-ERR Unknown flags found in the provided filter: Q"),
+        (["FLAGS", ""], "-ERR syntax error"),
+        (["NOT-ID", "x"], "-ERR syntax error"),
+        (["NOT-MAXAGE", "1"], "-ERR syntax error"),
+        (["MAXAGE", "x"], "-ERR maxage is not an integer or out of range"),
+        (["IDLE", "0"], "-ERR idle should be greater than 0"),
+    ] {
+        a.check(&[&["CLIENT", "KILL"][..], &filters].concat(), &format!("{error}\r\n"));
+    }
+    a.check(&["CLIENT", "KILL", "NOT-NAME", "b"], ":1\r\n");
+    c.expect_end();
+    b.check(&["PING"], "+PONG\r\n");
 }

@@ -4,6 +4,48 @@ use crate::command::session::{ClientOp, SessionOp};
 use crate::command::spec::Flag::{Admin, Loading, NoScript, Stale};
 use crate::command::spec::{Argument, Category, Docs, Family, Spec};
 
+const TYPES: &[Argument] = &[
+    Argument::flag("normal", "NORMAL"),
+    Argument::flag("master", "MASTER"),
+    Argument::flag("primary", "PRIMARY"),
+    Argument::flag("slave", "SLAVE"),
+    Argument::flag("replica", "REPLICA"),
+    Argument::flag("pubsub", "PUBSUB"),
+];
+
+/// The filters of CLIENT LIST and CLIENT KILL.
+const FILTERS: &[Argument] = &[
+    Argument::one_of("client-type", TYPES).token("TYPE").optional(),
+    Argument::integer("client-id").token("ID").multiple().optional(),
+    Argument::string("username").token("USER").optional(),
+    Argument::string("addr").token("ADDR").display("ip:port").optional(),
+    Argument::string("laddr").token("LADDR").display("ip:port").optional(),
+    Argument::string("ip").token("IP").optional(),
+    Argument::string("name").token("NAME").optional(),
+    Argument::string("flags").token("FLAGS").optional(),
+    Argument::string("lib-name").token("LIB-NAME").optional(),
+    Argument::string("lib-ver").token("LIB-VER").optional(),
+    Argument::integer("db").token("DB").optional(),
+    Argument::string("capa").token("CAPA").optional(),
+    Argument::integer("maxage").token("MAXAGE").optional(),
+    Argument::integer("idle").token("IDLE").optional(),
+    Argument::one_of("skipme", &[Argument::flag("yes", "YES"), Argument::flag("no", "NO")])
+        .token("SKIPME")
+        .optional(),
+    Argument::one_of("not-client-type", TYPES).token("NOT-TYPE").optional(),
+    Argument::integer("not-client-id").token("NOT-ID").multiple().optional(),
+    Argument::string("not-username").token("NOT-USER").optional(),
+    Argument::string("not-addr").token("NOT-ADDR").display("ip:port").optional(),
+    Argument::string("not-laddr").token("NOT-LADDR").display("ip:port").optional(),
+    Argument::string("not-ip").token("NOT-IP").optional(),
+    Argument::string("not-name").token("NOT-NAME").optional(),
+    Argument::string("not-flags").token("NOT-FLAGS").optional(),
+    Argument::string("not-lib-name").token("NOT-LIB-NAME").optional(),
+    Argument::string("not-lib-ver").token("NOT-LIB-VER").optional(),
+    Argument::integer("not-db").token("NOT-DB").optional(),
+    Argument::string("not-capa").token("NOT-CAPA").optional(),
+];
+
 /// The rows; subcommands follow their command.
 pub(super) const ROWS: &[Spec] = &[
     Spec::container("client", Family::Connection).docs(
@@ -44,21 +86,7 @@ pub(super) const ROWS: &[Spec] = &[
                     ("7.0.0", "Added `resp`, `multi-mem`, `rbs` and `rbp` fields."),
                     ("7.0.3", "Added `ssub` field."),
                 ])
-                .arguments(&[
-                    Argument::one_of(
-                        "client-type",
-                        &[
-                            Argument::flag("normal", "NORMAL"),
-                            Argument::flag("master", "MASTER"),
-                            Argument::flag("replica", "REPLICA"),
-                            Argument::flag("pubsub", "PUBSUB"),
-                        ],
-                    )
-                    .token("TYPE")
-                    .since("5.0.0")
-                    .optional(),
-                    Argument::integer("client-id").token("ID").since("6.2.0").optional().multiple(),
-                ]),
+                .arguments(FILTERS),
         ),
     Spec::session("client|setname", 3, Family::Connection, SessionOp::Client(ClientOp::SetName))
         .flags(&[NoScript, Loading, Stale])
@@ -131,45 +159,7 @@ pub(super) const ROWS: &[Spec] = &[
                     "filter",
                     &[
                         Argument::string("old-format").display("ip:port").deprecated("2.8.12"),
-                        Argument::one_of(
-                            "new-format",
-                            &[
-                                Argument::integer("client-id")
-                                    .token("ID")
-                                    .since("2.8.12")
-                                    .optional(),
-                                Argument::one_of(
-                                    "client-type",
-                                    &[
-                                        Argument::flag("normal", "NORMAL"),
-                                        Argument::flag("master", "MASTER").since("3.2.0"),
-                                        Argument::flag("slave", "SLAVE"),
-                                        Argument::flag("replica", "REPLICA").since("5.0.0"),
-                                        Argument::flag("pubsub", "PUBSUB"),
-                                    ],
-                                )
-                                .token("TYPE")
-                                .since("2.8.12")
-                                .optional(),
-                                Argument::string("username").token("USER").optional(),
-                                Argument::string("addr")
-                                    .token("ADDR")
-                                    .display("ip:port")
-                                    .optional(),
-                                Argument::string("laddr")
-                                    .token("LADDR")
-                                    .display("ip:port")
-                                    .since("6.2.0")
-                                    .optional(),
-                                Argument::one_of(
-                                    "skipme",
-                                    &[Argument::flag("yes", "YES"), Argument::flag("no", "NO")],
-                                )
-                                .token("SKIPME")
-                                .optional(),
-                            ],
-                        )
-                        .multiple(),
+                        Argument::one_of("new-format", FILTERS).multiple(),
                     ],
                 )]),
         ),
