@@ -93,6 +93,23 @@ static NAMES: &[(&str, Meaning)] = &[
     ("stop-writes-on-bgsave-error", Fixed("no")),
     ("tls-port", Fixed("0")),
     ("unixsocket", Fixed("")),
+    // The limits by which OBJECT ENCODING names an encoding. Collections have their own format.
+    ("hash-max-listpack-entries", Fixed("512")),
+    ("hash-max-listpack-value", Fixed("64")),
+    ("hash-max-ziplist-entries", Fixed("512")),
+    ("hash-max-ziplist-value", Fixed("64")),
+    ("list-compress-depth", Fixed("0")),
+    ("list-max-listpack-size", Fixed("-2")),
+    ("list-max-ziplist-size", Fixed("-2")),
+    ("set-max-intset-entries", Fixed("512")),
+    ("set-max-listpack-entries", Fixed("128")),
+    ("set-max-listpack-value", Fixed("64")),
+    ("zset-max-listpack-entries", Fixed("128")),
+    ("zset-max-listpack-value", Fixed("64")),
+    ("zset-max-ziplist-entries", Fixed("128")),
+    ("zset-max-ziplist-value", Fixed("64")),
+    ("hll-sparse-max-bytes", Fixed("3000")),
+    ("stream-node-max-bytes", Fixed("4096")),
 ];
 
 /// What to write instead of a line of Redis's configuration file.
@@ -360,6 +377,8 @@ mod tests {
             ("save", ""),
             ("appendonly", "no"),
             ("databases", "1"),
+            ("hash-max-listpack-entries", "512"),
+            ("zset-max-ziplist-value", "64"),
             ("port", "7001"),
             ("server.port", "7001"),
             ("MaxClients", "10000"),
