@@ -199,6 +199,7 @@ operations! {
         Reset: "LATENCY RESET.",
         Histogram: "LATENCY HISTOGRAM.",
         Doctor: "LATENCY DOCTOR.",
+        Graph: "LATENCY GRAPH.",
     }
 
     /// Subcommands of MEMORY that are not about a key.
@@ -206,6 +207,7 @@ operations! {
         Doctor: "MEMORY DOCTOR.",
         Stats: "MEMORY STATS.",
         Purge: "MEMORY PURGE.",
+        MallocStats: "MEMORY MALLOC-STATS.",
     }
 
     /// Commands that run scripts and functions.

@@ -1,10 +1,12 @@
 //! Reports on latency and memory: SLOWLOG, LATENCY, MEMORY.
 
 use super::Server;
+use crate::clock;
 use crate::command::Args;
 use crate::command::parse::{self, number};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{LatencyOp, MemoryOp, SlowlogOp};
+use crate::metrics::Reading;
 use crate::worker::{Answer, SlowEntry, Source, Spikes};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -24,6 +26,44 @@ fn doctor(all: &BTreeMap<Source, Spikes>) -> String {
         text += "No slow events are recorded; latency-monitor-threshold sets from when on.\n";
     }
     text + "See also LATENCY HISTOGRAM, STATS and SLOWLOG.\n"
+}
+
+/// LATENCY GRAPH: Redis's summary line, then one bar for each spike, oldest first.
+fn graph(source: Source, spikes: &Spikes, now_seconds: u64) -> String {
+    const BAR_CHARS_MAX: u64 = 40;
+    let millis = || spikes.latest.iter().map(|spike| spike.millis);
+    let (high, low) = (millis().max().unwrap_or(0), millis().min().unwrap_or(0));
+    let (name, longest) = (source.name(), spikes.longest_millis);
+    let mut text = format!("{name} - high {high} ms, low {low} ms (all time high {longest} ms)\n");
+    for spike in &spikes.latest {
+        let bar = "#".repeat((spike.millis * BAR_CHARS_MAX).div_ceil(high.max(1)) as usize);
+        let age = now_seconds.saturating_sub(spike.unix_seconds);
+        // Writing to a String cannot fail.
+        let _ = writeln!(text, "{age:>6} s ago {:>6} ms {bar}", spike.millis);
+    }
+    text
+}
+
+/// MEMORY MALLOC-STATS. Items are stored in the shards' own segments, so these say more than the
+/// statistics of the general allocator would.
+fn allocator_report(reading: &Reading) -> String {
+    let mut text = format!(
+        "process: resident={} virtual={}\nconnections: buffers={}\n",
+        reading.process.resident_bytes, reading.process.virtual_bytes, reading.counted.buffer_bytes
+    );
+    for (i, shard) in reading.shards.iter().enumerate() {
+        // Writing to a String cannot fail.
+        let _ = writeln!(
+            text,
+            "shard {i}: used={} live={} dead={} index={} large-values={}",
+            shard.used_bytes,
+            shard.live_bytes,
+            shard.dead_bytes,
+            shard.index_bytes,
+            shard.big_bytes
+        );
+    }
+    text
 }
 
 impl Server {
@@ -67,6 +107,15 @@ impl Server {
             }
             LatencyOp::Histogram => self.histogram(args, out),
             LatencyOp::Doctor => out.verbatim(&doctor(&latency.all())),
+            LatencyOp::Graph => match latency.all().iter().find(|(source, _)| is_named(**source)) {
+                Some((source, spikes)) => {
+                    out.verbatim(&graph(*source, spikes, clock::now().0 / 1000))
+                }
+                None => {
+                    let event = String::from_utf8_lossy(args.get(0));
+                    out.error(&format!("ERR No samples available for event '{event}'"));
+                }
+            },
             LatencyOp::Latest => {
                 let all = latency.all();
                 out.array(all.len());
@@ -122,6 +171,9 @@ impl Server {
             MemoryOp::Doctor => out.verbatim(
                 "Eviction keeps memory within memory.max_memory; STATS shows how it is used.\n",
             ),
+            MemoryOp::MallocStats => {
+                out.verbatim(&allocator_report(&self.statistics.reading(self.facts())));
+            }
             MemoryOp::Stats => self.memory_stats(out),
             // Maintenance releases empty segments continuously.
             MemoryOp::Purge => out.simple("OK"),

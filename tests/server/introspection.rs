@@ -73,3 +73,17 @@ fn client_filters_combine_and_can_be_negated() {
     c.expect_end();
     b.check(&["PING"], "+PONG\r\n");
 }
+
+#[test]
+fn latency_graph_and_malloc_stats_report_as_text() {
+    let node = Node::start(&["memory.shards=2"]);
+    let mut client = node.connect();
+    let no_samples = "-ERR No samples available for event 'command'\r\n";
+    client.check(&["LATENCY", "GRAPH", "command"], no_samples);
+    client.check(&["CONFIG", "SET", "latency-monitor-threshold", "10"], "+OK\r\n");
+    client.check(&["DEBUG", "SLEEP", "0.02"], "+OK\r\n");
+    let graph = client.text(&["LATENCY", "GRAPH", "command"]);
+    assert!(graph.starts_with("command - high ") && graph.contains(&"#".repeat(40)), "{graph}");
+    let report = client.text(&["MEMORY", "MALLOC-STATS"]);
+    assert!(report.starts_with("process: resident=") && report.contains("\nshard 1: used="));
+}

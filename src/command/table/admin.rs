@@ -180,6 +180,14 @@ pub(super) const ROWS: &[Spec] = &[
             &Docs::new("Returns a human-readable latency analysis report.", "2.8.13", "server")
                 .complexity("O(1)"),
         ),
+    Spec::session("latency|graph", 3, Family::Server, SessionOp::Latency(LatencyOp::Graph))
+        .flags(&[Admin, NoScript, Loading, Stale])
+        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .docs(
+            &Docs::new("Draws the latency spikes of an event as text.", "2.8.13", "server")
+                .complexity("O(1)")
+                .arguments(&[Argument::string("event")]),
+        ),
     Spec::session("latency|help", 2, Family::Server, SessionOp::Help)
         .flags(&[Loading, Stale])
         .docs(
@@ -217,6 +225,17 @@ pub(super) const ROWS: &[Spec] = &[
             &Docs::new("Asks the allocator to release memory.", "4.0.0", "server")
                 .complexity("Depends on how much memory is allocated, could be slow"),
         ),
+    Spec::session(
+        "memory|malloc-stats",
+        2,
+        Family::Server,
+        SessionOp::Memory(MemoryOp::MallocStats),
+    )
+    .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+    .docs(
+        &Docs::new("Returns the memory use of the process and its shards.", "4.0.0", "server")
+            .complexity("O(N) where N is the number of shards"),
+    ),
     Spec::session("memory|help", 2, Family::Server, SessionOp::Help).flags(&[Loading, Stale]).docs(
         &Docs::new("Returns helpful text about the different subcommands.", "4.0.0", "server")
             .complexity("O(1)"),
