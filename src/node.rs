@@ -145,7 +145,7 @@ pub fn run_with(
     runtime.spawn(note_numbers(server.clone()));
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
-    let meter = meter(&config, numbers.iter().take(threads.len()).collect());
+    let meter = meter(&config, &server, numbers.iter().take(threads.len()).collect());
     announce(&config, address, http.as_ref(), workers, shared.status.flags().is_loading());
     listen::announce(&shared.entrances, &addresses);
     let Restored { log, damaged } = match storage.as_ref().zip(snapshots.as_ref()) {
@@ -243,9 +243,17 @@ fn check_memory(config: &Config, engine: &Engine) -> Result<(), NodeError> {
     }
 }
 
-/// What tells how busy the workers are, if their number is to follow that.
-fn meter(config: &Config, mut numbers: Vec<(usize, libc::pid_t)>) -> Option<DemandMeter> {
+/// What tells how busy the workers are, if their number is to follow that. Also tells the
+/// server which thread is the first worker.
+fn meter(
+    config: &Config,
+    server: &Server,
+    mut numbers: Vec<(usize, libc::pid_t)>,
+) -> Option<DemandMeter> {
     numbers.sort_unstable();
+    if let Some((_, thread)) = numbers.first() {
+        server.set_first_worker(*thread);
+    }
     let numbers = numbers.into_iter().map(|(_, number)| number).collect();
     config.server.elastic.then(|| DemandMeter::new(numbers))
 }

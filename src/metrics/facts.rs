@@ -104,6 +104,8 @@ pub struct NodeFacts {
     pub os: String,
     /// The keys of the whole cluster, if INFO is to report those instead of the node's.
     pub cluster_keyspace: Option<KeyspaceFacts>,
+    /// User and system CPU seconds of the first worker, which always serves. Only INFO reads them.
+    pub first_worker_cpu_seconds: (f64, f64),
     /// Process number.
     pub process_id: u32,
     /// Path of the program.

@@ -24,7 +24,7 @@ pub use facts::{
 };
 pub use histogram::{Distribution, Recorder};
 pub use metric::{Metric, Number, Part, Source};
-pub use process::{Process, system_memory_bytes, system_name};
+pub use process::{Process, system_memory_bytes, system_name, thread_cpu_seconds};
 pub use pulse::PulseTotals;
 pub use rates::{Rates, Sample};
 pub use reading::Reading;

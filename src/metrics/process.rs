@@ -49,6 +49,19 @@ impl Process {
     }
 }
 
+/// User and system CPU seconds of one thread of this process.
+pub fn thread_cpu_seconds(thread: libc::pid_t) -> (f64, f64) {
+    /// The unit of times in `/proc`, which is part of the kernel's interface.
+    const TICKS_PER_SECOND: f64 = 100.0;
+    /// Fields between the thread's name and its user time.
+    const FIELDS_BEFORE: usize = 11;
+    let stat = fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
+    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_ascii_whitespace();
+    let mut ticks = fields.skip(FIELDS_BEFORE).map(|ticks| ticks.parse::<f64>().unwrap_or(0.0));
+    let mut seconds = || ticks.next().unwrap_or(0.0) / TICKS_PER_SECOND;
+    (seconds(), seconds())
+}
+
 /// Memory of the machine in bytes, regardless of limits on the process.
 pub fn system_memory_bytes() -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();

@@ -10,6 +10,7 @@ use crate::clock;
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::NodeOp;
+use crate::metrics::thread_cpu_seconds;
 use crate::worker::{Answer, Call, Pause, Session, encoded};
 
 const CRAB: &str = "
@@ -58,6 +59,9 @@ impl Server {
         let (sections, peers) = (call.args.from(1), self.peers());
         let mut reading = self.statistics.reading(self.facts());
         reading.facts.cluster_enabled &= !session.forwards;
+        if let Some(thread) = self.first_worker.get() {
+            reading.facts.first_worker_cpu_seconds = thread_cpu_seconds(*thread);
+        }
         let asks_all = session.forwards && call.may_wait && info::has_keyspace(sections.iter());
         if !asks_all || peers.up().is_empty() {
             out.verbatim(&info::render(&reading, sections.iter()));

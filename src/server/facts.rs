@@ -111,6 +111,7 @@ impl Server {
             run_id: identity.run_id.clone(),
             os: identity.os.clone(),
             cluster_keyspace: None,
+            first_worker_cpu_seconds: (0.0, 0.0),
             process_id: std::process::id(),
             executable: identity.executable.clone(),
             config_file: identity
@@ -147,6 +148,11 @@ impl Server {
             slowlog_last_id: latest.as_ref().map_or(0, |entry| entry.id),
             slowlog_last_micros: latest.as_ref().map_or(0, |entry| entry.micros),
         }
+    }
+
+    /// Sets the kernel's ID of the first worker, which INFO reports as the main thread.
+    pub fn set_first_worker(&self, thread: libc::pid_t) {
+        let _ = self.first_worker.set(thread);
     }
 
     /// Sets what the start loaded, and how long it took.

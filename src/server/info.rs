@@ -282,6 +282,9 @@ fn cpu(text: &mut Text, reading: &Reading) {
     text.field("used_cpu_sys", format_args!("{:.6}", reading.process.cpu_system_seconds));
     text.field("used_cpu_user", format_args!("{:.6}", reading.process.cpu_user_seconds));
     text.fields(reading, "used_cpu_sys_children:0.000000 used_cpu_user_children:0.000000");
+    let (user, system) = reading.facts.first_worker_cpu_seconds;
+    text.field("used_cpu_sys_main_thread", format_args!("{system:.6}"));
+    text.field("used_cpu_user_main_thread", format_args!("{user:.6}"));
 }
 
 fn commandstats(text: &mut Text, reading: &Reading) {

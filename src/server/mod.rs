@@ -41,7 +41,7 @@ use backup::Backups;
 use handshake::Attempts;
 use parking_lot::Mutex;
 use stats::Statistics;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 /// Executes commands that are not about data.
@@ -63,6 +63,7 @@ pub struct Server {
     backups: Backups,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
+    first_worker: OnceLock<libc::pid_t>,
     /// `None`: nobody has looked how many files may be open.
     files: Option<FileBudget>,
 }
@@ -105,6 +106,7 @@ impl Server {
             backups: Backups::default(),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
+            first_worker: OnceLock::new(),
             files: None,
         }
     }

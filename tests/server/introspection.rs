@@ -1,6 +1,6 @@
 //! Options and subcommands of the commands that report on a node and its clients.
 
-use crate::common::{Client, Node};
+use crate::common::{Client, Node, eventually};
 
 #[test]
 fn waitaof_checks_its_arguments_and_needs_a_log() {
@@ -86,4 +86,15 @@ fn latency_graph_and_malloc_stats_report_as_text() {
     assert!(graph.starts_with("command - high ") && graph.contains(&"#".repeat(40)), "{graph}");
     let report = client.text(&["MEMORY", "MALLOC-STATS"]);
     assert!(report.starts_with("process: resident=") && report.contains("\nshard 1: used="));
+}
+
+#[test]
+fn main_thread_cpu_time_grows_with_the_work_of_the_first_worker() {
+    let node = Node::start(&["server.workers=1"]);
+    let mut client = node.connect();
+    eventually("CPU time of the worker", || {
+        let info = client.text(&["INFO", "cpu"]);
+        let time = info.lines().find_map(|line| line.strip_prefix("used_cpu_user_main_thread:"));
+        time.expect("the field").parse::<f64>().expect("seconds") > 0.0
+    });
 }
