@@ -11,7 +11,6 @@ use crate::command::parse::{self, number};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ClientOp;
 use crate::messages::{Kind, Tracker, Tracking, Who};
-use crate::resp::write_command;
 use crate::worker::{Answer, Call, Client, Pause, PausedCommands, Replies, Session};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -30,8 +29,7 @@ impl Server {
             ClientOp::Help => introspect::help(call.spec, out),
             ClientOp::Id => out.integer(id(&session.client)),
             ClientOp::Info => {
-                let own = Some(call.args);
-                out.verbatim(&line(&session.client, &self.shared.tracking, call.nanos(), own));
+                out.verbatim(&line(&session.client, &self.shared.tracking, call.nanos()));
             }
             ClientOp::List => self.client_list(call.args, session, out),
             ClientOp::GetName => match session.client.names.lock().name.as_slice() {
@@ -68,10 +66,7 @@ impl Server {
         let clients = self.shared.clients.all();
         let shown =
             clients.iter().filter(|client| filter.selects(client, &self.shared.tracking, now));
-        let line = |client: &Arc<Client>| {
-            let own = (client.id == session.client.id).then_some(words);
-            line(client, &self.shared.tracking, now, own)
-        };
+        let line = |client: &Arc<Client>| line(client, &self.shared.tracking, now);
         out.verbatim(&shown.map(line).collect::<String>());
     }
 
@@ -228,8 +223,8 @@ pub(super) fn flags(client: &Client, tracking: &Tracking) -> String {
     flags
 }
 
-/// A client in the format of CLIENT LIST. The one that asks has sent these words.
-fn line(client: &Client, tracking: &Tracking, now: u64, words: Option<Args<'_>>) -> String {
+/// A client in the format of CLIENT LIST.
+fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
     let seconds = |since: u64| now.saturating_sub(since) / 1_000_000_000;
     let names = client.names.lock().clone();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -240,18 +235,15 @@ fn line(client: &Client, tracking: &Tracking, now: u64, words: Option<Args<'_>>)
     let tracker = tracker.as_deref();
     let redirect =
         tracker.map_or(-1, |t| i64::try_from(t.options.redirect.unwrap_or(0)).unwrap_or(i64::MAX));
-    let mut asked = Vec::new();
-    words.into_iter().for_each(|words| write_command(words.iter(), &mut asked));
-    let (query, output) =
-        (client.query_bytes.get() + asked.len() as u64, client.output_bytes.get());
+    let (query, output) = (client.query_bytes.get(), client.output_bytes.get());
     let mut line = String::with_capacity(320);
     // Writing to a String cannot fail.
     let _ = writeln!(
         line,
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db=0 sub={sub} \
-         psub={psub} ssub={ssub} multi=-1 qbuf={query} qbuf-free=0 argv-mem=0 \
+         psub={psub} ssub={ssub} multi=-1 watch=0 qbuf={query} qbuf-free=0 argv-mem=0 \
          multi-mem=0 rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={} events={} cmd={} \
-         user=default redir={redirect} resp={} lib-name={} lib-ver={} io-thread={} watch=0",
+         user=default redir={redirect} resp={} lib-name={} lib-ver={} io-thread={}",
         client.id,
         client.peer,
         client.local,

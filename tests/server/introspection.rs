@@ -18,6 +18,13 @@ fn waitaof_checks_its_arguments_and_needs_a_log() {
     }
 }
 
+#[test]
+fn client_info_has_the_fields_of_redis_8() {
+    let node = Node::start(&[]);
+    let info = node.connect().text(&["CLIENT", "INFO"]);
+    assert!(info.contains(" multi=-1 watch=0 qbuf=0 "), "{info}");
+}
+
 /// The names of the clients that CLIENT LIST selects, in alphabetical order.
 fn listed(client: &mut Client, filters: &str) -> String {
     let words: Vec<&str> = ["CLIENT", "LIST"].into_iter().chain(filters.split(' ')).collect();
