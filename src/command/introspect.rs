@@ -317,6 +317,9 @@ fn keys(args: Args<'_>, with_flags: bool, out: &mut impl ReplyWriter) {
     if !spec.takes(args.len()) {
         return out.error("ERR Invalid number of arguments specified for command");
     }
+    if spec.key_specs.iter().any(|key| key.is_counted && !has_counted_keys(key, args)) {
+        return out.error("ERR Invalid arguments specified for command");
+    }
     out.array(spec.key_positions(args).count());
     for key in spec.key_specs {
         for at in key.positions(args) {
@@ -329,6 +332,12 @@ fn keys(args: Args<'_>, with_flags: bool, out: &mut impl ReplyWriter) {
             }
         }
     }
+}
+
+/// Whether a command has as many keys as its argument for their number says.
+fn has_counted_keys(key: &KeySpec, args: Args<'_>) -> bool {
+    let count = super::parse::number::unsigned(args.get(usize::from(key.first)));
+    count == Some(key.positions(args).count() as u64)
 }
 
 /// Flags of a key in this call. Only words of SET and BITFIELD make a difference; a test compares

@@ -168,6 +168,8 @@ fn keys_of_a_command() {
     let refused = [
         ("command getkeys foo a", "ERR Invalid command specified"),
         ("command getkeys object foo", "ERR Invalid command specified"),
+        ("command getkeys zunion 3 a b", "ERR Invalid arguments specified for command"),
+        ("command getkeys eval s x a", "ERR Invalid arguments specified for command"),
         ("command getkeys ping", "ERR The command has no key arguments"),
         ("command getkeys get", "ERR Invalid number of arguments specified for command"),
     ];
