@@ -57,7 +57,7 @@ within() {
 }
 healthy() { [ "$(docker inspect -f '{{.State.Health.Status}}' "$(node "$1")")" = healthy ]; }
 all_healthy() { healthy 1 && healthy 2 && healthy 3; }
-well() { admin status | grep -q '^well: '; }
+well() { admin status | grep -q '^healthy: '; }
 # As a program on this machine, at a node's outer listener; redirections lead to outer ones only.
 # One that is sent to a node that hangs gives up and begins anew.
 cluster() { timeout 2 redis-cli -c -h 127.0.0.1 -p "1700$1"; }

@@ -441,7 +441,7 @@ async fn watch_over(
                     if parting.is_some() {
                         tracing::info!(
                             "{signal}: handing over groups, then stopping; a second signal stops \
-                             at once"
+                             immediately"
                         );
                         repeats = tokio::time::Instant::now() + SIGNAL_REPEAT;
                         continue;
@@ -489,7 +489,7 @@ fn weigh(shared: &Shared, meter: &mut DemandMeter, elastic: &mut Elastic) {
         None => active,
     };
     if next != active && shared.follow_load(next) {
-        tracing::debug!(active = next, ?demand, "the number of serving workers changed");
+        tracing::debug!(active = next, ?demand, "the number of active workers changed");
     }
 }
 
@@ -513,7 +513,7 @@ fn announce(
         memory,
         policy = config.memory.policy_in_force().name(),
         "CrabCache {}",
-        if loads { "is listening; it serves once its data is loaded" } else { "is ready" }
+        if loads { "is listening; it serves commands once its data is loaded" } else { "is ready" }
     );
     if !config.server.bind.is_loopback() && config.server.tokens.is_empty() {
         tracing::warn!("anyone who can reach {address} can read and change all data");

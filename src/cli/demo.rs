@@ -33,10 +33,10 @@ pub(super) struct DemoOptions {
     /// Memory limit for the data of each node [default: 256MiB].
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// Copies of each item [default: 2].
-    #[arg(long, value_name = "COPIES")]
+    /// Replication factor, including the primary [default: 2].
+    #[arg(long, value_name = "N")]
     factor: Option<u32>,
-    /// Keep the folder: later demos in it continue with the same data, until you remove it.
+    /// Keep the directory on exit, so that the next demo continues with the same data.
     #[arg(long)]
     keep: bool,
 }
@@ -54,12 +54,12 @@ enum More {
 /// Identifies a demo by folder and ports.
 #[derive(Args, Clone, Debug)]
 struct DemoSite {
-    /// Folder for certificates, data and logs, which is kept. Without it, a temporary folder that
-    /// is removed at the end.
+    /// Directory for certificates, data and logs, kept on exit [default: a temporary directory,
+    /// removed on exit].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Node i serves clients on this port + i, forwards on + 200, uses + 100 and + 300 (UDP) for
-    /// other nodes, and + 2089 for HTTP.
+    /// Base port. Node i uses PORT+i for clients, PORT+200+i for forwarding, PORT+100+i and
+    /// PORT+300+i (UDP) for cluster traffic, and PORT+2089+i for HTTP.
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     port_base: u16,
 }
@@ -139,21 +139,21 @@ fn differs(dir: &Path, options: &DemoOptions) -> Option<String> {
     }
     if options.nodes != seeds as u64 {
         return Some(format!(
-            "the demo in {dir} was started with another number of nodes: --nodes {seeds}; while \
-             it runs, `crabcache demo add` adds one"
+            "the demo in {dir} was started with --nodes {seeds}; use that number, and run \
+             `crabcache demo add` to add a node while it runs"
         ));
     }
     let factor = setting("cluster", "replication_factor").and_then(toml::Value::as_integer);
     if options.factor.is_some_and(|wanted| Some(i64::from(wanted)) != factor) {
         return Some(format!(
-            "the demo in {dir} was started with another factor; while it runs, change it with \
-             `crabcache cluster config set replication_factor=COPIES`"
+            "the demo in {dir} was started with a different replication factor; while it runs, \
+             change it with `crabcache cluster config set replication_factor=N`"
         ));
     }
     let memory = setting("memory", "max_memory").and_then(toml::Value::as_str);
     let differs = options.memory.as_deref().is_some_and(|wanted| Some(wanted) != memory);
     differs.then(|| {
-        format!("the demo in {dir} has another memory limit: see memory.max_memory in {path}")
+        format!("the demo in {dir} has a different memory limit: see memory.max_memory in {path}")
     })
 }
 
@@ -208,7 +208,7 @@ struct Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if !self.keep && fs::remove_dir_all(&self.dir).is_err() {
-            eprintln!("crabcache: {} was not removed", self.dir.display());
+            eprintln!("crabcache: could not remove {}", self.dir.display());
         }
     }
 }
@@ -221,7 +221,7 @@ fn prepare(dir: &Path, keep: bool) -> Result<(), CallError> {
     if let Ok(found) = &found {
         if !found.is_dir() || found.uid() != me {
             let reason = format!(
-                "{} does not belong to you: choose another folder with --dir",
+                "{} is owned by another user: choose another directory with --dir",
                 dir.display()
             );
             return Err(CallError::Other(reason));
@@ -230,7 +230,7 @@ fn prepare(dir: &Path, keep: bool) -> Result<(), CallError> {
             fs::remove_dir_all(dir).map_err(|error| failed(dir, &error))?;
         } else if !keep {
             let reason = format!(
-                "{} exists and is not from a demo: choose another folder with --dir",
+                "{} exists and was not created by a demo: choose another directory with --dir",
                 dir.display()
             );
             return Err(CallError::Other(reason));
@@ -338,7 +338,7 @@ mod tests {
         for (other, reason) in [
             (DemoOptions { place, ..options() }, "uses other ports: --port-base 7000"),
             (DemoOptions { nodes: 4, ..options() }, "--nodes 3;"),
-            (DemoOptions { factor: Some(2), ..options() }, "set replication_factor=COPIES"),
+            (DemoOptions { factor: Some(2), ..options() }, "set replication_factor=N"),
             (DemoOptions { memory: Some("64MiB".into()), ..options() }, "memory.max_memory in "),
         ] {
             let told = differs(dir.path(), &other).expect("a reason");

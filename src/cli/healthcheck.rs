@@ -13,11 +13,11 @@ use std::time::Duration;
 /// Options of `healthcheck`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct HealthOptions {
-    /// Ask whether the node takes commands, not only whether it is alive.
+    /// Check readiness (the node accepts commands), not only liveness.
     #[arg(long)]
     pub(super) ready: bool,
-    /// Ask whether the node has had complete copies of all that it is to keep since it started, so
-    /// that the next one may be restarted.
+    /// Check that all replicas on the node have caught up since it started, so that a rolling
+    /// restart can continue with the next node.
     #[arg(long, conflicts_with = "ready")]
     pub(super) settled: bool,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(super) fn run(config: &Config, options: &HealthOptions) -> ExitCode {
             if answer.status == 200 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => {
-            eprintln!("crabcache: no answer from http://{address}: {error}");
+            eprintln!("crabcache: no response from http://{address}: {error}");
             ExitCode::FAILURE
         }
     }
@@ -72,7 +72,7 @@ fn ask(address: SocketAddr, path: &str) -> std::io::Result<Answer> {
     let mut text = Vec::new();
     stream.take(limits::HEALTHCHECK_BYTES_MAX).read_to_end(&mut text)?;
     read(&String::from_utf8_lossy(&text)).ok_or_else(|| {
-        std::io::Error::new(std::io::ErrorKind::InvalidData, "the answer is not HTTP")
+        std::io::Error::new(std::io::ErrorKind::InvalidData, "invalid HTTP response")
     })
 }
 

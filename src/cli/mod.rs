@@ -33,19 +33,19 @@ struct Cli {
 enum Command {
     /// Run a node (the default).
     Server(Settings),
-    /// Run a cluster of several processes on this machine, to try it.
+    /// Run a local multi-process cluster for trying CrabCache out.
     Demo(demo::DemoOptions),
-    /// Generate load and measure: throughput, latency, hit ratio.
+    /// Generate load and measure throughput, latency and hit ratio.
     Bench(Box<bench::BenchOptions>),
     /// Check the health of a node on this machine; the exit code is the result.
     Healthcheck(healthcheck::HealthOptions),
-    /// Copy all items of a running node to a file and verify it.
+    /// Back up all keys of a running node to a file and verify it.
     Backup(backup::BackupOptions),
-    /// Verify a backup, and create a data folder from it that a node can start on.
+    /// Verify a backup, and restore it into a new data directory.
     Restore(backup::RestoreOptions),
     /// Copy all keys of a running Redis, Valkey, Dragonfly or CrabCache to a running CrabCache.
     Migrate(migrate::MigrateOptions),
-    /// Inspect, check and repair the log of a stopped node.
+    /// Inspect, check and repair the write-ahead log of a stopped node.
     #[command(subcommand)]
     Wal(wal::WalCommand),
     /// Create, inspect and change a cluster.
@@ -57,7 +57,7 @@ enum Command {
 /// (CRABCACHE_SECTION__KEY), --set.
 #[derive(Args, Clone, Debug, Default)]
 struct Settings {
-    /// Settings file in TOML; config/crabcache.toml documents all settings.
+    /// Configuration file in TOML; config/crabcache.toml documents all settings.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     /// A single setting, such as server.port=7002 or memory.max_memory=512MiB; may be repeated.

@@ -21,10 +21,10 @@ pub(super) enum WalCommand {
         /// A .wal or .snap file.
         file: PathBuf,
     },
-    /// Check log and snapshots and report what a start would find. Changes nothing; exits with 1 if
-    /// there is damage.
+    /// Check the log and snapshots and report what recovery would find. Changes nothing; exits with
+    /// 1 if there is damage.
     Verify(Verify),
-    /// Cut off a torn end; with --force also drop damaged data, so that the node can start. Stop
+    /// Truncate a torn write; with --force also drop damaged data, so that the node can start. Stop
     /// the node first. Exits with 1 if damage remains.
     Repair(RepairOptions),
 }
@@ -32,7 +32,7 @@ pub(super) enum WalCommand {
 /// Options of `verify`.
 #[derive(Args, Debug)]
 pub(super) struct Verify {
-    /// The node's data folder, which holds wal/ and snapshots/.
+    /// The node's data directory, which holds wal/ and snapshots/.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Print JSON.
@@ -43,7 +43,7 @@ pub(super) struct Verify {
 /// Options of `repair`.
 #[derive(Args, Debug)]
 pub(super) struct RepairOptions {
-    /// The node's data folder, which holds wal/ and snapshots/.
+    /// The node's data directory, which holds wal/ and snapshots/.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Only print what would be done.
@@ -83,8 +83,8 @@ fn check(options: &Verify) -> Result<ExitCode, RecoveryError> {
     }
     if lock::is_owned(&options.data_dir) {
         eprintln!(
-            "crabcache: a node is using this folder: records that it is writing may look like \
-             damage"
+            "crabcache: a node is using this directory: records that are being written may be \
+             reported as damaged"
         );
     }
     let outcome = repair::check(&dir)?;
@@ -130,15 +130,18 @@ fn say(found: &Found) {
     ));
     if let Some(cut) = &outcome.cut {
         let (path, at) = (cut.path.display(), cut.offset);
-        tell(format_args!("torn end: {path} at {at}, {} bytes, {} frames", cut.bytes, cut.frames));
+        tell(format_args!(
+            "torn write: {path} at offset {at}, {} bytes, {} frames",
+            cut.bytes, cut.frames
+        ));
     }
     for damage in &outcome.damages {
-        tell(format_args!("DAMAGE: {} at {}", damage.path.display(), damage.offset));
+        tell(format_args!("DAMAGE: {} at offset {}", damage.path.display(), damage.offset));
     }
     for corrupt in &outcome.corrupt {
         let (group, why) = (corrupt.group.number(), corrupt.why.name());
         tell(format_args!(
-            "group {group}: {why}, {} at {}",
+            "group {group}: {why}, {} at offset {}",
             corrupt.path.display(),
             corrupt.offset
         ));
@@ -146,16 +149,17 @@ fn say(found: &Found) {
     if !outcome.unsaved.is_empty() {
         let groups = outcome.unsaved.len();
         tell(format_args!(
-            "{groups} groups were received from other nodes and are in no snapshot yet"
+            "{groups} groups were received from other nodes and are not in a snapshot yet"
         ));
     }
     tell(format_args!(
         "{}",
         match (found.is_sound(), found.is_well()) {
-            (true, true) => "sound",
+            (true, true) => "OK: no damage found",
             (true, false) => {
-                "CUT SHORT with complete frames after the cut: expected after a power failure, \
-                 otherwise damage. A start, or wal repair, moves them to a separate file"
+                "TRUNCATED, with complete frames after the torn write: expected after a power \
+                 failure, otherwise a sign of corruption. Starting the node or running `wal \
+                 repair` moves them to a separate file"
             }
             (false, _) => "DAMAGED: try wal repair --force --dry-run",
         }
@@ -212,15 +216,19 @@ fn mend(options: &RepairOptions) -> Result<ExitCode, RecoveryError> {
     for action in &done {
         match action {
             Action::NeedsForce(path, at) => tell(format_args!(
-                "{} is damaged at {at}: not changed without --force",
+                "{} is damaged at offset {at}: use --force to repair it",
                 path.display()
             )),
             Action::GiveUp(path, groups) => tell(format_args!(
-                "{word}drop the records of {groups} groups after their last good one, in {}",
+                "{word}drop the records after the last valid one for {groups} groups, in {}",
                 path.display()
             )),
             Action::Cut(cut) => {
-                tell(format_args!("{word}cut {} at {}", cut.path.display(), cut.offset));
+                tell(format_args!(
+                    "{word}truncate {} at offset {}",
+                    cut.path.display(),
+                    cut.offset
+                ));
             }
             Action::Remove(path) => {
                 tell(format_args!("{word}remove {}, which was never used", path.display()))

@@ -290,14 +290,14 @@ pub mod errors {
     /// A write that found no room.
     pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
     /// A read in a transaction whose other replies are long.
-    pub const LONG_TRANSACTION: &str = "OOM the replies of the transaction find no room";
+    pub const LONG_TRANSACTION: &str = "OOM not enough memory for the replies of this transaction";
     /// KEYS that finds more names than there is memory for.
-    pub const MANY_NAMES: &str = "OOM the names of so many keys find no room at once: use SCAN";
+    pub const MANY_NAMES: &str = "OOM not enough memory to return all matching keys: use SCAN";
     /// A key whose group has no primary.
     pub const NOT_SERVED: &str = "CLUSTERDOWN Hash slot not served";
     /// A key whose group is going to another node, or has just come.
     pub const HANDED_OVER: &str = "TRYAGAIN The slot is being handed over from one node to another";
     /// A command on a node without a lease, which must not act as primary.
-    pub const NO_LEASE: &str = "CLUSTERDOWN The cluster is down: this node has no lease of the \
-                                majority of the voters; `crabcache cluster status` says why";
+    pub const NO_LEASE: &str = "CLUSTERDOWN The cluster is down: this node has no lease from a \
+        quorum of voters; run `crabcache cluster status` for details";
 }

@@ -82,8 +82,8 @@ impl Cluster {
         let files = [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)];
         if let Some((name, _)) = files.iter().find(|(_, path)| path.as_os_str().is_empty()) {
             return together(format!(
-                "cluster.enabled needs the file cluster.{name}: `crabcache cluster ca init` and \
-                 `crabcache cluster ca issue` create certificates and keys"
+                "cluster.enabled requires cluster.{name}: create certificates and keys with \
+                 `crabcache cluster ca init` and `crabcache cluster ca issue`"
             ));
         }
         if self.port == self.data_port && self.port != 0 {

@@ -76,10 +76,13 @@ impl fmt::Display for ConfigError {
             }
             ConfigError::Syntax { place, reason } => write!(f, "{place}: {reason}"),
             ConfigError::UnknownKey { place, name, nearest: Some(nearest) } => {
-                write!(f, "{place}: there is no key {name}; did you mean {nearest}?")
+                write!(f, "{place}: unknown setting {name}; did you mean {nearest}?")
             }
             ConfigError::UnknownKey { place, name, nearest: None } => {
-                write!(f, "{place}: there is no key {name}; config/crabcache.toml lists them all")
+                write!(
+                    f,
+                    "{place}: unknown setting {name}; config/crabcache.toml lists all settings"
+                )
             }
             ConfigError::BadValue { place, key, value, expected } => {
                 write!(f, "{place}: {key} is {value}, expected {expected}")

@@ -41,7 +41,7 @@ fn unreadable(path: &Path, error: &TextError) -> ConfigError {
         }
         TextError::Encoding { line, byte } => ConfigError::Syntax {
             place: Place::File(path.to_owned(), *line),
-            reason: format!("byte 0x{byte:02x} is not UTF-8 text: save the file as UTF-8"),
+            reason: format!("byte 0x{byte:02x} is not valid UTF-8: save the file as UTF-8"),
         },
     }
 }
@@ -116,7 +116,7 @@ fn raw(value: &DeValue<'_>, written: &str) -> Raw {
         DeValue::Array(list) => {
             let texts: Option<Vec<String>> =
                 list.iter().map(|item| item.get_ref().as_str().map(str::to_owned)).collect();
-            texts.map_or_else(|| Raw::Other("a list of other values".into()), Raw::List)
+            texts.map_or_else(|| Raw::Other("a list with non-string values".into()), Raw::List)
         }
         DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Table(_) => {
             Raw::Other(written.to_owned())
@@ -164,7 +164,7 @@ fn put(
     key.set(config, raw).map_err(|expected| ConfigError::BadValue {
         place: place(),
         key: key.name,
-        value: if key.is_secret() { "another type of value".into() } else { raw.shown() },
+        value: if key.is_secret() { "a value of the wrong type".into() } else { raw.shown() },
         expected,
     })?;
     config.given.0.insert(key.name);

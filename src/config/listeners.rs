@@ -101,7 +101,7 @@ impl Config {
         let mut names = vec![MAIN, FORWARD];
         for listener in all {
             if names.contains(&listener.name.as_str()) {
-                let reason = format!("there are two listeners named \"{}\"", listener.name);
+                let reason = format!("duplicate listener name \"{}\"", listener.name);
                 return Err(ConfigError::Together { reason });
             }
             names.push(&listener.name);
@@ -116,8 +116,8 @@ pub(super) struct Endpoint;
 pub(super) struct Listeners;
 
 const ENDPOINT: &str = "a host, or host:port, such as \"cache1.example\" or \"127.0.0.1:7001\"";
-const LISTENER: &str = "texts such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
-                        address and port; optionally advertise and host:port; optionally forward)";
+const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
+    address and port; optionally advertise and host:port; optionally forward)";
 
 /// Whether the text can be announced as a host name or address.
 fn is_host(text: &str) -> bool {

@@ -125,10 +125,10 @@ pub(super) fn instead_of(line: &str) -> Option<String> {
     };
     Some(match own {
         Some((section, key)) => {
-            format!("this is how Redis is configured; here it is `{key} = …` below `[{section}]`")
+            format!("this is redis.conf syntax; use `{key} = …` in section `[{section}]`")
         }
         None => {
-            "this is how Redis is configured; config/crabcache.toml shows what to set here".into()
+            "this is redis.conf syntax; see config/crabcache.toml for the available settings".into()
         }
     })
 }

@@ -38,11 +38,11 @@ fn refusal(path: &Path, error: &io::Error) -> String {
     let folder = path.parent().unwrap_or(Path::new("/")).display();
     match error.kind() {
         ErrorKind::ResourceBusy => format!(
-            "{} is mounted by itself, so no file can take its place: mount its folder instead",
+            "{} is a mount point and cannot be replaced: mount its directory instead",
             path.display()
         ),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-            format!("the node has to be able to write to the folder {folder}: {error}")
+            format!("the node needs write access to the directory {folder}: {error}")
         }
         _ => error.to_string(),
     }
@@ -69,7 +69,7 @@ fn with_value(path: &Path, text: &str, key: &Key, config: &Config) -> Result<Str
     candidates(text, key, &value)
         .into_iter()
         .find(is_right)
-        .ok_or_else(|| format!("{}: cannot add {} here", path.display(), key.name))
+        .ok_or_else(|| format!("{}: cannot add {} to this file", path.display(), key.name))
 }
 
 /// Candidate texts that contain `key = value`, the most natural one first.
@@ -261,11 +261,10 @@ mod tests {
         let told = |code| refusal(Path::new("/etc/node.toml"), &io::Error::from_raw_os_error(code));
         assert_eq!(
             told(libc::EBUSY),
-            "/etc/node.toml is mounted by itself, so no file can take its place: mount its \
-             folder instead"
+            "/etc/node.toml is a mount point and cannot be replaced: mount its directory instead"
         );
         for code in [libc::EACCES, libc::EROFS] {
-            assert!(told(code).starts_with("the node has to be able to write to the folder /etc:"));
+            assert!(told(code).starts_with("the node needs write access to the directory /etc:"));
         }
     }
 

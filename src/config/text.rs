@@ -103,7 +103,10 @@ impl fmt::Display for TextError {
         match self {
             TextError::System(error) => error.fmt(f),
             TextError::Encoding { line, byte } => {
-                write!(f, "line {line}: byte 0x{byte:02x} is not UTF-8 text: save it as UTF-8")
+                write!(
+                    f,
+                    "line {line}: byte 0x{byte:02x} is not valid UTF-8: save the file as UTF-8"
+                )
             }
         }
     }
@@ -135,7 +138,7 @@ pub(super) fn lookalike(line: &str) -> Option<String> {
     let (at, (c, name, meant)) =
         line.chars().enumerate().find_map(|(at, c)| Some((at, known(c)?)))?;
     let (column, code) = (at + 1, u32::from(*c));
-    Some(format!("column {column} has {name} (U+{code:04X}), where {meant} belongs"))
+    Some(format!("column {column} has {name} (U+{code:04X}), expected {meant}"))
 }
 
 #[cfg(test)]
@@ -163,7 +166,7 @@ mod tests {
 
     #[test]
     fn other_encodings_are_named_with_their_line() {
-        let latin = "line 2: byte 0xf6 is not UTF-8 text: save it as UTF-8";
+        let latin = "line 2: byte 0xf6 is not valid UTF-8: save the file as UTF-8";
         assert_eq!(decoded(b"[cluster]\nzone = \"K\xf6ln\"\n"), Err(latin.into()));
         let unmarked: Vec<u8> = "[a]".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let utf32: Vec<u8> = "\u{feff}[a]".chars().flat_map(|c| (c as u32).to_le_bytes()).collect();
@@ -176,7 +179,7 @@ mod tests {
     #[test]
     fn characters_that_look_like_others_are_named() {
         let told = lookalike("port\u{a0}= 1").expect("one");
-        assert_eq!(told, "column 5 has a no-break space (U+00A0), where an ordinary space belongs");
+        assert_eq!(told, "column 5 has a no-break space (U+00A0), expected an ordinary space");
         assert_eq!(lookalike("zone = 'Köln'"), None);
     }
 }

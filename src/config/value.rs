@@ -159,7 +159,7 @@ impl Kind<String> for Letters {
     type Bound = ();
 
     fn read(raw: &Raw, (): ()) -> Result<String, Expected> {
-        let text = raw.text().ok_or("a text")?;
+        let text = raw.text().ok_or("a string")?;
         if text.chars().any(|letter| letter != 'A' && !LETTERS.contains(letter)) {
             return Err("made of the letters \"Ag$lshzxeKEtmdn\"".into());
         }
@@ -221,7 +221,7 @@ impl<T: Copy + TryFrom<u64> + TryInto<u64>> Kind<T> for Size {
     }
 }
 
-const TIME: &str = "a time such as \"250ms\", \"5s\" or \"2m\"";
+const TIME: &str = "a duration such as \"250ms\", \"5s\" or \"2m\"";
 
 impl Kind<Duration> for Time {
     type Bound = ();
@@ -409,7 +409,7 @@ impl Kind<Vec<Secret>> for Secrets {
         let blank = matches!(raw, Raw::Text(text) if !text.is_empty() && text.trim().is_empty());
         let list = raw.list().filter(|_| !blank).unwrap_or_else(|| vec![String::new()]);
         if list.iter().any(|token| token.is_empty()) {
-            return Err("a list of non-empty texts, such as [\"a long random text\"]".into());
+            return Err("a list of non-empty strings, such as [\"a long random string\"]".into());
         }
         Ok(list.into_iter().map(Secret::new).collect())
     }

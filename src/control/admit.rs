@@ -19,14 +19,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// Why a node is waiting after its damaged store was replaced by an empty one.
-const REPLACED: &str = "the control store of this node was damaged, and it waits for the others \
-     to join its cluster again; if they have lost theirs too, remove the folder `control` on all \
-     nodes";
+const REPLACED: &str = "this node's control store was damaged, and the node is waiting to rejoin \
+    its cluster; if the other nodes have lost their stores too, remove the `control` directory on \
+    all nodes";
 
 /// A leader is known, and yet this node has no lease.
-const UNLED: &str = "a leader is known, but this node is granted no lease: a majority of the \
-     voters does not answer, or what is decided does not arrive here. The log of the leader says \
-     more";
+const UNLED: &str = "a leader is known, but this node cannot get a lease: a quorum of voters is \
+    unreachable, or Raft updates are not reaching this node. Check the leader's log";
 
 /// Keeps this node in its cluster, for ever.
 pub(super) async fn keep(core: Arc<Core>) {
@@ -154,8 +153,8 @@ impl Core {
             return None;
         }
         Some(format!(
-            "no other node of the cluster answers; tried {}. If they have other addresses now, \
-             name them all in cluster.seeds of one node and start it again",
+            "no other node of the cluster is reachable; tried {}. If their addresses have changed, \
+             list them all in cluster.seeds of one node and restart it",
             tried.join(", ")
         ))
     }
@@ -173,7 +172,7 @@ impl Core {
         if !names.is_empty() {
             tracing::warn!(
                 names = names.join(", "),
-                "some settings of this node differ from the cluster's, which take effect: see \
+                "some settings of this node are overridden by the cluster-wide settings: see \
                  `crabcache cluster config get`"
             );
         }
@@ -220,7 +219,7 @@ impl Core {
         *self.twin.lock() = twin;
         let of = |seed: &String| answers.iter().find(|(address, _)| address == seed);
         let answer = |seed: String| {
-            let silent = || Err("no member was asked".to_owned());
+            let silent = || Err("no member was contacted".to_owned());
             let iam = of(&seed).map_or_else(silent, |(_, iam)| iam.clone());
             (seed, iam)
         };

@@ -69,19 +69,19 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     if used == body.len() {
         Ok(thing)
     } else {
-        Err(CodecError::Bad(format!("{} bytes too many", body.len() - used)))
+        Err(CodecError::Bad(format!("{} unexpected trailing bytes", body.len() - used)))
     }
 }
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CodecError::Empty => write!(f, "no bytes"),
+            CodecError::Empty => write!(f, "empty input"),
             CodecError::Format(found) => {
-                write!(f, "format {found}, but this version reads up to {FORMAT_FUNCTIONS}")
+                write!(f, "unsupported format {found}: this version reads up to {FORMAT_FUNCTIONS}")
             }
             CodecError::TooLong(bytes) => {
-                write!(f, "{bytes} bytes, more than the limit of {CONTROL_MESSAGE_BYTES_MAX}")
+                write!(f, "{bytes} bytes exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")
             }
             CodecError::Bad(reason) => write!(f, "{reason}"),
         }

@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 /// The error for a request in the name of another node.
-const NOT_ITSELF: &str = "the request is in the name of another node, or uses another certificate";
+const NOT_ITSELF: &str = "the request's node ID or certificate does not match its sender";
 
 /// State shared by the tasks of a control plane. They run on one thread, and locks are never held
 /// across an await; they exist because openraft requires types that can be sent.
@@ -251,7 +251,7 @@ impl Core {
         match Kind::of(kind) {
             // An isolated node's knowledge of the others may be long out of date.
             Some(Kind::Raft) if self.shared.lease_ok() && !is_member(&state, &caller) => {
-                tracing::warn!(%from, "a Raft message from a node that must not send any");
+                tracing::warn!(%from, "rejected a Raft message from a node that is not a member");
                 Bytes::new()
             }
             Some(Kind::Raft) => self.take_raft(&raft, from, &body).await,

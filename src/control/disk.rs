@@ -403,7 +403,7 @@ impl fmt::Display for DiskError {
                 write!(f, "the control store has layout {found}, but this version reads {LAYOUT}")
             }
             DiskError::Damaged(reason) => write!(f, "the control store is damaged: {reason}"),
-            DiskError::Io(error) => write!(f, "the control store: {error}"),
+            DiskError::Io(error) => write!(f, "control store I/O error: {error}"),
         }
     }
 }

@@ -102,7 +102,7 @@ impl Core {
         let votes =
             |id: u64| raft.metrics().borrow().membership_config.voter_ids().any(|v| v == id);
         if votes(self.me().number()) {
-            tracing::info!(vote_ms = self.vote_ms(), "standing for election");
+            tracing::info!(vote_ms = self.vote_ms(), "starting an election");
             // It fails when openraft has ended, which is noticed elsewhere.
             let _ = raft.trigger().elect().await;
         }

@@ -66,7 +66,7 @@ impl Location {
         let _ = fs::remove_file(&kept);
         let linked = fs::hard_link(&damaged, &kept);
         if let Err(error) = linked.or_else(|_| fs::copy(&damaged, &kept).map(drop)) {
-            tracing::warn!(%error, "the damaged control store could not be kept");
+            tracing::warn!(%error, "cannot keep a backup of the damaged control store");
         }
         self.make(&fill)
     }

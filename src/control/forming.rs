@@ -119,14 +119,18 @@ impl fmt::Display for Wait {
                 let names = names.join(", ");
                 write!(
                     f,
-                    "waiting for seed {names} to answer; `crabcache cluster form --without` \
+                    "waiting for seed {names} to respond; `crabcache cluster form --without` \
                      continues without it"
                 )?;
                 seeds.iter().try_for_each(|(seed, reason)| write!(f, "; {seed}: {reason}"))
             }
             Wait::OtherLayout(seed, how) => write!(f, "seed {seed} has {how}"),
             Wait::OtherSeeds(seed) => {
-                write!(f, "seed {seed} has another list of seeds: cluster.seeds must be the same")
+                write!(
+                    f,
+                    "seed {seed} has a different seed list: cluster.seeds must be the same on all \
+                     seeds"
+                )
             }
             Wait::Same(one, other) => write!(f, "seeds {one} and {other} are the same node"),
             Wait::TwoClusters => write!(f, "the seeds belong to different clusters"),
@@ -193,7 +197,7 @@ mod tests {
         let some = [blank("a", 1), silent("b"), silent("c")];
         let missing = ["b", "c"].map(|seed| (seed.to_owned(), "silence".to_owned())).to_vec();
         let told = Wait::Missing(missing.clone()).to_string();
-        assert!(told.starts_with("waiting for seed b, c to answer"), "{told}");
+        assert!(told.starts_with("waiting for seed b, c to respond"), "{told}");
         assert!(told.ends_with("; b: silence; c: silence"), "{told}");
         assert_eq!(decided(1, &some), Decision::Wait(Wait::Missing(missing)));
         let without = BTreeSet::from(["b".to_owned(), "c".to_owned()]);

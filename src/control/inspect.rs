@@ -41,7 +41,7 @@ pub(super) fn is_unfinished(bytes: &[u8]) -> bool {
 /// When something is not as it was written.
 pub(super) fn inspect(mut bytes: Vec<u8>) -> Result<Header, DiskError> {
     let header: &Header =
-        bytes.first_chunk().ok_or_else(|| DiskError::Damaged("it is cut short".into()))?;
+        bytes.first_chunk().ok_or_else(|| DiskError::Damaged("the file is truncated".into()))?;
     let (header, flags) = (*header, header[FLAGS]);
     let (counts, other) = if flags & SECOND_SLOT == 0 { (0, 1) } else { (1, 0) };
     if flags & UNCLEAN != 0 && flags & TWO_PHASES == 0 {

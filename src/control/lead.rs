@@ -162,7 +162,7 @@ impl Core {
             // The first one has the groups without a primary.
             self.has_looked.store(true, Ordering::Relaxed);
             if !matches!(proposed, Proposed::Done(..)) {
-                tracing::warn!(?proposed, "cannot carry out the plan");
+                tracing::warn!(?proposed, "cannot apply the placement plan");
                 return;
             }
         }

@@ -60,7 +60,9 @@ impl Log {
         for (index, bytes) in &held.log {
             let entry: Entry = codec::decode(bytes)?;
             if entry.log_id.index != *index {
-                return Err(CodecError::Bad(format!("another entry than {index} in its place")));
+                return Err(CodecError::Bad(format!(
+                    "the Raft log entry at index {index} has a different index"
+                )));
             }
             kept.entries.insert(*index, entry);
         }

@@ -29,7 +29,7 @@ impl Core {
                     node = node.number(),
                     before,
                     address,
-                    "the node reportedly moved, but still answers at its old address"
+                    "the node reportedly moved, but still responds at its old address"
                 );
             } else {
                 core.learn(node, &address);
@@ -63,8 +63,7 @@ impl Core {
     pub(super) fn yield_to(&self, address: &str) -> String {
         let node = self.me().number();
         let reason = format!(
-            "node {node} is already running at {address}: each process needs a certificate of its \
-             own"
+            "node {node} is already running at {address}: each process needs its own certificate"
         );
         self.shared.update(|published| published.must_end = Some(reason.clone()));
         reason
@@ -91,11 +90,11 @@ impl Core {
         }
         let (from, answer) = called.map_err(|error| error.to_string())?;
         let iam: Iam = codec::decode(&answer).map_err(|error| {
-            format!("cannot understand the reply; it may be from a newer version: {error}")
+            format!("cannot decode the reply, which may be from a newer version: {error}")
         })?;
         if iam.registration.node != from {
             return Err(format!(
-                "the node identifies itself as another node than {}",
+                "the node's ID does not match its certificate, which is for node {}",
                 from.number()
             ));
         }

@@ -54,7 +54,7 @@ impl Core {
             Proposed::NotLeader(leader) => Joined::NotLeader(leader),
             Proposed::Refused(reason) => Joined::Refused(reason),
             Proposed::Elsewhere(address) => Joined::Elsewhere(address),
-            Proposed::Unknown => Joined::Refused("it is unknown whether that succeeded".into()),
+            Proposed::Unknown => Joined::Refused("the outcome of the change is unknown".into()),
         }
     }
 
@@ -100,10 +100,15 @@ impl Core {
             Some(before) if *before == seat => return Ok(()),
             Some(_) if self.hears(join.registration.node, now()) => {
                 // The node does not answer at its old address, and will soon count as dead.
-                return Err(format!("node {id} was seen a moment ago, with another store"));
+                return Err(format!(
+                    "node {id} was seen a moment ago with a different control store"
+                ));
             }
             Some(_) => {
-                tracing::warn!(node = id, "comes back without its store: it gets a new seat");
+                tracing::warn!(
+                    node = id,
+                    "a node came back without its control store: re-adding it to the Raft group"
+                );
                 change(raft, leave(metrics, id), false).await?;
             }
             None => {}
@@ -124,9 +129,9 @@ impl Core {
         let ends = |id| node(id).is_some_and(|id| ending.contains(&id));
         let may_vote = |id| self.is_there(id) && !ends(id);
         let Some(step) = step(state, &metrics, may_vote) else { return };
-        tracing::info!(?step, "changing the Raft group");
+        tracing::info!(?step, "changing Raft membership");
         if let Err(reason) = change(&raft, step, true).await {
-            tracing::warn!(reason, "cannot change the Raft group");
+            tracing::warn!(reason, "cannot change Raft membership");
         }
     }
 }
@@ -148,11 +153,15 @@ impl Core {
         if !can_leave(metrics, id, |voter| self.is_there(voter)) {
             tracing::warn!(
                 node = id,
-                "was set back to an earlier state, and cannot leave its seat"
+                "a node's control store was rolled back, and the node cannot be removed from the \
+                 Raft group yet"
             );
             return;
         }
-        tracing::warn!(node = id, "was set back to an earlier state: it gets a new seat");
+        tracing::warn!(
+            node = id,
+            "a node's control store was rolled back: re-adding the node to the Raft group"
+        );
         let left = change(raft, leave(metrics, id), false).await;
         if left.is_ok() {
             self.acknowledged.forget((id, store));
@@ -162,7 +171,7 @@ impl Core {
             refused => refused,
         };
         if let Err(reason) = seated {
-            tracing::warn!(reason, node = id, "the node got no new seat");
+            tracing::warn!(reason, node = id, "cannot re-add the node to the Raft group");
         }
     }
 }
@@ -227,7 +236,7 @@ async fn change(raft: &Raft, change: Change, retain: bool) -> Result<(), String>
     match timeout(bound, raft.change_membership(change, retain)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("no majority of the voters answered in time".into()),
+        Err(_) => Err("timed out waiting for a quorum of voters".into()),
     }
 }
 

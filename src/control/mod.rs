@@ -190,7 +190,7 @@ impl Control {
         match begun.recv() {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(error),
-            Err(_) => return Err(StartError::System("the control thread ended".into())),
+            Err(_) => return Err(StartError::System("the control thread exited".into())),
         }
         let thread = Mutex::new(Some(thread));
         Ok(Arc::new(Control { shared, requests, stop, thread }))
@@ -317,10 +317,10 @@ impl fmt::Display for ControlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ControlError::NoLeader(reason) => {
-                write!(f, "the cluster cannot decide anything now: {reason}")
+                write!(f, "the cluster cannot commit changes now: {reason}")
             }
-            ControlError::Unknown => write!(f, "it is unknown whether that succeeded"),
-            ControlError::Busy => write!(f, "too many decisions are waiting already"),
+            ControlError::Unknown => write!(f, "the outcome of the change is unknown"),
+            ControlError::Busy => write!(f, "too many cluster changes are pending"),
             ControlError::Stopped => write!(f, "the control plane is not running"),
             ControlError::Elsewhere(address) => {
                 write!(f, "this node is already running in another process, at {address}")

@@ -79,7 +79,7 @@ impl Way {
         })?;
         match codec::decode(&answer) {
             Ok(RaftAnswer::NotHere) => {
-                Err(unreachable(CallError::Refused("the node has another store now".into())))
+                Err(unreachable(CallError::Refused("the node's control store was replaced".into())))
             }
             Ok(answer) => Ok(answer),
             Err(error) => Err(RPCError::Network(NetworkError::new(&error))),
@@ -97,7 +97,7 @@ impl Way {
 
 /// The error for a reply of another kind.
 fn astray<E: std::error::Error>() -> Failed<E> {
-    RPCError::Network(NetworkError::new(&CallError::Refused("an unexpected reply".into())))
+    RPCError::Network(NetworkError::new(&CallError::Refused("unexpected reply".into())))
 }
 
 impl RaftNetwork<Group> for Way {
@@ -213,7 +213,8 @@ impl Core {
     pub(super) async fn take_raft(&self, raft: &Raft, from: NodeId, body: &[u8]) -> Bytes {
         let Ok(call) = codec::decode::<RaftCall>(body) else { return Bytes::new() };
         if call.ask.sender() != from.number() {
-            tracing::warn!(%from, "a message of Raft in the name of another node");
+            tracing::warn!(%from, "rejected a Raft message whose sender ID does not match its \
+                certificate");
             return Bytes::new();
         }
         if call.store != self.store {

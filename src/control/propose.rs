@@ -77,17 +77,21 @@ impl Core {
         }
         let waiting = self.writes.load(Ordering::Relaxed);
         if waiting >= writes_max(self.log.sync_ms()) {
-            return Proposed::Refused(format!("{waiting} decisions wait for the leader's disk"));
+            return Proposed::Refused(format!(
+                "{waiting} changes are waiting for the leader's disk"
+            ));
         }
         let is_of_functions = matches!(command, ControlCommand::Functions { .. });
         if is_of_functions && self.log.functions_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
-            return Proposed::Refused("libraries of functions have changed too often".into());
+            return Proposed::Refused("function libraries are being changed too often".into());
         }
         // Each command takes two syncs, so a new leader's failovers must not queue behind other
         // changes of groups.
         let is_change = matches!(command, ControlCommand::Change(_));
         if is_change && self.leads() && !self.has_looked.load(Ordering::Relaxed) {
-            return Proposed::Refused("the new leader looks at the cluster first".into());
+            return Proposed::Refused(
+                "the new leader is still checking the state of the cluster".into(),
+            );
         }
         let command = self.with_best_copies(command).await;
         self.write(command).await
@@ -108,8 +112,7 @@ impl Core {
         let silence = metrics.millis_since_quorum_ack.unwrap_or_default();
         let slowest = self.paces.lock().values().map(|pace| pace.took_ms()).max();
         if silence > RAFT_SILENCE_MS + 2 * slowest.unwrap_or_default() {
-            let reason =
-                format!("the leader has not reached a majority of the voters for {silence} ms");
+            let reason = format!("the leader has not reached a quorum of voters for {silence} ms");
             return Proposed::Refused(reason);
         }
         let bound = Duration::from_millis(CONTROL_WRITE_MS_MAX);
@@ -169,9 +172,9 @@ impl Core {
         match called {
             Ok(answer) => codec::decode(&answer).unwrap_or(Proposed::Unknown),
             Err(CallError::TimedOut) => Proposed::Unknown,
-            Err(error @ (CallError::Unreachable(_) | CallError::Refused(_))) => {
-                Proposed::Refused(format!("node {}, the leader, is {error}", to.number()))
-            }
+            Err(error @ (CallError::Unreachable(_) | CallError::Refused(_))) => Proposed::Refused(
+                format!("request to the leader, node {}, failed: {error}", to.number()),
+            ),
         }
     }
 }

@@ -74,7 +74,7 @@ impl Shared {
     pub(super) fn trouble(&self, trouble: Option<String>) {
         if self.published.load().trouble != trouble {
             if let Some(reason) = &trouble {
-                tracing::warn!(reason, "not following the cluster");
+                tracing::warn!(reason, "this node is not in sync with the cluster");
             }
             self.update(|published| published.trouble = trouble);
         }

@@ -56,7 +56,9 @@ impl Core {
             }
             Ok(Message::HeartbeatAck(ack)) if ack.from.node == from => self.live(&Input::Ack(ack)),
             Ok(Message::WallClock(clock)) if clock.from.node == from => self.compare(clock),
-            Ok(_) | Err(_) => tracing::debug!(%from, "a datagram that is no heartbeat"),
+            Ok(_) | Err(_) => {
+                tracing::debug!(%from, "ignoring a datagram that is not a valid heartbeat")
+            }
         }
     }
 
@@ -106,10 +108,10 @@ impl Core {
             let state = &published.state;
             for node in down.difference(before) {
                 let at = state.nodes.get(node).map_or("", |known| &known.addresses.control);
-                tracing::warn!(node = node.number(), at, "a node does not answer");
+                tracing::warn!(node = node.number(), at, "a node is unreachable");
             }
             for node in before.difference(&down) {
-                tracing::info!(node = node.number(), "a node answers again, or was removed");
+                tracing::info!(node = node.number(), "a node is reachable again, or was removed");
             }
             self.shared.update(|published| published.down = down);
         }

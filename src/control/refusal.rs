@@ -39,16 +39,17 @@ pub(super) fn told(outcome: &Outcome, node: &Registration, protocol: u16) -> Str
                  start a version that supports it"
             )
         }
-        Outcome::Rejected(Rejection::Nodes) => "the cluster has had too many nodes".into(),
+        Outcome::Rejected(Rejection::Nodes) => {
+            "the cluster has reached its limit of node IDs".into()
+        }
         Outcome::Rejected(Rejection::Token) => NO_TOKEN.into(),
-        other => format!("the cluster refuses this node: {other:?}"),
+        other => format!("the cluster rejected this node: {other:?}"),
     }
 }
 
 /// The error for a node that is not a seed and has no valid token.
-pub(super) const NO_TOKEN: &str = "this node is not a seed and has no valid one-time token: \
-                                   create one with `crabcache cluster add` or `token`, and name \
-                                   its file in cluster.join_token";
+pub(super) const NO_TOKEN: &str = "this node is not a seed and has no valid one-time token: create \
+    one with `crabcache cluster add` or `token`, and set cluster.join_token to its file";
 
 /// Names of the settings in a node's file that differ from its cluster's.
 pub(super) fn ignored(ours: &Settings, cluster: &Settings) -> Vec<&'static str> {

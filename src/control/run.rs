@@ -29,10 +29,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// Advice for a damaged store when no other node is known to have its contents.
-const NO_OTHERS: &str = "Nothing was changed. If there are other nodes in the cluster, name them \
-     in cluster.seeds: this node then joins them again. Else put back a copy of the folder \
-     `control`, or move it away: the node then forms its cluster again, with the settings of its \
-     file";
+const NO_OTHERS: &str = "Nothing was changed. If the cluster has other nodes, list them in \
+    cluster.seeds so that this node rejoins them. Otherwise restore the `control` directory from a \
+    backup, or move it away: the node then forms its cluster again from its configuration file";
 
 /// A request to the control thread.
 pub(super) enum Request {
@@ -137,15 +136,15 @@ impl Surviving {
             return Err(StartError::Disk(DiskError::Damaged(format!("{damage}. {NO_OTHERS}"))));
         }
         if !first {
-            let reason = format!("{damage}. Started again, this node joins its cluster anew");
+            let reason = format!("{damage}. Restart this node to rejoin the cluster");
             return Err(StartError::Disk(DiskError::Damaged(reason)));
         }
         let place = StoreLocation::of(&self.options.store);
         if place.replace(self.options.node.number()).map_err(StartError::Disk)? {
             tracing::error!(
                 damage,
-                "the control store is damaged: it is kept as raft.redb.damaged, and this node \
-                 joins its cluster again"
+                "the control store is damaged: keeping it as raft.redb.damaged and rejoining the \
+                 cluster"
             );
         }
         self.begin_with_store()
@@ -168,7 +167,8 @@ impl Surviving {
         let core = Arc::new(Core::new(options, registration, held, log.clone(), shared));
         let watcher = Box::new(Applier(Arc::downgrade(&core)));
         let machine = Machine::new(log.clone(), held, watcher).map_err(damaged)?;
-        let gap = || DiskError::Damaged("the log does not follow on the snapshot".into());
+        let gap =
+            || DiskError::Damaged("there is a gap between the Raft snapshot and the log".into());
         let machine = machine.ok_or_else(|| StartError::Disk(gap()))?;
         let handler: Arc<dyn Handler> = core.clone();
         let transport = (self.options.bind)(handler).await.map_err(|error| system(&error))?;
@@ -195,8 +195,8 @@ impl Surviving {
         let end = runtime.block_on(async {
             let end = match (self.serve(&core).await, disk.failure()) {
                 (End::Failed(_), Some(reason)) => End::Failed(format!(
-                    "cannot write the control store: {reason}; until this works, the node neither \
-                     votes nor serves"
+                    "cannot write the control store: {reason}; until this is fixed, the node \
+                     neither votes nor serves clients"
                 )),
                 (end, _) => end,
             };

@@ -83,7 +83,7 @@ impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CallError::Unreachable(reason) => write!(f, "unreachable: {reason}"),
-            CallError::TimedOut => write!(f, "no answer in time"),
+            CallError::TimedOut => write!(f, "timed out"),
             CallError::Refused(reason) => write!(f, "refused: {reason}"),
         }
     }

@@ -27,7 +27,7 @@ impl Core {
         let differs = |ms: i64| ms.unsigned_abs() > CLOCKS_APART_MS_MAX;
         if differs(ahead_ms) && !differs(before) {
             let node = clock.from.node.number();
-            tracing::warn!(node, ahead_ms, "another node's clock differs from this one's");
+            tracing::warn!(node, ahead_ms, "clock skew detected between this node and another");
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::limits::{
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, Slot};
 
-const TOO_MUCH: &str = "OOM the transaction writes more than its log may hold";
+const TOO_MUCH: &str = "OOM the transaction's writes exceed the maximum size of a log record";
 
 /// The keys that a transaction may use.
 #[derive(Clone, Copy, Debug)]

@@ -102,14 +102,14 @@ async fn refusal(pages: &Pages, headers: &HeaderMap) -> Option<Response> {
             sleep(Duration::from_millis(HTTP_WRONG_TOKEN_MS)).await;
         }
         let login = [(header::WWW_AUTHENTICATE, "Basic realm=\"CrabCache: any user, a token\"")];
-        let why = "this node has tokens (server.tokens): give one as the password\n";
+        let why = "authentication required: use one of server.tokens as the password\n";
         return Some((StatusCode::UNAUTHORIZED, login, why).into_response());
     }
     let host = text(header::HOST).unwrap_or_default();
     // A node without tokens admits any header, so a token proves nothing there.
     if pages.state.board.admits(None) && !is_local(host) {
-        let why = "without tokens (server.tokens) the dashboard is not shown under a name with \
-                   dots: use the address, such as http://127.0.0.1:9090/\n";
+        let why = "without server.tokens, the dashboard is not served under a domain name: use the \
+            IP address, such as http://127.0.0.1:9090/\n";
         return Some((StatusCode::MISDIRECTED_REQUEST, why).into_response());
     }
     None

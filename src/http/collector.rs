@@ -53,7 +53,7 @@ pub(super) fn families(reading: &Reading, ready: bool, redis_compat: bool) -> Ve
         }
     }
     let labels = [("version", reading.facts.version), ("policy", reading.facts.policy)];
-    out.add("crabcache_info", "Version and policy, as labels.", false, &labels, 1.0);
+    out.add("crabcache_info", "Version and eviction policy, as labels.", false, &labels, 1.0);
     let ready = f64::from(u8::from(ready));
     out.add("crabcache_ready", "Whether the node accepts clients.", false, &[], ready);
     findings(&mut out, reading);
@@ -70,7 +70,8 @@ pub(super) fn families(reading: &Reading, ready: bool, redis_compat: bool) -> Ve
 
 /// All findings from the start, so that an alert sees them begin.
 fn findings(out: &mut Families, reading: &Reading) {
-    let help = "Whether the node reports this about itself or its cluster; see docs/playbooks.md.";
+    let help =
+        "Whether the node reports this finding about itself or its cluster; see docs/playbooks.md.";
     for (code, level) in CODES {
         let is_found = reading.facts.findings.iter().any(|(found, _)| found == code);
         let labels = [("code", code), ("level", level.name())];
@@ -84,9 +85,9 @@ fn commands(out: &mut Families, reading: &Reading) {
     each("crabcache_commands_failed_total", "Commands that returned an error.", |c| {
         c.failed as f64
     });
-    let help = "Commands refused before execution.";
+    let help = "Commands rejected before execution.";
     each("crabcache_commands_rejected_total", help, |c| c.rejected as f64);
-    let help = "Duration of commands, by family.";
+    let help = "Command latency, by family.";
     let mut family = out.begin("crabcache_command_duration_seconds", help, MetricType::HISTOGRAM);
     for (name, latency) in &reading.counted.latency_by_family() {
         family.latency(&[("family", name)], latency);
@@ -116,8 +117,8 @@ fn shards(out: &mut Families, reading: &Reading) {
         let number = i.to_string();
         let labels = [("shard", &*number)];
         let items = shard.items as f64;
-        out.add("crabcache_shard_items", "Items of each shard.", false, &labels, items);
-        let help = "Memory that the data of each shard uses.";
+        out.add("crabcache_shard_items", "Keys per shard.", false, &labels, items);
+        let help = "Memory used by data, per shard.";
         let used = shard.used_bytes as f64;
         out.add("crabcache_shard_memory_used_bytes", help, false, &labels, used);
         if let Some(counted) = reading.counted.shards.get(i) {
@@ -132,10 +133,10 @@ fn log(out: &mut Families, reading: &Reading) {
     let log = &reading.facts.log;
     for state in ["loading", "ok", "failing", "given_up"] {
         let is_current = f64::from(u8::from(state == log.health.name()));
-        let help = "State of the log: 1 for the current one.";
+        let help = "State of the WAL: 1 for the current state.";
         out.add("crabcache_wal_state", help, false, &[("state", state)], is_current);
     }
-    let help = "Duration of syncs of the log.";
+    let help = "WAL fsync latency.";
     out.begin("crabcache_wal_sync_duration_seconds", help, MetricType::HISTOGRAM)
         .latency(&[], &log.sync_latency);
 }

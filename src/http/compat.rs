@@ -45,8 +45,8 @@ fn keyspace(out: &mut Families, reading: &Reading) {
     let items = reading.sum(|shard| shard.items) as f64;
     out.add("redis_db_keys", "Items.", false, &db, items);
     let deadlines = reading.sum(|shard| shard.items_with_deadline) as f64;
-    out.add("redis_db_keys_expiring", "Items that have a deadline.", false, &db, deadlines);
-    let help = "Time that items with a deadline still live on average.";
+    out.add("redis_db_keys_expiring", "Keys with a TTL.", false, &db, deadlines);
+    let help = "Average remaining TTL of keys that have one.";
     let ttl = reading.mean_ttl_ms() as f64 / 1000.0;
     out.add("redis_db_avg_ttl_seconds", help, false, &db, ttl);
 }
@@ -56,7 +56,7 @@ fn commands(out: &mut Families, reading: &Reading) {
     each("redis_commands_total", "Executed commands.", |c| c.calls as f64);
     let help = "Time spent in commands.";
     each("redis_commands_duration_seconds_total", help, |c| c.nanos as f64 / 1e9);
-    let help = "Commands refused before execution.";
+    let help = "Commands rejected before execution.";
     each("redis_commands_rejected_calls_total", help, |c| c.rejected as f64);
     let help = "Commands that returned an error.";
     each("redis_commands_failed_calls_total", help, |c| c.failed as f64);
@@ -77,9 +77,9 @@ fn replicas(out: &mut Families, facts: &NodeFacts) {
         let port = port.to_string();
         let labels = [("slave_ip", &**host), ("slave_port", &port), ("slave_state", "online")];
         let offset = facts.records.saturating_sub(*lag_records) as f64;
-        let help = "Log records that a node with replicas has.";
+        let help = "Replication offset of a replica node, in records.";
         out.add("redis_connected_slave_offset_bytes", help, false, &labels, offset);
-        let help = "Age of the oldest log record that a node with replicas lacks.";
+        let help = "Replication lag of a replica node.";
         let lag = (lag_ms / 1000) as f64;
         out.add("redis_connected_slave_lag_seconds", help, false, &labels, lag);
     }

@@ -88,7 +88,7 @@ pub fn serve_at_most(
         let _nonblocking = NonBlocking::enter();
         let result = runtime.block_on(accept(listener, spare, router, stopped, connections));
         if let Err(error) = result {
-            tracing::error!(%error, "the HTTP listener ended");
+            tracing::error!(%error, "the HTTP listener stopped");
         }
         // Connections that are still open belong to clients that do not read.
         runtime.shutdown_background();
@@ -118,7 +118,7 @@ async fn accept(
                 tokio::spawn(connection(stream, router.clone(), stopped.clone(), place));
             }
             Err(error) => {
-                tracing::warn!(%error, "an HTTP connection could not be accepted");
+                tracing::warn!(%error, "cannot accept an HTTP connection");
                 sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
             }
         }
@@ -181,6 +181,6 @@ async fn connection(
         () = activity.left() => return,
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "an HTTP connection ended");
+        tracing::debug!(%error, "an HTTP connection was closed");
     }
 }

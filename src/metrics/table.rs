@@ -21,7 +21,7 @@ const fn closed(reason: &'static str) -> Metric {
 
 /// Memory of the data that holds this.
 const fn memory(kind: &'static str) -> Metric {
-    const HELP: &str = "Memory of the data by what it holds; kinds overlap.";
+    const HELP: &str = "Memory used by data, by kind; kinds overlap.";
     gauge("crabcache_memory_bytes", HELP).label("kind", kind)
 }
 
@@ -40,7 +40,7 @@ const fn nodes(state: &'static str) -> Metric {
 /// All metrics, by topic.
 pub static METRICS: &[Metric] = &[
     // The node.
-    gauge("crabcache_uptime_seconds", "Time since the start.")
+    gauge("crabcache_uptime_seconds", "Time since the node started.")
         .whole(|r| r.facts.uptime_seconds())
         .redis(&["redis_uptime_in_seconds"])
         .info("uptime_in_seconds"),
@@ -52,7 +52,7 @@ pub static METRICS: &[Metric] = &[
         .whole(|r| r.facts.backup_in_progress.into()),
     gauge("crabcache_shards", "Number of shards.").whole(|r| r.shards.len() as u64).info("shards"),
     gauge("crabcache_workers", "Number of worker threads.").whole(|r| r.workers),
-    gauge("crabcache_workers_active", "Number of workers that serve connections.")
+    gauge("crabcache_workers_active", "Number of active worker threads.")
         .whole(|r| r.facts.workers_active)
         .info("workers_active"),
     gauge("crabcache_slowlog_length", "Number of commands in the slow log.")
@@ -62,15 +62,15 @@ pub static METRICS: &[Metric] = &[
         .whole(|r| r.facts.slowlog_last_id),
     gauge("redis_last_slow_execution_duration_seconds", "Duration of the latest slow command.")
         .real(|r| r.facts.slowlog_last_micros as f64 / 1e6),
-    gauge("redis_start_time_seconds", "Time of the start since the Unix epoch.")
+    gauge("redis_start_time_seconds", "Start time of the process since the Unix epoch.")
         .whole(|r| r.facts.started_ms / 1000),
-    gauge("redis_process_id", "Process number.")
+    gauge("redis_process_id", "Process ID.")
         .whole(|r| r.facts.process_id.into())
         .info("process_id"),
     gauge("redis_cluster_enabled", "Whether the node is part of a cluster.")
         .whole(|r| r.facts.cluster_enabled.into())
         .info("cluster_enabled"),
-    gauge("redis_total_system_memory_bytes", "Memory of the machine.")
+    gauge("redis_total_system_memory_bytes", "Total system memory.")
         .whole(|r| r.facts.system_memory_bytes)
         .info("total_system_memory"),
     // Connections.
@@ -79,12 +79,12 @@ pub static METRICS: &[Metric] = &[
         .redis(&["redis_connected_clients"])
         .info("connected_clients")
         .stats(Part::Clients, "connected"),
-    gauge("crabcache_connections_blocked", "Connections that wait for something.")
+    gauge("crabcache_connections_blocked", "Blocked connections.")
         .whole(|r| r.counted.connections_blocked)
         .redis(&["redis_blocked_clients"])
         .info("blocked_clients")
         .stats(Part::Clients, "blocked"),
-    gauge("crabcache_connections_max", "Most connections allowed.")
+    gauge("crabcache_connections_max", "Maximum number of connections.")
         .whole(|r| r.facts.max_clients)
         .redis(&["redis_max_clients", "redis_config_maxclients"])
         .info("maxclients"),
@@ -116,19 +116,19 @@ pub static METRICS: &[Metric] = &[
         .whole(|r| r.counted.totals.protocol_errors)
         .info("protocol_errors")
         .stats(Part::Clients, "protocol_errors"),
-    counter("crabcache_auth_failures_total", "Wrong tokens.")
+    counter("crabcache_auth_failures_total", "Failed authentication attempts.")
         .whole(|r| r.counted.totals.auth_failures)
         .info("acl_access_denied_auth")
         .stats(Part::Clients, "auth_failures"),
-    gauge("crabcache_connection_buffer_bytes", "Bytes in the buffers of connections.")
+    gauge("crabcache_connection_buffer_bytes", "Bytes in connection buffers.")
         .whole(|r| r.counted.buffer_bytes)
         .redis(&["redis_mem_clients_normal"])
         .info("mem_clients_normal")
         .stats(Part::Clients, "buffer_bytes"),
-    gauge("redis_client_recent_max_input_buffer_bytes", "Longest query buffer so far.")
+    gauge("redis_client_recent_max_input_buffer_bytes", "Largest query buffer so far.")
         .whole(|r| r.counted.input_bytes_max)
         .info("client_recent_max_input_buffer"),
-    gauge("redis_client_recent_max_output_buffer_bytes", "Longest output buffer so far.")
+    gauge("redis_client_recent_max_output_buffer_bytes", "Largest output buffer so far.")
         .whole(|r| r.counted.output_bytes_max)
         .info("client_recent_max_output_buffer"),
     counter("crabcache_bytes_in_total", "Bytes read from clients.")
@@ -168,56 +168,62 @@ pub static METRICS: &[Metric] = &[
         .whole(|r| r.counted.error_replies())
         .info("total_error_replies"),
     // Items.
-    gauge("crabcache_items", "Items, including expired ones that were not removed yet.")
+    gauge("crabcache_items", "Keys, including expired ones that have not been removed yet.")
         .each_shard(|s| s.items)
         .stats(Part::Items, "items"),
-    gauge("crabcache_items_with_deadline", "Items that have a deadline.")
+    gauge("crabcache_items_with_deadline", "Keys with a TTL.")
         .each_shard(|s| s.items_with_deadline)
         .stats(Part::Items, "items_with_deadline"),
-    counter("crabcache_hits_total", "Reads that found an item.")
+    counter("crabcache_hits_total", "Keyspace hits.")
         .each_shard(|s| s.hits)
         .redis(&["redis_keyspace_hits_total"])
         .info("keyspace_hits")
         .stats(Part::Reads, "hits"),
-    counter("crabcache_misses_total", "Reads that found none.")
+    counter("crabcache_misses_total", "Keyspace misses.")
         .each_shard(|s| s.misses)
         .redis(&["redis_keyspace_misses_total"])
         .info("keyspace_misses")
         .stats(Part::Reads, "misses"),
-    counter("crabcache_evictions_total", "Items evicted to make space.")
+    counter("crabcache_evictions_total", "Keys evicted to free memory.")
         .each_shard(|s| s.evictions)
         .redis(&["redis_evicted_keys_total"])
         .info("evicted_keys")
         .stats(Part::Changes, "evictions"),
-    counter("crabcache_admissions_total", "Candidates accepted into the main region.")
-        .each_shard(|s| s.admissions)
-        .info("admitted_keys")
-        .stats(Part::Changes, "admissions"),
-    counter("crabcache_rejections_total", "Candidates rejected.")
-        .each_shard(|s| s.rejections)
-        .info("turned_away_keys")
-        .stats(Part::Changes, "rejections"),
-    counter("crabcache_expiries_total", "Items removed after their deadline.")
+    counter(
+        "crabcache_admissions_total",
+        "Keys admitted to the main region by the eviction policy.",
+    )
+    .each_shard(|s| s.admissions)
+    .info("admitted_keys")
+    .stats(Part::Changes, "admissions"),
+    counter(
+        "crabcache_rejections_total",
+        "Keys denied admission to the main region by the eviction policy.",
+    )
+    .each_shard(|s| s.rejections)
+    .info("turned_away_keys")
+    .stats(Part::Changes, "rejections"),
+    counter("crabcache_expiries_total", "Keys removed because they expired.")
         .each_shard(|s| s.expiries)
         .redis(&["redis_expired_keys_total"])
         .info("expired_keys")
         .stats(Part::Changes, "expiries"),
     // Memory.
-    gauge("crabcache_memory_max_bytes", "Memory limit of the data; 0: none.")
+    gauge("crabcache_memory_max_bytes", "Memory limit for data; 0: none.")
         .whole(|r| r.facts.max_memory_bytes)
         .redis(&["redis_memory_max_bytes", "redis_config_maxmemory"])
         .info("maxmemory")
         .stats(Part::Node, "max_memory_bytes"),
-    gauge("crabcache_items_max", "Limit on the number of items; 0: none.")
+    gauge("crabcache_items_max", "Limit on the number of keys; 0: none.")
         .whole(|r| r.facts.max_items)
         .info("max_items")
         .stats(Part::Node, "max_items"),
-    gauge("crabcache_memory_used_bytes", "Memory that the data uses.")
+    gauge("crabcache_memory_used_bytes", "Memory used by data.")
         .each_shard(|s| s.used_bytes)
         .redis(&["redis_memory_used_bytes"])
         .info("used_memory")
         .stats(Part::Memory, "used_bytes"),
-    gauge("crabcache_memory_peak_bytes", "Highest memory use of the data so far.")
+    gauge("crabcache_memory_peak_bytes", "Peak memory used by data.")
         .whole(|r| r.memory_peak_bytes)
         .redis(&["redis_memory_used_peak_bytes"])
         .info("used_memory_peak")
@@ -246,18 +252,24 @@ pub static METRICS: &[Metric] = &[
         .each_shard(|s| s.dead_bytes)
         .info("dead_bytes")
         .stats(Part::Memory, "dead_bytes"),
-    gauge("redis_memory_used_dataset_bytes", "Memory of live items.")
+    gauge("redis_memory_used_dataset_bytes", "Memory used by live keys and values.")
         .whole(|r| r.dataset_bytes())
         .info("used_memory_dataset"),
-    gauge("redis_memory_used_overhead_bytes", "Memory of the data except for live items.")
-        .whole(|r| r.sum(|s| s.used_bytes) - r.dataset_bytes())
-        .info("used_memory_overhead"),
-    gauge("redis_allocator_allocated_bytes", "Memory of the data and of connections.")
+    gauge(
+        "redis_memory_used_overhead_bytes",
+        "Memory overhead: data memory other than live keys and values.",
+    )
+    .whole(|r| r.sum(|s| s.used_bytes) - r.dataset_bytes())
+    .info("used_memory_overhead"),
+    gauge("redis_allocator_allocated_bytes", "Memory used by data and connections.")
         .whole(|r| r.allocated_bytes())
         .info("allocator_allocated"),
-    gauge("redis_memory_fragmentation_ratio", "Resident memory relative to that of the data.")
-        .real(|r| r.fragmentation())
-        .redis(&["redis_mem_fragmentation_ratio"]),
+    gauge(
+        "redis_memory_fragmentation_ratio",
+        "Ratio of resident memory to the memory used by data.",
+    )
+    .real(|r| r.fragmentation())
+    .redis(&["redis_mem_fragmentation_ratio"]),
     // The process.
     gauge("process_resident_memory_bytes", "Resident memory.")
         .whole(|r| r.process.resident_bytes)
@@ -268,60 +280,63 @@ pub static METRICS: &[Metric] = &[
         ])
         .info("used_memory_rss")
         .stats(Part::Node, "resident_bytes"),
-    gauge("process_virtual_memory_bytes", "Mapped memory.").whole(|r| r.process.virtual_bytes),
+    gauge("process_virtual_memory_bytes", "Virtual memory.").whole(|r| r.process.virtual_bytes),
     counter("process_cpu_seconds_total", "CPU time.")
         .real(|r| r.process.cpu_user_seconds + r.process.cpu_system_seconds),
     counter("redis_cpu_user_seconds_total", "CPU time in user mode.")
         .real(|r| r.process.cpu_user_seconds)
         .stats(Part::Node, "cpu_user_seconds"),
-    counter("redis_cpu_sys_seconds_total", "CPU time in the kernel.")
+    counter("redis_cpu_sys_seconds_total", "CPU time in kernel mode.")
         .real(|r| r.process.cpu_system_seconds)
         .stats(Part::Node, "cpu_system_seconds"),
-    gauge("process_open_fds", "Open files and sockets.")
+    gauge("process_open_fds", "Open file descriptors.")
         .whole(|r| r.process.open_files)
         .info_crabcache("open_files"),
-    gauge("process_max_fds", "Most open files and sockets allowed.")
+    gauge("process_max_fds", "Maximum number of open file descriptors.")
         .whole(|r| r.process.open_files_max),
     gauge("process_threads", "Threads.").whole(|r| r.process.threads).info_crabcache("threads"),
-    gauge("process_start_time_seconds", "Time of the start since the Unix epoch.")
+    gauge("process_start_time_seconds", "Start time of the process since the Unix epoch.")
         .real(|r| r.facts.started_ms as f64 / 1000.0),
     // The log. `aof` is Redis's word for it.
-    gauge("crabcache_wal_failing", "Whether the log cannot be written.")
+    gauge("crabcache_wal_failing", "Whether WAL writes are failing.")
         .whole(|r| r.facts.log.health.reason().is_some().into())
         .shown_if(has_log),
-    counter("crabcache_wal_written_bytes_total", "Bytes written to the log.")
+    counter("crabcache_wal_written_bytes_total", "Bytes written to the WAL.")
         .whole(|r| r.facts.log.written_bytes)
         .shown_if(has_log),
-    counter("crabcache_wal_syncs_total", "Syncs of the log.")
+    counter("crabcache_wal_syncs_total", "WAL fsyncs.")
         .whole(|r| r.facts.log.syncs)
         .shown_if(has_log),
-    counter("crabcache_wal_slow_syncs_total", "Syncs that took over two seconds.")
+    counter("crabcache_wal_slow_syncs_total", "WAL fsyncs that took over two seconds.")
         .whole(|r| r.facts.log.slow_syncs)
         .info("aof_delayed_fsync")
         .shown_if(has_log),
-    counter("crabcache_wal_errors_total", "Errors of writes and syncs of the log.")
+    counter("crabcache_wal_errors_total", "WAL write and fsync errors.")
         .whole(|r| r.facts.log.errors)
         .shown_if(has_log),
-    gauge("crabcache_wal_unsynced_bytes", "Bytes taken by the log and not on disk yet.")
-        .whole(|r| r.facts.log.unsynced_bytes)
-        .shown_if(has_log),
-    gauge("crabcache_wal_waiting_bytes", "Bytes that wait to be taken by the log.")
+    gauge(
+        "crabcache_wal_unsynced_bytes",
+        "Bytes handed to the WAL writer and not yet synced to disk.",
+    )
+    .whole(|r| r.facts.log.unsynced_bytes)
+    .shown_if(has_log),
+    gauge("crabcache_wal_waiting_bytes", "Bytes queued for the WAL writer.")
         .whole(|r| r.facts.log.waiting_bytes)
         .info("aof_buffer_length")
         .shown_if(has_log),
-    gauge("crabcache_wal_segments", "Files of the log.")
+    gauge("crabcache_wal_segments", "WAL segment files.")
         .whole(|r| r.facts.log.segments)
         .shown_if(has_log),
-    gauge("crabcache_wal_bytes", "Size of the log.")
+    gauge("crabcache_wal_bytes", "Size of the WAL.")
         .whole(|r| r.facts.log.bytes)
         .info("aof_current_size")
         .shown_if(has_log),
-    gauge("redis_aof_enabled", "Whether there is a log.")
+    gauge("redis_aof_enabled", "Whether the WAL is enabled.")
         .whole(|r| r.facts.log.is_on().into())
         .info("aof_enabled"),
-    gauge("redis_aof_last_write_status", "Whether the log can be written.")
+    gauge("redis_aof_last_write_status", "Whether the WAL is writable.")
         .whole(|r| r.facts.log.health.reason().is_none().into()),
-    gauge("redis_aof_current_size_bytes", "Size of the log.")
+    gauge("redis_aof_current_size_bytes", "Size of the WAL.")
         .whole(|r| r.facts.log.bytes)
         .shown_if(|r| r.facts.log.is_on()),
     gauge("redis_aof_base_size_bytes", "Size of the last snapshot.")
@@ -329,13 +344,13 @@ pub static METRICS: &[Metric] = &[
         .info("aof_base_size")
         .shown_if(|r| r.facts.log.is_on()),
     // What the start loads.
-    gauge("crabcache_recovery_duration_seconds", "Time that the start took to load the data.")
+    gauge("crabcache_recovery_duration_seconds", "Time spent loading data at startup.")
         .real(|r| seconds(r.facts.log.recovery.map(|found| found.millis)))
         .shown_if(has_recovered),
-    gauge("crabcache_recovery_records", "Records of the log that the start applied.")
+    gauge("crabcache_recovery_records", "WAL records replayed at startup.")
         .whole(|r| r.facts.log.recovery.map_or(0, |found| found.records))
         .shown_if(has_recovered),
-    gauge("crabcache_recovery_items", "Items at the end of the start.")
+    gauge("crabcache_recovery_items", "Keys loaded at startup.")
         .whole(|r| r.facts.log.recovery.map_or(0, |found| found.items))
         .info("rdb_last_load_keys_loaded")
         .shown_if(has_recovered),
@@ -383,33 +398,39 @@ pub static METRICS: &[Metric] = &[
     .whole(|r| r.facts.saves.changes)
     .redis(&["redis_rdb_changes_since_last_save"])
     .info("rdb_changes_since_last_save"),
-    gauge("redis_rdb_last_save_timestamp_seconds", "Time of the last snapshot, or of the start.")
-        .whole(|r| r.facts.saves.last_unix)
-        .info("rdb_last_save_time"),
+    gauge(
+        "redis_rdb_last_save_timestamp_seconds",
+        "Time of the last snapshot, or of startup if there is none.",
+    )
+    .whole(|r| r.facts.saves.last_unix)
+    .info("rdb_last_save_time"),
     gauge("redis_rdb_last_bgsave_status", "Whether the last snapshot succeeded.")
         .whole(|r| r.facts.saves.last_error.is_none().into())
         .redis(&["redis_aof_last_bgrewrite_status"]),
     gauge(
         "redis_rdb_bgsave_in_progress",
-        "Whether a snapshot is being written that does not shorten the log.",
+        "Whether a snapshot is being written other than for WAL compaction.",
     )
     .whole(|r| r.facts.saves.is_plain().into())
     .info("rdb_bgsave_in_progress"),
     gauge(
         "redis_aof_rewrite_in_progress",
-        "Whether a snapshot is being written to shorten the log.",
+        "Whether a snapshot is being written to compact the WAL.",
     )
     .whole(|r| r.facts.saves.rewrite_in_progress.into())
     .info("aof_rewrite_in_progress"),
     // Replication.
-    gauge("redis_connected_slaves", "Nodes with replicas of groups that this node leads.")
+    gauge("redis_connected_slaves", "Nodes that replicate groups from this node.")
         .whole(|r| r.facts.followers.len() as u64)
         .info("connected_slaves"),
-    gauge("redis_master_repl_offset", "Log records of the groups that this node leads.")
-        .whole(|r| r.facts.records)
-        .info("master_repl_offset"),
+    gauge(
+        "redis_master_repl_offset",
+        "Replication offset, in records, of the groups for which this node is the primary.",
+    )
+    .whole(|r| r.facts.records)
+    .info("master_repl_offset"),
     // The cluster. Without a majority a node takes the others for dead, so it shows only that.
-    gauge("crabcache_cluster_lease", "Whether this node reaches a majority.")
+    gauge("crabcache_cluster_lease", "Whether this node holds a lease from a quorum.")
         .whole(|r| r.facts.seen.is_some_and(|seen| seen.leased).into())
         .shown_if(|r| r.facts.seen.is_some()),
     nodes("up").whole(|r| r.facts.seen.map_or(0, |seen| seen.nodes_up.into())),
@@ -422,14 +443,14 @@ pub static METRICS: &[Metric] = &[
     counter("crabcache_cluster_groups_lost_total", "Groups whose data was lost.")
         .whole(|r| of_groups(r).lost)
         .shown_if(has_majority),
-    gauge("crabcache_cluster_copy_lag_seconds", "How far the replica furthest behind is behind.")
+    gauge("crabcache_cluster_copy_lag_seconds", "Maximum replication lag.")
         .real(|r| r.facts.seen.map_or(0.0, |seen| seen.behind_ms as f64 / 1000.0))
         .shown_if(has_majority),
-    gauge("crabcache_write_delay_seconds", "Delay of writers while replicas are behind.")
+    gauge("crabcache_write_delay_seconds", "Delay imposed on writes because of replication lag.")
         .real(|r| r.facts.write_delay_ms as f64 / 1000.0),
     // Constants that dashboards expect.
-    gauge("redis_up", "Whether the node answers.").whole(|_| 1),
-    gauge("redis_memory_used_startup_bytes", "Memory used at the start.").whole(|_| 0),
+    gauge("redis_up", "Whether the node is up.").whole(|_| 1),
+    gauge("redis_memory_used_startup_bytes", "Memory used at startup.").whole(|_| 0),
     // Messages.
     gauge("redis_tracking_total_keys", "Keys tracked for client-side caching.")
         .whole(|r| r.facts.messages.tracked_keys)
@@ -437,7 +458,7 @@ pub static METRICS: &[Metric] = &[
     gauge("redis_tracking_total_items", "Tracked keys, counted for each client.")
         .whole(|r| r.facts.messages.tracked_items)
         .info("tracking_total_items"),
-    gauge("redis_tracking_total_prefixes", "Prefixes of keys whose changes are broadcast.")
+    gauge("redis_tracking_total_prefixes", "Key prefixes tracked in broadcast mode.")
         .whole(|r| r.facts.messages.tracking_prefixes)
         .info("tracking_total_prefixes"),
     gauge("redis_pubsub_channels", "Channels with subscribers.")

@@ -404,7 +404,7 @@ impl Glue {
         clock::give_way();
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(self.serve(proposals, stopped)),
-            Err(error) => tracing::error!(%error, "the cluster thread has no runtime"),
+            Err(error) => tracing::error!(%error, "cannot start the cluster thread's runtime"),
         }
         self.lease.set(0, 0);
     }
@@ -525,7 +525,7 @@ impl Glue {
         let before = self.returned.get();
         let now = before.look(published, self.control.lease_ok(), clock::boot_millis());
         if now.is_settled && !before.is_settled {
-            tracing::info!("settled: this node has complete copies of what it keeps");
+            tracing::info!("settled: all replicas on this node are in sync");
         }
         self.returned.set(now);
         self.copies.settled.store(now.is_settled, Ordering::Release);
@@ -575,6 +575,6 @@ fn lease_look(until_ms: u64, now_ms: u64) -> Duration {
 
 async fn propose(control: Arc<Control>, changes: Vec<GroupChange>) {
     if let Err(error) = control.propose(ControlCommand::Change(changes)).await {
-        tracing::debug!(%error, "a change was not decided");
+        tracing::debug!(%error, "a cluster change was not committed");
     }
 }

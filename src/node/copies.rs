@@ -184,7 +184,7 @@ impl Copies for Known {
             tokio::select! {
                 () = known.leave.leave(known.shared.status.settings().leave) => {}
                 () = known.cut_off() => {
-                    tracing::warn!("no majority of the cluster answers: nothing is handed over");
+                    tracing::warn!("no quorum: stopping without handing over groups");
                 }
             }
             let begun = clock::boot_millis();
@@ -272,13 +272,14 @@ impl Known {
                 Vote::Alone | Vote::Waits => {}
                 Vote::Passes(voters) => {
                     if let Err(error) = control.propose(ControlCommand::Voters(voters)).await {
-                        tracing::warn!(%error, "nobody votes in place of this node yet");
+                        tracing::warn!(%error, "cannot transfer this node's Raft vote to another \
+                            node yet");
                     }
                 }
             }
             sleep(Duration::from_millis(LEASE_LOOK_MS)).await;
         }
-        tracing::warn!("the others may not be able to decide anything without this node");
+        tracing::warn!("the cluster may lose its quorum when this node stops");
     }
 
     /// Whether clients have yet to learn the new primaries of groups that this node handed over in

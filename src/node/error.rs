@@ -60,12 +60,12 @@ impl fmt::Display for NodeError {
             NodeError::Bind(reason) => f.write_str(reason),
             NodeError::Listen(address, error) => write!(f, "cannot listen on {address}: {error}"),
             NodeError::Taken(address, setting, error) => {
-                write!(f, "cannot listen on {address}: {error}; {setting} names another port")
+                write!(f, "cannot listen on {address}: {error}; set {setting} to a free port")
             }
             NodeError::System(error) if error.kind() == io::ErrorKind::WouldBlock => write!(
                 f,
-                "the system refuses another thread ({error}): raise the limit on processes \
-                 (ulimit -u, TasksMax of systemd, --pids-limit of docker)"
+                "cannot create a thread ({error}): raise the process limit (ulimit -u, systemd's \
+                 TasksMax, docker's --pids-limit)"
             ),
             NodeError::System(error) => error.fmt(f),
             NodeError::Memory { bytes, least, shards } => write!(
@@ -80,12 +80,13 @@ impl fmt::Display for NodeError {
             ),
             NodeError::Files { allowed, least } => write!(
                 f,
-                "the system allows {allowed} open files, but this node needs {least} at least: \
-                 raise the limit (ulimit -n, LimitNOFILE of systemd), or set server.workers to \
-                 fewer"
+                "the open file limit is {allowed}, but this node needs at least {least}: raise it \
+                 (ulimit -n, systemd's LimitNOFILE), or lower server.workers"
             ),
             NodeError::Cluster(reason) => write!(f, "cannot join a cluster: {reason}"),
-            NodeError::Log => f.write_str("the end of the log could not be written"),
+            NodeError::Log => {
+                f.write_str("cannot flush the WAL at shutdown: the latest writes may be lost")
+            }
             NodeError::Data(folder, reason) => {
                 write!(f, "cannot use data.dir {}: {reason}", folder.display())
             }

@@ -33,9 +33,9 @@ pub(super) fn divide(
     }
     if clients < wanted {
         tracing::warn!(
-            "the system allows {allowed} open files, which are enough for {clients} clients: \
-             max_clients is {clients} instead of {wanted}; for more, raise the limit (ulimit -n, \
-             LimitNOFILE of systemd)"
+            "the open file limit of {allowed} is enough for {clients} clients: max_clients is \
+             {clients} instead of {wanted}; for more, raise the limit (ulimit -n, systemd's \
+             LimitNOFILE)"
         );
         config.server.max_clients = clients;
     }

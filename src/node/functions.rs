@@ -126,7 +126,10 @@ impl Functions {
                 continue;
             };
             if told.as_ref() != Some(&reason) {
-                tracing::warn!(reason, "the cluster's libraries of functions are not here yet");
+                tracing::warn!(
+                    reason,
+                    "the cluster's function libraries are not available on this node yet"
+                );
                 told = Some(reason);
             }
             sleep(Duration::from_millis(FUNCTION_RETRY_MS)).await;
@@ -167,7 +170,7 @@ impl Functions {
             let reasons = refused.join("; ");
             tracing::warn!(
                 reasons,
-                "some libraries of this node differ from the cluster's: see {FILE_OLD}"
+                "some function libraries of this node differ from the cluster's: see {FILE_OLD}"
             );
         }
         self.joined.send_replace(true);
@@ -218,7 +221,7 @@ impl Functions {
                 Err(error) => return Err(Refusal::Cluster(error.to_string())),
             }
         }
-        Err(Refusal::Cluster("other nodes change them at the same time".into()))
+        Err(Refusal::Cluster("other nodes are changing them concurrently".into()))
     }
 
     /// Waits until this node knows of other libraries than these, for a limited time.
@@ -246,7 +249,8 @@ impl Desk {
     /// do not know of that.
     async fn carry_out(&self, edit: &Edit) -> Result<Option<String>, String> {
         let Functions { control, shared, .. } = &*self.functions;
-        let unchanged = |reason| format!("TRYAGAIN the libraries cannot be changed now: {reason}");
+        let unchanged =
+            |reason| format!("TRYAGAIN function libraries cannot be changed now: {reason}");
         let published = control.published();
         if published.me.is_none() {
             return Err(unchanged(NO_MEMBER.into()));
@@ -285,7 +289,7 @@ impl Librarian for Desk {
         Box::pin(async move {
             let waiting = self.functions.waiting.clone().try_acquire_owned();
             let Ok(_waits) = waiting else {
-                return Err("ERR too many changes of libraries are waiting already".into());
+                return Err("ERR too many function library changes are pending".into());
             };
             // Compiled where no connection waits for it.
             let runtime = self.runtime.clone();

@@ -35,7 +35,7 @@ pub(super) fn keep(folder: &Path, engine: &Engine) -> io::Result<()> {
             still.for_each(|(group, ..)| engine.set_incomplete(group));
         }
         Err(error) => {
-            tracing::warn!(%error, "cannot read which groups are incomplete");
+            tracing::warn!(%error, "cannot read the list of incomplete groups");
             Group::all().for_each(|group| engine.set_incomplete(group));
         }
     }
@@ -59,7 +59,7 @@ fn read(folder: &Path) -> io::Result<Vec<Entry>> {
         Some((group, Epoch(next()?), Seq(next()?)))
     };
     let entries: Option<Vec<Entry>> = text.lines().map(entry).collect();
-    entries.ok_or_else(|| io::Error::other("not a list of groups"))
+    entries.ok_or_else(|| io::Error::other("invalid list of groups"))
 }
 
 /// Replaces the saved entries, durably.

@@ -20,8 +20,8 @@ pub(super) fn warn_if_slow(config: &Config, snapshot: &Path, bytes: u64) {
         tracing::warn!(
             bytes,
             seconds = ms / 1000,
-            "saving takes this long when the node ends, and `docker stop` kills it after 10 s: \
-             give it more time (`--time`, stop_grace_period), or set wal.policy"
+            "the snapshot at shutdown may take longer than the 10 s after which `docker stop` \
+             kills the node: allow more time (`--time`, stop_grace_period), or set wal.policy"
         );
     }
 }

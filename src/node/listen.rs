@@ -71,8 +71,8 @@ pub(super) fn http(config: &Config) -> Result<Option<TcpListener>, NodeError> {
         Ok(listener) => Ok(Some(listener)),
         Err(error) if error.kind() == ErrorKind::AddrInUse && !config.given.has("http.port") => {
             tracing::warn!(
-                "{address} is taken by another program, so there are no metrics and no health \
-                 page: set http.port to a free port"
+                "{address} is in use, so metrics, health checks and the dashboard are disabled: \
+                 set http.port to a free port"
             );
             Ok(None)
         }
@@ -84,7 +84,7 @@ pub(super) fn http(config: &Config) -> Result<Option<TcpListener>, NodeError> {
 pub(super) fn announce(entrances: &[Entrance], addresses: &[SocketAddr]) {
     for (entrance, at) in entrances.iter().zip(addresses).skip(1) {
         let forwards = entrance.forwards;
-        tracing::info!(listener = entrance.name, %at, forwards, "listening for clients at another \
-                                                                 address");
+        tracing::info!(listener = entrance.name, %at, forwards, "listening for clients on an \
+            additional address");
     }
 }

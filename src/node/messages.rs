@@ -335,7 +335,8 @@ impl Queue {
         if waiting.bytes > 0 && waiting.bytes + message.len() > MESSAGES_QUEUE_BYTES_MAX {
             waiting.lost = waiting.tracks;
             if !std::mem::replace(&mut waiting.is_over, true) {
-                tracing::warn!(node = %self.node, "too many messages for a node: some are dropped");
+                tracing::warn!(node = %self.node, "the pub/sub queue for a node is full: dropping \
+                    messages");
             }
             return;
         }
@@ -360,7 +361,7 @@ impl Queue {
 
     /// Notes that messages were lost, and returns whether the node must be told.
     fn lose(&self, error: &PeerError) -> bool {
-        tracing::debug!(node = %self.node, %error, "messages were lost");
+        tracing::debug!(node = %self.node, %error, "pub/sub messages for a node were lost");
         let mut waiting = self.waiting.lock();
         // A node that left the cluster keeps no copies.
         waiting.lost = waiting.tracks && !matches!(error, PeerError::Unknown(_));

@@ -194,9 +194,10 @@ impl Storage {
 /// it. Otherwise they would return later, even if they are deleted or replaced meanwhile.
 fn keep_loss(snapshots: &Snapshotter) -> Result<(), String> {
     tracing::warn!(
-        "not all data fits into memory: writing a snapshot of what fits, before serving"
+        "the data does not fit into memory: writing a snapshot of the loaded keys before serving \
+         clients"
     );
-    let told = |reason| format!("cannot write a snapshot of the data that fits: {reason}");
+    let told = |reason| format!("cannot write a snapshot of the loaded keys: {reason}");
     snapshots.save().map_err(told)
 }
 
@@ -319,7 +320,7 @@ impl Storage {
         let refused = loader.refused.into_inner();
         if !refused.is_empty() {
             let items = refused.len();
-            tracing::error!(items, "some items did not fit: memory.max_memory is too small");
+            tracing::error!(items, "some keys were not loaded: memory.max_memory is too small");
         }
         let refused = refused.values().map(|bytes| bytes + limits::RECOVERY_ITEM_BYTES).sum();
         let millis = (clock::monotonic_nanos() - began) / 1_000_000;
@@ -333,21 +334,22 @@ impl Storage {
         found.cut_tails().map_err(|error| error.to_string())?;
         for path in found.blank.iter().filter(|path| !path.exists()) {
             let path = path.display();
-            tracing::warn!(%path, "removed or renamed an unused last file");
+            tracing::warn!(%path, "removed or renamed an unused WAL segment");
         }
         if let Some(cut) = &found.cut {
             let (path, offset) = (cut.path.display(), cut.offset);
             let (bytes, frames) = (cut.bytes, cut.frames);
-            tracing::warn!(%path, offset, bytes, frames, "cut off an unfinished write");
+            tracing::warn!(%path, offset, bytes, frames, "truncated a torn write at the end of the \
+                WAL");
         }
         if !found.unsaved.is_empty() {
             let groups = found.unsaved.len();
-            tracing::warn!(groups, "some replicas were not on disk yet: fetching them again");
+            tracing::warn!(groups, "some replicas were not on disk yet: resyncing them");
         }
         if found.time.0 > clock::now().0 {
             tracing::warn!(
-                "the newest record is of a later time than the machine's clock shows: one of them \
-                 is wrong, and items expire by the clock"
+                "the newest WAL record has a timestamp in the future: check the system clock, \
+                 which determines when keys expire"
             );
         }
         Ok(found)
@@ -418,21 +420,21 @@ fn told_damage(folder: &Path, found: &Outcome) -> String {
             format!("group {group}: {why}, {}", at(&bad.path, bad.offset))
         });
         let unsaved = found.unsaved.iter();
-        let unsaved = unsaved.map(|group| format!("group {}: its snapshot", group.number()));
+        let unsaved = unsaved.map(|group| format!("group {}: snapshot missing", group.number()));
         places = corrupt.chain(unsaved).collect();
     }
     let corrupt = found.corrupt.len() + found.unsaved.len();
     let more = places.len().saturating_sub(limits::RECOVERY_DAMAGES_TOLD_MAX);
     places.truncate(limits::RECOVERY_DAMAGES_TOLD_MAX);
-    let more = if more > 0 { format!(" and {more} more places") } else { String::new() };
+    let more = if more > 0 { format!(" and {more} more locations") } else { String::new() };
     let folder = folder.display();
     format!(
-        "it is damaged ({}{more}; {corrupt} of 1024 groups lost something, or may have). Nothing \
-         was changed. To continue: copy the folder, look at `crabcache wal verify --data-dir \
-         {folder}` and `crabcache wal repair --data-dir {folder} --force --dry-run`, then run \
-         `crabcache wal repair --data-dir {folder} --force`. It keeps each group's data up to the \
-         damage and drops the rest, so that the node starts. `crabcache restore` restores a \
-         backup to an empty folder",
+        "it is damaged ({}{more}; {corrupt} of 1024 groups may have lost data). Nothing was \
+         changed. To continue: back up the directory, review the output of `crabcache wal verify \
+         --data-dir {folder}` and `crabcache wal repair --data-dir {folder} --force --dry-run`, \
+         then run `crabcache wal repair --data-dir {folder} --force`. The repair keeps each \
+         group's data up to the damage and drops the rest, so that the node can start. \
+         Alternatively, `crabcache restore` restores a backup to an empty directory",
         places.join(", ")
     )
 }

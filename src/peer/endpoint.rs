@@ -250,7 +250,7 @@ impl Endpoint {
         match timeout(time, asked).await {
             Ok(answer) => answer,
             Err(_) if is_asked => Err(PeerError::TimedOut),
-            Err(_) => Err(PeerError::Unreachable(format!("{address} does not answer"))),
+            Err(_) => Err(PeerError::Unreachable(format!("timed out connecting to {address}"))),
         }
     }
 

@@ -46,13 +46,13 @@ impl fmt::Display for PeerError {
         match self {
             PeerError::Unknown(node) => write!(f, "no address is known for node {}", node.number()),
             PeerError::Unreachable(why) => write!(f, "not connected: {why}"),
-            PeerError::TimedOut => f.write_str("no answer in time"),
-            PeerError::Lost(why) => write!(f, "the connection broke: {why}"),
-            PeerError::Refused => f.write_str("the peer does not answer this"),
+            PeerError::TimedOut => f.write_str("timed out"),
+            PeerError::Lost(why) => write!(f, "connection lost: {why}"),
+            PeerError::Refused => f.write_str("the peer rejected the request"),
             PeerError::TooLong { bytes, max } => {
-                write!(f, "a message of {bytes} bytes, the longest is {max}")
+                write!(f, "a message of {bytes} bytes exceeds the limit of {max}")
             }
-            PeerError::Full => f.write_str("too much waits to be sent already"),
+            PeerError::Full => f.write_str("the send queue is full"),
         }
     }
 }

@@ -65,9 +65,9 @@ async fn serve(core: Arc<Core>, incoming: Incoming) {
     match done {
         Ok(()) => {}
         Err(why) if core.refusals.is_news(&why, clock::monotonic_nanos()) => {
-            tracing::warn!(%from, plane, why, "a connection was not accepted");
+            tracing::warn!(%from, plane, why, "rejected a peer connection");
         }
-        Err(why) => tracing::debug!(%from, plane, why, "a connection was not accepted"),
+        Err(why) => tracing::debug!(%from, plane, why, "rejected a peer connection"),
     }
 }
 
@@ -97,7 +97,7 @@ async fn handshake(core: &Core, incoming: Incoming) -> Result<(Connection, Peer)
     let connecting = incoming.accept().map_err(|error| error.to_string())?;
     let time = Duration::from_millis(limits::PEER_DIAL_MS_MAX);
     let Ok(connection) = timeout(time, connecting).await else {
-        return Err("the handshake took too long".into());
+        return Err("the handshake timed out".into());
     };
     let connection = connection.map_err(|error| error.to_string())?;
     match admitted(&connection, &*core.handler) {
@@ -115,8 +115,8 @@ async fn greet(core: &Arc<Core>, connection: Connection, peer: Peer) -> Result<(
     let visit = any_node(core.name.cluster);
     let is_visit = asked_for(&connection).is_some_and(|name| name == visit);
     if is_visit && core.visits.load(Ordering::Relaxed) >= limits::PEER_VISITS_MAX {
-        connection.close(Farewell::Refused.code(), b"too many visitors");
-        return Err("too many visitors".into());
+        connection.close(Farewell::Refused.code(), b"too many connections from joining nodes");
+        return Err("too many connections from joining nodes".into());
     }
     let _counted = is_visit.then(|| Counted::new(&core.visits));
     let mut greeting = connection.open_uni().await.map_err(|error| error.to_string())?;
@@ -158,7 +158,7 @@ async fn calls(core: &Arc<Core>, connection: &Connection, peer: Peer) {
                 Ok(()) | Err(PeerError::Lost(_)) => {}
                 Err(error) => {
                     let node = peer.name.node.number();
-                    tracing::warn!(peer = node, %error, "a call that is none");
+                    tracing::warn!(peer = node, %error, "invalid request from a peer");
                     say(&connection, Farewell::Nonsense);
                 }
             }

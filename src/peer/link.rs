@@ -121,7 +121,7 @@ impl Link {
     pub(super) fn unreachable(&self) -> PeerError {
         let why = match &*self.state.borrow() {
             State::Down(Some(why)) => why.clone(),
-            State::Down(None) | State::Gone | State::Up(_) => "being connected".to_owned(),
+            State::Down(None) | State::Gone | State::Up(_) => "still connecting".to_owned(),
         };
         PeerError::Unreachable(why)
     }
@@ -135,7 +135,7 @@ impl Link {
         }
         if let State::Up(connection) = self.state.send_replace(State::Gone) {
             say(&connection, Farewell::Closing);
-            core.handler.on_down(self.node, "closed here");
+            core.handler.on_down(self.node, "closed by this node");
         }
     }
 
@@ -195,7 +195,10 @@ impl Link {
 pub(super) async fn dial(core: &Core, address: &str, name: &str) -> io::Result<(Connection, Peer)> {
     let time = Duration::from_millis(limits::PEER_DIAL_MS_MAX);
     let Ok(done) = timeout(time, greeted(core, address, name)).await else {
-        return Err(io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer")));
+        return Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("timed out connecting to {address}"),
+        ));
     };
     done
 }
@@ -227,7 +230,7 @@ async fn resolve(core: &Core, address: &str) -> io::Result<SocketAddr> {
     let found = tokio::net::lookup_host(address).await?;
     let found: Vec<SocketAddr> = found.filter(|to| ipv6 || to.is_ipv4()).collect();
     let turn = usize::try_from(clock::random_u64() >> 1).unwrap_or(0) % found.len().max(1);
-    let none = || io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address"));
+    let none = || io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {address}"));
     found.get(turn).copied().ok_or_else(none)
 }
 

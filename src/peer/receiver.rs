@@ -50,7 +50,11 @@ impl Receiver {
                     pieces.into_iter().take(read).for_each(|piece| self.splitter.push(piece));
                 }
                 Ok(None) if self.splitter.is_between() => return Ok(None),
-                Ok(None) => return Err(PeerError::Lost("ended within a message".into())),
+                Ok(None) => {
+                    return Err(PeerError::Lost(
+                        "the stream ended in the middle of a message".into(),
+                    ));
+                }
                 Err(error) => return Err(broken(&error)),
             }
         }

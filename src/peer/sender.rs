@@ -287,7 +287,7 @@ async fn arrived(
 }
 
 fn ended() -> PeerError {
-    PeerError::Lost("the stream was ended".into())
+    PeerError::Lost("the stream was closed".into())
 }
 
 fn broken(error: WriteError) -> PeerError {

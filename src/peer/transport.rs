@@ -73,8 +73,8 @@ pub(super) fn socket(address: SocketAddr, plane: Plane) -> io::Result<UdpSocket>
             plane = plane.name(),
             granted,
             wanted = limits::PEER_SOCKET_BYTES,
-            "small buffers for UDP; bursts may be lost and sent again: raise net.core.rmem_max and \
-             net.core.wmem_max"
+            "UDP buffers are small, so bursts may be dropped and retransmitted: raise \
+             net.core.rmem_max and net.core.wmem_max"
         );
     }
     socket.bind(&address.into())?;

@@ -205,7 +205,12 @@ impl Drive {
                     }
                 }
                 Output::StartResync { to, group, epoch, id } => {
-                    tracing::debug!(to = to.number(), group = group.number(), id, "sending a copy");
+                    tracing::debug!(
+                        to = to.number(),
+                        group = group.number(),
+                        id,
+                        "starting a full sync"
+                    );
                     let sending = resync::send(self.clone(), to, group, epoch, id);
                     let task = tokio::task::spawn_local(sending);
                     inner.resyncs.insert((to, group, id), task.abort_handle());
@@ -344,7 +349,10 @@ impl Drive {
         let number = {
             let mut inner = self.0.borrow_mut();
             if hello.from.node != from || !inner.is_ours(&hello) {
-                tracing::warn!(node = from.number(), "a stream of another cluster or plane");
+                tracing::warn!(
+                    node = from.number(),
+                    "rejected a stream from another cluster or plane"
+                );
                 return;
             }
             if inner.streams.of(from).theirs.is_some() {

@@ -107,7 +107,7 @@ impl Inner {
         };
         streams.up = true;
         self.followers.set_ends(node, false);
-        tracing::debug!(node = node.number(), "exchanging records");
+        tracing::debug!(node = node.number(), "replication stream established");
         self.handle(Input::PeerUp(member));
     }
 
@@ -115,7 +115,7 @@ impl Inner {
     pub(super) fn message(&mut self, from: NodeId, body: &Bytes) -> Result<(), ()> {
         let Some(frame) = records_of(body) else {
             let message = Message::decode(body).map_err(|error| {
-                tracing::warn!(node = from.number(), ?error, "a message that is none");
+                tracing::warn!(node = from.number(), ?error, "invalid replication message");
             })?;
             if let Message::Append(_) | Message::ResyncChunk(_) = message {
                 return Err(());
@@ -137,7 +137,12 @@ impl Inner {
                 other => {
                     let group = record.header.group;
                     let (number, seq) = (group.number(), record.header.seq.0);
-                    tracing::warn!(group = number, seq, ?other, "a copy is void");
+                    tracing::warn!(
+                        group = number,
+                        seq,
+                        ?other,
+                        "cannot apply a record: the replica needs a full sync"
+                    );
                     void.push(group);
                     false
                 }
@@ -146,7 +151,7 @@ impl Inner {
         // Nobody may treat such a replica as complete, especially in a failover.
         void.into_iter().for_each(|group| self.begin_copy(group));
         applied.map_err(|error| {
-            tracing::warn!(node = from.number(), ?error, "records that are none");
+            tracing::warn!(node = from.number(), ?error, "invalid replication records");
         })
     }
 
@@ -257,7 +262,7 @@ impl Inner {
 
     fn copy(&self, group: Group, payload: &Bytes) -> Result<(), ()> {
         self.engine.copy_at(group, payload, clock::now()).map_err(|error| {
-            tracing::warn!(group = group.number(), ?error, "a part of a copy is void");
+            tracing::warn!(group = group.number(), ?error, "invalid data in a full sync");
         })
     }
 
@@ -278,7 +283,7 @@ impl Inner {
         if !fed.missed.is_empty() && !warned {
             self.warned = Some(now());
             let groups = fed.missed.len();
-            tracing::warn!(groups, "writes were faster than replication: replicas get new copies");
+            tracing::warn!(groups, "writes outpaced replication: replicas need a full sync");
         }
         if let Some(core) = &mut self.core {
             fed.missed.into_iter().for_each(|(group, last)| core.missed(group, last, now()));
@@ -306,7 +311,7 @@ impl Inner {
     }
 
     pub(super) fn carry_out(&mut self, output: Output) {
-        tracing::debug!(?output, "carrying out");
+        tracing::debug!(?output, "executing a replication action");
         match output {
             Output::CancelResync(to, group, id) => {
                 if let Some(task) = self.resyncs.remove(&(to, group, id)) {
@@ -366,8 +371,8 @@ impl Inner {
         if self.damaged.contains(group) {
             tracing::error!(
                 group = group.number(),
-                "no other node had a copy of a group that was damaged on this disk: it begins \
-                 anew, empty"
+                "data lost: a group was damaged on this disk and no other node has a replica; \
+                 recreating it empty"
             );
         }
     }
@@ -395,7 +400,10 @@ impl Inner {
             return;
         }
         if !matches {
-            tracing::error!(group = end.group.number(), "a copy differs from its original");
+            tracing::error!(
+                group = end.group.number(),
+                "a replica does not match its primary after a full sync"
+            );
             self.engine.begin_copy(end.group);
         }
         self.copied = Some(now());

@@ -121,7 +121,7 @@ impl Leave {
         if tokio::time::timeout(longest, done).await.is_err() {
             tracing::warn!(
                 waited_ms = longest.as_millis(),
-                "not all groups of this node could be handed over in cluster.leave_wait"
+                "could not hand over all groups of this node within cluster.leave_wait"
             );
         }
     }
@@ -174,14 +174,14 @@ impl Handler for Incoming {
         match node.map(|node| node.fingerprint) {
             None => Err("not a member of the cluster".into()),
             Some(Some(known)) if known != peer.fingerprint => {
-                Err("registered with another certificate".into())
+                Err("registered with a different certificate".into())
             }
             Some(_) => Ok(()),
         }
     }
 
     fn on_down(&self, node: NodeId, why: &str) {
-        tracing::debug!(node = node.number(), why, "the link for data is down");
+        tracing::debug!(node = node.number(), why, "the data connection is down");
         // If the queue is full, the regular check notices that streams have ended.
         let _ = self.events.try_send(Event::Down(node));
     }
@@ -238,7 +238,7 @@ impl Replicator {
         };
         let data = thread::Builder::new().name("data".into()).spawn(run)?;
         // Handle no incoming traffic until the engine knows which groups it serves.
-        begun.recv().map_err(|_| io::Error::other("the data thread ended at its start"))?;
+        begun.recv().map_err(|_| io::Error::other("the data thread exited during startup"))?;
         let drive = move || {
             let _nonblocking = NonBlocking::enter();
             wire.block_on(async {

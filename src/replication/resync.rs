@@ -40,7 +40,7 @@ pub(super) async fn send(drive: Drive, to: NodeId, group: Group, epoch: Epoch, i
     let resync: ResyncId = (to, group, id);
     let sent = walk(&drive, resync, epoch).await;
     if let Err(error) = &sent {
-        tracing::debug!(node = to.number(), group = group.number(), ?error, "a copy was not sent");
+        tracing::debug!(node = to.number(), group = group.number(), ?error, "a full sync failed");
     }
     let (at, sender) = sent.ok().unzip();
     // Do this before the other side can answer.

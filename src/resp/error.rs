@@ -49,17 +49,17 @@ impl fmt::Display for ProtocolError {
             ProtocolError::BulkTooLong(most) => {
                 return write!(
                     f,
-                    "invalid bulk length: {most} bytes are the most (server.validation)"
+                    "invalid bulk length: the limit is {most} bytes (server.validation)"
                 );
             }
             ProtocolError::BulkLengthDigits => "too big bulk count string",
             ProtocolError::BulkLengthUnauthenticated => "unauthenticated bulk length",
-            ProtocolError::ExpectedEnd => "expected CRLF behind a bulk string",
+            ProtocolError::ExpectedEnd => "expected CRLF after a bulk string",
             ProtocolError::InlineLength => "too big inline request",
             ProtocolError::UnbalancedQuotes => "unbalanced quotes in request",
             ProtocolError::TooLong => "too big request",
-            ProtocolError::Binary => "the binary protocol is not spoken here",
-            ProtocolError::Http => "HTTP on the data port",
+            ProtocolError::Binary => "the binary protocol is not supported",
+            ProtocolError::Http => "HTTP request on the RESP port",
         })
     }
 }

@@ -47,7 +47,9 @@ impl Authority {
     pub fn new() -> Result<Authority, SecurityError> {
         let mut id = [0; 16];
         let random = tls::provider().secure_random;
-        random.fill(&mut id).map_err(|_| SecurityError::Make("no random numbers".into()))?;
+        random.fill(&mut id).map_err(|_| {
+            SecurityError::Make("the system's random number generator failed".into())
+        })?;
         let cluster = ClusterId(u128::from_le_bytes(id));
         let key = new_key()?;
         let cert = authority_params(cluster)?.self_signed(&key).map_err(|error| make(&error))?;
@@ -88,7 +90,7 @@ impl Authority {
         let in_file = |path: PathBuf, reason: String| SecurityError::File { path, reason };
         let cert_pem = files::read(&cert_path)?;
         let key = KeyPair::from_pem(&files::read(&key_path)?)
-            .map_err(|_| in_file(key_path.clone(), "this is not a private key".into()))?;
+            .map_err(|_| in_file(key_path.clone(), "not a valid private key".into()))?;
         let (cluster, public) =
             read_authority(&cert_pem).map_err(|error| in_file(cert_path, error.to_string()))?;
         if public != key.subject_public_key_info() {

@@ -47,30 +47,32 @@ impl fmt::Display for SecurityError {
         match self {
             SecurityError::File { path, reason } => write!(f, "{}: {reason}", path.display()),
             SecurityError::Exists(path) => {
-                write!(f, "{} exists already; nothing was written", path.display())
+                write!(f, "{} already exists; nothing was written", path.display())
             }
-            SecurityError::NoCertificate => f.write_str("this is not a certificate"),
+            SecurityError::NoCertificate => f.write_str("not a valid certificate"),
             SecurityError::Nameless => f.write_str(
-                "the certificate does not name a CrabCache node; `crabcache cluster ca issue` \
-                 makes those that do",
+                "the certificate does not name a CrabCache node; create one with `crabcache \
+                 cluster ca issue`",
             ),
             SecurityError::OtherCluster { found, expected } => write!(
                 f,
-                "the certificate is of node {} of cluster {}, but this is cluster {expected}",
+                "the certificate is for node {} of cluster {}, but this is cluster {expected}",
                 found.node.number(),
                 found.cluster
             ),
             SecurityError::OtherNode { found, expected } => write!(
                 f,
-                "the certificate is of node {}, but node {} was expected",
+                "the certificate is for node {}, but node {} was expected",
                 found.node.number(),
                 expected.node.number()
             ),
-            SecurityError::OtherKey => f.write_str("the key does not belong to the certificate"),
-            SecurityError::Untrusted(reason) => {
-                write!(f, "the certificate is not trusted by the cluster's authority: {reason}")
+            SecurityError::OtherKey => {
+                f.write_str("the private key does not match the certificate")
             }
-            SecurityError::Make(reason) => write!(f, "cannot make the certificate: {reason}"),
+            SecurityError::Untrusted(reason) => {
+                write!(f, "the certificate is not trusted by the cluster's CA: {reason}")
+            }
+            SecurityError::Make(reason) => write!(f, "cannot create the certificate: {reason}"),
         }
     }
 }

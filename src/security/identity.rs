@@ -51,8 +51,9 @@ impl Identity {
     pub fn from_pem(ca: &str, cert: &str, key: &str) -> Result<Identity, SecurityError> {
         let chain = certificates(cert)?;
         let name = NodeName::of_certificate(chain.first().ok_or(SecurityError::NoCertificate)?)?;
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-            .map_err(|_| SecurityError::Untrusted("the key is not a private key".into()))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
+            SecurityError::Untrusted("the key file is not a valid private key".into())
+        })?;
         let mut roots = RootCertStore::empty();
         let authorities = certificates(ca)?;
         let authority = fingerprint(authorities.first());

@@ -27,7 +27,9 @@ impl JoinToken {
     pub fn new() -> Result<JoinToken, SecurityError> {
         let mut chance = [0; BYTES];
         let random = tls::provider().secure_random;
-        random.fill(&mut chance).map_err(|_| SecurityError::Make("no random numbers".into()))?;
+        random.fill(&mut chance).map_err(|_| {
+            SecurityError::Make("the system's random number generator failed".into())
+        })?;
         Ok(JoinToken(Secret::new(hex(&chance))))
     }
 
@@ -42,7 +44,7 @@ impl JoinToken {
             Err(_) => 0,
         };
         if length > FILE_BYTES_MAX {
-            let reason = format!("{length} bytes are no token");
+            let reason = format!("the file is too large for a join token ({length} bytes)");
             return Err(SecurityError::File { path: path.to_owned(), reason });
         }
         Ok(Some(JoinToken(Secret::new(files::read(path)?.trim()))))

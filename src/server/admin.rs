@@ -101,7 +101,7 @@ impl Server {
         let is_loading = self.shared.status.flags().is_loading();
         let save = !is_loading && (has("save") || !has("nosave") && self.saves_at_end());
         let client = &session.client;
-        tracing::info!(id = client.id, peer = %client.peer, save, "SHUTDOWN by a client");
+        tracing::info!(id = client.id, peer = %client.peer, save, "SHUTDOWN requested by a client");
         if save {
             let then = if has("force") { Then::EndAnyway } else { Then::End };
             match self.save(then, session) {

@@ -14,7 +14,7 @@ use cluster::record::Salt;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-const NONE: &str = "ERR no such backup: it ended, or was not read for too long";
+const NONE: &str = "ERR no such backup: it has ended or timed out";
 
 /// The backup in progress, if there is one.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl Backups {
     fn update(&self, nanos: u64, act: impl FnOnce(&mut Option<Backup>)) {
         let mut backup = self.current.lock();
         if let Some(idle) = backup.take_if(|b| b.idle_ms(nanos) > BACKUP_IDLE_MS_MAX) {
-            tracing::warn!(id = idle.id, "dropped a backup that was not being read");
+            tracing::warn!(id = idle.id, "cancelled a backup that was no longer being read");
         }
         act(&mut backup);
         self.is_busy.store(backup.is_some(), Ordering::Relaxed);
@@ -111,7 +111,9 @@ fn read(backup: &mut Option<Backup>, args: Args<'_>, nanos: u64, out: &mut Answe
     let offset = number::integer(args.get(1)).and_then(|offset| u64::try_from(offset).ok());
     let stands = at_hand.stream.offset();
     if offset != Some(stands) {
-        return out.error(&format!("ERR a backup must be read in order: it is at {stands}"));
+        return out.error(&format!(
+            "ERR a backup must be read sequentially: the next offset is {stands}"
+        ));
     }
     at_hand.used_nanos = nanos;
     match at_hand.stream.read(clock::now()) {
@@ -123,7 +125,7 @@ fn read(backup: &mut Option<Backup>, args: Args<'_>, nanos: u64, out: &mut Answe
             *backup = None;
             let group = overrun.0.number();
             out.error(&format!(
-                "ERR group {group} changes faster than it is read; the backup was dropped"
+                "ERR backup cancelled: group {group} changes faster than the backup is read"
             ));
         }
     }

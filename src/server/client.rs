@@ -270,7 +270,7 @@ fn routing(word: &[u8], session: &mut Session, out: &mut Answer<'_>) {
     } else if !word.eq_ignore_ascii_case(b"redirect") {
         return out.error(errors::SYNTAX);
     } else if session.always_forwards {
-        return out.error("ERR connections to this port always forward");
+        return out.error("ERR routing cannot be changed on a forwarding port");
     } else {
         session.forwards = false;
     }

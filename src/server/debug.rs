@@ -20,8 +20,8 @@ const HELP: [&str; 12] = [
     "SLEEP <seconds>",
     "    Delay this connection only. Decimals allowed.",
     "WORKERS [<number>|AUTO]",
-    "    Return how many workers serve connections; set this number, or let the load decide",
-    "    again.",
+    "    Return the number of active workers. With an argument, set it, or scale it with the load",
+    "    (AUTO).",
     "HELP",
 ];
 

@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use std::sync::Arc;
 
-const FULL: &str = "ERR Too many subscriptions: there is no memory for another one";
+const FULL: &str = "ERR Too many subscriptions: not enough memory for another one";
 
 impl Server {
     /// Executes a command about channels. Returns why the connection pauses, if it does.

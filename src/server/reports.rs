@@ -20,10 +20,11 @@ fn doctor(all: &BTreeMap<Source, Spikes>) -> String {
     for (source, Spikes { latest, longest_millis }) in all {
         let (name, seconds) = (source.name(), latest.len());
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "{name}: slow in {seconds} seconds, at most {longest_millis} ms.");
+        let _ = writeln!(text, "{name}: {seconds} latency spikes, the worst {longest_millis} ms.");
     }
     if text.is_empty() {
-        text += "No slow events are recorded; latency-monitor-threshold sets from when on.\n";
+        text += "No latency spikes were recorded; latency-monitor-threshold sets the minimum \
+            latency to record.\n";
     }
     text + "See also LATENCY HISTOGRAM, STATS and SLOWLOG.\n"
 }

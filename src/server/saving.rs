@@ -73,7 +73,7 @@ async fn save_last(
     (held, saved)
 }
 
-const OFF: &str = "ERR persistence is off: set data.dir";
+const OFF: &str = "ERR persistence is disabled: set data.dir";
 const SAVING: &str = "ERR Background save already in progress";
 const REWRITING: &str = "ERR Background append only file rewriting already in progress";
 const SAVE_LATER: &str = "ERR Another child process is active (AOF?): can't BGSAVE right now. Use \
@@ -126,7 +126,7 @@ impl Server {
                 (Ok(()), Then::Answer) => encoded(version, |out| out.simple("OK")),
                 (Err(error), Then::Answer | Then::End) => {
                     stay(&shared, then);
-                    encoded(version, |out| out.error(&format!("ERR not saved: {error}")))
+                    encoded(version, |out| out.error(&format!("ERR save failed: {error}")))
                 }
                 (saved, Then::End | Then::EndAnyway) => {
                     if let Err(error) = saved {

@@ -89,9 +89,9 @@ impl Server {
             (self.shared.engine.max_memory_min(), self.shared.engine.shard_count());
         if config.memory.items_bound().is_some_and(|items| items < shards as u64) {
             return Err(format!(
-                "ERR CONFIG SET failed (possibly related to argument 'memory.max_items') - at \
-                 least {shards} items with the {shards} shards of this node; to have fewer \
-                 shards, start it with this memory.max_items"
+                "ERR CONFIG SET failed (possibly related to argument 'memory.max_items') - must be \
+                 at least {shards}, since this node has {shards} shards; to get fewer shards, \
+                 restart it with this memory.max_items"
             ));
         }
         match config.memory.max_bytes() {
@@ -99,9 +99,9 @@ impl Server {
             Some(0..MAX_MEMORY_BYTES_MIN) => {}
             Some(bytes) if bytes < least => {
                 return Err(format!(
-                    "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - at least \
-                 {least} bytes with the {shards} shards of this node; start it with \
-                 memory.max_memory set to have fewer shards"
+                    "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - must be at \
+                     least {least} bytes, since this node has {shards} shards; to get fewer \
+                     shards, restart it with this memory.max_memory"
                 ));
             }
             _ => {}

@@ -50,7 +50,7 @@ impl ClusterFacts {
         let mut found = self.served();
         let name = self.asked.map_or("this node".into(), |id| format!("node {id}"));
         let trouble = self.trouble.as_deref().map(|why| {
-            Finding::new("trouble", self.asked, format!("{name} cannot follow its cluster"))
+            Finding::new("trouble", self.asked, format!("{name} is not in sync with its cluster"))
                 .detail(why)
         });
         found.extend(trouble);
@@ -58,8 +58,8 @@ impl ClusterFacts {
         let is_well = groups.under_replicated == 0 && groups.without_primary == 0;
         if is_well && groups.one_copy > 0 && self.factor > 1 {
             found.push(
-                Finding::new("one_copy", None, "each item is on one node only".into())
-                    .detail("no other node can take replicas; add one"),
+                Finding::new("one_copy", None, "keys have no replicas".into())
+                    .detail("no other node can hold replicas; add a node"),
             );
         }
         for member in self.members.iter().filter(|member| member.up) {
@@ -69,8 +69,8 @@ impl ClusterFacts {
         // Those of a node that is down wait for it.
         if groups.moving > 0 && self.members.iter().all(|member| member.up) {
             let plural = if groups.moving == 1 { "group is" } else { "groups are" };
-            let title = format!("{} {plural} moving", groups.moving);
-            found.push(Finding::new("moving", None, title).detail("clients notice nothing"));
+            let title = format!("{} {plural} migrating", groups.moving);
+            found.push(Finding::new("moving", None, title).detail("clients are not affected"));
         }
         found
     }
@@ -87,7 +87,7 @@ impl ClusterFacts {
         }
         if groups.under_replicated > 0 {
             let count = groups.under_replicated;
-            add("few_copies", format!("{count} of {} groups have too few replicas", groups.total));
+            add("few_copies", format!("{count} of {} groups are under-replicated", groups.total));
         }
         let down = self.members.iter().filter(|member| !member.up);
         let down: Vec<String> = down.map(|member| member.node.to_string()).collect();
@@ -98,10 +98,10 @@ impl ClusterFacts {
         }
         if !self.leased {
             let asked = self.asked.map_or("this node".into(), |id| format!("node {id}"));
-            add("no_majority", format!("{asked} does not reach a majority of the voters"));
+            add("no_majority", format!("{asked} cannot reach a quorum of voters"));
         }
         if !self.has_leader {
-            add("no_leader", "there is no known leader, so nothing can be changed".into());
+            add("no_leader", "no Raft leader is known, so the topology cannot change".into());
         }
         found
     }
@@ -120,8 +120,8 @@ pub fn policies_differ(policies: &BTreeMap<u64, String>) -> Option<Finding> {
 impl Member {
     fn behind(&self) -> Option<Finding> {
         let (node, ms) = (self.node, self.behind_ms);
-        let title = format!("the replicas on node {node} are {:.1} s behind", ms as f64 / 1000.0);
-        let detail = "writes would be lost if their primaries failed now";
+        let title = format!("replication lag on node {node} is {:.1} s", ms as f64 / 1000.0);
+        let detail = "recent writes would be lost if their primaries failed now";
         let found = Finding::new("copies_behind", Some(node), title).detail(detail);
         (ms > COPIES_BEHIND_MS_MAX).then_some(found)
     }
@@ -132,7 +132,7 @@ impl Member {
         let seconds = (apart_ms + 500) / 1000;
         let title = format!("the clock of node {} is {seconds} s {way}", self.node);
         let found = Finding::new("clocks_differ", Some(self.node), title);
-        let detail = "items expire by the clock of their primary";
+        let detail = "keys expire by their primary's clock";
         (apart_ms > CLOCKS_APART_MS_MAX).then(|| found.detail(detail))
     }
 }
@@ -172,7 +172,7 @@ mod tests {
         facts.groups.one_copy = 683;
         assert_eq!(
             lines(&facts),
-            ["few_copies 683 of 1024 groups have too few replicas", "node_down node 3 is down"]
+            ["few_copies 683 of 1024 groups are under-replicated", "node_down node 3 is down"]
         );
     }
 
@@ -189,8 +189,8 @@ mod tests {
 
     #[test]
     fn before_there_is_a_cluster_only_that_counts() {
-        let trouble = Some("waiting for seed b:1 to answer".into());
+        let trouble = Some("waiting for seed b:1 to respond".into());
         let facts = ClusterFacts { trouble, ..ClusterFacts::default() };
-        assert_eq!(lines(&facts), ["no_cluster no cluster yet: waiting for seed b:1 to answer"]);
+        assert_eq!(lines(&facts), ["no_cluster no cluster yet: waiting for seed b:1 to respond"]);
     }
 }

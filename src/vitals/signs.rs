@@ -89,21 +89,21 @@ impl Signs<'_> {
         let load = self.facts.log.load;
         let percent = (load.bytes * 100).checked_div(load.bytes_total).unwrap_or(0).min(100);
         let found =
-            || self.finding("loading", "loads its data").detail(format!("{percent} % read"));
+            || self.finding("loading", "is loading its data").detail(format!("{percent} % read"));
         self.facts.loading.then(found)
     }
 
     fn stalled(&self) -> Option<Finding> {
         let found = || {
-            self.finding("stalled", "hangs")
-                .detail(format!("{} workers do not respond", self.stalled))
+            self.finding("stalled", "is stalled")
+                .detail(format!("{} workers are not responding", self.stalled))
         };
         (self.stalled > 0).then(found)
     }
 
     fn log_failing(&self) -> Option<Finding> {
         let reason = self.facts.log.health.reason()?;
-        Some(self.finding("log_failing", "cannot write its log").detail(reason))
+        Some(self.finding("log_failing", "cannot write its WAL").detail(reason))
     }
 
     fn snapshot_failed(&self) -> Option<Finding> {
@@ -114,48 +114,56 @@ impl Signs<'_> {
     /// Commands that could not be served for a whole minute. Shorter times belong to failovers.
     fn writes_refused(&self) -> Option<Finding> {
         let rate = self.history.least(Series::Refused, 60).filter(|rate| *rate > 0.0)?;
-        let what = format!("at least {rate:.1} a second: no memory, no disk or no primary");
-        Some(self.finding("writes_refused", "refuses commands").detail(what))
+        let what =
+            format!("at least {rate:.1} per second: out of memory, disk failure or no primary");
+        Some(self.finding("writes_refused", "is rejecting commands").detail(what))
     }
 
     fn disk_slow(&self) -> Option<Finding> {
         let ms = self.history.least(Series::Sync, 60).filter(|ms| *ms > DISK_SLOW_MS)?;
-        let what = format!("for a minute each sync of its log has taken {ms:.0} ms or more");
+        let what = format!("WAL fsync latency has been {ms:.0} ms or more for a minute");
         Some(self.finding("disk_slow", "has a slow disk").detail(what))
     }
 
     fn slow(&self) -> Option<Finding> {
         let us = self.history.least(Series::P99, 300).filter(|us| *us > SLOW_P99_US)?;
-        let what = format!("one read or write in a hundred takes {:.1} ms", us / 1000.0);
-        Some(self.finding("slow", "is slow").detail(what))
+        let what = format!("p99 latency of reads and writes is {:.1} ms", us / 1000.0);
+        Some(self.finding("slow", "has high latency").detail(what))
     }
 
     fn disk_full(&self) -> Option<Finding> {
         let disk = self.disk?;
         let (free, needed) = (mib(disk.free_bytes), mib(disk.needed_bytes));
-        let mut what = format!("{free} MiB are free, a snapshot and two log files take {needed}");
+        let mut what =
+            format!("{free} MiB free; a snapshot and two WAL segments need {needed} MiB");
         if let Some(seconds) = disk.full_in_seconds {
             what = format!("{what}; full in {}", span(seconds));
         }
-        let found = || self.finding("disk_full", "has little disk space").detail(what);
+        let found = || self.finding("disk_full", "is low on disk space").detail(what);
         (disk.free_bytes < disk.needed_bytes).then(found)
     }
 
     fn memory_pressure(&self) -> Option<Finding> {
         let why = |cgroup: CgroupMemory| match cgroup.percent() {
             percent if percent >= MEMORY_GROUP_PERCENT_MAX => {
-                format!("it uses {percent} % of its limit, {} MiB", mib(cgroup.max_bytes))
+                format!(
+                    "memory usage is {percent} % of the cgroup limit of {} MiB",
+                    mib(cgroup.max_bytes)
+                )
             }
-            _ => format!("it waits for memory {:.0} % of the time", cgroup.stall_percent),
+            _ => format!("stalled on memory {:.0} % of the time", cgroup.stall_percent),
         };
         let why = self.cgroup.filter(|cgroup| cgroup.is_high()).map(why);
         let title = match why {
-            Some(_) => "may be killed for its memory",
-            None => "has little memory",
+            Some(_) => "is at risk of an OOM kill",
+            None => "is low on memory",
         };
         let less = self.lowered_bytes.map(|bytes| {
             let max = mib(self.facts.max_memory_bytes);
-            format!("its data may take {} instead of {max} MiB for now", mib(bytes))
+            format!(
+                "the memory limit for data is temporarily {} MiB instead of {max} MiB",
+                mib(bytes)
+            )
         });
         let what: Vec<String> = why.into_iter().chain(less).collect();
         (!what.is_empty()).then(|| self.finding("memory_pressure", title).detail(what.join("; ")))
@@ -165,7 +173,7 @@ impl Signs<'_> {
         let is_near =
             most > 0 && used.saturating_mul(100) > most.saturating_mul(NEARLY_FULL_PERCENT);
         let found = || {
-            self.finding(code, &format!("has nearly too many {what}"))
+            self.finding(code, &format!("is near its limit of {what}"))
                 .detail(format!("{used} of {most}"))
         };
         is_near.then(found)
@@ -246,15 +254,15 @@ mod tests {
         assert_eq!(
             told,
             [
-                "stalled: node 3 hangs: 1 workers do not respond",
-                "log_failing: node 3 cannot write its log: No space left on device",
-                "writes_refused: node 3 refuses commands: at least 12.0 a second: no memory, no \
-                 disk or no primary",
-                "disk_full: node 3 has little disk space: 5 MiB are free, a snapshot and two log \
-                 files take 80; full in 2 h",
-                "memory_pressure: node 3 may be killed for its memory: it uses 96 % of its limit, \
-                 0 MiB",
-                "clients_nearly_full: node 3 has nearly too many clients: 86 of 100",
+                "stalled: node 3 is stalled: 1 workers are not responding",
+                "log_failing: node 3 cannot write its WAL: No space left on device",
+                "writes_refused: node 3 is rejecting commands: at least 12.0 per second: out of \
+                 memory, disk failure or no primary",
+                "disk_full: node 3 is low on disk space: 5 MiB free; a snapshot and two WAL \
+                 segments need 80 MiB; full in 2 h",
+                "memory_pressure: node 3 is at risk of an OOM kill: memory usage is 96 % of the \
+                 cgroup limit of 0 MiB",
+                "clients_nearly_full: node 3 is near its limit of clients: 86 of 100",
             ]
         );
     }
@@ -263,8 +271,8 @@ mod tests {
     fn a_node_with_less_data_reports_it() {
         let facts = NodeFacts { max_memory_bytes: 128 << 20, ..facts() };
         let told = lines(&facts, &History::default(), |signs| signs.lowered_bytes = Some(96 << 20));
-        let line = "memory_pressure: node 3 has little memory: its data may take 96 instead of \
-                    128 MiB for now";
+        let line = "memory_pressure: node 3 is low on memory: the memory limit for data is \
+            temporarily 96 MiB instead of 128 MiB";
         assert_eq!(told, [line]);
     }
 

@@ -126,13 +126,13 @@ impl LaneError {
 impl fmt::Display for LaneError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let doing = match self.operation {
-            Operation::Folder => "opening the folder",
-            Operation::Create => "making the segment",
-            Operation::Write => "writing",
-            Operation::Sync => "syncing",
-            Operation::Retire => "putting away",
-            Operation::Truncate => "cutting",
-            Operation::GivenUp => "no longer written to",
+            Operation::Folder => "cannot open the directory",
+            Operation::Create => "cannot create the segment",
+            Operation::Write => "write failed",
+            Operation::Sync => "fsync failed",
+            Operation::Retire => "cannot retire the segment",
+            Operation::Truncate => "cannot truncate",
+            Operation::GivenUp => "closed for writing",
         };
         write!(f, "{}: {doing}: {}", self.path.display(), self.source)
     }

@@ -449,7 +449,7 @@ impl Writer {
     /// All collected records are on disk.
     fn well(&mut self) {
         if std::mem::take(&mut self.failing) {
-            tracing::info!("the log is written again");
+            tracing::info!("the WAL is writable again");
             self.log.set_state(LogState::Well);
         }
     }
@@ -476,7 +476,7 @@ impl Writer {
             self.collector.saved(clock::now().0);
             for number in self.collector.retirable() {
                 if let Err(error) = self.lane.retire(number) {
-                    tracing::warn!("a segment nobody needs stays: {error}");
+                    tracing::warn!("cannot remove an obsolete WAL segment: {error}");
                     break;
                 }
                 self.collector.retired(number);
@@ -505,7 +505,7 @@ impl Writer {
         self.log.figures.errors.fetch_add(1, Ordering::Relaxed);
         let reason = error.to_string();
         if !self.failing {
-            tracing::error!("the log cannot be written: {reason}");
+            tracing::error!("cannot write the WAL: {reason}");
         }
         self.failing = true;
         self.unsynced_bytes = 0;
@@ -513,7 +513,7 @@ impl Writer {
             self.log.engine.count_only();
             self.log.gating.store(false, Ordering::Relaxed);
             self.unsynced.clear();
-            tracing::error!("going on without a log: what is written from now on is not kept");
+            tracing::error!("continuing without a WAL: new writes are not persisted");
             self.log.set_state(LogState::GivenUp(reason));
             return;
         }

@@ -64,12 +64,16 @@ pub enum HeaderError {
 impl fmt::Display for HeaderError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            HeaderError::Short => f.write_str("shorter than a header"),
-            HeaderError::Magic => f.write_str("not a file of the log"),
+            HeaderError::Short => f.write_str("the file is shorter than a header"),
+            HeaderError::Magic => f.write_str("not a WAL file"),
             HeaderError::Version(version) => {
-                write!(f, "format version {version}; this program reads {VERSION_MIN} to {VERSION}")
+                write!(
+                    f,
+                    "unsupported format version {version}; this version reads {VERSION_MIN} to \
+                     {VERSION}"
+                )
             }
-            HeaderError::Checksum => f.write_str("its header is damaged"),
+            HeaderError::Checksum => f.write_str("the header is damaged"),
         }
     }
 }

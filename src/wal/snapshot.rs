@@ -111,11 +111,11 @@ impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SnapshotError::File(path, error) => write!(f, "{}: {error}", path.display()),
-            SnapshotError::Log(error) => write!(f, "the log cannot be written: {error}"),
+            SnapshotError::Log(error) => write!(f, "cannot write the WAL: {error}"),
             SnapshotError::Overrun(group) => {
                 write!(f, "group {} changes faster than it can be written", group.number())
             }
-            SnapshotError::Stopped => f.write_str("given up: the node ends"),
+            SnapshotError::Stopped => f.write_str("cancelled: the node is shutting down"),
         }
     }
 }

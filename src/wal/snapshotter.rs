@@ -295,7 +295,7 @@ impl Snapshotter {
         self.desk.changed.notify_all();
         for thread in std::mem::take(&mut *self.threads.lock()) {
             if thread.join().is_err() {
-                tracing::error!("a thread that writes snapshots ended by itself");
+                tracing::error!("a snapshot thread panicked");
             }
         }
         self.desk.ended.send_replace(u64::MAX);
@@ -360,8 +360,8 @@ impl Clerk {
                 Ok(done) => {
                     tracing::info!(number = done.number, bytes = done.bytes, "snapshot written");
                 }
-                Err(SnapshotError::Stopped) => tracing::info!("a snapshot was given up at the end"),
-                Err(error) => tracing::error!("no snapshot: {error}"),
+                Err(SnapshotError::Stopped) => tracing::info!("snapshot cancelled by shutdown"),
+                Err(error) => tracing::error!("snapshot failed: {error}"),
             }
             let ended = {
                 let mut state = self.desk.state.lock();
@@ -405,7 +405,7 @@ impl Clerk {
         });
         if let Err(error) = &removed {
             // The file only takes space; the next snapshot tries again.
-            tracing::warn!("an old snapshot cannot be removed: {error}");
+            tracing::warn!("cannot remove an old snapshot: {error}");
         }
         removed.is_ok()
     }

@@ -85,7 +85,10 @@ fn a_node_of_a_cluster_with_tokens_has_one() {
     let token = site.file("token").display().to_string();
     let words = site.words("four", &["--host", "10.0.0.4", "--token-file", &token]);
     let told = site.desk.well(&words);
-    assert!(told.contains("yours is in the settings") && !told.contains("beta"), "{told}");
+    assert!(
+        told.contains("yours is in the configuration file") && !told.contains("beta"),
+        "{told}"
+    );
     let config = settings(&site.file("four"));
     assert_eq!(check_listeners(&config, true), Ok(()));
     assert_eq!(config.server.tokens, [Secret::new("beta")]);
@@ -149,7 +152,7 @@ fn what_is_in_a_folder_already_is_not_told_to_be_something_else() {
     assert!(other.contains("cluster.zone = \"a\", but \"\" was requested"), "{other}");
     let other = refused(&["--host", "10.0.0.4", "--zone", "a", "--node", "5"]);
     assert!(other.contains("has the certificate of node 4 "), "{other}");
-    assert!(other.contains("choose another folder with --out DIR"), "{other}");
+    assert!(other.contains("choose another directory with --out DIR"), "{other}");
     assert_eq!(site.desk.state().tokens.len(), tokens, "who is refused gets no token");
     // The same again is another token.
     site.desk.well(&site.words("four", &["--host", "10.0.0.4", "--zone", "a"]));
@@ -172,7 +175,7 @@ fn who_has_joined_meanwhile_is_waited_for_and_not_made_again() {
     let desk = Desk::start_of(cluster, 4, 0, &[]);
     let words = site.words("four", &["--timeout", "20"]);
     let words: Vec<&str> = words.into_iter().filter(|word| *word != "--no-wait").collect();
-    let told = "node 4 is already in the cluster\nshares are even\n";
+    let told = "node 4 is already in the cluster\nthe cluster is balanced\n";
     assert_eq!(desk.well(&words), told);
     assert_eq!(desk.well(&[&words[..], &["--node", "4"]].concat()), told);
     // Its folder is the default one there.
@@ -192,7 +195,7 @@ fn who_has_joined_meanwhile_is_waited_for_and_not_made_again() {
     let desk = Desk::start_of(cluster, 4, 1, &[]);
     let told = desk.well(&site.words("four", &[]));
     assert!(
-        told.contains("does not answer at 127.0.0.1:7104; start it:  crabcache server --"),
+        told.contains("is unreachable at 127.0.0.1:7104; start it:  crabcache server --"),
         "{told}"
     );
     assert!(desk.state().tokens.is_empty() && files() == before);

@@ -20,8 +20,8 @@ use std::sync::atomic::Ordering;
 fn status_shows_who_keeps_what() {
     let desk = Desk::start(3, 0);
     let text = desk.well(&["status"]);
-    assert!(text.starts_with("cluster 00000000  3 nodes, 2 copies of each item"), "{text}");
-    assert!(text.contains("\nwell: every group has its primary and its replicas\n"), "{text}");
+    assert!(text.starts_with("cluster 00000000  3 nodes, replication factor 2"), "{text}");
+    assert!(text.contains("\nhealthy: every group has a primary and all its replicas\n"), "{text}");
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines.iter().all(|line| line.chars().count() <= 90), "{text}");
     let rows = lines.iter().filter(|line| line.contains("127.0.0.1:")).count();
@@ -40,9 +40,9 @@ fn status_shows_who_keeps_what() {
 fn a_node_that_is_down_is_seen_first() {
     let desk = Desk::start(3, 1);
     let text = desk.unwell();
-    assert!(text.contains("NOT WELL: "), "{text}");
+    assert!(text.contains("UNHEALTHY: "), "{text}");
     assert!(
-        text.contains("groups have too few replicas") && text.contains("down: node 3"),
+        text.contains("groups are under-replicated") && text.contains("down: node 3"),
         "{text}"
     );
 }
@@ -51,13 +51,13 @@ fn a_node_that_is_down_is_seen_first() {
 fn drain_empties_and_undrain_gives_back() {
     let desk = Desk::start(3, 0);
     let text = desk.well(&["drain", "2"]);
-    let told = "node 2 is empty; `undrain 2` moves its share back\n";
+    let told = "node 2 is drained; `crabcache cluster undrain 2` moves groups back to it\n";
     assert!(text.ends_with(told), "{text}");
     assert!(desk.state().groups().all(|(_, config)| !config.is_holder(node(2))));
     // Again, as after an interruption.
     assert!(desk.well(&["drain", "2"]).starts_with("node 2 is already draining\n"));
     let text = desk.well(&["undrain", "2"]);
-    assert!(text.ends_with("shares are even\n"), "{text}");
+    assert!(text.ends_with("the cluster is balanced\n"), "{text}");
     let own =
         desk.state().groups().filter(|(_, c)| c.primary.is_some_and(|p| p.node == node(2))).count();
     assert!((341..=342).contains(&own), "{own}");
@@ -85,7 +85,7 @@ fn remove_takes_a_node_off_the_list_and_may_be_repeated() {
     assert!(begun.contains("node 3 is moving its groups to other nodes"), "{begun}");
     assert_eq!(desk.state().nodes[&node(3)].phase, Phase::Leaving);
     let text = desk.well(&["remove", "3"]);
-    assert!(text.ends_with("node 3 is removed; you can stop its process\n"), "{text}");
+    assert!(text.ends_with("node 3 was removed; you can stop its process\n"), "{text}");
     assert_eq!(desk.state().nodes[&node(3)].phase, Phase::Gone);
     assert_eq!(desk.well(&["remove", "3"]), "node 3 was removed\n");
     let refused = desk.refused(&["drain", "3"]);
@@ -110,25 +110,30 @@ fn a_removal_that_is_interrupted_goes_on_or_is_taken_back() {
     assert!(desk.well(&["remove", "3", "--no-wait"]).contains("is already being removed"));
     desk.fake.stuck.store(false, Ordering::Relaxed);
     let text = desk.well(&["remove", "3"]);
-    assert!(text.ends_with("node 3 is removed; you can stop its process\n"), "{text}");
+    assert!(text.ends_with("node 3 was removed; you can stop its process\n"), "{text}");
 }
 
 #[test]
 fn refusals_say_what_to_do() {
     let desk = Desk::start(2, 0);
-    assert!(desk.refused(&["drain", "9"]).contains("no node 9; its nodes are 1, 2\n"));
+    assert!(
+        desk.refused(&["drain", "9"]).contains("unknown node 9; the cluster's nodes are 1, 2\n")
+    );
     let portless = desk.refused(&["status", "--address", "127.0.0.1"]);
     assert!(portless.contains("127.0.0.1 has no port: give --address HOST:PORT"), "{portless}");
     let few = desk.refused(&["remove", "2"]);
-    assert!(few.contains("only 1 would be left for 2 copies") && few.contains("--force"), "{few}");
+    assert!(
+        few.contains("only 1 would be left for replication factor 2") && few.contains("--force"),
+        "{few}"
+    );
     let forced = desk.well(&["remove", "2", "--force"]);
-    assert!(forced.contains("each item will have 1 copy instead of 2"), "{forced}");
+    assert!(forced.contains("replication factor will be 1 instead of 2"), "{forced}");
     let last = desk.refused(&["remove", "1", "--force"]);
     assert!(last.contains("the last node with data cannot be drained"), "{last}");
     let up = desk.refused(&["forget", "1"]);
     assert!(up.contains("node 1 is up and stores 1024 groups"), "{up}");
     let up = desk.refused(&["failover", "1"]);
-    assert!(up.contains("drain it to lose nothing"), "{up}");
+    assert!(up.contains("drain it to avoid data loss"), "{up}");
 }
 
 #[test]
@@ -144,7 +149,7 @@ fn what_only_a_lost_node_has_is_not_given_up_unasked() {
     let done = desk.fake.state.lock().expect("it works").apply(&shrunk);
     assert_eq!(done, Outcome::Changed(vec![Ok(())]));
     let refused = desk.refused(&["forget", "2"]);
-    assert!(refused.contains("has the only complete copy of 1 group:"), "{refused}");
+    assert!(refused.contains("has the only complete replica of 1 group:"), "{refused}");
     assert_eq!(desk.well(&["forget", "2", "--force"]), "node 2 was removed\n");
 }
 
@@ -156,7 +161,7 @@ fn a_stopped_node_is_gone_as_soon_as_nothing_depends_on_it() {
     desk.well(&["failover", "3"]);
     desk.fake.stuck.store(true, Ordering::Relaxed);
     let text = desk.well(&["remove", "3", "--force"]);
-    assert!(text.ends_with("node 3 is removed; you can stop its process\n"), "{text}");
+    assert!(text.ends_with("node 3 was removed; you can stop its process\n"), "{text}");
     assert_eq!(desk.state().nodes[&node(3)].phase, Phase::Gone);
 }
 
@@ -164,9 +169,9 @@ fn a_stopped_node_is_gone_as_soon_as_nothing_depends_on_it() {
 fn failover_takes_the_groups_of_a_node_that_is_down() {
     let desk = Desk::start(3, 1);
     let text = desk.well(&["failover", "3"]);
-    assert!(text.contains("now lead") && text.contains("groups of node 3"), "{text}");
+    assert!(text.contains("failed over") && text.contains("groups from node 3"), "{text}");
     assert!(desk.state().groups().all(|(_, c)| c.primary.is_some_and(|p| p.node != node(3))));
-    assert_eq!(desk.well(&["failover", "3"]), "node 3 leads no groups\n");
+    assert_eq!(desk.well(&["failover", "3"]), "node 3 is not the primary of any group\n");
 }
 
 #[test]
@@ -181,8 +186,8 @@ fn a_moved_group_stays_where_it_was_moved() {
         .number();
     let to = first % 3 + 1;
     let text = desk.well(&["move", "0-31", "--to", &to.to_string()]);
-    assert!(text.starts_with(&format!("node {to} will lead 2 groups")), "{text}");
-    assert!(!text.contains("will move back"), "{text}");
+    assert!(text.starts_with(&format!("node {to} will be the primary of 2 groups")), "{text}");
+    assert!(!text.contains("rebalancing will move"), "{text}");
     for number in 0..2 {
         let owner = desk
             .state()
@@ -193,7 +198,7 @@ fn a_moved_group_stays_where_it_was_moved() {
         assert_eq!(owner, node(to));
     }
     let again = desk.well(&["move", "0-31", "--to", &to.to_string()]);
-    assert!(again.contains(&format!("already belong on node {to}")), "{again}");
+    assert!(again.contains(&format!("already assigned to node {to}")), "{again}");
 }
 
 #[test]
@@ -218,30 +223,38 @@ fn settings_are_shown_and_changed() {
     assert_eq!(set, "changed\n");
     // More copies than there are nodes.
     let set = desk.well(&["config", "set", "replication_factor=5"]);
-    assert!(set.ends_with("; until there are more nodes, each item has 3 copies\n"), "{set}");
-    assert!(desk.refused(&["config", "set", "lease=soon"]).contains("expected a time such as"));
-    assert!(desk.refused(&["config", "set", "hash_seed=1"]).contains("cannot change after"));
-    assert!(desk.refused(&["config", "get", "x"]).contains("there is no setting x; available are"));
+    assert!(
+        set.ends_with("; the effective replication factor is 3 until more nodes are added\n"),
+        "{set}"
+    );
+    assert!(desk.refused(&["config", "set", "lease=soon"]).contains("expected a duration such as"));
+    assert!(desk.refused(&["config", "set", "hash_seed=1"]).contains("cannot be changed after"));
+    assert!(
+        desk.refused(&["config", "get", "x"]).contains("unknown setting x; available settings:")
+    );
 }
 
 #[test]
 fn the_plan_is_shown_and_not_carried_out() {
     let desk = Desk::start(3, 0);
-    assert_eq!(desk.well(&["rebalance", "--plan"]), "shares are even: nothing would move\n");
+    assert_eq!(
+        desk.well(&["rebalance", "--plan"]),
+        "the cluster is balanced: nothing would move\n"
+    );
     // Another node, which the fake's planner serves with the next look but one.
     let registration = registration(4, desk.world.port(0));
     let credential = cluster::control::Credential::Seed;
     let join = ControlCommand::Join { registration, credential };
     desk.fake.state.lock().expect("it works").apply(&join);
     let text = desk.well(&["rebalance"]);
-    assert_eq!(text, "shares are even\n");
+    assert_eq!(text, "the cluster is balanced\n");
 }
 
 #[test]
 fn before_there_is_a_cluster_one_can_form_it() {
     let desk = Desk::start(0, 0);
     let text = desk.unwell();
-    assert_eq!(text, "no cluster yet: waiting for seed b:7101 to answer\n");
+    assert_eq!(text, "no cluster yet: waiting for seed b:7101 to respond\n");
     let refused = desk.refused(&["drain", "1"]);
     assert!(refused.contains("there is no cluster yet: waiting for seed b:7101"), "{refused}");
     let text = desk.well(&["form", "--without", "b:7101", "--without", "c:7101"]);
@@ -266,7 +279,7 @@ fn add_makes_all_that_a_node_needs() {
     let (ca, out) = (ca.to_str().expect("it works"), out.to_str().expect("it works"));
     desk.well(&["ca", "init", "--dir", ca]);
     let other = desk.refused(&["add", "--ca", ca, "--out", out, "--no-wait"]);
-    assert!(other.contains("belongs to another cluster than"), "{other}");
+    assert!(other.contains("belongs to a different cluster than"), "{other}");
     assert!(!std::path::Path::new(out).exists());
 }
 

@@ -89,7 +89,7 @@ impl ClusterAdmin for Fake {
         self.step();
         let state = self.state.lock().expect("it works").clone();
         let me = state.member(node(1));
-        let trouble = (!state.is_formed()).then(|| "waiting for seed b:7101 to answer".to_owned());
+        let trouble = (!state.is_formed()).then(|| "waiting for seed b:7101 to respond".to_owned());
         Arc::new(Published { me, leader: me.map(|me| me.node), trouble, ..Published::of(state) })
     }
 

@@ -72,7 +72,7 @@ fn three_processes_are_one_cache() {
     );
     demo.text(HURRY);
     let removed = demo.text(&["remove", "3", "--timeout", "300"]);
-    assert!(removed.ends_with("node 3 is removed; you can stop its process\n"), "{removed}");
+    assert!(removed.ends_with("node 3 was removed; you can stop its process\n"), "{removed}");
     assert!(set(&demo, "hello", "again") < 3);
     demo.stop();
     assert!(dir.path().join("node-1/log").exists());

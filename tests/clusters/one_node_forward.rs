@@ -85,7 +85,7 @@ fn who_forwards_sees_one_cache() {
     world.connect(1).check(&["GET", "foo"], "$5\r\nthere\r\n");
     client.check(&["GET", "foo"], "$5\r\nthere\r\n");
     client.check(&["DBSIZE"], "$10\r\neverywhere\r\n");
-    let always = "-ERR connections to this port always forward\r\n";
+    let always = "-ERR routing cannot be changed on a forwarding port\r\n";
     client.check(&["CLIENT", "ROUTING", "REDIRECT"], always);
     client.check(&["CLIENT", "ROUTING", "FORWARD"], "+OK\r\n");
     client.check(&["CLIENT", "ROUTING", "AWAY"], "-ERR syntax error\r\n");

@@ -40,7 +40,10 @@ fn what_is_never_done_is_an_error() {
     assert_eq!(done, Outcome::Changed(vec![Ok(())]));
     desk.fake.stuck.store(true, Ordering::Relaxed);
     let refused = desk.refused(&["failover", "3"]);
-    assert!(refused.contains("no other node that is up has a replica of its 1 group"), "{refused}");
+    assert!(
+        refused.contains("no other live node has a replica of this node's 1 group"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -48,12 +51,12 @@ fn a_move_ends_well_only_where_the_slots_are() {
     let desk = Desk::start(3, 0);
     // All of them: the cluster gives most back, since shares are kept even.
     let refused = desk.refused(&["move", "0-16383", "--to", "1"]);
-    assert!(refused.contains("node 1 is not primary of 10"), "{refused}");
-    assert!(refused.contains("since shares are kept even"), "{refused}");
+    assert!(refused.contains("node 1 is not the primary of 10"), "{refused}");
+    assert!(refused.contains("automatic rebalancing moved them again"), "{refused}");
     desk.well(&["config", "set", "moves_max=12"]);
     let refused = desk.refused(&["move", "0-207", "--to", "1"]);
     assert!(
-        refused.contains("these are 13 groups of 16 slots, but at most 12 can move"),
+        refused.contains("the range covers 13 groups of 16 slots, but at most 12 can move"),
         "{refused}"
     );
     assert!(refused.contains("`crabcache cluster config set moves_max=13`"), "{refused}");

@@ -164,11 +164,11 @@ fn files_are_read_as_windows_saves_them() {
     }
     assert_eq!(
         mistake(b"[cluster]\n# K\xf6ln\nzone = \"b\"\n"),
-        "node.toml:2: byte 0xf6 is not UTF-8 text: save the file as UTF-8"
+        "node.toml:2: byte 0xf6 is not valid UTF-8: save the file as UTF-8"
     );
-    assert!(mistake(utf16(toml)).starts_with("node.toml:1: byte 0x00 is not UTF-8 text"));
+    assert!(mistake(utf16(toml)).starts_with("node.toml:1: byte 0x00 is not valid UTF-8"));
     let told = mistake("[server]\nport\u{a0}= 7002\n");
-    let space = "node.toml:2: column 5 has a no-break space (U+00A0), where an ordinary space";
+    let space = "node.toml:2: column 5 has a no-break space (U+00A0), expected an ordinary space";
     assert!(told.starts_with(space), "{told}");
 }
 
@@ -188,12 +188,12 @@ fn a_mistake_is_told_with_its_line_and_what_was_expected() {
     for (toml, told) in [
         (
             "[server]\n# here\nprot = 1\n",
-            "node.toml:3: there is no key server.prot; did you mean server.port?",
+            "node.toml:3: unknown setting server.prot; did you mean server.port?",
         ),
         (
             "# Redis\nport 7011\n",
-            "node.toml:2: this is how Redis is configured; here it is `port = …` below `[server]` \
-             (key with no value, expected `=`)",
+            "node.toml:2: this is redis.conf syntax; use `port = …` in section `[server]` (key \
+             with no value, expected `=`)",
         ),
         (
             "[server]\nport = 70000\n",
@@ -212,18 +212,21 @@ fn a_mistake_is_told_with_its_line_and_what_was_expected() {
         ),
         (
             "[server]\npartial_timeout = 30\n",
-            "node.toml:2: server.partial_timeout is 30, expected a time such as \"250ms\", \"5s\" \
-             or \"2m\" (\"0s\": off)",
+            "node.toml:2: server.partial_timeout is 30, expected a duration such as \"250ms\", \
+             \"5s\" or \"2m\" (\"0s\": off)",
         ),
         (
             "[server]\nvalidation = \"lax\"\n",
             "node.toml:2: server.validation is \"lax\", expected one of \"strict\", \"normal\", \
              \"relaxed\"",
         ),
-        ("[sever]\n", "node.toml:1: there is no key sever; config/crabcache.toml lists them all"),
+        (
+            "[sever]\n",
+            "node.toml:1: unknown setting sever; config/crabcache.toml lists all settings",
+        ),
         (
             "[server.tls]\nkey = 1\n",
-            "node.toml:1: there is no key server.tls; config/crabcache.toml lists them all",
+            "node.toml:1: unknown setting server.tls; config/crabcache.toml lists all settings",
         ),
     ] {
         assert_eq!(mistake(toml), told);
@@ -267,7 +270,7 @@ fn mistakes_elsewhere_name_their_place() {
     let env = [("CRABCACHE_SERVER__PROT", "1")];
     assert_eq!(
         load("", &env, &[]).expect_err("a mistake"),
-        "environment variable CRABCACHE_SERVER__PROT: there is no key server.prot; did you mean \
+        "environment variable CRABCACHE_SERVER__PROT: unknown setting server.prot; did you mean \
          server.port?"
     );
     assert_eq!(

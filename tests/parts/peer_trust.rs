@@ -28,7 +28,7 @@ async fn refusal_of(from: &Node, to: NodeId) -> String {
         let error = answer.expect_err("a refusal");
         assert!(error.is_unsent(), "{error}");
         let why = error.to_string();
-        if !["being connected", "does not answer", "timed out"].iter().any(|w| why.contains(w)) {
+        if !["still connecting", "timed out"].iter().any(|w| why.contains(w)) {
             return why;
         }
     }
@@ -76,7 +76,7 @@ fn a_node_is_who_its_certificate_says() {
         let (a, b) = (Node::new(&authority, 1), Node::new(&authority, 2));
         a.endpoint.set_peers(vec![(id(3), b.address())]);
         let why = refusal_of(&a, id(3)).await;
-        assert!(why.contains("of node 2, but node 3 was expected"), "{why}");
+        assert!(why.contains("for node 2, but node 3 was expected"), "{why}");
     });
 }
 
@@ -103,7 +103,7 @@ fn who_knows_only_an_address_learns_the_rest() {
         // It dials only once.
         let visit = loop {
             match b.endpoint.call_address(&a.address(), WHO, Bytes::new(), LONG).await {
-                Err(error) if error.to_string().contains("does not answer") => {}
+                Err(error) if error.to_string().contains("timed out connecting") => {}
                 answered => break answered,
             }
         };
@@ -183,7 +183,7 @@ fn files_of_a_cluster() {
     assert_eq!((one.name().node, two.name().node), (id(1), id(2)));
     assert_eq!(one.cluster(), two.cluster());
     assert!(one.check().is_ok() && one.fingerprint() != two.fingerprint());
-    assert!(load(0, 0, 1).unwrap_err().to_string().contains("does not belong"));
+    assert!(load(0, 0, 1).unwrap_err().to_string().contains("does not match"));
     let authority = Authority::load(&dir.path().join("ca")).unwrap();
     assert_eq!(authority.cluster(), one.cluster());
     let again = authority.issue(id(1), &folders[0]).unwrap_err();
@@ -193,5 +193,5 @@ fn files_of_a_cluster() {
     std::fs::copy(dir.path().join("other/ca.key"), dir.path().join("ca/ca.key")).unwrap();
     assert_ne!(other.cluster(), one.cluster());
     let mixed = Authority::load(&dir.path().join("ca")).unwrap_err();
-    assert!(mixed.to_string().contains("does not belong"), "{mixed}");
+    assert!(mixed.to_string().contains("does not match"), "{mixed}");
 }

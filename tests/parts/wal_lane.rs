@@ -438,6 +438,6 @@ fn an_error_says_which_file_and_what_for() {
     let error = lane.sync().expect_err("an error");
     assert_eq!(error.operation, Operation::Sync);
     assert_eq!(error.path, world.folder().join("00000000000000000042.wal"));
-    assert!(error.to_string().contains("42.wal: syncing: "), "{error}");
+    assert!(error.to_string().contains("42.wal: fsync failed: "), "{error}");
     assert_eq!(lane.synced_offset(), HEADER_BYTES as u64);
 }

@@ -377,11 +377,11 @@ fn a_client_ends_the_node() {
     for words in [&["SHUTDOWN", "SOON"][..], &["SHUTDOWN", "SAVE", "NOSAVE"]] {
         client.check(words, "-ERR syntax error\r\n");
     }
-    client.check(&["SHUTDOWN", "SAVE"], "-ERR persistence is off: set data.dir\r\n");
+    client.check(&["SHUTDOWN", "SAVE"], "-ERR persistence is disabled: set data.dir\r\n");
     client.send_command(&["SHUTDOWN", "NOSAVE"]);
     client.expect_end();
     assert!(node.ended().success());
-    node.logged("SHUTDOWN by a client");
+    node.logged("SHUTDOWN requested by a client");
 }
 
 #[test]
@@ -389,7 +389,7 @@ fn nothing_is_saved_where_there_is_no_directory() {
     let node = Node::start(&[]);
     let mut client = node.connect();
     for words in [&["SAVE"][..], &["BGSAVE"], &["BGSAVE", "schedule"], &["BGREWRITEAOF"]] {
-        client.check(words, "-ERR persistence is off: set data.dir\r\n");
+        client.check(words, "-ERR persistence is disabled: set data.dir\r\n");
     }
     client.check(&["BGSAVE", "now"], "-ERR syntax error\r\n");
 }

@@ -83,7 +83,7 @@ fn whoever_sends_too_much_is_told_so() {
     let words: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
     let most = "command is too long, 67108864 bytes are the most (server.query_limit)";
     refused(&resp(&words), most);
-    let most = "invalid bulk length: 67108864 bytes are the most (server.validation)";
+    let most = "invalid bulk length: the limit is 67108864 bytes (server.validation)";
     refused(&resp(&["SET", "k", &"v".repeat(65 * MIB)]), &format!("Protocol error: {most}"));
     refused("x".repeat(70 * MIB).as_bytes(), "Protocol error: too big inline request");
     node.connect().check(&["DBSIZE"], ":0\r\n");

@@ -238,11 +238,11 @@ fn one_at_a_time_in_order_and_only_by_its_name() {
     client.check(&["SET", "a", "b"], "+OK\r\n");
     let id = client.text(&["BACKUP", "START"]);
     client.check(&["BACKUP", "START"], "-ERR another backup is in progress\r\n");
-    let wrong = "-ERR no such backup: it ended, or was not read for too long\r\n";
+    let wrong = "-ERR no such backup: it has ended or timed out\r\n";
     client.check(&["BACKUP", "READ", "x", "0"], wrong);
     client.check(
         &["BACKUP", "READ", &id, "7"],
-        "-ERR a backup must be read in order: it is at 0\r\n",
+        "-ERR a backup must be read sequentially: the next offset is 0\r\n",
     );
     client.check(&["BACKUP", "END", "x"], wrong);
     client.check(&["BACKUP", "END", &id], "+OK\r\n");

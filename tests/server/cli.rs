@@ -32,8 +32,8 @@ fn it_says_what_it_is_and_what_it_can_do() {
 fn a_wrong_setting_stops_the_start() {
     let output = crabcache(&["--set", "server.prot=1"], &[]);
     assert_eq!(output.status.code(), Some(2));
-    let told = "crabcache: --set server.prot: there is no key server.prot; did you mean \
-                server.port?\n";
+    let told =
+        "crabcache: --set server.prot: unknown setting server.prot; did you mean server.port?\n";
     assert_eq!(stderr(&output), told);
     let output = crabcache(&["server"], &[("CRABCACHE_MEMORY__SHARDS", "many")]);
     assert_eq!(output.status.code(), Some(2));
@@ -47,7 +47,7 @@ fn nobody_home_is_not_healthy() {
     let port = ports::free_port();
     let output = crabcache(&["healthcheck", "--set", &format!("http.port={port}")], &[]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(stderr(&output).contains("no answer from http://127.0.0.1:"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("no response from http://127.0.0.1:"), "{}", stderr(&output));
     let output = crabcache(&["healthcheck", "--set", "http.port=0"], &[]);
     assert_eq!(output.status.code(), Some(1));
 }

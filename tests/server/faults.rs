@@ -255,7 +255,7 @@ fn a_snapshot_that_cannot_be_written_is_told_and_holds_up_nobody() {
     set(&mut client, "a");
     site.fail(&[Call::Create], Outcome::Error(libc::ENOSPC));
     client.send_command(&["SAVE"]);
-    assert!(client.line().starts_with("-ERR not saved: "));
+    assert!(client.line().starts_with("-ERR save failed: "));
     let info = client.text(&["INFO", "persistence"]);
     assert!(info.contains("rdb_last_bgsave_status:err"), "{info}");
     assert!(info.contains("rdb_changes_since_last_save:1"), "{info}");

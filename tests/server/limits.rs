@@ -26,7 +26,7 @@ fn malformed_commands() {
     refused(&node, "*1\r\nPING\r\n", "expected '$', got 'P'");
     refused(&node, "*1\r\n$-5\r\n", "invalid bulk length");
     refused(&node, "SET a \"b\r\n", "unbalanced quotes in request");
-    refused(&node, b"\xCC\x01\x02", "the binary protocol is not spoken here");
+    refused(&node, b"\xCC\x01\x02", "the binary protocol is not supported");
     // What came before is answered first.
     let mut client = node.connect();
     client.send("SET a 1\r\nGET a\r\n*1\r\n!\r\nGET a\r\n");
@@ -39,7 +39,7 @@ fn oversized_commands() {
     let node = Node::start(&["server.query_limit=1MiB"]);
     let before = node.resident_bytes();
     refused(&node, "*3000000000\r\n", "invalid multibulk length");
-    let most = "invalid bulk length: 67108864 bytes are the most (server.validation)";
+    let most = "invalid bulk length: the limit is 67108864 bytes (server.validation)";
     refused(&node, "*2\r\n$3\r\nGET\r\n$999999999999\r\n", most);
     refused(&node, "x".repeat(70_000), "too big inline request");
     // Announced is not sent: nothing is reserved for it.
@@ -134,7 +134,7 @@ fn http_is_turned_away_without_an_answer() {
         client.send(format!("{request}Content-Length: 9\r\n\r\nSET a b\r\n"));
         client.expect_end();
     }
-    node.logged("closing a connection: Protocol error: HTTP on the data port");
+    node.logged("closing a connection: Protocol error: HTTP request on the RESP port");
     node.connect().check(&["EXISTS", "a"], ":0\r\n");
 }
 

@@ -66,7 +66,7 @@ fn clients_get_the_files_that_the_rest_does_not_need() {
         let more = ["wal.policy=async", "wal.segment_bytes=1MiB", "server.workers=2"];
         let sets = [&[&*http_set, &data][..], &more].concat();
         let node = Node::run(program(files, files), None, &sets);
-        node.logged(&format!("the system allows {files} open files"));
+        node.logged(&format!("the open file limit of {files} is enough"));
         node.until("it has its data", |client| {
             client.send_command(&["DBSIZE"]);
             client.line().starts_with(':')
@@ -128,7 +128,7 @@ fn with_too_few_files_for_anything_a_node_does_not_start() {
     let output = command.output().expect("the binary runs");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());
-    assert!(text.contains("the system allows 24 open files, but this node needs"), "{text}");
+    assert!(text.contains("the open file limit is 24, but this node needs"), "{text}");
 }
 
 #[test]

@@ -158,7 +158,7 @@ fn replies_of_scripts_are_bounded_together() {
         match client.line().as_str() {
             "$1000000" => assert_eq!(client.line().len(), 1_000_000),
             line => {
-                assert_eq!(line, "-OOM the replies of the transaction find no room");
+                assert_eq!(line, "-OOM not enough memory for the replies of this transaction");
                 refused += 1;
             }
         }

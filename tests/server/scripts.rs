@@ -383,7 +383,7 @@ fn a_script_that_writes_without_end_stays_near_the_memory_limit() {
                   for i = 1, 600 do redis.call('SET', 'key' .. i, s) end return 1";
     let folder = tempfile::tempdir().expect("a folder");
     let data = format!("data.dir={}", folder.path().display());
-    let refused = "-OOM the transaction writes more than its log may hold";
+    let refused = "-OOM the transaction's writes exceed the maximum size of a log record";
     for (policy, reply) in [("wal.policy=none", ":1"), ("wal.policy=async", refused)] {
         let limits = ["memory.max_memory=64MiB", "server.script_time=1h"];
         let node = Node::start(&[&limits[..], &[&data, policy]].concat());

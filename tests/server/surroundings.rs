@@ -23,11 +23,11 @@ fn a_default_port_that_is_taken_costs_the_metrics_and_not_the_node() {
     };
     let node = Node::start_as(run(&[]));
     node.connect().check(&["PING"], "+PONG\r\n");
-    node.logged("127.90.90.1:9090 is taken by another program");
+    node.logged("127.90.90.1:9090 is in use");
     let output = run(&["--set", "http.port=9090"]).output().expect("the binary runs");
     assert_eq!(output.status.code(), Some(1));
     let told = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(told.contains("http.port names another port"), "{told}");
+    assert!(told.contains("set http.port to a free port"), "{told}");
     drop(other);
 }
 

@@ -146,7 +146,7 @@ fn large_values_and_long_replies_are_part_of_a_transaction() {
         match client.line().as_str() {
             "$10000" => assert!(client.line() == small),
             line => {
-                assert_eq!(line, "-OOM the replies of the transaction find no room");
+                assert_eq!(line, "-OOM not enough memory for the replies of this transaction");
                 refused += 1;
             }
         }

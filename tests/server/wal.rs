@@ -388,13 +388,13 @@ fn a_damaged_log_is_told_with_the_command_that_helps() {
 
     // Without force nothing is moved, and the exit code says that there is damage left.
     let (fine, said) = crabcache(&["wal", "repair", "--data-dir", &data_dir]);
-    assert!(!fine && said.contains("not changed without --force"), "{said}");
+    assert!(!fine && said.contains("use --force to repair it"), "{said}");
     assert_eq!(std::fs::read(&first).expect("a segment"), bytes);
     let words: Vec<&str> = repair.trim_matches('`').split(' ').skip(1).collect();
     let (fine, said) = crabcache(&[&words[..], &["--dry-run"]].concat());
-    assert!(fine && said.contains("would drop the records of"), "{said}");
+    assert!(fine && said.contains("would drop the records after"), "{said}");
     let (fine, said) = crabcache(&words);
-    assert!(fine && said.contains("drop the records of"), "{said}");
+    assert!(fine && said.contains("drop the records after"), "{said}");
     let (fine, said) = crabcache(&["wal", "verify", "--data-dir", &data_dir]);
     assert!(fine, "{said}");
 
@@ -473,7 +473,10 @@ fn a_flipped_bit_after_a_clean_end_is_damage() {
         }
         stop(node);
         let (code, said) = wal("verify", folder.path());
-        assert!(code == Some(0) && said.contains("sound") && !said.contains("torn"), "{said}");
+        assert!(
+            code == Some(0) && said.contains("no damage found") && !said.contains("torn"),
+            "{said}"
+        );
         let path = folder.path().join("wal").join("00000000000000000001.wal");
         let whole = std::fs::read(&path).expect("a file of the log");
         for item in ["item:0", "item:25", "item:49"] {

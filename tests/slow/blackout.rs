@@ -123,7 +123,10 @@ impl Story {
             operator.send_command(&["CRABCACHE", "MOVE", &first, &last, &id]);
             let said =
                 if operator.line().starts_with('$') { operator.line() } else { return false };
-            assert!(said.contains(" will lead ") || said.contains(" already "), "{said}");
+            assert!(
+                said.contains(" will be the primary of ") || said.contains(" already "),
+                "{said}"
+            );
             said.contains("\"failed\":0")
         });
         within(&format!("{moment:?} of what was moved"), || {

@@ -458,7 +458,7 @@ fn damaged_stores_everywhere_make_no_new_cluster() {
     ALL.into_iter().for_each(|number| damage(&world, number));
     ALL.into_iter().for_each(|number| world.start(number));
     for number in ALL {
-        troubled(&world, number, "the control store of this node was damaged");
+        troubled(&world, number, "this node's control store was damaged");
     }
     assert!(ALL.into_iter().all(|number| !world.published(number).state.is_formed()));
     // Unless that is what the operator wants.
@@ -476,7 +476,7 @@ fn a_node_alone_with_a_damaged_store_says_what_to_do() {
     let damaged = std::fs::read(world.folder(1).join("raft.redb")).unwrap();
     let refused = world.try_start_with(1, |_| ()).expect_err("a damaged store").to_string();
     assert!(refused.starts_with("the control store is damaged: "), "{refused}");
-    assert!(refused.contains("Nothing was changed. If there are other nodes"), "{refused}");
+    assert!(refused.contains("Nothing was changed. If the cluster has other nodes"), "{refused}");
     assert!(std::fs::read(world.folder(1).join("raft.redb")).unwrap() == damaged);
 }
 

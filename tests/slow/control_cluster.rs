@@ -72,7 +72,7 @@ fn a_minority_decides_nothing_and_says_why() {
     assert!(!control.lease_ok());
     // It still takes itself for the leader.
     world.wait(cut, "without a lease", |p| {
-        p.trouble.as_ref().is_some_and(|why| why.contains("is granted no lease"))
+        p.trouble.as_ref().is_some_and(|why| why.contains("cannot get a lease"))
     });
     world.network.heal();
     world.wait(cut, "told", |p| without(p, cut) && p.trouble.is_none());

@@ -85,7 +85,7 @@ fn wait_tells_of_groups_that_went_from_another_node_to_a_third() {
     write(&mut other, 200, "a third");
     writer.send_command(&["WAIT", "1", "60000"]);
     let answer = writer.line();
-    assert!(answer.starts_with("-UNCERTAIN Another node has taken over"), "{answer}");
+    assert!(answer.starts_with("-UNCERTAIN Groups that this connection wrote to"), "{answer}");
     for client in [&mut writer, &mut settled] {
         client.check(&["WAIT", "1", "60000"], ":1\r\n");
     }

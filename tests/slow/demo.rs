@@ -91,7 +91,7 @@ fn the_story_of_three_nodes() {
 
     demo.add();
     let text = demo.text(&["rebalance", "--timeout", "300"]);
-    assert!(text.ends_with("shares are even\n"), "{text}");
+    assert!(text.ends_with("the cluster is balanced\n"), "{text}");
     demo.well(4);
     read_all(&demo, 4, "two");
     // The one that was added comes back with the others.

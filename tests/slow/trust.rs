@@ -130,7 +130,7 @@ fn a_second_process_with_the_certificate_of_a_running_node_ends_and_disturbs_nob
     assert!(said.contains("cannot join a cluster: node 3 is already running at 127.0.0.1:"));
     nodes.until_well();
     assert_eq!(started(&nodes), before);
-    assert!(!nodes.said(1)[from..].contains("a node does not answer"), "{}", nodes.said(1));
+    assert!(!nodes.said(1)[from..].contains("a node is unreachable"), "{}", nodes.said(1));
     check_answered(&mut client, &["GET", "kept"], "$12\r\nby the first\r\n");
 }
 

@@ -126,7 +126,7 @@ impl Demo {
     pub fn well(&self, nodes: usize) {
         let is_well = |text: &str| {
             let rows = text.matches("  127.0.0.1:").count();
-            text.contains("\nwell: every group has") && rows == nodes
+            text.contains("\nhealthy: every group has") && rows == nodes
         };
         self.status_until("all is well", is_well);
     }

@@ -124,9 +124,9 @@ pub static SETTINGS: &[Setting] = &[
     }),
     setting!("heartbeat", heartbeat_ms, Kind::Time).within("10ms to 1m", |_| 10..=60_000),
     setting!("in_sync_timeout", in_sync_timeout_ms, Kind::Time)
-        .within("at least a heartbeat", |settings| settings.heartbeat_ms.into()..=u64::MAX),
+        .within("at least one heartbeat", |settings| settings.heartbeat_ms.into()..=u64::MAX),
     setting!("down_to_lost", down_to_lost_ms, Kind::Time)
-        .within("at least a lease", |settings| settings.lease_ms.into()..=u64::MAX),
+        .within("at least one lease", |settings| settings.lease_ms.into()..=u64::MAX),
     setting!("lost_group_after", lost_group_after_ms, Kind::Time),
     setting!("linger", linger_ms, Kind::Time),
     setting!("moves_max", moves_max, Kind::Number).within("1 to 1024", |_| 1..=MOVES_MAX.into()),

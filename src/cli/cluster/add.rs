@@ -20,13 +20,13 @@ use std::process::Command;
 /// Options of `add`.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct AddOptions {
-    /// Folder of the cluster's certificate authority (ca.crt, ca.key).
+    /// Directory of the cluster's certificate authority (ca.crt, ca.key).
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
     /// ID of the new node [default: the next unused one].
     #[arg(long, value_name = "ID")]
     node: Option<u64>,
-    /// Folder for its certificate, settings and data [default: node-ID].
+    /// Directory for the node's certificate, configuration and data [default: node-ID].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Address for other nodes and clients [default: this machine, if all other nodes run on it].
@@ -61,7 +61,7 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
     let authority = Authority::load(&options.ca).map_err(|e| CallError::Other(e.to_string()))?;
     if status.cluster != Some(authority.cluster().to_string()) {
         return Err(CallError::Other(format!(
-            "{} belongs to another cluster than {}",
+            "{} belongs to a different cluster than {}",
             options.ca.display(),
             options.target.address()
         )));
@@ -74,8 +74,8 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
         }
         if member.up {
             return Err(CallError::Other(format!(
-                "node {id} is already in the cluster, and {} has no certificate for it; \
-                 `crabcache cluster rebalance` waits until it has its share",
+                "node {id} is already in the cluster, and {} has no certificate for it; run \
+                 `crabcache cluster rebalance` to wait until it has received its slots",
                 out.display()
             )));
         }
@@ -83,7 +83,9 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
     let mut node = new_node(options, &status, id)?;
     if let Some(how) = node.differs(&authority, &out)? {
         let out = out.display();
-        return Err(CallError::Other(format!("{out} {how}: choose another folder with --out DIR")));
+        return Err(CallError::Other(format!(
+            "{out} {how}: choose another directory with --out DIR"
+        )));
     }
     if status.node(id).is_none() {
         node.token = Some(token(&options.target, node.id, None)?);
@@ -93,7 +95,10 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
     let program = std::env::current_exe().unwrap_or_else(|_| "crabcache".into());
     if options.start {
         if let Some(why) = obstacle {
-            return Err(CallError::Other(format!("{why}. The settings are in {}", path.display())));
+            return Err(CallError::Other(format!(
+                "{why}. The configuration is in {}",
+                path.display()
+            )));
         }
         let error = Command::new(&program).arg("server").arg("--config").arg(&path).exec();
         return Err(CallError::Other(format!("{}: {error}", program.display())));
@@ -148,8 +153,8 @@ fn again(options: &AddOptions, node: &Node, file: &Path) -> CallResult {
     let state = match node.up {
         true => String::new(),
         false => format!(
-            ", but does not answer at {}; start it:  crabcache server --config {}\n\
-             if it is running, check cluster.advertise in these settings",
+            ", but is unreachable at {}; start it:  crabcache server --config {}\nif it is \
+             running, check cluster.advertise in that file",
             node.control,
             file.display()
         ),
@@ -195,7 +200,7 @@ pub(in crate::cli) fn token(
 
 /// Prints a token for a node whose settings are made elsewhere.
 pub(super) fn print_token(options: &ForNode) -> CallResult {
-    let wrong = || CallError::Other("node numbers start at 1".into());
+    let wrong = || CallError::Other("node IDs start at 1".into());
     let node = NodeId::new(options.node).ok_or_else(wrong)?;
     let token = token(&options.target, node, options.seconds)?;
     print(&format!("{}\n", token.expose()));
@@ -203,7 +208,7 @@ pub(super) fn print_token(options: &ForNode) -> CallResult {
 }
 
 fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNode, CallError> {
-    let wrong = || CallError::Other("node numbers start at 1".into());
+    let wrong = || CallError::Other("node IDs start at 1".into());
     let id = NodeId::new(number).ok_or_else(wrong)?;
     let place = NodePorts::of(options.host.as_deref(), &options.target, status, number)?;
     let NodePorts { host, bind, ports } = place;
@@ -239,18 +244,15 @@ fn obstacle(path: &Path) -> Option<String> {
 fn told(node: &NewNode, path: &Path, out: &Path, obstacle: Option<String>) -> String {
     let id = node.id.number();
     let tokens = match node.clients_token {
-        Some(_) => "clients need a token: yours is in the settings; add others there\n",
+        Some(_) => "clients need a token: yours is in the configuration file; add others there\n",
         None => "",
     };
-    let obstacle = obstacle.map(|why| format!("\nit cannot start yet: {why}\n"));
+    let obstacle = obstacle.map(|why| format!("\nthe node cannot start yet: {why}\n"));
     format!(
-        "node {id}: certificate, key, token and settings are in {}; the token is valid once,\n\
-         for 10 minutes\n\
-         clients on {}, forwarding {}, control {}/udp, data {}/udp\n\
-         {tokens}to run it elsewhere, move that folder there and change the paths in the \
-         settings\n\n\
-         start it:  crabcache server --config {}\n\
-         {}",
+        "node {id}: certificate, key, join token and configuration are in {}; the token can \
+         be\nused once, within 10 minutes\nclients on {}, forwarding {}, control {}/udp, data \
+         {}/udp\n{tokens}to run it on another host, move that directory there and update the paths \
+         in the configuration\n\nstart it:  crabcache server --config {}\n{}",
         out.display(),
         host_and_port(&node.host, node.ports.clients),
         node.ports.forward,

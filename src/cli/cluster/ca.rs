@@ -14,14 +14,14 @@ use std::process::ExitCode;
 pub(in crate::cli) enum CaCommand {
     /// Create a certificate authority, and with it a new cluster.
     Init {
-        /// Folder for ca.crt and ca.key; created if missing.
+        /// Directory for ca.crt and ca.key; created if missing.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Create an authority in DIR/ca and certificates for nodes 1 to N in DIR/node-N, unless they
-    /// exist: for automatic setups.
+    /// Create a CA in DIR/ca and certificates for nodes 1 to N in DIR/node-N, unless they already
+    /// exist. Meant for automated setups.
     Prepare {
-        /// Folder for all of them.
+        /// Parent directory for the CA and the node directories.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
         /// Number of nodes.
@@ -30,13 +30,13 @@ pub(in crate::cli) enum CaCommand {
     },
     /// Create a certificate for a node of the cluster.
     Issue {
-        /// Folder of the authority.
+        /// Directory of the certificate authority.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
         /// ID of the node, at least 1; may be hexadecimal (0x…). Each node needs its own.
         #[arg(long, value_name = "ID", value_parser = node_id)]
         node: NodeId,
-        /// Folder for ca.crt, node.crt and node.key; created if missing.
+        /// Directory for ca.crt, node.crt and node.key; created if missing.
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },

@@ -28,7 +28,7 @@ pub(in crate::cli) struct Remove {
     #[command(flatten)]
     node: Node,
     /// Remove the node even if too few nodes remain for all replicas. If it is down, remove it as
-    /// soon as others have its data.
+    /// soon as other nodes have its data.
     #[arg(long)]
     force: bool,
 }
@@ -96,7 +96,7 @@ pub(in crate::cli) enum Config {
 /// Options of `form`.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Form {
-    /// Seed to do without, as written in cluster.seeds; may be repeated. Use this only if no seed
+    /// Seed to skip, as written in cluster.seeds; may be repeated. Use this only if no seed
     /// belongs to a cluster, or there will be two clusters.
     #[arg(long, required = true, value_name = "HOST:PORT")]
     without: Vec<String>,
@@ -132,7 +132,7 @@ fn wish_all(target: &Target, words: &[&str]) -> CallResult {
         }
         if is_last {
             let groups = plural(failed, "group", "groups");
-            let again = "run the same command again for the rest";
+            let again = "run the same command again to retry them";
             return Err(CallError::Other(format!("failed for {groups}: {again}")));
         }
         pause(ADMIN_POLL_MS);
@@ -164,7 +164,10 @@ pub(super) fn drain(options: &Node) -> CallResult {
     }
     let mut watch = Watch::new(&options.target, &options.waiting);
     empty(&mut watch, id)?;
-    say(&options.target, &format!("node {id} is empty; `undrain {id}` moves its share back"));
+    say(
+        &options.target,
+        &format!("node {id} is drained; `crabcache cluster undrain {id}` moves groups back to it"),
+    );
     Ok(())
 }
 
@@ -234,7 +237,7 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
             count => Progress::At(format!("{} still to move", groups(count))),
         })
     })?;
-    say(target, "shares are even");
+    say(target, "the cluster is balanced");
     Ok(status)
 }
 
@@ -264,7 +267,7 @@ pub(super) fn remove(options: &Remove) -> CallResult {
         linger(&mut watch, target, *id)?;
         watch.ask(&["FORGET", &number])?;
     }
-    say(target, &format!("node {id} is removed; you can stop its process"));
+    say(target, &format!("node {id} was removed; you can stop its process"));
     Ok(())
 }
 
@@ -286,7 +289,9 @@ fn linger(watch: &mut Watch<'_>, target: &Target, id: u64) -> CallResult {
                 let clients = plural(count, "client", "clients");
                 Progress::At(format!("node {id} is empty but still has {clients}; {left} s left"))
             }
-            None => Progress::At(format!("node {id} is empty; {left} s left for its clients")),
+            None => Progress::At(format!(
+                "node {id} is empty; waiting up to {left} s for its clients to disconnect"
+            )),
         }
     })?;
     pause(ADMIN_POLL_MS);
@@ -326,8 +331,8 @@ pub(super) fn move_slots(options: &Move) -> CallResult {
     match status.node(*to).map_or(0, |node| node.lacks(first..=last)) {
         0 => Ok(()),
         lacking => Err(CallError::Other(format!(
-            "node {to} is not primary of {lacking} of these slots: they moved on, since shares \
-             are kept even"
+            "node {to} is not the primary of {lacking} of these slots: automatic rebalancing moved \
+             them again"
         ))),
     }
 }
@@ -348,7 +353,7 @@ pub(super) fn config(options: &Config) -> CallResult {
                 let known: Vec<&str> = settings.settings.keys().map(String::as_str).collect();
                 let known = known.join(", ");
                 return Err(CallError::Other(format!(
-                    "there is no setting {name}; available are {known}"
+                    "unknown setting {name}; available settings: {known}"
                 )));
             }
             if target.json {

@@ -18,30 +18,30 @@ use std::process::ExitCode;
 /// What to do with the cluster.
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Show nodes, slots and moves; exits with 1 if something is wrong.
+    /// Show nodes, slots and migrations; exits with 1 if the cluster is unhealthy.
     Status(Target),
-    /// Prepare a new node, and wait until it has its share.
+    /// Prepare a new node, and wait until it has received its slots.
     Add(add::AddOptions),
-    /// Print a one-time token for a new node; `add` creates one by itself.
+    /// Print a one-time join token for a new node; `add` creates one automatically.
     Token(add::ForNode),
-    /// Move everything off a node, wait until its clients are gone, and remove it.
+    /// Drain a node, wait for its clients to disconnect, and remove it.
     Remove(change::Remove),
-    /// Move everything off a node before maintenance.
+    /// Move all slots and replicas off a node before maintenance.
     Drain(change::Node),
-    /// Return its share to a drained node.
+    /// Move slots and replicas back to a drained node.
     Undrain(change::Node),
-    /// Wait until the load is evenly distributed, which happens by itself; or show what would move.
+    /// Wait for automatic rebalancing to finish, or show what it would move.
     Rebalance(change::Rebalance),
-    /// Make a node primary of some slots.
+    /// Make a node the primary of a range of slots.
     Move(change::Move),
-    /// Promote replicas of all groups that a node leads.
+    /// Promote replicas of all groups for which a node is the primary.
     Failover(change::Forced),
-    /// Remove a node that is lost for good.
+    /// Remove a node that is permanently lost.
     Forget(change::Forced),
     /// Show or change the cluster's settings.
     #[command(subcommand)]
     Config(change::Config),
-    /// Form a cluster without seeds that do not answer.
+    /// Form a cluster without waiting for unreachable seeds.
     Form(change::Form),
     /// Create the cluster's certificate authority and certificates for its nodes.
     #[command(subcommand)]
@@ -51,10 +51,10 @@ pub(super) enum ClusterCommand {
 /// Whether to wait for a change, and how long.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Waiting {
-    /// Return at once; the change continues by itself.
+    /// Return immediately; the change continues in the background.
     #[arg(long)]
     pub(in crate::cli) no_wait: bool,
-    /// Longest wait in seconds.
+    /// Maximum time to wait, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     pub(in crate::cli) timeout: u64,
 }

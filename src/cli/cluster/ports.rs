@@ -32,14 +32,14 @@ impl NodePorts {
         match (host, near, far) {
             (Some(host), Some(near), _) if !is_local(host) => refused(format!(
                 "the other nodes use {near}, which {host} cannot reach: set their \
-                 cluster.advertise, and a cluster.bind that is not loopback"
+                 cluster.advertise, and set their cluster.bind to a non-loopback address"
             )),
             (Some(host), _, Some(far)) if is_local(host) => refused(format!(
                 "--host {host} is reachable from this machine only, but other nodes run \
                  elsewhere, such as {far}"
             )),
             (None, _, Some(_)) => refused(
-                "--host HOST is needed: the address under which other nodes reach the new one"
+                "--host HOST is required: the address at which other nodes reach the new node"
                     .into(),
             ),
             (Some(host), ..) if !is_local(host) => NodePorts::elsewhere(host, target),
@@ -78,8 +78,7 @@ impl NodePorts {
             u16::try_from(port.checked_sub(node.id)?).ok()
         });
         let base = base.unwrap_or(Ports::USUAL.clients - 1);
-        let none =
-            || CallError::Other(format!("no ports are left for node {number} on this machine"));
+        let none = || CallError::Other(format!("no free ports for node {number} on this machine"));
         let ports = Ports::of(base, number).ok_or_else(none)?;
         Ok(NodePorts { host: bind.to_string(), bind, ports })
     }

@@ -26,10 +26,10 @@ pub(in crate::cli) fn text(status: &Status) -> String {
     };
     let nodes = status.nodes.len();
     let mut text = format!(
-        "cluster {}  {nodes} node{}, {} of each item, topology {}\n",
+        "cluster {}  {nodes} node{}, replication factor {}, topology {}\n",
         &cluster[..cluster.len().min(8)],
         if nodes == 1 { "" } else { "s" },
-        plural(u64::from(status.replication_factor), "copy", "copies"),
+        status.replication_factor,
         status.version,
     );
     headline(status, &mut text);
@@ -49,8 +49,8 @@ const HEAD: [(&str, Side); 8] = [
     ("zone", Side::Left),
     ("raft", Side::Left),
     ("primary of", Side::Right),
-    ("copies", Side::Right),
-    ("behind", Side::Right),
+    ("groups held", Side::Right),
+    ("lag", Side::Right),
 ];
 
 /// Alignment of a column.
@@ -122,7 +122,7 @@ fn attention(status: &Status, text: &mut String) {
     let findings = status.findings();
     let attention = findings.iter().filter(|one| one.level == Level::Attention && !is_told(one));
     attention.for_each(|one| {
-        let _ = writeln!(text, "attention: {}", one.line());
+        let _ = writeln!(text, "warning: {}", one.line());
     });
 }
 
@@ -133,32 +133,34 @@ fn headline(status: &Status, text: &mut String) {
     let takers = u32::try_from(takers).unwrap_or(u32::MAX);
     match wrong(status).split_first() {
         None if groups.moving > 0 => {
-            let _ =
-                writeln!(text, "well; {} moving", plural(groups.moving.into(), "group", "groups"));
+            let _ = writeln!(
+                text,
+                "healthy; {} migrating",
+                plural(groups.moving.into(), "group", "groups")
+            );
         }
         None if groups.one_copy > 0 && status.replication_factor > 1 => text.push_str(
-            "every group is served, but each item is on one node only: no other node can take \
-             replicas\n",
+            "every group is available, but keys have no replicas: no other node can hold them\n",
         ),
         None if (1..status.replication_factor).contains(&takers) => {
             let _ = writeln!(
                 text,
-                "well: every group has its primary and is on all {takers} nodes, which are too \
-                 few for {} copies",
+                "healthy: every group has a primary and is on all {takers} nodes, which are too \
+                 few for replication factor {}",
                 status.replication_factor
             );
         }
-        None => text.push_str("well: every group has its primary and its replicas\n"),
+        None => text.push_str("healthy: every group has a primary and all its replicas\n"),
         Some((first, rest)) => {
-            let _ = writeln!(text, "NOT WELL: {first}");
+            let _ = writeln!(text, "UNHEALTHY: {first}");
             rest.iter().for_each(|line| {
-                let _ = writeln!(text, "          {line}");
+                let _ = writeln!(text, "           {line}");
             });
         }
     }
     if groups.lost > 0 {
         let lost = plural(groups.lost, "group was", "groups were");
-        let _ = writeln!(text, "since the cluster was formed {lost} lost and started again empty");
+        let _ = writeln!(text, "{lost} lost and recreated empty since the cluster was formed");
     }
 }
 
@@ -174,7 +176,7 @@ fn clocks(status: &Status, text: &mut String) {
     let off: Vec<String> = status.nodes.iter().filter_map(off).collect();
     if !off.is_empty() {
         let off = off.join(", ");
-        let _ = writeln!(text, "clocks differ: {off}; items expire by the clock of their primary");
+        let _ = writeln!(text, "clock skew: {off}; keys expire by their primary's clock");
     }
 }
 
@@ -188,7 +190,7 @@ fn moves(status: &Status, text: &mut String) {
     if ways.is_empty() {
         return;
     }
-    text.push_str("\nmoving\n");
+    text.push_str("\nmigrations\n");
     for (way, count) in ways {
         let _ = writeln!(text, "  {:>4} {way}", count);
     }
@@ -228,7 +230,7 @@ fn way(one: &Move) -> String {
         (Some(old), None) => format!("leaving node {old}"),
         (None, None) => match one.target.first() {
             Some(first) => format!("returning to node {first} as primary"),
-            None => "without a node".to_owned(),
+            None => "unassigned".to_owned(),
         },
     }
 }
@@ -237,27 +239,27 @@ fn way(one: &Move) -> String {
 pub(super) fn plan(plan: &Plan, moving: u32) -> String {
     let under_way = match moving {
         0 => String::new(),
-        some => format!("{} already moving\n", plural(some.into(), "group", "groups")),
+        some => format!("{} already migrating\n", plural(some.into(), "group", "groups")),
     };
     if plan.groups == 0 {
-        let nothing = if moving == 0 { "shares are even: nothing" } else { "nothing more" };
+        let nothing = if moving == 0 { "the cluster is balanced: nothing" } else { "nothing more" };
         return format!("{under_way}{nothing} would move\n");
     }
     let mut text = under_way;
     let _ = write!(
         text,
-        "{} would move, at most {} at a time: {} copied, {} handed over\n\n",
+        "{} would move, at most {} at a time: {} to sync, {} to hand over\n\n",
         plural(plan.groups.into(), "group", "groups"),
         plan.at_a_time,
-        plural(plan.copies.into(), "copy", "copies"),
+        plural(plan.copies.into(), "replica", "replicas"),
         plural(plan.handovers.into(), "primary", "primaries"),
     );
     let head = [
         ("node", Side::Right),
         ("primary of", Side::Right),
-        ("then", Side::Right),
-        ("copies", Side::Right),
-        ("then", Side::Right),
+        ("after", Side::Right),
+        ("groups held", Side::Right),
+        ("after", Side::Right),
     ];
     let cells = |share: &super::document::Share| {
         let [[p0, p1], [c0, c1]] = [share.primaries, share.copies];
@@ -341,17 +343,17 @@ mod tests {
             nodes.join(",")
         );
         let wanted = "\
-cluster 01234567  3 nodes, 2 copies of each item, topology 7
-NOT WELL: down: node 3
-          3 of 1024 groups have too few replicas
-clocks differ: node 2 is 61 s behind; items expire by the clock of their primary
+cluster 01234567  3 nodes, replication factor 2, topology 7
+UNHEALTHY: down: node 3
+           3 of 1024 groups are under-replicated
+clock skew: node 2 is 61 s behind; keys expire by their primary's clock
 
-  node  state     clients         zone  raft    primary of  copies            behind
-     1  up        127.0.0.1:7001  -     leader    342  33%     683                 0
-     2  draining  127.0.0.1:7002  -     voter     342  33%     683  12 records, 7 ms
-     3  DOWN      127.0.0.1:7003  -     voter     342  33%  683 +2                 -
+  node  state     clients         zone  raft    primary of  groups held               lag
+     1  up        127.0.0.1:7001  -     leader    342  33%          683                 0
+     2  draining  127.0.0.1:7002  -     voter     342  33%          683  12 records, 7 ms
+     3  DOWN      127.0.0.1:7003  -     voter     342  33%       683 +2                 -
 
-moving
+migrations
      1 from node 2 to node 3; waiting for node 3
      1 returning to node 3 as primary; waiting for node 3
 ";
@@ -364,7 +366,7 @@ moving
             "trouble":null,"replication_factor":2,"gone":[],"nodes":[],"moves":[],"groups":{
             "total":1024,"without_primary":0,"under_replicated":0,"one_copy":1024,"moving":0,
             "lost":0}}"#;
-        assert!(text(&status(json)).contains("but each item is on one node only"));
+        assert!(text(&status(json)).contains("but keys have no replicas"));
     }
 
     #[test]
@@ -385,7 +387,7 @@ moving
             node(1),
             node(2)
         );
-        let told = "is on all 2 nodes, which are too few for 3 copies";
+        let told = "is on all 2 nodes, which are too few for replication factor 3";
         assert!(text(&status(&json)).contains(told), "{}", text(&status(&json)));
     }
 
@@ -393,10 +395,10 @@ moving
     fn before_there_is_a_cluster_the_reason_is_shown() {
         let json = format!(
             r#"{{"cluster":null,"version":0,"asked":null,"leader":null,"lease":false,
-            "trouble":"waiting for seed b:1 to answer","replication_factor":2,"gone":[],
+            "trouble":"waiting for seed b:1 to respond","replication_factor":2,"gone":[],
             "nodes":[],{GROUPS},"moves":[]}}"#
         );
-        let told = "no cluster yet: waiting for seed b:1 to answer\n";
+        let told = "no cluster yet: waiting for seed b:1 to respond\n";
         assert_eq!(text(&status(&json)), told);
     }
 }

@@ -86,7 +86,8 @@ impl<'a> Watch<'a> {
                 Progress::At(text) if now_ms() >= self.until_ms => {
                     self.line.end();
                     return Err(CallError::Other(format!(
-                        "timed out: {text}. The work continues; run {} again to wait for it",
+                        "timed out: {text}. The operation continues in the background; run {} \
+                         again to wait for it",
                         self.again
                     )));
                 }

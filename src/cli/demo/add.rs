@@ -28,7 +28,7 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
     let target = target(first);
     let known = status.nodes.iter().map(|node| node.id).chain(status.gone.iter().copied());
     let number = known.max().unwrap_or(0) + 1;
-    let none = || CallError::Other("no node number is left".into());
+    let none = || CallError::Other("no node ID is available".into());
     let id = NodeId::new(number).ok_or_else(none)?;
     let ports = place.ports(number)?;
     let free = check_ports(number, ports)?;
@@ -56,11 +56,9 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
     let joined = || outside(number, ports.clients);
     let Some(ms) = running.wait(&ending, DEMO_START_MS_MAX, joined)? else { return Ok(()) };
     print(&format!(
-        "node {number} joined after {ms} ms and is receiving its share:\n  \
-         crabcache cluster status -a 127.0.0.1:{first}\n  \
-         crabcache cluster rebalance -a 127.0.0.1:{first}\n  \
-         crabcache cluster remove {number} -a 127.0.0.1:{first}\n\
-         Ctrl-C stops it.\n"
+        "node {number} joined after {ms} ms and is receiving its slots:\n  crabcache cluster \
+         status -a 127.0.0.1:{first}\n  crabcache cluster rebalance -a 127.0.0.1:{first}\n  \
+         crabcache cluster remove {number} -a 127.0.0.1:{first}\nCtrl-C stops it.\n"
     ));
     // The demo itself notices removed nodes.
     running.watch(&ending, &dir, || {});
@@ -82,7 +80,7 @@ fn who_answers(place: &DemoSite, dir: &Path) -> Result<(u16, Status), CallError>
             Err(error) => why = why.or(Some(error)),
         }
     }
-    let none = || CallError::Other("no node of the demo reaches a majority of its cluster".into());
+    let none = || CallError::Other("no node of the demo can reach a quorum".into());
     Err(why.unwrap_or_else(none))
 }
 

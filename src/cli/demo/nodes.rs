@@ -181,7 +181,7 @@ impl Nodes {
             if let Ok(Some(status)) = node.child.try_wait() {
                 node.ended = true;
                 let (number, tail) = (node.number, tail(&node.log));
-                return Err(CallError::Other(format!("node {number} ended: {status}\n{tail}")));
+                return Err(CallError::Other(format!("node {number} exited: {status}\n{tail}")));
             }
         }
         Ok(())
@@ -200,7 +200,7 @@ impl Nodes {
                 if let Ok(Some(status)) = node.child.try_wait() {
                     node.ended = true;
                     let path = node.path.display();
-                    print(&format!("node {} ended: {status}. To start it again:\n", node.number));
+                    print(&format!("node {} exited: {status}. To restart it:\n", node.number));
                     print(&format!("  crabcache server --config {path}\n"));
                 }
             }
@@ -253,7 +253,7 @@ fn unwell(number: u64, port: u16, nodes: usize) -> Option<String> {
         let lacking = status.groups.under_replicated;
         let well = status.is_healthy() && up >= nodes;
         (!well).then(|| {
-            format!("reaches {up} of {nodes} nodes, {lacking} groups have too few replicas")
+            format!("reaches {up} of {nodes} nodes, {lacking} groups are under-replicated")
         })
     })
 }

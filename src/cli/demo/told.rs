@@ -23,7 +23,7 @@ pub(super) fn ready(
     let _ = writeln!(text, "  node  clients         forwarding      metrics");
     for (id, ports) in ids {
         let metrics = match ports.http {
-            0 => "none: another program has the port".into(),
+            0 => "disabled: the port is in use".into(),
             port => format!("http://127.0.0.1:{port}/metrics"),
         };
         let _ = writeln!(
@@ -47,14 +47,14 @@ pub(super) fn ready(
     let add = format!("crabcache demo add{base}{of_dir}");
     let mut rows = vec![
         (format!("redis-cli -c -p {port} set hello world"), "a cluster client"),
-        (format!("redis-cli -p {forward} get hello"), "a plain client, on any node"),
+        (format!("redis-cli -p {forward} get hello"), "a non-cluster client, on any node"),
         (format!("crabcache cluster status{at}"), "nodes, slots and replicas"),
         (add, "add a node, from another terminal"),
     ];
     // Each item has two replicas, as long as there are two nodes.
     if ids.len() > 2 {
         let remove = format!("crabcache cluster remove {last}{at}");
-        rows.push((remove, "remove a node; clients notice nothing"));
+        rows.push((remove, "remove a node without downtime"));
     }
     if ids.len() > 1 {
         rows.push((format!("kill -9 {process}"), "kill a node; writes continue"));
@@ -64,7 +64,7 @@ pub(super) fn ready(
     for (command, why) in rows {
         let _ = writeln!(text, "  {command:<width$}   {why}");
     }
-    let end = if keep { "are kept" } else { "are removed at the end" };
+    let end = if keep { "are kept" } else { "are removed on exit" };
     let _ = writeln!(
         text,
         "\nlogs and data are in {} and {end}. Ctrl-C stops all nodes.",

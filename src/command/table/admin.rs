@@ -55,36 +55,36 @@ pub(super) const ROWS: &[Spec] = &[
             .complexity("O(1)"),
     ),
     Spec::container("backup", Family::Server).docs(
-        &Docs::new("A container for commands about a copy of the node's items.", "7.4.0", "server")
+        &Docs::new("A container for backup commands.", "7.4.0", "server")
             .complexity("Depends on subcommand."),
     ),
     Spec::session("backup|start", 2, Family::Server, SessionOp::Backup(BackupOp::Start))
         .flags(&[Admin, NoScript])
         .docs(
-            &Docs::new("Begins a copy of all items and returns its name.", "7.4.0", "server")
+            &Docs::new("Starts a backup of the node's keys and returns its ID.", "7.4.0", "server")
                 .complexity("O(1)"),
         ),
     Spec::session("backup|status", 2, Family::Server, SessionOp::Backup(BackupOp::Status))
         .flags(&[Admin, NoScript])
         .docs(
-            &Docs::new("Returns how far the copy that is being made is.", "7.4.0", "server")
+            &Docs::new("Returns the progress of the running backup.", "7.4.0", "server")
                 .complexity("O(1)"),
         ),
     Spec::session("backup|read", 4, Family::Server, SessionOp::Backup(BackupOp::Read))
         .flags(&[Admin, NoScript])
         .docs(
             &Docs::new(
-                "Returns the next bytes of the copy, in parts; none at its end.",
+                "Returns the next chunks of a backup, or none when it is complete.",
                 "7.4.0",
                 "server",
             )
-            .complexity("O(N) where N is the number of items in these bytes")
+            .complexity("O(N) where N is the number of keys in the returned chunks")
             .arguments(&[Argument::string("id"), Argument::integer("offset")]),
         ),
     Spec::session("backup|end", 3, Family::Server, SessionOp::Backup(BackupOp::End))
         .flags(&[Admin, NoScript])
         .docs(
-            &Docs::new("Ends the copy, whether it is finished or not.", "7.4.0", "server")
+            &Docs::new("Ends a backup, cancelling it if it is not complete.", "7.4.0", "server")
                 .complexity("O(1)")
                 .arguments(&[Argument::string("id")]),
         ),

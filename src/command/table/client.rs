@@ -128,7 +128,8 @@ pub(super) const ROWS: &[Spec] = &[
         .categories(&[Category::Connection])
         .docs(
             &Docs::new(
-                "Redirects or forwards what belongs to another node of the cluster. Not of Redis.",
+                "Sets whether commands for keys on other nodes are redirected or forwarded. A \
+                 CrabCache extension.",
                 "7.2.0",
                 "connection",
             )

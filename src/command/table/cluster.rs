@@ -62,7 +62,7 @@ pub(super) const ROWS: &[Spec] = &[
     .flags(&[Stale])
     .docs(
         &Docs::new("Returns the number of keys in a hash slot.", "3.0.0", "cluster")
-            .complexity("O(N) where N is the number of keys in the group of the slot")
+            .complexity("O(N) where N is the number of keys in the slot's group")
             .arguments(&[Argument::integer("slot")]),
     ),
     Spec::session(
@@ -137,86 +137,86 @@ pub(super) const ROWS: &[Spec] = &[
         "cluster|meet",
         -4,
         ClusterChange::Meet,
-        &Docs::new("Refused: use `crabcache cluster add`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster add`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|forget",
         3,
         ClusterChange::Forget,
-        &Docs::new("Refused: use `crabcache cluster remove`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster remove`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|addslots",
         -3,
         ClusterChange::AssignSlots,
-        &Docs::new("Refused: use `crabcache cluster rebalance`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster rebalance`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|addslotsrange",
         -4,
         ClusterChange::AssignSlots,
-        &Docs::new("Refused: use `crabcache cluster rebalance`.", "7.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster rebalance`.", "7.0.0", "cluster"),
     ),
     refused(
         "cluster|delslots",
         -3,
         ClusterChange::AssignSlots,
-        &Docs::new("Refused: use `crabcache cluster rebalance`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster rebalance`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|delslotsrange",
         -4,
         ClusterChange::AssignSlots,
-        &Docs::new("Refused: use `crabcache cluster rebalance`.", "7.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster rebalance`.", "7.0.0", "cluster"),
     ),
     refused(
         "cluster|flushslots",
         2,
         ClusterChange::AssignSlots,
-        &Docs::new("Refused: use `crabcache cluster rebalance`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster rebalance`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|setslot",
         -4,
         ClusterChange::SetSlot,
-        &Docs::new("Refused: use `crabcache cluster move`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster move`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|replicate",
         3,
         ClusterChange::Replicate,
-        &Docs::new("Refused: use `crabcache cluster config`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster config`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|failover",
         -2,
         ClusterChange::Failover,
-        &Docs::new("Refused: use `crabcache cluster failover`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster failover`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|reset",
         -2,
         ClusterChange::Reset,
-        &Docs::new("Refused: use `crabcache cluster remove`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster remove`.", "3.0.0", "cluster"),
     )
     .flags(&[Admin, NoScript, Stale]),
     refused(
         "cluster|set-config-epoch",
         3,
         ClusterChange::SetEpoch,
-        &Docs::new("Refused: use `crabcache cluster status`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster status`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|bumpepoch",
         2,
         ClusterChange::SetEpoch,
-        &Docs::new("Refused: use `crabcache cluster status`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster status`.", "3.0.0", "cluster"),
     ),
     refused(
         "cluster|saveconfig",
         2,
         ClusterChange::SaveConfig,
-        &Docs::new("Refused: use `crabcache cluster status`.", "3.0.0", "cluster"),
+        &Docs::new("Not supported: use `crabcache cluster status`.", "3.0.0", "cluster"),
     ),
 ];
 

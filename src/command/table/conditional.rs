@@ -28,19 +28,23 @@ pub(super) const ROWS: &[Spec] = &[
         .categories(&[Category::String])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rm, KeyFlag::Delete])])
         .docs(
-            &Docs::new("Deletes a key if its value or digest compares.", "8.4.0", "string")
-                .complexity("O(1), or O(N) for the length of the value with a digest.")
-                .arguments(&[
-                    Argument::key("key", 0),
-                    Argument::one_of("condition", COMPARISONS).optional(),
-                ]),
+            &Docs::new(
+                "Deletes a key if its value or digest meets a condition.",
+                "8.4.0",
+                "string",
+            )
+            .complexity("O(1), or O(N) with a digest, where N is the length of the value.")
+            .arguments(&[
+                Argument::key("key", 0),
+                Argument::one_of("condition", COMPARISONS).optional(),
+            ]),
         ),
     Spec::new("delifeq", 3, Family::StringOther, conditional::delifeq)
         .flags(&[Write, Fast])
         .categories(&[Category::String])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rm, KeyFlag::Delete])])
         .docs(
-            &Docs::new("Deletes a key if it has this value.", "9.0.0", "string")
+            &Docs::new("Deletes a key if its value equals the given one.", "9.0.0", "string")
                 .complexity("O(1)")
                 .arguments(&[Argument::key("key", 0), Argument::string("value")]),
         ),

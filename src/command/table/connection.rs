@@ -98,8 +98,7 @@ pub(super) const ROWS: &[Spec] = &[
         .categories(&[Category::Connection])
         .docs(
             &Docs::new(
-                "Enables read-write queries for a connection to a Reids Cluster \
-                 replica node.",
+                "Enables read-write queries for a connection to a Redis Cluster replica node.",
                 "3.0.0",
                 "cluster",
             )

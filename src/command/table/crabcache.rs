@@ -9,63 +9,72 @@ const NODE: Argument = Argument::integer("node");
 /// The rows; subcommands follow their command.
 pub(super) const ROWS: &[Spec] = &[
     Spec::container("crabcache", Family::Server).docs(
-        &Docs::new("A container for commands about a cluster of CrabCache.", SINCE, "server")
+        &Docs::new("A container for CrabCache cluster administration commands.", SINCE, "server")
             .complexity("Depends on subcommand."),
     ),
     row(
         "crabcache|status",
         2,
         CrabcacheOp::Status,
-        &Docs::new("Tells of nodes, groups and what moves, as JSON.", SINCE, "server"),
+        &Docs::new("Returns the state of nodes, groups and migrations as JSON.", SINCE, "server"),
     ),
     row(
         "crabcache|plan",
         2,
         CrabcacheOp::Plan,
-        &Docs::new("Tells what the cluster would move to be even, as JSON.", SINCE, "server"),
+        &Docs::new(
+            "Returns the migrations that would balance the cluster, as JSON.",
+            SINCE,
+            "server",
+        ),
     ),
     row(
         "crabcache|settings",
         -2,
         CrabcacheOp::Settings,
-        &Docs::new("Tells what holds for the whole cluster, or changes it.", SINCE, "server")
-            .arguments(&[Argument::block(
-                "data",
-                &[Argument::string("setting"), Argument::string("value")],
-            )
-            .multiple()
-            .optional()]),
+        &Docs::new("Returns or changes cluster-wide settings.", SINCE, "server").arguments(&[
+            Argument::block("data", &[Argument::string("setting"), Argument::string("value")])
+                .multiple()
+                .optional(),
+        ]),
     ),
     row(
         "crabcache|drain",
         3,
         CrabcacheOp::Drain,
-        &Docs::new("Empties a node until that is taken back.", SINCE, "server").arguments(&[NODE]),
+        &Docs::new("Moves all groups off a node until it is undrained.", SINCE, "server")
+            .arguments(&[NODE]),
     ),
     row(
         "crabcache|undrain",
         3,
         CrabcacheOp::Undrain,
-        &Docs::new("Gives a node its share again.", SINCE, "server").arguments(&[NODE]),
+        &Docs::new("Lets a drained node hold groups again.", SINCE, "server").arguments(&[NODE]),
     ),
     row(
         "crabcache|remove",
         -3,
         CrabcacheOp::Remove,
-        &Docs::new("Empties a node for good.", SINCE, "server").arguments(&[NODE, FORCE]),
+        &Docs::new("Moves all groups off a node in order to remove it.", SINCE, "server")
+            .arguments(&[NODE, FORCE]),
     ),
     row(
         "crabcache|forget",
         -3,
         CrabcacheOp::Forget,
-        &Docs::new("Takes an empty or lost node off the list.", SINCE, "server")
+        &Docs::new("Removes an empty or lost node from the cluster.", SINCE, "server")
             .arguments(&[NODE, FORCE]),
     ),
     row(
         "crabcache|failover",
         -3,
         CrabcacheOp::Failover,
-        &Docs::new("Takes a node's groups from it.", SINCE, "server").arguments(&[NODE, FORCE]),
+        &Docs::new(
+            "Promotes replicas of the groups for which a node is the primary.",
+            SINCE,
+            "server",
+        )
+        .arguments(&[NODE, FORCE]),
     ),
     row(
         "crabcache|move",
@@ -81,7 +90,12 @@ pub(super) const ROWS: &[Spec] = &[
         "crabcache|token",
         -4,
         CrabcacheOp::Token,
-        &Docs::new("Lets a node join once, by a token's SHA-256.", SINCE, "server").arguments(&[
+        &Docs::new(
+            "Registers the SHA-256 hash of a one-time join token for a node.",
+            SINCE,
+            "server",
+        )
+        .arguments(&[
             Argument::string("sha256"),
             NODE,
             Argument::integer("seconds").optional(),
@@ -91,7 +105,7 @@ pub(super) const ROWS: &[Spec] = &[
         "crabcache|form",
         -3,
         CrabcacheOp::Form,
-        &Docs::new("Forms the cluster without these seeds.", SINCE, "server")
+        &Docs::new("Forms the cluster without waiting for the given seeds.", SINCE, "server")
             .arguments(&[Argument::string("seed").multiple()]),
     ),
     Spec::session("crabcache|help", 2, Family::Server, SessionOp::Help)

@@ -22,12 +22,8 @@ pub(super) const ROWS: &[Spec] = &[
         .flags(&[Loading, Stale])
         .tips(&["nondeterministic_output"])
         .docs(
-            &Docs::new(
-                "Returns the node's figures, in all and per shard, as JSON.",
-                "0.1.0",
-                "server",
-            )
-            .complexity("O(N) where N is the number of shards"),
+            &Docs::new("Returns node and per-shard statistics as JSON.", "0.1.0", "server")
+                .complexity("O(N) where N is the number of shards"),
         ),
     Spec::session("time", 1, Family::Server, SessionOp::Node(NodeOp::Time))
         .flags(&[Loading, Stale, Fast])

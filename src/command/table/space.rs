@@ -59,7 +59,7 @@ pub(super) const ROWS: &[Spec] = &[
         .categories(&[Category::Keyspace])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update])])
         .docs(
-            &Docs::new("Is refused, because there is only one database.", "1.0.0", "generic")
+            &Docs::new("Not supported, because there is only one database.", "1.0.0", "generic")
                 .complexity("O(1)")
                 .arguments(&[Argument::key("key", 0), Argument::integer("db")]),
         ),
@@ -67,7 +67,7 @@ pub(super) const ROWS: &[Spec] = &[
         .flags(&[Write, Fast])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .docs(
-            &Docs::new("Is refused, because there is only one database.", "4.0.0", "server")
+            &Docs::new("Not supported, because there is only one database.", "4.0.0", "server")
                 .complexity("O(1)")
                 .arguments(&[Argument::integer("index1"), Argument::integer("index2")]),
         ),

@@ -127,8 +127,7 @@ pub(super) const ROWS: &[Spec] = &[
         .keys(&[KeySpec::at(1, &[KeyFlag::Ow, KeyFlag::Update])])
         .docs(
             &Docs::new(
-                "Sets the string value of a key, with a time to live in seconds \
-                 where one is given.",
+                "Sets the string value of a key, with an optional TTL in seconds.",
                 "0.1.0",
                 "string",
             )

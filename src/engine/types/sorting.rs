@@ -130,6 +130,7 @@ fn look_up(
     let end = if field.is_some() { arrow.unwrap_or(pattern.len()) } else { pattern.len() };
     let name = [&pattern[..star], element, &pattern[star + 1..end]].concat();
     locked.look_up(&name, field).ok_or(Refusal::Other(
-        "ERR SORT with patterns needs all keys, which a transaction or script has not locked",
+        "ERR SORT with BY or GET patterns cannot run here: the transaction or script has not \
+         locked all keys",
     ))
 }

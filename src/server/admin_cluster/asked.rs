@@ -61,7 +61,7 @@ impl Asked {
             CrabcacheOp::Move => {
                 let (first, last) = (slot(args[0])?, slot(args[1])?);
                 if last < first {
-                    return Err("ERR the last slot is before the first".into());
+                    return Err("ERR the end slot is lower than the start slot".into());
                 }
                 return Ok(Asked::Move { first, last, to: node(args[2])? });
             }
@@ -90,7 +90,7 @@ fn text(word: &[u8]) -> String {
 
 fn pairs(args: &[&[u8]]) -> Result<Vec<(String, String)>, String> {
     if !args.len().is_multiple_of(2) {
-        return Err("ERR expected pairs of name and value".into());
+        return Err("ERR expected name-value pairs".into());
     }
     Ok(args.chunks_exact(2).map(|pair| (text(pair[0]), text(pair[1]))).collect())
 }
@@ -102,7 +102,7 @@ fn node(word: &[u8]) -> Result<NodeId, String> {
         40 => word.parse().ok(),
         _ => word.parse().ok().and_then(NodeId::new),
     };
-    known.ok_or_else(|| format!("ERR {word:?} is not a node: expected its number, such as 3"))
+    known.ok_or_else(|| format!("ERR invalid node ID {word:?}: expected a number, such as 3"))
 }
 
 /// Parses the SHA-256 of a token; the token itself is never sent.
@@ -111,7 +111,7 @@ fn hash(word: &[u8]) -> Result<TokenHash, String> {
     let byte = |at: usize| u8::try_from(digit(2 * at)? << 4 | digit(2 * at + 1)?).ok();
     let mut hash = TokenHash::default();
     for (at, place) in hash.iter_mut().enumerate() {
-        let wrong = || "ERR expected SHA-256 of a token, 64 hexadecimal digits".to_owned();
+        let wrong = || "ERR expected the token's SHA-256 hash as 64 hexadecimal digits".to_owned();
         *place = byte(at).filter(|_| word.len() == 64).ok_or_else(wrong)?;
     }
     Ok(hash)
@@ -123,13 +123,13 @@ fn ttl_ms(word: Option<&[u8]>) -> Result<u64, String> {
     let seconds = text(word).parse::<u64>().ok().filter(|seconds| *seconds > 0);
     let ms = seconds.and_then(|seconds| seconds.checked_mul(1000));
     ms.filter(|ms| *ms <= JOIN_TOKEN_MS_MAX).ok_or_else(|| {
-        format!("ERR a token is valid for 1 to {} seconds", JOIN_TOKEN_MS_MAX / 1000)
+        format!("ERR the token lifetime must be 1 to {} seconds", JOIN_TOKEN_MS_MAX / 1000)
     })
 }
 
 fn slot(word: &[u8]) -> Result<Slot, String> {
     let number = text(word).parse().ok().and_then(Slot::new);
-    number.ok_or_else(|| format!("ERR {:?} is not a slot: expected 0 to 16383", text(word)))
+    number.ok_or_else(|| format!("ERR invalid slot {:?}: expected 0 to 16383", text(word)))
 }
 
 #[cfg(test)]

@@ -39,7 +39,9 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
             let mut told = "changed".to_owned();
             let nodes = state.nodes.values().filter(|node| node.takes_copies()).count();
             if settings.factor != state.settings.factor && usize::from(settings.factor) > nodes {
-                told = format!("{told}; until there are more nodes, each item has {nodes} copies");
+                told = format!(
+                    "{told}; the effective replication factor is {nodes} until more nodes are added"
+                );
             }
             let at = Some(state.revision);
             Ok(Change::Order(Box::new(ControlCommand::Settings { settings, at }), told))
@@ -81,7 +83,7 @@ impl Wish<'_> {
             let members = self.state.nodes.iter().filter(|(_, node)| node.is_member());
             let known: Vec<String> = members.map(|(id, _)| id.number().to_string()).collect();
             let (id, known) = (self.id.number(), known.join(", "));
-            format!("ERR the cluster has no node {id}; its nodes are {known}")
+            format!("ERR unknown node {id}; the cluster's nodes are {known}")
         })
     }
 
@@ -97,7 +99,7 @@ impl Wish<'_> {
         match node.phase {
             Phase::Draining => Ok(Change::Nothing(format!("node {id} is already draining"))),
             Phase::Leaving => {
-                Err(format!("ERR node {id} is being removed, which also moves everything off it"))
+                Err(format!("ERR node {id} is being removed, which already drains it"))
             }
             Phase::Joining => Err(format!("ERR node {id} has never started and stores nothing")),
             Phase::Gone => Err(gone(id)),
@@ -117,7 +119,7 @@ impl Wish<'_> {
             Phase::Joining => Err(format!("ERR node {id} has never started")),
             Phase::Gone => Err(gone(id)),
             Phase::Draining | Phase::Leaving => {
-                self.phase(Phase::Active, format!("node {id} is getting its share back"))
+                self.phase(Phase::Active, format!("node {id} is receiving groups again"))
             }
         }
     }
@@ -133,8 +135,8 @@ impl Wish<'_> {
                 let factor = usize::from(self.state.settings.factor);
                 if others < factor && !force {
                     return Err(format!(
-                        "ERR only {others} would be left for {factor} copies of each item: add a \
-                         node first, lower replication_factor, or remove it with FORCE"
+                        "ERR only {others} would be left for replication factor {factor}: add a \
+                         node first, lower replication_factor, or use FORCE"
                     ));
                 }
                 let note = self.fewer_copies(others);
@@ -153,7 +155,7 @@ impl Wish<'_> {
         let others: Vec<NodeId> =
             self.state.nodes.iter().filter(keeps).map(|(other, _)| *other).collect();
         if others.is_empty() {
-            return Err(format!("ERR {}: it is node {id}", explain(Rejection::LastNode)));
+            return Err(format!("ERR {} (node {id})", explain(Rejection::LastNode)));
         }
         if !others.iter().any(|other| self.up.contains(other)) {
             return Err(format!("ERR no other node is up to take the groups of node {id}"));
@@ -166,8 +168,7 @@ impl Wish<'_> {
         if others >= factor {
             return String::new();
         }
-        let copies = plural(others as u64, "copy", "copies");
-        format!("; then each item will have {copies} instead of {factor}")
+        format!("; the effective replication factor will be {others} instead of {factor}")
     }
 
     fn forget(&self, node: &Node, force: bool) -> Changed {
@@ -191,8 +192,8 @@ impl Wish<'_> {
         let only = only.count();
         if only > 0 && !force {
             return Err(format!(
-                "ERR node {id} has the only complete copy of {}: start it again, or use FORCE to \
-                 lose their items",
+                "ERR node {id} has the only complete replica of {}: restart it, or use FORCE to \
+                 discard their keys",
                 groups_text(only)
             ));
         }
@@ -203,8 +204,8 @@ impl Wish<'_> {
         let id = self.id.number();
         if self.up.contains(&self.id) && !force {
             return Err(format!(
-                "ERR node {id} is up: drain it to lose nothing; FORCE takes its groups at once \
-                 and loses writes that were not replicated yet"
+                "ERR node {id} is up: drain it to avoid data loss; FORCE fails over immediately \
+                 and loses writes that have not been replicated yet"
             ));
         }
         let (mut changes, mut alone) = (Vec::new(), 0_usize);
@@ -226,18 +227,17 @@ impl Wish<'_> {
         let count = changes.len();
         if count == 0 && alone > 0 {
             let alone = groups_text(alone);
-            return Err(format!("ERR no other node that is up has a replica of its {alone}"));
+            return Err(format!("ERR no other live node has a replica of this node's {alone}"));
         }
         if count == 0 {
-            return Ok(Change::Nothing(format!("node {id} leads no groups")));
+            return Ok(Change::Nothing(format!("node {id} is not the primary of any group")));
         }
-        let told = format!("other nodes now lead {} of node {id}", groups_text(count));
+        let told = format!("failed over {} from node {id}", groups_text(count));
         let command = Box::new(ControlCommand::Change(changes));
         Ok(match alone {
             0 => Change::Order(command, told),
             alone => {
-                let told =
-                    format!("{told}; of {alone} more, no other node has a complete replica now");
+                let told = format!("{told}; {alone} more have no complete replica on another node");
                 Change::Part(command, told, alone)
             }
         })
@@ -268,8 +268,8 @@ impl Wish<'_> {
         let most = usize::from(self.state.settings.moves_max);
         if moving.len() > most {
             return Err(format!(
-                "ERR these are {} of {SLOTS_PER_GROUP} slots, but at most {most} can move at a \
-                 time: move them in parts, or raise the limit, as with `crabcache cluster config \
+                "ERR the range covers {} of {SLOTS_PER_GROUP} slots, but at most {most} can move \
+                 at a time: move smaller ranges, or raise the limit with `crabcache cluster config \
                  set moves_max={}`",
                 groups_text(moving.len()),
                 moving.len()
@@ -281,7 +281,7 @@ impl Wish<'_> {
         let mut then = before.clone();
         moving.iter().for_each(|group| put_first(&mut then[at(group)], self.id));
         if then == before {
-            return Ok(Change::Nothing(format!("they already belong on node {id}")));
+            return Ok(Change::Nothing(format!("these slots are already assigned to node {id}")));
         }
         let given_back = |targets: &[Vec<NodeId>]| {
             moving.iter().filter(|group| targets[at(group)].first() != Some(&self.id)).count()
@@ -307,13 +307,13 @@ impl Wish<'_> {
                 GroupChange { group, version, change: OfGroup::Target(to.clone()) }
             })
             .collect();
-        let mut told = format!("node {id} will lead {}", groups_text(moving.len()));
+        let mut told = format!("node {id} will be the primary of {}", groups_text(moving.len()));
         let returned = changes.len().saturating_sub(moving.len());
         if returned > 0 {
-            told.push_str(&format!(", {returned} others move in return"));
+            told.push_str(&format!(", and {returned} others move away in exchange"));
         }
         if back > 0 {
-            told.push_str(&format!("; {back} will move back, since shares are kept even"));
+            told.push_str(&format!("; automatic rebalancing will move {back} back"));
         }
         Ok(Change::Order(Box::new(ControlCommand::Change(changes)), told))
     }
@@ -371,30 +371,30 @@ pub(super) fn code(rejection: Rejection) -> &'static str {
 /// Explains a rejection to people.
 pub(super) fn explain(rejection: Rejection) -> Cow<'static, str> {
     let text = match rejection {
-        Rejection::NotFormed => "there is no cluster yet",
-        Rejection::AlreadyFormed => "there is already a cluster",
+        Rejection::NotFormed => "the cluster has not been formed yet",
+        Rejection::AlreadyFormed => "the cluster has already been formed",
         Rejection::Nodes => "the list of nodes is invalid",
-        Rejection::UnknownNode => "there is no such node",
+        Rejection::UnknownNode => "no such node",
         Rejection::Forgotten => "the node was removed: restart it to join again",
         Rejection::Token => "the token is invalid or was already used",
         Rejection::Protocol => "the node does not support the cluster's protocol",
-        Rejection::Phase => "the node cannot change from its present phase to that one",
+        Rejection::Phase => "the node cannot make this transition from its current state",
         Rejection::LastNode => "the last node with data cannot be drained",
         Rejection::Settings(error) => return settings::explain(error),
         Rejection::Revision => {
-            "somebody else changed settings or a node's phase at the same time: look again"
+            "the settings or a node's state changed concurrently: check them and try again"
         }
         Rejection::Version => "the group has changed: try again",
-        Rejection::NotPrimary => "the group has another primary now: try again",
+        Rejection::NotPrimary => "the group's primary has changed: try again",
         Rejection::Incarnation => "the node has restarted: try again",
         Rejection::NotActive => "the node is draining, leaving or removed",
         Rejection::NotHolder => "the node has no replica of the group",
         Rejection::AlreadyHolder => "the node already has a replica of the group",
-        Rejection::Primary => "the primary's copy cannot be removed",
+        Rejection::Primary => "the group cannot be removed from its primary",
         Rejection::Floor => "too few complete replicas would be left",
         Rejection::Target => "the list of nodes for the group is invalid",
-        Rejection::Mode => "the replication mode does not allow that",
-        Rejection::Functions => "the libraries of functions would be too large",
+        Rejection::Mode => "the replication mode does not allow this change",
+        Rejection::Functions => "the function libraries would exceed the size limit",
     };
     text.into()
 }

@@ -42,7 +42,7 @@ fn expected(row: &Setting) -> String {
     match (row.kind, row.range) {
         (Kind::Number, Some(range)) => format!("a whole number from {range}"),
         (Kind::Number | Kind::Secret, _) => "a whole number".into(),
-        (Kind::Time, _) => "a time such as 500ms, 30s or 5m".into(),
+        (Kind::Time, _) => "a duration such as 500ms, 30s or 5m".into(),
         (Kind::Rate, _) => "bytes per second, such as 64MiB; 0: no limit".into(),
         (Kind::Word(names), _) => names.join(" or "),
     }
@@ -76,12 +76,12 @@ pub(super) fn changed(
         let Some(row) = SETTINGS.iter().find(|row| row.name == name) else {
             let names: Vec<&str> = shown().map(|row| row.name).collect();
             return Err(format!(
-                "ERR there is no setting {name}; available are {}",
+                "ERR unknown setting {name}; available settings: {}",
                 names.join(", ")
             ));
         };
         if row.is_fixed {
-            return Err(format!("ERR {name} cannot change after the cluster was formed"));
+            return Err(format!("ERR {name} cannot be changed after the cluster is formed"));
         }
         self::value(row, value)
             .and_then(|value| row.set(&mut settings, value))
@@ -105,7 +105,7 @@ pub(super) fn explain(error: SettingsError) -> Cow<'static, str> {
             )
             .into()
         }
-        SettingsError::Fixed => "this setting cannot change after the cluster was formed".into(),
+        SettingsError::Fixed => "this setting cannot be changed after the cluster is formed".into(),
     }
 }
 
@@ -139,9 +139,9 @@ mod tests {
         let refused = |name: &str, value: &str| {
             changed(&ControlState::blank(), &[(name.into(), value.into())]).unwrap_err()
         };
-        assert!(refused("lease", "soon").ends_with("expected a time such as 500ms, 30s or 5m"));
+        assert!(refused("lease", "soon").ends_with("expected a duration such as 500ms, 30s or 5m"));
         assert!(refused("join", "all").ends_with("expected token or certificate"));
-        assert!(refused("leese", "1s").contains("there is no setting leese; available are"));
+        assert!(refused("leese", "1s").contains("unknown setting leese; available settings:"));
         assert!(
             refused("replication_factor", "9").contains("replication_factor 1 to 8, min_isr 1")
         );

@@ -165,7 +165,7 @@ impl Board for Dashboard {
                     let text = answer.and_then(|answer| String::from_utf8(answer.into()).ok());
                     match text {
                         Some(text) => Reply::Json(text),
-                        None => Reply::Nothing(format!("node {node} does not answer")),
+                        None => Reply::Nothing(format!("node {node} is not responding")),
                     }
                 }
                 Question::Clients => {

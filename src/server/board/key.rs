@@ -47,18 +47,18 @@ impl Server {
     /// Finds a key on whichever node serves it.
     pub(super) async fn find_key(self: Arc<Server>, name: Vec<u8>) -> Reply {
         if name.is_empty() || name.len() > KEY_BYTES_MAX {
-            return Reply::Nothing("give the exact name of a key".into());
+            return Reply::Nothing("enter the exact key name".into());
         }
         let owner = self.shared.views.get().map(|view| {
             let owner = view.topology().owner(Slot::of(&name).group());
             (owner.map(|node| node.number()), view.me().number())
         });
         match owner {
-            Some((None, _)) => Reply::Nothing("no node serves this key now".into()),
+            Some((None, _)) => Reply::Nothing("no node currently serves this key".into()),
             Some((Some(owner), me)) if owner != me => {
                 let answer = self.board.others.ask_one(owner, &Question::Key(name)).await;
                 let text = answer.and_then(|answer| String::from_utf8(answer.into()).ok());
-                let silent = || Reply::Nothing(format!("node {owner} does not answer"));
+                let silent = || Reply::Nothing(format!("node {owner} is not responding"));
                 text.map_or_else(silent, Reply::Json)
             }
             _ => match self.found(&name) {

@@ -6,28 +6,28 @@ use crate::command::session::ClusterChange;
 pub(super) fn instead(change: ClusterChange) -> &'static str {
     match change {
         ClusterChange::Meet => {
-            "ERR nodes join by their settings: `crabcache cluster add` creates those of a new \
-             node and explains how to start it"
+            "ERR nodes join through their configuration: `crabcache cluster add` creates it for a \
+             new node and explains how to start the node"
         }
         ClusterChange::Forget => {
             "ERR use `crabcache cluster remove`, or `crabcache cluster forget` for a lost node"
         }
         ClusterChange::AssignSlots => {
-            "ERR the cluster places slots by itself: use `crabcache cluster rebalance`, or \
-             `crabcache cluster move` for single groups"
+            "ERR slots are assigned automatically: use `crabcache cluster rebalance`, or \
+             `crabcache cluster move` for individual groups"
         }
         ClusterChange::SetSlot => "ERR slots move in groups of 16: use `crabcache cluster move`",
         ClusterChange::Replicate => {
-            "ERR every node has replicas of others' slots: set their number with `crabcache \
+            "ERR replicas are assigned automatically: set replication_factor with `crabcache \
              cluster config`"
         }
         ClusterChange::Failover => "ERR use `crabcache cluster failover`",
         ClusterChange::Reset => "ERR use `crabcache cluster remove`",
         ClusterChange::SetEpoch => {
-            "ERR the cluster manages epochs by itself: see `crabcache cluster status`"
+            "ERR epochs are managed automatically: see `crabcache cluster status`"
         }
         ClusterChange::SaveConfig => {
-            "ERR the cluster's state is always on disk: see `crabcache cluster status`"
+            "ERR the cluster state is saved automatically: see `crabcache cluster status`"
         }
     }
 }

@@ -29,8 +29,8 @@ struct Wait {
 
 /// Writes that no replica had are lost when another node takes over a group, and the new primary
 /// does not know of them.
-pub(super) const TAKEN: &str = "UNCERTAIN Another node has taken over groups that this connection \
-                                wrote to: its last writes there may be lost";
+pub(super) const TAKEN: &str = "UNCERTAIN Groups that this connection wrote to have failed over to \
+    another node: its latest writes may be lost";
 
 /// Parses a timeout in milliseconds, where 0 means the longest.
 pub(super) fn parse_timeout(word: &[u8]) -> Result<u64, &'static str> {

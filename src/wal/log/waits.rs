@@ -32,7 +32,7 @@ impl Log {
                 return Ok(());
             }
             if self.ended.load(Ordering::Acquire) || self.waits_cancelled.load(Ordering::Acquire) {
-                return Err(io::Error::other("the node is ending"));
+                return Err(io::Error::other("the node is shutting down"));
             }
             if clock::monotonic_nanos() >= until_nanos {
                 return Err(io::ErrorKind::TimedOut.into());

@@ -116,15 +116,16 @@ impl fmt::Display for RecoveryError {
         match self {
             RecoveryError::Io { path, source } => write!(f, "{}: {source}", path.display()),
             RecoveryError::Version { path, version } => {
-                write!(f, "{}: format version {version} is not known here", path.display())
+                write!(f, "{}: unsupported format version {version}", path.display())
             }
             RecoveryError::Unknown { path, offset, error } => write!(
                 f,
-                "{} at {offset}: a newer version wrote this ({error:?}); nothing was changed",
+                "{} at offset {offset}: written by a newer version ({error:?}); nothing was \
+                 changed",
                 path.display()
             ),
             RecoveryError::Changed { path } => {
-                write!(f, "{}: changed while it was read; is a node running?", path.display())
+                write!(f, "{}: changed while it was being read; is a node running?", path.display())
             }
         }
     }

@@ -24,12 +24,12 @@ fn inspect_io(path: &Path, out: &mut dyn Write) -> io::Result<()> {
     let bytes = file.metadata()?.len();
     let header = match FileHeader::read(&file, sort)? {
         Ok(header) => header,
-        Err(NoHeader::Blank) => return writeln!(out, "no header: never begun"),
+        Err(NoHeader::Blank) => return writeln!(out, "no header: the file is unused"),
         Err(NoHeader::Version(version)) => return writeln!(out, "unknown version {version}"),
         Err(NoHeader::Damaged) => return writeln!(out, "the header is damaged"),
     };
     let FileHeader { salt, number, created_ms } = header;
-    writeln!(out, "{sort:?} {number}, salt {:#010x}, begun {created_ms}", salt.number())?;
+    writeln!(out, "{sort:?} {number}, salt {:#010x}, created {created_ms}", salt.number())?;
     let mut stream = FrameStream::new(file, salt, super::header::HEADER_BYTES, bytes);
     loop {
         match stream.next_frame()? {
@@ -48,7 +48,7 @@ fn inspect_io(path: &Path, out: &mut dyn Write) -> io::Result<()> {
         }
         match stream.find_frame(stream.offset() + 1)? {
             Some(next) => {
-                writeln!(out, "{next} whole frames again")?;
+                writeln!(out, "{next} valid frames resume")?;
                 stream.resume(next, bytes);
             }
             None => return Ok(()),

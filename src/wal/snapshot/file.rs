@@ -41,7 +41,7 @@ impl SnapshotFile {
         let payload_bytes = parts.iter().map(|part| part.len()).sum();
         let mut frame = OpenFrame::begin(&mut head);
         let pushed = frame.push(&mut head, header, payload_bytes);
-        pushed.map_err(|_| io::Error::other("an item is longer than any frame"))?;
+        pushed.map_err(|_| io::Error::other("a value exceeds the maximum frame size"))?;
         frame.skip(payload_bytes);
         let bytes = frame.close(&mut head).unwrap_or(0);
         let (start, rest) = head.split_at_mut(HEAD_BYTES);

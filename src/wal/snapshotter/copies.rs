@@ -49,14 +49,18 @@ impl CopyClerk {
             match &written {
                 Ok(done) => {
                     let groups = done.groups.len();
-                    tracing::debug!(number = done.number, groups, "copies written");
+                    tracing::debug!(
+                        number = done.number,
+                        groups,
+                        "synced replicas written to disk"
+                    );
                     if fails {
-                        tracing::info!("copies of groups are written again");
+                        tracing::info!("synced replicas can be written to disk again");
                     }
                 }
                 // They are tried again and again, for the same reason.
                 Err(_) if fails => {}
-                Err(error) => tracing::error!("copies of groups are not on disk: {error}"),
+                Err(error) => tracing::error!("cannot write synced replicas to disk: {error}"),
             }
             fails = written.is_err();
             if !self.desk.state.lock().stop {

@@ -176,7 +176,7 @@ fn pack(lua: &Lua, state: &State, args: &Args) -> Answer {
         }
         index += 1;
         if out.len() > state.text_bytes_max {
-            return Err("the text is too long".into());
+            return Err("the result is too long".into());
         }
     }
     Ok(MultiValue::from_iter([Value::String(lua.create_string(out)?)]))

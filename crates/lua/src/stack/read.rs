@@ -134,7 +134,7 @@ pub(super) fn reply(stack: &Stack, state: &State) -> Reply {
     let reply = stack.look(|value| reader.reply(value, 0));
     match reader.bytes_left {
         Some(_) => reply,
-        None => Reply::error(format!("ERR the script's reply has over {bytes_max} bytes")),
+        None => Reply::error(format!("ERR the script's reply exceeds {bytes_max} bytes")),
     }
 }
 

@@ -196,7 +196,7 @@ fn long_replies_are_refused() {
     let mut reply =
         |script: &str| shown(&eval(&mut runtime, &mut Memory::default(), script, &[], &[]));
     assert_eq!(reply("return #string.rep('x', 900)"), "900");
-    let refusal = "-ERR the script's reply has over 1000 bytes";
+    let refusal = "-ERR the script's reply exceeds 1000 bytes";
     assert_eq!(reply("return string.rep('x', 1001)"), refusal);
     assert_eq!(reply("local t = {} for i = 1, 100 do t[i] = i end return t"), refusal);
     assert!(reply("return cjson.encode({'x', string.rep('x', 1000), 'x'})").contains("too long"));

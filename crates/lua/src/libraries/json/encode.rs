@@ -25,7 +25,7 @@ impl Encoder<'_> {
     fn value(&mut self, value: &Value, depth: u32) -> Answer<()> {
         self.state.step()?;
         if self.out.len() > self.state.text_bytes_max {
-            return Err("Cannot serialise: the text is too long".into());
+            return Err("Cannot serialise: the output is too long".into());
         }
         match value {
             Value::String(text) => self.string(&text.as_bytes()),

@@ -26,7 +26,7 @@ impl Packer<'_> {
     fn value(&mut self, value: &Value, depth: u32) -> Answer<()> {
         self.state.step()?;
         if self.out.len() > self.state.text_bytes_max {
-            return Err("Cannot pack: the text is too long".into());
+            return Err("Cannot pack: the output is too long".into());
         }
         match value {
             Value::String(text) => self.string(&text.as_bytes()),
