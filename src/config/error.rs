@@ -15,9 +15,10 @@ pub enum Place {
 }
 
 /// Why the configuration is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
+    #[error("{}: cannot read the configuration: {reason}", .path.display())]
     Read {
         /// Which file.
         path: PathBuf,
@@ -25,6 +26,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// The text is not TOML, or not `key=value`.
+    #[error("{place}: {reason}")]
     Syntax {
         /// Where.
         place: Place,
@@ -32,6 +34,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// The key does not exist.
+    #[error("{place}: unknown setting {name}; {}", suggestion(*.nearest))]
     UnknownKey {
         /// Where.
         place: Place,
@@ -41,6 +44,7 @@ pub enum ConfigError {
         nearest: Option<&'static str>,
     },
     /// The value is not allowed for this key.
+    #[error("{place}: {key} is {value}, expected {expected}")]
     BadValue {
         /// Where.
         place: Place,
@@ -52,6 +56,7 @@ pub enum ConfigError {
         expected: String,
     },
     /// Settings that are valid alone contradict each other.
+    #[error("{reason}")]
     Together {
         /// Which ones, and how to resolve it.
         reason: String,
@@ -68,28 +73,10 @@ impl fmt::Display for Place {
     }
 }
 
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConfigError::Read { path, reason } => {
-                write!(f, "{}: cannot read the configuration: {reason}", path.display())
-            }
-            ConfigError::Syntax { place, reason } => write!(f, "{place}: {reason}"),
-            ConfigError::UnknownKey { place, name, nearest: Some(nearest) } => {
-                write!(f, "{place}: unknown setting {name}; did you mean {nearest}?")
-            }
-            ConfigError::UnknownKey { place, name, nearest: None } => {
-                write!(
-                    f,
-                    "{place}: unknown setting {name}; config/crabcache.toml lists all settings"
-                )
-            }
-            ConfigError::BadValue { place, key, value, expected } => {
-                write!(f, "{place}: {key} is {value}, expected {expected}")
-            }
-            ConfigError::Together { reason } => f.write_str(reason),
-        }
+/// What to try instead of an unknown setting.
+fn suggestion(nearest: Option<&str>) -> String {
+    match nearest {
+        Some(nearest) => format!("did you mean {nearest}?"),
+        None => "config/crabcache.toml lists all settings".to_owned(),
     }
 }
-
-impl std::error::Error for ConfigError {}

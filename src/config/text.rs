@@ -1,7 +1,6 @@
 //! Files that people write, as their editors save them: UTF-8 with or without a byte-order mark,
 //! and UTF-16 with one. Knows no setting.
 
-use std::fmt;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -30,11 +29,13 @@ pub struct Text {
 }
 
 /// Why a file has no text.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum TextError {
     /// An error from the operating system.
+    #[error("{0}")]
     System(io::Error),
     /// The file has an unsupported encoding: the first invalid byte and its line, counted from 1.
+    #[error("line {line}: byte 0x{byte:02x} is not valid UTF-8: save the file as UTF-8")]
     Encoding {
         /// The line.
         line: usize,
@@ -97,22 +98,6 @@ fn utf8(bytes: &[u8], encoding: Encoding) -> Result<Text, TextError> {
     }
     Ok(Text { text: String::from_utf8_lossy(bytes).into_owned(), encoding })
 }
-
-impl fmt::Display for TextError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            TextError::System(error) => error.fmt(f),
-            TextError::Encoding { line, byte } => {
-                write!(
-                    f,
-                    "line {line}: byte 0x{byte:02x} is not valid UTF-8: save the file as UTF-8"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for TextError {}
 
 /// Characters that look like others, with their names and what is meant: web pages and word
 /// processors put them in.

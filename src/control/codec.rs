@@ -4,7 +4,6 @@
 use crate::limits::CONTROL_MESSAGE_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fmt;
 
 /// Format version: the first byte of everything encoded. Increase it whenever the form of an
 /// encoded type changes, because bincode does not describe types.
@@ -14,15 +13,19 @@ pub(super) const FORMAT: u8 = 3;
 pub(super) const FORMAT_FUNCTIONS: u8 = 4;
 
 /// Why bytes cannot be decoded.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CodecError {
     /// There are no bytes.
+    #[error("empty input")]
     Empty,
     /// They have this format, which another version wrote.
+    #[error("unsupported format {0}: this version reads up to {FORMAT_FUNCTIONS}")]
     Format(u8),
     /// They exceed the limit.
+    #[error("{0} bytes exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")]
     TooLong(usize),
     /// Their content is invalid.
+    #[error("{0}")]
     Bad(String),
 }
 
@@ -72,23 +75,6 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
         Err(CodecError::Bad(format!("{} unexpected trailing bytes", body.len() - used)))
     }
 }
-
-impl fmt::Display for CodecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CodecError::Empty => write!(f, "empty input"),
-            CodecError::Format(found) => {
-                write!(f, "unsupported format {found}: this version reads up to {FORMAT_FUNCTIONS}")
-            }
-            CodecError::TooLong(bytes) => {
-                write!(f, "{bytes} bytes exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")
-            }
-            CodecError::Bad(reason) => write!(f, "{reason}"),
-        }
-    }
-}
-
-impl std::error::Error for CodecError {}
 
 #[cfg(test)]
 mod tests {

@@ -11,7 +11,6 @@ use redb::{
     Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, TableDefinition,
     WriteTransaction,
 };
-use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -97,17 +96,22 @@ pub(super) struct StoredState {
 }
 
 /// Why a store cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// Another process uses it.
+    #[error("the control store is in use by another process")]
     Busy,
     /// The store belongs to another node, with this ID.
+    #[error("the control store belongs to node {0}: every node needs its own data.dir")]
     OtherNode(u64),
     /// The store has this layout, which a newer version wrote.
+    #[error("the control store has layout {0}, but this version reads {LAYOUT}")]
     Layout(u64),
     /// Its content is invalid.
+    #[error("the control store is damaged: {0}")]
     Damaged(String),
     /// A system call failed.
+    #[error("control store I/O error: {0}")]
     Io(io::Error),
 }
 
@@ -388,24 +392,3 @@ impl From<DatabaseError> for DiskError {
         bad(error)
     }
 }
-
-impl fmt::Display for DiskError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DiskError::Busy => write!(f, "the control store is in use by another process"),
-            DiskError::OtherNode(node) => {
-                write!(
-                    f,
-                    "the control store belongs to node {node}: every node needs its own data.dir"
-                )
-            }
-            DiskError::Layout(found) => {
-                write!(f, "the control store has layout {found}, but this version reads {LAYOUT}")
-            }
-            DiskError::Damaged(reason) => write!(f, "the control store is damaged: {reason}"),
-            DiskError::Io(error) => write!(f, "control store I/O error: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for DiskError {}

@@ -55,7 +55,6 @@ use parking_lot::Mutex;
 use publish::Shared;
 use run::Request;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -133,28 +132,36 @@ pub struct Control {
 }
 
 /// Why a command has no outcome.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// The command was not proposed, because there is no leader, for this reason.
+    #[error("the cluster cannot commit changes now: {0}")]
     NoLeader(String),
     /// The command's outcome is unknown. Compare-and-set commands are safe to retry.
+    #[error("the outcome of the change is unknown")]
     Unknown,
     /// The command was not proposed, because too many others are waiting.
+    #[error("too many cluster changes are pending")]
     Busy,
     /// The control plane is not running.
+    #[error("the control plane is not running")]
     Stopped,
     /// Refused because this node already runs in another process, at this address.
+    #[error("this node is already running in another process, at {0}")]
     Elsewhere(String),
 }
 
 /// Why a control plane cannot start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Its store cannot be used.
+    #[error("{0}")]
     Disk(DiskError),
     /// The content of its store is invalid.
+    #[error("the control store is damaged: {0}")]
     Store(String),
     /// The system refused a thread or a socket.
+    #[error("the control plane cannot start: {0}")]
     System(String),
 }
 
@@ -312,33 +319,3 @@ fn refused(error: mpsc::error::TrySendError<Request>) -> ControlError {
         mpsc::error::TrySendError::Closed(_) => ControlError::Stopped,
     }
 }
-
-impl fmt::Display for ControlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ControlError::NoLeader(reason) => {
-                write!(f, "the cluster cannot commit changes now: {reason}")
-            }
-            ControlError::Unknown => write!(f, "the outcome of the change is unknown"),
-            ControlError::Busy => write!(f, "too many cluster changes are pending"),
-            ControlError::Stopped => write!(f, "the control plane is not running"),
-            ControlError::Elsewhere(address) => {
-                write!(f, "this node is already running in another process, at {address}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ControlError {}
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StartError::Disk(error) => write!(f, "{error}"),
-            StartError::Store(reason) => write!(f, "the control store is damaged: {reason}"),
-            StartError::System(reason) => write!(f, "the control plane cannot start: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}

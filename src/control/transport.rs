@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 use cluster::node::{Fingerprint, NodeId};
-use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -69,24 +68,15 @@ pub type Bind =
     Box<dyn Fn(Arc<dyn Handler>) -> Boxed<'static, io::Result<Arc<dyn Transport>>> + Send + Sync>;
 
 /// Why there is no reply.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The node is unreachable or its address unknown. It did not receive the request.
+    #[error("unreachable: {0}")]
     Unreachable(String),
     /// No reply arrived in time. The request may have been executed.
+    #[error("timed out")]
     TimedOut,
     /// The address belongs to another node, or to another cluster.
+    #[error("refused: {0}")]
     Refused(String),
 }
-
-impl fmt::Display for CallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CallError::Unreachable(reason) => write!(f, "unreachable: {reason}"),
-            CallError::TimedOut => write!(f, "timed out"),
-            CallError::Refused(reason) => write!(f, "refused: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for CallError {}

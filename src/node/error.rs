@@ -1,22 +1,29 @@
 //! Errors that end a node, explained to people. Knows no part of a node.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// Why a node did not start, or ended unexpectedly.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The node would listen at an address where that is not allowed.
+    #[error("{0}")]
     Bind(String),
     /// An address cannot be listened on.
+    #[error("cannot listen on {0}: {1}")]
     Listen(SocketAddr, io::Error),
     /// An address cannot be listened on since another program does; the setting that names it.
+    #[error("cannot listen on {0}: {2}; set {1} to a free port")]
     Taken(SocketAddr, &'static str, io::Error),
     /// The system refused something else.
+    #[error("{}", describe_system_error(.0))]
     System(io::Error),
     /// The memory limit is too small for the number of shards.
+    #[error(
+        "memory.max_memory is {bytes} bytes, but {shards} shards need at least {least}: raise it, \
+         or lower memory.shards"
+    )]
     Memory {
         /// The bound.
         bytes: u64,
@@ -26,8 +33,16 @@ pub enum NodeError {
         shards: usize,
     },
     /// The item limit (first field) is less than the number of shards (second field).
+    #[error(
+        "memory.max_items is {0}, but {1} shards need at least one each: raise it, or lower \
+         memory.shards"
+    )]
     Items(u64, usize),
     /// The system allows fewer open files than the node needs for a single client.
+    #[error(
+        "the open file limit is {allowed}, but this node needs at least {least}: raise it (ulimit \
+         -n, systemd's LimitNOFILE), or lower server.workers"
+    )]
     Files {
         /// How many may be open.
         allowed: u64,
@@ -35,12 +50,16 @@ pub enum NodeError {
         least: u64,
     },
     /// A worker ended by itself.
+    #[error("worker {0} stopped unexpectedly")]
     Worker(usize),
     /// The log could not be written to its end.
+    #[error("cannot flush the WAL at shutdown: the latest writes may be lost")]
     Log,
     /// The node cannot join its cluster, for this reason.
+    #[error("cannot join a cluster: {0}")]
     Cluster(String),
     /// The data folder cannot be used, for this reason.
+    #[error("cannot use data.dir {dir}: {1}", dir = .0.display())]
     Data(PathBuf, String),
 }
 
@@ -54,48 +73,16 @@ impl NodeError {
     }
 }
 
-impl fmt::Display for NodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            NodeError::Bind(reason) => f.write_str(reason),
-            NodeError::Listen(address, error) => write!(f, "cannot listen on {address}: {error}"),
-            NodeError::Taken(address, setting, error) => {
-                write!(f, "cannot listen on {address}: {error}; set {setting} to a free port")
-            }
-            NodeError::System(error) if error.kind() == io::ErrorKind::WouldBlock => write!(
-                f,
-                "cannot create a thread ({error}): raise the process limit (ulimit -u, systemd's \
-                 TasksMax, docker's --pids-limit)"
-            ),
-            NodeError::System(error) => error.fmt(f),
-            NodeError::Memory { bytes, least, shards } => write!(
-                f,
-                "memory.max_memory is {bytes} bytes, but {shards} shards need at least {least}: \
-                 raise it, or lower memory.shards"
-            ),
-            NodeError::Items(items, shards) => write!(
-                f,
-                "memory.max_items is {items}, but {shards} shards need at least one each: raise \
-                 it, or lower memory.shards"
-            ),
-            NodeError::Files { allowed, least } => write!(
-                f,
-                "the open file limit is {allowed}, but this node needs at least {least}: raise it \
-                 (ulimit -n, systemd's LimitNOFILE), or lower server.workers"
-            ),
-            NodeError::Cluster(reason) => write!(f, "cannot join a cluster: {reason}"),
-            NodeError::Log => {
-                f.write_str("cannot flush the WAL at shutdown: the latest writes may be lost")
-            }
-            NodeError::Data(folder, reason) => {
-                write!(f, "cannot use data.dir {}: {reason}", folder.display())
-            }
-            NodeError::Worker(index) => write!(f, "worker {index} stopped unexpectedly"),
-        }
+/// Adds advice to the error that the system returns when it cannot create another thread.
+fn describe_system_error(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::WouldBlock => format!(
+            "cannot create a thread ({error}): raise the process limit (ulimit -u, systemd's \
+             TasksMax, docker's --pids-limit)"
+        ),
+        _ => error.to_string(),
     }
 }
-
-impl std::error::Error for NodeError {}
 
 impl From<io::Error> for NodeError {
     fn from(error: io::Error) -> NodeError {

@@ -1,22 +1,27 @@
 //! Errors of sending to another node, and whether the node may have received the message.
 
 use cluster::topology::NodeId;
-use std::fmt;
 
 /// Why a message could not be sent or answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The node's address is unknown.
+    #[error("no address is known for node {}", .0.number())]
     Unknown(NodeId),
     /// There is no connection. Nothing was sent.
+    #[error("not connected: {0}")]
     Unreachable(String),
     /// No reply arrived in time. The request may have been executed.
+    #[error("timed out")]
     TimedOut,
     /// The connection was lost. The request may have been executed.
+    #[error("connection lost: {0}")]
     Lost(String),
     /// The node refuses this call or stream.
+    #[error("the peer rejected the request")]
     Refused,
     /// The message exceeds the limit. Nothing was sent.
+    #[error("a message of {bytes} bytes exceeds the limit of {max}")]
     TooLong {
         /// Its length.
         bytes: usize,
@@ -24,6 +29,7 @@ pub enum PeerError {
         max: usize,
     },
     /// Too much data is waiting to be sent. Nothing was added.
+    #[error("the send queue is full")]
     Full,
 }
 
@@ -40,21 +46,3 @@ impl PeerError {
         }
     }
 }
-
-impl fmt::Display for PeerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PeerError::Unknown(node) => write!(f, "no address is known for node {}", node.number()),
-            PeerError::Unreachable(why) => write!(f, "not connected: {why}"),
-            PeerError::TimedOut => f.write_str("timed out"),
-            PeerError::Lost(why) => write!(f, "connection lost: {why}"),
-            PeerError::Refused => f.write_str("the peer rejected the request"),
-            PeerError::TooLong { bytes, max } => {
-                write!(f, "a message of {bytes} bytes exceeds the limit of {max}")
-            }
-            PeerError::Full => f.write_str("the send queue is full"),
-        }
-    }
-}
-
-impl std::error::Error for PeerError {}

@@ -126,6 +126,8 @@ fn other(error: SecurityError) -> Error {
 }
 
 /// Makes TLS show an error in its own words, since it prints errors in their debug form.
+#[derive(thiserror::Error)]
+#[error("{0}")]
 struct Told(SecurityError);
 
 impl fmt::Debug for Told {
@@ -133,14 +135,6 @@ impl fmt::Debug for Told {
         fmt::Display::fmt(&self.0, f)
     }
 }
-
-impl fmt::Display for Told {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
-
-impl std::error::Error for Told {}
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(

@@ -17,7 +17,6 @@ use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header as RecordHeader, Kind, Salt, Seq};
 use cluster::slot::Group;
 use pool::{Pool, Taken};
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -106,8 +105,24 @@ pub enum Operation {
     GivenUp,
 }
 
+impl Operation {
+    /// How an error message describes a failure of this operation.
+    fn failure(self) -> &'static str {
+        match self {
+            Operation::Folder => "cannot open the directory",
+            Operation::Create => "cannot create the segment",
+            Operation::Write => "write failed",
+            Operation::Sync => "fsync failed",
+            Operation::Retire => "cannot retire the segment",
+            Operation::Truncate => "cannot truncate",
+            Operation::GivenUp => "closed for writing",
+        }
+    }
+}
+
 /// Why an operation of a lane failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {}: {source}", .path.display(), .operation.failure())]
 pub struct LaneError {
     /// The file or folder.
     pub path: PathBuf,
@@ -120,27 +135,6 @@ pub struct LaneError {
 impl LaneError {
     fn of(path: &Path, operation: Operation) -> impl FnOnce(io::Error) -> LaneError {
         move |source| LaneError { path: path.to_owned(), operation, source }
-    }
-}
-
-impl fmt::Display for LaneError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let doing = match self.operation {
-            Operation::Folder => "cannot open the directory",
-            Operation::Create => "cannot create the segment",
-            Operation::Write => "write failed",
-            Operation::Sync => "fsync failed",
-            Operation::Retire => "cannot retire the segment",
-            Operation::Truncate => "cannot truncate",
-            Operation::GivenUp => "closed for writing",
-        };
-        write!(f, "{}: {doing}: {}", self.path.display(), self.source)
-    }
-}
-
-impl std::error::Error for LaneError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(&self.source)
     }
 }
 

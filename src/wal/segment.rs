@@ -9,7 +9,6 @@
 
 use crate::limits::WAL_BLOCK_BYTES;
 use cluster::record::Salt;
-use std::fmt;
 
 /// Folder of the log within the data folder.
 pub const FOLDER: &str = "wal";
@@ -49,36 +48,21 @@ pub struct Header {
 }
 
 /// Why a block is not a valid header.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// There are too few bytes.
+    #[error("the file is shorter than a header")]
     Short,
     /// The file is not of this kind.
+    #[error("not a WAL file")]
     Magic,
     /// The header is valid, but has another version.
+    #[error("unsupported format version {0}; this version reads {VERSION_MIN} to {VERSION}")]
     Version(u32),
     /// The checksum is wrong.
+    #[error("the header is damaged")]
     Checksum,
 }
-
-impl fmt::Display for HeaderError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            HeaderError::Short => f.write_str("the file is shorter than a header"),
-            HeaderError::Magic => f.write_str("not a WAL file"),
-            HeaderError::Version(version) => {
-                write!(
-                    f,
-                    "unsupported format version {version}; this version reads {VERSION_MIN} to \
-                     {VERSION}"
-                )
-            }
-            HeaderError::Checksum => f.write_str("the header is damaged"),
-        }
-    }
-}
-
-impl std::error::Error for HeaderError {}
 
 impl FileKind {
     fn magic(self) -> [u8; 8] {

@@ -18,7 +18,6 @@ use crate::limits::{SNAPSHOT_FRAME_BYTES, SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIME_M
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::Group;
 use file::SnapshotFile;
-use std::fmt;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -95,32 +94,21 @@ pub struct SnapshotDone {
 }
 
 /// Why a snapshot was not written.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// A file or the folder could not be written.
+    #[error("{path}: {1}", path = .0.display())]
     File(PathBuf, io::Error),
     /// The log, which must be on disk first, could not be written.
+    #[error("cannot write the WAL: {0}")]
     Log(io::Error),
     /// This group changed faster than it could be written.
+    #[error("group {} changes faster than it can be written", .0.number())]
     Overrun(Group),
     /// The snapshot was cancelled.
+    #[error("cancelled: the node is shutting down")]
     Stopped,
 }
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotError::File(path, error) => write!(f, "{}: {error}", path.display()),
-            SnapshotError::Log(error) => write!(f, "cannot write the WAL: {error}"),
-            SnapshotError::Overrun(group) => {
-                write!(f, "group {} changes faster than it can be written", group.number())
-            }
-            SnapshotError::Stopped => f.write_str("cancelled: the node is shutting down"),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 /// Writes a snapshot of these groups. The log must be recording.
 ///

@@ -1,7 +1,6 @@
 //! What a runtime and the functions that its scripts call share during a run.
 
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -157,13 +156,6 @@ fn place(lua: &Lua) -> Option<String> {
 }
 
 /// The error that ends a run from outside.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct Stopped(&'static str);
-
-impl fmt::Display for Stopped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for Stopped {}

@@ -5,7 +5,6 @@ use crate::folder;
 use crate::limits::RECOVERY_READ_BYTES;
 use cluster::record::frame::FrameError;
 use cluster::slot::Group;
-use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -61,9 +60,10 @@ pub struct Corrupt {
 }
 
 /// Why the log cannot be evaluated at all.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// A file could not be read or changed.
+    #[error("{}: {source}", .path.display())]
     Io {
         /// Which.
         path: PathBuf,
@@ -71,6 +71,7 @@ pub enum RecoveryError {
         source: io::Error,
     },
     /// A file has a version that this program does not read.
+    #[error("{}: unsupported format version {version}", .path.display())]
     Version {
         /// Which.
         path: PathBuf,
@@ -78,6 +79,10 @@ pub enum RecoveryError {
         version: u32,
     },
     /// A complete frame is not understood, because a newer version wrote it.
+    #[error(
+        "{} at offset {offset}: written by a newer version ({error:?}); nothing was changed",
+        .path.display()
+    )]
     Unknown {
         /// The file.
         path: PathBuf,
@@ -87,6 +92,7 @@ pub enum RecoveryError {
         error: FrameError,
     },
     /// A file changed during recovery, so another process is writing to it.
+    #[error("{}: changed while it was being read; is a node running?", .path.display())]
     Changed {
         /// Which.
         path: PathBuf,
@@ -107,37 +113,6 @@ impl Why {
             Why::Snapshot => "snapshot",
             Why::Payload => "payload",
             Why::Unknown => "unknown",
-        }
-    }
-}
-
-impl fmt::Display for RecoveryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RecoveryError::Io { path, source } => write!(f, "{}: {source}", path.display()),
-            RecoveryError::Version { path, version } => {
-                write!(f, "{}: unsupported format version {version}", path.display())
-            }
-            RecoveryError::Unknown { path, offset, error } => write!(
-                f,
-                "{} at offset {offset}: written by a newer version ({error:?}); nothing was \
-                 changed",
-                path.display()
-            ),
-            RecoveryError::Changed { path } => {
-                write!(f, "{}: changed while it was being read; is a node running?", path.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for RecoveryError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            RecoveryError::Io { source, .. } => Some(source),
-            RecoveryError::Version { .. }
-            | RecoveryError::Unknown { .. }
-            | RecoveryError::Changed { .. } => None,
         }
     }
 }
