@@ -1,6 +1,6 @@
-# Alerts for CrabCache. `page` wakes somebody, `ticket` waits for the morning. Nodes decide what is
-# wrong (crabcache_finding); only what no node can know is decided here. docs/playbooks.md says what
-# to do, and every node's dashboard shows it.
+# Alerts for CrabCache. Severity `page` needs immediate action; `ticket` can wait for working hours.
+# Nodes detect most problems themselves (crabcache_finding); these rules add what a node cannot see.
+# docs/playbooks.md has a playbook for each alert, and every node's dashboard links to it.
 groups:
   - name: crabcache
     rules:
@@ -13,7 +13,7 @@ groups:
         expr: crabcache_ready == 0 and crabcache_loading == 0 or max by (instance) (crabcache_finding{code=~"no_majority|no_leader|trouble|no_cluster"}) > 0
         for: 1m
         labels: {severity: page}
-        annotations: {summary: "{{ $labels.instance }} does not serve clients", playbook: "no_majority"}
+        annotations: {summary: "{{ $labels.instance }} is not ready", playbook: "no_majority"}
       - alert: CrabGroupsUnserved
         expr: max by (job) (crabcache_finding{code="groups_unserved"}) > 0
         for: 10s
@@ -23,12 +23,12 @@ groups:
         expr: max by (job) (crabcache_finding{code="few_copies"}) > 0
         for: 10m
         labels: {severity: page}
-        annotations: {summary: "Some items have too few copies", playbook: "few_copies"}
+        annotations: {summary: "Some groups are under-replicated", playbook: "few_copies"}
       - alert: CrabFewNodes
         expr: max by (job) (crabcache_finding{code="one_copy"}) > 0
         for: 1h
         labels: {severity: ticket}
-        annotations: {summary: "There are too few nodes for a second copy", playbook: "one_copy"}
+        annotations: {summary: "Keys have no replicas: the cluster has too few nodes", playbook: "one_copy"}
       - alert: CrabLogFailing
         expr: max by (instance) (crabcache_finding{code=~"log_failing|snapshot_failed"}) > 0
         for: 10s
@@ -38,21 +38,21 @@ groups:
         expr: max by (instance) (crabcache_finding{code="stalled"}) > 0
         for: 10s
         labels: {severity: page}
-        annotations: {summary: "{{ $labels.instance }} hangs", playbook: "stalled"}
+        annotations: {summary: "{{ $labels.instance }} is stalled", playbook: "stalled"}
       - alert: CrabWritesRefused
         expr: max by (instance) (crabcache_finding{code="writes_refused"}) > 0
         labels: {severity: page}
-        annotations: {summary: "{{ $labels.instance }} refuses commands", playbook: "writes_refused"}
+        annotations: {summary: "{{ $labels.instance }} is rejecting commands", playbook: "writes_refused"}
       - alert: CrabDiskFull
         expr: max by (instance) (crabcache_finding{code="disk_full"}) > 0
         for: 1m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.instance }} has little disk space", playbook: "disk_full"}
+        annotations: {summary: "{{ $labels.instance }} is low on disk space", playbook: "disk_full"}
       - alert: CrabMemoryPressure
         expr: max by (instance) (crabcache_finding{code="memory_pressure"}) > 0
         for: 1m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.instance }} may be killed for its memory", playbook: "memory_pressure"}
+        annotations: {summary: "{{ $labels.instance }} is at risk of an OOM kill", playbook: "memory_pressure"}
       - alert: CrabDiskSlow
         expr: max by (instance) (crabcache_finding{code="disk_slow"}) > 0
         for: 5m
@@ -62,22 +62,22 @@ groups:
         expr: max by (instance) (crabcache_finding{code="slow"}) > 0
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.instance }} is slow", playbook: "slow"}
+        annotations: {summary: "{{ $labels.instance }} has high p99 latency", playbook: "slow"}
       - alert: CrabCopiesBehind
         expr: max by (job) (crabcache_finding{code="copies_behind"}) > 0
         for: 2m
         labels: {severity: ticket}
-        annotations: {summary: "Replicas are behind", playbook: "copies_behind"}
+        annotations: {summary: "Replication lag is high", playbook: "copies_behind"}
       - alert: CrabClientsNearlyFull
         expr: max by (instance) (crabcache_finding{code=~"clients_nearly_full|files_nearly_full"}) > 0
         for: 2m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.instance }} has nearly too many clients", playbook: "clients_nearly_full"}
+        annotations: {summary: "{{ $labels.instance }} is near its limit of clients or open files", playbook: "clients_nearly_full"}
       - alert: CrabClocksDiffer
         expr: max by (job) (crabcache_finding{code="clocks_differ"}) > 0
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: "The clocks of nodes differ", playbook: "clocks_differ"}
+        annotations: {summary: "Clock skew between nodes", playbook: "clocks_differ"}
       - alert: CrabPoliciesDiffer
         expr: max by (job) (crabcache_finding{code="policies_differ"}) > 0
         for: 15m
@@ -87,6 +87,6 @@ groups:
         expr: job:crabcache_hit_ratio:30m < 0.8 * (job:crabcache_hit_ratio:30m offset 1d) and on (job) sum by (job) (rate(crabcache_evictions_total[30m])) > 0
         for: 15m
         labels: {severity: ticket}
-        annotations: {summary: "Fewer reads find an item than yesterday", playbook: "CrabHitsFell"}
+        annotations: {summary: "The hit ratio is lower than yesterday", playbook: "CrabHitsFell"}
       - record: job:crabcache_hit_ratio:30m
         expr: sum by (job) (rate(crabcache_hits_total[30m])) / (sum by (job) (rate(crabcache_hits_total[30m])) + sum by (job) (rate(crabcache_misses_total[30m])))
