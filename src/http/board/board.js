@@ -92,6 +92,7 @@ function line(values, what, most = 0, points = POINTS) {
     svg('path', { class: 'stroke', d: path }));
 }
 const SIGN = { bad: '▲', attention: '▲', notice: '⟳', well: '✔' };
+const LEVEL_LABEL = { bad: 'critical', attention: 'warning', notice: 'info' };
 const badge = (level, text) => h('span', { class: 'badge ' + level }, `${SIGN[level] ?? ''} ${text}`);
 const first = text => text.charAt(0).toUpperCase() + text.slice(1);
 // Titles of the node that is asked do not name it.
@@ -104,19 +105,19 @@ const table = (heads, rows) => h('div', { class: 'scroll' }, h('table', {}, h('t
 
 function banner(data) {
   const [worst, ...rest] = data.findings, count = data.nodes.length;
-  const about = [data.cluster ? plural(count, 'node', 'nodes') : 'one node without a cluster'];
-  if (count > 1) about.push(data.copies > 1 ? `${data.copies} copies of each item` : 'one copy of each item');
+  const about = [data.cluster ? plural(count, 'node', 'nodes') : 'standalone node'];
+  if (count > 1) about.push(`replication factor ${data.copies}`);
   const calm = data.state === 'well', more = calm ? data.findings : rest;
   return h('section', { class: 'banner ' + data.state },
-    h('h1', {}, calm ? '✔ All is well' : SIGN[data.state] + ' ' + title(worst)),
+    h('h1', {}, calm ? '✔ Healthy' : SIGN[data.state] + ' ' + title(worst)),
     !calm && (worst.detail || worst.since_ms) ? h('p', {}, first(worst.detail || ''), worst.detail && ' · ',
       `since ${clock(worst.since_ms)} · `, book(worst)) : null,
     h('p', { class: 'quiet' }, first(about.join(', ') + '.')),
     more.length ? h('ul', {}, ...more.map(told)) : null);
 }
-const told = finding => h('li', {}, badge(finding.level, finding.level), ' ', title(finding),
+const told = finding => h('li', {}, badge(finding.level, LEVEL_LABEL[finding.level]), ' ', title(finding),
   finding.detail && h('span', { class: 'quiet' }, ' – ' + finding.detail), finding.level !== 'notice' && [' · ', book(finding)]);
-const book = finding => h('a', { href: '#/playbook/' + encodeURIComponent(finding.code) }, 'what to do');
+const book = finding => h('a', { href: '#/playbook/' + encodeURIComponent(finding.code) }, 'playbook');
 
 function tile(name, value, values, most, note) {
   return h('section', { class: 'card tile' }, h('p', { class: 'name' }, name),
@@ -128,10 +129,10 @@ function tiles({ total, nodes }) {
   const ratio = total.hits.map((hits, i) => known = hits + total.misses[i] > 0 ? hits / (hits + total.misses[i]) : known);
   const reads = end(total.hits) + end(total.misses);
   return h('div', { class: 'tiles' },
-    tile('Operations a second', short(end(total.ops)), total.ops),
-    tile('Slowest 1 % take', end(total.p99_us) ? micros(end(total.p99_us)) : '–', total.p99_us),
-    tile('Reads that hit', reads ? percent(end(ratio)) : '–', ratio, 1),
-    tile(nodes.length > 1 ? 'Memory, fullest node' : 'Memory', total.memory.length ? end(total.memory).toFixed(0) + ' %' : 'no limit', total.memory, 100),
+    tile('Operations per second', short(end(total.ops)), total.ops),
+    tile('p99 latency', end(total.p99_us) ? micros(end(total.p99_us)) : '–', total.p99_us),
+    tile('Hit ratio', reads ? percent(end(ratio)) : '–', ratio, 1),
+    tile(nodes.length > 1 ? 'Memory usage (max)' : 'Memory usage', total.memory.length ? end(total.memory).toFixed(0) + ' %' : 'no limit', total.memory, 100),
     tile('Clients', short(Math.round(end(total.clients))), total.clients));
 }
 
@@ -140,7 +141,7 @@ function state(node, findings) {
   if (node.state === 'down') return ['bad', 'down'];
   if (own) return [own.level, own.title.replace(/^(the )?node( \d+)? /, '')];
   if (node.state !== 'up') return ['notice', node.state];
-  return node.known ? ['well', 'well'] : ['attention', 'no numbers'];
+  return node.known ? ['well', 'healthy'] : ['attention', 'no metrics'];
 }
 const RANK = { bad: 0, attention: 1, notice: 2, well: 3 };
 function nodes(data) {
@@ -160,44 +161,44 @@ function nodes(data) {
       known('', node.memory_max ? h('span', { class: part > 0.95 ? 'bar attention' : 'bar' }, h('i', { 'width%': Math.min(part * 100, 100) })) : null,
         node.memory_max ? (part * 100).toFixed(0) + ' %' : bytes(node.memory)),
       cluster && td('number wide', node.primaries),
-      cluster && td('number wide', node.behind_ms === null ? '–' : node.behind_ms ? micros(node.behind_ms * 1000) : 'no'),
+      cluster && td('number wide', node.behind_ms === null ? '–' : node.behind_ms ? micros(node.behind_ms * 1000) : '0 ms'),
       known('number wide', short(Math.round(node.clients))));
   };
   const others = all.length > ROWS_MAX && !view.all ? all.splice(ROWS_FEW) : [];
   const small = ([{ id }, level, text]) => h('a', { href: '#/node/' + id, class: 'badge ' + level, title: `node ${id}: ${text}` }, `${SIGN[level]} ${id}`);
   return card(all.length > 1 ? 'Nodes' : 'Node', table([th('', 'node'), th('', 'state'), th('number wide', 'ops/s'), th('wide', '10 min'),
-    th('number', 'slowest 1\u00a0%'), th('', 'memory'), cluster && th('number wide', 'groups led'),
-    cluster && th('number wide', 'replicas late'), th('number wide', 'clients')], all.map(cells)),
+    th('number', 'p99 latency'), th('', 'memory'), cluster && th('number wide', 'primary groups'),
+    cluster && th('number wide', 'replication lag'), th('number wide', 'clients')], all.map(cells)),
     others.length > 0 && h('p', { class: 'others' }, others.map(small), h('button', { type: 'button', onclick: () => { view.all = true; draw(); } }, 'Show all in the table')));
 }
 
 // Lines of a node: name, kind of number, and what it is at most.
-const LINES = [['ops', 'Operations a second', short], ['p99_us', 'Slowest 1 % of reads and writes', micros],
-  ['memory', 'Memory of the data', bytes], ['clients', 'Clients', n => short(Math.round(n))], ['hits', 'Reads a second that hit', short],
-  ['misses', 'Reads a second that miss', short], ['evictions', 'Evictions a second', short],
-  ['errors', 'Errors a second', short], ['refused', 'Commands a second not served', short],
-  ['bytes_in', 'Bytes a second received', bytes], ['bytes_out', 'Bytes a second sent', bytes],
-  ['sync_ms', 'Slowest syncs of the log', ms => micros(ms * 1000)], ['cpu', 'Processors in use', cpu => cpu.toFixed(2)]];
+const LINES = [['ops', 'Operations per second', short], ['p99_us', 'p99 latency', micros],
+  ['memory', 'Used memory', bytes], ['clients', 'Clients', n => short(Math.round(n))], ['hits', 'Hits per second', short],
+  ['misses', 'Misses per second', short], ['evictions', 'Evictions per second', short],
+  ['errors', 'Errors per second', short], ['refused', 'Rejected commands per second', short],
+  ['bytes_in', 'Network in, per second', bytes], ['bytes_out', 'Network out, per second', bytes],
+  ['sync_ms', 'p99 WAL fsync latency', ms => micros(ms * 1000)], ['cpu', 'CPU usage (cores)', cpu => cpu.toFixed(2)]];
 
 async function node(id) {
   const data = await ask('/v1/nodes/' + Number(id)), { vitals } = data, day = view.day;
   const lines = day ? data.day : data.lines, points = day ? 288 : POINTS;
   const pick = (text, is) => h('button', { type: 'button', 'aria-pressed': String(Boolean(day) === is), onclick: () => { view.day = is; draw(); } }, text);
-  const facts = [['Clients connect to', vitals.address], ['Version', vitals.version], ['Running for', span(vitals.uptime_s)],
-    ['Items', short(vitals.items)], ['Memory limit', vitals.memory_max ? `${bytes(vitals.memory_max)}, ${data.policy}` : 'none'],
-    ['Log', data.log.policy === 'none' ? 'none: data is in memory only' : `${data.log.policy}, ${data.log.state}`],
-    ['Workers', `${data.workers[0]} of ${data.workers[1]} serve`]];
+  const facts = [['Client address', vitals.address], ['Version', vitals.version], ['Uptime', span(vitals.uptime_s)],
+    ['Keys', short(vitals.items)], ['Memory limit', vitals.memory_max ? `${bytes(vitals.memory_max)}, ${data.policy}` : 'none'],
+    ['WAL', data.log.policy === 'none' ? 'disabled: data is in memory only' : `${data.log.policy}, ${data.log.state}`],
+    ['Workers', `${data.workers[0]} of ${data.workers[1]} active`]];
   const chart = ([name, title, form]) => {
     const values = lines[name] ?? [], top = Math.max(...values, 0);
     return h('section', { class: 'card chart' }, h('h2', {}, title, h('span', { class: 'quiet' }, ' ' + (values.length ? form(end(data.lines[name])) : '–'))),
-      line(values, title, 0, points), h('p', { class: 'scale' }, h('span', {}, day ? '24 h ago' : '10 min ago'), h('span', {}, 'highest ' + form(top)), h('span', {}, 'now')));
+      line(values, title, 0, points), h('p', { class: 'scale' }, h('span', {}, day ? '24 h ago' : '10 min ago'), h('span', {}, 'max ' + form(top)), h('span', {}, 'now')));
   };
   return [
     h('section', { class: 'banner ' + (vitals.findings[0]?.level ?? '') }, h('h1', {}, vitals.id ? 'Node ' + vitals.id : vitals.address),
-      vitals.findings.length ? h('ul', {}, ...vitals.findings.map(told)) : h('p', { class: 'quiet' }, '✔ This node reports no problem of its own.')),
+      vitals.findings.length ? h('ul', {}, ...vitals.findings.map(told)) : h('p', { class: 'quiet' }, '✔ This node reports no problems.')),
     card('About', h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]))),
     h('p', {}, pick('10 minutes', false), ' ', pick('24 hours', true)),
-    day && !lines.ops.length ? h('p', { class: 'quiet' }, 'The first point of a day appears after five minutes.') : null,
+    day && !lines.ops.length ? h('p', { class: 'quiet' }, 'The first data point appears after five minutes.') : null,
     h('div', { class: 'two' }, ...LINES.map(chart))];
 }
 
@@ -211,9 +212,9 @@ const stack = (...kids) => h('div', { class: 'stack' }, ...kids);
 const busy = (part, ...what) => part > 0.3 && h('p', { class: 'hint' }, ...what, ` ${percent(Math.min(part, 1))} of all commands. `, book({ code: 'busy' }));
 // A name that was cut finds nothing.
 const find = key => /…$|\ufffd/.test(key) ? h('code', {}, said(key)) : h('a', { href: '#/key/' + encodeURIComponent(key) }, h('code', {}, said(key)));
-const hotKeys = (data, most) => card('Most wanted keys', data.hot.length && data.samples > 50
-  ? [table([th('', 'key'), th('number', 'of all commands')], data.hot.slice(0, most).map(([key, share]) => row(td('long', find(key)), td('number', percent(share))))), busy(data.hot[0]?.[1], h('code', {}, said(data.hot[0]?.[0] ?? '')), ' gets')]
-  : none('Too few commands yet: one in 64 is counted.'));
+const hotKeys = (data, most) => card('Hot keys', data.hot.length && data.samples > 50
+  ? [table([th('', 'key'), th('number', 'share of commands')], data.hot.slice(0, most).map(([key, share]) => row(td('long', find(key)), td('number', percent(share))))), busy(data.hot[0]?.[1], h('code', {}, said(data.hot[0]?.[0] ?? '')), ' receives')]
+  : none('Not enough samples yet: one command in 64 is sampled.'));
 // Slow commands of the same kind and client are one line, and those that took most time come first.
 function kinds(slow) {
   const all = new Map();
@@ -229,7 +230,7 @@ function kinds(slow) {
   return [...all.values()].sort((a, b) => b.sum - a.sum);
 }
 const slowOnes = (data, most) => card('Slow commands', data.slow.length
-  ? table([th('wide', 'last'), th('number', 'times'), th('number', 'longest'), th('', 'command and client')], kinds(data.slow).slice(0, most).map(slow => row(
+  ? table([th('wide', 'last seen'), th('number', 'count'), th('number', 'max'), th('', 'command and client')], kinds(data.slow).slice(0, most).map(slow => row(
     td('wide', clock(slow.at_s * 1000)), td('number', slow.times), td('number', micros(slow.micros)), td('long', h('code', {}, said(slow.command)), h('br'), h('span', { class: 'quiet' }, who(slow, true))))))
   : none('No command took longer than slowlog.threshold.'));
 
@@ -247,14 +248,14 @@ async function traffic() {
   const errors = Object.entries(data.rates.errors).sort((a, b) => b[1] - a[1]);
   const busiest = data.groups.indexOf(Math.max(...data.groups));
   return [h('div', { class: 'two' }, stack(
-    card('Commands', commands.length ? table([th('', 'command'), th('number', 'ops/s'), th('number', 'takes'), th('number', 'cores')],
+    card('Commands', commands.length ? table([th('', 'command'), th('number', 'ops/s'), th('number', 'avg latency'), th('number', 'CPU cores')],
       commands.slice(0, 20).map(([name, [calls, busy]]) => row(td('command', h('code', {}, name.replace('|', ' '))), td('number', short(calls)),
-        td('number', micros(busy * 1e6 / calls)), td('number', busy.toFixed(2))))) : none('No commands in the last seconds.')),
-    card('Errors', errors.length ? table([th('', 'code'), th('number', 'a second')], errors.map(([code, rate]) => row(td('', h('code', {}, code)), td('number', short(rate)))))
-      : none('No errors in the last seconds.')),
-    card('Groups', data.ops && data.groups.length ? h('div', {}, heat(data.groups), h('p', { class: 'quiet' },
-      `Each square is one of 1024 groups of slots. The busiest is group ${busiest} with ${short(data.groups[busiest])} commands a second.`))
-      : none('No commands in the last seconds.'))), stack(hotKeys(data, 12), slowOnes(data, 12)))];
+        td('number', micros(busy * 1e6 / calls)), td('number', busy.toFixed(2))))) : none('No recent commands.')),
+    card('Errors', errors.length ? table([th('', 'code'), th('number', 'errors/s')], errors.map(([code, rate]) => row(td('', h('code', {}, code)), td('number', short(rate)))))
+      : none('No recent errors.')),
+    card('Load by group', data.ops && data.groups.length ? h('div', {}, heat(data.groups), h('p', { class: 'quiet' },
+      `Each square is one of 1024 groups of slots. The busiest is group ${busiest} with ${short(data.groups[busiest])} commands per second.`))
+      : none('No recent commands.'))), stack(hotKeys(data, 12), slowOnes(data, 12)))];
 }
 
 // However few of these a client sends, all others wait for them.
@@ -262,14 +263,14 @@ function keysHint(clients) {
   const reader = clients.find(client => client.command === 'keys' && client.idle_s < 10);
   return reader && h('p', { class: 'hint' }, ...who(reader), ' sends KEYS, which reads every key. ', book({ code: 'busy' }));
 }
-const topClients = (data, ops, most) => card('Busiest clients', data[0]?.ops ? [table([th('', 'client'), th('number', 'ops/s'), th('number', 'of all')],
+const topClients = (data, ops, most) => card('Top clients', data[0]?.ops ? [table([th('', 'client'), th('number', 'ops/s'), th('number', 'share')],
   data.filter(client => client.ops).slice(0, most).map(client => row(td('long', who(client, true)), td('number', short(client.ops)), td('number', percent(Math.min(client.ops / Math.max(ops, 1), 1)))))),
   data.length > 3 && busy(data[0].ops / Math.max(ops, 1), ...who(data[0]), ' sends'),
-  keysHint(data)] : none('No client is busy.'));
+  keysHint(data)] : none('No active clients.'));
 async function clients() {
   const data = await ask('/v1/clients');
-  return [card('Busiest clients', data.length ? [keysHint(data), table([th('', 'client'), th('wide', 'node'), th('number', 'ops/s'), th('', 'last command'),
-    th('number wide', 'unread'), th('number wide', 'connected'), th('number wide', 'idle')], data.map(client => row(
+  return [card('Top clients', data.length ? [keysHint(data), table([th('', 'client'), th('wide', 'node'), th('number', 'ops/s'), th('', 'last command'),
+    th('number wide', 'output buffer'), th('number wide', 'age'), th('number wide', 'idle')], data.map(client => row(
     td('long', who(client), client.library && h('span', { class: 'quiet wide' }, ' ', said(client.library)),
       client.unread > 0 && h('span', { class: 'narrow' }, ` ${bytes(client.unread)} unread`)), td('wide', client.node || '–'),
     td('number', short(client.ops)), td('command', h('code', {}, client.command.replace('|', ' ') || '–')),
@@ -277,23 +278,23 @@ async function clients() {
     : none('No clients are connected.'))];
 }
 
-const happened = (events, most) => card('What happened', events.length ? table([th('', 'when'), th('', ''), th('', 'what')],
-  events.slice(0, most).map(event => row(td('', clock(event.at_ms)), td('', event.begun ? badge(event.level, event.level) : badge('well', 'over')),
-    td('long', title(event), event.begun && event.detail && h('span', { class: 'quiet' }, ' – ' + event.detail))))) : none('Nothing since this node started.'));
+const happened = (events, most) => card('Events', events.length ? table([th('', 'time'), th('', 'severity'), th('', 'event')],
+  events.slice(0, most).map(event => row(td('', clock(event.at_ms)), td('', event.begun ? badge(event.level, LEVEL_LABEL[event.level]) : badge('well', 'resolved')),
+    td('long', title(event), event.begun && event.detail && h('span', { class: 'quiet' }, ' – ' + event.detail))))) : none('No events since this node started.'));
 
 async function key(name) {
   view.key ??= name;
   const find = event => { event.preventDefault(); view.key = event.target.elements.name.value; draw(); };
-  const form = h('form', { onsubmit: find }, h('input', { name: 'name', 'aria-label': 'exact name of a key', placeholder: 'exact name of a key', autocomplete: 'off', autofocus: true, value: view.key }), h('button', {}, 'Find'));
-  const kids = [h('h2', {}, 'Find a key'), form];
+  const form = h('form', { onsubmit: find }, h('input', { name: 'name', 'aria-label': 'exact key name', placeholder: 'exact key name', autocomplete: 'off', autofocus: true, value: view.key }), h('button', {}, 'Look up'));
+  const kids = [h('h2', {}, 'Key lookup'), form];
   if (view.key) {
     const found = await ask('/v1/key?name=' + encodeURIComponent(view.key)).catch(error => ({ error: error.message }));
     const facts = found.error ? [['Not found', found.error]] : [['Key', h('code', {}, said(view.key))],
-      ['Exists', found.exists ? 'yes' : 'no'], ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this one'],
-      ...(found.exists ? [['Memory', bytes(found.bytes)], ['Expires', found.ttl_ms < 0 ? 'never' : 'in ' + span(found.ttl_ms / 1000)]] : [])];
+      ['Exists', found.exists ? 'yes' : 'no'], ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this node'],
+      ...(found.exists ? [['Memory', bytes(found.bytes)], ['TTL', found.ttl_ms < 0 ? 'none' : span(found.ttl_ms / 1000)]] : [])];
     kids.push(h('br'), h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])));
   }
-  return [h('section', { class: 'card' }, ...kids), none('The value is not shown. Looking does not count as a use of the key.')];
+  return [h('section', { class: 'card' }, ...kids), none('The value is not shown. A lookup does not count as an access for eviction.')];
 }
 
 // The part of the playbook about one finding.
@@ -301,7 +302,7 @@ async function playbook(code) {
   const text = await (await fetch('/dashboard/playbooks.md')).text();
   const part = text.split(/^## /m).slice(1).find(part => part.split('\n')[0].replace(/[`,:]/g, '').split(' ').includes(code));
   const finding = last?.findings.find(one => one.code === code);
-  return [card(finding ? title(finding) : code === 'busy' ? 'Much of the load comes from one place' : part ? part.split('\n')[0].replaceAll('`', '') : code, h('p', { class: 'book' }, (part ? part.slice(part.indexOf('\n')).trim() : 'There is no playbook for this.')
+  return [card(finding ? title(finding) : code === 'busy' ? 'One key or client causes much of the load' : part ? part.split('\n')[0].replaceAll('`', '') : code, h('p', { class: 'book' }, (part ? part.slice(part.indexOf('\n')).trim() : 'There is no playbook for this finding.')
     .replace(/\n {3}/g, ' ').split('`').map((text, i) => i % 2 ? h('code', {}, text) : text)))];
 }
 
@@ -328,8 +329,8 @@ async function ask(path) {
 // The node does not answer: say so, and where the others are.
 function lost(error) {
   const others = (last?.nodes ?? []).filter(node => node.page && node.id !== last.asked);
-  show(h('section', { class: 'banner bad' }, h('h1', {}, '▲ This node does not answer'),
-    h('p', {}, heard ? `Last heard at ${clock(heard)}. ` : '', String(error.message ?? error)),
+  show(h('section', { class: 'banner bad' }, h('h1', {}, '▲ This node is not responding'),
+    h('p', {}, heard ? `Last response at ${clock(heard)}. ` : '', String(error.message ?? error)),
     others.length ? h('p', {}, 'Other nodes: ', ...others.flatMap(node => [h('a', { href: node.page }, 'node ' + node.id), ' '])) : null));
 }
 
@@ -343,7 +344,7 @@ async function draw() {
     const kids = await (PAGES[page] ?? PAGES[''])(...rest);
     if (mine !== round) return;
     show(...kids);
-    asked.textContent = `${last?.asked ? 'as node ' + last.asked + ' sees it, ' : ''}${clock(Date.now())}`;
+    asked.textContent = `${last?.asked ? 'as seen by node ' + last.asked + ', ' : ''}${clock(Date.now())}`;
   } catch (error) {
     if (mine === round) lost(error);
   }
