@@ -299,7 +299,7 @@ async function key(name) {
 
 // The part of the playbook about one finding.
 async function playbook(code) {
-  const text = await (await fetch('/dashboard/playbooks.md')).text();
+  const text = await (await fetch(location.origin + '/dashboard/playbooks.md')).text();
   const part = text.split(/^## /m).slice(1).find(part => part.split('\n')[0].replace(/[`,:]/g, '').split(' ').includes(code));
   const finding = last?.findings.find(one => one.code === code);
   return [card(finding ? title(finding) : code === 'busy' ? 'One key or client causes much of the load' : part ? part.split('\n')[0].replaceAll('`', '') : code, h('p', { class: 'book' }, (part ? part.slice(part.indexOf('\n')).trim() : 'There is no playbook for this finding.')
@@ -319,7 +319,8 @@ const PAGES = {
 };
 
 async function ask(path) {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(5000) });
+  // A relative URL would inherit the page's user and password, which fetch rejects.
+  const answer = await fetch(location.origin + path, { signal: AbortSignal.timeout(5000) });
   const data = await answer.json();
   if (!answer.ok) throw new Error(data.error ?? answer.statusText);
   heard = Date.now();
