@@ -188,8 +188,8 @@ impl Farewell {
             Farewell::Closing => b"closing",
             Farewell::Refused => b"refused",
             Farewell::Replaced => b"replaced by a newer connection",
-            Farewell::Silent => b"silent",
-            Farewell::Nonsense => b"nonsense",
+            Farewell::Silent => b"peer stopped responding",
+            Farewell::Nonsense => b"protocol violation",
         }
     }
 }

@@ -129,7 +129,7 @@ fn what_is_longer_than_the_reader_allows_ends_the_connection() {
         a.up(b.id).await;
         let error = a.call(&b, ECHO, &[0; 1001]).await.unwrap_err();
         assert!(matches!(error, PeerError::Lost(_)), "{error}");
-        assert!(a.down(b.id).await.contains("nonsense"));
+        assert!(a.down(b.id).await.contains("protocol violation"));
     });
 }
 

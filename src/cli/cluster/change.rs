@@ -228,7 +228,7 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
         let groups = |count: u32| plural(count.into(), "group", "groups");
         if status.groups.moving > 0 {
             let (moving, waits) = (groups(status.groups.moving), show::waits(status));
-            return Ok(Progress::At(format!("{moving} moving{waits}")));
+            return Ok(Progress::At(format!("{moving} migrating{waits}")));
         }
         // Even if nothing moves, the leader may not have planned yet.
         let plan: Plan = read(&watch.ask(&["PLAN"])?)?;
