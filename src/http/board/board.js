@@ -214,7 +214,7 @@ const busy = (part, ...what) => part > 0.3 && h('p', { class: 'hint' }, ...what,
 const find = key => /…$|\ufffd/.test(key) ? h('code', {}, said(key)) : h('a', { href: '#/key/' + encodeURIComponent(key) }, h('code', {}, said(key)));
 const hotKeys = (data, most) => card('Hot keys', data.hot.length && data.samples > 50
   ? [table([th('', 'key'), th('number', 'share of commands')], data.hot.slice(0, most).map(([key, share]) => row(td('long', find(key)), td('number', percent(share))))), busy(data.hot[0]?.[1], h('code', {}, said(data.hot[0]?.[0] ?? '')), ' receives')]
-  : none('Not enough samples yet: one command in 64 is sampled.'));
+  : none(data.samples > 50 ? 'No hot keys: no key stands out in the sampled commands.' : 'Not enough samples yet: one command in 64 is sampled.'));
 // Slow commands of the same kind and client are one line, and those that took most time come first.
 function kinds(slow) {
   const all = new Map();
