@@ -76,7 +76,8 @@ pub(super) fn read_file(config: &mut Config, path: &Path, text: &str) -> Result<
         let at = error.span().map_or(0, |span| span.start);
         let reason = error.message().replace('\n', ", ");
         let line = source.line(at);
-        let reason = match lookalike(line).or_else(|| instead_of(line)) {
+        let reason = match lookalike(line).or_else(|| instead_of(line)).or_else(|| code_fence(line))
+        {
             Some(found) => format!("{found} ({reason})"),
             None => reason,
         };
@@ -90,6 +91,12 @@ pub(super) fn read_file(config: &mut Config, path: &Path, text: &str) -> Result<
         read_section(config, &source, section, keys)?;
     }
     Ok(())
+}
+
+/// Explains a Markdown code fence that was copied along with an example.
+fn code_fence(line: &str) -> Option<String> {
+    let is_fence = line.trim_start().starts_with("```");
+    is_fence.then(|| "this line is a Markdown code fence: remove it".to_owned())
 }
 
 fn read_section(

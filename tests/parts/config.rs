@@ -286,3 +286,12 @@ fn mistakes_elsewhere_name_their_place() {
     let told = missing.expect_err("a mistake").to_string();
     assert!(told.starts_with("/no/such.toml: cannot read the configuration: No such"), "{told}");
 }
+
+#[test]
+fn copied_code_fence_is_named_as_the_cause() {
+    for (toml, line) in [("```toml\n[server]\nport = 1\n", 1), ("[server]\nport = 1\n```\n", 3)] {
+        let error = mistake(toml);
+        let expected = format!("node.toml:{line}: this line is a Markdown code fence");
+        assert!(error.starts_with(&expected), "{error}");
+    }
+}
