@@ -25,6 +25,8 @@ pub mod control;
 #[doc(hidden)]
 pub mod folder;
 #[doc(hidden)]
+pub mod forward;
+#[doc(hidden)]
 pub mod http;
 #[doc(hidden)]
 pub mod limits;

@@ -4,9 +4,9 @@ use crate::command::Command;
 use crate::command::spec::{self, CommandId, Spec};
 use crate::config::Validation;
 use crate::engine::Watch;
+use crate::forward::{ClusterAccess, ClusterSnapshot, Course, Exchange, Here, Ran};
 use crate::metrics::CommandIndex;
 use crate::peer::Endpoint;
-use crate::replication::forward::{ClusterAccess, ClusterSnapshot, Course, Exchange, Here, Ran};
 use crate::resp::{Forwarding, Version};
 use crate::worker::{self, Admission, Asker, Forwarder, Later, Shared};
 use cluster::message::Undone;
@@ -22,7 +22,7 @@ struct Known(Arc<Shared>);
 struct Forwards(Arc<Exchange>);
 
 /// Creates the part of this node that executes forwarded commands. It answers the calls of
-/// [`FORWARD_CALL`](crate::replication::forward::FORWARD_CALL).
+/// [`FORWARD_CALL`](crate::forward::FORWARD_CALL).
 pub fn here(shared: &Arc<Shared>) -> Arc<Here> {
     let outlook = Arc::new(Known(shared.clone()));
     Arc::new(Here::new(shared.engine.clone(), shared.log.clone(), outlook))

@@ -6,7 +6,6 @@
 mod drive;
 mod feed;
 mod followers;
-pub mod forward;
 mod inner;
 mod pace;
 mod resync;
