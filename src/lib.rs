@@ -23,6 +23,8 @@ pub mod clock;
 #[doc(hidden)]
 pub mod control;
 #[doc(hidden)]
+pub mod dispatch;
+#[doc(hidden)]
 pub mod folder;
 #[doc(hidden)]
 pub mod forward;

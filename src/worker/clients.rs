@@ -2,8 +2,8 @@
 //! changes when a connection opens or closes, and administrators use it. Commands only update a few
 //! numbers in their own connection's entry. Knows no command and no socket.
 
-use super::connections::Bell;
-use super::mail::Mail;
+use super::connection::mail::Mail;
+use super::scheduler::connections::Bell;
 use super::session::Pending;
 use crate::clock;
 use crate::command::spec::CommandId;

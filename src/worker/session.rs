@@ -3,9 +3,9 @@
 
 use super::Shared;
 use super::clients::Client;
-use super::pause::Pause;
-use super::route::Later;
-use super::transaction::Transaction;
+use super::pipeline::pause::Pause;
+use super::pipeline::route::Later;
+use super::pipeline::transaction::Transaction;
 use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;

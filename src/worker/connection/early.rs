@@ -10,7 +10,7 @@ use std::task::Poll;
 
 impl Connection {
     /// Whether there are so many unsent replies that no more commands are executed.
-    pub(in crate::worker) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.sender.len() >= self.output_max()
     }
 
@@ -25,7 +25,7 @@ impl Connection {
     /// # Errors
     /// The socket's.
     #[cold]
-    pub(in crate::worker) fn read_early(&mut self, buffer: &mut [u8]) -> io::Result<bool> {
+    pub(crate) fn read_early(&mut self, buffer: &mut [u8]) -> io::Result<bool> {
         for _ in 0..TURN_READS_MAX {
             let room = self.worker.shared.buffers_left().for_backlog();
             let early = self.socket.early_bytes();
@@ -48,7 +48,7 @@ impl Connection {
     }
 
     /// Drops all input that was not executed.
-    pub(in crate::worker) fn drop_input(&mut self) {
+    pub(crate) fn drop_input(&mut self) {
         self.socket.drop_early();
         (self.rest, self.big, self.state.postponed) = (Vec::new(), None, None);
         self.state.rewind();
@@ -77,7 +77,7 @@ impl Connection {
     }
 
     /// Bytes of the incomplete command without its large values.
-    pub(in crate::worker) fn command_bytes(&self) -> usize {
+    pub(crate) fn command_bytes(&self) -> usize {
         self.query_bytes()
             .saturating_sub(self.state.decoder.shared_bytes())
             .saturating_sub(self.big.as_ref().map_or(0, |big| big.len()))

@@ -4,7 +4,7 @@
 use super::{Connection, Next, Pause, received};
 use crate::clock;
 use crate::worker::Desk;
-use crate::worker::big::Big;
+use crate::worker::connection::incoming_value::Big;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 impl Connection {

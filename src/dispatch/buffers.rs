@@ -1,0 +1,118 @@
+//! Bounds the memory of all commands and replies that wait on a node: unsent replies, incomplete
+//! commands, and commands that cannot be executed yet. Each connection may use a part of what is
+//! left, so that the memory never runs out and the last connection still gets some. Knows no
+//! connection.
+
+use crate::limits::{
+    BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
+    BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_PART,
+    BUFFERS_QUEUE_PART,
+};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Bytes in the buffers of all connections of a node.
+#[derive(Debug, Default)]
+pub struct Buffers {
+    used: AtomicU64,
+}
+
+/// Memory that commands and replies do not use yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Left {
+    /// Bytes for commands that are arriving, or queued for a transaction.
+    bytes: u64,
+    /// Bytes of them for everything else: clients that read nothing leave the rest to others.
+    shared: u64,
+}
+
+impl Buffers {
+    /// Most bytes of all connections together, on a node with this limit on memory.
+    pub fn bytes_max(max_memory: Option<u64>) -> u64 {
+        max_memory
+            .map_or(BUFFERS_BYTES_UNBOUNDED, |max| (max / BUFFERS_PART).max(BUFFERS_BYTES_MIN))
+    }
+
+    /// Bytes in use.
+    pub fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Bytes that are left.
+    #[inline]
+    pub fn left(&self, max_memory: Option<u64>) -> Left {
+        let most = Buffers::bytes_max(max_memory);
+        let bytes = most.saturating_sub(self.used());
+        Left { bytes, shared: bytes.saturating_sub(most / BUFFERS_COMMAND_PART) }
+    }
+
+    /// Counts `new` bytes of a connection instead of its `old` ones.
+    pub(crate) fn change(&self, old: u64, new: u64) {
+        if old != new {
+            self.used.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
+        }
+    }
+}
+
+impl Left {
+    /// Most unsent reply bytes of a connection. It executes no command until the client has
+    /// received some.
+    #[inline]
+    pub fn for_answers(self) -> usize {
+        bytes(self.shared / BUFFERS_ANSWER_PART).max(BUFFERS_ANSWER_BYTES_MIN)
+    }
+
+    /// Most reply bytes of a transaction, which cannot pause until the client has received some.
+    pub(crate) fn for_transaction(self) -> usize {
+        bytes(self.shared).max(BUFFERS_ANSWER_BYTES_MIN)
+    }
+
+    /// Most bytes of commands that a connection has queued for a transaction.
+    pub(crate) fn for_queue(self) -> usize {
+        bytes(self.bytes / BUFFERS_QUEUE_PART).max(BUFFERS_COMMAND_BYTES_MIN)
+    }
+
+    /// Most bytes of a connection's commands that cannot be executed yet.
+    pub(crate) fn for_backlog(self) -> usize {
+        bytes(self.shared.saturating_mul(BUFFERS_COMMAND_TIMES))
+    }
+
+    /// Most bytes of an incomplete command.
+    pub(crate) fn for_command(self) -> usize {
+        bytes(self.bytes.saturating_mul(BUFFERS_COMMAND_TIMES)).max(BUFFERS_COMMAND_BYTES_MIN)
+    }
+}
+
+fn bytes(n: u64) -> usize {
+    usize::try_from(n).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Buffers;
+    use crate::limits::BUFFERS_ANSWER_BYTES_MIN;
+
+    #[test]
+    fn whoever_comes_last_gets_something_and_the_bound_holds() {
+        let (buffers, max_memory) = (Buffers::default(), Some(192 << 20));
+        let most = Buffers::bytes_max(max_memory);
+        assert_eq!(most, 24 << 20);
+        let mut clients = 0;
+        while buffers.left(max_memory).for_answers() > BUFFERS_ANSWER_BYTES_MIN {
+            buffers.change(0, buffers.left(max_memory).for_answers() as u64);
+            clients += 1;
+        }
+        assert!(buffers.used() < most && clients > 10, "{clients} clients, {buffers:?}");
+        let for_command = buffers.left(max_memory).for_command();
+        assert!(for_command >= 8 << 20, "{for_command} bytes beside clients that do not read");
+        // Commands of one client alone, as they come in.
+        let buffers = Buffers::default();
+        let mut len = 0;
+        while len <= buffers.left(max_memory).for_command() {
+            buffers.change(len as u64, len as u64 + 65_536);
+            len += 65_536;
+        }
+        assert!((15 << 20..17 << 20).contains(&len), "{len}");
+        buffers.change(len as u64, 0);
+        assert_eq!(buffers.used(), 0);
+    }
+}

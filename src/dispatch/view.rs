@@ -1,0 +1,349 @@
+//! The cluster as seen by connections: an immutable value that the control plane replaces. Knows
+//! neither Raft nor other nodes, and no command.
+
+use crate::clock;
+use crate::limits::ANNOUNCED_NODES_MAX;
+use crate::resp::Version;
+use arc_swap::{ArcSwapOption, Guard};
+use bytes::Bytes;
+use cluster::control::ControlState;
+use cluster::group_set::GroupSet;
+use cluster::node::{Node, NodeId};
+use cluster::published::Published;
+use cluster::slot::Group;
+use cluster::topology::Topology;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::Notify;
+
+/// A listener of this node, as known to connections and the view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entrance {
+    /// The same name on all nodes; `""` for the default one.
+    pub name: String,
+    /// Whether its connections always forward.
+    pub forwards: bool,
+}
+
+/// Address of a node for clients of one listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reached {
+    /// Host name or IP address.
+    pub host: String,
+    /// A TCP port.
+    pub port: u16,
+}
+
+/// The time during which this node may act as primary. Its owner extends it; anyone can read it.
+#[derive(Clone, Debug)]
+pub struct Lease(Arc<Term>);
+
+#[derive(Debug)]
+struct Term {
+    since: AtomicU64,
+    until: AtomicU64,
+}
+
+/// The contents of a view.
+#[derive(Clone, Debug)]
+pub struct ViewParts {
+    /// This node.
+    pub me: NodeId,
+    /// What the control plane says.
+    pub published: Arc<Published>,
+    /// Groups that this node has handed over to nodes that may not know it yet. Their clients wait
+    /// instead of being redirected.
+    pub handovers: GroupSet,
+    /// Lease of this node.
+    pub lease: Lease,
+    /// Listeners of this node, in order.
+    pub entrances: Arc<[Entrance]>,
+    /// Whether clients are told about replicas.
+    pub announce_replicas: bool,
+}
+
+/// The cluster as seen by this node.
+pub struct ClusterView {
+    parts: ViewParts,
+    /// Groups that this node leads.
+    primary_of: GroupSet,
+    /// Groups of which this node has a complete copy, as primary or replica.
+    keeps: GroupSet,
+    /// Addresses by node, then by listener of this node; `None` if its clients cannot reach the
+    /// node.
+    reached: BTreeMap<NodeId, Vec<Option<Reached>>>,
+    /// Replies that were already encoded; see [`ClusterView::answer`].
+    answers: Box<[OnceLock<Bytes>]>,
+}
+
+/// A reply that is the same for all clients with the same listener and protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopologyAnswer {
+    /// CLUSTER SLOTS.
+    Slots,
+    /// CLUSTER SHARDS.
+    Shards,
+    /// CLUSTER NODES.
+    Nodes,
+}
+
+/// Number of kinds of [`TopologyAnswer`], times protocols.
+const ANSWERS_PER_ENTRANCE: usize = 3 * 2;
+
+/// The current view, if there is a cluster. Workers load it once per batch.
+#[derive(Default)]
+pub struct Views {
+    /// Separate from the view, so that a node without a cluster only checks this flag.
+    is_on: AtomicBool,
+    view: ArcSwapOption<ClusterView>,
+    changes: Notify,
+}
+
+impl Lease {
+    /// Creates an expired lease.
+    pub fn expired() -> Lease {
+        Lease(Arc::new(Term { since: AtomicU64::new(0), until: AtomicU64::new(0) }))
+    }
+
+    /// Extends the lease until this time of [`clock::monotonic_nanos`], or ends it with 0. It has
+    /// been held without interruption since `since_nanos`.
+    pub fn set(&self, since_nanos: u64, until_nanos: u64) {
+        self.0.since.store(since_nanos, Ordering::Relaxed);
+        // Anyone who sees the new end also sees the new start.
+        self.0.until.store(until_nanos, Ordering::Release);
+    }
+
+    /// Whether the lease is valid at this time of [`clock::monotonic_nanos`].
+    #[inline]
+    pub fn holds(&self, now_nanos: u64) -> bool {
+        self.0.until.load(Ordering::Acquire) > now_nanos
+    }
+
+    /// Whether the lease was valid without interruption between two times. Writes executed under a
+    /// lease that lapsed are uncertain, even if the node has another one by now, because another
+    /// node may have been primary in between.
+    #[inline]
+    pub fn held(&self, from_nanos: u64, now_nanos: u64) -> bool {
+        self.holds(now_nanos) && self.0.since.load(Ordering::Relaxed) <= from_nanos
+    }
+}
+
+impl Views {
+    /// Replaces the view; `None` for a node without a cluster.
+    pub fn publish(&self, view: Option<Arc<ClusterView>>) {
+        let is_on = view.is_some();
+        self.view.store(view);
+        self.is_on.store(is_on, Ordering::Release);
+        self.notify_changed();
+    }
+
+    /// Lets everyone check again who waits for a primary. Call it also when this node serves a
+    /// group again.
+    pub fn notify_changed(&self) {
+        self.changes.notify_waiters();
+    }
+
+    /// Waits for the next publication or wake-up. One may be missed between a check and this call,
+    /// so wait in steps.
+    pub async fn changed(&self) {
+        self.changes.notified().await;
+    }
+
+    /// The current view, for a short time.
+    #[inline]
+    pub fn load(&self) -> Option<Guard<Option<Arc<ClusterView>>>> {
+        self.is_on.load(Ordering::Acquire).then(|| self.view.load())
+    }
+
+    /// The current view, to be kept.
+    pub fn get(&self) -> Option<Arc<ClusterView>> {
+        self.view.load_full()
+    }
+
+    /// Whether there is a cluster.
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Acquire)
+    }
+}
+
+impl fmt::Debug for Views {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Views").field("is_on", &self.is_on()).finish_non_exhaustive()
+    }
+}
+
+impl ClusterView {
+    /// The protocol that all nodes of the cluster speak.
+    pub fn protocol(&self) -> u16 {
+        self.state().protocol
+    }
+
+    /// Creates a view from its contents.
+    pub fn new(parts: ViewParts) -> ClusterView {
+        let topology = parts.published.topology.clone();
+        let holds = |group: Group| topology.holders(group).nodes().any(|n| n == parts.me);
+        let is_primary = |group: &Group| topology.owner(*group) == Some(parts.me);
+        let answers = parts.entrances.len() * ANSWERS_PER_ENTRANCE;
+        ClusterView {
+            primary_of: Group::all().filter(is_primary).collect(),
+            keeps: Group::all().filter(|group| holds(*group)).collect(),
+            reached: reached(&parts),
+            answers: (0..answers).map(|_| OnceLock::new()).collect(),
+            parts,
+        }
+    }
+
+    /// A copy of the view in which these groups are being handed over.
+    pub fn with_handovers(&self, handovers: GroupSet) -> ClusterView {
+        ClusterView::new(ViewParts { handovers, ..self.parts.clone() })
+    }
+
+    /// This node.
+    pub fn me(&self) -> NodeId {
+        self.parts.me
+    }
+
+    /// State of the control log.
+    pub fn state(&self) -> &ControlState {
+        &self.parts.published.state
+    }
+
+    /// Map from groups to nodes.
+    pub fn topology(&self) -> &Topology {
+        &self.parts.published.topology
+    }
+
+    /// Map from groups to nodes, to be kept.
+    pub fn topology_kept(&self) -> Arc<Topology> {
+        self.parts.published.topology.clone()
+    }
+
+    /// Whether the node seems to be up. This one always does.
+    pub fn is_up(&self, node: NodeId) -> bool {
+        let published = &self.parts.published;
+        let is_up = || published.state.nodes.contains_key(&node) && !published.down.contains(&node);
+        node == self.me() || is_up()
+    }
+
+    /// Whether this node was removed from the cluster.
+    pub fn is_removed(&self) -> bool {
+        self.state().nodes.get(&self.me()).is_some_and(|known| !known.is_member())
+    }
+
+    /// Whether this node may act as primary now.
+    pub fn is_leased(&self) -> bool {
+        self.parts.lease.holds(clock::monotonic_nanos())
+    }
+
+    /// Whether it has been so without a break since a time of [`clock::monotonic_nanos`].
+    pub fn was_leased_since(&self, from_nanos: u64) -> bool {
+        self.parts.lease.held(from_nanos, clock::monotonic_nanos())
+    }
+
+    /// Whether this node had the lease without interruption between two times.
+    #[inline]
+    pub(crate) fn was_leased(&self, from_nanos: u64, now_nanos: u64) -> bool {
+        self.parts.lease.held(from_nanos, now_nanos)
+    }
+
+    /// Whether this node had the lease at a time of [`clock::monotonic_nanos`].
+    #[inline]
+    pub(crate) fn is_leased_at(&self, now_nanos: u64) -> bool {
+        self.parts.lease.holds(now_nanos)
+    }
+
+    /// Whether clients are told about replicas.
+    pub fn announces_replicas(&self) -> bool {
+        self.parts.announce_replicas
+    }
+
+    /// Groups that this node leads.
+    #[inline]
+    pub fn primary_of(&self) -> &GroupSet {
+        &self.primary_of
+    }
+
+    /// Groups that this node has handed over to nodes that may not know it yet.
+    pub fn handovers(&self) -> &GroupSet {
+        &self.parts.handovers
+    }
+
+    /// Groups of which this node has a complete copy.
+    #[inline]
+    pub fn keeps(&self) -> &GroupSet {
+        &self.keeps
+    }
+
+    /// The nodes that clients are told about, with their addresses for this listener, in order.
+    pub fn nodes(&self, entrance: u8) -> impl Iterator<Item = (NodeId, &Reached)> {
+        self.reached.iter().filter_map(move |(id, by_entrance)| {
+            Some((*id, by_entrance.get(usize::from(entrance))?.as_ref()?))
+        })
+    }
+
+    /// Address of a node for clients of this listener; `None` if they cannot reach it.
+    pub fn reached(&self, node: NodeId, entrance: u8) -> Option<&Reached> {
+        self.reached.get(&node)?.get(usize::from(entrance))?.as_ref()
+    }
+
+    /// Returns a reply, which is encoded on first use.
+    pub fn answer(
+        &self,
+        kind: TopologyAnswer,
+        entrance: u8,
+        version: Version,
+        encode: impl FnOnce() -> Bytes,
+    ) -> Bytes {
+        let of_protocol = usize::from(version == Version::Resp3);
+        let of_entrance = usize::from(entrance) * ANSWERS_PER_ENTRANCE;
+        match self.answers.get(of_entrance + kind as usize * 2 + of_protocol) {
+            Some(place) => place.get_or_init(encode).clone(),
+            None => encode(),
+        }
+    }
+}
+
+impl fmt::Debug for ClusterView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let version = self.topology().version();
+        f.debug_struct("ClusterView").field("version", &version).finish_non_exhaustive()
+    }
+}
+
+/// Addresses of each node for clients of each listener: those of the listener with the same name,
+/// or else of the first one of the same kind. A node may have none for some of them.
+fn reached(parts: &ViewParts) -> BTreeMap<NodeId, Vec<Option<Reached>>> {
+    let members = parts.published.state.nodes.iter().filter(|(_, node)| node.is_member());
+    let by_entrance = |(id, node): (&NodeId, &Node)| {
+        let clients = &node.addresses.clients;
+        let of_entrance = |entrance: &Entrance| {
+            let same = clients.iter().find(|address| address.listener == entrance.name);
+            let alike = || clients.iter().find(|address| address.forward == entrance.forwards);
+            let found = same.or_else(alike)?;
+            Some(Reached { host: found.host.clone(), port: found.port })
+        };
+        (*id, parts.entrances.iter().map(of_entrance).collect())
+    };
+    members.take(ANNOUNCED_NODES_MAX).map(by_entrance).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Lease;
+
+    #[test]
+    fn what_was_done_before_a_lapse_does_not_count_after_it() {
+        let lease = Lease::expired();
+        assert!(!lease.holds(0) && !lease.held(0, 0));
+        lease.set(10, 20);
+        lease.set(10, 40);
+        assert!(lease.held(12, 39) && !lease.held(12, 40) && !lease.held(9, 12));
+        // Renewed too late: it holds again, for what is done from now on.
+        lease.set(50, 60);
+        assert!(lease.holds(55) && lease.held(50, 55) && !lease.held(12, 55));
+        lease.set(50, 0);
+        assert!(!lease.held(55, 56));
+    }
+}

@@ -1,0 +1,471 @@
+//! One connection: reads, lets `batch` execute, sends. While it is idle it holds no buffer. Knows
+//! sockets, and no command.
+
+pub(crate) mod accept;
+pub(crate) mod backlog;
+mod early;
+pub(crate) mod gate;
+pub(crate) mod incoming_value;
+mod large;
+pub(crate) mod log_limiter;
+pub(crate) mod mail;
+pub(crate) mod send;
+pub(crate) mod socket;
+pub(crate) mod state;
+pub(crate) mod wait;
+
+use super::clients::{Client, Entry};
+use super::connection::gate::{Fate, GatedReplies};
+use super::connection::incoming_value::Big;
+use super::connection::send::Sender;
+use super::connection::socket::{Ready, Socket};
+use super::connection::state::ConnectionState;
+use super::pipeline::batch::{Processed, process};
+use super::pipeline::pause::{Next, Pause};
+use super::scheduler::handover;
+use super::session::Session;
+use super::{Desk, Worker};
+use crate::limits;
+use crate::metrics::WorkerMetrics;
+use std::io;
+use std::net::TcpStream;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+/// A connection on its worker.
+pub(crate) struct Connection {
+    pub(crate) socket: Socket,
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) state: ConnectionState,
+    pub(crate) sender: Sender,
+    /// Received bytes that were not executed; empty while idle.
+    rest: Vec<u8>,
+    /// Whether `rest` may contain complete commands.
+    ready: bool,
+    /// A large value being received.
+    big: Option<Box<Big>>,
+    /// Replies that wait for the disk.
+    held: Option<Box<GatedReplies>>,
+    place: Registration,
+    /// Its entry in the list of clients.
+    entry: Entry,
+    /// Its index in the list of its worker.
+    index: u32,
+    /// Round of the log in which it last requested a wake-up.
+    gate_round: u64,
+}
+
+/// A connection's place on its worker, which is released when it ends or moves. It has none while
+/// it moves.
+struct Registration {
+    worker: Rc<Worker>,
+    /// Bytes of its buffers in the metrics.
+    noted_bytes: u64,
+    /// Bytes of them in the node's [`Buffers`](super::Buffers).
+    counted_bytes: u64,
+}
+
+impl Connection {
+    /// Creates a connection that was just accepted, or that comes from another worker.
+    pub(crate) fn new(
+        stream: TcpStream,
+        worker: Rc<Worker>,
+        session: Session,
+        entry: Entry,
+    ) -> Connection {
+        let settings = worker.shared.status.settings();
+        Connection {
+            socket: Socket::new(stream),
+            index: worker.connections.reserve() as u32,
+            gate_round: 0,
+            place: Registration::new(&worker),
+            entry,
+            worker,
+            state: ConnectionState::new(session, settings),
+            sender: Sender::default(),
+            rest: Vec::new(),
+            ready: false,
+            big: None,
+            held: None,
+        }
+    }
+
+    /// Starts to serve the connection until it ends.
+    pub(crate) fn begin(self) {
+        let worker = self.worker.clone();
+        worker.connections.add(self);
+    }
+
+    /// Its index in the list of its worker.
+    pub(crate) fn index(&self) -> usize {
+        self.index as usize
+    }
+
+    /// Records an event of the socket.
+    #[inline]
+    pub(crate) fn note(&mut self, ready: Ready) {
+        self.socket.note(ready);
+    }
+
+    pub(crate) fn socket(&self) -> &Socket {
+        &self.socket
+    }
+
+    pub(crate) fn client(&self) -> &Arc<Client> {
+        &self.state.session.client
+    }
+
+    pub(crate) fn metrics(&self) -> &WorkerMetrics {
+        self.worker.metrics()
+    }
+
+    /// Examines the received bytes again, as if they had just arrived.
+    pub(crate) fn wake(&mut self) {
+        self.ready = true;
+    }
+
+    /// Reads before the connection's turn, if that would be its first action. `turn_with` must
+    /// follow.
+    #[inline]
+    pub(crate) fn read_ahead(&mut self, buffer: &mut [u8]) -> Option<usize> {
+        let shared = &self.worker.shared;
+        let busy = self.ready
+            || !self.rest.is_empty()
+            || self.big.is_some()
+            || self.held.is_some()
+            || self.sender.is_behind()
+            || shared.load.is_moving(self.worker.index)
+            || shared.log.as_ref().is_some_and(|log| log.is_full())
+            || self.client().is_ended()
+            || self.client().has_mail();
+        if busy {
+            return None;
+        }
+        // The end of the stream and errors can be read again later.
+        match self.socket.read(buffer) {
+            Poll::Ready(Ok(n)) if n > 0 => Some(n),
+            _ => None,
+        }
+    }
+
+    /// Performs a turn with the bytes that were read ahead.
+    #[inline]
+    pub(crate) fn turn_with(&mut self, buffer: &[u8]) -> Pause {
+        if self.client().is_ended() {
+            return Pause::Gone;
+        }
+        self.heard(buffer.len());
+        let worker = self.worker.clone();
+        let mut desk = worker.desk.borrow_mut();
+        let Desk { tools, out, .. } = &mut *desk;
+        let out = self.sender.target(out);
+        let Processed { used, next } = process(&worker, tools, &mut self.state, buffer, out);
+        if used < buffer.len() {
+            self.keep(&buffer[used..]);
+        }
+        if let Break(pause) = self.executed(&mut desk, next, &worker) {
+            return pause;
+        }
+        if self.ready || self.held.is_some() || self.socket.is_readable() {
+            drop(desk);
+            return self.turn();
+        }
+        Pause::Event
+    }
+
+    /// Reads, executes and sends until the connection must pause, or others are to have a turn.
+    pub(crate) fn turn(&mut self) -> Pause {
+        match self.work() {
+            Continue(()) => Pause::Yield,
+            Break(pause) => pause,
+        }
+    }
+
+    fn work(&mut self) -> ControlFlow<Pause> {
+        let worker = self.worker.clone();
+        if self.client().is_ended() {
+            return Break(Pause::Gone);
+        }
+        let mut desk = worker.desk.borrow_mut();
+        for _ in 0..limits::TURN_READS_MAX {
+            if worker.shared.log.is_some() {
+                self.wait_for_log(&worker)?;
+            }
+            if self.client().has_mail() {
+                self.take_mail(&mut desk, &worker)?;
+            }
+            if self.sender.is_behind() {
+                self.send_more(&mut desk, &worker)?;
+            }
+            if worker.shared.load.is_moving(worker.index)
+                && let Some(to) = self.may_move()
+            {
+                return Break(Pause::Move(to));
+            }
+            let next = self.input(&mut desk)?;
+            self.executed(&mut desk, next, &worker)?;
+        }
+        Continue(())
+    }
+
+    /// Sends the replies or keeps them, and goes on unless the connection must pause.
+    #[inline]
+    fn executed(&mut self, desk: &mut Desk, next: Next, worker: &Worker) -> ControlFlow<Pause> {
+        if !desk.tools.waits.is_empty() {
+            self.hold(desk, next, worker);
+            return Continue(());
+        }
+        if self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker).is_err() {
+            return Break(Pause::Gone);
+        }
+        if self.sender.is_behind() || self.place.holds() || self.state.session.is_queueing() {
+            self.note_buffers();
+        }
+        if next != Next::Read {
+            self.go_on(next)?;
+        }
+        if self.rest.is_empty() { Continue(()) } else { self.check_length() }
+    }
+
+    /// Sends replies that wait for the client. While there are too many, no command is executed.
+    #[cold]
+    fn send_more(&mut self, desk: &mut Desk, worker: &Worker) -> ControlFlow<Pause> {
+        if self.sender.flush(&mut self.socket, &self.state, worker).is_err() {
+            return Break(Pause::Gone);
+        }
+        self.note_buffers();
+        if !self.is_full() {
+            return Continue(());
+        }
+        Break(match self.read_early(&mut desk.read) {
+            Ok(true) => Pause::Yield,
+            Ok(false) => Pause::Event,
+            Err(_) => Pause::Gone,
+        })
+    }
+
+    /// Keeps replies until the log has synced their records.
+    #[cold]
+    fn hold(&mut self, desk: &mut Desk, next: Next, worker: &Worker) {
+        self.sender.hold(&mut desk.out, &self.state);
+        let began_nanos = self.client().heard_nanos.get();
+        self.held = Some(Box::new(GatedReplies::new(&mut desk.tools.waits, next, began_nanos)));
+        worker.gate.ask();
+    }
+
+    /// Waits until held replies may be sent, and until the log accepts more. Execution then
+    /// continues where it stopped.
+    fn wait_for_log(&mut self, worker: &Worker) -> ControlFlow<Pause> {
+        let Some(log) = &worker.shared.log else { return Continue(()) };
+        let Some(held) = &mut self.held else {
+            if worker.gate.is_full(log) {
+                worker.gate.wait(self.index as usize, &mut self.gate_round);
+                log.ring();
+                return Break(Pause::Event);
+            }
+            return Continue(());
+        };
+        match worker.gate.look(held, log) {
+            Fate::Wait => {
+                worker.gate.wait(self.index as usize, &mut self.gate_round);
+                return Break(Pause::Event);
+            }
+            Fate::Lost => return Break(Pause::Gone),
+            Fate::Go => {}
+        }
+        let GatedReplies { next, began_nanos, .. } = **held;
+        self.held = None;
+        Sender::release(&self.state);
+        let view = worker.shared.views.load();
+        let view = view.as_ref().and_then(|view| view.as_deref());
+        if view.is_some_and(|view| !view.was_leased_since(began_nanos)) {
+            // It is unknown whether these writes are valid, because another node may have been
+            // primary meanwhile.
+            return Break(Pause::Gone);
+        }
+        self.go_on(next)
+    }
+
+    /// The worker to which it should move now, if it may.
+    #[cold]
+    fn may_move(&self) -> Option<usize> {
+        if self.rests() { handover::target(&self.worker) } else { None }
+    }
+
+    /// Whether it may move to another worker: no command is partly read and no reply partly sent.
+    pub(crate) fn rests(&self) -> bool {
+        let is_read = self.rest.is_empty() && self.socket.early_bytes() == 0;
+        let is_idle = is_read && !self.ready && self.big.is_none() && self.held.is_none();
+        is_idle && !self.sender.is_behind() && self.state.postponed.is_none()
+    }
+
+    /// Continues on another worker.
+    pub(crate) fn hand_over(self, to: usize) {
+        let Connection { socket, worker, state, place, entry, .. } = self;
+        let stream = socket.into_stream();
+        if worker.connections.forget(&stream).is_err() {
+            return;
+        }
+        drop(place);
+        handover::hand_over(&worker, to, stream, state.session, entry);
+    }
+
+    /// Reads bytes and executes them.
+    #[inline]
+    fn input(&mut self, desk: &mut Desk) -> ControlFlow<Pause, Next> {
+        if self.ready {
+            return Continue(self.execute_rest(desk));
+        }
+        if self.big.is_some() {
+            return self.read_big(desk);
+        }
+        let kept = self.rest.len();
+        if kept > limits::READ_BYTES / 2 {
+            return self.read_long(desk);
+        }
+        desk.read[..kept].copy_from_slice(&self.rest);
+        let n = received(self.socket.read(&mut desk.read[kept..]))?;
+        self.heard(n);
+        let Desk { read, tools, out } = desk;
+        let buffer = &read[..kept + n];
+        let out = self.sender.target(out);
+        let Processed { used, next } = process(&self.worker, tools, &mut self.state, buffer, out);
+        if kept > 0 || used < buffer.len() {
+            self.keep(&buffer[used..]);
+        }
+        Continue(next)
+    }
+
+    /// Reads more of a long command, whose bytes are collected in a separate buffer.
+    #[cold]
+    fn read_long(&mut self, desk: &mut Desk) -> ControlFlow<Pause, Next> {
+        let n = received(self.socket.read(&mut desk.read))?;
+        self.heard(n);
+        self.rest.extend_from_slice(&desk.read[..n]);
+        Continue(self.execute_rest(desk))
+    }
+
+    /// Executes the bytes that were kept.
+    #[cold]
+    fn execute_rest(&mut self, desk: &mut Desk) -> Next {
+        self.ready = false;
+        let Desk { tools, out, .. } = desk;
+        let out = self.sender.target(out);
+        let Processed { used, next } =
+            process(&self.worker, tools, &mut self.state, &self.rest, out);
+        self.rest.drain(..used);
+        if self.rest.is_empty() {
+            self.rest = Vec::new();
+        }
+        self.note_buffers();
+        next
+    }
+
+    /// Counts received bytes.
+    #[inline]
+    fn heard(&self, n: usize) {
+        let metrics = self.worker.metrics();
+        metrics.bytes_in.add(n as u64);
+        metrics.reads.add(1);
+    }
+
+    #[cold]
+    fn keep(&mut self, bytes: &[u8]) {
+        self.rest.clear();
+        if bytes.is_empty() {
+            self.rest = Vec::new();
+        } else {
+            self.rest.extend_from_slice(bytes);
+        }
+        self.note_buffers();
+    }
+
+    /// Goes on after the replies were sent or held, unless the connection must pause.
+    #[cold]
+    fn go_on(&mut self, next: Next) -> ControlFlow<Pause> {
+        match next {
+            Next::Read => Continue(()),
+            Next::ReadValue { kept, len } => self.begin_big(kept, len),
+            // The replies are sent, and the turn is not over.
+            Next::Pause(Pause::Yield) => {
+                self.ready = true;
+                Continue(())
+            }
+            Next::Pause(pause) => Break(pause),
+        }
+    }
+
+    /// Tells administrators and metrics how large the buffers are.
+    #[cold]
+    pub(crate) fn note_buffers(&mut self) {
+        let early = self.socket.early_bytes();
+        let (query, output) = ((self.query_bytes() + early) as u64, self.sender.len() as u64);
+        let client = &self.state.session.client;
+        client.query_bytes.set(query);
+        client.output_bytes.set(output);
+        let metrics = self.worker.metrics();
+        metrics.buffer_bytes.sub(self.place.noted_bytes);
+        metrics.buffer_bytes.add(query + output);
+        metrics.input_bytes_max.raise(query);
+        metrics.output_bytes_max.raise(output);
+        self.place.noted_bytes = query + output;
+        // Large values are in the engine's account.
+        let postponed = self.state.postponed.as_ref().map_or(0, |command| command.held_bytes());
+        let queued = self.state.session.transaction.as_ref().map_or(0, |t| t.held_bytes());
+        let counted = self.command_bytes() + early + postponed + queued + self.sender.own_bytes();
+        self.place.count(counted as u64);
+    }
+}
+
+/// The number of bytes that a read returned. The connection pauses if there are none.
+#[inline]
+fn received(read: Poll<io::Result<usize>>) -> ControlFlow<Pause, usize> {
+    match read {
+        Poll::Ready(Ok(0)) => Break(Pause::Close),
+        Poll::Ready(Ok(n)) => Continue(n),
+        Poll::Ready(Err(_)) => Break(Pause::Gone),
+        Poll::Pending => Break(Pause::Event),
+    }
+}
+
+impl Registration {
+    fn new(worker: &Rc<Worker>) -> Registration {
+        worker.metrics().connections_open.add(1);
+        Registration { worker: worker.clone(), noted_bytes: 0, counted_bytes: 0 }
+    }
+
+    /// Whether its buffers contained anything when they were last counted.
+    #[inline]
+    fn holds(&self) -> bool {
+        self.noted_bytes | self.counted_bytes != 0
+    }
+
+    /// Sets its number of bytes in the node's [`Buffers`](super::Buffers).
+    fn count(&mut self, bytes: u64) {
+        self.worker.shared.buffers.change(self.counted_bytes, bytes);
+        self.counted_bytes = bytes;
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.count(0);
+        let metrics = self.worker.metrics();
+        metrics.buffer_bytes.sub(self.noted_bytes);
+        metrics.connections_open.sub(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Connection;
+
+    /// Each line that a turn touches comes from far away once there are thousands of connections.
+    #[test]
+    fn a_connection_stays_small() {
+        let connection = size_of::<Connection>();
+        assert!(connection <= 320, "{connection} bytes");
+    }
+}

@@ -1,0 +1,157 @@
+//! State of a connection between batches, including the effects of settings, pauses and
+//! authentication. Knows no socket.
+
+use crate::dispatch::node_status::{NodeFlags, Settings};
+use crate::limits;
+use crate::resp::{DecodeLimits, Decoder};
+use crate::worker::Worker;
+use crate::worker::pipeline::no_primary::Patience;
+use crate::worker::pipeline::plan::{KeyRule, Plan};
+use crate::worker::pipeline::postponed::Postponed;
+use crate::worker::session::{Replies, Session};
+
+/// State of a connection between batches.
+pub(crate) struct ConnectionState {
+    pub(crate) decoder: Decoder,
+    pub(crate) session: Session,
+    /// A command that waits for the end of a pause or for a primary, and whose bytes cannot be
+    /// decoded again.
+    pub(crate) postponed: Option<Box<Postponed>>,
+    /// How long commands wait for a primary.
+    pub(crate) patience: Patience,
+    /// The last observed flags of [`NodeStatus`](crate::dispatch::node_status::NodeStatus).
+    pub(crate) node_flags: NodeFlags,
+    /// In a box, because few turns use them and connections should be small.
+    settings: Box<Settings>,
+    /// Commands that take longer are recorded.
+    pub(crate) slow_nanos: u64,
+    /// Which keys are accepted.
+    pub(crate) rule: KeyRule,
+    /// Unsent reply bytes at which no more commands are executed.
+    pub(crate) output_max: usize,
+    /// Whether each command is checked individually: before authentication, during a pause, after
+    /// MULTI, among subscriptions, without replies, or without counting accesses.
+    pub(crate) is_checked: bool,
+    /// Most commands decoded together. Fewer after a command of the session, because that ends a
+    /// batch.
+    pub(crate) commands_max: u16,
+    /// Milliseconds of its next wait for a shard that a script holds; they grow.
+    pub(crate) locked_out_ms: u8,
+    /// Whether the command that is held back is one that waits for something to take.
+    pub(crate) holds_taker: bool,
+}
+
+impl ConnectionState {
+    /// Creates the state of a new connection.
+    pub(crate) fn new(session: Session, settings: Settings) -> ConnectionState {
+        let decoder = Decoder::new(DecodeLimits::UNAUTHENTICATED);
+        let mut state = ConnectionState {
+            decoder,
+            session,
+            postponed: None,
+            patience: Patience::default(),
+            node_flags: NodeFlags::default(),
+            settings: Box::new(settings),
+            slow_nanos: settings.slow_nanos,
+            rule: KeyRule::new(settings.validation),
+            output_max: 0,
+            is_checked: true,
+            commands_max: 1,
+            locked_out_ms: 1,
+            holds_taker: false,
+        };
+        state.renew();
+        state
+    }
+
+    /// Computes the values that depend on settings, session and pause.
+    #[cold]
+    pub(crate) fn renew(&mut self) {
+        let session = &self.session;
+        self.rule = KeyRule::new(self.settings.validation);
+        self.slow_nanos = self.settings.slow_nanos;
+        let (decode, output_max) = if session.authenticated {
+            let value_bytes_max = self.settings.validation.value_bytes_max();
+            (DecodeLimits::authenticated(value_bytes_max), self.settings.output_bytes_max)
+        } else {
+            (DecodeLimits::UNAUTHENTICATED, limits::OUTPUT_BYTES_MAX_UNAUTHENTICATED)
+        };
+        self.decoder.set_limits(decode);
+        self.output_max = output_max;
+        let is_single = !session.authenticated
+            || self.node_flags.is_paused()
+            || self.node_flags.is_loading()
+            || self.node_flags.is_refusing()
+            || self.node_flags.is_busy()
+            || self.node_flags.is_full()
+            || session.replies != Replies::On
+            || session.only_subscribes()
+            || session.client.is_no_touch();
+        self.is_checked = is_single || session.is_queueing();
+        let only_queues = self.is_checked && !is_single;
+        self.commands_max = if only_queues { limits::BATCH_QUEUED_MAX } else { 1 };
+    }
+
+    /// Adapts the number of commands that are decoded together to how the last batch ended: `last`
+    /// is the last plan that it executed, and `may_be_whole` as in its `Progress`.
+    #[inline]
+    pub(crate) fn pace(&mut self, last: Option<&Plan<'_>>, may_be_whole: bool, no_primary: bool) {
+        if let Some(plan @ Plan::Session { .. }) = last
+            && (self.is_checked || !plan.is_script())
+        {
+            self.renew();
+            if !self.is_checked && may_be_whole {
+                // The next transaction may be there whole.
+                self.commands_max = limits::BATCH_COMMANDS_MAX as u16;
+            }
+        } else if no_primary {
+            self.commands_max = 1;
+        } else if !self.is_checked {
+            self.commands_max = (self.commands_max * 2).min(limits::BATCH_COMMANDS_MAX as u16);
+        }
+    }
+
+    /// Most bytes that may be kept of incomplete commands.
+    pub(crate) fn query_max(&self) -> usize {
+        if !self.session.authenticated {
+            return limits::QUERY_BYTES_MAX_UNAUTHENTICATED;
+        }
+        // A single value of the largest size is always accepted.
+        let decode = self.decoder.limits();
+        let command_max = decode.bulk_bytes_max.max(decode.inline_bytes_max);
+        self.settings.query_bytes_max.max(command_max) + 2 * limits::READ_BYTES
+    }
+
+    /// Most bytes of commands that may be read while answers wait for the client.
+    pub(crate) fn backlog_max(&self) -> usize {
+        if self.session.authenticated { self.settings.query_bytes_max } else { 0 }
+    }
+
+    /// Most bytes of a command, and the setting they come from.
+    pub(crate) fn command_limit(&self) -> (usize, &'static str) {
+        let Settings { query_bytes_max, validation, .. } = *self.settings;
+        let value_bytes_max = validation.value_bytes_max();
+        if query_bytes_max < value_bytes_max {
+            (value_bytes_max, "server.validation")
+        } else {
+            (query_bytes_max, "server.query_limit")
+        }
+    }
+
+    /// Restarts decoding at a command's first byte.
+    #[cold]
+    pub(crate) fn rewind(&mut self) {
+        self.decoder = Decoder::new(self.decoder.limits());
+    }
+
+    /// Checks for changes that concern all connections.
+    #[inline]
+    pub(crate) fn look(&mut self, worker: &Worker) {
+        let flags = worker.shared.status.flags();
+        if flags != self.node_flags {
+            (self.node_flags, self.locked_out_ms) = (flags, 1);
+            *self.settings = worker.shared.status.settings();
+            self.renew();
+        }
+    }
+}

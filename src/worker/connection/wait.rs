@@ -1,0 +1,435 @@
+//! The life of a connection between its turns: waiting, and the different ways to end. Cold path.
+
+use super::Connection;
+use crate::clock;
+use crate::command::reply::{ReplyWriter, errors};
+use crate::limits;
+use crate::metrics::CommandIndex;
+use crate::resp::ProtocolError;
+use crate::worker::Worker;
+use crate::worker::clients::Client;
+use crate::worker::pipeline::pause::Pause;
+use crate::worker::pipeline::route::encoded;
+use crate::worker::session::{Answer, OnHangUp};
+use futures_util::{StreamExt, stream};
+use std::future::poll_fn;
+use std::io;
+use std::ops::ControlFlow::{Break, Continue};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// The error for a client that hangs up while it waits: it may still read.
+const HUNG_UP: &str = "UNBLOCKED The client has hung up";
+
+/// The error for a client that has not read its messages.
+const BEHIND: &str = "ERR Too many messages wait for this connection (server.subscriber_limit)";
+
+/// The error for a command that does not fit beside those of other clients.
+const NO_ROOM: &str = "ERR command is too long for now: commands and answers that wait may take an \
+                       eighth of memory.max_memory, all clients together";
+
+/// Why a client that waits cannot be served any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gone {
+    /// It has closed at least its sending side.
+    HungUp,
+    /// It has not read its messages.
+    Behind,
+    /// Its socket has failed.
+    Failed,
+}
+
+impl Connection {
+    /// Waits for what the last turn paused for, or ends the connection. Returns whether there is a
+    /// next turn.
+    pub(crate) async fn between(&mut self, pause: Pause) -> bool {
+        match pause {
+            Pause::Resume | Pause::Primary => {
+                if !self.hold_back(pause).await {
+                    return false;
+                }
+            }
+            Pause::Replicas => self.wait_for_replicas().await,
+            Pause::Keys => {
+                if !self.wait_for_keys().await {
+                    return false;
+                }
+            }
+            Pause::Event | Pause::Yield => {}
+            Pause::Reply | Pause::Answer => return self.wait_for_reply().await,
+            Pause::Gone => {
+                if let Some(pending) = self.state.session.take_later() {
+                    pending.end().await;
+                }
+                return false;
+            }
+            Pause::Move(_) => return false,
+            Pause::Close => {
+                self.goodbye().await;
+                return false;
+            }
+            Pause::Broken(error) => {
+                self.broken(error).await;
+                return false;
+            }
+            Pause::NoMemory => {
+                self.refuse("there is no memory for its large value", errors::OUT_OF_MEMORY).await;
+                return false;
+            }
+            Pause::Behind => {
+                self.metrics().output_overflows.add(1);
+                self.leave_channels();
+                self.refuse("it does not read its messages", BEHIND).await;
+                return false;
+            }
+            Pause::TooLong => {
+                self.metrics().query_overflows.add(1);
+                let (most, setting) = self.state.command_limit();
+                let text =
+                    format!("ERR command is too long, {most} bytes are the most ({setting})");
+                self.refuse("its query buffer is full", &text).await;
+                return false;
+            }
+            Pause::NoRoom => {
+                // What has arrived is not examined again: it may be a part of a large value.
+                if self.wait_for_room().await {
+                    return true;
+                }
+                self.metrics().query_overflows.add(1);
+                self.refuse("the buffers of all clients are full", NO_ROOM).await;
+                return false;
+            }
+        }
+        self.wake();
+        true
+    }
+
+    /// Waits while the next command cannot be executed. Returns whether the connection continues:
+    /// what a command such as BLPOP takes for a client that has hung up meanwhile would be lost.
+    async fn hold_back(&mut self, pause: Pause) -> bool {
+        match pause == Pause::Primary {
+            true => self.wait_for_primary().await,
+            false => self.wait_for_resume().await,
+        }
+        let is_left = std::mem::take(&mut self.state.holds_taker) && self.socket.has_ended_by_now();
+        if is_left {
+            self.part_with(HUNG_UP).await;
+        }
+        !is_left
+    }
+
+    async fn wait_for_resume(&mut self) {
+        let worker = self.worker.clone();
+        let status = &worker.shared.status;
+        let now = clock::monotonic_nanos();
+        let (_, until) = status.pause_at(now);
+        let mut longest = Duration::from_nanos(until.saturating_sub(now));
+        if worker.shared.load.any_stuck() {
+            // The end of the script ends this wait too.
+            let millis = &mut self.state.locked_out_ms;
+            longest = longest.max(Duration::from_millis((*millis).into()));
+            *millis = millis.saturating_mul(2).min(limits::SCRIPT_WAIT_MS_MAX);
+        }
+        let flags = self.state.node_flags;
+        let waiting = self.waiting();
+        tokio::select! {
+            () = status.changed(flags, longest) => {}
+            // Waiting replies and messages are still sent.
+            _ = self.until_gone(true) => status.changed(flags, longest).await,
+        }
+        drop(waiting);
+    }
+
+    /// Waits until the replicas have caught up, or long enough.
+    async fn wait_for_replicas(&mut self) {
+        let shared = self.worker.shared.clone();
+        let waiting = self.waiting();
+        let passes = shared.pressure.pass();
+        tokio::pin!(passes);
+        tokio::select! {
+            () = &mut passes => {}
+            // Waiting replies are still sent.
+            _ = self.flush() => passes.await,
+        }
+        drop(waiting);
+    }
+
+    /// Waits until other clients have left space for the rest of a long command, or long enough.
+    /// Returns whether there is space. Many could wait for each other, so none waits for ever.
+    async fn wait_for_room(&mut self) -> bool {
+        let (shared, len) = (self.worker.shared.clone(), self.command_bytes());
+        let is_there = || len <= shared.buffers_left().for_command();
+        let comes = async {
+            for _ in 0..limits::ROOM_WAIT_MS_MAX / limits::ROOM_POLL_MS {
+                if is_there() {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(limits::ROOM_POLL_MS)).await;
+            }
+        };
+        let waiting = self.waiting();
+        tokio::pin!(comes);
+        tokio::select! {
+            () = &mut comes => {}
+            // Waiting replies are still sent.
+            _ = self.flush() => comes.await,
+        }
+        drop(waiting);
+        is_there()
+    }
+
+    /// Waits for a reply that is not available yet. Returns whether the connection continues.
+    async fn wait_for_reply(&mut self) -> bool {
+        let Some(mut pending) = self.state.session.take_later() else { return true };
+        let last = self.client().last_command().map_or(0, |command| command.index() as u16);
+        let (last, mut is_first) = (CommandIndex(last), true);
+        loop {
+            let waiting = self.waiting();
+            let part = tokio::select! {
+                biased;
+                // First, so that the command knows of a hang-up before it sends another request.
+                () = self.attend(&pending.on_hang_up, is_first) => {
+                    pending.answer = Box::pin(stream::empty());
+                    Some(encoded(self.state.session.version, |out| out.error(HUNG_UP)))
+                }
+                part = pending.answer.next() => part,
+            };
+            drop(waiting);
+            let is_left = matches!(&pending.on_hang_up, OnHangUp::Raise(it) if it.is_raised());
+            if is_left && is_first && part.is_none() {
+                // The commands behind it are not executed, as if it had waited on this node.
+                self.part_with(if self.socket.has_ended_by_now() { HUNG_UP } else { BEHIND }).await;
+                return false;
+            }
+            is_first = false;
+            let Some(bytes) = part else { break };
+            if bytes.is_empty() {
+                self.log_close("the rest of an answer cannot be had from another node");
+                return false;
+            }
+            pending.count_errors(&bytes, last, self.metrics());
+            let is_written = !pending.is_wanted || self.answer(|out| out.raw(&bytes)).is_ok();
+            // The next part is not requested before the client has received this one.
+            if !is_written || self.is_full() && self.flush().await.is_err() {
+                pending.end().await;
+                return false;
+            }
+        }
+        self.wake();
+        true
+    }
+
+    /// Keeps sending waiting replies, and returns if the wait for another one has to end.
+    async fn attend(&mut self, on_hang_up: &OnHangUp, sends_mail: bool) {
+        match on_hang_up {
+            OnHangUp::Continue => drop(self.flush().await),
+            OnHangUp::EndSoon => {
+                if self.until_gone(sends_mail).await == Gone::HungUp {
+                    tokio::time::sleep(Duration::from_millis(limits::HUNG_UP_MS_MAX)).await;
+                }
+                return;
+            }
+            OnHangUp::Raise(hang_up) => {
+                self.until_taker_gone(sends_mail).await;
+                hang_up.raise();
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Keeps sending waiting replies, and with `sends_mail` the messages that arrive, until the
+    /// client cannot be served any more.
+    async fn until_gone(&mut self, sends_mail: bool) -> Gone {
+        self.until_ended(sends_mail, |connection, _| connection.socket.is_ended()).await
+    }
+
+    /// Like [`Connection::until_gone`], for a client that must take nothing once it has hung up.
+    /// Its further commands are read up to their limit, since the hang-up arrives behind them.
+    pub(crate) async fn until_taker_gone(&mut self, sends_mail: bool) -> Gone {
+        let is_ended = |connection: &mut Connection, cx: &Context<'_>| {
+            connection.poll_early(cx).is_err() || connection.socket.has_ended_by_now()
+        };
+        self.until_ended(sends_mail, is_ended).await
+    }
+
+    /// `is_ended` is asked whenever the wait is polled.
+    async fn until_ended(
+        &mut self,
+        sends_mail: bool,
+        is_ended: fn(&mut Connection, &Context<'_>) -> bool,
+    ) -> Gone {
+        let (worker, sends_mail) = (self.worker.clone(), sends_mail && !self.is_within_reply());
+        while self.flush().await.is_ok() {
+            let has_hung_up = poll_fn(|cx| {
+                self.note(worker.connections.poll_ready(self.index(), cx));
+                let is_ended = is_ended(self, cx);
+                let is_due = is_ended || sends_mail && self.client().has_mail();
+                if is_due { Poll::Ready(is_ended) } else { Poll::Pending }
+            });
+            if has_hung_up.await {
+                return Gone::HungUp;
+            }
+            let sent = self.take_mail(&mut worker.desk.borrow_mut(), &worker);
+            match sent {
+                // More may have arrived already.
+                Continue(()) => tokio::task::yield_now().await,
+                Break(Pause::Behind) => {
+                    // The next turn finds this too, and tells the client.
+                    self.client().set_mail(true);
+                    return Gone::Behind;
+                }
+                Break(_) => return Gone::Failed,
+            }
+        }
+        Gone::Failed
+    }
+
+    /// Appends a reply.
+    fn answer(&mut self, write: impl FnOnce(&mut Answer<'_>)) -> io::Result<()> {
+        let worker = self.worker.clone();
+        let mut desk = worker.desk.borrow_mut();
+        let version = self.state.session.version;
+        let out = self.sender.target(&mut desk.out);
+        write(&mut Answer::new(out, version, worker.metrics()));
+        self.sender.send(&mut self.socket, &mut desk.out, &self.state, &worker)
+    }
+
+    /// Sends an error and ends the connection. HTTP gets no reply, because someone may have been
+    /// tricked into sending it.
+    async fn broken(&mut self, error: ProtocolError) {
+        self.metrics().protocol_errors.add(1);
+        self.log_close(&error.to_string());
+        if error == ProtocolError::Http {
+            return;
+        }
+        self.part_with(&format!("ERR {error}")).await;
+    }
+
+    /// Ends the connection with an error.
+    async fn refuse(&mut self, reason: &str, error: &str) {
+        self.log_close(reason);
+        self.part_with(error).await;
+    }
+
+    async fn part_with(&mut self, error: &str) {
+        if self.answer(|out| out.error(error)).is_ok() {
+            self.goodbye().await;
+        }
+    }
+
+    /// Sends the remaining replies, then reads and discards input for a while. If a socket closes
+    /// with unread input, the client loses its last replies, and it may still be writing.
+    async fn goodbye(&mut self) {
+        self.drop_input();
+        let mut left = match self.state.session.authenticated {
+            true => limits::GOODBYE_BYTES_MAX,
+            false => limits::GOODBYE_BYTES_MAX_UNAUTHENTICATED,
+        };
+        let sent = poll_fn(|cx| {
+            self.note(self.worker.connections.poll_ready(self.index(), cx));
+            let Connection { sender, socket, state, worker, .. } = &mut *self;
+            sender.flush(socket, state, worker)?;
+            if !sender.is_behind() {
+                return Poll::Ready(Ok::<(), io::Error>(()));
+            }
+            let _ = self.discard(&mut left, cx);
+            Poll::Pending
+        });
+        if sent.await.is_err() || self.socket.end_writing().is_err() {
+            return;
+        }
+        let read_on = async {
+            let pause = Duration::from_millis(limits::GOODBYE_PAUSE_MS_MAX);
+            let mut before = usize::MAX;
+            while left > 0 && left < before {
+                before = left;
+                let ended = poll_fn(|cx| {
+                    self.note(self.worker.connections.poll_ready(self.index(), cx));
+                    self.discard(&mut left, cx)
+                });
+                if tokio::time::timeout(pause, ended).await.is_ok() {
+                    break;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(Duration::from_millis(limits::GOODBYE_MS_MAX), read_on).await;
+    }
+
+    /// Reads and discards at most `left` bytes. Ready when no more can arrive.
+    fn discard(&mut self, left: &mut usize, cx: &Context<'_>) -> Poll<()> {
+        let worker = self.worker.clone();
+        let bytes = &mut worker.desk.borrow_mut().read;
+        for _ in 0..limits::TURN_READS_MAX {
+            match self.socket.read(bytes) {
+                Poll::Ready(Ok(n @ 1..)) if *left > 0 => *left = left.saturating_sub(n),
+                Poll::Ready(_) => return Poll::Ready(()),
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Sends all waiting replies. The client may continue to write meanwhile.
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        poll_fn(|cx| {
+            self.note(self.worker.connections.poll_ready(self.index(), cx));
+            let Connection { sender, socket, state, worker, .. } = &mut *self;
+            sender.flush(socket, state, worker)?;
+            let is_behind = sender.is_behind();
+            self.note_buffers();
+            if !is_behind {
+                return Poll::Ready(Ok(()));
+            }
+            self.poll_early(cx)?;
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Reads commands without executing them, and asks to be polled again if there may be more.
+    fn poll_early(&mut self, cx: &Context<'_>) -> io::Result<()> {
+        let worker = self.worker.clone();
+        if self.read_early(&mut worker.desk.borrow_mut().read)? {
+            cx.waker().wake_by_ref();
+        }
+        Ok(())
+    }
+
+    /// Counts the connection as waiting until the returned value is dropped.
+    pub(crate) fn waiting(&self) -> Waiting {
+        Waiting::new(self)
+    }
+
+    fn log_close(&self, reason: &str) {
+        let nanos = clock::monotonic_nanos();
+        if let Some(more) = self.worker.log_limiter.pass(nanos) {
+            let client = self.client();
+            let (id, peer) = (client.id, client.peer);
+            tracing::warn!(id, %peer, more, "closing a connection: {reason}");
+        }
+    }
+}
+
+/// Counts a connection as waiting until this is dropped, even if the connection ends meanwhile.
+pub(crate) struct Waiting {
+    worker: Rc<Worker>,
+    client: Arc<Client>,
+}
+
+impl Waiting {
+    fn new(connection: &Connection) -> Waiting {
+        connection.client().set_waiting(true);
+        connection.metrics().connections_blocked.add(1);
+        Waiting { worker: connection.worker.clone(), client: connection.client().clone() }
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.client.set_waiting(false);
+        self.worker.metrics().connections_blocked.sub(1);
+    }
+}

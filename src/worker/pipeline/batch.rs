@@ -1,0 +1,431 @@
+//! The hot path: decodes, plans, executes and counts the commands of a read buffer in batches.
+//! Synchronous; knows no socket.
+
+use super::blocked::{self, Blocked};
+use super::checked;
+use super::execute::{Batch, Progress, Tally};
+use super::long;
+use super::monitored;
+use super::pause::{Next, Pause};
+use super::plan::{Plan, plan};
+use super::postponed::Postponed;
+use super::route::Router;
+use super::tracked;
+use super::transaction::Piece;
+use crate::clock;
+use crate::command::session::SessionOp;
+use crate::command::spec::Flag;
+use crate::command::{Arg, Args, Time};
+use crate::dispatch::view::ClusterView;
+use crate::engine::Rest;
+use crate::limits;
+use crate::resp::{Output, Step};
+use crate::worker::Worker;
+use crate::worker::connection::state::ConnectionState;
+use crate::worker::session::Answer;
+use cluster::record::Seq;
+use cluster::slot::Group;
+use std::ops::Range;
+
+/// Memory that all batches of a worker reuse.
+#[derive(Default)]
+pub(crate) struct Tools {
+    args: Vec<Arg>,
+    spans: Vec<CommandSpan>,
+    plans: Vec<Plan<'static>>,
+    tally: Tally,
+    /// Records that the replies depend on and that are not on disk yet.
+    pub(crate) waits: Vec<(Group, Seq)>,
+    /// The wait of the command that is executed again, if it has found nothing before.
+    blocked: Option<Blocked>,
+}
+
+/// Position of a command.
+#[derive(Clone, Copy, Debug)]
+struct CommandSpan {
+    /// Index of its first argument.
+    args_from: usize,
+    /// Index after its last argument. Without arguments, it stands for a command that was skipped
+    /// because there was no memory for one of its values.
+    args_to: usize,
+    /// End of its bytes.
+    end: usize,
+}
+
+/// The decoded commands of a batch.
+#[derive(Clone, Copy)]
+pub(crate) struct Commands<'a> {
+    buffer: &'a [u8],
+    args: &'a [Arg],
+    /// Position of the first command.
+    at: usize,
+    spans: &'a [CommandSpan],
+}
+
+impl<'a> Commands<'a> {
+    /// Arguments of the `i`-th command; none if there are fewer.
+    pub(crate) fn args(self, i: usize) -> Args<'a> {
+        let nothing = Args::new(self.buffer, &[]);
+        self.spans.get(i).map_or(nothing, |span| self.args_of(*span))
+    }
+
+    /// The commands from the `i`-th on.
+    pub(crate) fn from(self, i: usize) -> Commands<'a> {
+        let spans = self.spans.get(i..).unwrap_or_default();
+        Commands { at: self.end(i), spans, ..self }
+    }
+
+    /// Bytes, arguments and position of the first command.
+    pub(crate) fn first(self) -> Option<(&'a [u8], &'a [Arg], usize)> {
+        let span = self.spans.first()?;
+        let args = self.args.get(span.args_from..span.args_to)?;
+        Some((self.buffer.get(self.at..span.end)?, args, self.at))
+    }
+
+    /// Position after the first `count` commands.
+    #[inline]
+    fn end(self, count: usize) -> usize {
+        let last = count.checked_sub(1).and_then(|last| self.spans.get(last));
+        last.map_or(self.at, |span| span.end)
+    }
+
+    #[inline]
+    fn args_of(self, span: CommandSpan) -> Args<'a> {
+        Args::new(self.buffer, self.args.get(span.args_from..span.args_to).unwrap_or_default())
+    }
+}
+
+/// How far a buffer was processed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Processed {
+    /// Number of processed bytes.
+    pub(crate) used: usize,
+    /// How the connection goes on.
+    pub(crate) next: Next,
+}
+
+impl Processed {
+    fn paused(used: usize, pause: Pause) -> Processed {
+        Processed { used, next: Next::Pause(pause) }
+    }
+}
+
+/// Executes the commands in `buffer` and writes the replies to `out`.
+pub(crate) fn process(
+    worker: &Worker,
+    tools: &mut Tools,
+    state: &mut ConnectionState,
+    buffer: &[u8],
+    out: &mut Output,
+) -> Processed {
+    let began = clock::monotonic_nanos();
+    state.session.client.heard_nanos.set(began);
+    let mut batch_began = began;
+    let mut at = 0;
+    if let Some(pause) = resume(worker, tools, state, out) {
+        return Processed::paused(0, pause);
+    }
+    loop {
+        state.look(worker);
+        if state.node_flags.is_ending() {
+            return Processed::paused(at, Pause::Close);
+        }
+        let mut end = decode(state, tools, buffer, at);
+        if !tools.spans.is_empty() {
+            let done = run_batch(worker, tools, state, (buffer, at), out, batch_began);
+            batch_began = done.ended_nanos;
+            at = done.at;
+            if !done.is_complete || done.pause.is_some() {
+                state.rewind();
+                end = done.pause.map(|pause| Processed::paused(at, pause));
+            }
+        }
+        if let Some(end) = end {
+            return end;
+        }
+        if batch_began - began > limits::TURN_NANOS_MAX {
+            return Processed::paused(at, Pause::Yield);
+        }
+    }
+}
+
+/// Executes the command that was postponed, if there is one.
+#[inline]
+fn resume(
+    worker: &Worker,
+    tools: &mut Tools,
+    state: &mut ConnectionState,
+    out: &mut Output,
+) -> Option<Pause> {
+    let mut postponed = state.postponed.take()?;
+    if postponed.rest.is_some() {
+        return long::go_on(worker, tools, state, postponed, out);
+    }
+    tools.blocked = postponed.blocked.take();
+    if tools.blocked.as_ref().is_some_and(|blocked| blocked.is_over(worker, state, out)) {
+        tools.blocked = None;
+        return None;
+    }
+    let (bytes, args) = postponed.into_parts();
+    state.look(worker);
+    tools.spans.clear();
+    tools.spans.push(CommandSpan { args_from: 0, args_to: args.len(), end: bytes.len() });
+    tools.args = args;
+    run_batch(worker, tools, state, (&bytes, 0), out, clock::monotonic_nanos()).pause
+}
+
+/// Decodes commands from `at` on, as many as a batch may contain. `None` means that there may be
+/// more.
+#[inline]
+fn decode(
+    state: &mut ConnectionState,
+    tools: &mut Tools,
+    buffer: &[u8],
+    mut at: usize,
+) -> Option<Processed> {
+    tools.args.clear();
+    tools.args.shrink_to(limits::BATCH_ARGS_KEPT_MAX);
+    tools.spans.clear();
+    let mut empty_left = limits::EMPTY_COMMANDS_MAX;
+    while tools.spans.len() < usize::from(state.commands_max) {
+        let args_from = tools.args.len();
+        let next = match state.decoder.decode(buffer, at, &mut tools.args) {
+            Ok(Step::Command { used }) => {
+                at += used;
+                tools.spans.push(CommandSpan { args_from, args_to: tools.args.len(), end: at });
+                if state.is_checked && tools.args.len() == args_from + 1 {
+                    // This is probably EXEC, with which the batch ends.
+                    return None;
+                }
+                continue;
+            }
+            Ok(Step::Refused { used }) => {
+                at += used;
+                tools.spans.push(CommandSpan { args_from, args_to: args_from, end: at });
+                continue;
+            }
+            Ok(Step::Empty { used }) => {
+                at += used;
+                if empty_left > 0 {
+                    empty_left -= 1;
+                    continue;
+                }
+                Next::Pause(Pause::Yield)
+            }
+            Ok(Step::More) => Next::Read,
+            Ok(Step::Shared { used, len }) => Next::ReadValue { kept: used, len },
+            Err(error) => Next::Pause(Pause::Broken(error)),
+        };
+        return Some(Processed { used: at, next });
+    }
+    None
+}
+
+/// The result of a batch.
+struct BatchEnd {
+    /// Position of the next command.
+    at: usize,
+    /// Whether all decoded commands were executed.
+    is_complete: bool,
+    pause: Option<Pause>,
+    ended_nanos: u64,
+}
+
+/// Plans the commands that were decoded from `at` on, executes them, and judges what follows.
+#[inline]
+fn run_batch(
+    worker: &Worker,
+    tools: &mut Tools,
+    state: &mut ConnectionState,
+    (buffer, at): (&[u8], usize),
+    out: &mut Output,
+    began: u64,
+) -> BatchEnd {
+    let now = clock::at(began);
+    let Tools { args, spans, plans, tally, waits, blocked } = tools;
+    let blocked = blocked.take();
+    let commands = Commands { buffer, args, at, spans };
+    let view = worker.shared.views.load();
+    let view = view.as_ref().and_then(|view| view.as_deref());
+
+    let router = view.map(|view| Router::new(view, &state.session, began));
+    let mut planned: Vec<Plan<'_>> = std::mem::take(plans);
+    make_plans(worker, state, router, commands, now, &mut planned);
+    let keeps_copies = state.session.tracked.is_some();
+    let tracked = keeps_copies.then(|| tracked::begin(&mut state.session, &planned, commands));
+    let mark = out.mark();
+    let room = worker.shared.buffers_left().for_answers();
+    let output_max = state.output_max.min(room);
+    let answer = Answer::new(out, state.session.version, worker.metrics()).pausing_at(room);
+    let gate = worker.shared.log.as_deref().filter(|log| log.is_gating());
+    let patient = view.is_none() || state.patience.may_last(began);
+    let last = Progress { is_again: blocked.is_some(), ..Progress::default() };
+    // The slow log names the command that ends a batch, and its time must not get old.
+    let nanos_max = state.slow_nanos.min(limits::TURN_NANOS_MAX);
+    let mut batch =
+        Batch { worker, answer, now, tally, began, waits, gate, view, patient, nanos_max, last };
+    let (mut executed, mut pause) = match state.is_checked {
+        true => checked::execute(&mut batch, state, &planned, commands),
+        false if state.node_flags.is_observed() => {
+            monitored::execute(&mut batch, &mut state.session, output_max, &planned, commands)
+        }
+        false => batch.execute(&mut state.session, output_max, &planned, commands),
+    };
+    tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
+    let Progress { rest, wrote, may_be_whole, .. } = std::mem::take(&mut batch.last);
+    let ended_nanos = clock::monotonic_nanos();
+    let begun = &planned[..executed.max(1)];
+    batch.finish(ended_nanos, &state.session, state.slow_nanos, begun, |i| commands.args(i));
+
+    let done = &planned[..executed];
+    if let Some(view) = view {
+        if wrote_without_lease(view, began..ended_nanos, done, wrote) {
+            // Another node may already be primary, so it is unknown whether these are valid.
+            out.rollback(mark);
+            pause = Some(Pause::Close);
+        } else if pause.is_none() && worker.shared.pressure.is_on() {
+            pause = (wrote || done.iter().any(writes)).then_some(Pause::Replicas);
+        }
+        state.patience.judge(patient, executed, pause, ended_nanos);
+    }
+    let (is_full, left) = (out.len() >= output_max, (rest, blocked));
+    if left.0.is_some() || left.1.is_some() || pause.is_some() || is_full {
+        state.holds_taker = planned.get(executed).is_some_and(takes);
+        (executed, pause) = put_off(worker, state, left, commands, (executed, pause), is_full);
+    }
+    let last = executed.checked_sub(1).and_then(|i| planned.get(i));
+    state.pace(last, may_be_whole, pause == Some(Pause::Primary));
+    *plans = recycled(planned);
+    let is_complete = executed == commands.spans.len();
+    BatchEnd { at: commands.end(executed), is_complete, pause, ended_nanos }
+}
+
+/// Keeps what is left of the commands until the connection goes on. Returns how many are done with
+/// and why the connection pauses.
+#[cold]
+fn put_off(
+    worker: &Worker,
+    state: &mut ConnectionState,
+    (rest, mut blocked): (Option<Rest>, Option<Blocked>),
+    commands: Commands<'_>,
+    (mut executed, mut pause): (usize, Option<Pause>),
+    is_full: bool,
+) -> (usize, Option<Pause>) {
+    let rest = match rest {
+        Some(Rest::Waits(waits)) if pause.is_none() => {
+            blocked::keep(worker, state, (waits, blocked.take()), commands, executed);
+            pause = Some(Pause::Keys);
+            None
+        }
+        rest => rest,
+    };
+    if is_full || rest.is_some() {
+        pause = pause.or(Some(Pause::Yield));
+    }
+    if executed == 0 && pause.is_some_and(Pause::retries) {
+        state.postponed = match blocked.take() {
+            None => Postponed::with_value(commands),
+            Some(blocked) => Postponed::new(commands, None).map(|one| one.with_wait(blocked)),
+        }
+        .map(Box::new);
+        executed = usize::from(state.postponed.is_some());
+    }
+    if let Some(rest) = rest.filter(|_| pause != Some(Pause::Close)) {
+        long::keep(state, rest, commands, executed);
+    }
+    (executed, pause)
+}
+
+/// Reuses the memory of plans for the next batch; collecting nothing in place keeps it.
+#[inline]
+#[expect(clippy::unnecessary_filter_map, reason = "a filter could not change the lifetime")]
+fn recycled<'a>(mut plans: Vec<Plan<'_>>) -> Vec<Plan<'a>> {
+    plans.clear();
+    plans.into_iter().filter_map(|_| None).collect()
+}
+
+/// Plans commands in order, up to the first one that may change the session. Scripts do not, nor do
+/// transactions that are there whole.
+#[inline]
+fn make_plans<'a>(
+    worker: &Worker,
+    state: &ConnectionState,
+    router: Option<Router<'_>>,
+    commands: Commands<'a>,
+    now: Time,
+    plans: &mut Vec<Plan<'a>>,
+) {
+    let engine = &*worker.shared.engine;
+    let mut random = clock::random_source();
+    let session = &state.session;
+    let is_plain = || {
+        let is_single = state.is_checked || state.node_flags.is_observed();
+        !is_single && session.transaction.is_none() && session.tracked.is_none()
+    };
+    // Position of a MULTI whose EXEC has not been found yet.
+    let mut begun = None;
+    for (i, span) in commands.spans.iter().enumerate() {
+        let args = commands.args_of(*span);
+        let plan = plan(engine, &state.rule, args, now, random());
+        plans.push(match &router {
+            None => plan,
+            Some(router) => router.route(plan, args),
+        });
+        let Some(plan) = plans.last() else { break };
+        if begun.is_none() && !matches!(plan, Plan::Session { .. }) {
+            continue;
+        }
+        match (begun, Piece::of(plan)) {
+            (None, Piece::Begin) if is_plain() => begun = Some(i),
+            (None, _) if plan.is_script() && is_plain() => {}
+            (None, _) => break,
+            (Some(_), Piece::Command) => {}
+            (Some(_), Piece::End) => begun = None,
+            (Some(multi), Piece::Begin | Piece::Other) => return plans.truncate(multi + 1),
+        }
+    }
+    if let Some(multi) = begun {
+        // The next batch begins with it and may have all of it. If this one does, it is queued.
+        plans.truncate(multi.max(1));
+    }
+}
+
+/// Whether a write was executed during a time in which this node lost its lease.
+#[inline]
+fn wrote_without_lease(
+    view: &ClusterView,
+    time: Range<u64>,
+    executed: &[Plan<'_>],
+    wrote: bool,
+) -> bool {
+    !view.was_leased(time.start, time.end) && (wrote || executed.iter().any(writes))
+}
+
+/// Whether a plan is of a command that waits for something to take.
+fn takes(plan: &Plan<'_>) -> bool {
+    plan.spec().is_some_and(|spec| spec.is_write() && spec.flags.contains(Flag::Blocking))
+}
+
+/// Whether a plan is a write that is executed here.
+#[inline]
+fn writes(plan: &Plan<'_>) -> bool {
+    match plan {
+        Plan::Key { spec, .. } | Plan::Data { spec, .. } => spec.is_write(),
+        Plan::Session { spec, op, .. } => matches!(op, SessionOp::Run(_)) && spec.is_write(),
+        Plan::Elsewhere { .. } | Plan::Refused(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Plan, recycled};
+
+    #[test]
+    fn plans_use_their_memory_again() {
+        let plans: Vec<Plan<'_>> = Vec::with_capacity(64);
+        let (at, capacity) = (plans.as_ptr(), plans.capacity());
+        let plans = recycled(plans);
+        assert_eq!((plans.as_ptr(), plans.capacity()), (at, capacity));
+        assert!(size_of::<Plan<'_>>() <= 128);
+    }
+}

@@ -1,0 +1,175 @@
+//! A command that found nothing to take: it waits with its connection, and is executed again when a
+//! key has changed. Knows no command by name.
+
+use super::batch::Commands;
+use super::postponed::Postponed;
+use super::route::encoded;
+use crate::clock;
+use crate::command::parse::{self, Action};
+use crate::command::reply::ReplyWriter;
+use crate::command::types::{SeveralOp, Take, WaitOp};
+use crate::command::{Arg, Command, KeysOp, Time};
+use crate::dispatch::waiters::{Ticket, Unblocked, Wants};
+use crate::engine::Waits;
+use crate::resp::{Output, Version};
+use crate::worker::Worker;
+use crate::worker::connection::Connection;
+use crate::worker::connection::state::ConnectionState;
+use crate::worker::connection::wait::Gone;
+use crate::worker::session::Answer;
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// The wait of a command.
+pub(crate) struct Blocked {
+    ticket: Arc<Ticket>,
+    shared: Arc<crate::worker::Shared>,
+    /// Monotonic nanoseconds of its end; `None`: it waits for ever.
+    until: Option<u64>,
+}
+
+impl Blocked {
+    /// A client begins to wait for these keys, for so long at most; 0: for ever.
+    pub(crate) fn begin(
+        shared: &Arc<crate::worker::Shared>,
+        client: u64,
+        (keys, wants): (Vec<Box<[u8]>>, Wants),
+        timeout_ms: u64,
+    ) -> Blocked {
+        let ticket = shared.waiters.join(&shared.engine, client, keys, wants);
+        let millis = Some(timeout_ms).filter(|timeout| *timeout > 0);
+        let until =
+            millis.and_then(|ms| ms.checked_mul(1_000_000)?.checked_add(clock::monotonic_nanos()));
+        Blocked { ticket, shared: shared.clone(), until }
+    }
+
+    /// Waits for so long at most, and not beyond the end of the wait.
+    pub(crate) async fn pause(&self, longest: Duration) {
+        let left = self.until.map(|until| until.saturating_sub(clock::monotonic_nanos()));
+        let longest = left.map_or(longest, |left| longest.min(Duration::from_nanos(left)));
+        let _ = tokio::time::timeout(longest, self.ticket.woken()).await;
+    }
+
+    /// The reply if CLIENT UNBLOCK has ended the wait.
+    pub(crate) fn unblocked(&self, version: Version) -> Option<Bytes> {
+        let unblocked = self.ticket.unblocked()?;
+        Some(encoded(version, |out| write_end(Some(unblocked), out)))
+    }
+
+    /// The reply if its time is over.
+    pub(crate) fn timed_out(&self, version: Version) -> Option<Bytes> {
+        self.has_ended().then(|| encoded(version, |out| write_end(None, out)))
+    }
+
+    /// Whether its time is over.
+    fn has_ended(&self) -> bool {
+        self.until.is_some_and(|until| until <= clock::monotonic_nanos())
+    }
+}
+
+/// Writes the reply to a command whose wait is over.
+fn write_end(unblocked: Option<Unblocked>, out: &mut impl ReplyWriter) {
+    match unblocked {
+        Some(Unblocked::WithError) => out.error(UNBLOCKED),
+        Some(Unblocked::AsTimeout) | None => out.null_array(),
+    }
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        self.shared.waiters.leave(&self.shared.engine, &self.ticket);
+    }
+}
+
+/// Keeps the last executed command, which waits from now on or still.
+#[cold]
+pub(crate) fn keep(
+    worker: &Worker,
+    state: &mut ConnectionState,
+    (waits, before): (Waits, Option<Blocked>),
+    commands: Commands<'_>,
+    executed: usize,
+) {
+    let Some(last) = executed.checked_sub(1) else { return };
+    let Some(mut postponed) = Postponed::new(commands.from(last), None) else { return };
+    for (at, word) in waits.words {
+        postponed.replace(at, Arg::Shared(Bytes::from(word)));
+    }
+    let blocked = match before {
+        Some(blocked) => blocked,
+        None => {
+            let client = state.session.client.id;
+            Blocked::begin(&worker.shared, client, keys(&postponed), waits.timeout_ms)
+        }
+    };
+    postponed.blocked = Some(blocked);
+    state.postponed = Some(Box::new(postponed));
+}
+
+/// The keys that the command waits for, and what it wants of them.
+fn keys(postponed: &Postponed) -> (Vec<Box<[u8]>>, Wants) {
+    let parsed = parse::parse(postponed.args(), Time(0), 0).map(|request| request.action);
+    let Ok(Action::Data(Command::Keys(KeysOp::Typed(names, op)))) = parsed else {
+        return (Vec::new(), Wants::Entries);
+    };
+    let keys = KeysOp::Typed(names, op).keys().map(Box::from);
+    match op {
+        SeveralOp::Wait(WaitOp { take, .. }) => {
+            let wants = match take {
+                Take::Value(_) | Take::Values(..) | Take::Move(..) => Wants::Values,
+                Take::Member(_) | Take::Members(..) => Wants::Members,
+            };
+            (keys.take(take.sources_max()).collect(), wants)
+        }
+        _ => (keys.collect(), Wants::Entries),
+    }
+}
+
+impl Blocked {
+    /// Writes the reply if the wait is over, and returns whether it is.
+    pub(crate) fn is_over(
+        &self,
+        worker: &Worker,
+        state: &ConnectionState,
+        out: &mut Output,
+    ) -> bool {
+        let unblocked = self.ticket.unblocked();
+        if unblocked.is_none() && !self.has_ended() {
+            self.ticket.begin_look();
+            return false;
+        }
+        write_end(unblocked, &mut Answer::new(out, state.session.version, worker.metrics()));
+        true
+    }
+}
+
+impl Connection {
+    /// Waits until a command that found nothing may find something. Returns whether the connection
+    /// continues: a client that has hung up takes nothing.
+    pub(crate) async fn wait_for_keys(&mut self) -> bool {
+        let blocked = self.state.postponed.as_ref().and_then(|one| one.blocked.as_ref());
+        let Some(Blocked { ticket, until, .. }) = blocked else { return true };
+        let (ticket, until) = (ticket.clone(), *until);
+        let waiting = self.waiting();
+        let over = async {
+            match until {
+                Some(until) => {
+                    let left = until.saturating_sub(clock::monotonic_nanos());
+                    let _ = tokio::time::timeout(Duration::from_nanos(left), ticket.woken()).await;
+                }
+                None => ticket.woken().await,
+            }
+        };
+        let is_there = tokio::select! {
+            biased;
+            // What a client that has hung up takes would be lost.
+            gone = self.until_taker_gone(true) => gone == Gone::Behind,
+            () = over => true,
+        };
+        drop(waiting);
+        is_there
+    }
+}

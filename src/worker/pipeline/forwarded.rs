@@ -1,0 +1,222 @@
+//! Commands that are not executed here or not now: they are refused, wait, or are sent to other
+//! nodes, several consecutive ones together. Knows neither other nodes nor the topology.
+
+use super::batch::Commands;
+use super::execute::Batch;
+use super::forwarded_wait;
+use super::pause::Pause;
+use super::plan::Plan;
+use super::route::Elsewhere;
+use super::tracked;
+use crate::command::reply::ReplyWriter;
+use crate::command::reply::errors::HANDED_OVER;
+use crate::command::session::SessionOp;
+use crate::command::spec::{Flag, Spec};
+use crate::command::{Arg, Args};
+use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
+use crate::messages::Tracked;
+use crate::metrics::CommandIndex;
+use crate::resp::{Forwarding, HangUp, Routed, Scope, split_command};
+use crate::worker::session::Session;
+use bytes::Bytes;
+use cluster::slot::{Group, Slot};
+use futures_util::FutureExt;
+
+/// Longest request to another node: a message contains more than its commands.
+pub(crate) const REQUEST_BYTES_MAX: usize = PEER_DATA_MESSAGE_BYTES_MAX - 1024 * 1024;
+
+/// The error while the node cannot forward commands.
+pub(crate) const NO_FORWARDER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
+
+impl Batch<'_, '_> {
+    /// Returns an error for a command that is not executed here, makes it wait, or forwards it.
+    #[cold]
+    pub(crate) fn go_elsewhere(
+        &mut self,
+        session: &mut Session,
+        spec: &'static Spec,
+        args: Args<'_>,
+        elsewhere: &Elsewhere,
+    ) -> Option<Pause> {
+        match elsewhere {
+            Elsewhere::Refused(text) => self.refuse(spec, text),
+            Elsewhere::NoPrimary(_) if self.patient => return Some(Pause::Primary),
+            Elsewhere::NoPrimary(text) => self.refuse(spec, text),
+            Elsewhere::Forward(scope) => {
+                if let Some(SessionOp::Run(op)) = spec.session_op() {
+                    return self.run_elsewhere(session, spec, (op, args), *scope);
+                }
+                if spec.flags.contains(Flag::Blocking)
+                    && self.wait_elsewhere(session, spec, args, *scope)
+                {
+                    return Some(Pause::Reply);
+                }
+                let mut forwarding = Forwarding::new(session.version, session.readonly);
+                forwarding.add(spec, *scope, args.iter());
+                if self.forward(session, forwarding) {
+                    if spec.is_write() {
+                        session.note_writes(concerned(*scope, spec, args));
+                    }
+                    return Some(Pause::Reply);
+                }
+                self.refuse(spec, NO_FORWARDER);
+            }
+        }
+        None
+    }
+
+    /// Forwards a command that may wait for a key, and returns whether it does.
+    fn wait_elsewhere(
+        &mut self,
+        session: &mut Session,
+        spec: &'static Spec,
+        args: Args<'_>,
+        scope: Scope,
+    ) -> bool {
+        let hang_up = HangUp::default();
+        let mut blank = Forwarding::new(session.version, session.readonly);
+        blank.hang_up = Some(hang_up.clone());
+        let (shared, client) = (&self.worker.shared, session.client.id);
+        let answer = forwarded_wait::answer(shared, client, (spec, args), scope, blank);
+        let Some(answer) = answer else { return false };
+        let answer = tracked::unkept(session, spec, args, answer);
+        self.count(spec.id.index(), None);
+        if spec.is_write() {
+            session.note_writes(concerned(scope, spec, args));
+        }
+        session.answer_taker(CommandIndex(spec.id.index() as u16), answer, hang_up);
+        true
+    }
+
+    /// Forwards the first of `plans` if necessary, with all following ones that can be sent
+    /// together. These may include commands for this node, whose replies come in between. Returns
+    /// their number; 0 if nothing was done.
+    #[cold]
+    pub(crate) fn send_run(
+        &mut self,
+        session: &mut Session,
+        plans: &[Plan<'_>],
+        commands: Commands<'_>,
+    ) -> usize {
+        if plans.first().and_then(forwarded).is_none() {
+            return 0;
+        }
+        let mut forwarding = Forwarding::new(session.version, session.readonly);
+        for (i, plan) in plans.iter().enumerate() {
+            // The values of many keys are fetched in steps, apart from everything else.
+            if commands.args(i).len() > FORWARD_VALUES_KEYS_MIN {
+                break;
+            }
+            let (spec, group) = match plan {
+                Plan::Key { spec, key, .. } if !session.readonly => (*spec, key.group()),
+                Plan::Elsewhere { spec, .. } => match forwarded(plan) {
+                    Some(Scope::Group(group)) => (*spec, group),
+                    Some(Scope::Keys | Scope::Everywhere) | None => break,
+                },
+                Plan::Key { .. } | Plan::Data { .. } | Plan::Session { .. } | Plan::Refused(_) => {
+                    break;
+                }
+            };
+            if spec.flags.contains(Flag::Blocking) || spec.session_op().is_some() {
+                break;
+            }
+            if spec.is_write() {
+                session.note_write(group);
+            }
+            forwarding.add(spec, Scope::Group(group), commands.args(i).iter());
+        }
+        let count = forwarding.commands.len();
+        if count > 1 && self.forward(session, forwarding) { count } else { 0 }
+    }
+
+    /// Forwards the commands, and returns whether the node can.
+    pub(crate) fn forward(&mut self, session: &mut Session, forwarding: Forwarding) -> bool {
+        let read = session.tracked.as_deref().map(|tracked| registered(tracked, &forwarding));
+        self.forward_reading(session, forwarding, read.unwrap_or_default())
+    }
+
+    /// Like [`Batch::forward`], once these tracked keys are registered at their nodes.
+    pub(crate) fn forward_reading(
+        &mut self,
+        session: &mut Session,
+        forwarding: Forwarding,
+        read: Vec<Bytes>,
+    ) -> bool {
+        let Some(forwarder) = self.worker.shared.others.forwarder.get() else { return false };
+        forwarding.commands.iter().for_each(|command| self.count(command.spec.id.index(), None));
+        self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
+        let index = |command: &Routed| CommandIndex(command.spec.id.index() as u16);
+        let commands = forwarding.commands.iter().map(index).collect();
+        let tracked = self.worker.shared.others.track(read);
+        let answer = forwarder.forward(forwarding);
+        session.answer_in_parts(
+            commands,
+            match tracked {
+                Some(tracked) => Box::pin(tracked.map(|()| answer).flatten_stream()),
+                None => answer,
+            },
+        );
+        true
+    }
+
+    /// Handles a command on a group that this node no longer serves, or not yet.
+    #[cold]
+    pub(crate) fn no_primary(&mut self, spec: &'static Spec) -> Option<Pause> {
+        if self.patient {
+            return Some(Pause::Primary);
+        }
+        self.refuse(spec, HANDED_OVER);
+        None
+    }
+
+    pub(crate) fn refuse(&mut self, spec: &'static Spec, text: &str) {
+        self.answer.error(text);
+        self.answer.take_failed();
+        self.worker.metrics().rejected(Some(CommandIndex(spec.id.index() as u16)));
+    }
+}
+
+/// The keys that these commands read and that are registered here for their client.
+fn registered(tracked: &Tracked, forwarding: &Forwarding) -> Vec<Bytes> {
+    let (mut keys, mut at) = (Vec::new(), 0);
+    for command in &forwarding.commands {
+        let request = &forwarding.requests[std::mem::replace(&mut at, command.end)..command.end];
+        if command.spec.flags.contains(Flag::ReadOnly) {
+            let words = split_command(request).unwrap_or_default();
+            let list: Vec<_> =
+                words.iter().map(|word| Arg::Shared(Bytes::copy_from_slice(word))).collect();
+            let positions = command.spec.key_positions(Args::new(&[], &list));
+            let known = positions.filter_map(|at| words.get(at)).copied();
+            keys.extend(known.filter(|key| tracked.has(key)).map(Bytes::copy_from_slice));
+        }
+    }
+    keys
+}
+
+/// The groups that a forwarded command concerns.
+pub(crate) fn concerned<'a>(
+    scope: Scope,
+    spec: &Spec,
+    args: Args<'a>,
+) -> Box<dyn Iterator<Item = Group> + 'a> {
+    match scope {
+        Scope::Group(group) => Box::new(std::iter::once(group)),
+        Scope::Everywhere => Box::new(Group::all()),
+        Scope::Keys => {
+            let keys = spec.key_positions(args).map(move |at| args.get(at));
+            Box::new(keys.map(|key| Slot::of(key).group()).collect::<Vec<_>>().into_iter())
+        }
+    }
+}
+
+/// Where a plan is forwarded to.
+fn forwarded(plan: &Plan<'_>) -> Option<Scope> {
+    match plan {
+        Plan::Elsewhere { elsewhere: Elsewhere::Forward(scope), .. } => Some(*scope),
+        Plan::Elsewhere { .. }
+        | Plan::Key { .. }
+        | Plan::Data { .. }
+        | Plan::Session { .. }
+        | Plan::Refused(_) => None,
+    }
+}

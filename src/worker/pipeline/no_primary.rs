@@ -1,0 +1,122 @@
+//! Commands on groups without a primary: how long they wait, what ends the wait, and the error
+//! otherwise. Knows no command.
+
+use super::pause::Pause;
+use crate::clock;
+use crate::command::spec::Spec;
+use crate::dispatch::view::ClusterView;
+use crate::engine::Duty;
+use crate::limits::{
+    FORWARD_REST_MS, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
+};
+use crate::worker::connection::Connection;
+use crate::worker::session::Session;
+use std::time::Duration;
+
+/// How long a connection's commands wait for a primary.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Patience {
+    /// Monotonic nanoseconds when the wait began; 0 while there is none.
+    since: u64,
+}
+
+const WAIT_NANOS: u64 = FORWARD_WAIT_MS_MAX * 1_000_000;
+const REST_NANOS: u64 = FORWARD_REST_MS * 1_000_000;
+
+impl Patience {
+    /// A command was executed.
+    #[inline]
+    pub(crate) fn renew(&mut self) {
+        self.since = 0;
+    }
+
+    /// Notes how a batch ended. `patient`: its commands were allowed to wait.
+    #[inline]
+    pub(crate) fn judge(
+        &mut self,
+        patient: bool,
+        executed: usize,
+        pause: Option<Pause>,
+        now_nanos: u64,
+    ) {
+        let waits = pause == Some(Pause::Primary);
+        if patient && (executed > 0 || !waits) {
+            self.renew();
+        }
+        if waits {
+            self.begin(now_nanos);
+        }
+    }
+
+    /// A command starts or continues to wait.
+    pub(crate) fn begin(&mut self, now_nanos: u64) {
+        if self.since == 0 || self.has_rested(now_nanos) {
+            self.since = now_nanos.max(1);
+        }
+    }
+
+    /// Whether a command may wait or continue to. After a wait has failed, the next commands do not
+    /// wait for a while; otherwise each of them would.
+    #[inline]
+    pub(crate) fn may_last(self, now_nanos: u64) -> bool {
+        self.since == 0
+            || now_nanos.saturating_sub(self.since) < WAIT_NANOS
+            || self.has_rested(now_nanos)
+    }
+
+    fn has_rested(self, now_nanos: u64) -> bool {
+        now_nanos.saturating_sub(self.since) >= WAIT_NANOS + REST_NANOS
+    }
+
+    /// Time until the next check, which is short at first, because waits usually are.
+    fn step(self, now_nanos: u64) -> Duration {
+        let half_ms = now_nanos.saturating_sub(self.since) / 2_000_000;
+        Duration::from_millis(half_ms.clamp(FORWARD_STEP_MS_MIN, FORWARD_STEP_MS_MAX))
+    }
+}
+
+/// The role that a node of a cluster needs for the groups of a command.
+#[inline]
+pub(crate) fn duty(view: Option<&ClusterView>, session: &Session, spec: &Spec) -> Duty {
+    match view {
+        None => Duty::Any,
+        Some(_) if session.readonly && !spec.is_write() => Duty::Copy,
+        Some(_) => Duty::Primary,
+    }
+}
+
+impl Connection {
+    /// Waits until the next command may have a primary.
+    pub(crate) async fn wait_for_primary(&mut self) {
+        let shared = self.worker.shared.clone();
+        let step = self.state.patience.step(clock::monotonic_nanos());
+        let waiting = self.waiting();
+        let changed = tokio::time::timeout(step, shared.views.changed());
+        tokio::pin!(changed);
+        tokio::select! {
+            _ = &mut changed => {}
+            // Waiting replies are still sent.
+            _ = self.flush() => { let _ = changed.await; }
+        }
+        drop(waiting);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Patience, REST_NANOS, WAIT_NANOS};
+
+    #[test]
+    fn many_commands_wait_together() {
+        let mut patience = Patience::default();
+        assert!(patience.may_last(5));
+        patience.begin(5);
+        assert!(patience.may_last(WAIT_NANOS));
+        patience.begin(WAIT_NANOS);
+        // It is over, for this command and for those behind it, but not for ever.
+        assert!(!patience.may_last(5 + WAIT_NANOS) && !patience.may_last(6 + WAIT_NANOS));
+        assert!(patience.may_last(5 + WAIT_NANOS + REST_NANOS));
+        patience.renew();
+        assert!(patience.may_last(6 + WAIT_NANOS));
+    }
+}

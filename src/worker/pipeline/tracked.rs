@@ -1,0 +1,130 @@
+//! Registers the keys that a tracking client reads, for a whole batch before it is executed: later
+//! changes are reported, and earlier ones only cost another read. Other clients never get here.
+
+use super::batch::Commands;
+use super::plan::Plan;
+use super::route::Later;
+use crate::command::Args;
+use crate::command::session::{SessionOp, TransactionOp};
+use crate::command::spec::{Flag, Spec};
+use crate::messages::{Cause, InForce};
+use crate::worker::Worker;
+use crate::worker::session::Session;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+
+/// A batch of a tracking client. Its own changes are known as such.
+pub(crate) struct Batch {
+    /// The argument of CLIENT CACHING, if a command of the batch takes it.
+    caching: Option<bool>,
+    _cause: InForce,
+}
+
+/// Registers the keys that these plans read.
+#[cold]
+pub(crate) fn begin(session: &mut Session, plans: &[Plan<'_>], commands: Commands<'_>) -> Batch {
+    // A transaction registers its keys itself, when it is executed.
+    let begins = matches!(
+        plans.first(),
+        Some(Plan::Session { op: SessionOp::Transaction(TransactionOp::Multi), .. })
+    );
+    let is_queued = begins || session.is_queueing();
+    // As in Redis, other subcommands of CLIENT do not take the argument of CLIENT CACHING. A script
+    // takes it when it has ended.
+    let first = plans.first().and_then(Plan::spec).and_then(Spec::session_op);
+    let leaves_it = matches!(first, Some(SessionOp::Client(_) | SessionOp::Run(_)));
+    let before = match is_queued || leaves_it {
+        true => None,
+        false => session.tracked.as_mut().and_then(|tracked| tracked.caching.take()),
+    };
+    let mut caching = before;
+    if let Some(tracked) = session.tracked.as_ref().filter(|_| !is_queued) {
+        for (i, plan) in plans.iter().enumerate() {
+            // It applies to a single command.
+            let caching = caching.take();
+            let read = plan.spec().filter(|spec| spec.flags.contains(Flag::ReadOnly));
+            // What a script reads is registered when it does.
+            let read = read.filter(|spec| !runs_script(spec));
+            if let Some(spec) = read.filter(|_| tracked.registers(caching)) {
+                let args = commands.args(i);
+                spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
+            }
+        }
+    }
+    let cause = Cause { client: session.client.id, ..Cause::default() };
+    Batch { caching: before, _cause: cause.begin() }
+}
+
+fn runs_script(spec: &Spec) -> bool {
+    matches!(spec.session_op(), Some(SessionOp::Run(_)))
+}
+
+/// Registers the keys that a queued command on data is about to read on this node.
+pub(crate) fn note_queued(session: &Session, spec: &Spec, args: Args<'_>) {
+    let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
+    if let Some(tracked) = tracked.filter(|tracked| tracked.registers(tracked.caching)) {
+        spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
+    }
+}
+
+/// Registers and returns the keys that a command is about to read on another node; those of a
+/// script are all that it declares. `anyway`: whatever CLIENT CACHING says.
+pub(crate) fn note_forwarded(
+    worker: &Worker,
+    session: &Session,
+    spec: &Spec,
+    args: Args<'_>,
+    anyway: bool,
+) -> Vec<Bytes> {
+    let is_read = spec.flags.contains(Flag::ReadOnly) || runs_script(spec);
+    let Some(tracked) = session.tracked.as_ref().filter(|_| is_read) else { return Vec::new() };
+    let registers = tracked.registers(tracked.caching);
+    if let Some(SessionOp::Run(op)) = spec.session_op()
+        && registers
+        && !worker.scripts.is_modest(&worker.shared.scripting, op, args)
+    {
+        // Nobody registers the keys that it does not declare, so no copy outlives its reply.
+        tracked.forget_all();
+    }
+    let is_wanted = registers || anyway && tracked.options().broadcast.is_none();
+    if !is_wanted {
+        return Vec::new();
+    }
+    let keys = spec.key_positions(args).map(|at| args.get(at));
+    keys.inspect(|key| tracked.remember(key)).map(Bytes::copy_from_slice).collect()
+}
+
+/// The reply to a command that waits for keys of another node, followed by their invalidation if
+/// the client may keep it. A registration there would be used up by the change that ends the wait.
+pub(crate) fn unkept(session: &Session, spec: &Spec, args: Args<'_>, reply: Later) -> Later {
+    let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
+    let Some(tracked) = tracked.filter(|tracked| tracked.options().broadcast.is_none()) else {
+        return reply;
+    };
+    // Whether they are registered here does not matter: a change of a replica can use that up.
+    let keys = spec.key_positions(args).map(|at| Bytes::copy_from_slice(args.get(at)));
+    let void = tracked.voiding(keys.collect());
+    Box::pin(reply.chain(stream::once(async { void() }).filter_map(|()| async { None })))
+}
+
+/// Registers the keys that a command of a script is about to read. If it reads any, the client may
+/// also keep what the keys that the script has declared led to.
+pub(crate) fn note_scripted(session: &Session, spec: &Spec, args: Args<'_>, declared: Args<'_>) {
+    let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
+    if let Some(tracked) = tracked.filter(|tracked| tracked.registers(tracked.caching)) {
+        declared.iter().for_each(|key| tracked.remember(key));
+        spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
+    }
+}
+
+impl Batch {
+    /// Ends the batch after this number of its commands.
+    pub(crate) fn end(self, session: &mut Session, executed: usize) {
+        if executed == 0
+            && self.caching.is_some()
+            && let Some(tracked) = &mut session.tracked
+        {
+            tracked.caching = self.caching;
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Transactions with keys of several slots, on connections that forward. Libraries use MULTI to
+//! send many commands at once, so their commands are executed like a pipeline, where they belong.
+//! Nothing makes them atomic.
+
+use super::{Queue, Transaction};
+use crate::command::parse::{self, Action, Request};
+use crate::command::reply::ReplyWriter;
+use crate::command::session::{MessageOp, SessionOp};
+use crate::command::spec::Spec;
+use crate::command::{Args, Command, Value};
+use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
+use crate::messages::Kind;
+use crate::metrics::CommandIndex;
+use crate::resp::{Forwarding, Scope};
+use crate::worker::pipeline::execute::Batch;
+use crate::worker::pipeline::forwarded::{NO_FORWARDER, concerned};
+use crate::worker::pipeline::monitored;
+use crate::worker::pipeline::pause::Pause;
+use crate::worker::pipeline::route::{Later, encoded};
+use crate::worker::pipeline::tracked;
+use crate::worker::session::{Call, Session};
+use bytes::Bytes;
+use cluster::slot::Slot;
+use futures_util::{FutureExt, StreamExt, stream};
+
+/// What happens to a command.
+enum Step {
+    /// Other nodes, or this one, execute it.
+    Forwarded(&'static Spec, Scope),
+    /// It publishes a message on channels of this kind.
+    Published(Kind),
+    /// It was not understood or needs no other node, and this is its reply.
+    Answered(Bytes),
+}
+
+/// A part of the reply.
+enum Part {
+    /// It is known.
+    Known(Bytes),
+    /// The message with this value is published in this channel first.
+    Published(Kind, Bytes, Bytes),
+    /// Nodes are asked for it once the client has the parts before.
+    Asked(Forwarding),
+}
+
+/// Commands that are sent part by part.
+struct Parts {
+    queue: Queue,
+    /// One for each command.
+    steps: Vec<Step>,
+    /// Number of commands in the parts so far.
+    taken: usize,
+    /// The list to which the commands of each part are added.
+    blank: Forwarding,
+}
+
+impl Iterator for Parts {
+    type Item = Part;
+
+    /// The next commands that travel together: neighbours that are on one group each.
+    fn next(&mut self) -> Option<Part> {
+        let mut part = self.blank.clone();
+        while let Some(step) = self.steps.get(self.taken) {
+            let is_first = part.commands.is_empty();
+            let args = self.queue.command(self.taken);
+            let (spec, scope) = match step {
+                Step::Forwarded(spec, scope) => (*spec, *scope),
+                Step::Answered(_) | Step::Published(_) if !is_first => break,
+                Step::Answered(reply) => {
+                    self.taken += 1;
+                    return Some(Part::Known(reply.clone()));
+                }
+                Step::Published(kind) => {
+                    let [channel, value] = [1, 2].map(|at| Bytes::copy_from_slice(args.get(at)));
+                    self.taken += 1;
+                    return Some(Part::Published(*kind, channel, value));
+                }
+            };
+            let is_on_one = matches!(scope, Scope::Group(_));
+            let is_alone = !is_on_one || args.len() > FORWARD_VALUES_KEYS_MIN;
+            if !is_first && (is_alone || part.requests.len() >= FORWARD_CALL_BYTES_MAX) {
+                break;
+            }
+            part.add(spec, scope, args.iter());
+            self.taken += 1;
+            if is_alone {
+                break;
+            }
+        }
+        (!part.commands.is_empty()).then_some(Part::Asked(part))
+    }
+}
+
+impl Transaction {
+    /// Whether the commands are executed like a pipeline. Who watches keys needs all at once.
+    pub(super) fn comes_apart(&self, session: &Session) -> bool {
+        session.forwards
+            && !self.is_watching()
+            && self.queue.as_ref().is_some_and(|queue| queue.crosses_slots && !queue.needs_all)
+    }
+}
+
+impl Batch<'_, '_> {
+    /// Executes a queue whose commands concern several slots.
+    pub(super) fn exec_apart(
+        &mut self,
+        session: &mut Session,
+        spec: &'static Spec,
+        queue: Queue,
+    ) -> Option<Pause> {
+        let shared = self.worker.shared.clone();
+        if shared.others.forwarder.get().is_none() {
+            self.refuse(spec, NO_FORWARDER);
+            return None;
+        }
+        let mut read = Vec::new();
+        let (steps, commands): (Vec<_>, Vec<_>) =
+            queue.commands().map(|args| self.step(session, args, &mut read)).unzip();
+        let registered = shared.others.track(read);
+        self.worker.metrics().commands_forwarded.add(commands.len() as u64);
+        self.answer.array(commands.len());
+        let blank = Forwarding::new(session.version, session.readonly);
+        let parts = Parts { queue, steps, taken: 0, blank };
+        let version = session.version;
+        let replies = stream::iter(parts).flat_map(move |part| -> Later {
+            let reply = match part {
+                Part::Asked(forwarding) => match shared.others.forwarder.get() {
+                    Some(forwarder) => return forwarder.forward(forwarding),
+                    None => Bytes::new(),
+                },
+                Part::Published(kind, channel, value) => {
+                    let receivers = shared.publish(kind, &channel, Value::Slice(&value));
+                    encoded(version, |out| out.integer(receivers as i64))
+                }
+                Part::Known(reply) => reply,
+            };
+            Box::pin(stream::iter([reply]))
+        });
+        let replies: Later = match registered {
+            Some(registered) => Box::pin(registered.map(|()| replies).flatten_stream()),
+            None => Box::pin(replies),
+        };
+        session.answer_as_a_whole(commands, replies);
+        Some(Pause::Reply)
+    }
+
+    /// What happens to a command, and its number. Adds the keys that a tracking client reads.
+    fn step(
+        &mut self,
+        session: &mut Session,
+        args: Args<'_>,
+        read: &mut Vec<Bytes>,
+    ) -> (Step, CommandIndex) {
+        let Request { spec, action } = match parse::parse(args, self.now, 0) {
+            Ok(request) => request,
+            Err(refusal) => {
+                let index = refusal.spec.map_or(0, |spec| spec.id.index());
+                let reply = encoded(session.version, |out| out.error(&refusal.text));
+                return (Step::Answered(reply), CommandIndex(index as u16));
+            }
+        };
+        let index = CommandIndex(spec.id.index() as u16);
+        self.count(spec.id.index(), None);
+        monitored::show_forwarded(self.worker, session, self.now, spec, args);
+        match action {
+            Action::Session(SessionOp::Message(MessageOp::Publish)) => {
+                return (Step::Published(Kind::Channel), index);
+            }
+            Action::Session(SessionOp::Message(MessageOp::SPublish)) => {
+                return (Step::Published(Kind::Shard), index);
+            }
+            Action::Session(op) => {
+                let (worker, now) = (self.worker, self.now);
+                let call = Call { op, spec, args, now, worker: worker.index, may_wait: false };
+                let reply = self.answer.capture(|out| _ = worker.sessions.run(&call, session, out));
+                // Errors are counted when the parts are sent.
+                self.answer.take_failed();
+                return (Step::Answered(reply), index);
+            }
+            Action::Data(_) => {}
+        }
+        let is_on_all = matches!(action, Action::Data(Command::Space(_)));
+        let scope = if is_on_all { Scope::Everywhere } else { scope(spec, args) };
+        read.extend(tracked::note_forwarded(self.worker, session, spec, args, false));
+        if spec.is_write() {
+            session.note_writes(concerned(scope, spec, args));
+        }
+        (Step::Forwarded(spec, scope), index)
+    }
+}
+
+/// Which nodes a command on some keys needs.
+fn scope(spec: &Spec, args: Args<'_>) -> Scope {
+    let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
+    match slots.next() {
+        Some(first) if slots.all(|slot| slot == first) => Scope::Group(first.group()),
+        _ => Scope::Keys,
+    }
+}

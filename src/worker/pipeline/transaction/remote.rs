@@ -1,0 +1,206 @@
+//! Transactions on keys of another node, on connections that forward. That node keeps the watches,
+//! for which it gives tickets, and executes the queue as a whole, scripts included. Here the
+//! command waits for its reply, and is then executed again.
+
+use super::{Queue, Transaction};
+use crate::command::parse::{self, Action, Request};
+use crate::command::reply::ReplyWriter;
+use crate::command::session::{RunOp, ScriptOp, SessionOp};
+use crate::command::spec::{self, CommandId, Spec};
+use crate::command::{Args, Time};
+use crate::resp::{Forwarding, Scope, number, value_end, write_command};
+use crate::script::Scripting;
+use crate::worker::pipeline::execute::Batch;
+use crate::worker::pipeline::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
+use crate::worker::pipeline::monitored;
+use crate::worker::pipeline::pause::Pause;
+use crate::worker::pipeline::route::COLLECTIONS_PROTOCOL;
+use crate::worker::pipeline::script::write_script;
+use crate::worker::pipeline::tracked;
+use crate::worker::session::Session;
+use bytes::Bytes;
+use cluster::control::FUNCTIONS_PROTOCOL;
+use cluster::slot::Group;
+use futures_util::{StreamExt, future, stream};
+use std::sync::{Arc, OnceLock};
+
+const OLD_NODES: &str =
+    "ERR transactions on keys of other nodes need the same version of CrabCache on all nodes";
+const TOO_LONG: &str = "ERR transaction is too long to be forwarded";
+const LOST: &str = "UNCERTAIN Whether the transaction was carried out is not known";
+
+impl Transaction {
+    /// EXEC for another node, with the commands on data and scripts; `None` if they are too long.
+    fn request(&self, scripting: &Scripting) -> Option<Vec<u8>> {
+        let queue = self.queue.as_ref()?;
+        let tickets: Vec<String> = self.tickets.iter().map(i64::to_string).collect();
+        let name = if queue.has_scripts { "EXECSCRIPTS" } else { "EXEC" };
+        let words = words(name, tickets.iter().map(String::as_bytes));
+        let mut request = Vec::new();
+        write_command(words.into_iter(), &mut request);
+        for args in queue.commands().filter(|args| queue.travels(*args)) {
+            match parse::parse(args, Time(0), 0) {
+                Ok(Request { action: Action::Session(SessionOp::Run(op)), .. }) => {
+                    write_script(scripting, op, args, &mut request);
+                }
+                Ok(Request {
+                    action: Action::Session(SessionOp::Script(ScriptOp::Load)), ..
+                }) => {
+                    // The client may name it later, on whatever node.
+                    let _ = scripting.source(RunOp::Eval, args.get(2));
+                    write_command(args.iter(), &mut request);
+                }
+                Ok(_) | Err(_) => write_command(args.iter(), &mut request),
+            }
+            if request.len() > REQUEST_BYTES_MAX {
+                return None;
+            }
+        }
+        Some(request)
+    }
+}
+
+impl Batch<'_, '_> {
+    /// Watches keys of another node.
+    pub(super) fn watch_elsewhere(
+        &mut self,
+        session: &mut Session,
+        spec: &'static Spec,
+        names: Args<'_>,
+        group: Group,
+    ) -> Option<Pause> {
+        let (words, mut request) = (words("WATCH", names.iter()), Vec::new());
+        write_command(words.into_iter(), &mut request);
+        self.ask(session, spec, (group, Vec::new()), request, false)
+    }
+
+    /// Replies to a WATCH that another node has answered.
+    pub(super) fn keep_ticket(&mut self, transaction: &mut Transaction, reply: Option<&Bytes>) {
+        let reply = reply.map_or(&[][..], |reply| reply);
+        match number(reply, 0, b':') {
+            Some((ticket, _)) => {
+                transaction.tickets.push(ticket);
+                self.answer.simple("OK");
+            }
+            None => self.reply(reply),
+        }
+    }
+
+    /// Has another node execute the queue.
+    pub(super) fn exec_elsewhere(
+        &mut self,
+        session: &mut Session,
+        spec: &'static Spec,
+        group: Group,
+    ) -> Option<Pause> {
+        let transaction = session.transaction.as_ref()?;
+        let queue = transaction.queue.as_ref()?;
+        let (writes, has_scripts) = (queue.writes, queue.has_scripts);
+        let Some(request) = transaction.request(&self.worker.shared.scripting) else {
+            session.end_transaction();
+            self.refuse(spec, TOO_LONG);
+            return None;
+        };
+        let mut read = Vec::new();
+        for args in queue.commands() {
+            if let Ok(Request { spec, .. }) = parse::parse(args, self.now, 0) {
+                monitored::show_forwarded(self.worker, session, self.now, spec, args);
+                // A CLIENT CACHING among the commands is executed after them.
+                let anyway = queue.changes_tracking;
+                read.extend(tracked::note_forwarded(self.worker, session, spec, args, anyway));
+            }
+        }
+        if has_scripts && writes {
+            self.note_writes_of_script(session, group);
+        } else if writes {
+            session.note_write(group);
+        }
+        self.ask(session, spec, (group, read), request, writes)
+    }
+
+    /// Sends a request about a transaction to the node that leads a group, after the keys that a
+    /// tracking client reads are registered there.
+    fn ask(
+        &mut self,
+        session: &mut Session,
+        spec: &'static Spec,
+        (group, read): (Group, Vec<Bytes>),
+        request: Vec<u8>,
+        writes: bool,
+    ) -> Option<Pause> {
+        const GET: CommandId = spec::id_of("get");
+        const SET: CommandId = spec::id_of("set");
+        let queue = session.transaction.as_ref().and_then(|transaction| transaction.queue.as_ref());
+        let has_scripts = queue.is_some_and(|queue| queue.has_scripts);
+        let needed = if has_scripts { FUNCTIONS_PROTOCOL } else { COLLECTIONS_PROTOCOL };
+        let speaks = self.view.is_some_and(|view| view.protocol() >= needed);
+        let forwarder = self.worker.shared.others.forwarder.get();
+        let Some(forwarder) = forwarder.filter(|_| speaks) else {
+            session.end_transaction();
+            self.refuse(spec, if speaks { NO_FORWARDER } else { OLD_NODES });
+            return None;
+        };
+        let row = spec::by_id(if writes { SET } else { GET });
+        let forwarding = Forwarding::new(session.version, session.readonly);
+        let forwarding = forwarding.of_transaction(row, Scope::Group(group), request);
+        let registered = self.worker.shared.others.track(read);
+        let (reply, asked) = (Arc::new(OnceLock::new()), forwarder.forward(forwarding));
+        let kept = reply.clone();
+        let keep = stream::once(async move {
+            if let Some(registered) = registered {
+                registered.await;
+            }
+            let parts: Vec<Bytes> = asked.collect().await;
+            let _ = kept.set(Bytes::from(parts.concat()));
+        });
+        let nothing = keep.filter_map(|()| future::ready(None));
+        session.answer_in_parts(Vec::new(), Box::pin(nothing));
+        session.transaction.get_or_insert_default().asked = Some(reply);
+        self.worker.metrics().commands_forwarded.add(1);
+        Some(Pause::Answer)
+    }
+
+    /// Writes the reply of EXEC that has arrived, with those of the commands for the session.
+    pub(super) fn finish_elsewhere(&mut self, session: &mut Session) -> Option<Pause> {
+        let Transaction { queue, asked, .. } = *session.transaction.take()?;
+        session.forget_caching();
+        let (queue, reply) = (queue?, asked?.get().cloned().unwrap_or_default());
+        let elements = number(&reply, 0, b'*').filter(|(count, _)| *count >= 0);
+        let Some((_, from)) = elements.filter(|_| queue.has_session) else {
+            self.reply(&reply);
+            return None;
+        };
+        let mut at = from;
+        let mut end = |args| {
+            if queue.travels(args) {
+                at = value_end(&reply, at).unwrap_or(at);
+            }
+            at - from
+        };
+        let ends: Vec<usize> = queue.commands().map(&mut end).collect();
+        let options = |session: &Session| session.tracked.as_ref().map(|it| it.options().clone());
+        let before = options(session);
+        let done = (&reply[from..], &ends[..]);
+        let pause = self.execute_for_session(session, &queue, done, Queue::runs_at_keys);
+        session.forget_caching();
+        if let Some(tracked) = session.tracked.as_ref().filter(|_| options(session) != before) {
+            // Tracking has begun or changed only after the other node executed the reads.
+            tracked.forget_all();
+        }
+        pause
+    }
+
+    /// Writes an encoded reply of another node.
+    fn reply(&mut self, reply: &[u8]) {
+        match reply.strip_prefix(b"-") {
+            Some(text) => self.answer.error(String::from_utf8_lossy(text).trim_end()),
+            None if reply.is_empty() => self.answer.error(LOST),
+            None => self.answer.raw(reply),
+        }
+    }
+}
+
+/// The words of a command.
+fn words<'a>(name: &'a str, more: impl Iterator<Item = &'a [u8]>) -> Vec<&'a [u8]> {
+    std::iter::once(name.as_bytes()).chain(more).collect()
+}

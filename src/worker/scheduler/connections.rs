@@ -1,0 +1,384 @@
+//! The connections of a worker and what each one waits for. The event loop takes a connection out
+//! for its turn and puts it back. One that waits for anything but an event is moved to a task and
+//! returns later. Knows only the readiness of sockets.
+
+use super::handover;
+use super::waiting_tasks::WaitingTasks;
+use crate::worker::Worker;
+use crate::worker::clients::Client;
+use crate::worker::connection::Connection;
+use crate::worker::connection::socket::Ready;
+use crate::worker::pipeline::pause::Pause;
+use crate::worker::pipeline::prefetch;
+use futures_util::future::AbortHandle;
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+use parking_lot::Mutex;
+use std::cell::RefCell;
+use std::io;
+use std::net::TcpStream;
+use std::os::fd::AsRawFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use tokio::sync::Notify;
+
+/// The connections of a worker.
+#[derive(Debug)]
+pub(crate) struct Connections {
+    registry: Registry,
+    table: RefCell<Table>,
+    waker: RefCell<Option<Waker>>,
+    called: Arc<Called>,
+    /// Waits of connections that are away.
+    waiting_tasks: WaitingTasks,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    states: Vec<State>,
+    free: Vec<usize>,
+    /// Connections that get a turn without an event. May contain duplicates and free indexes.
+    again: Vec<usize>,
+}
+
+enum State {
+    Free,
+    /// Waiting for its socket or the log.
+    Here(Box<Connection>),
+    /// Having its turn.
+    Busy,
+    /// Waiting for something else.
+    Away(Away),
+}
+
+/// Events of the socket while its connection is away.
+struct Away {
+    client: Arc<Client>,
+    ready: Ready,
+    waker: Option<Waker>,
+    wait: Option<AbortHandle>,
+}
+
+impl std::fmt::Debug for State {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            State::Free => "Free",
+            State::Here(_) => "Here",
+            State::Busy => "Busy",
+            State::Away(_) => "Away",
+        })
+    }
+}
+
+/// Connections of a worker that should end or have messages; any thread can add to it.
+#[derive(Debug, Default)]
+pub(crate) struct Called {
+    /// Indexes of these connections, each at most once for either reason.
+    indexes: Mutex<Vec<usize>>,
+    wake: Notify,
+}
+
+/// Calls a connection from any thread.
+#[derive(Debug)]
+pub(crate) struct Bell {
+    called: Arc<Called>,
+    index: usize,
+}
+
+impl Bell {
+    /// Asks the connection's worker to give it a turn soon, or to end it.
+    pub(crate) fn ring(&self) {
+        self.called.indexes.lock().push(self.index);
+        self.called.wake.notify_one();
+    }
+}
+
+/// A connection's index while it is away. It is released on drop if the connection has not
+/// returned.
+struct Leave {
+    worker: Rc<Worker>,
+    index: usize,
+}
+
+impl Drop for Leave {
+    fn drop(&mut self) {
+        self.worker.connections.leave(self.index);
+    }
+}
+
+impl Connections {
+    /// Creates an empty list.
+    ///
+    /// # Errors
+    /// The system's.
+    pub(crate) fn new(poll: &mio::Poll) -> io::Result<Connections> {
+        Ok(Connections {
+            registry: poll.registry().try_clone()?,
+            table: RefCell::default(),
+            waker: RefCell::default(),
+            called: Arc::default(),
+            waiting_tasks: WaitingTasks::default(),
+        })
+    }
+
+    /// Reserves an index for a connection that follows at once.
+    pub(crate) fn reserve(&self) -> usize {
+        let mut table = self.table.borrow_mut();
+        match table.free.pop() {
+            Some(index) => {
+                table.states[index] = State::Busy;
+                index
+            }
+            None => {
+                table.states.push(State::Busy);
+                table.states.len() - 1
+            }
+        }
+    }
+
+    /// Starts to serve a connection.
+    pub(crate) fn add(&self, connection: Connection) {
+        let (index, client) = (connection.index(), connection.client().clone());
+        let stream = connection.socket().stream().as_raw_fd();
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        if let Err(error) = self.registry.register(&mut SourceFd(&stream), Token(index), interest) {
+            tracing::warn!(%error, "cannot serve a connection");
+            self.leave(index);
+            return;
+        }
+        self.table.borrow_mut().states[index] = State::Here(Box::new(connection));
+        client.set_bell(Bell { called: self.called.clone(), index });
+    }
+
+    /// Unregisters a socket that continues elsewhere.
+    pub(crate) fn forget(&self, stream: &TcpStream) -> io::Result<()> {
+        self.registry.deregister(&mut SourceFd(&stream.as_raw_fd()))
+    }
+
+    /// Releases an index.
+    fn leave(&self, index: usize) {
+        let mut table = self.table.borrow_mut();
+        // `None` means that the worker has ended.
+        if let Some(state @ (State::Busy | State::Away(_))) = table.states.get_mut(index) {
+            *state = State::Free;
+            table.free.push(index);
+        }
+    }
+
+    /// Registers the event loop, to be woken when a connection gets a turn without an event.
+    #[inline]
+    pub(crate) fn listen(&self, cx: &Context<'_>) {
+        if !self.waker.borrow().as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            *self.waker.borrow_mut() = Some(cx.waker().clone());
+        }
+    }
+
+    /// Whether connections get a turn without an event.
+    #[inline]
+    pub(crate) fn has_woken(&self) -> bool {
+        !self.table.borrow().again.is_empty()
+    }
+
+    /// Exchanges the list of connections that get a turn without an event for an empty one.
+    #[inline]
+    pub(crate) fn swap_woken(&self, woken: &mut Vec<usize>) {
+        std::mem::swap(woken, &mut self.table.borrow_mut().again);
+    }
+
+    /// Gives a connection a turn without an event.
+    pub(crate) fn wake(&self, index: usize) {
+        self.table.borrow_mut().again.push(index);
+        if let Some(waker) = &*self.waker.borrow() {
+            waker.wake_by_ref();
+        }
+    }
+
+    /// Events of the socket while its connection is away.
+    pub(crate) fn poll_ready(&self, index: usize, cx: &Context<'_>) -> Ready {
+        let mut table = self.table.borrow_mut();
+        let Some(State::Away(away)) = table.states.get_mut(index) else { return Ready::default() };
+        away.waker = Some(cx.waker().clone());
+        std::mem::take(&mut away.ready)
+    }
+
+    /// Ends all connections.
+    pub(crate) fn clear(&self) {
+        let states = std::mem::take(&mut self.table.borrow_mut().states);
+        drop(states);
+        self.waiting_tasks.clear();
+    }
+
+    /// Prefetches a connection that will have its turn soon.
+    #[inline]
+    pub(crate) fn prefetch(&self, index: usize) {
+        if let Some(State::Here(connection)) = self.table.borrow().states.get(index) {
+            prefetch::value(&**connection);
+        }
+    }
+
+    /// Takes a connection out for its turn, if it waits for an event.
+    #[inline]
+    pub(crate) fn take_out(&self, index: usize, ready: Ready) -> Option<Box<Connection>> {
+        let mut table = self.table.borrow_mut();
+        let state = table.states.get_mut(index)?;
+        match std::mem::replace(state, State::Busy) {
+            State::Here(mut connection) => {
+                connection.note(ready);
+                Some(connection)
+            }
+            other => {
+                *state = other;
+                note_later(state, ready);
+                None
+            }
+        }
+    }
+
+    /// Puts a connection into its new state after a turn.
+    #[inline]
+    pub(crate) fn put_back(
+        &self,
+        worker: &Rc<Worker>,
+        index: usize,
+        connection: Box<Connection>,
+        pause: Pause,
+    ) {
+        match pause {
+            Pause::Event => self.table.borrow_mut().states[index] = State::Here(connection),
+            Pause::Yield => {
+                let mut table = self.table.borrow_mut();
+                table.states[index] = State::Here(connection);
+                table.again.push(index);
+            }
+            pause => self.pause(worker, index, connection, pause),
+        }
+    }
+
+    /// Moves the connections that rest to workers that can serve them.
+    pub(crate) fn hand_over(&self, worker: &Rc<Worker>) {
+        let len = self.table.borrow().states.len();
+        for index in 0..len {
+            let Some(to) = handover::target(worker) else { return };
+            let mut table = self.table.borrow_mut();
+            let state = &mut table.states[index];
+            if !matches!(state, State::Here(connection) if connection.rests()) {
+                continue;
+            }
+            if let State::Here(connection) = std::mem::replace(state, State::Busy) {
+                drop(table);
+                self.leave(index);
+                connection.hand_over(to);
+            }
+        }
+    }
+
+    /// Lets a connection wait for something else, or end.
+    #[cold]
+    fn pause(&self, worker: &Rc<Worker>, index: usize, connection: Box<Connection>, pause: Pause) {
+        match pause {
+            Pause::Gone => {
+                drop(connection);
+                self.leave(index);
+            }
+            Pause::Move(to) => {
+                self.leave(index);
+                connection.hand_over(to);
+            }
+            Pause::Event
+            | Pause::Yield
+            | Pause::Reply
+            | Pause::Answer
+            | Pause::Resume
+            | Pause::Primary
+            | Pause::Replicas
+            | Pause::Keys
+            | Pause::Close
+            | Pause::Broken(_)
+            | Pause::TooLong
+            | Pause::NoRoom
+            | Pause::Behind
+            | Pause::NoMemory => self.send_away(worker, index, connection, pause),
+        }
+    }
+
+    /// Runs a connection's wait, after which it returns if it continues.
+    fn send_away(
+        &self,
+        worker: &Rc<Worker>,
+        index: usize,
+        mut connection: Box<Connection>,
+        pause: Pause,
+    ) {
+        if pause == Pause::Close {
+            connection.receive_no_more();
+        }
+        let client = connection.client().clone();
+        let away = Away { client, ready: Ready::default(), waker: None, wait: None };
+        self.table.borrow_mut().states[index] = State::Away(away);
+        let leave = Leave { worker: worker.clone(), index };
+        let wait = self.waiting_tasks.add(async move {
+            if connection.between(pause).await {
+                leave.worker.connections.come_back(leave.index, connection);
+            }
+        });
+        if let State::Away(away) = &mut self.table.borrow_mut().states[index] {
+            away.wait = Some(wait);
+        }
+    }
+
+    fn come_back(&self, index: usize, mut connection: Box<Connection>) {
+        if let Some(state) = self.table.borrow_mut().states.get_mut(index) {
+            if let State::Away(away) = state {
+                connection.note(away.ready);
+            }
+            *state = State::Here(connection);
+        }
+        self.wake(index);
+    }
+
+    /// Gives a called connection a turn, or ends it if this was requested.
+    fn answer(&self, index: usize) {
+        let table = self.table.borrow();
+        match table.states.get(index) {
+            Some(State::Here(_)) => {
+                drop(table);
+                // A turn checks this first.
+                self.wake(index);
+            }
+            Some(State::Away(Away { client, wait: Some(wait), .. })) if client.is_ended() => {
+                wait.abort();
+            }
+            // Its wait sends the messages.
+            Some(State::Away(Away { waker: Some(waker), .. })) => waker.wake_by_ref(),
+            Some(State::Away(_) | State::Busy | State::Free) | None => {}
+        }
+    }
+}
+
+/// Records an event for a connection that is away or has just left.
+#[cold]
+fn note_later(state: &mut State, ready: Ready) {
+    if let State::Away(away) = state {
+        away.ready = away.ready.and(ready);
+        if let Some(waker) = away.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+/// Answers calls of other threads to connections, forever.
+pub(crate) async fn answer_calls(worker: Rc<Worker>) {
+    loop {
+        worker.connections.called.wake.notified().await;
+        let indexes = std::mem::take(&mut *worker.connections.called.indexes.lock());
+        for index in indexes {
+            worker.connections.answer(index);
+        }
+    }
+}
+
+/// Runs the waits of connections that are away, forever.
+pub(crate) async fn run_waits(worker: Rc<Worker>) {
+    worker.connections.waiting_tasks.attend().await;
+}

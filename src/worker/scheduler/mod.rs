@@ -1,0 +1,12 @@
+//! Decides what a worker does next: its event loop, its background maintenance, and which worker
+//! serves which connection.
+
+pub(crate) mod connections;
+pub(crate) mod demand;
+pub(crate) mod event_loop;
+pub(crate) mod handover;
+pub(crate) mod load;
+pub(crate) mod relief;
+pub(crate) mod sweep;
+pub(crate) mod upkeep;
+pub(crate) mod waiting_tasks;

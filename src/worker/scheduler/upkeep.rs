@@ -1,0 +1,91 @@
+//! Maintains home shards between commands: expiry, cleaning and releasing memory, in small steps.
+//! Knows no socket.
+
+use crate::clock;
+use crate::limits;
+use crate::worker::Worker;
+use crate::worker::latency::Source;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Performs maintenance forever.
+pub(crate) async fn upkeep(worker: Rc<Worker>) {
+    let engine = worker.shared.engine.clone();
+    let workers = worker.shared.metrics.worker_count();
+    let home: Vec<usize> = (worker.index..engine.shard_count()).step_by(workers).collect();
+    let mut pace_ms = limits::UPKEEP_MS_MIN;
+    let mut batches_before = 0;
+    let (mut rest_ms, mut was_busy) = (0, true);
+    loop {
+        tokio::time::sleep(Duration::from_millis(pace_ms)).await;
+        let metrics = worker.metrics();
+        metrics.beat(clock::monotonic_nanos());
+        clock::compare();
+        let mut more = step(&worker, &home);
+        let mut rounds = 0;
+        while more && rounds < limits::UPKEEP_ROUNDS_MAX {
+            // Connections with work to do have priority.
+            tokio::task::yield_now().await;
+            more = step(&worker, &home);
+            rounds += 1;
+        }
+        let batches = metrics.batches.get();
+        let idle = rounds == 0 && batches == batches_before;
+        // Occasional health checks by clients do not count as activity.
+        let rests = rounds == 0 && batches - batches_before <= limits::UPKEEP_REST_BATCHES;
+        batches_before = batches;
+        rest_ms = if rests { rest_ms + pace_ms } else { 0 };
+        was_busy |= !rests;
+        if was_busy && rest_ms >= limits::UPKEEP_REST_MS {
+            give_back();
+            was_busy = false;
+        }
+        pace_ms = match (more, idle) {
+            (true, _) => 1,
+            (false, false) => limits::UPKEEP_MS_MIN,
+            (false, true) => (pace_ms * 2).clamp(limits::UPKEEP_MS_MIN, limits::UPKEEP_MS_MAX),
+        };
+    }
+}
+
+/// Performs one bounded step on each home shard, and returns whether there is more to do.
+fn step(worker: &Worker, home: &[usize]) -> bool {
+    if worker.shared.status.flags().is_loading() {
+        // While data is loading, time follows its log: items past their deadline may receive
+        // another one from a later record.
+        return false;
+    }
+    let (mut more, mut tight) = (false, None);
+    for shard in home {
+        // The clients of this worker do not wait for a script that runs on another one.
+        let wait = Duration::from_micros(limits::UPKEEP_LOCK_US_MAX);
+        let Some(mut locked) = worker.shared.engine.lock_soon(*shard, wait) else { continue };
+        let began = clock::monotonic_nanos();
+        more |= locked.store().upkeep(clock::now());
+        tight = locked.store().take_tight().then_some(*shard).or(tight);
+        let nanos = clock::monotonic_nanos().saturating_sub(began);
+        worker.shared.latency.note(Source::ExpireCycle, clock::now().0, nanos);
+        worker.metrics().upkeep_steps.add(1);
+    }
+    if let Some(shard) = tight {
+        worker.shared.engine.widen(shard);
+    }
+    more
+}
+
+/// Has the allocator return unused memory after a millisecond instead of ten, unless its own
+/// environment variable says otherwise: buffers of answers come and go so fast that they would
+/// otherwise take far more than their bound.
+pub(crate) fn return_memory_soon() {
+    /// Number of this option in mimalloc.
+    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+    // SAFETY: this changes a number that the allocator reads.
+    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 1) };
+}
+
+/// Makes the allocator return this thread's unused memory to the system. By itself it does so only
+/// during allocations, which an idle thread does not make.
+fn give_back() {
+    // SAFETY: this accesses free memory only.
+    unsafe { libmimalloc_sys::mi_collect(true) };
+}
