@@ -80,8 +80,8 @@ pub use scripts::{
     FUNCTION_ATTEMPTS_MAX, FUNCTION_EDITS_MAX, FUNCTION_FOLLOW_MS_MAX, FUNCTION_LOAD_MS_MAX,
     FUNCTION_RETRY_MS, FUNCTION_SPREAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX,
     SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_GRACE_MS_MIN, SCRIPT_LOCK_US,
-    SCRIPT_LONG_MS, SCRIPT_MS_MAX_DEFAULT, SCRIPT_RELIEF_MS, SCRIPT_REPLY_BYTES_MAX,
-    SCRIPT_WAIT_MS_MAX, SCRIPTS_RECENT_MAX,
+    SCRIPT_LOG_BYTES_MAX, SCRIPT_LONG_MS, SCRIPT_MS_MAX_DEFAULT, SCRIPT_RELIEF_MS,
+    SCRIPT_REPLY_BYTES_MAX, SCRIPT_WAIT_MS_MAX, SCRIPTS_RECENT_MAX,
 };
 
 /// Values longer than this get a reference-counted buffer of their own.
@@ -169,6 +169,10 @@ pub const TIGHT_PART: u64 = 4;
 pub const UPKEEP_ITEMS_MAX: usize = 256;
 /// Parts of a removed large collection that are freed in one step.
 pub const LARGE_PARTS_PER_STEP: usize = 256;
+/// Longest wait of a client until the blocked clients that its command has woken are served.
+pub const WAKEUP_MS_MAX: u64 = 50;
+/// Most clients that wait for one woken client; further ones continue at once.
+pub const WAKERS_MAX: usize = 16;
 /// Shortest and longest time after which another node is asked again for what a command waits for.
 pub const WAIT_AGAIN_MS_MIN: u64 = 1;
 /// See [`WAIT_AGAIN_MS_MIN`].
@@ -307,6 +311,8 @@ pub const GOODBYE_BYTES_MAX_UNAUTHENTICATED: usize = 1024 * 1024;
 pub const GOODBYE_MS_MAX: u64 = 10_000;
 /// … and how long the client may pause meanwhile.
 pub const GOODBYE_PAUSE_MS_MAX: u64 = 1000;
+/// Interval at which a connection checks whether its protocol error has been delivered.
+pub const GOODBYE_STEP_MS: u64 = 2;
 /// Arguments that a worker keeps room for between two batches.
 pub const BATCH_ARGS_KEPT_MAX: usize = 16 * 1024;
 

@@ -25,6 +25,7 @@ mod vote;
 use crate::clock;
 use crate::command::spec;
 use crate::config::{Config, WalPolicy};
+use crate::dispatch::{NodeContext, WatchTickets};
 use crate::engine::{self, Engine, EngineOptions, StatsReader};
 use crate::http::{self, HttpServer, HttpState};
 use crate::limits;
@@ -315,27 +316,31 @@ fn share(config: &Config, workers: usize, entrances: Arc<[Entrance]>, hash_seed:
         .then(|| Arc::new(Log::new(engine.clone(), config.wal.clone())));
     let scripting = Scripting::default();
     scripting.set_time_max(config.server.script_time);
-    Shared {
+    let node = NodeContext {
         engine,
         log,
         metrics: Arc::new(Metrics::new(workers, commands)),
-        clients: Arc::new(Clients::new(workers)),
         buffers: Buffers::default(),
         tracking: Arc::new(tracking),
         events,
         channels,
         status: NodeStatus::new(Settings::of(config)),
+        views: Views::default(),
+        pressure: WriteDelay::default(),
+        waiters: Arc::default(),
+        watch_tickets: WatchTickets::new(),
+        scripting,
+    };
+    Shared {
+        node,
+        clients: Arc::new(Clients::new(workers)),
         slowlog: Slowlog::new(config.slowlog.max_len),
         latency: Latency::new(config.slowlog.latency),
         hot: HotKeys::default(),
         load: Load::new(workers, config.server.elastic),
         inboxes: Inboxes::new(workers),
         entrances,
-        views: Views::default(),
         others: Others::default(),
-        pressure: WriteDelay::default(),
-        waiters: Arc::default(),
-        scripting,
     }
 }
 

@@ -53,6 +53,32 @@ pub enum SessionOp {
     Function(FunctionOp),
 }
 
+impl SessionOp {
+    /// Whether the command waits for shard locks. It is postponed while a long script holds one,
+    /// and scripts that hold any cannot call it.
+    pub fn locks_shards(self) -> bool {
+        matches!(
+            self,
+            SessionOp::Cluster(ClusterOp::CountKeysInSlot | ClusterOp::GetKeysInSlot)
+                | SessionOp::Config(ConfigOp::Set)
+                | SessionOp::Wait
+        )
+    }
+}
+
+impl MessageOp {
+    /// Whether the command subscribes or unsubscribes.
+    pub fn changes_subscriptions(self) -> bool {
+        self.subscribes()
+            || matches!(self, Self::Unsubscribe | Self::PUnsubscribe | Self::SUnsubscribe)
+    }
+
+    /// Whether the command subscribes.
+    pub fn subscribes(self) -> bool {
+        matches!(self, Self::Subscribe | Self::PSubscribe | Self::SSubscribe)
+    }
+}
+
 /// Declares enums whose variants are documented by the commands they stand for.
 macro_rules! operations {
     ($($(#[$about:meta])* $name:ident { $($variant:ident: $command:literal,)* })*) => {$(

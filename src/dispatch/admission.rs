@@ -1,15 +1,15 @@
 //! Decides whether a command may be executed now. The same rules hold for clients of this node and
 //! for other nodes that forward commands of theirs. Pure.
 
-use super::node_status::PausedCommands;
+use super::{Caller, Origin, PausedCommands};
 use crate::command::reply::errors;
-use crate::command::session::SessionOp;
+use crate::command::session::{ConnectionOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
 use std::borrow::Cow;
 
 /// Whether a command may be executed now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admission {
+pub(crate) enum Admission {
     /// It may.
     Run,
     /// It must wait for the end of a pause.
@@ -18,23 +18,9 @@ pub enum Admission {
     Refuse(Cow<'static, str>),
 }
 
-/// Who asks for a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asker {
-    /// A client of this node.
-    Client {
-        /// Whether it has authenticated, or need not.
-        authenticated: bool,
-        /// Where its command is executed.
-        place: ExecutedAt,
-    },
-    /// Another node, for a client of its own. This node executes the command.
-    Node,
-}
-
 /// Where a client's command is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExecutedAt {
+pub(crate) enum ExecutedAt {
     /// On this node.
     Here,
     /// On other nodes, to which it is forwarded.
@@ -45,23 +31,23 @@ pub enum ExecutedAt {
 
 /// What a node's state means for commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeState {
+pub(super) struct NodeState {
     /// Whether it is still loading its data.
-    pub is_loading: bool,
+    pub(super) is_loading: bool,
     /// Whether a script has run for too long.
-    pub is_busy: bool,
+    pub(super) is_busy: bool,
     /// Whether the memory limit leaves no space for any data.
-    pub is_full: bool,
+    pub(super) is_full: bool,
     /// Which commands are paused by a client.
-    pub paused: PausedCommands,
+    pub(super) paused: PausedCommands,
     /// Whether the node delays writes, because it saves its data before it ends.
-    pub is_held: bool,
+    pub(super) is_held: bool,
     /// Why the log cannot be written, if writes are refused because of it.
-    pub log_failure: Option<String>,
+    pub(super) log_failure: Option<String>,
 }
 
 impl NodeState {
-    fn refuses(&self, spec: &Spec, asker: Asker) -> Option<Cow<'static, str>> {
+    fn refuses(&self, spec: &Spec, origin: Origin) -> Option<Cow<'static, str>> {
         if self.is_loading && !spec.flags.contains(Flag::Loading) {
             return Some("LOADING CrabCache is loading the dataset in memory".into());
         }
@@ -76,7 +62,7 @@ impl NodeState {
         if self.is_full && spec.flags.contains(Flag::DenyOom) {
             return Some(errors::OUT_OF_MEMORY.into());
         }
-        if self.is_held && asker == Asker::Node {
+        if self.is_held && origin != Origin::Client {
             return Some("LOADING This node is saving its data before it stops".into());
         }
         let reason = self.log_failure.as_ref()?;
@@ -87,26 +73,45 @@ impl NodeState {
     }
 }
 
-/// Decides about the command with this row.
-pub fn admission(node: &NodeState, spec: &Spec, asker: Asker) -> Admission {
-    let mut place = ExecutedAt::Here;
-    if let Asker::Client { authenticated, place: its_place } = asker {
-        if !authenticated && !spec.flags.contains(Flag::NoAuth) {
-            return Admission::Refuse("NOAUTH Authentication required.".into());
-        }
-        place = its_place;
+/// Decides about a caller's command that would run at `place`.
+pub(super) fn admission(
+    node: &NodeState,
+    spec: &Spec,
+    caller: &Caller,
+    place: ExecutedAt,
+) -> Admission {
+    if caller.only_subscribes && !is_allowed_for_subscribers(spec) {
+        let name = spec.name;
+        let text = format!(
+            "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+             RESET are allowed in this context"
+        );
+        return Admission::Refuse(text.into());
+    }
+    if !caller.authenticated && !spec.flags.contains(Flag::NoAuth) {
+        return Admission::Refuse("NOAUTH Authentication required.".into());
     }
     let waits = match place {
         ExecutedAt::Nowhere => false,
         ExecutedAt::Forwarded => is_paused(node.paused, spec),
         ExecutedAt::Here => {
-            if let Some(text) = node.refuses(spec, asker) {
+            if let Some(text) = node.refuses(spec, caller.origin) {
                 return Admission::Refuse(text);
             }
             is_paused(node.paused, spec) || node.is_held && is_paused(PausedCommands::Writes, spec)
         }
     };
     if waits { Admission::Wait } else { Admission::Run }
+}
+
+/// Whether a client that receives messages in RESP2 may send this command.
+fn is_allowed_for_subscribers(spec: &Spec) -> bool {
+    use ConnectionOp::{Ping, Quit, Reset};
+    match spec.session_op() {
+        Some(SessionOp::Message(op)) => op.changes_subscriptions(),
+        Some(SessionOp::Connection(op)) => matches!(op, Ping | Quit | Reset),
+        _ => false,
+    }
 }
 
 fn is_paused(paused: PausedCommands, spec: &Spec) -> bool {
@@ -122,19 +127,26 @@ fn is_paused(paused: PausedCommands, spec: &Spec) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Admission, Asker, ExecutedAt, NodeState, admission};
+    use super::{Admission, Caller, ExecutedAt, NodeState, Origin, PausedCommands, admission};
     use crate::command::spec::lookup_full;
-    use crate::worker::PausedCommands;
+    use crate::resp::Version;
+
+    type Asker = (Caller, ExecutedAt);
 
     const CLIENT: Asker = client(ExecutedAt::Here);
+    const PEER: Asker = (caller(Origin::Peer), ExecutedAt::Here);
+
+    const fn caller(origin: Origin) -> Caller {
+        Caller::remote(origin, Version::Resp2, false, false)
+    }
 
     const fn client(place: ExecutedAt) -> Asker {
-        Asker::Client { authenticated: true, place }
+        (caller(Origin::Client), place)
     }
 
     /// The decision: `run`, `wait`, or the code of the error.
     fn decide(node: &NodeState, command: &str, asker: Asker) -> String {
-        match admission(node, lookup_full(command.as_bytes()).expect(command), asker) {
+        match admission(node, lookup_full(command.as_bytes()).expect(command), &asker.0, asker.1) {
             Admission::Run => "run".into(),
             Admission::Wait => "wait".into(),
             Admission::Refuse(text) => text.split(' ').next().unwrap_or_default().into(),
@@ -144,7 +156,7 @@ mod tests {
     #[test]
     fn a_client_authenticates_first() {
         let node = NodeState { is_loading: true, ..NodeState::default() };
-        let asker = Asker::Client { authenticated: false, place: ExecutedAt::Here };
+        let asker = (Caller { authenticated: false, ..CLIENT.0 }, ExecutedAt::Here);
         assert_eq!(decide(&node, "get", asker), "NOAUTH");
         assert_eq!(decide(&node, "hello", asker), "run");
     }
@@ -153,7 +165,7 @@ mod tests {
     fn a_node_that_loads_executes_no_data_command() {
         let node = NodeState { is_loading: true, ..NodeState::default() };
         assert_eq!(decide(&node, "get", CLIENT), "LOADING");
-        assert_eq!(decide(&node, "get", Asker::Node), "LOADING");
+        assert_eq!(decide(&node, "get", PEER), "LOADING");
         assert_eq!(decide(&node, "info", CLIENT), "run");
         assert_eq!(decide(&node, "get", client(ExecutedAt::Forwarded)), "run");
     }
@@ -172,7 +184,7 @@ mod tests {
     #[test]
     fn writes_need_a_log() {
         let node = NodeState { log_failure: Some("full".into()), ..NodeState::default() };
-        for asker in [CLIENT, Asker::Node] {
+        for asker in [CLIENT, PEER] {
             assert_eq!(decide(&node, "set", asker), "MISCONF");
             assert_eq!(decide(&node, "get", asker), "run");
         }
@@ -192,7 +204,7 @@ mod tests {
     fn a_pause_ends_by_client_commands() {
         let paused = |paused| NodeState { paused, ..NodeState::default() };
         let (writes, all) = (paused(PausedCommands::Writes), paused(PausedCommands::All));
-        for asker in [CLIENT, Asker::Node, client(ExecutedAt::Forwarded)] {
+        for asker in [CLIENT, PEER, client(ExecutedAt::Forwarded)] {
             assert_eq!(decide(&writes, "set", asker), "wait");
             assert_eq!(decide(&writes, "get", asker), "run");
             assert_eq!(decide(&all, "get", asker), "wait");
@@ -207,8 +219,8 @@ mod tests {
     fn a_node_that_ends_sends_other_nodes_away() {
         let node = NodeState { is_held: true, ..NodeState::default() };
         assert_eq!(decide(&node, "set", CLIENT), "wait");
-        assert_eq!(decide(&node, "set", Asker::Node), "LOADING");
-        assert_eq!(decide(&node, "get", Asker::Node), "run");
+        assert_eq!(decide(&node, "set", PEER), "LOADING");
+        assert_eq!(decide(&node, "get", PEER), "run");
         assert_eq!(decide(&node, "set", client(ExecutedAt::Forwarded)), "run");
     }
 }

@@ -1,8 +1,129 @@
-//! The state of a node that commands depend on.
+//! The one path on which client commands reach the engine.
+//!
+//! Pipelines, transactions, scripts and forwarded requests all create a [`Dispatch`] for their
+//! [`Caller`] and take the same three steps:
+//!
+//! 1. [`Dispatch::check`] parses a command and decides whether, and where, it may run. It is the
+//!    only source of an executable [`Plan`].
+//! 2. [`Dispatch::execute`] runs the plan under the shard locks it needs and counts it.
+//! 3. [`Dispatch::commit`] returns what must hold before the replies are sent.
+//!
+//! A rule about what may run belongs in `check.rs`, and a rule about when a reply may be sent in
+//! `commit.rs`. Replicas apply records instead of commands and do not come here.
 
-pub(crate) mod admission;
-pub(crate) mod buffers;
-pub(crate) mod node_status;
-pub(crate) mod pressure;
-pub(crate) mod view;
-pub(crate) mod waiters;
+mod admission;
+mod answer;
+mod buffers;
+mod caller;
+mod check;
+mod commit;
+mod context;
+mod execute;
+mod locks;
+mod monitor;
+mod node_status;
+mod pressure;
+mod queue;
+mod remote;
+mod route;
+mod script;
+mod stats;
+mod transaction;
+mod view;
+mod waiters;
+mod wakeup;
+mod watch_tickets;
+
+pub(crate) use admission::{Admission, ExecutedAt};
+pub use answer::{Answer, encoded};
+pub use buffers::{Buffers, Left};
+pub use caller::{Caller, Origin};
+pub(crate) use caller::{ClientSession, NoSession, SessionCommand};
+pub(crate) use check::{KeyRule, Plan, Rules};
+pub use commit::ReplyCondition;
+pub(crate) use commit::ReplyState;
+pub use context::NodeContext;
+pub(crate) use execute::{Retry, is_slow};
+pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings};
+pub use pressure::WriteDelay;
+pub(crate) use queue::Queue;
+pub(crate) use remote::{RemoteRequest, needs_worker};
+pub use route::{CALLER_PROTOCOL, COLLECTIONS_PROTOCOL};
+pub(crate) use route::{CROSS_SLOT, Elsewhere, NOT_IN_CLUSTER};
+pub(crate) use stats::Tally;
+pub(crate) use transaction::{EXEC, WOULD_WAIT, exec_aborted};
+pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
+pub use waiters::Waiters;
+pub(crate) use waiters::{Ticket, Unblocked, Wants};
+pub(crate) use wakeup::{Serving, Wakeup, has_woken_clients};
+pub use watch_tickets::WatchTickets;
+
+use crate::clock;
+use crate::command::Time;
+use crate::metrics::WorkerMetrics;
+use crate::script::Runner;
+use crate::wal::log::Log;
+use cluster::group_set::GroupSet;
+
+/// What only a worker thread has. Other threads execute no scripts.
+#[derive(Clone, Copy)]
+pub(crate) struct WorkerParts<'a> {
+    pub(crate) metrics: &'a WorkerMetrics,
+    pub(crate) scripts: &'a Runner,
+}
+
+/// A batch of one caller's commands, from the first check to the commit.
+pub(crate) struct Dispatch<'a> {
+    node: &'a NodeContext,
+    worker: Option<WorkerParts<'a>>,
+    pub(crate) caller: Caller,
+    rules: Rules,
+    /// Whether the state of the node or the caller may keep a command from running.
+    is_restricted: bool,
+    /// The cluster, if there is one.
+    pub(crate) view: Option<&'a ClusterView>,
+    /// Whether the node had its lease when the batch began. Always true without a cluster.
+    is_leased: bool,
+    /// The groups that commands on all keys cover; `None`: all that this node leads.
+    scope: Option<&'a GroupSet>,
+    /// The log, if replies wait for it.
+    log: Option<&'a Log>,
+    /// The time by which keys expire.
+    pub(crate) now: Time,
+    /// When the batch began, in monotonic nanoseconds.
+    pub(crate) began: u64,
+    /// Whether the command was blocked and is looking at its keys again.
+    pub(crate) is_unblocking: bool,
+    tally: &'a mut Tally,
+    condition: ReplyCondition,
+}
+
+impl<'a> Dispatch<'a> {
+    /// Begins a batch at this time of [`clock::monotonic_nanos`].
+    #[inline]
+    pub(crate) fn new(
+        node: &'a NodeContext,
+        worker: Option<WorkerParts<'a>>,
+        (caller, rules): (Caller, Rules),
+        view: Option<&'a ClusterView>,
+        tally: &'a mut Tally,
+        began: u64,
+    ) -> Dispatch<'a> {
+        Dispatch {
+            node,
+            worker,
+            caller,
+            rules,
+            is_restricted: rules.flags.restricts_commands() || caller.is_restricted(),
+            view,
+            is_leased: view.is_none_or(|view| view.is_leased_at(began)),
+            scope: None,
+            log: node.log.as_deref().filter(|log| log.is_gating()),
+            now: clock::at(began),
+            began,
+            is_unblocking: false,
+            tally,
+            condition: ReplyCondition::new(began),
+        }
+    }
+}

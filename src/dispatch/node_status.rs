@@ -94,6 +94,8 @@ pub struct NodeStatus {
     resumed: Notify,
     /// The same as in the settings, for other threads that send many messages.
     subscriber_bytes_max: AtomicUsize,
+    /// The number of workers that are running a long script.
+    long_scripts: AtomicUsize,
 }
 
 /// The lowest bits of the flags: a pause is active, the node is ending, it is loading data, it
@@ -143,6 +145,12 @@ impl NodeFlags {
         self.0 & FULL != 0
     }
 
+    /// Whether the state of the node may keep a command from running.
+    #[inline]
+    pub(crate) fn restricts_commands(self) -> bool {
+        self.0 & (PAUSED | LOADING | REFUSING | BUSY | FULL) != 0
+    }
+
     /// Whether no more commands are accepted.
     pub fn is_ending(self) -> bool {
         self.0 & ENDING != 0
@@ -158,6 +166,7 @@ impl NodeStatus {
             state: Mutex::new(state),
             resumed: Notify::new(),
             subscriber_bytes_max: AtomicUsize::new(settings.subscriber_bytes_max),
+            long_scripts: AtomicUsize::new(0),
         }
     }
 
@@ -269,6 +278,19 @@ impl NodeStatus {
     pub fn set_busy(&self, busy: bool) {
         self.set(BUSY, busy);
         self.resumed.notify_waiters();
+    }
+
+    /// Records that a worker's script has become long, or that such a script has ended.
+    pub(crate) fn count_long_script(&self, is_running: bool) {
+        match is_running {
+            true => self.long_scripts.fetch_add(1, Ordering::Relaxed),
+            false => self.long_scripts.fetch_sub(1, Ordering::Relaxed),
+        };
+    }
+
+    /// Whether any worker is running a long script.
+    pub(crate) fn has_long_script(&self) -> bool {
+        self.long_scripts.load(Ordering::Relaxed) > 0
     }
 
     /// Lets those that wait for a script look again.

@@ -1,6 +1,7 @@
 //! Clients that wait for a key: who is woken when it changes, in the order in which they came.
 //! Knows no command and no connection.
 
+use super::wakeup::{self, Serving, Wakers};
 use crate::engine::{Change, Engine, Listener};
 use cluster::slot::{Group, Slot};
 use parking_lot::Mutex;
@@ -31,6 +32,8 @@ pub(crate) struct Ticket {
     wants: Wants,
     woken: AtomicBool,
     wake: Notify,
+    /// The clients that have woken it and wait until it has looked at its keys.
+    wakers: Wakers,
     unblocked: AtomicU8,
 }
 
@@ -60,9 +63,12 @@ impl Ticket {
         self.wake.notified().await;
     }
 
-    /// The client finds out whether there is something. A change from now on wakes it again.
-    pub(crate) fn begin_look(&self) {
+    /// The client looks at its keys, until the result is dropped. A change from now on wakes it
+    /// again.
+    pub(crate) fn begin_look(&self) -> Serving {
+        // In this order, so that a waker that is added later also wakes the client again.
         self.woken.store(false, Ordering::Release);
+        self.wakers.serve()
     }
 
     /// How CLIENT UNBLOCK ended the wait, if it did.
@@ -72,6 +78,12 @@ impl Ticket {
             1 => Some(Unblocked::AsTimeout),
             _ => Some(Unblocked::WithError),
         }
+    }
+
+    /// Wakes the client, and has the command that runs on this thread wait until it has looked.
+    fn wake_for_change(&self) {
+        self.wakers.add_current();
+        self.wake();
     }
 
     fn wake(&self) {
@@ -97,6 +109,7 @@ impl Waiters {
             wants,
             woken: AtomicBool::new(false),
             wake: Notify::new(),
+            wakers: Wakers::default(),
             unblocked: AtomicU8::new(0),
         });
         let mut queues = self.queues.lock();
@@ -124,6 +137,8 @@ impl Waiters {
         if queues.by_client.get(&ticket.client).is_some_and(is_same) {
             queues.by_client.remove(&ticket.client);
         }
+        // Clients that have woken it now wait for those behind it.
+        let _serving = ticket.wakers.serve();
         for key in &ticket.keys {
             let Some(queue) = queues.by_key.get_mut(key) else { continue };
             queue.retain(|other| !is_same(other));
@@ -152,10 +167,13 @@ impl Waiters {
 
 /// Wakes all who read, and the first of those who take: one for each type that the key may have.
 fn wake_next(queue: &VecDeque<Arc<Ticket>>) {
-    queue.iter().filter(|ticket| ticket.wants == Wants::Entries).for_each(|ticket| ticket.wake());
+    queue
+        .iter()
+        .filter(|ticket| ticket.wants == Wants::Entries)
+        .for_each(|ticket| ticket.wake_for_change());
     for wants in [Wants::Values, Wants::Members] {
         if let Some(first) = queue.iter().find(|ticket| ticket.wants == wants) {
-            first.wake();
+            first.wake_for_change();
         }
     }
 }
@@ -166,6 +184,7 @@ impl Listener for Waiters {
             return;
         }
         if let Some(queue) = self.queues.lock().by_key.get(key) {
+            wakeup::begin();
             wake_next(queue);
         }
     }
@@ -191,7 +210,7 @@ mod tests {
         let tickets: Vec<_> =
             (0..3).map(|client| waiters.join(&engine, client, keys(), Wants::Values)).collect();
         let reader = waiters.join(&engine, 9, keys(), Wants::Entries);
-        tickets.iter().chain([&reader]).for_each(|ticket| ticket.begin_look());
+        tickets.iter().chain([&reader]).for_each(|ticket| drop(ticket.begin_look()));
         let woken = || {
             let all = tickets.iter().chain([&reader]);
             all.map(|ticket| ticket.woken.load(Ordering::Relaxed)).collect::<Vec<_>>()
@@ -214,7 +233,7 @@ mod tests {
         let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());
         let tickets = [Wants::Members, Wants::Members, Wants::Values, Wants::Values]
             .map(|wants| waiters.join(&engine, 1, vec![b"k".to_vec().into_boxed_slice()], wants));
-        tickets.iter().for_each(|ticket| ticket.begin_look());
+        tickets.iter().for_each(|ticket| drop(ticket.begin_look()));
         waiters.changed(b"k", Change::Value);
         let woken = tickets.map(|ticket| ticket.woken.load(Ordering::Relaxed));
         assert_eq!(woken, [true, false, true, false]);

@@ -4,11 +4,14 @@
 
 use super::keys::{BrokenOff, Values};
 use super::queue::{LOG_FULL, NodeQueue, Ticket, undone, unsent};
-use super::server::{Here, Job, Waits, is_script, put};
+use super::server::{ForwardServer, put};
 use super::space::Names;
-use super::{ClusterSnapshot, NO_ANSWER, NotDone, Outcome, error};
+use super::{NO_ANSWER, NotDone, Outcome, Request, error};
 use crate::clock;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
+use crate::dispatch::{
+    CALLER_PROTOCOL, Caller, ClusterView, RemoteRequest, ReplyCondition, needs_worker,
+};
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_REPLY_BYTES_MAX, FORWARD_STEP_MS_MAX,
     FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
@@ -17,7 +20,7 @@ use crate::peer::Endpoint;
 use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
-use cluster::message::{Forward, Message, Undone};
+use cluster::message::{Forward, ForwardedCaller, Message, Undone};
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use parking_lot::Mutex;
@@ -30,7 +33,7 @@ use tokio::time::timeout;
 
 /// Sends commands to the nodes that lead their groups, this one included.
 pub struct Exchange {
-    pub(super) here: Arc<Here>,
+    pub(super) server: Arc<ForwardServer>,
     endpoint: Endpoint,
     runtime: Handle,
     /// By node, and whether they are for scripts: commands do not wait for these.
@@ -44,8 +47,7 @@ pub(super) struct Unit<'a> {
     /// Whether it is one command on all keys of these groups.
     pub(super) on_all_keys: bool,
     pub(super) request: Cow<'a, [u8]>,
-    pub(super) version: Version,
-    pub(super) readonly: bool,
+    pub(super) caller: Caller,
     /// Whether the request is one transaction.
     pub(super) is_transaction: bool,
 }
@@ -67,8 +69,8 @@ pub(super) const NONSENSE: &str = "ERR The answer of another node is none";
 
 impl Exchange {
     /// Creates an exchange that uses `endpoint`. Call it within the endpoint's runtime.
-    pub fn new(here: Arc<Here>, endpoint: Endpoint) -> Exchange {
-        Exchange { here, endpoint, runtime: Handle::current(), queues: Mutex::default() }
+    pub fn new(server: Arc<ForwardServer>, endpoint: Endpoint) -> Exchange {
+        Exchange { server, endpoint, runtime: Handle::current(), queues: Mutex::default() }
     }
 
     /// Executes commands of one client, those on one group in order, until the next replies are
@@ -119,21 +121,21 @@ impl Exchange {
     /// round.
     pub(super) async fn pause(&self, patience: &mut RetryDeadline) -> bool {
         let Some(step) = patience.step() else { return false };
-        let _ = timeout(step, self.here.outlook.changed()).await;
+        let _ = timeout(step, self.server.node().views.changed()).await;
         true
     }
 
-    pub(super) fn look(&self) -> Option<ClusterSnapshot> {
-        self.here.outlook.look()
+    pub(super) fn look(&self) -> Option<Arc<ClusterView>> {
+        self.server.node().views.get()
     }
 
     /// Sends units to their present nodes, all at once, and waits for the results.
     pub(super) async fn round(&self, units: &[Unit<'_>]) -> Vec<Outcome> {
-        let Some(sight) = self.look() else {
+        let Some(view) = self.look() else {
             return vec![Err(NotDone::again(NO_CLUSTER)); units.len()];
         };
-        let mut sent: Vec<Sent> = units.iter().map(|unit| self.send(unit, &sight)).collect();
-        self.carry_out_here(units, &mut sent).await;
+        let mut sent: Vec<Sent> = units.iter().map(|unit| self.send(unit, &view)).collect();
+        self.execute_here(units, &mut sent).await;
         let mut outcomes = Vec::with_capacity(units.len());
         for (unit, sent) in units.iter().zip(sent) {
             outcomes.push(match sent {
@@ -145,24 +147,27 @@ impl Exchange {
         outcomes
     }
 
-    fn send(&self, unit: &Unit<'_>, sight: &ClusterSnapshot) -> Sent {
+    fn send(&self, unit: &Unit<'_>, view: &ClusterView) -> Sent {
         let first = unit.groups.iter().next();
-        let Some(owner) = first.and_then(|group| sight.topology.owner(group)) else {
+        let Some(owner) = first.and_then(|group| view.topology().owner(group)) else {
             return Sent::Over(Err(NotDone::again(NOT_SERVED)));
         };
-        if owner == sight.me {
+        if owner == view.me() {
             return Sent::Here;
         }
+        // Older nodes refuse a message that describes its caller.
+        let no_touch = unit.caller.no_touch && view.protocol() >= CALLER_PROTOCOL;
         let forward = Forward {
-            resp3: unit.version == Version::Resp3,
-            readonly: unit.readonly,
+            resp3: unit.caller.version == Version::Resp3,
+            readonly: unit.caller.readonly,
+            caller: ForwardedCaller { no_touch, ..ForwardedCaller::default() },
             groups: unit.on_all_keys.then(|| unit.groups.clone()),
             transaction: unit.is_transaction,
             request: &unit.request,
         };
         let mut message = Vec::with_capacity(unit.request.len() + 64);
         put(&Message::Forward(forward), &mut message);
-        let is_script = is_script(&unit.request, unit.is_transaction);
+        let is_script = needs_worker(&unit.request, unit.is_transaction);
         match self.queue(owner, is_script).push(message) {
             Some(ticket) => Sent::Away(owner, ticket),
             None => Sent::Over(Err(NotDone::failed(TOO_MUCH))),
@@ -177,42 +182,33 @@ impl Exchange {
 
     /// Executes the units that belong to this node, while other nodes work on theirs. Nothing is
     /// executed while the log does not accept more.
-    async fn carry_out_here(&self, units: &[Unit<'_>], sent: &mut [Sent]) {
-        let (mut waits, mut wrote) = (Waits::new(), Vec::new());
-        if !sent.iter().any(|sent| matches!(sent, Sent::Here)) || !self.here.has_room().await {
+    async fn execute_here(&self, units: &[Unit<'_>], sent: &mut [Sent]) {
+        let is_here = |sent: &Sent| matches!(sent, Sent::Here);
+        if !sent.iter().any(is_here) || !self.server.wait_for_log_space().await {
             return;
         }
-        let began = clock::monotonic_nanos();
-        for (i, (unit, sent)) in units.iter().zip(&mut *sent).enumerate() {
-            if !matches!(sent, Sent::Here) {
-                continue;
-            }
-            let job = Job {
-                request: &unit.request,
-                version: unit.version,
-                readonly: unit.readonly,
+        let mut condition = ReplyCondition::new(clock::monotonic_nanos());
+        let mut executed = Vec::new();
+        for (unit, sent) in units.iter().zip(sent).filter(|(_, sent)| is_here(sent)) {
+            let request = RemoteRequest {
+                caller: unit.caller,
+                commands: &unit.request,
                 groups: unit.on_all_keys.then_some(&unit.groups),
                 is_transaction: unit.is_transaction,
-                of_others: false,
             };
-            let mut out = Vec::new();
-            let done = match is_script(job.request, job.is_transaction) {
-                true => self.here.run_script(&job, &mut waits, &mut out).await,
-                false => self.here.execute(&job, &mut waits, &mut out),
-            };
-            *sent = Sent::Over(match done {
-                Ok(writes) => {
-                    wrote.extend(writes.then_some(i));
-                    Ok(out.into())
+            match self.server.execute(request).await {
+                Ok((replies, its_condition)) => {
+                    condition.merge(its_condition);
+                    *sent = Sent::Over(Ok(replies.into()));
+                    executed.push(sent);
                 }
-                Err(Undone::Refused) => Err(NotDone::again(NO_LEASE)),
-                Err(why) => Err(undone(why)),
-            });
+                Err(Undone::Refused) => *sent = Sent::Over(Err(NotDone::again(NO_LEASE))),
+                Err(reason) => *sent = Sent::Over(Err(undone(reason))),
+            }
         }
-        let durable = self.here.wait_durable(waits).await;
-        if !durable || !wrote.is_empty() && !self.here.outlook.was_leased_since(began) {
-            for i in wrote {
-                sent[i] = Sent::Over(Err(NotDone::unknown("this node has lost its lease")));
+        if !condition.wait(self.server.node()).await {
+            for sent in executed {
+                *sent = Sent::Over(Err(NotDone::unknown("this node has lost its lease")));
             }
         }
     }
@@ -224,16 +220,17 @@ impl Exchange {
         let step = Duration::from_millis(FORWARD_STEP_MS_MAX);
         let began = clock::monotonic_nanos();
         let keeps = || {
-            let sight = self.look();
+            let view = self.look();
             let mut groups = unit.groups.iter();
-            sight.is_some_and(|s| groups.any(|group| s.topology.owner(group) == Some(node)))
+            view.is_some_and(|s| groups.any(|group| s.topology().owner(group) == Some(node)))
         };
         loop {
             if let Ok(outcome) = timeout(step, &mut ticket.outcome).await {
                 return outcome.unwrap_or_else(|_| Err(NotDone::unknown("this node ends")));
             }
             let passed_ms = clock::monotonic_nanos().saturating_sub(began) / 1_000_000;
-            if passed_ms >= FORWARD_WAIT_MS_MAX && !self.here.outlook.is_up(node) {
+            if passed_ms >= FORWARD_WAIT_MS_MAX && !self.look().is_some_and(|view| view.is_up(node))
+            {
                 let down = "the node is down, and nobody has taken its place";
                 return Err(if ticket.withdraw() { unsent(down) } else { NotDone::unknown(down) });
             }
@@ -272,7 +269,7 @@ pub(super) fn harmless(not_done: NotDone) -> Result<Bytes, String> {
 
 /// A connection's forwarded commands, with their results so far.
 pub struct Course {
-    commands: Forwarding,
+    commands: Request,
     /// The reply to each command, or the error to return if it is not executed in time. Empty
     /// before the first round.
     states: Vec<Result<Bytes, String>>,
@@ -292,7 +289,11 @@ pub(super) enum Long {
 
 impl Course {
     /// Creates the state of commands that were not sent yet.
-    pub fn new(commands: Forwarding) -> Course {
+    pub fn new(caller: Caller, forwarding: Forwarding) -> Course {
+        Course::of(Request { caller, forwarding })
+    }
+
+    pub(super) fn of(commands: Request) -> Course {
         let open = (0..commands.commands.len()).collect();
         let is_keys = matches!(&commands.commands[..], [only] if only.spec.name == "keys");
         let long = match is_keys {
@@ -303,12 +304,12 @@ impl Course {
     }
 
     /// The only command, if its reply comes in parts.
-    pub(super) fn long(&mut self) -> Option<(&mut Long, &Forwarding)> {
+    pub(super) fn long(&mut self) -> Option<(&mut Long, &Request)> {
         self.long.as_mut().map(|long| (long, &self.commands))
     }
 
     /// The commands, if there are any without a reply.
-    pub(super) fn whole(&self) -> Option<&Forwarding> {
+    pub(super) fn whole(&self) -> Option<&Request> {
         (self.told < self.commands.commands.len()).then_some(&self.commands)
     }
 
@@ -360,7 +361,7 @@ impl Exchange {
         let mut patience = RetryDeadline::new();
         loop {
             let Course { commands, states, open, .. } = &mut *course;
-            let loads = commands.loads(self.look().as_ref(), open);
+            let loads = commands.loads(self.look().as_deref(), open);
             let units: Vec<Unit<'_>> = loads.iter().map(|load| commands.unit(load)).collect();
             let mut outcomes = self.round(&units).await;
             if states.is_empty() {
@@ -392,7 +393,7 @@ impl Exchange {
 }
 
 /// Commands with one group each.
-impl Forwarding {
+impl Request {
     /// The encoded bytes of one command.
     fn request(&self, place: usize) -> &[u8] {
         let from = place.checked_sub(1).map_or(0, |before| self.commands[before].end);
@@ -408,8 +409,8 @@ impl Forwarding {
 
     /// Distributes the commands in `open` to nodes. Those on the same group stay together, in
     /// order.
-    fn loads(&self, sight: Option<&ClusterSnapshot>, open: &[usize]) -> Vec<Load<'_>> {
-        let owner = |place: usize| sight?.topology.owner(self.group(place)?);
+    fn loads(&self, view: Option<&ClusterView>, open: &[usize]) -> Vec<Load<'_>> {
+        let owner = |place: usize| view?.topology().owner(self.group(place)?);
         let first = open.first().and_then(|place| owner(*place));
         if self.requests.len() < FORWARD_CALL_BYTES_MAX
             && open.len() == self.commands.len()
@@ -443,8 +444,7 @@ impl Forwarding {
             groups: load.places.iter().filter_map(|place| self.group(*place)).collect(),
             on_all_keys: false,
             request: Cow::Borrowed(&load.request),
-            version: self.version,
-            readonly: self.readonly,
+            caller: self.loopback_caller(),
             is_transaction: self.is_transaction,
         }
     }

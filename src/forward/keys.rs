@@ -3,7 +3,7 @@
 //! client reads, so that no node holds all values at once.
 
 use super::client::{Course, Exchange, NONSENSE, values};
-use super::error;
+use super::{Request, error};
 use crate::command::spec::Spec;
 use crate::limits::{
     FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX, FORWARD_VALUES_KEYS_MIN,
@@ -27,7 +27,7 @@ enum Together {
 
 impl Exchange {
     /// Executes MGET, MSET, DEL, UNLINK, EXISTS or TOUCH.
-    pub(super) async fn on_keys(&self, spec: &'static Spec, whole: &Forwarding) -> Bytes {
+    pub(super) async fn on_keys(&self, spec: &'static Spec, whole: &Request) -> Bytes {
         let words = split_command(&whole.requests).unwrap_or_default();
         let (together, step) = match spec.name {
             "mget" => (Together::List, 1),
@@ -36,14 +36,14 @@ impl Exchange {
         };
         let Some((name, keys)) = words.split_first() else { return error(NONSENSE) };
         let parts = parts(keys, step);
-        let mut taken_apart = Forwarding::new(whole.version, whole.readonly);
+        let mut taken_apart = whole.blank();
         for (group, places) in &parts {
             let of_key = |place: &usize| &keys[place * step..(place + 1) * step];
             let part: Vec<&[u8]> =
                 std::iter::once(name).chain(places.iter().flat_map(of_key)).copied().collect();
             taken_apart.add(spec, Scope::Group(*group), part.into_iter());
         }
-        let answers = self.on_groups(&mut Course::new(taken_apart), usize::MAX).await;
+        let answers = self.on_groups(&mut Course::of(taken_apart), usize::MAX).await;
         let places: Vec<&Vec<usize>> = parts.values().collect();
         put_together(together, keys.len() / step, &places, &values(&answers).collect::<Vec<_>>())
     }
@@ -132,7 +132,7 @@ impl Values {
     }
 
     /// The next keys as a command of their own.
-    fn next(&mut self, commands: &Forwarding) -> Option<Forwarding> {
+    fn next(&mut self, commands: &Request) -> Option<Request> {
         let mut words = vec![self.spec.name.as_bytes()];
         for _ in 0..self.left.min(self.step) {
             let (key, end) = word(&commands.requests, self.at)?;
@@ -140,7 +140,7 @@ impl Values {
             self.at = end;
         }
         self.left -= words.len() - 1;
-        let mut part = Forwarding::new(commands.version, commands.readonly);
+        let mut part = commands.blank();
         part.add(self.spec, Scope::Keys, words.into_iter());
         Some(part)
     }
@@ -157,7 +157,7 @@ impl Exchange {
     pub(super) async fn more_values(
         &self,
         values: &mut Values,
-        commands: &Forwarding,
+        commands: &Request,
     ) -> Option<Result<Bytes, BrokenOff>> {
         if values.left == 0 {
             return None;
@@ -187,8 +187,9 @@ fn word(request: &[u8], at: usize) -> Option<(&[u8], usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FORWARD_VALUES_KEYS_MIN, Together, Values, parts, put_together};
+    use super::{FORWARD_VALUES_KEYS_MIN, Request, Together, Values, parts, put_together};
     use crate::command::spec;
+    use crate::dispatch::{Caller, Origin};
     use crate::resp::{Forwarding, Scope, Version, write_command};
     use bytes::Bytes;
 
@@ -220,7 +221,8 @@ mod tests {
         let words = std::iter::once("MGET").chain(keys.iter().map(String::as_str));
         let words: Vec<&[u8]> = words.map(str::as_bytes).collect();
         let mget = spec::all().iter().find(|spec| spec.name == "mget").expect("a command");
-        let mut commands = Forwarding::new(Version::Resp2, false);
+        let caller = Caller::remote(Origin::Client, Version::Resp2, false, false);
+        let mut commands = Request { caller, forwarding: Forwarding::new(Version::Resp2, false) };
         commands.add(mget, Scope::Keys, words.into_iter());
         let mut values = Values::of(&commands).expect("many keys");
         let mut at = 0;

@@ -1,32 +1,24 @@
 //! Forwards commands to the nodes that lead their groups, again if the groups have moved, and
-//! splits commands on several groups. Also executes commands forwarded by other nodes. Knows no
-//! client.
+//! splits commands on several groups. Also receives the commands that other nodes forward, which
+//! `dispatch` executes.
 
 mod client;
 mod keys;
 mod queue;
 mod server;
 mod space;
-mod transaction;
 
 pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
-pub use server::Here;
+pub use server::{Executed, ForwardServer};
 
-use crate::command::Command;
-use crate::command::spec::Spec;
-use crate::config::Validation;
-use crate::engine::Watch;
-use crate::resp::Version;
+use crate::dispatch::{Caller, NodeContext, Origin};
+use crate::resp::Forwarding;
 use bytes::Bytes;
-use cluster::group_set::GroupSet;
-use cluster::message::Undone;
-use cluster::node::NodeId;
-use cluster::topology::Topology;
-use std::pin::Pin;
-use std::sync::Arc;
+use futures_util::future::BoxFuture;
+use std::ops::{Deref, DerefMut};
 
-/// Kind of the calls that carry commands; see [`Here::answer`].
+/// Kind of the calls that carry commands; see [`ForwardServer::answer`].
 pub const FORWARD_CALL: u8 = 13;
 
 /// The replies to commands, or why they are not done.
@@ -89,75 +81,43 @@ fn error(text: &str) -> Bytes {
     format!("-{text}\r\n").into()
 }
 
-/// The cluster as seen by this node at one time.
-#[derive(Clone, Debug)]
-pub struct ClusterSnapshot {
-    /// This node.
-    pub me: NodeId,
-    /// Map from groups to nodes.
-    pub topology: Arc<Topology>,
-    /// Whether this node has a lease.
-    pub leased: bool,
-}
-
-/// The result of running a script.
-#[derive(Clone, Debug, Default)]
-pub struct Ran {
-    /// Its encoded reply.
-    pub reply: Vec<u8>,
-    /// Groups whose keys it used.
-    pub used: GroupSet,
-    /// Whether it may have written something.
-    pub wrote: bool,
-}
-
-/// Provides forwarding with the state of this node.
+/// What forwarding needs from its node.
 pub trait ClusterAccess: Send + Sync + 'static {
-    /// The current state; `None` without a cluster.
-    fn look(&self) -> Option<ClusterSnapshot>;
+    /// The state that commands depend on.
+    fn node(&self) -> &NodeContext;
 
-    /// Whether this node has had a lease without interruption since this time of
-    /// [`monotonic_nanos`](crate::clock::monotonic_nanos).
-    fn was_leased_since(&self, nanos: u64) -> bool;
+    /// Has a worker execute a script, a function or a transaction with scripts.
+    fn run_script(&self, caller: Caller, commands: Vec<u8>) -> BoxFuture<'_, Executed>;
+}
 
-    /// Whether a node seems to be up.
-    fn is_up(&self, node: NodeId) -> bool;
+/// Commands to be forwarded, with their caller.
+struct Request {
+    caller: Caller,
+    forwarding: Forwarding,
+}
 
-    /// Returns when the state changes, or when this node serves a group again. One change may be
-    /// missed, so wait in steps.
-    fn changed(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+impl Request {
+    /// An empty request of the same caller.
+    fn blank(&self) -> Request {
+        Request { caller: self.caller, forwarding: Forwarding::new(self.version, self.readonly) }
+    }
 
-    /// Why the node refuses all commands now, or writes: an error with its code.
-    fn refuses(&self, is_write: bool) -> Option<String>;
+    /// The caller as the executing node sees it, if it is this node.
+    fn loopback_caller(&self) -> Caller {
+        Caller::remote(Origin::Loopback, self.version, self.readonly, self.caller.no_touch)
+    }
+}
 
-    /// Whether a client has paused all commands, or writes.
-    fn pauses(&self, is_write: bool) -> bool;
+impl Deref for Request {
+    type Target = Forwarding;
 
-    /// Whether a script that takes long holds a shard that a command needs.
-    fn is_locked_out(&self, command: &Command<'_>) -> bool;
+    fn deref(&self) -> &Forwarding {
+        &self.forwarding
+    }
+}
 
-    /// Counts a command that was executed for another node.
-    fn carried_out(&self, spec: &'static Spec, nanos: u64, failed: bool);
-
-    /// The delay between a write and its reply, if replicas are falling behind.
-    fn slowed(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>>;
-
-    /// Runs a script or function that a client of another node has sent, as one command, or a
-    /// transaction with scripts and these watches.
-    ///
-    /// # Errors
-    /// When nothing was executed.
-    fn run_script(
-        &self,
-        request: &[u8],
-        watches: Vec<Watch>,
-        version: Version,
-        readonly: bool,
-    ) -> Pin<Box<dyn Future<Output = Result<Ran, Undone>> + Send + '_>>;
-
-    /// How long answers of one client may become before it has to take some of them.
-    fn answers_room(&self) -> usize;
-
-    /// Which keys are taken.
-    fn validation(&self) -> Validation;
+impl DerefMut for Request {
+    fn deref_mut(&mut self) -> &mut Forwarding {
+        &mut self.forwarding
+    }
 }

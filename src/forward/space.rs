@@ -4,14 +4,15 @@
 
 use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
 use super::keys::sum;
-use super::{ClusterSnapshot, error};
+use super::{Request, error};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
 use crate::command::spec::Spec;
+use crate::dispatch::{Caller, ClusterView};
 use crate::engine::Found;
 use crate::limits::{FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_VALUES_BYTES};
-use crate::resp::{Encoder, Forwarding, Output, number, split_command, write_command};
+use crate::resp::{Encoder, Output, number, split_command, write_command};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 
 impl Exchange {
     /// Carries out DBSIZE, SCAN, RANDOMKEY, FLUSHALL or FLUSHDB.
-    pub(super) async fn on_all_keys(&self, spec: &Spec, command: &Forwarding) -> Bytes {
+    pub(super) async fn on_all_keys(&self, spec: &Spec, command: &Request) -> Bytes {
         let put_together = match spec.name {
             "scan" => return self.scan(command).await,
             "randomkey" => return self.random_key(command).await,
@@ -35,11 +36,11 @@ impl Exchange {
     }
 
     /// Replies of all primaries, each for its own groups, or an error if there is one.
-    async fn everywhere(&self, command: &Forwarding) -> Result<Vec<Bytes>, Bytes> {
+    async fn everywhere(&self, command: &Request) -> Result<Vec<Bytes>, Bytes> {
         let (mut left, mut replies) = (Group::all().collect::<GroupSet>(), Vec::new());
         let mut patience = RetryDeadline::new();
         loop {
-            let owned = self.look().map(|sight| by_owner(&sight, &left)).unwrap_or_default();
+            let owned = self.look().map(|view| by_owner(&view, &left)).unwrap_or_default();
             let units: Vec<Unit<'_>> = owned.into_iter().map(|(_, g)| unit(command, g)).collect();
             let outcomes = self.round(&units).await;
             let mut why = NOT_SERVED.into();
@@ -64,7 +65,7 @@ impl Exchange {
 
     /// Sends SCAN to the primary of the cursor's group. If that finds nothing in its run of
     /// consecutive groups, continues with the primary of the next group, and so on.
-    pub(super) async fn scan(&self, command: &Forwarding) -> Bytes {
+    pub(super) async fn scan(&self, command: &Request) -> Bytes {
         let words = split_command(&command.requests).unwrap_or_default();
         let text = words.get(1).and_then(|word| std::str::from_utf8(word).ok());
         let mut cursor: u64 = text.and_then(|text| text.parse().ok()).unwrap_or(0);
@@ -87,15 +88,10 @@ impl Exchange {
 
     /// One step of SCAN on the primary of a group. Also returns the last of the following groups
     /// with the same primary.
-    async fn scan_run(
-        &self,
-        command: &Forwarding,
-        request: Vec<u8>,
-        group: Group,
-    ) -> (Bytes, Group) {
+    async fn scan_run(&self, command: &Request, request: Vec<u8>, group: Group) -> (Bytes, Group) {
         let mut patience = RetryDeadline::new();
         loop {
-            let groups = self.look().map(|sight| run_from(&sight, group)).unwrap_or_default();
+            let groups = self.look().map(|view| run_from(&view, group)).unwrap_or_default();
             let last = groups.iter().last().unwrap_or(group);
             let unit = Unit { request: Cow::Borrowed(&request[..]), ..unit(command, groups) };
             let Some(outcome) = self.round(&[unit]).await.pop() else { continue };
@@ -110,9 +106,9 @@ impl Exchange {
 
     /// Selects a node according to its number of groups, and a key of it; or of another node if it
     /// has none.
-    async fn random_key(&self, command: &Forwarding) -> Bytes {
+    async fn random_key(&self, command: &Request) -> Bytes {
         let all: GroupSet = Group::all().collect();
-        let mut owned = self.look().map(|sight| by_owner(&sight, &all)).unwrap_or_default();
+        let mut owned = self.look().map(|view| by_owner(&view, &all)).unwrap_or_default();
         let chosen = Group::new((clock::random_u64() % u64::from(GROUPS)) as u16);
         let first = |(_, groups): &(NodeId, GroupSet)| chosen.is_some_and(|g| groups.contains(g));
         if let Some(at) = owned.iter().position(first) {
@@ -130,22 +126,21 @@ impl Exchange {
 }
 
 /// A command for the primary of these groups. Deleting all keys may be repeated.
-fn unit(command: &Forwarding, groups: GroupSet) -> Unit<'_> {
+fn unit(command: &Request, groups: GroupSet) -> Unit<'_> {
     Unit {
         groups,
         on_all_keys: true,
         request: Cow::Borrowed(&command.requests),
-        version: command.version,
-        readonly: false,
+        caller: Caller { readonly: false, ..command.loopback_caller() },
         is_transaction: false,
     }
 }
 
 /// The groups that have a primary, by primary.
-fn by_owner(sight: &ClusterSnapshot, groups: &GroupSet) -> Vec<(NodeId, GroupSet)> {
+fn by_owner(view: &ClusterView, groups: &GroupSet) -> Vec<(NodeId, GroupSet)> {
     let mut owned: BTreeMap<NodeId, GroupSet> = BTreeMap::new();
     for group in groups.iter() {
-        if let Some(owner) = sight.topology.owner(group) {
+        if let Some(owner) = view.topology().owner(group) {
             owned.entry(owner).or_default().insert(group);
         }
     }
@@ -153,10 +148,10 @@ fn by_owner(sight: &ClusterSnapshot, groups: &GroupSet) -> Vec<(NodeId, GroupSet
 }
 
 /// This group and the following ones, up to the last with the same primary.
-fn run_from(sight: &ClusterSnapshot, first: Group) -> GroupSet {
-    let owner = sight.topology.owner(first);
+fn run_from(view: &ClusterView, first: Group) -> GroupSet {
+    let owner = view.topology().owner(first);
     let behind = (first.number()..).map_while(Group::new);
-    behind.take_while(|group| sight.topology.owner(*group) == owner).collect()
+    behind.take_while(|group| view.topology().owner(*group) == owner).collect()
 }
 
 /// Changes a SCAN reply so that the scan continues with the next group instead of ending.
@@ -196,11 +191,7 @@ pub(super) enum Names {
 
 impl Exchange {
     /// The next names, the first ones after the head of the reply; `None` if there are no more.
-    pub(super) async fn more_names(
-        &self,
-        names: &mut Names,
-        command: &Forwarding,
-    ) -> Option<Bytes> {
+    pub(super) async fn more_names(&self, names: &mut Names, command: &Request) -> Option<Bytes> {
         let mut out = Output::new();
         let mut answer = Encoder::new(&mut out, command.version);
         if let Names::Unknown = names {
@@ -228,14 +219,14 @@ impl Exchange {
         (!part.is_empty()).then(|| part.into())
     }
 
-    async fn find(&self, command: &Forwarding) -> Result<Found, Bytes> {
+    async fn find(&self, command: &Request) -> Result<Found, Bytes> {
         let words = split_command(&command.requests).unwrap_or_default();
         let pattern = words.get(1).copied().unwrap_or_default();
         let count = FORWARD_SCAN_COUNT_MAX.to_string();
-        let own_max = self.here.outlook.answers_room();
+        let own_max = self.server.node().buffers_left().for_answers();
         let (mut found, mut cursor) = (Found::default(), b"0".to_vec());
         loop {
-            let mut scan = Forwarding::new(command.version, false);
+            let mut scan = command.blank();
             let words = [&b"SCAN"[..], &cursor, b"MATCH", pattern, b"COUNT", count.as_bytes()];
             write_command(words.into_iter(), &mut scan.requests);
             let reply = self.scan(&scan).await;
@@ -244,7 +235,7 @@ impl Exchange {
             }
             let (next, names) = scanned(&reply).ok_or_else(|| error(NONSENSE))?;
             for name in names {
-                let pushed = found.push(name, &self.here.engine, own_max, clock::now());
+                let pushed = found.push(name, &self.server.node().engine, own_max, clock::now());
                 pushed.map_err(|_| error(MANY_NAMES))?;
             }
             if next == b"0" {

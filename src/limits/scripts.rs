@@ -46,3 +46,5 @@ pub const FUNCTION_ATTEMPTS_MAX: usize = 64;
 pub const LIBRARIES_MAX: usize = 1024;
 /// See [`LIBRARIES_MAX`].
 pub const LIBRARIES_BYTES_MAX: usize = 16 << 20;
+/// Most bytes of a `redis.log` message that are logged.
+pub const SCRIPT_LOG_BYTES_MAX: usize = 4096;

@@ -83,14 +83,10 @@ impl Metrics {
         &self.workers[i]
     }
 
-    /// Counts a command executed for another node. Any thread may call this.
-    pub fn of_others(&self, command: CommandIndex, nanos: u64, failed: bool) {
-        let counted = self.for_others.lock();
-        counted.calls(command, 1, nanos);
-        counted.commands_of_others.add(1);
-        if failed {
-            counted.failed(command);
-        }
+    /// Calls `count` with the counters of commands executed for other nodes. Any thread may call
+    /// this.
+    pub fn count_for_peers(&self, count: impl FnOnce(&WorkerMetrics)) {
+        count(&self.for_others.lock());
     }
 
     /// Number of workers.

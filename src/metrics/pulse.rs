@@ -70,7 +70,10 @@ mod tests {
         metrics.worker(0).calls(CommandIndex(0), 5, 100);
         metrics.worker(1).calls(CommandIndex(1), 5, 200);
         metrics.worker(1).calls(CommandIndex(3), 1, 9_000_000);
-        metrics.of_others(CommandIndex(0), 50, false);
+        metrics.count_for_peers(|counters| {
+            counters.calls(CommandIndex(0), 1, 50);
+            counters.commands_of_others.add(1);
+        });
         metrics.worker(0).error("OOM");
         let sums = metrics.pulse();
         assert_eq!((sums.commands, sums.latency.count(), sums.errors["OOM"]), (12, 11, 1));

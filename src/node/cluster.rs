@@ -15,7 +15,7 @@ use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
 use crate::control::{self, Control, ControlOptions, Published, Store, quic};
-use crate::forward::{FORWARD_CALL, Here};
+use crate::forward::{FORWARD_CALL, ForwardServer};
 use crate::limits;
 use crate::nonblocking::NonBlocking;
 use crate::peer::{self, Plane};
@@ -44,7 +44,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// Versions of the protocol between nodes that this program supports.
-pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: 4 };
+pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: 5 };
 /// The first protocol in which replicas know the effects Patch and Copy.
 const PATCHES_PROTOCOL: u16 = 4;
 /// Purpose of the secret from which the hash seed is derived.
@@ -125,7 +125,7 @@ impl Cluster {
         let control = start_control(config, &membership, shared, announced, !restored.is_empty())?;
         let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
         let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
-        let (asked, here) = (snapshots.cloned(), forward::here(shared));
+        let (asked, here) = (snapshots.cloned(), forward::server(shared));
         let (notified, pressed, post) = (shared.clone(), shared.clone(), Post::new(shared));
         let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
         let told = (followers.clone(), heard.clone());
@@ -240,7 +240,7 @@ fn introduce(known: &Known, server: &Server) {
 /// Lets the workers use the data plane once it is there.
 fn opening(
     shared: Arc<Shared>,
-    here: Arc<Here>,
+    here: Arc<ForwardServer>,
     post: Arc<Post>,
 ) -> Box<dyn FnOnce(peer::Endpoint) + Send> {
     Box::new(move |endpoint| {
@@ -252,7 +252,7 @@ fn opening(
 /// Calls that other nodes can make on the data plane.
 fn calls(
     control: &Arc<Control>,
-    (here, call_thread): (Arc<Here>, Arc<CallThread>),
+    (here, call_thread): (Arc<ForwardServer>, Arc<CallThread>),
     shared: &Arc<Shared>,
     (followers, heard): (Arc<Followers>, Arc<Heard>),
     (post, functions): (Arc<Post>, &Arc<Functions>),

@@ -18,6 +18,7 @@
 use super::relay::{self, Relays};
 use crate::clock;
 use crate::command::Value;
+use crate::dispatch::NodeContext;
 use crate::engine::Engine;
 use crate::limits::{
     MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX, MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS,
@@ -139,7 +140,7 @@ impl Post {
     }
 
     fn deliver(&self, body: &mut Bytes) -> Option<()> {
-        let Shared { channels, tracking, events, engine, .. } = &*self.shared;
+        let NodeContext { channels, tracking, events, engine, .. } = &self.shared.node;
         let first = body.try_get_u8().ok()?;
         if first == CHANGED {
             tracking.changed_elsewhere(&take(body)?);

@@ -1,6 +1,6 @@
 //! What takes the place of scripts in a build without them: all their commands are refused.
 
-use super::{Call, Lateness, RunReport, SessionCommands};
+use super::{Call, Commands, Lateness};
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{FunctionOp, RunOp, ScriptOp};
@@ -125,11 +125,11 @@ impl Runner {
         _scripting: &Scripting,
         _engine: &Engine,
         _call: Call<'_>,
-        _session: &mut dyn SessionCommands,
+        _commands: &mut impl Commands,
         out: &mut W,
-    ) -> Result<RunReport, Unserved> {
+    ) -> Result<bool, Unserved> {
         out.error(ABSENT);
-        Ok(RunReport::default())
+        Ok(false)
     }
 
     /// Nothing runs that writes nothing.
@@ -151,10 +151,9 @@ impl Runner {
         _scripting: &Scripting,
         _transaction: &mut Transaction<'_>,
         _call: (Call<'_>, u64),
-        _session: &mut dyn SessionCommands,
+        _commands: &mut impl Commands,
         out: &mut W,
-    ) -> RunReport {
+    ) {
         out.error(ABSENT);
-        RunReport::default()
     }
 }

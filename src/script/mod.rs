@@ -39,12 +39,11 @@ pub use runner::Runner;
 #[cfg(feature = "scripts")]
 pub use scripting::Scripting;
 
+use crate::command::Args;
 use crate::command::reply::ReplyWriter;
-use crate::command::session::{RunOp, SessionOp};
-use crate::command::spec::Spec;
-use crate::command::{Args, Command};
-use crate::engine::When;
-use cluster::group_set::GroupSet;
+use crate::command::session::RunOp;
+use crate::engine::{Transaction, When};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// EVAL, FCALL or one of their kin, as a client sent it.
 #[derive(Clone, Copy, Debug)]
@@ -68,41 +67,44 @@ pub enum Lateness {
     Over,
 }
 
-/// What a run did.
-#[derive(Clone, Debug, Default)]
-pub struct RunReport {
-    /// Groups whose keys it used.
-    pub used: GroupSet,
-    /// Whether it may have written something.
-    pub wrote: bool,
+/// A running script, as seen by the commands that it calls.
+pub struct ScriptRun<'t, 'e> {
+    /// The shards that it holds.
+    pub transaction: &'t mut Transaction<'e>,
+    /// Whether it may not write.
+    pub is_read_only: bool,
+    /// Whether it has the flag `allow-oom`.
+    pub allows_oom: bool,
+    /// Whether a command has needed a shard that is not locked.
+    pub needs_other_shards: bool,
+    /// Whether it has written. SCRIPT KILL reads this from another thread.
+    wrote: &'t AtomicBool,
 }
 
-/// Executes the commands of scripts that are not about data, for a client.
-pub trait SessionCommands {
-    /// Executes a command and writes its reply. Returns false if scripts may not use it.
-    fn run(
-        &mut self,
-        spec: &'static Spec,
-        op: SessionOp,
-        args: Args<'_>,
-        out: &mut dyn ReplyWriter,
-    ) -> bool;
+impl ScriptRun<'_, '_> {
+    /// Records that the script is about to write.
+    #[inline]
+    pub fn note_write(&self) {
+        self.wrote.store(true, Ordering::Relaxed);
+    }
 
-    /// The script is about to execute this command: others may see it or learn when keys change
-    /// that it reads.
-    fn note(&mut self, spec: &'static Spec, args: Args<'_>);
+    /// Whether the script has written.
+    #[inline]
+    pub fn has_written(&self) -> bool {
+        self.wrote.load(Ordering::Relaxed)
+    }
+}
 
-    /// The script is about to execute this command on data.
-    fn begin(&mut self, spec: &'static Spec, command: &Command<'_>);
+/// Receives the reply to a command that a script has called.
+pub trait CallReply: ReplyWriter {
+    /// The text of the reply, if it is an error.
+    fn failure(&self) -> Option<&[u8]>;
+}
 
-    /// That command has ended, with this error if it failed.
-    fn end(&mut self, error: Option<&[u8]>);
-
-    /// A command of the script was not executed and gets this error.
-    fn refused(&mut self, spec: Option<&'static Spec>, error: &[u8]);
-
-    /// Why no command may use this key, if so.
-    fn refusal(&self, key: &[u8]) -> Option<String>;
+/// Checks and executes the commands that a script calls.
+pub trait Commands {
+    /// Executes a command and writes its reply.
+    fn call(&mut self, args: Args<'_>, run: &mut ScriptRun<'_, '_>, out: &mut impl CallReply);
 
     /// Whether the memory limit leaves no space for any data.
     fn is_full(&self) -> bool;

@@ -1,6 +1,7 @@
 //! Turns what commands reply into values for scripts, in the form of the version of RESP that the
 //! script has chosen, and the value of a script into a reply.
 
+use super::CallReply;
 use crate::command::reply::{ReplyWriter, double_text};
 use crate::limits::SCRIPT_REPLY_BYTES_MAX;
 use bytes::Bytes;
@@ -39,11 +40,6 @@ impl Collector {
         let is_long = std::mem::take(&mut self.bytes) > SCRIPT_REPLY_BYTES_MAX;
         let reply = self.done.take().unwrap_or(Reply::Null);
         if is_long { Reply::error("OOM the reply is too long for a script") } else { reply }
-    }
-
-    /// The text of the reply, if that is an error.
-    pub(super) fn failure(&self) -> Option<&[u8]> {
-        if let Some(Reply::Error(text)) = &self.done { Some(text) } else { None }
     }
 
     /// Adds a value of so many bytes. Of a reply that is too long nothing is kept.
@@ -85,6 +81,12 @@ impl Open {
                 Reply::Map(std::iter::from_fn(pair).collect())
             }
         }
+    }
+}
+
+impl CallReply for Collector {
+    fn failure(&self) -> Option<&[u8]> {
+        if let Some(Reply::Error(text)) = &self.done { Some(text) } else { None }
     }
 }
 

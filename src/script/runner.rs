@@ -1,12 +1,12 @@
 //! Runs scripts and functions on a worker: finds the program and its keys, locks their shards, and
 //! runs it there.
 
-use super::host::{Commands, Scratch};
+use super::host::{RunHost, Scratch};
 use super::libraries::Found;
 use super::recent::{Ready, Recent};
 use super::replies;
 use super::running::{Run, What};
-use super::{Call, Lateness, RunReport, Scripting, SessionCommands};
+use super::{Call, Commands, Lateness, ScriptRun, Scripting};
 use crate::clock;
 use crate::command::Args;
 use crate::command::parse::number;
@@ -14,7 +14,6 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::RunOp;
 use crate::engine::{Duty, Engine, Reach, Requirements, Transaction, Unserved};
 use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, SHARED_VALUE_BYTES_MIN};
-use cluster::group_set::GroupSet;
 use scripts::{Bounds, Flags, Reply, Runtime};
 use smallvec::SmallVec;
 use std::cell::RefCell;
@@ -75,7 +74,7 @@ impl Runner {
         }
     }
 
-    /// Runs a script or function and writes its reply.
+    /// Runs a script or function and writes its reply. Returns whether it has written.
     ///
     /// # Errors
     /// When the node does not have the required role for the group of a key: nothing was done.
@@ -84,15 +83,15 @@ impl Runner {
         scripting: &Scripting,
         engine: &Engine,
         call: Call<'_>,
-        session: &mut dyn SessionCommands,
+        commands: &mut impl Commands,
         out: &mut W,
-    ) -> Result<RunReport, Unserved> {
-        let found = self.find(scripting, call).and_then(|found| has_room(found, session));
+    ) -> Result<bool, Unserved> {
+        let found = self.find(scripting, call).and_then(|found| has_room(found, commands));
         let (count, program) = match found {
             Ok(found) => found,
             Err(text) => {
                 out.error(&text);
-                return Ok(RunReport::default());
+                return Ok(false);
             }
         };
         let (keys, rest) = (call.args.from(3).take(count), call.args.from(3 + count));
@@ -103,12 +102,12 @@ impl Runner {
         });
         let (keys, rest): (Words<'_>, Words<'_>) = (keys.iter().collect(), rest.iter().collect());
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
-        let result = started.run(engine, session);
+        let result = started.run(engine, commands);
         drop(room);
         self.collect_garbage();
-        let (reply, done) = result?;
+        let (reply, wrote) = result?;
         self.answer(&reply, out);
-        Ok(done)
+        Ok(wrote)
     }
 
     /// Whether a call runs a script or function that declares that it writes nothing. Compiles it,
@@ -139,27 +138,26 @@ impl Runner {
         scripting: &Scripting,
         transaction: &mut Transaction<'_>,
         (call, since): (Call<'_>, u64),
-        session: &mut dyn SessionCommands,
+        commands: &mut impl Commands,
         out: &mut W,
-    ) -> RunReport {
+    ) {
         let found = match self.run.refusal(since) {
             Some(reason) => Err(format!("ERR {reason}")),
-            None => self.find(scripting, call).and_then(|found| has_room(found, session)),
+            None => self.find(scripting, call).and_then(|found| has_room(found, commands)),
         };
         let (count, program) = match found {
             Ok(found) => found,
             Err(text) => {
                 out.error(&text);
-                return RunReport::default();
+                return;
             }
         };
         let keys: Words<'_> = call.args.from(3).take(count).iter().collect();
         let rest: Words<'_> = call.args.from(3 + count).iter().collect();
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
-        let (reply, done, _) = started.run_within(transaction, since, session);
+        let (reply, ..) = started.run_within(transaction, since, commands);
         self.collect_garbage();
         self.answer(&reply, out);
-        done
     }
 
     /// The number of keys and the program of a call. Which mistake is reported first is as in
@@ -231,21 +229,21 @@ impl Started<'_> {
     fn run(
         &self,
         engine: &Engine,
-        session: &mut dyn SessionCommands,
-    ) -> Result<(Reply, RunReport), Unserved> {
+        commands: &mut impl Commands,
+    ) -> Result<(Reply, bool), Unserved> {
         if self.program.is_modest() {
-            let (reply, done, was_outside) =
-                self.run_on(engine, Reach::Keys(self.keys), session)?;
-            if !was_outside || done.wrote {
-                return Ok((reply, done));
+            let (reply, wrote, was_outside) =
+                self.run_on(engine, Reach::Keys(self.keys), commands)?;
+            if !was_outside || wrote {
+                return Ok((reply, wrote));
             }
         }
         // In a cluster this says whether the node serves the keys.
         if self.call.when.duty != Duty::Any {
             engine.transact(Reach::Keys(self.keys), self.call.when, |_| ())?;
         }
-        let (reply, done, _) = self.run_on(engine, Reach::All, session)?;
-        Ok((reply, done))
+        let (reply, wrote, _) = self.run_on(engine, Reach::All, commands)?;
+        Ok((reply, wrote))
     }
 
     /// Locks shards and runs the program on them.
@@ -253,37 +251,33 @@ impl Started<'_> {
         &self,
         engine: &Engine,
         reach: Reach<'_>,
-        session: &mut dyn SessionCommands,
-    ) -> Result<(Reply, RunReport, bool), Unserved> {
+        commands: &mut impl Commands,
+    ) -> Result<(Reply, bool, bool), Unserved> {
         engine.transact(reach, self.call.when, |transaction| {
-            self.run_within(transaction, clock::monotonic_nanos(), session)
+            self.run_within(transaction, clock::monotonic_nanos(), commands)
         })
     }
 
     /// Runs the program on locked shards; its time counts since `since`. Returns also whether it
-    /// needed another shard.
+    /// has written, and whether it needed another shard.
     fn run_within(
         &self,
         transaction: &mut Transaction<'_>,
         since: u64,
-        session: &mut dyn SessionCommands,
-    ) -> (Reply, RunReport, bool) {
+        commands: &mut impl Commands,
+    ) -> (Reply, bool, bool) {
         let Runner { run, late, .. } = self.runner;
         let flags = self.program.flags().unwrap_or_default();
         run.begin(self.what(), since);
         let mut scratch = self.runner.scratch.borrow_mut();
-        let mut host = Commands {
-            is_full: session.is_full() && !flags.contains(Flags::ALLOW_OOM),
+        let state = ScriptRun {
             transaction,
-            session,
-            run,
-            now: self.call.when.now,
             is_read_only: self.call.op.is_read_only() || flags.contains(Flags::NO_WRITES),
-            used: GroupSet::default(),
-            wrote: false,
-            was_outside: false,
-            scratch: scratch.reset(),
+            allows_oom: flags.contains(Flags::ALLOW_OOM),
+            needs_other_shards: false,
+            wrote: run.wrote(),
         };
+        let mut host = RunHost { run: state, commands, scratch: scratch.reset() };
         let mut runtime = self.runner.runtime.borrow_mut();
         let reply = match (runtime.as_mut(), self.program) {
             (None, _) => Reply::Null,
@@ -294,13 +288,14 @@ impl Started<'_> {
                 runtime.call(&mut host, library, name, self.keys, self.rest)
             }
         };
+        let (wrote, was_outside) = (host.run.has_written(), host.run.needs_other_shards);
         if run.end() {
             late(Lateness::Over);
         }
-        if let (true, Program::Script(ready)) = (host.was_outside, self.program) {
+        if let (true, Program::Script(ready)) = (was_outside, self.program) {
             self.runner.recent.borrow_mut().went_outside(ready);
         }
-        (reply, RunReport { used: host.used, wrote: host.wrote }, host.was_outside)
+        (reply, wrote, was_outside)
     }
 
     /// What others may learn about the run, if it is that of a function.
@@ -317,11 +312,8 @@ impl Started<'_> {
 }
 
 /// Refuses a program that declares that it may write, if there is no memory for it.
-fn has_room(
-    found: (usize, Program),
-    session: &dyn SessionCommands,
-) -> Result<(usize, Program), String> {
-    let flags = found.1.flags().filter(|_| session.is_full());
+fn has_room(found: (usize, Program), commands: &impl Commands) -> Result<(usize, Program), String> {
+    let flags = found.1.flags().filter(|_| commands.is_full());
     let may_run =
         |flags: Flags| flags.contains(Flags::ALLOW_OOM) || flags.contains(Flags::NO_WRITES);
     if flags.is_none_or(may_run) { Ok(found) } else { Err(NO_MEMORY.into()) }

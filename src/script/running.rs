@@ -160,9 +160,9 @@ impl Run {
         self.is_late.load(Ordering::Relaxed) && self.is_late.swap(false, Ordering::Relaxed)
     }
 
-    /// The run writes from now on.
-    pub(super) fn write(&self) {
-        self.wrote.store(true, Ordering::Relaxed);
+    /// The flag that says whether the run has written, so that it cannot be killed.
+    pub(super) fn wrote(&self) -> &AtomicBool {
+        &self.wrote
     }
 
     /// Whether the run has to end. `late` is called when it has taken so long that others are to

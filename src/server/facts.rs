@@ -3,13 +3,13 @@
 use super::Server;
 use crate::clock;
 use crate::config::Config;
+use crate::dispatch::NodeContext;
 use crate::messages::Kind;
 use crate::metrics::{
     FollowerFacts, LogFacts, LogHealth, MessageFacts, NodeFacts, RecoveryFacts, ScriptFacts,
     system_memory_bytes, system_name,
 };
 use crate::wal::log::LogState;
-use crate::worker::Shared;
 use cluster::node::NodeId;
 use cluster::replication::Lag;
 use std::net::SocketAddr;
@@ -82,7 +82,7 @@ impl Server {
     }
 
     fn message_facts(&self) -> MessageFacts {
-        let Shared { channels, tracking, .. } = &*self.shared;
+        let NodeContext { channels, tracking, .. } = &self.shared.node;
         MessageFacts {
             channels: channels.count(Kind::Channel) as u64,
             patterns: channels.count(Kind::Pattern) as u64,

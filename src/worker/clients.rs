@@ -7,6 +7,7 @@ use super::scheduler::connections::Bell;
 use super::session::Pending;
 use crate::clock;
 use crate::command::spec::CommandId;
+use crate::dispatch::Wakeup;
 use crate::limits;
 use crate::messages::{Kind, Subscriber};
 use cluster::group_set::GroupSet;
@@ -48,6 +49,8 @@ pub struct Client {
     /// A reply that is not available yet. Stored here because it is rare and connections should be
     /// small.
     pub(super) pending: Mutex<Option<Box<Pending>>>,
+    /// Blocked clients that its last command has woken. Stored here for the same reason.
+    pub(super) wakeup: Mutex<Option<Wakeup>>,
     /// Groups that the connection wrote to and that no WAIT has confirmed yet, one bit for each.
     /// Stored here for the same reason, and only written by its worker.
     pub(super) wrote: OnceLock<Box<[AtomicU64; GroupSet::WORDS]>>,
@@ -159,6 +162,7 @@ impl Client {
             mail: Mutex::default(),
             subscriber: Mutex::default(),
             pending: Mutex::default(),
+            wakeup: Mutex::default(),
             wrote: OnceLock::new(),
             wrote_nanos: AtomicU64::new(0),
         }
@@ -267,7 +271,7 @@ type ById = BTreeMap<u64, Arc<Client>>;
 /// A client's place in the list, which is released on drop, whether the connection is on a worker
 /// or between two.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     clients: Arc<Clients>,
     client: Arc<Client>,
 }

@@ -1,9 +1,8 @@
 //! Finds the keys and groups that are used most, by looking at some of the commands: all the time
 //! while somebody asks for them, otherwise now and then. Reads no clock.
 
-use super::pipeline::plan::Plan;
-use super::pipeline::route::Elsewhere;
 use crate::command::Args;
+use crate::dispatch::{Elsewhere, Plan};
 use crate::limits::board::{
     HOT_EVERY, HOT_GLANCE_NANOS, HOT_HALF_NANOS, HOT_KEY_BYTES_MAX, HOT_KEYS_MAX, HOT_NANOS,
     HOT_PART_MAX, HOT_SAMPLES_MIN,

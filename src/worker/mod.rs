@@ -1,5 +1,5 @@
 //! A worker: one thread with a runtime, listeners, connections and maintenance of its home shards.
-//! Executes commands on any shard under its lock. Commands about connections or the node belong to
+//! It passes commands on data to `dispatch`, and those about connections or the node to
 //! [`Sessions`].
 
 mod admin;
@@ -9,17 +9,14 @@ mod hot;
 mod latency;
 mod pipeline;
 mod scheduler;
+mod services;
 mod session;
 mod slowlog;
 
-pub use crate::dispatch::admission::{Admission, Asker, ExecutedAt, NodeState, admission};
-pub use crate::dispatch::buffers::{Buffers, Left};
-pub use crate::dispatch::node_status::{NodeFlags, NodeStatus, PausedCommands, Settings};
-pub use crate::dispatch::pressure::WriteDelay;
-pub use crate::dispatch::view::{
-    ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views,
+pub use crate::dispatch::{
+    Answer, Buffers, ClusterView, Entrance, Lease, NodeStatus, PausedCommands, Reached, Settings,
+    TopologyAnswer, ViewParts, Views, WriteDelay, encoded,
 };
-pub use crate::dispatch::waiters::Waiters;
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
 pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
@@ -27,24 +24,23 @@ pub use connection::mail::Mail;
 pub use hot::HotKeys;
 pub use latency::{Latency, Source, Spikes};
 pub use pipeline::pause::Pause;
-pub use pipeline::route::{Copies, Forwarder, Later, Messenger, Others, encoded};
 pub use pipeline::transaction::Transaction;
 pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
-pub use session::{Answer, Call, Replies, Session, Sessions};
+pub use services::{Copies, Forwarder, Later, Messenger, Others};
+pub use session::{Call, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, Slowlog};
 
 use crate::clock;
 use crate::command::Value;
-use crate::engine::Engine;
+use crate::dispatch::{NodeContext, WorkerParts};
 use crate::limits;
-use crate::messages::{Channels, Events, Kind, Tracking};
-use crate::metrics::{Metrics, WorkerMetrics};
+use crate::messages::Kind;
+use crate::metrics::WorkerMetrics;
 use crate::resp::Output;
-use crate::script::{Lateness, Runner, Scripting};
+use crate::script::{Lateness, Runner};
 use crate::spare::Spare;
-use crate::wal::log::{Log, LogState};
 use connection::accept;
 use connection::gate::{self, Gate};
 use connection::log_limiter::LogLimiter;
@@ -56,6 +52,7 @@ use scheduler::{event_loop, sweep, upkeep};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::TcpListener;
+use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,22 +61,10 @@ use tokio::sync::{mpsc, watch};
 
 /// State shared by all workers of a node.
 pub struct Shared {
-    /// The data.
-    pub engine: Arc<Engine>,
-    /// Counters.
-    pub metrics: Arc<Metrics>,
-    /// Who is connected.
+    /// The state that commands depend on.
+    pub node: NodeContext,
+    /// The connected clients.
     pub clients: Arc<Clients>,
-    /// What answers and commands of clients take while they wait.
-    pub buffers: Buffers,
-    /// Who has subscribed to which channels.
-    pub channels: Arc<Channels>,
-    /// Which events of keys are published.
-    pub events: Arc<Events>,
-    /// Which clients keep copies of which keys.
-    pub tracking: Arc<Tracking>,
-    /// Settings, pauses and end.
-    pub status: NodeStatus,
     /// Slow commands.
     pub slowlog: Slowlog,
     /// Events that took long.
@@ -90,20 +75,19 @@ pub struct Shared {
     pub load: Load,
     /// Connections in transfer between workers.
     pub inboxes: Inboxes,
-    /// The log on disk, if there is one.
-    pub log: Option<Arc<Log>>,
     /// The listeners for clients, in order.
     pub entrances: Arc<[Entrance]>,
-    /// The cluster, if there is one.
-    pub views: Views,
     /// Services of other nodes.
     pub others: Others,
-    /// Delay of writers.
-    pub pressure: WriteDelay,
-    /// Who waits for a key.
-    pub waiters: Arc<Waiters>,
-    /// Scripts and functions.
-    pub scripting: Scripting,
+}
+
+impl Deref for Shared {
+    type Target = NodeContext;
+
+    #[inline]
+    fn deref(&self) -> &NodeContext {
+        &self.node
+    }
 }
 
 impl Shared {
@@ -113,38 +97,6 @@ impl Shared {
             messenger.publish(kind, channel, value.bytes());
         }
         self.channels.publish(kind, channel, value)
-    }
-
-    /// What is left for answers and commands that wait.
-    #[inline]
-    pub fn buffers_left(&self) -> Left {
-        self.buffers.left(self.engine.max_memory())
-    }
-
-    /// What decides whether commands may run. `flags` are those of [`Shared::status`].
-    pub fn node_state(&self, flags: NodeFlags) -> NodeState {
-        let mut state = NodeState {
-            is_loading: flags.is_loading(),
-            is_busy: flags.is_busy(),
-            is_full: flags.is_full(),
-            ..NodeState::default()
-        };
-        if flags.is_paused() {
-            (state.paused, _) = self.status.asked_pause_at(clock::monotonic_nanos());
-            state.is_held = self.status.is_held();
-        }
-        if flags.is_refusing()
-            && let Some(LogState::Failing(reason)) = self.log.as_ref().map(|log| log.state())
-        {
-            state.log_failure = Some(reason);
-        }
-        state
-    }
-
-    /// Finds out whether someone wants to know of each command. Call it regularly.
-    pub fn observe(&self) {
-        let is_observed = self.events.are_on() || self.channels.count(Kind::Monitor) > 0;
-        self.status.set_observed(is_observed);
     }
 
     /// Connections of a worker, with those on their way to it: many may move before it wakes up.
@@ -191,7 +143,7 @@ pub struct WorkerOptions {
 }
 
 /// A worker as seen by its connections.
-struct Worker {
+pub(crate) struct Worker {
     index: usize,
     shared: Arc<Shared>,
     sessions: Arc<dyn Sessions>,
@@ -214,7 +166,7 @@ struct Worker {
 }
 
 /// Buffers that all connections of a worker use in turn: never held across an await.
-struct Desk {
+pub(crate) struct Desk {
     read: Box<[u8]>,
     out: Output,
     tools: Tools,
@@ -224,6 +176,12 @@ impl Worker {
     #[inline]
     fn metrics(&self) -> &WorkerMetrics {
         self.shared.metrics.worker(self.index)
+    }
+
+    /// What `dispatch` needs from this worker.
+    #[inline]
+    fn parts(&self) -> WorkerParts<'_> {
+        WorkerParts { metrics: self.metrics(), scripts: &self.scripts }
     }
 }
 

@@ -1,25 +1,26 @@
 //! The interface between a worker and the commands about connections and the node. The worker runs
 //! them through [`Sessions`] and knows none of them.
 
-use super::Shared;
 use super::clients::Client;
 use super::pipeline::pause::Pause;
-use super::pipeline::route::Later;
 use super::pipeline::transaction::Transaction;
+use super::services::Later;
+use super::{Shared, Worker};
 use crate::clock;
-use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::{Args, Time};
+use crate::dispatch::{Answer, Caller, ClientSession, Origin, SessionCommand};
 use crate::limits::UNHEARD_MS_MAX;
-use crate::messages::{Message, Tracked};
+use crate::messages::Tracked;
 use crate::metrics::{CommandIndex, WorkerMetrics};
-use crate::resp::{Encoder, HangUp, Output, Version, outcomes};
+use crate::resp::{HangUp, Version, outcomes};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use futures_util::{StreamExt, stream};
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -121,6 +122,23 @@ impl Session {
             always_forwards: always,
             forwards: always || shared.status.settings().forwards,
             readonly: false,
+        }
+    }
+
+    /// The connection as the sender of its next commands.
+    #[inline]
+    pub(super) fn caller(&self) -> Caller {
+        Caller {
+            id: self.client.id,
+            origin: Origin::Client,
+            version: self.version,
+            authenticated: self.authenticated,
+            readonly: self.readonly,
+            no_touch: self.client.is_no_touch(),
+            only_subscribes: self.only_subscribes(),
+            in_transaction: self.is_queueing(),
+            forwards: self.forwards,
+            entrance: self.entrance,
         }
     }
 
@@ -294,161 +312,45 @@ pub trait Sessions: Send + Sync {
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause>;
 }
 
-/// Receives the replies of a batch, and detects errors among them.
-pub struct Answer<'a> {
-    out: &'a mut Output,
-    version: Version,
-    metrics: &'a WorkerMetrics,
-    failed: bool,
-    /// Unsent bytes at which a long reply pauses.
-    copied_max: usize,
+/// A session on its worker, as `dispatch` sees it.
+pub(super) struct LocalClient<'a> {
+    worker: &'a Worker,
+    session: &'a mut Session,
 }
 
-impl<'a> Answer<'a> {
-    /// Creates an answer that writes to `out` in this protocol.
+impl Worker {
+    /// Makes a session available to `dispatch`.
     #[inline]
-    pub(super) fn new(
-        out: &'a mut Output,
-        version: Version,
-        metrics: &'a WorkerMetrics,
-    ) -> Answer<'a> {
-        Answer { out, version, metrics, failed: false, copied_max: usize::MAX }
+    pub(super) fn client<'a>(&'a self, session: &'a mut Session) -> LocalClient<'a> {
+        LocalClient { worker: self, session }
+    }
+}
+
+impl ClientSession for LocalClient<'_> {
+    fn address(&self) -> Option<SocketAddr> {
+        Some(self.session.client.peer)
     }
 
-    /// Pauses long replies at this number of unsent bytes.
+    fn tracked(&self) -> Option<&Tracked> {
+        self.session.tracked.as_deref()
+    }
+
     #[inline]
-    pub(super) fn pausing_at(self, copied_max: usize) -> Answer<'a> {
-        Answer { copied_max, ..self }
+    fn note_write(&mut self, group: Group) {
+        self.session.note_write(group);
     }
 
-    /// The protocol it writes.
-    pub fn version(&self) -> Version {
-        self.version
-    }
-
-    /// Changes the protocol version, since HELLO is answered in the new one.
-    pub fn set_version(&mut self, version: Version) {
-        self.version = version;
-    }
-
-    /// Writes an already encoded reply.
-    pub fn raw(&mut self, bytes: &[u8]) {
-        self.out.raw(bytes);
-    }
-
-    /// Returns what `write` writes instead of sending it.
-    pub fn capture(&mut self, write: impl FnOnce(&mut Answer<'_>)) -> Bytes {
-        let (mut output, mut bytes) = (Output::new(), Vec::new());
-        let mut answer = Answer::new(&mut output, self.version, self.metrics);
-        write(&mut answer);
-        self.failed |= answer.failed;
-        output.move_to(&mut bytes);
-        bytes.into()
-    }
-
-    /// Begins a message of `len` values, which in RESP3 is not a reply.
-    pub fn push(&mut self, len: usize) {
-        self.out.raw(&[Message::first_byte(self.version)]);
-        self.out.raw(itoa::Buffer::new().format(len).as_bytes());
-        self.out.raw(b"\r\n");
-    }
-
-    /// Replies that were written but not sent.
-    #[inline]
-    pub(super) fn output(&mut self) -> &mut Output {
-        self.out
-    }
-
-    /// Whether an error was written since the last call.
-    #[inline]
-    pub(super) fn take_failed(&mut self) -> bool {
-        std::mem::take(&mut self.failed)
-    }
-
-    /// Counts this command as failed if an error was written since the last one.
-    #[inline]
-    pub(super) fn count_failure(&mut self, command: CommandIndex) {
-        if self.take_failed() {
-            self.metrics.failed(command);
+    fn run(
+        &mut self,
+        (spec, op, args): SessionCommand<'_>,
+        now: Time,
+        out: &mut Answer<'_>,
+    ) -> bool {
+        let call = Call { op, spec, args, now, worker: self.worker.index, may_wait: false };
+        let pause = self.worker.sessions.run(&call, self.session, out);
+        if pause.is_some() {
+            self.session.take_later();
         }
-    }
-
-    #[inline(always)]
-    fn encoder(&mut self) -> Encoder<'_> {
-        Encoder::new(self.out, self.version)
-    }
-}
-
-impl ReplyWriter for Answer<'_> {
-    #[inline]
-    fn simple(&mut self, text: &str) {
-        self.encoder().simple(text);
-    }
-    #[cold]
-    fn error(&mut self, text: &str) {
-        self.metrics.error(text);
-        self.repeated_error(text);
-    }
-    #[cold]
-    fn repeated_error(&mut self, text: &str) {
-        self.failed = true;
-        self.encoder().error(text);
-    }
-    #[inline]
-    fn integer(&mut self, value: i64) {
-        self.encoder().integer(value);
-    }
-    #[inline]
-    fn bulk(&mut self, bytes: &[u8]) {
-        self.encoder().bulk(bytes);
-    }
-    #[inline]
-    fn bulk_shared(&mut self, bytes: &Bytes) {
-        self.encoder().bulk_shared(bytes);
-    }
-    #[inline]
-    fn null(&mut self) {
-        self.encoder().null();
-    }
-    #[inline]
-    fn array(&mut self, len: usize) {
-        self.encoder().array(len);
-    }
-    fn null_array(&mut self) {
-        self.encoder().null_array();
-    }
-    fn pairs(&mut self, len: usize) {
-        self.encoder().pairs(len);
-    }
-    fn pair(&mut self) {
-        self.encoder().pair();
-    }
-    fn keyed(&mut self, len: usize) {
-        self.encoder().keyed(len);
-    }
-    fn keyed_pair(&mut self) {
-        self.encoder().keyed_pair();
-    }
-    fn map(&mut self, len: usize) {
-        self.encoder().map(len);
-    }
-    fn set(&mut self, len: usize) {
-        self.encoder().set(len);
-    }
-    fn double(&mut self, value: f64) {
-        self.encoder().double(value);
-    }
-    fn decimal(&mut self, digits: &str) {
-        self.encoder().decimal(digits);
-    }
-    fn boolean(&mut self, value: bool) {
-        self.encoder().boolean(value);
-    }
-    fn verbatim(&mut self, text: &str) {
-        self.encoder().verbatim(text);
-    }
-    #[inline]
-    fn room(&self) -> usize {
-        self.copied_max.saturating_sub(self.out.copied_bytes())
+        pause.is_none()
     }
 }

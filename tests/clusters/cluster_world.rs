@@ -13,6 +13,7 @@ use cluster::slot::{GROUPS, Group};
 use cluster::topology::{Holders, Topology};
 use crabcache::command::reply::Reply;
 use crabcache::config::Config;
+use crabcache::dispatch::CALLER_PROTOCOL;
 use crabcache::node::{self, Environment};
 use crabcache::wal::files::{Files, SystemFiles};
 use crabcache::worker::{ClusterView, Lease, Shared, ViewParts};
@@ -51,7 +52,8 @@ pub struct Local {
 pub type Placement = dyn Fn(Group) -> Vec<usize>;
 
 impl World {
-    /// So many nodes that share the groups evenly, in runs.
+    /// So many nodes that share the groups evenly, in runs. `{node}` in a setting stands for the
+    /// index of each.
     pub fn start(count: usize, sets: &[&str]) -> World {
         World::start_on(count, sets, &(Arc::new(SystemFiles) as Arc<dyn Files>))
     }
@@ -83,7 +85,7 @@ impl World {
         let holders = Group::all().map(holders).collect();
         let mut state = ControlState::blank();
         state.version = version;
-        state.protocol = 3;
+        state.protocol = CALLER_PROTOCOL;
         state.nodes.extend(self.nodes.iter().map(|node| (node.id, node.member())));
         let published = Arc::new(Published {
             topology: Arc::new(Topology::new(version, holders).expect("a topology")),
@@ -116,7 +118,8 @@ impl World {
 
 impl Local {
     fn start(i: usize, sets: &[&str], files: Arc<dyn Files>) -> Local {
-        let sets: Vec<String> = SETS.iter().chain(sets).map(|set| (*set).to_owned()).collect();
+        let sets: Vec<String> =
+            SETS.iter().chain(sets).map(|set| set.replace("{node}", &i.to_string())).collect();
         let config = Config::load(None, std::iter::empty(), &sets).expect("settings");
         let (prepared, is_prepared) = mpsc::channel();
         let given = config.clone();

@@ -10,7 +10,7 @@ use cluster::slot::{GROUPS, Group, Slot};
 use cluster_world::{Value, World, ask, reply};
 use common::{Client, eventually};
 use crabcache::clock::monotonic_nanos;
-use crabcache::forward::{FORWARD_CALL, Here};
+use crabcache::forward::{FORWARD_CALL, ForwardServer};
 use crabcache::limits::FORWARD_WAIT_MS_MAX;
 use crabcache::node;
 use crabcache::peer::{Address, Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
@@ -24,14 +24,14 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// A listener that always forwards, behind the usual one.
-const PLAIN: &str = "server.listeners=plain 127.0.0.1:0 forward";
+pub(crate) const PLAIN: &str = "server.listeners=plain 127.0.0.1:0 forward";
 /// Of a slot of the first half, and of the second.
 pub(crate) const LOW: &str = "bar";
 pub(crate) const HIGH: &str = "foo";
 
 /// What others ask of a node.
 struct Asked {
-    here: Arc<Here>,
+    here: Arc<ForwardServer>,
     /// It takes commands and says nothing.
     silent: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,
@@ -72,7 +72,7 @@ impl Link {
         let thread = thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(async {
-                let here = node::forward::here(&shared);
+                let here = node::forward::server(&shared);
                 let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
                 let handler = Asked { here: here.clone(), silent: asked.0, calls: asked.1 };
                 let options = EndpointOptions::new(any, Plane::Data);
@@ -107,6 +107,12 @@ impl Drop for Link {
 /// Nodes that share the groups evenly, and that reach each other.
 pub(crate) fn linked(count: usize) -> (World, Vec<Link>) {
     let world = World::start(count, &[PLAIN]);
+    let links = link(&world);
+    (world, links)
+}
+
+/// Connects the nodes of a world with each other.
+pub(crate) fn link(world: &World) -> Vec<Link> {
     let authority = Authority::new().expect("a CA");
     let links: Vec<Link> = world.nodes.iter().map(|node| Link::start(node, &authority)).collect();
     let address = |link: &Link| link.endpoint.local_address().to_string();
@@ -118,7 +124,7 @@ pub(crate) fn linked(count: usize) -> (World, Vec<Link>) {
         others(i).all(|(_, (node, _))| link.endpoint.ready(*node).is_ok())
     };
     eventually("nodes that reach each other", || links.iter().enumerate().all(reaches_all));
-    (world, links)
+    links
 }
 
 fn group_of(key: &str) -> Group {

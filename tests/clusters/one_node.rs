@@ -215,6 +215,7 @@ fn a_full_log_is_called_by_its_name() {
     let forward = Forward {
         resp3: false,
         readonly: false,
+        caller: Default::default(),
         groups: None,
         transaction: false,
         request: b"*1\r\n$4\r\nPING\r\n",
@@ -222,7 +223,7 @@ fn a_full_log_is_called_by_its_name() {
     let message = Message::Forward(forward).to_bytes();
     let call = [&(message.len() as u32).to_le_bytes()[..], &message].concat();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let here = node::forward::here(shared);
+    let here = node::forward::server(shared);
     let answer = runtime.expect("a runtime").block_on(here.answer(call.into())).expect("an answer");
     let told = Message::decode(&answer[4..]).expect("a message");
     assert_eq!(told, Message::Forwarded(Forwarded::Undone(Undone::Full)));

@@ -3,6 +3,7 @@
 
 use crate::cluster_world;
 use crate::common;
+use crabcache::dispatch::Caller;
 
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
@@ -33,7 +34,7 @@ const PLAIN: &str = "server.listeners=plain 127.0.0.1:0 forward";
 struct ByPort([SocketAddr; 2]);
 
 impl Forwarder for ByPort {
-    fn forward(&self, forwarding: Forwarding) -> Later {
+    fn forward(&self, _: Caller, forwarding: Forwarding) -> Later {
         if forwarding.commands[0].scope == Scope::Everywhere {
             let text = encoded(forwarding.version, |out| out.bulk(b"everywhere"));
             return Box::pin(stream::once(async { text }));

@@ -53,7 +53,7 @@ fn oversized_commands() {
     // A key has a length too.
     let mut client = node.connect();
     let most = crabcache::limits::KEY_BYTES_MAX;
-    let refused = format!("-ERR key is too long, {most} bytes are the most\r\n");
+    let refused = format!("-ERR key is too long: the limit is {most} bytes\r\n");
     client.check(&["GET", &"k".repeat(most + 1)], &refused);
     client.check(&["GET", &"k".repeat(most)], "$-1\r\n");
 }
@@ -79,7 +79,7 @@ fn a_command_without_end() {
 fn strict_validation_takes_only_clean_keys() {
     let node = Node::start(&["server.validation=strict"]);
     let mut client = node.connect();
-    let refused = "-ERR key is not allowed: server.validation = \"strict\" takes 1 to 1024 bytes \
+    let refused = "-ERR key is not allowed: server.validation = \"strict\" requires 1 to 1024 bytes \
                    of UTF-8 without control characters\r\n";
     client.check(&["SET", "grün", "1"], "+OK\r\n");
     client.check(&["SET", "", "1"], refused);

@@ -29,7 +29,7 @@ const STORIES: &[&str] = &[
     "WATCH a|>EVAL redis.call('SET',KEYS[1],'3') 1 a|MULTI|GET a|EXEC",
     "WATCH a|>MULTI|>EVAL redis.call('SET','a','3') 0|>EXEC|MULTI|GET a|EXEC",
     "MULTI|EVAL return(redis.pcall('EXEC')) 0|EVAL return(redis.pcall('MULTI')) 0|EXEC",
-    "MULTI|RPUSH l a b|EVAL return(redis.call('BLPOP',KEYS[1],0)) 1 l|LRANGE l 0 -1|EXEC",
+    "MULTI|RPUSH l a b|EVAL return(redis.call('WATCH',KEYS[1])) 1 l|LRANGE l 0 -1|EXEC",
     "MULTI|EVAL return(redis.call('FLUSHALL')) 0|DBSIZE|SET a 1|DBSIZE|EXEC|DBSIZE",
     "MULTI|EVAL return(1) 0|DISCARD|MULTI|EVAL return(1) 0|NOSUCH|EXEC",
 ];

@@ -47,9 +47,7 @@ fn commands_that_scripts_may_not_use_are_refused() {
         assert!(line.starts_with(&format!("-{text}")), "{command:?}: {line}");
     };
     let not_allowed = "ERR This Redis command is not allowed from script";
-    for call in
-        ["'EVAL', 'return 1', 0", "'MULTI'", "'SHUTDOWN'", "'BLPOP', 'x', 0", "'WAIT', 1, 1"]
-    {
+    for call in ["'EVAL', 'return 1', 0", "'MULTI'", "'SHUTDOWN'", "'WAIT', 1, 1"] {
         refused(&["EVAL", &format!("return redis.call({call})"), "0"], not_allowed);
     }
     let unknown = "ERR Unknown Redis command called from script";
@@ -73,19 +71,15 @@ fn commands_that_scripts_may_not_use_are_refused() {
 }
 
 #[test]
-fn a_script_does_not_wait_for_itself() {
+fn scripts_that_hold_shards_can_read_statistics() {
     let node = Node::start(&["server.workers=1"]);
     let mut client = node.connect();
-    // These look at all shards.
     for call in ["'INFO'", "'STATS'", "'MEMORY', 'STATS'"] {
-        let script = format!("redis.call('SET', 'a', '1') return redis.call({call})");
-        client.send_command(&["EVAL", &script, "0"]);
-        let line = client.line();
-        assert!(line.starts_with("-ERR This Redis command is not allowed from script"), "{line}");
+        let script = format!("redis.call('SET', KEYS[1], '1') return #redis.call({call}) > 0");
+        client.check(&["EVAL", &script, "1", "a"], ":1\r\n");
     }
-    client.send_command(&["EVAL", "return #redis.call('INFO')", "0"]);
-    assert!(client.line().starts_with(':'));
-    client.check(&["GET", "a"], "$1\r\n1\r\n");
+    let script = "return redis.call('INFO', 'server'):match('redis_mode:(%a+)')";
+    client.check(&["EVAL", script, "0"], "$10\r\nstandalone\r\n");
 }
 
 #[test]

@@ -270,10 +270,10 @@ fn what_scripts_read_is_registered() {
     reader.check(&["EVAL", "return redis.call('SET', 'c', '2')", "1", "a"], "+OK\r\n");
     writer.check(&["SET", "a", "2"], "+OK\r\n");
     reader.check(&["EVAL", "return redis.call('GET', 'b')", "1", "a"], "$1\r\n1\r\n");
-    for key in ["b", "a"] {
-        writer.check(&["SET", key, "3"], "+OK\r\n");
-        reader.expect(changed(&[key]));
-    }
+    // A key that is declared but not read is not reported.
+    writer.check(&["SET", "a", "3"], "+OK\r\n");
+    writer.check(&["SET", "b", "3"], "+OK\r\n");
+    reader.expect(changed(&["b"]));
     reader.send("MULTI\r\nEVAL_RO \"return redis.call('GET', KEYS[1])\" 1 c\r\nEXEC\r\n");
     reader.expect("+OK\r\n+QUEUED\r\n*1\r\n$1\r\n2\r\n");
     writer.check(&["SET", "c", "3"], "+OK\r\n");

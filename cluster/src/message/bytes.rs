@@ -61,6 +61,11 @@ impl<'a> Writer<'a> {
         list.iter().for_each(|element| put(self, element));
     }
 
+    /// Writes a short string of bytes with its length. An overlong one is truncated.
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+        self.list(bytes, |to, byte| to.u8(*byte));
+    }
+
     pub(super) fn rest(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
@@ -128,6 +133,13 @@ impl<'a> Reader<'a> {
             return Err(MessageError::Field);
         }
         (0..count).map(|_| take(self)).collect()
+    }
+
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], MessageError> {
+        let len = usize::from(self.u16()?);
+        let (bytes, rest) = self.bytes.split_at_checked(len).ok_or(MessageError::Length)?;
+        self.bytes = rest;
+        Ok(bytes)
     }
 
     /// Everything up to the end.

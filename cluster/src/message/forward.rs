@@ -12,12 +12,25 @@ pub struct Forward<'a> {
     pub resp3: bool,
     /// Whether a replica may answer.
     pub readonly: bool,
+    /// More about the client; only the default for nodes that do not speak protocol 5.
+    pub caller: ForwardedCaller<'a>,
     /// The groups that a command on all keys is about; `None` with commands on keys.
     pub groups: Option<GroupSet>,
     /// Whether the commands are one transaction, for nodes that speak protocol 2.
     pub transaction: bool,
     /// Commands, one or more: those on keys all of one group, and executed together or not at all.
     pub request: &'a [u8],
+}
+
+/// The state of a client that affects how its commands run. The default takes no bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ForwardedCaller<'a> {
+    /// Whether it has sent CLIENT NO-TOUCH ON.
+    pub no_touch: bool,
+    /// Its database.
+    pub database: u8,
+    /// The name of its user, of at most 65,535 bytes; empty for the default user.
+    pub user: &'a [u8],
 }
 
 /// The result of forwarded commands.
@@ -46,6 +59,7 @@ const RESP3: u8 = 1;
 const READONLY: u8 = 2;
 const GROUPS: u8 = 4;
 const TRANSACTION: u8 = 8;
+const CALLER: u8 = 16;
 const REPLY: u8 = 0;
 const ELSEWHERE: u8 = 1;
 const REFUSED: u8 = 2;
@@ -54,22 +68,29 @@ const PAUSED: u8 = 4;
 
 impl<'a> Forward<'a> {
     pub(super) fn put(&self, to: &mut Writer<'_>) {
+        let has_caller = self.caller != ForwardedCaller::default();
         let flags = [
             (self.resp3, RESP3),
             (self.readonly, READONLY),
             (self.groups.is_some(), GROUPS),
             (self.transaction, TRANSACTION),
+            (has_caller, CALLER),
         ];
         to.u8(flags.into_iter().map(|(is_set, flag)| u8::from(is_set) * flag).sum());
         if let Some(groups) = &self.groups {
             groups.words().iter().for_each(|word| to.u64(*word));
+        }
+        if has_caller {
+            to.flag(self.caller.no_touch);
+            to.u8(self.caller.database);
+            to.bytes(self.caller.user);
         }
         to.rest(self.request);
     }
 
     pub(super) fn take(from: &mut Reader<'a>) -> Result<Forward<'a>, MessageError> {
         let flags = from.u8()?;
-        if flags & !(RESP3 | READONLY | GROUPS | TRANSACTION) != 0 {
+        if flags & !(RESP3 | READONLY | GROUPS | TRANSACTION | CALLER) != 0 {
             return Err(MessageError::Field);
         }
         let (resp3, readonly) = (flags & RESP3 != 0, flags & READONLY != 0);
@@ -82,8 +103,17 @@ impl<'a> Forward<'a> {
         } else {
             None
         };
+        let mut caller = ForwardedCaller::default();
+        if flags & CALLER != 0 {
+            let (no_touch, database, user) = (from.flag()?, from.u8()?, from.bytes()?);
+            caller = ForwardedCaller { no_touch, database, user };
+            // A message has exactly one encoding.
+            if caller == ForwardedCaller::default() {
+                return Err(MessageError::Field);
+            }
+        }
         let transaction = flags & TRANSACTION != 0;
-        Ok(Forward { resp3, readonly, groups, transaction, request: from.rest() })
+        Ok(Forward { resp3, readonly, caller, groups, transaction, request: from.rest() })
     }
 }
 

@@ -15,7 +15,7 @@ mod forward;
 
 pub use control::{Heartbeat, HeartbeatAck, Hello, Plane, WallClock};
 pub use data::{Acked, Have, ResyncBegin, ResyncChunk, ResyncDone, ResyncEnd};
-pub use forward::{Forward, Forwarded, Undone};
+pub use forward::{Forward, Forwarded, ForwardedCaller, Undone};
 
 use crate::control::Position;
 use crate::record::{Epoch, Salt};

@@ -6,6 +6,7 @@ mod control_moves;
 mod control_plan;
 mod leaving;
 mod message_properties;
+mod message_versions;
 mod no_records;
 mod placement;
 mod record_properties;

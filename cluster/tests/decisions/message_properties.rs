@@ -5,8 +5,9 @@
 
 use cluster::control::Position;
 use cluster::message::{
-    Acked, Forward, Forwarded, GROUPS_MAX, Have, Heartbeat, HeartbeatAck, Hello, Message,
-    MessageError, Plane, ResyncBegin, ResyncChunk, ResyncDone, ResyncEnd, Undone, WallClock,
+    Acked, Forward, Forwarded, ForwardedCaller, GROUPS_MAX, Have, Heartbeat, HeartbeatAck, Hello,
+    Message, MessageError, Plane, ResyncBegin, ResyncChunk, ResyncDone, ResyncEnd, Undone,
+    WallClock,
 };
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Protocols};
 use cluster::record::{Epoch, GroupTime, Seq};
@@ -94,6 +95,14 @@ impl<'a> Deal<'a> {
         Forward {
             resp3: self.flag(),
             readonly: self.flag(),
+            caller: match self.flag() {
+                true => ForwardedCaller {
+                    no_touch: self.flag(),
+                    database: self.number() as u8,
+                    user: self.bytes,
+                },
+                false => ForwardedCaller::default(),
+            },
             groups: self.flag().then(|| Group::all().filter(|_| self.flag()).collect()),
             transaction: self.flag(),
             request: self.bytes,

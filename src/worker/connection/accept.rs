@@ -97,7 +97,7 @@ pub(crate) fn place(worker: &Rc<Worker>, stream: TcpStream, peer: SocketAddr, en
     match shared.inboxes.send(to, Newcomer::Accepted(stream, entry, entrance)) {
         Ok(()) => {}
         Err(Newcomer::Accepted(stream, entry, entrance)) => admit(worker, stream, entry, entrance),
-        Err(Newcomer::Moved(..) | Newcomer::Nobody(_) | Newcomer::Errand(_)) => {
+        Err(Newcomer::Moved(..) | Newcomer::Nobody(_) | Newcomer::Script(_)) => {
             unreachable!("it was given what was sent")
         }
     }

@@ -1,13 +1,12 @@
 //! Holds replies until the log is on disk. They stay with their connection, which gets a turn after
 //! each round of the log and checks again. Knows neither records nor files.
 
+use crate::dispatch::{NodeContext, ReplyCondition, ReplyState};
 use crate::limits::GATE_WAITS_KEPT_MAX;
 use crate::wal::bell::Listener;
 use crate::wal::log::Log;
 use crate::worker::Worker;
 use crate::worker::pipeline::pause::Next;
-use cluster::record::Seq;
-use cluster::slot::Group;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -16,24 +15,9 @@ use std::task::{Context, Poll, Waker};
 /// Replies that wait for the disk, and how the connection continues afterwards.
 #[derive(Debug)]
 pub(crate) struct GatedReplies {
-    waits: Vec<(Group, Seq)>,
+    pub(crate) condition: ReplyCondition,
     /// What the connection does after them.
     pub(crate) next: Next,
-    /// When execution began, in monotonic nanoseconds. The lease must remain valid from then until
-    /// the replies are sent.
-    pub(crate) began_nanos: u64,
-}
-
-/// What happens to held replies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// They must still wait.
-    Wait,
-    /// Everything they depend on is on disk.
-    Go,
-    /// Some of it never will be, because this node dropped the group or restarted its log. It is
-    /// unknown whether the writes are valid.
-    Lost,
 }
 
 /// The connections of a worker that wait for the log, each at most once.
@@ -53,30 +37,16 @@ struct Waiting {
     connection: usize,
 }
 
-impl GatedReplies {
-    /// Creates replies that depend on `waits`, which is cleared.
-    pub(crate) fn new(waits: &mut Vec<(Group, Seq)>, next: Next, began_nanos: u64) -> GatedReplies {
-        GatedReplies { waits: std::mem::take(waits), next, began_nanos }
-    }
-
-    fn look(&mut self, log: &Log) -> Fate {
-        if !log.is_gating() {
-            return Fate::Go;
-        }
-        self.waits.retain(|&(group, seq)| !log.is_durable(group, seq));
-        match self.waits.iter().any(|&(group, seq)| log.is_gone(group, seq)) {
-            true => Fate::Lost,
-            false if self.waits.is_empty() => Fate::Go,
-            false => Fate::Wait,
-        }
-    }
-}
-
 impl Gate {
     /// Checks what happens to held replies.
-    pub(crate) fn look(&self, held: &mut GatedReplies, log: &Log) -> Fate {
+    pub(crate) fn look(
+        &self,
+        held: &mut GatedReplies,
+        node: &NodeContext,
+        log: &Log,
+    ) -> ReplyState {
         self.looked.set(log.rounds());
-        held.look(log)
+        held.condition.poll(node)
     }
 
     /// Whether writers must wait because the log is full; an alternative check before

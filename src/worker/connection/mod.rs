@@ -15,7 +15,7 @@ pub(crate) mod state;
 pub(crate) mod wait;
 
 use super::clients::{Client, Entry};
-use super::connection::gate::{Fate, GatedReplies};
+use super::connection::gate::GatedReplies;
 use super::connection::incoming_value::Big;
 use super::connection::send::Sender;
 use super::connection::socket::{Ready, Socket};
@@ -25,6 +25,7 @@ use super::pipeline::pause::{Next, Pause};
 use super::scheduler::handover;
 use super::session::Session;
 use super::{Desk, Worker};
+use crate::dispatch::ReplyState;
 use crate::limits;
 use crate::metrics::WorkerMetrics;
 use std::io;
@@ -213,8 +214,10 @@ impl Connection {
     /// Sends the replies or keeps them, and goes on unless the connection must pause.
     #[inline]
     fn executed(&mut self, desk: &mut Desk, next: Next, worker: &Worker) -> ControlFlow<Pause> {
-        if !desk.tools.waits.is_empty() {
-            self.hold(desk, next, worker);
+        if desk.tools.held.is_some()
+            && let Some(condition) = desk.tools.held.take()
+        {
+            self.hold(desk, GatedReplies { condition, next }, worker);
             return Continue(());
         }
         if self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker).is_err() {
@@ -248,10 +251,9 @@ impl Connection {
 
     /// Keeps replies until the log has synced their records.
     #[cold]
-    fn hold(&mut self, desk: &mut Desk, next: Next, worker: &Worker) {
+    fn hold(&mut self, desk: &mut Desk, replies: GatedReplies, worker: &Worker) {
         self.sender.hold(&mut desk.out, &self.state);
-        let began_nanos = self.client().heard_nanos.get();
-        self.held = Some(Box::new(GatedReplies::new(&mut desk.tools.waits, next, began_nanos)));
+        self.held = Some(Box::new(replies));
         worker.gate.ask();
     }
 
@@ -267,24 +269,17 @@ impl Connection {
             }
             return Continue(());
         };
-        match worker.gate.look(held, log) {
-            Fate::Wait => {
+        match worker.gate.look(held, &worker.shared, log) {
+            ReplyState::Waiting => {
                 worker.gate.wait(self.index as usize, &mut self.gate_round);
                 return Break(Pause::Event);
             }
-            Fate::Lost => return Break(Pause::Gone),
-            Fate::Go => {}
+            ReplyState::Lost => return Break(Pause::Gone),
+            ReplyState::Ready => {}
         }
-        let GatedReplies { next, began_nanos, .. } = **held;
+        let next = held.next;
         self.held = None;
         Sender::release(&self.state);
-        let view = worker.shared.views.load();
-        let view = view.as_ref().and_then(|view| view.as_deref());
-        if view.is_some_and(|view| !view.was_leased_since(began_nanos)) {
-            // It is unknown whether these writes are valid, because another node may have been
-            // primary meanwhile.
-            return Break(Pause::Gone);
-        }
         self.go_on(next)
     }
 

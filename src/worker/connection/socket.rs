@@ -4,6 +4,7 @@ use super::backlog::Backlog;
 use mio::event::Event;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsRawFd;
 use std::task::{Poll, ready};
 
 /// What a socket is ready for.
@@ -133,6 +134,16 @@ impl Socket {
             }
         }
         Poll::Pending
+    }
+
+    /// Whether the client's system has acknowledged everything that was written.
+    pub(crate) fn is_delivered(&self) -> bool {
+        let mut unacknowledged: libc::c_int = 0;
+        // SAFETY: the descriptor is open, and this request writes one `c_int`.
+        let result = unsafe {
+            libc::ioctl(self.stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut unacknowledged)
+        };
+        result != 0 || unacknowledged == 0
     }
 
     /// Whether reading is worth a try; if not, an event will come.

@@ -1,12 +1,11 @@
 //! State of a connection between batches, including the effects of settings, pauses and
 //! authentication. Knows no socket.
 
-use crate::dispatch::node_status::{NodeFlags, Settings};
+use crate::dispatch::{Caller, KeyRule, NodeFlags, Plan, Rules, Settings};
 use crate::limits;
 use crate::resp::{DecodeLimits, Decoder};
 use crate::worker::Worker;
 use crate::worker::pipeline::no_primary::Patience;
-use crate::worker::pipeline::plan::{KeyRule, Plan};
 use crate::worker::pipeline::postponed::Postponed;
 use crate::worker::session::{Replies, Session};
 
@@ -19,14 +18,14 @@ pub(crate) struct ConnectionState {
     pub(crate) postponed: Option<Box<Postponed>>,
     /// How long commands wait for a primary.
     pub(crate) patience: Patience,
-    /// The last observed flags of [`NodeStatus`](crate::dispatch::node_status::NodeStatus).
+    /// The last observed flags of [`NodeStatus`](crate::dispatch::NodeStatus).
     pub(crate) node_flags: NodeFlags,
     /// In a box, because few turns use them and connections should be small.
     settings: Box<Settings>,
     /// Commands that take longer are recorded.
     pub(crate) slow_nanos: u64,
     /// Which keys are accepted.
-    pub(crate) rule: KeyRule,
+    rule: KeyRule,
     /// Unsent reply bytes at which no more commands are executed.
     pub(crate) output_max: usize,
     /// Whether each command is checked individually: before authentication, during a pause, after
@@ -64,6 +63,12 @@ impl ConnectionState {
         state
     }
 
+    /// The sender of its next commands, and the rules for checking them.
+    #[inline]
+    pub(crate) fn caller(&self) -> (Caller, Rules) {
+        (self.session.caller(), Rules { flags: self.node_flags, keys: self.rule })
+    }
+
     /// Computes the values that depend on settings, session and pause.
     #[cold]
     pub(crate) fn renew(&mut self) {
@@ -79,11 +84,7 @@ impl ConnectionState {
         self.decoder.set_limits(decode);
         self.output_max = output_max;
         let is_single = !session.authenticated
-            || self.node_flags.is_paused()
-            || self.node_flags.is_loading()
-            || self.node_flags.is_refusing()
-            || self.node_flags.is_busy()
-            || self.node_flags.is_full()
+            || self.node_flags.restricts_commands()
             || session.replies != Replies::On
             || session.only_subscribes()
             || session.client.is_no_touch();

@@ -3,14 +3,14 @@
 use super::Connection;
 use crate::clock;
 use crate::command::reply::{ReplyWriter, errors};
+use crate::dispatch::{Answer, encoded};
 use crate::limits;
 use crate::metrics::CommandIndex;
 use crate::resp::ProtocolError;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::pipeline::pause::Pause;
-use crate::worker::pipeline::route::encoded;
-use crate::worker::session::{Answer, OnHangUp};
+use crate::worker::session::OnHangUp;
 use futures_util::{StreamExt, stream};
 use std::future::poll_fn;
 use std::io;
@@ -41,6 +41,15 @@ pub(crate) enum Gone {
     Failed,
 }
 
+/// How long a connection that is closing keeps discarding input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Linger {
+    /// Until the client stops writing.
+    WhileWriting,
+    /// Until its system has received the last reply.
+    UntilDelivered,
+}
+
 impl Connection {
     /// Waits for what the last turn paused for, or ends the connection. Returns whether there is a
     /// next turn.
@@ -57,6 +66,12 @@ impl Connection {
                     return false;
                 }
             }
+            Pause::Woken => {
+                let wakeup = self.client().wakeup.lock().take();
+                if let Some(wakeup) = wakeup {
+                    wakeup.served().await;
+                }
+            }
             Pause::Event | Pause::Yield => {}
             Pause::Reply | Pause::Answer => return self.wait_for_reply().await,
             Pause::Gone => {
@@ -67,7 +82,7 @@ impl Connection {
             }
             Pause::Move(_) => return false,
             Pause::Close => {
-                self.goodbye().await;
+                self.goodbye(Linger::WhileWriting).await;
                 return false;
             }
             Pause::Broken(error) => {
@@ -126,7 +141,7 @@ impl Connection {
         let now = clock::monotonic_nanos();
         let (_, until) = status.pause_at(now);
         let mut longest = Duration::from_nanos(until.saturating_sub(now));
-        if worker.shared.load.any_stuck() {
+        if status.has_long_script() {
             // The end of the script ends this wait too.
             let millis = &mut self.state.locked_out_ms;
             longest = longest.max(Duration::from_millis((*millis).into()));
@@ -304,7 +319,15 @@ impl Connection {
         if error == ProtocolError::Http {
             return;
         }
-        self.part_with(&format!("ERR {error}")).await;
+        // The sender of an oversized command reads the error only after it has written the rest.
+        use ProtocolError::{BulkTooLong, InlineLength, TooLong};
+        let linger = match error {
+            BulkTooLong(_) | InlineLength | TooLong => Linger::WhileWriting,
+            _ => Linger::UntilDelivered,
+        };
+        if self.answer(|out| out.error(&format!("ERR {error}"))).is_ok() {
+            self.goodbye(linger).await;
+        }
     }
 
     /// Ends the connection with an error.
@@ -315,13 +338,13 @@ impl Connection {
 
     async fn part_with(&mut self, error: &str) {
         if self.answer(|out| out.error(error)).is_ok() {
-            self.goodbye().await;
+            self.goodbye(Linger::WhileWriting).await;
         }
     }
 
     /// Sends the remaining replies, then reads and discards input for a while. If a socket closes
     /// with unread input, the client loses its last replies, and it may still be writing.
-    async fn goodbye(&mut self) {
+    async fn goodbye(&mut self, linger: Linger) {
         self.drop_input();
         let mut left = match self.state.session.authenticated {
             true => limits::GOODBYE_BYTES_MAX,
@@ -341,9 +364,15 @@ impl Connection {
             return;
         }
         let read_on = async {
-            let pause = Duration::from_millis(limits::GOODBYE_PAUSE_MS_MAX);
+            let pause = Duration::from_millis(match linger {
+                Linger::WhileWriting => limits::GOODBYE_PAUSE_MS_MAX,
+                Linger::UntilDelivered => limits::GOODBYE_STEP_MS,
+            });
             let mut before = usize::MAX;
-            while left > 0 && left < before {
+            while match linger {
+                Linger::WhileWriting => left > 0 && left < before,
+                Linger::UntilDelivered => !self.socket.is_delivered(),
+            } {
                 before = left;
                 let ended = poll_fn(|cx| {
                     self.note(self.worker.connections.poll_ready(self.index(), cx));

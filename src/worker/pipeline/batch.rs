@@ -3,29 +3,22 @@
 
 use super::blocked::{self, Blocked};
 use super::checked;
-use super::execute::{Batch, Progress, Tally};
+use super::execute::{Batch, Progress};
 use super::long;
 use super::monitored;
 use super::pause::{Next, Pause};
-use super::plan::{Plan, plan};
 use super::postponed::Postponed;
-use super::route::Router;
 use super::tracked;
 use super::transaction::Piece;
 use crate::clock;
-use crate::command::session::SessionOp;
 use crate::command::spec::Flag;
-use crate::command::{Arg, Args, Time};
-use crate::dispatch::view::ClusterView;
+use crate::command::{Arg, Args};
+use crate::dispatch::{Answer, Dispatch, Plan, ReplyCondition, Tally, Wakeup};
 use crate::engine::Rest;
 use crate::limits;
 use crate::resp::{Output, Step};
 use crate::worker::Worker;
 use crate::worker::connection::state::ConnectionState;
-use crate::worker::session::Answer;
-use cluster::record::Seq;
-use cluster::slot::Group;
-use std::ops::Range;
 
 /// Memory that all batches of a worker reuse.
 #[derive(Default)]
@@ -33,11 +26,23 @@ pub(crate) struct Tools {
     args: Vec<Arg>,
     spans: Vec<CommandSpan>,
     plans: Vec<Plan<'static>>,
-    tally: Tally,
-    /// Records that the replies depend on and that are not on disk yet.
-    pub(crate) waits: Vec<(Group, Seq)>,
+    pub(super) tally: Tally,
+    /// The condition of the replies so far, if they have to wait for the log.
+    pub(crate) held: Option<ReplyCondition>,
     /// The wait of the command that is executed again, if it has found nothing before.
     blocked: Option<Blocked>,
+}
+
+impl Tools {
+    /// Holds back the replies of this turn if a batch with this condition needs that.
+    #[inline]
+    pub(super) fn hold(&mut self, condition: ReplyCondition) {
+        match &mut self.held {
+            Some(held) => held.merge(condition),
+            None if condition.needs_log() => self.held = Some(condition),
+            None => {}
+        }
+    }
 }
 
 /// Position of a command.
@@ -161,11 +166,14 @@ fn resume(
     if postponed.rest.is_some() {
         return long::go_on(worker, tools, state, postponed, out);
     }
-    tools.blocked = postponed.blocked.take();
-    if tools.blocked.as_ref().is_some_and(|blocked| blocked.is_over(worker, state, out)) {
-        tools.blocked = None;
-        return None;
-    }
+    let _serving = match postponed.blocked.take() {
+        Some(blocked) => {
+            let serving = blocked.look_again(worker, state, out)?;
+            tools.blocked = Some(blocked);
+            Some(serving)
+        }
+        None => None,
+    };
     let (bytes, args) = postponed.into_parts();
     state.look(worker);
     tools.spans.clear();
@@ -241,29 +249,28 @@ fn run_batch(
     out: &mut Output,
     began: u64,
 ) -> BatchEnd {
-    let now = clock::at(began);
-    let Tools { args, spans, plans, tally, waits, blocked } = tools;
+    let Tools { args, spans, plans, tally, blocked, .. } = tools;
     let blocked = blocked.take();
     let commands = Commands { buffer, args, at, spans };
     let view = worker.shared.views.load();
     let view = view.as_ref().and_then(|view| view.as_deref());
+    let mut dispatch =
+        Dispatch::new(&worker.shared, Some(worker.parts()), state.caller(), view, tally, began);
+    dispatch.is_unblocking = blocked.is_some();
 
-    let router = view.map(|view| Router::new(view, &state.session, began));
     let mut planned: Vec<Plan<'_>> = std::mem::take(plans);
-    make_plans(worker, state, router, commands, now, &mut planned);
+    make_plans(&dispatch, state, commands, &mut planned);
     let keeps_copies = state.session.tracked.is_some();
     let tracked = keeps_copies.then(|| tracked::begin(&mut state.session, &planned, commands));
     let mark = out.mark();
     let room = worker.shared.buffers_left().for_answers();
     let output_max = state.output_max.min(room);
     let answer = Answer::new(out, state.session.version, worker.metrics()).pausing_at(room);
-    let gate = worker.shared.log.as_deref().filter(|log| log.is_gating());
     let patient = view.is_none() || state.patience.may_last(began);
-    let last = Progress { is_again: blocked.is_some(), ..Progress::default() };
     // The slow log names the command that ends a batch, and its time must not get old.
     let nanos_max = state.slow_nanos.min(limits::TURN_NANOS_MAX);
     let mut batch =
-        Batch { worker, answer, now, tally, began, waits, gate, view, patient, nanos_max, last };
+        Batch { worker, dispatch, answer, patient, nanos_max, last: Progress::default() };
     let (mut executed, mut pause) = match state.is_checked {
         true => checked::execute(&mut batch, state, &planned, commands),
         false if state.node_flags.is_observed() => {
@@ -272,19 +279,18 @@ fn run_batch(
         false => batch.execute(&mut state.session, output_max, &planned, commands),
     };
     tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
-    let Progress { rest, wrote, may_be_whole, .. } = std::mem::take(&mut batch.last);
     let ended_nanos = clock::monotonic_nanos();
-    let begun = &planned[..executed.max(1)];
-    batch.finish(ended_nanos, &state.session, state.slow_nanos, begun, |i| commands.args(i));
+    let (begun, slow) = (&planned[..executed.max(1)], (&state.session, state.slow_nanos));
+    let (condition, Progress { rest, may_be_whole, .. }) =
+        batch.finish(ended_nanos, slow, begun, commands);
 
-    let done = &planned[..executed];
     if let Some(view) = view {
-        if wrote_without_lease(view, began..ended_nanos, done, wrote) {
+        if condition.wrote_without_lease(view, ended_nanos) {
             // Another node may already be primary, so it is unknown whether these are valid.
             out.rollback(mark);
             pause = Some(Pause::Close);
-        } else if pause.is_none() && worker.shared.pressure.is_on() {
-            pause = (wrote || done.iter().any(writes)).then_some(Pause::Replicas);
+        } else if pause.is_none() && condition.is_throttled(&worker.shared) {
+            pause = Some(Pause::Replicas);
         }
         state.patience.judge(patient, executed, pause, ended_nanos);
     }
@@ -293,11 +299,18 @@ fn run_batch(
         state.holds_taker = planned.get(executed).is_some_and(takes);
         (executed, pause) = put_off(worker, state, left, commands, (executed, pause), is_full);
     }
+    if let Some(wakeup) = Wakeup::take()
+        && pause.is_none()
+    {
+        *state.session.client.wakeup.lock() = Some(wakeup);
+        pause = Some(Pause::Woken);
+    }
     let last = executed.checked_sub(1).and_then(|i| planned.get(i));
     state.pace(last, may_be_whole, pause == Some(Pause::Primary));
     *plans = recycled(planned);
-    let is_complete = executed == commands.spans.len();
-    BatchEnd { at: commands.end(executed), is_complete, pause, ended_nanos }
+    let (at, is_complete) = (commands.end(executed), executed == commands.spans.len());
+    tools.hold(condition);
+    BatchEnd { at, is_complete, pause, ended_nanos }
 }
 
 /// Keeps what is left of the commands until the connection goes on. Returns how many are done with
@@ -348,14 +361,11 @@ fn recycled<'a>(mut plans: Vec<Plan<'_>>) -> Vec<Plan<'a>> {
 /// transactions that are there whole.
 #[inline]
 fn make_plans<'a>(
-    worker: &Worker,
+    dispatch: &Dispatch<'_>,
     state: &ConnectionState,
-    router: Option<Router<'_>>,
     commands: Commands<'a>,
-    now: Time,
     plans: &mut Vec<Plan<'a>>,
 ) {
-    let engine = &*worker.shared.engine;
     let mut random = clock::random_source();
     let session = &state.session;
     let is_plain = || {
@@ -365,12 +375,7 @@ fn make_plans<'a>(
     // Position of a MULTI whose EXEC has not been found yet.
     let mut begun = None;
     for (i, span) in commands.spans.iter().enumerate() {
-        let args = commands.args_of(*span);
-        let plan = plan(engine, &state.rule, args, now, random());
-        plans.push(match &router {
-            None => plan,
-            Some(router) => router.route(plan, args),
-        });
+        plans.push(dispatch.check(commands.args_of(*span), random()));
         let Some(plan) = plans.last() else { break };
         if begun.is_none() && !matches!(plan, Plan::Session { .. }) {
             continue;
@@ -390,30 +395,9 @@ fn make_plans<'a>(
     }
 }
 
-/// Whether a write was executed during a time in which this node lost its lease.
-#[inline]
-fn wrote_without_lease(
-    view: &ClusterView,
-    time: Range<u64>,
-    executed: &[Plan<'_>],
-    wrote: bool,
-) -> bool {
-    !view.was_leased(time.start, time.end) && (wrote || executed.iter().any(writes))
-}
-
 /// Whether a plan is of a command that waits for something to take.
 fn takes(plan: &Plan<'_>) -> bool {
     plan.spec().is_some_and(|spec| spec.is_write() && spec.flags.contains(Flag::Blocking))
-}
-
-/// Whether a plan is a write that is executed here.
-#[inline]
-fn writes(plan: &Plan<'_>) -> bool {
-    match plan {
-        Plan::Key { spec, .. } | Plan::Data { spec, .. } => spec.is_write(),
-        Plan::Session { spec, op, .. } => matches!(op, SessionOp::Run(_)) && spec.is_write(),
-        Plan::Elsewhere { .. } | Plan::Refused(_) => false,
-    }
 }
 
 #[cfg(test)]

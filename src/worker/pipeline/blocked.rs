@@ -3,20 +3,18 @@
 
 use super::batch::Commands;
 use super::postponed::Postponed;
-use super::route::encoded;
 use crate::clock;
 use crate::command::parse::{self, Action};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::{SeveralOp, Take, WaitOp};
 use crate::command::{Arg, Command, KeysOp, Time};
-use crate::dispatch::waiters::{Ticket, Unblocked, Wants};
+use crate::dispatch::{Answer, Serving, Ticket, Unblocked, Wants, encoded};
 use crate::engine::Waits;
 use crate::resp::{Output, Version};
 use crate::worker::Worker;
 use crate::worker::connection::Connection;
 use crate::worker::connection::state::ConnectionState;
 use crate::worker::connection::wait::Gone;
-use crate::worker::session::Answer;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -129,20 +127,19 @@ fn keys(postponed: &Postponed) -> (Vec<Box<[u8]>>, Wants) {
 }
 
 impl Blocked {
-    /// Writes the reply if the wait is over, and returns whether it is.
-    pub(crate) fn is_over(
+    /// Begins another look at the keys; or writes the reply and returns `None` if the wait is over.
+    pub(crate) fn look_again(
         &self,
         worker: &Worker,
         state: &ConnectionState,
         out: &mut Output,
-    ) -> bool {
+    ) -> Option<Serving> {
         let unblocked = self.ticket.unblocked();
         if unblocked.is_none() && !self.has_ended() {
-            self.ticket.begin_look();
-            return false;
+            return Some(self.ticket.begin_look());
         }
         write_end(unblocked, &mut Answer::new(out, state.session.version, worker.metrics()));
-        true
+        None
     }
 }
 

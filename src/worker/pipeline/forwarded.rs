@@ -5,14 +5,11 @@ use super::batch::Commands;
 use super::execute::Batch;
 use super::forwarded_wait;
 use super::pause::Pause;
-use super::plan::Plan;
-use super::route::Elsewhere;
 use super::tracked;
-use crate::command::reply::ReplyWriter;
-use crate::command::reply::errors::HANDED_OVER;
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args};
+use crate::dispatch::{Elsewhere, Plan};
 use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
 use crate::messages::Tracked;
 use crate::metrics::CommandIndex;
@@ -28,7 +25,7 @@ pub(crate) const REQUEST_BYTES_MAX: usize = PEER_DATA_MESSAGE_BYTES_MAX - 1024 *
 /// The error while the node cannot forward commands.
 pub(crate) const NO_FORWARDER: &str = "CLUSTERDOWN This node cannot reach the other nodes yet";
 
-impl Batch<'_, '_> {
+impl Batch<'_> {
     /// Returns an error for a command that is not executed here, makes it wait, or forwards it.
     #[cold]
     pub(crate) fn go_elsewhere(
@@ -40,6 +37,7 @@ impl Batch<'_, '_> {
     ) -> Option<Pause> {
         match elsewhere {
             Elsewhere::Refused(text) => self.refuse(spec, text),
+            Elsewhere::Paused => return Some(Pause::Resume),
             Elsewhere::NoPrimary(_) if self.patient => return Some(Pause::Primary),
             Elsewhere::NoPrimary(text) => self.refuse(spec, text),
             Elsewhere::Forward(scope) => {
@@ -76,11 +74,11 @@ impl Batch<'_, '_> {
         let hang_up = HangUp::default();
         let mut blank = Forwarding::new(session.version, session.readonly);
         blank.hang_up = Some(hang_up.clone());
-        let (shared, client) = (&self.worker.shared, session.client.id);
-        let answer = forwarded_wait::answer(shared, client, (spec, args), scope, blank);
+        let (shared, caller) = (&self.worker.shared, self.dispatch.caller);
+        let answer = forwarded_wait::answer(shared, caller, (spec, args), scope, blank);
         let Some(answer) = answer else { return false };
         let answer = tracked::unkept(session, spec, args, answer);
-        self.count(spec.id.index(), None);
+        self.count(spec);
         if spec.is_write() {
             session.note_writes(concerned(scope, spec, args));
         }
@@ -143,12 +141,12 @@ impl Batch<'_, '_> {
         read: Vec<Bytes>,
     ) -> bool {
         let Some(forwarder) = self.worker.shared.others.forwarder.get() else { return false };
-        forwarding.commands.iter().for_each(|command| self.count(command.spec.id.index(), None));
+        forwarding.commands.iter().for_each(|command| self.count(command.spec));
         self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
         let index = |command: &Routed| CommandIndex(command.spec.id.index() as u16);
         let commands = forwarding.commands.iter().map(index).collect();
         let tracked = self.worker.shared.others.track(read);
-        let answer = forwarder.forward(forwarding);
+        let answer = forwarder.forward(self.dispatch.caller, forwarding);
         session.answer_in_parts(
             commands,
             match tracked {
@@ -157,22 +155,6 @@ impl Batch<'_, '_> {
             },
         );
         true
-    }
-
-    /// Handles a command on a group that this node no longer serves, or not yet.
-    #[cold]
-    pub(crate) fn no_primary(&mut self, spec: &'static Spec) -> Option<Pause> {
-        if self.patient {
-            return Some(Pause::Primary);
-        }
-        self.refuse(spec, HANDED_OVER);
-        None
-    }
-
-    pub(crate) fn refuse(&mut self, spec: &'static Spec, text: &str) {
-        self.answer.error(text);
-        self.answer.take_failed();
-        self.worker.metrics().rejected(Some(CommandIndex(spec.id.index() as u16)));
     }
 }
 

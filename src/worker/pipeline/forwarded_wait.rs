@@ -5,13 +5,13 @@
 //! command that has found nothing is sent again only after EXISTS has found one of its keys.
 
 use super::blocked::Blocked;
-use super::route::Later;
 use crate::command::parse::{self, Action};
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
-use crate::dispatch::waiters::Wants;
+use crate::dispatch::{Caller, Wants};
 use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN};
 use crate::resp::{Forwarding, Scope};
+use crate::worker::Later;
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::slot::Slot;
@@ -53,7 +53,7 @@ impl Request {
     }
 
     /// Whether the command may find something now, or the error reply of the question.
-    async fn has_source(&self, shared: &Shared, blank: &Forwarding) -> Result<bool, Bytes> {
+    async fn has_source(&self, sender: &Sender, blank: &Forwarding) -> Result<bool, Bytes> {
         const EXISTS: spec::CommandId = spec::id_of("exists");
         if self.sources.is_empty() {
             return Ok(true);
@@ -62,7 +62,7 @@ impl Request {
         words.extend(self.sources.iter().map(|key| &key[..]));
         let blank = Forwarding { readonly: false, ..blank.clone() };
         let to = (spec::by_id(EXISTS), self.scope);
-        match send(shared, &blank, to, words.into_iter()).next().await {
+        match sender.send(&blank, to, words.into_iter()).next().await {
             Some(reply) if reply.starts_with(b"-") => Err(reply),
             reply => Ok(reply.as_deref() != Some(b":0\r\n")),
         }
@@ -72,13 +72,13 @@ impl Request {
 /// The reply to a command that waits; `None` if it does not.
 pub(crate) fn answer(
     shared: &Arc<Shared>,
-    client: u64,
+    caller: Caller,
     (spec, args): (&'static spec::Spec, Args<'_>),
     scope: Scope,
     blank: Forwarding,
 ) -> Option<Later> {
     let Wait { timeout_ms, ends, sources } = wait_of(args)?;
-    let blocked = Blocked::begin(shared, client, (Vec::new(), Wants::Entries), timeout_ms);
+    let blocked = Blocked::begin(shared, caller.id, (Vec::new(), Wants::Entries), timeout_ms);
     let requests = match scope {
         Scope::Keys => Request::of_keys(args),
         Scope::Group(_) | Scope::Everywhere => {
@@ -87,8 +87,8 @@ pub(crate) fn answer(
         }
     };
     let waiting = Waiting { spec, requests, ends, blocked };
-    let shared = shared.clone();
-    let all = stream::once(waiting.found(shared, blank))
+    let sender = Sender { shared: shared.clone(), caller };
+    let all = stream::once(waiting.found(sender, blank))
         .flat_map(|(first, rest)| stream::iter(first).chain(rest));
     Some(Box::pin(all))
 }
@@ -127,16 +127,16 @@ fn wait_of(args: Args<'_>) -> Option<Wait> {
 impl Waiting {
     /// Sends the command until the reply is something, or the wait is over. There is no reply if
     /// the client has hung up.
-    async fn found(mut self, shared: Arc<Shared>, blank: Forwarding) -> (Option<Bytes>, Later) {
+    async fn found(mut self, sender: Sender, blank: Forwarding) -> (Option<Bytes>, Later) {
         for (id, key) in std::mem::take(&mut self.ends) {
-            self.requests[0].words[id] = self.end_of(&shared, &blank, key).await;
+            self.requests[0].words[id] = self.end_of(&sender, &blank, key).await;
         }
         let whole = |reply| -> (_, Later) { (reply, Box::pin(stream::empty())) };
         let (mut step, mut is_again) = (WAIT_AGAIN_MS_MIN, false);
         loop {
             for request in &self.requests {
                 if is_again {
-                    let has_source = request.has_source(&shared, &blank).await;
+                    let has_source = request.has_source(&sender, &blank).await;
                     match (has_source, self.cut_short(&blank)) {
                         (_, Break(reply)) => return whole(reply),
                         (Err(error), Continue(())) => return whole(Some(error)),
@@ -145,7 +145,7 @@ impl Waiting {
                     }
                 }
                 let words = request.words.iter().map(|word| &word[..]);
-                let mut later = send(&shared, &blank, (self.spec, request.scope), words);
+                let mut later = sender.send(&blank, (self.spec, request.scope), words);
                 let first = later.next().await;
                 if !matches!(first.as_deref(), Some(b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")) {
                     return (first, later);
@@ -174,12 +174,12 @@ impl Waiting {
     }
 
     /// The ID of a stream's last entry.
-    async fn end_of(&self, shared: &Arc<Shared>, blank: &Forwarding, key: usize) -> Bytes {
+    async fn end_of(&self, sender: &Sender, blank: &Forwarding, key: usize) -> Bytes {
         const XREVRANGE: spec::CommandId = spec::id_of("xrevrange");
         let Request { scope, words, .. } = &self.requests[0];
         let words: [&[u8]; 6] = [b"xrevrange", &words[key], b"+", b"-", b"count", b"1"];
         let to = (spec::by_id(XREVRANGE), *scope);
-        let reply = send(shared, blank, to, words.into_iter()).next().await.unwrap_or_default();
+        let reply = sender.send(blank, to, words.into_iter()).next().await.unwrap_or_default();
         // One entry, of two parts, of which the first is its ID.
         let id = reply.strip_prefix(b"*1\r\n*2\r\n$").and_then(|rest| {
             rest.split(|byte| *byte == b'\n').nth(1).map(|line| line.trim_ascii_end())
@@ -188,16 +188,24 @@ impl Waiting {
     }
 }
 
-fn send<'w>(
-    shared: &Shared,
-    blank: &Forwarding,
-    (spec, scope): (&'static spec::Spec, Scope),
-    words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
-) -> Later {
-    let mut forwarding = blank.clone();
-    forwarding.add(spec, scope, words);
-    match shared.others.forwarder.get() {
-        Some(forwarder) => forwarder.forward(forwarding),
-        None => Box::pin(stream::empty()),
+/// Forwards requests for one client.
+struct Sender {
+    shared: Arc<Shared>,
+    caller: Caller,
+}
+
+impl Sender {
+    fn send<'w>(
+        &self,
+        blank: &Forwarding,
+        (spec, scope): (&'static spec::Spec, Scope),
+        words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+    ) -> Later {
+        let mut forwarding = blank.clone();
+        forwarding.add(spec, scope, words);
+        match self.shared.others.forwarder.get() {
+            Some(forwarder) => forwarder.forward(self.caller, forwarding),
+            None => Box::pin(stream::empty()),
+        }
     }
 }

@@ -3,17 +3,14 @@
 //! socket.
 
 use super::batch::{Commands, Tools};
-use super::execute::note_all;
-use super::no_primary::duty;
 use super::pause::Pause;
 use super::postponed::Postponed;
 use crate::clock;
-use crate::command::parse::{self, Action, Request};
-use crate::engine::{Access, Rest};
+use crate::dispatch::{Answer, Dispatch};
+use crate::engine::Rest;
 use crate::resp::Output;
 use crate::worker::Worker;
 use crate::worker::connection::state::ConnectionState;
-use crate::worker::session::Answer;
 
 /// Keeps the rest of the reply to the last executed command.
 #[cold]
@@ -38,29 +35,20 @@ pub(crate) fn go_on(
 ) -> Option<Pause> {
     let mut rest = postponed.rest.take()?;
     let began = clock::monotonic_nanos();
-    let (engine, now) = (&*worker.shared.engine, clock::at(began));
-    let args = postponed.args();
-    let Ok(Request { spec, action: Action::Data(command) }) = parse::parse(args, now, 0) else {
-        unreachable!("it was a command before");
-    };
-    let view = worker.shared.views.load();
+    let shared = &*worker.shared;
+    let view = shared.views.load();
     let view = view.as_ref().and_then(|view| view.as_deref());
-    let duty = duty(view, &state.session, spec);
-    let no_touch = state.session.client.is_no_touch();
-    let access = if no_touch { Access::Untouched } else { Access::Counted };
+    let mut dispatch =
+        Dispatch::new(shared, Some(worker.parts()), state.caller(), view, &mut tools.tally, began);
     let mut answer = Answer::new(out, state.session.version, worker.metrics())
-        .pausing_at(worker.shared.buffers_left().for_answers());
-    let is_leased = view.is_none_or(|view| view.is_leased_at(began));
-    let done = match is_leased {
-        true => engine.go_on(&command, &mut rest, duty, now, access, &mut answer).ok(),
-        false => None,
-    };
-    let pause = match done {
+        .pausing_at(shared.buffers_left().for_answers());
+    let client = &mut worker.client(&mut state.session);
+    let done = dispatch.continue_reply(postponed.args(), &mut rest, client, &mut answer);
+    let condition = dispatch.commit(began);
+    tools.hold(condition);
+    let pause = match done.ok() {
         Some(more) => {
             state.patience.renew();
-            if let Some(log) = worker.shared.log.as_deref().filter(|log| log.is_gating()) {
-                note_all(engine, log, &command, &mut tools.waits);
-            }
             more.then_some(Pause::Yield)
         }
         None if state.patience.may_last(began) => {

@@ -3,14 +3,10 @@
 
 use super::pause::Pause;
 use crate::clock;
-use crate::command::spec::Spec;
-use crate::dispatch::view::ClusterView;
-use crate::engine::Duty;
 use crate::limits::{
     FORWARD_REST_MS, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
 };
 use crate::worker::connection::Connection;
-use crate::worker::session::Session;
 use std::time::Duration;
 
 /// How long a connection's commands wait for a primary.
@@ -72,16 +68,6 @@ impl Patience {
     fn step(self, now_nanos: u64) -> Duration {
         let half_ms = now_nanos.saturating_sub(self.since) / 2_000_000;
         Duration::from_millis(half_ms.clamp(FORWARD_STEP_MS_MIN, FORWARD_STEP_MS_MAX))
-    }
-}
-
-/// The role that a node of a cluster needs for the groups of a command.
-#[inline]
-pub(crate) fn duty(view: Option<&ClusterView>, session: &Session, spec: &Spec) -> Duty {
-    match view {
-        None => Duty::Any,
-        Some(_) if session.readonly && !spec.is_write() => Duty::Copy,
-        Some(_) => Duty::Primary,
     }
 }
 

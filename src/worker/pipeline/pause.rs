@@ -23,6 +23,8 @@ pub enum Pause {
     Replicas,
     /// A key that its command can take something from.
     Keys,
+    /// Blocked clients that its last command has woken, which go first.
+    Woken,
     /// Space for a long command beside what other clients have waiting. Without it for long, the
     /// connection ends with an error.
     NoRoom,
@@ -53,6 +55,7 @@ impl Pause {
             | Pause::Reply
             | Pause::Replicas
             | Pause::Keys
+            | Pause::Woken
             | Pause::Move(_)
             | Pause::Close
             | Pause::Gone

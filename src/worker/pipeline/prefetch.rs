@@ -2,8 +2,8 @@
 //! command of a connection as soon as it is read, while another connection has its turn. These are
 //! guesses; a wrong one costs a cache line.
 
-use super::plan::Plan;
 use crate::command::KeyOp;
+use crate::dispatch::Plan;
 use crate::engine::{self, Engine, Key, ShardPeek};
 use crate::limits;
 use std::ops::Range;
@@ -23,24 +23,47 @@ const _: () = assert!(limits::BATCH_COMMANDS_MAX <= u64::BITS as usize, "a bit f
 /// each item. Plans are grouped by shard, because taking a lock waits for earlier reads.
 #[inline]
 pub(crate) fn batch(engine: &Engine, plans: &[Plan<'_>]) {
+    keys(engine, plans, |plan| match plan {
+        Plan::Key { shard, key, op, .. } => Some((*shard, key, op)),
+        _ => None,
+    });
+}
+
+/// A shard, a key in it, and the operation on the key.
+type Target<'a> = Option<(usize, &'a Key<'a>, &'a KeyOp<'a>)>;
+
+#[inline]
+fn keys<'a, T>(engine: &Engine, plans: &'a [T], target: impl Fn(&'a T) -> Target<'a> + Copy) {
     if plans.len() < BATCH_MIN {
         return;
     }
     let (mut heaps, mut used) = ([0u64; HEAPS], 0u32);
     for (i, plan) in plans.iter().enumerate().take(limits::BATCH_COMMANDS_MAX) {
-        if let Plan::Key { shard, .. } = plan {
+        if let Some((shard, ..)) = target(plan) {
             heaps[shard % HEAPS] |= 1 << i;
             used |= 1 << (shard % HEAPS);
         }
     }
-    round(engine, plans, &heaps, used, |shard, key, _| {
-        shard.prefetch_slot(key);
-        0
-    });
-    round(engine, plans, &heaps, used, |shard, key, op| {
-        shard.prefetch_item(key);
-        log_bytes(key, op)
-    });
+    round(
+        engine,
+        |i| target(&plans[i]),
+        &heaps,
+        used,
+        |shard, key, _| {
+            shard.prefetch_slot(key);
+            0
+        },
+    );
+    round(
+        engine,
+        |i| target(&plans[i]),
+        &heaps,
+        used,
+        |shard, key, op| {
+            shard.prefetch_item(key);
+            log_bytes(key, op)
+        },
+    );
 }
 
 /// Prefetches the first key of each script among the plans, in the same two rounds.
@@ -49,15 +72,15 @@ pub(crate) fn scripts<'a>(engine: &Engine, plans: &[Plan<'a>]) {
         return;
     }
     let first_key = |plan: &Plan<'a>| match plan {
-        Plan::Session { spec, args, .. } if plan.is_script() && args.len() > 3 => {
+        Plan::Session { args, .. } if plan.is_script() && args.len() > 3 => {
             let key = engine.key(args.get(3));
-            Some(Plan::Key { spec, shard: engine.shard_of(&key), key, op: KeyOp::Get })
+            Some((engine.shard_of(&key), key))
         }
         _ => None,
     };
     let mut reads = Vec::with_capacity(plans.len());
     reads.extend(plans.iter().filter_map(first_key));
-    batch(engine, &reads);
+    keys(engine, &reads, |(shard, key)| Some((*shard, key, &KeyOp::Get)));
 }
 
 /// Approximate number of bytes that a command will add to the log, which is an upper bound.
@@ -73,9 +96,9 @@ fn log_bytes(key: &Key<'_>, op: &KeyOp<'_>) -> usize {
 
 /// Calls `ask` for the plans of each heap that has a bit in `used`.
 #[inline]
-fn round(
+fn round<'a>(
     engine: &Engine,
-    plans: &[Plan<'_>],
+    target: impl Fn(usize) -> Target<'a>,
     heaps: &[u64; HEAPS],
     mut used: u32,
     ask: impl Fn(&ShardPeek<'_>, &Key<'_>, &KeyOp<'_>) -> usize,
@@ -88,11 +111,11 @@ fn round(
         while left != 0 {
             let i = left.trailing_zeros() as usize;
             left &= left - 1;
-            let Plan::Key { shard, key, op, .. } = &plans[i] else { continue };
-            if held.as_ref().is_none_or(|(holding, _)| holding != shard) {
+            let Some((shard, key, op)) = target(i) else { continue };
+            if held.as_ref().is_none_or(|(holding, _)| *holding != shard) {
                 // Release the lock before taking the next one: never hold two locks at once.
                 drop(held.take());
-                held = engine.peek(*shard).map(|peek| (*shard, peek));
+                held = engine.peek(shard).map(|peek| (shard, peek));
             }
             if let Some((_, peek)) = &held {
                 log_bytes += ask(peek, key, op);

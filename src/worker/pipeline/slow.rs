@@ -1,9 +1,9 @@
 //! Selects the command of a slow batch for the slow log. Cold path.
 
-use super::plan::{Plan, is_slow};
 use crate::command::session::{ConfigOp, ConnectionOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Args, Time};
+use crate::dispatch::{Plan, is_slow};
 use crate::worker::Worker;
 use crate::worker::latency::Source;
 use crate::worker::session::Session;

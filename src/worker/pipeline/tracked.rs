@@ -2,12 +2,12 @@
 //! changes are reported, and earlier ones only cost another read. Other clients never get here.
 
 use super::batch::Commands;
-use super::plan::Plan;
-use super::route::Later;
 use crate::command::Args;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{Flag, Spec};
+use crate::dispatch::Plan;
 use crate::messages::{Cause, InForce};
+use crate::worker::Later;
 use crate::worker::Worker;
 use crate::worker::session::Session;
 use bytes::Bytes;
@@ -59,14 +59,6 @@ fn runs_script(spec: &Spec) -> bool {
     matches!(spec.session_op(), Some(SessionOp::Run(_)))
 }
 
-/// Registers the keys that a queued command on data is about to read on this node.
-pub(crate) fn note_queued(session: &Session, spec: &Spec, args: Args<'_>) {
-    let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
-    if let Some(tracked) = tracked.filter(|tracked| tracked.registers(tracked.caching)) {
-        spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
-    }
-}
-
 /// Registers and returns the keys that a command is about to read on another node; those of a
 /// script are all that it declares. `anyway`: whatever CLIENT CACHING says.
 pub(crate) fn note_forwarded(
@@ -105,16 +97,6 @@ pub(crate) fn unkept(session: &Session, spec: &Spec, args: Args<'_>, reply: Late
     let keys = spec.key_positions(args).map(|at| Bytes::copy_from_slice(args.get(at)));
     let void = tracked.voiding(keys.collect());
     Box::pin(reply.chain(stream::once(async { void() }).filter_map(|()| async { None })))
-}
-
-/// Registers the keys that a command of a script is about to read. If it reads any, the client may
-/// also keep what the keys that the script has declared led to.
-pub(crate) fn note_scripted(session: &Session, spec: &Spec, args: Args<'_>, declared: Args<'_>) {
-    let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
-    if let Some(tracked) = tracked.filter(|tracked| tracked.registers(tracked.caching)) {
-        declared.iter().for_each(|key| tracked.remember(key));
-        spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
-    }
 }
 
 impl Batch {

@@ -293,6 +293,7 @@ impl Connections {
             | Pause::Primary
             | Pause::Replicas
             | Pause::Keys
+            | Pause::Woken
             | Pause::Close
             | Pause::Broken(_)
             | Pause::TooLong

@@ -6,7 +6,7 @@ use crate::worker::Worker;
 use crate::worker::clients::Entry;
 use crate::worker::connection::Connection;
 use crate::worker::connection::accept::admit;
-use crate::worker::pipeline::forwarded_script::Errand;
+use crate::worker::pipeline::forwarded_script::ForwardedScript;
 use crate::worker::session::Session;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -27,7 +27,7 @@ pub(crate) enum Newcomer {
     /// connections.
     Nobody(mpsc::Sender<Infallible>),
     /// No connection either: a script of a client of another node.
-    Errand(Errand),
+    Script(ForwardedScript),
 }
 
 /// The inboxes of all workers.
@@ -94,7 +94,7 @@ pub(crate) fn send_on(worker: &Rc<Worker>) {
     for _ in 0..inbox.len() {
         let Ok(newcomer) = inbox.try_recv() else { return };
         let to = match &newcomer {
-            Newcomer::Accepted(..) | Newcomer::Moved(..) | Newcomer::Errand(_) => target(worker),
+            Newcomer::Accepted(..) | Newcomer::Moved(..) | Newcomer::Script(_) => target(worker),
             Newcomer::Nobody(_) => None,
         };
         let left = match to {
@@ -113,7 +113,7 @@ fn serve(worker: &Rc<Worker>, newcomer: Newcomer) {
         Newcomer::Accepted(stream, entry, entrance) => admit(worker, stream, entry, entrance),
         Newcomer::Moved(stream, session, entry) => welcome(worker, stream, session, entry),
         Newcomer::Nobody(waiting) => drop(waiting),
-        Newcomer::Errand(errand) => errand.run(worker),
+        Newcomer::Script(script) => script.run(worker),
     }
 }
 

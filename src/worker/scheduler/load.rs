@@ -43,18 +43,14 @@ impl Load {
     }
 
     /// Notes whether a script keeps a worker from serving its connections.
-    pub(crate) fn set_stuck(&self, worker: usize, is_stuck: bool) {
-        self.stuck[worker].store(is_stuck, Ordering::Relaxed);
+    /// Returns whether that is a change.
+    pub(crate) fn set_stuck(&self, worker: usize, is_stuck: bool) -> bool {
+        self.stuck[worker].swap(is_stuck, Ordering::Relaxed) != is_stuck
     }
 
     /// Whether any worker could serve connections now.
     pub(crate) fn has_free(&self) -> bool {
         (0..self.workers()).any(|worker| self.is_free(worker))
-    }
-
-    /// Whether a script keeps any worker from serving its connections.
-    pub(crate) fn any_stuck(&self) -> bool {
-        (0..self.workers()).any(|worker| !self.is_free(worker))
     }
 
     fn is_free(&self, worker: usize) -> bool {

@@ -2,7 +2,7 @@
 //! Knows no command.
 
 use crate::clock;
-use crate::dispatch::node_status::Settings;
+use crate::dispatch::Settings;
 use crate::limits;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
@@ -63,8 +63,8 @@ fn overdue(client: &Client, settings: &Settings, now: u64) -> Option<&'static st
 mod tests {
     use super::overdue;
     use crate::config::Config;
+    use crate::dispatch::Settings;
     use crate::worker::clients::{Clients, Opening};
-    use crate::worker::node_status::Settings;
     use std::sync::Arc;
     use std::time::Duration;
 

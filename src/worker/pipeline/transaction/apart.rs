@@ -2,21 +2,20 @@
 //! send many commands at once, so their commands are executed like a pipeline, where they belong.
 //! Nothing makes them atomic.
 
-use super::{Queue, Transaction};
-use crate::command::parse::{self, Action, Request};
+use super::Transaction;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{MessageOp, SessionOp};
 use crate::command::spec::Spec;
 use crate::command::{Args, Command, Value};
+use crate::dispatch::{Plan, Queue, encoded};
 use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
 use crate::messages::Kind;
 use crate::metrics::CommandIndex;
 use crate::resp::{Forwarding, Scope};
+use crate::worker::Later;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, concerned};
-use crate::worker::pipeline::monitored;
 use crate::worker::pipeline::pause::Pause;
-use crate::worker::pipeline::route::{Later, encoded};
 use crate::worker::pipeline::tracked;
 use crate::worker::session::{Call, Session};
 use bytes::Bytes;
@@ -100,7 +99,7 @@ impl Transaction {
     }
 }
 
-impl Batch<'_, '_> {
+impl Batch<'_> {
     /// Executes a queue whose commands concern several slots.
     pub(super) fn exec_apart(
         &mut self,
@@ -121,11 +120,11 @@ impl Batch<'_, '_> {
         self.answer.array(commands.len());
         let blank = Forwarding::new(session.version, session.readonly);
         let parts = Parts { queue, steps, taken: 0, blank };
-        let version = session.version;
+        let (version, caller) = (session.version, self.dispatch.caller);
         let replies = stream::iter(parts).flat_map(move |part| -> Later {
             let reply = match part {
                 Part::Asked(forwarding) => match shared.others.forwarder.get() {
-                    Some(forwarder) => return forwarder.forward(forwarding),
+                    Some(forwarder) => return forwarder.forward(caller, forwarding),
                     None => Bytes::new(),
                 },
                 Part::Published(kind, channel, value) => {
@@ -151,35 +150,39 @@ impl Batch<'_, '_> {
         args: Args<'_>,
         read: &mut Vec<Bytes>,
     ) -> (Step, CommandIndex) {
-        let Request { spec, action } = match parse::parse(args, self.now, 0) {
-            Ok(request) => request,
-            Err(refusal) => {
-                let index = refusal.spec.map_or(0, |spec| spec.id.index());
+        let plan = self.dispatch.check_rules(args, 0);
+        let index = CommandIndex(plan.spec().map_or(0, |spec| spec.id.index()) as u16);
+        let spec = match &plan {
+            Plan::Key { spec, .. }
+            | Plan::Data { spec, .. }
+            | Plan::Session { spec, .. }
+            | Plan::Elsewhere { spec, .. } => *spec,
+            Plan::Refused(refusal) => {
                 let reply = encoded(session.version, |out| out.error(&refusal.text));
-                return (Step::Answered(reply), CommandIndex(index as u16));
+                return (Step::Answered(reply), index);
             }
         };
-        let index = CommandIndex(spec.id.index() as u16);
-        self.count(spec.id.index(), None);
-        monitored::show_forwarded(self.worker, session, self.now, spec, args);
-        match action {
-            Action::Session(SessionOp::Message(MessageOp::Publish)) => {
+        self.count(spec);
+        self.show_forwarded(session, spec, args);
+        let session_op = if let Plan::Session { op, .. } = plan { Some(op) } else { None };
+        match session_op {
+            Some(SessionOp::Message(MessageOp::Publish)) => {
                 return (Step::Published(Kind::Channel), index);
             }
-            Action::Session(SessionOp::Message(MessageOp::SPublish)) => {
+            Some(SessionOp::Message(MessageOp::SPublish)) => {
                 return (Step::Published(Kind::Shard), index);
             }
-            Action::Session(op) => {
-                let (worker, now) = (self.worker, self.now);
+            Some(op) => {
+                let (worker, now) = (self.worker, self.dispatch.now);
                 let call = Call { op, spec, args, now, worker: worker.index, may_wait: false };
                 let reply = self.answer.capture(|out| _ = worker.sessions.run(&call, session, out));
                 // Errors are counted when the parts are sent.
                 self.answer.take_failed();
                 return (Step::Answered(reply), index);
             }
-            Action::Data(_) => {}
+            None => {}
         }
-        let is_on_all = matches!(action, Action::Data(Command::Space(_)));
+        let is_on_all = matches!(plan, Plan::Data { command: Command::Space(_), .. });
         let scope = if is_on_all { Scope::Everywhere } else { scope(spec, args) };
         read.extend(tracked::note_forwarded(self.worker, session, spec, args, false));
         if spec.is_write() {

@@ -2,19 +2,18 @@
 //! for which it gives tickets, and executes the queue as a whole, scripts included. Here the
 //! command waits for its reply, and is then executed again.
 
-use super::{Queue, Transaction};
+use super::Transaction;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{RunOp, ScriptOp, SessionOp};
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Time};
+use crate::dispatch::{COLLECTIONS_PROTOCOL, Queue};
 use crate::resp::{Forwarding, Scope, number, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
-use crate::worker::pipeline::monitored;
 use crate::worker::pipeline::pause::Pause;
-use crate::worker::pipeline::route::COLLECTIONS_PROTOCOL;
 use crate::worker::pipeline::script::write_script;
 use crate::worker::pipeline::tracked;
 use crate::worker::session::Session;
@@ -60,7 +59,7 @@ impl Transaction {
     }
 }
 
-impl Batch<'_, '_> {
+impl Batch<'_> {
     /// Watches keys of another node.
     pub(super) fn watch_elsewhere(
         &mut self,
@@ -103,8 +102,8 @@ impl Batch<'_, '_> {
         };
         let mut read = Vec::new();
         for args in queue.commands() {
-            if let Ok(Request { spec, .. }) = parse::parse(args, self.now, 0) {
-                monitored::show_forwarded(self.worker, session, self.now, spec, args);
+            if let Ok(Request { spec, .. }) = parse::parse(args, self.dispatch.now, 0) {
+                self.show_forwarded(session, spec, args);
                 // A CLIENT CACHING among the commands is executed after them.
                 let anyway = queue.changes_tracking;
                 read.extend(tracked::note_forwarded(self.worker, session, spec, args, anyway));
@@ -133,7 +132,7 @@ impl Batch<'_, '_> {
         let queue = session.transaction.as_ref().and_then(|transaction| transaction.queue.as_ref());
         let has_scripts = queue.is_some_and(|queue| queue.has_scripts);
         let needed = if has_scripts { FUNCTIONS_PROTOCOL } else { COLLECTIONS_PROTOCOL };
-        let speaks = self.view.is_some_and(|view| view.protocol() >= needed);
+        let speaks = self.dispatch.view.is_some_and(|view| view.protocol() >= needed);
         let forwarder = self.worker.shared.others.forwarder.get();
         let Some(forwarder) = forwarder.filter(|_| speaks) else {
             session.end_transaction();
@@ -144,7 +143,8 @@ impl Batch<'_, '_> {
         let forwarding = Forwarding::new(session.version, session.readonly);
         let forwarding = forwarding.of_transaction(row, Scope::Group(group), request);
         let registered = self.worker.shared.others.track(read);
-        let (reply, asked) = (Arc::new(OnceLock::new()), forwarder.forward(forwarding));
+        let (reply, asked) =
+            (Arc::new(OnceLock::new()), forwarder.forward(self.dispatch.caller, forwarding));
         let kept = reply.clone();
         let keep = stream::once(async move {
             if let Some(registered) = registered {

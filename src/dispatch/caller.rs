@@ -1,0 +1,126 @@
+//! The sender of a command, as far as it affects how the command runs.
+
+use super::Answer;
+use crate::command::reply::ReplyWriter;
+use crate::command::session::SessionOp;
+use crate::command::spec::Spec;
+use crate::command::{Args, Time};
+use crate::engine::Access;
+use crate::messages::Tracked;
+use crate::resp::Version;
+use cluster::slot::Group;
+use std::net::SocketAddr;
+
+/// The error for a forwarded command that only the client's own node can execute.
+pub(super) const NOT_FORWARDED: &str = "ERR this command cannot be forwarded to another node";
+
+/// How a command reached this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// A client of this node sent it.
+    Client,
+    /// Another node forwarded it.
+    Peer,
+    /// A client of this node sent it in a forwarded request, of which this node executes a part.
+    /// It was counted when it was forwarded.
+    Loopback,
+}
+
+/// The sender of a command. A forwarded request carries it to the node that executes the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Caller {
+    /// The ID of the client; 0 if the command was forwarded.
+    pub id: u64,
+    /// How its commands reach this node.
+    pub origin: Origin,
+    /// The protocol of its replies.
+    pub version: Version,
+    /// Whether it has authenticated, or need not.
+    pub authenticated: bool,
+    /// Whether replicas may serve its reads (READONLY).
+    pub readonly: bool,
+    /// Whether its reads leave eviction state unchanged (CLIENT NO-TOUCH).
+    pub no_touch: bool,
+    /// Whether it is a RESP2 subscriber, which may only change its subscriptions.
+    pub only_subscribes: bool,
+    /// Whether it has sent MULTI.
+    pub in_transaction: bool,
+    /// Whether commands for other nodes are forwarded instead of redirected.
+    pub forwards: bool,
+    /// The index of its listener, which selects the addresses in redirections.
+    pub entrance: u8,
+}
+
+impl Caller {
+    /// The caller of a forwarded request. The client's own node has authenticated it.
+    pub const fn remote(
+        origin: Origin,
+        version: Version,
+        readonly: bool,
+        no_touch: bool,
+    ) -> Caller {
+        Caller {
+            id: 0,
+            origin,
+            version,
+            authenticated: true,
+            readonly,
+            no_touch,
+            only_subscribes: false,
+            in_transaction: false,
+            forwards: true,
+            entrance: 0,
+        }
+    }
+
+    /// Whether it may run only some commands.
+    #[inline]
+    pub(super) fn is_restricted(&self) -> bool {
+        !self.authenticated || self.only_subscribes
+    }
+
+    /// Whether its accesses count for eviction.
+    #[inline]
+    pub(super) fn access(&self) -> Access {
+        if self.no_touch { Access::Untouched } else { Access::Counted }
+    }
+}
+
+/// The state of a client's connection that commands read or change.
+pub(crate) trait ClientSession {
+    /// The address that MONITOR shows; `None` if the commands are not shown on this node.
+    fn address(&self) -> Option<SocketAddr>;
+
+    /// Its client-side caching state, if tracking is on.
+    fn tracked(&self) -> Option<&Tracked>;
+
+    /// Records a write to a group, for WAIT.
+    fn note_write(&mut self, group: Group);
+
+    /// Executes a command about the connection or the node inside a transaction or script. Returns
+    /// false, without a reply, if the command would have to wait.
+    fn run(&mut self, command: SessionCommand<'_>, now: Time, out: &mut Answer<'_>) -> bool;
+}
+
+/// A command about the connection or the node, with its arguments.
+pub(crate) type SessionCommand<'a> = (&'static Spec, SessionOp, Args<'a>);
+
+/// Stands in for a client that is connected to another node.
+pub(crate) struct NoSession;
+
+impl ClientSession for NoSession {
+    fn address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    fn tracked(&self) -> Option<&Tracked> {
+        None
+    }
+
+    fn note_write(&mut self, _: Group) {}
+
+    fn run(&mut self, _: SessionCommand<'_>, _: Time, out: &mut Answer<'_>) -> bool {
+        out.error(NOT_FORWARDED);
+        true
+    }
+}

@@ -1,0 +1,290 @@
+//! Decides whether a command may run. Every command passes through [`Dispatch::check_rules`],
+//! whether it comes from a pipeline, a transaction, a script or another node.
+
+use super::admission::{Admission, ExecutedAt, admission};
+use super::{Dispatch, EXEC, Elsewhere, NodeContext, NodeFlags};
+use crate::clock;
+use crate::command::parse::{self, Action, Refusal, Request};
+use crate::command::reply::errors;
+use crate::command::session::{SessionOp, TransactionOp};
+use crate::command::spec::{self, CommandId, Flag, Spec};
+use crate::command::{Args, Command, KeyOp};
+use crate::config::Validation;
+use crate::engine::Key;
+use crate::script::ScriptRun;
+use std::borrow::Cow;
+
+pub(super) const NOT_IN_SCRIPT: &str = "ERR This Redis command is not allowed from script";
+const READ_ONLY_SCRIPT: &str = "ERR Write commands are not allowed from read-only scripts.";
+
+/// Proof that a command has passed the checks. Only this file can create one.
+#[derive(Clone, Debug)]
+pub(crate) struct Checked(());
+
+/// What happens to a command.
+#[derive(Clone, Debug)]
+pub(crate) enum Plan<'a> {
+    /// It runs on one key: the hot path.
+    Key { spec: &'static Spec, shard: usize, key: Key<'a>, op: KeyOp<'a>, _checked: Checked },
+    /// It runs on several or all keys.
+    Data { spec: &'static Spec, command: Command<'a>, _checked: Checked },
+    /// It is a script, or about the connection or the node.
+    Session { spec: &'static Spec, op: SessionOp, args: Args<'a>, _checked: Checked },
+    /// It does not run here, or not now.
+    Elsewhere { spec: &'static Spec, args: Args<'a>, elsewhere: Elsewhere },
+    /// It gets an error reply.
+    Refused(Refusal),
+}
+
+impl Plan<'_> {
+    /// The row of the command in the table, if it exists.
+    #[inline]
+    pub(crate) fn spec(&self) -> Option<&'static Spec> {
+        match self {
+            Plan::Key { spec, .. }
+            | Plan::Data { spec, .. }
+            | Plan::Session { spec, .. }
+            | Plan::Elsewhere { spec, .. } => Some(spec),
+            Plan::Refused(refusal) => refusal.spec,
+        }
+    }
+
+    /// Whether it runs a script or function on this node.
+    #[inline]
+    pub(crate) fn is_script(&self) -> bool {
+        matches!(self, Plan::Session { op: SessionOp::Run(_), .. })
+    }
+}
+
+/// The settings and node flags that checks depend on. Connections keep them between batches,
+/// because reading the settings takes a lock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    pub(crate) flags: NodeFlags,
+    pub(crate) keys: KeyRule,
+}
+
+impl Rules {
+    /// The rules in force now.
+    pub(super) fn current(node: &NodeContext) -> Rules {
+        Rules { flags: node.status.flags(), keys: KeyRule::new(node.status.settings().validation) }
+    }
+}
+
+/// Which key names `server.validation` accepts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyRule {
+    bytes_max: u32,
+    validation: Validation,
+}
+
+impl KeyRule {
+    /// Creates the rule for a value of `server.validation`.
+    pub(crate) fn new(validation: Validation) -> KeyRule {
+        KeyRule { bytes_max: validation.key_bytes_max() as u32, validation }
+    }
+
+    #[inline]
+    fn accepts(self, key: &[u8]) -> bool {
+        key.len() <= self.bytes_max as usize
+            && (self.validation != Validation::Strict || self.validation.allows_key(key))
+    }
+
+    #[cold]
+    fn error(self) -> Cow<'static, str> {
+        let bytes_max = self.bytes_max;
+        Cow::Owned(match self.validation {
+            Validation::Strict => format!(
+                "ERR key is not allowed: server.validation = \"strict\" requires 1 to {bytes_max} \
+                 bytes of UTF-8 without control characters"
+            ),
+            _ => format!("ERR key is too long: the limit is {bytes_max} bytes"),
+        })
+    }
+}
+
+/// How a command uses a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyUse {
+    /// It reads or writes the key.
+    Data,
+    /// It only names the key, as WATCH and the key list of a script do.
+    Named,
+}
+
+impl Dispatch<'_> {
+    /// Parses a command and decides whether it runs, and where. `chance` is the random number for
+    /// commands that choose at random.
+    #[inline]
+    pub(crate) fn check<'c>(&self, args: Args<'c>, chance: u64) -> Plan<'c> {
+        let mut plan = self.check_rules(args, chance);
+        if let Some(view) = self.view {
+            self.route(view, &mut plan, args);
+        }
+        if self.is_restricted {
+            self.admit(&mut plan, args);
+        }
+        plan
+    }
+
+    /// Parses a command and applies the rules that hold for every command. Commands inside a
+    /// transaction or script get only this check, because these are routed and admitted as a whole.
+    #[inline(always)]
+    pub(crate) fn check_rules<'c>(&self, args: Args<'c>, chance: u64) -> Plan<'c> {
+        let Request { spec, action } = match parse::parse(args, self.now, chance) {
+            Ok(request) => request,
+            // The decoder skips a command, leaving no arguments, if there is no memory for a value.
+            Err(_) if args.is_empty() => return refused(None, errors::OUT_OF_MEMORY),
+            Err(refusal) => return Plan::Refused(refusal),
+        };
+        let _checked = Checked(());
+        match action {
+            Action::Data(Command::Key(name, op)) => {
+                if let Err(text) = self.check_key(name, KeyUse::Data) {
+                    return refused(Some(spec), text);
+                }
+                let engine = &*self.node.engine;
+                let key = engine.key(name);
+                Plan::Key { spec, shard: engine.shard_of(&key), key, op, _checked }
+            }
+            Action::Data(command) => match self.check_keys(&command) {
+                Ok(()) => Plan::Data { spec, command, _checked },
+                Err(text) => refused(Some(spec), text),
+            },
+            Action::Session(op) => match self.check_named_keys(spec, op, args) {
+                Ok(()) => Plan::Session { spec, op, args, _checked },
+                Err(text) => refused(Some(spec), text),
+            },
+        }
+    }
+
+    /// The rules for each key of each command. The error is the text of the reply.
+    #[inline(always)]
+    fn check_key(&self, key: &[u8], usage: KeyUse) -> Result<(), Cow<'static, str>> {
+        if usage == KeyUse::Data && !self.rules.keys.accepts(key) {
+            return Err(self.rules.keys.error());
+        }
+        Ok(())
+    }
+
+    fn check_keys(&self, command: &Command<'_>) -> Result<(), Cow<'static, str>> {
+        match command {
+            Command::Key(key, _) => self.check_key(key, KeyUse::Data),
+            Command::Keys(op) => op.keys().try_for_each(|key| self.check_key(key, KeyUse::Data)),
+            Command::Space(_) => Ok(()),
+        }
+    }
+
+    #[inline]
+    fn check_named_keys(
+        &self,
+        spec: &Spec,
+        op: SessionOp,
+        args: Args<'_>,
+    ) -> Result<(), Cow<'static, str>> {
+        if !matches!(op, SessionOp::Run(_) | SessionOp::Transaction(TransactionOp::Watch)) {
+            return Ok(());
+        }
+        spec.key_positions(args).try_for_each(|at| self.check_key(args.get(at), KeyUse::Named))
+    }
+
+    /// Like [`Dispatch::check_rules`], with the further rules for commands that a script calls.
+    #[inline]
+    pub(super) fn check_in_script<'c>(&self, args: Args<'c>, run: &ScriptRun<'_, '_>) -> Plan<'c> {
+        let mut plan = self.check_rules(args, clock::random_u64());
+        if let Some(text) = self.script_error(&plan, args, run) {
+            plan = refused(plan.spec(), text);
+        }
+        plan
+    }
+
+    #[inline]
+    fn script_error(
+        &self,
+        plan: &Plan<'_>,
+        args: Args<'_>,
+        run: &ScriptRun<'_, '_>,
+    ) -> Option<&'static str> {
+        let Some(spec) = plan.spec() else {
+            return Some("ERR Unknown Redis command called from script");
+        };
+        if let Plan::Refused(_) = plan {
+            let text = "ERR Wrong number of args calling Redis command from script";
+            return (!spec.takes(args.len())).then_some(text);
+        }
+        // It would wait forever for the shards that the script holds.
+        let would_deadlock = matches!(plan, Plan::Session { op, .. }
+            if self.locks_shards(*op) && run.transaction.holds_shards());
+        if spec.flags.contains(Flag::NoScript) || would_deadlock {
+            return Some(NOT_IN_SCRIPT);
+        }
+        // As in Redis, PUBLISH counts as a write.
+        if run.is_read_only && (spec.is_write() || spec.flags.contains(Flag::MayReplicate)) {
+            return Some(READ_ONLY_SCRIPT);
+        }
+        // A script that has begun to write is not stopped halfway.
+        let is_full = self.rules.flags.is_full() && !run.allows_oom && !run.has_written();
+        (is_full && spec.flags.contains(Flag::DenyOom)).then_some(errors::OUT_OF_MEMORY)
+    }
+
+    /// Refuses or pauses a command that the state of the node or the caller does not allow now. As
+    /// in Redis, unknown commands and wrong arguments are reported first.
+    #[cold]
+    fn admit<'c>(&self, plan: &mut Plan<'c>, args: Args<'c>) {
+        /// Stands for all scripts that declare that they do not write.
+        const EVAL_RO: CommandId = spec::id_of("eval_ro");
+        let Some(spec) = plan.spec() else { return };
+        let (row, place) = match plan {
+            Plan::Refused(_) => return,
+            Plan::Elsewhere { elsewhere, .. } => (spec, elsewhere.place()),
+            // EXEC is admitted together with its queue.
+            _ if spec.id == EXEC && self.caller.in_transaction => (spec, ExecutedAt::Nowhere),
+            _ if self.rules.flags.is_paused() && self.is_read_only_script(spec, args) => {
+                (spec::by_id(EVAL_RO), ExecutedAt::Here)
+            }
+            _ => (spec, ExecutedAt::Here),
+        };
+        match admission(&self.node.state(self.rules.flags), row, &self.caller, place) {
+            Admission::Run => {}
+            Admission::Wait => *plan = Plan::Elsewhere { spec, args, elsewhere: Elsewhere::Paused },
+            Admission::Refuse(text) => *plan = refused(Some(spec), text),
+        }
+    }
+
+    /// Whether the state of the node allows all commands of a transaction now. It may have changed
+    /// since they were queued.
+    #[inline]
+    pub(crate) fn admit_queue(&self, queue: &super::Queue, place: ExecutedAt) -> Admission {
+        if !self.is_restricted {
+            return Admission::Run;
+        }
+        let state = self.node.state(self.rules.flags);
+        let row = |args| {
+            let spec = parse::parse(args, self.now, 0).ok()?.spec;
+            (!self.is_read_only_script(spec, args)).then_some(spec)
+        };
+        let rows = queue.commands().filter_map(row).chain([spec::by_id(EXEC)]);
+        let mut result = Admission::Run;
+        for spec in rows {
+            match admission(&state, spec, &self.caller, place) {
+                Admission::Run => {}
+                Admission::Wait => result = Admission::Wait,
+                refusal @ Admission::Refuse(_) => return refusal,
+            }
+        }
+        result
+    }
+
+    /// Whether a command runs a script or function that declares that it does not write.
+    pub(crate) fn is_read_only_script(&self, spec: &Spec, args: Args<'_>) -> bool {
+        let (Some(SessionOp::Run(op)), Some(worker)) = (spec.session_op(), self.worker) else {
+            return false;
+        };
+        worker.scripts.reads_only(&self.node.scripting, op, args)
+    }
+}
+
+#[cold]
+fn refused<'a>(spec: Option<&'static Spec>, text: impl Into<Cow<'static, str>>) -> Plan<'a> {
+    Plan::Refused(Refusal { spec, text: text.into() })
+}

@@ -1,0 +1,76 @@
+//! The node-wide state that commands depend on.
+
+use super::admission::NodeState;
+use super::{Buffers, Left, NodeFlags, NodeStatus, Views, Waiters, WatchTickets, WriteDelay};
+use crate::clock;
+use crate::engine::Engine;
+use crate::messages::{Channels, Events, Kind, Tracking};
+use crate::metrics::Metrics;
+use crate::script::Scripting;
+use crate::wal::log::{Log, LogState};
+use std::sync::Arc;
+
+/// State shared by all threads that execute commands.
+pub struct NodeContext {
+    /// The data.
+    pub engine: Arc<Engine>,
+    /// Counters.
+    pub metrics: Arc<Metrics>,
+    /// Memory taken by waiting commands and unsent replies.
+    pub buffers: Buffers,
+    /// Subscriptions to channels.
+    pub channels: Arc<Channels>,
+    /// Keyspace notifications.
+    pub events: Arc<Events>,
+    /// Keys that clients cache.
+    pub tracking: Arc<Tracking>,
+    /// Settings, pauses and shutdown.
+    pub status: NodeStatus,
+    /// The write-ahead log, if there is one.
+    pub log: Option<Arc<Log>>,
+    /// The cluster, if there is one.
+    pub views: Views,
+    /// The delay of writers while replicas lag.
+    pub pressure: WriteDelay,
+    /// Clients that are blocked on keys.
+    pub waiters: Arc<Waiters>,
+    /// Watches of clients of other nodes.
+    pub watch_tickets: Arc<WatchTickets>,
+    /// Scripts and functions.
+    pub scripting: Scripting,
+}
+
+impl NodeContext {
+    /// The memory left for waiting commands and unsent replies.
+    #[inline]
+    pub fn buffers_left(&self) -> Left {
+        self.buffers.left(self.engine.max_memory())
+    }
+
+    /// Updates the flag that says whether MONITOR or keyspace notifications are in use. Call it
+    /// regularly.
+    pub fn observe(&self) {
+        let is_observed = self.events.are_on() || self.channels.count(Kind::Monitor) > 0;
+        self.status.set_observed(is_observed);
+    }
+
+    /// The state that decides whether commands may run. `flags` are those of `status`.
+    pub(super) fn state(&self, flags: NodeFlags) -> NodeState {
+        let mut state = NodeState {
+            is_loading: flags.is_loading(),
+            is_busy: flags.is_busy(),
+            is_full: flags.is_full(),
+            ..NodeState::default()
+        };
+        if flags.is_paused() {
+            (state.paused, _) = self.status.asked_pause_at(clock::monotonic_nanos());
+            state.is_held = self.status.is_held();
+        }
+        if flags.is_refusing()
+            && let Some(LogState::Failing(reason)) = self.log.as_ref().map(|log| log.state())
+        {
+            state.log_failure = Some(reason);
+        }
+        state
+    }
+}

@@ -1,0 +1,85 @@
+//! Keeps threads from waiting for shards that a long script holds. A command that needs such a
+//! shard is retried later, so that its thread can serve other clients and SCRIPT KILL.
+
+use super::{Dispatch, NodeContext, Plan, Queue};
+use crate::command::Command;
+use crate::command::session::{SessionOp, TransactionOp};
+use crate::engine::{ShardGuard, Watch};
+use crate::limits::SCRIPT_LOCK_US;
+use crate::nonblocking;
+use std::time::Duration;
+
+impl Dispatch<'_> {
+    /// Whether a long script holds a shard that a plan needs.
+    #[inline]
+    pub(crate) fn is_locked_out(&self, plan: &Plan<'_>) -> bool {
+        !self.node.scripting.is_idle() && self.needs_held_shard(plan)
+    }
+
+    /// Whether a long script holds a shard that a transaction needs.
+    pub(crate) fn is_queue_locked_out(&self, queue: &Queue, watches: &[Watch]) -> bool {
+        let node = self.node;
+        let mut watched = watches.iter().flat_map(Watch::groups);
+        !node.scripting.is_idle()
+            && (queue.commands().any(|args| self.needs_held_shard(&self.check_rules(args, 0)))
+                || watched.any(|group| node.script_holds(node.engine.shard_of_group(group))))
+    }
+
+    /// Whether a command about the connection or the node waits for shard locks.
+    pub(super) fn locks_shards(&self, op: SessionOp) -> bool {
+        // Without a cluster, WAIT has no log positions to look up.
+        op.locks_shards() && (op != SessionOp::Wait || self.view.is_some())
+    }
+
+    #[cold]
+    fn needs_held_shard(&self, plan: &Plan<'_>) -> bool {
+        let node = self.node;
+        let is_held = |name| node.script_holds(node.engine.shard_of(&node.engine.key(name)));
+        match plan {
+            Plan::Key { shard, .. } => node.script_holds(*shard),
+            Plan::Data { command: Command::Key(name, _), .. } => is_held(name),
+            Plan::Data { command: Command::Keys(op), .. } => op.keys().any(is_held),
+            Plan::Data { command: Command::Space(_), .. } => node.script_holds_any(),
+            Plan::Session { spec, op, args, .. } => {
+                let uses_only_named_keys = match (op, self.worker) {
+                    (SessionOp::Run(op), Some(worker)) => {
+                        worker.scripts.is_modest(&node.scripting, *op, *args)
+                    }
+                    (SessionOp::Transaction(TransactionOp::Watch), _) => true,
+                    _ => return self.locks_shards(*op) && node.script_holds_any(),
+                };
+                match uses_only_named_keys {
+                    true => spec.key_positions(*args).any(|at| is_held(args.get(at))),
+                    false => node.script_holds_any(),
+                }
+            }
+            Plan::Elsewhere { .. } | Plan::Refused(_) => false,
+        }
+    }
+}
+
+impl NodeContext {
+    /// Whether a long script holds any shard.
+    fn script_holds_any(&self) -> bool {
+        (0..self.engine.shard_count()).any(|shard| self.script_holds(shard))
+    }
+
+    /// Whether a long script holds a shard. Waits for a script that has just begun, until it ends
+    /// or counts as long.
+    fn script_holds(&self, shard: usize) -> bool {
+        !self.scripting.is_idle() && self.lock(shard).is_none()
+    }
+
+    /// Locks a shard; `None` if it stays locked while a long script runs.
+    #[inline]
+    pub(super) fn lock(&self, shard: usize) -> Option<ShardGuard<'_>> {
+        const WAIT: Duration = Duration::from_micros(SCRIPT_LOCK_US);
+        nonblocking::assert_may_block();
+        loop {
+            let locked = self.engine.lock_soon(shard, WAIT);
+            if locked.is_some() || self.status.has_long_script() {
+                return locked;
+            }
+        }
+    }
+}

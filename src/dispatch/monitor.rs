@@ -1,0 +1,59 @@
+//! Shows commands to clients that have sent MONITOR.
+
+use super::Dispatch;
+use crate::command::Args;
+use crate::command::session::{ConnectionOp, SessionOp};
+use crate::command::spec::{Flag, Spec};
+use crate::messages::{Kind, Message};
+use std::fmt::Display;
+
+impl Dispatch<'_> {
+    /// Whether any client has sent MONITOR.
+    #[inline]
+    pub(crate) fn is_monitored(&self) -> bool {
+        self.rules.flags.is_observed() && self.node.channels.count(Kind::Monitor) > 0
+    }
+
+    /// Shows a command from a client's address or from a script. Commands that run scripts are
+    /// skipped here, because [`Dispatch::show_script`] shows them before the commands they call.
+    #[cold]
+    pub(crate) fn show(&self, source: &dyn Display, spec: &Spec, args: Args<'_>) {
+        if ![Flag::SkipMonitor, Flag::Admin].iter().any(|flag| spec.flags.contains(*flag)) {
+            let has_secret = matches!(
+                spec.session_op(),
+                Some(SessionOp::Connection(ConnectionOp::Auth | ConnectionOp::Hello))
+            );
+            self.send_to_monitors(source, args, has_secret);
+        }
+    }
+
+    /// Shows a command that is about to run a script.
+    #[cold]
+    pub(crate) fn show_script(&self, source: &dyn Display, args: Args<'_>) {
+        self.send_to_monitors(source, args, false);
+    }
+
+    fn send_to_monitors(&self, source: &dyn Display, args: Args<'_>, has_secret: bool) {
+        let (seconds, micros) = (self.now.0 / 1000, self.now.0 % 1000 * 1000);
+        let mut line = format!("{seconds}.{micros:06} [0 {source}]").into_bytes();
+        quote_all(args, has_secret, &mut line);
+        self.node.channels.send(Kind::Monitor, b"", &Message::line(&line));
+    }
+}
+
+fn quote_all(args: Args<'_>, has_secret: bool, out: &mut Vec<u8>) {
+    for (i, word) in args.iter().enumerate() {
+        let word = if has_secret && i > 0 { &b"(redacted)"[..] } else { word };
+        out.extend_from_slice(b" \"");
+        for byte in word {
+            match byte {
+                b'"' | b'\\' => out.extend_from_slice(&[b'\\', *byte]),
+                7 => out.extend_from_slice(b"\\a"),
+                8 => out.extend_from_slice(b"\\b"),
+                b' '..=b'~' => out.push(*byte),
+                byte => out.extend(byte.escape_ascii()),
+            }
+        }
+        out.push(b'"');
+    }
+}

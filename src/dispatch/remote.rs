@@ -1,0 +1,260 @@
+//! Executes requests that a node has forwarded for one of its clients.
+//!
+//! A request is one or more commands in RESP2. In a transaction, the first command is one of these:
+//!
+//! ```text
+//! WATCH key…                       a ticket for the watch, as an integer
+//! EXEC ticket…, then the queue     the replies as an array; a null array if a watch ends it
+//! EXECSCRIPTS ticket…, then …      the same with scripts, from nodes that speak protocol 3
+//! EVAL, FCALL and the like         a script on its own
+//! ```
+
+use super::caller::NOT_FORWARDED;
+use super::{
+    Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, NodeContext, Plan,
+    Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts, exec_aborted,
+    has_woken_clients,
+};
+use crate::clock;
+use crate::command::reply::ReplyWriter;
+use crate::command::{Arg, Args, Command, SpaceOp, Time};
+use crate::engine::Engine;
+use crate::limits::{
+    FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, SHARED_VALUE_BYTES_MIN,
+    VALUE_BYTES_MAX_RELAXED,
+};
+use crate::resp::{DecodeLimits, Decoder, Output, Step, split_command};
+use bytes::Bytes;
+use cluster::group_set::GroupSet;
+use cluster::message::Undone;
+use cluster::slot::Slot;
+
+/// Commands on one group each, one command on all keys of some groups, or a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RemoteRequest<'a> {
+    pub(crate) caller: Caller,
+    /// The commands in RESP2.
+    pub(crate) commands: &'a [u8],
+    /// The groups of a command on all keys.
+    pub(crate) groups: Option<&'a GroupSet>,
+    pub(crate) is_transaction: bool,
+}
+
+/// Whether a request runs a script, so that a worker has to execute it.
+pub(crate) fn needs_worker(commands: &[u8], is_transaction: bool) -> bool {
+    let name = || split_command(commands).and_then(|words| words.first().copied());
+    is_transaction && name().is_some_and(|name| name != b"WATCH" && name != b"EXEC")
+}
+
+impl From<Retry> for Undone {
+    fn from(retry: Retry) -> Undone {
+        match retry {
+            Retry::Unserved => Undone::Elsewhere,
+            Retry::Paused => Undone::Paused,
+        }
+    }
+}
+
+impl RemoteRequest<'_> {
+    /// Executes the request and returns its replies, with the condition for sending them. At least
+    /// the first command has a reply; the sender repeats those without one.
+    ///
+    /// # Errors
+    /// When nothing was executed.
+    pub(crate) fn execute(
+        &self,
+        node: &NodeContext,
+        worker: Option<WorkerParts<'_>>,
+        client: &mut dyn ClientSession,
+    ) -> Result<(Vec<u8>, ReplyCondition), Undone> {
+        let view = node.views.get().ok_or(Undone::Refused)?;
+        let (mut tally, began) = (Tally::default(), clock::monotonic_nanos());
+        let caller = (self.caller, Rules::current(node));
+        let mut dispatch = Dispatch::new(node, worker, caller, Some(&view), &mut tally, began);
+        if !dispatch.is_leased {
+            return Err(Undone::Refused);
+        }
+        if self.groups.is_some_and(|groups| groups.iter().any(|g| !view.primary_of().contains(g))) {
+            return Err(Undone::Elsewhere);
+        }
+        dispatch.scope = self.groups;
+        let words = Words::of(&node.engine, self.commands, dispatch.now).ok_or(Undone::Refused)?;
+        let mut output = Output::new();
+        let out = &mut Answer::uncounted(&mut output, self.caller.version);
+        let first = words.commands().next().filter(|_| self.is_transaction);
+        match first.map(|args| (args.get(0), args)) {
+            Some((b"WATCH", args)) => dispatch.watch_remotely(args, out)?,
+            Some((b"EXEC" | b"EXECSCRIPTS", args)) => {
+                dispatch.exec_remotely(args.from(1), words.commands().skip(1), client, out)?;
+            }
+            Some(_) | None => dispatch.execute_each(words.commands(), client, out)?,
+        }
+        let mut replies = Vec::new();
+        output.move_to(&mut replies);
+        let mut condition = dispatch.commit(clock::monotonic_nanos());
+        condition.wakeups.extend(Wakeup::take());
+        Ok((replies, condition))
+    }
+}
+
+impl Dispatch<'_> {
+    /// Executes commands in order, until one has to be retried, a blocked client is woken, or the
+    /// replies are long.
+    fn execute_each<'c>(
+        &mut self,
+        commands: impl Iterator<Item = Args<'c>>,
+        client: &mut dyn ClientSession,
+        out: &mut Answer<'_>,
+    ) -> Result<(), Retry> {
+        let mut random = clock::random_source();
+        for (i, args) in commands.enumerate() {
+            let mut plan = self.check(args, random());
+            if let Plan::Data { spec, command: Command::Space(op), .. } = &mut plan {
+                if self.scope.is_none() {
+                    self.reject(Some(spec), NOT_FORWARDED, out);
+                    continue;
+                }
+                // SCAN may look at fewer items than COUNT asks for.
+                if let SpaceOp::Scan(op) = op {
+                    op.count = op.count.min(FORWARD_SCAN_COUNT_MAX);
+                }
+            }
+            match self.execute(&plan, client, out) {
+                Ok(Some(mut rest)) => while self.continue_reply(args, &mut rest, client, out)? {},
+                Ok(None) => {}
+                Err(_) if i > 0 => break,
+                Err(retry) => return Err(retry),
+            }
+            if out.output().len() >= FORWARD_REPLY_BYTES_MAX || has_woken_clients() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn watch_remotely(&mut self, args: Args<'_>, out: &mut Answer<'_>) -> Result<(), Retry> {
+        let (plan, names) = (self.check_rules(args, 0), args.from(1));
+        if let Plan::Refused(refusal) = &plan {
+            self.reject(refusal.spec, &refusal.text, out);
+        } else if names.iter().any(|name| self.route_slot(true, Slot::of(name)).is_some()) {
+            return Err(Retry::Unserved);
+        } else if self.is_locked_out(&plan) {
+            return Err(Retry::Paused);
+        } else {
+            out.integer(self.node.watch_tickets.add(self.watch(names)?) as i64);
+        }
+        Ok(())
+    }
+
+    fn exec_remotely<'c>(
+        &mut self,
+        tickets: Args<'_>,
+        commands: impl Iterator<Item = Args<'c>>,
+        client: &mut dyn ClientSession,
+        out: &mut Answer<'_>,
+    ) -> Result<(), Retry> {
+        let Some(queue) = Queue::of_remote(commands) else {
+            out.error(NOT_FORWARDED);
+            return Ok(());
+        };
+        let admission = match self.route_queue(&queue, None) {
+            None => self.admit_queue(&queue, ExecutedAt::Here),
+            Some(Elsewhere::Refused(text)) => Admission::Refuse(text.into()),
+            Some(_) => return Err(Retry::Unserved),
+        };
+        match admission {
+            Admission::Refuse(text) => out.error(&exec_aborted(&text)),
+            Admission::Run if !self.is_queue_locked_out(&queue, &[]) => {
+                // A ticket is good for one EXEC, so it is taken only now.
+                let is_done = match self.node.watch_tickets.take_all(tickets) {
+                    Some(watches) => {
+                        self.execute_transaction((&queue, &watches), client, out, None)?
+                    }
+                    None => false,
+                };
+                if !is_done {
+                    out.null_array();
+                }
+            }
+            Admission::Run | Admission::Wait => return Err(Retry::Paused),
+        }
+        Ok(())
+    }
+}
+
+/// The arguments of several commands.
+struct Words<'a> {
+    buffer: &'a [u8],
+    args: Vec<Arg>,
+    /// Index after the last argument of each command.
+    ends: Vec<usize>,
+}
+
+impl<'a> Words<'a> {
+    /// Decodes commands; `None` unless the bytes are complete commands. Large values are copied to
+    /// buffers that the engine stores as they are, so that they are not copied under a shard lock.
+    fn of(engine: &Engine, request: &'a [u8], now: Time) -> Option<Words<'a>> {
+        let mut decoder = Decoder::new(DecodeLimits::authenticated(VALUE_BYTES_MAX_RELAXED));
+        let (mut args, mut ends, mut at) = (Vec::new(), Vec::new(), 0);
+        while at < request.len() {
+            let Step::Command { used } = decoder.decode(request, at, &mut args).ok()? else {
+                return None;
+            };
+            at += used;
+            ends.push(args.len());
+        }
+        let mut before = 0;
+        for arg in &mut args {
+            if let Arg::Span { start, end } = *arg
+                && let Some(bytes) = request.get(start as usize..end as usize)
+                && bytes.len() >= SHARED_VALUE_BYTES_MIN
+                && let Some(value) = stored_as_it_is(engine, bytes, before, now)
+            {
+                before += value.len() as u64;
+                *arg = Arg::Shared(value);
+            }
+        }
+        Some(Words { buffer: request, args, ends })
+    }
+
+    /// The commands in order.
+    fn commands(&self) -> impl Iterator<Item = Args<'_>> {
+        let starts = std::iter::once(&0).chain(&self.ends);
+        starts.zip(&self.ends).map(|(from, to)| Args::new(self.buffer, &self.args[*from..*to]))
+    }
+}
+
+/// Copies a value to a buffer of the engine, after `before` bytes of other values. `None` if there
+/// is not enough free memory, in which case storing it makes space.
+fn stored_as_it_is(engine: &Engine, bytes: &[u8], before: u64, now: Time) -> Option<Bytes> {
+    let mut buffer = engine.buffer(bytes.len())?;
+    if !engine.claim(&mut buffer, bytes.len(), before, now) {
+        return None;
+    }
+    buffer.copy_from_slice(bytes);
+    Some(buffer.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Words;
+    use crate::command::{Time, Value};
+    use crate::engine::{Engine, EngineOptions};
+    use crate::limits::SHARED_VALUE_BYTES_MIN;
+    use crate::resp::write_command;
+
+    #[test]
+    fn long_values_are_ready_before_a_shard_is_locked() {
+        let engine = Engine::new(&EngineOptions::default());
+        let (long, short) = (vec![7; SHARED_VALUE_BYTES_MIN], vec![8; SHARED_VALUE_BYTES_MIN - 1]);
+        let mut request = Vec::new();
+        write_command([&b"SET"[..], b"a", &long].into_iter(), &mut request);
+        write_command([&b"SET"[..], b"b", &short].into_iter(), &mut request);
+        let words = Words::of(&engine, &request, Time(0)).expect("whole commands");
+        let values: Vec<Value<'_>> = words.commands().map(|args| args.value(2)).collect();
+        assert!(matches!(values[0], Value::Shared(value) if *value == long));
+        assert!(matches!(values[1], Value::Slice(value) if value == short));
+        assert_eq!(engine.big_bytes(), SHARED_VALUE_BYTES_MIN as u64);
+        assert!(Words::of(&engine, &request[..request.len() - 1], Time(0)).is_none());
+    }
+}

@@ -1,0 +1,206 @@
+//! Decides where a command runs in a cluster: here, on another node to which the client is
+//! redirected or the command forwarded, or nowhere for now.
+
+use super::{ClusterView, Dispatch, ExecutedAt, Origin, Plan, Queue};
+use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
+use crate::command::session::SessionOp;
+use crate::command::spec::Spec;
+use crate::command::types::{SeveralOp, Take};
+use crate::command::{Args, Command, KeyOp, KeysOp};
+use crate::resp::Scope;
+use cluster::slot::Slot;
+
+/// The first protocol between nodes that has collections, transactions and scripts.
+pub const COLLECTIONS_PROTOCOL: u16 = 2;
+/// The first protocol between nodes in which forwarded requests describe their caller.
+pub const CALLER_PROTOCOL: u16 = 5;
+
+pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+pub(crate) const NOT_IN_CLUSTER: &str =
+    "ERR Commands on all keys are not allowed inside a transaction of a cluster";
+const MIXED: &str = "ERR a node of this cluster runs an older version, which does not know \
+     collections: upgrade it first";
+const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
+
+/// What happens to a command that does not run here and now.
+#[derive(Clone, Debug)]
+pub(crate) enum Elsewhere {
+    /// The client gets this error.
+    Refused(String),
+    /// Its group has no primary now. It waits for a limited time, and then gets this error.
+    NoPrimary(&'static str),
+    /// It is forwarded.
+    Forward(Scope),
+    /// It waits for the end of a pause.
+    Paused,
+}
+
+impl Elsewhere {
+    /// Where the command runs.
+    pub(crate) fn place(&self) -> ExecutedAt {
+        match self {
+            Elsewhere::Forward(_) => ExecutedAt::Forwarded,
+            Elsewhere::Refused(_) | Elsewhere::NoPrimary(_) | Elsewhere::Paused => {
+                ExecutedAt::Nowhere
+            }
+        }
+    }
+}
+
+impl Dispatch<'_> {
+    /// Replaces a plan that does not run on this node.
+    #[inline]
+    pub(super) fn route<'c>(&self, view: &ClusterView, plan: &mut Plan<'c>, args: Args<'c>) {
+        let is_here = matches!(plan, Plan::Key { key, .. }
+            if self.is_leased && view.primary_of().contains(key.group()));
+        if !is_here || view.protocol() < COLLECTIONS_PROTOCOL {
+            self.route_slowly(view, plan, args);
+        }
+    }
+
+    #[inline(never)]
+    fn route_slowly<'c>(&self, view: &ClusterView, plan: &mut Plan<'c>, args: Args<'c>) {
+        let Some(spec) = plan.spec() else { return };
+        let writes = spec.is_write();
+        let elsewhere = match &*plan {
+            _ if view.protocol() < COLLECTIONS_PROTOCOL && writes && is_on_collections(plan) => {
+                refused(MIXED)
+            }
+            Plan::Key { key, .. } => self.route_slot(writes, key.slot),
+            Plan::Data { command: Command::Key(key, _), .. } => {
+                self.route_slot(writes, Slot::of(key))
+            }
+            Plan::Data { command: Command::Keys(op), .. } => self.route_keys(view, writes, op),
+            Plan::Data { command: Command::Space(_), .. } => self.route_all_keys(view, writes),
+            Plan::Session { op: SessionOp::Run(_), .. } => self.route_script(view, spec, args),
+            Plan::Session { .. } | Plan::Refused(_) | Plan::Elsewhere { .. } => None,
+        };
+        if let Some(elsewhere) = elsewhere {
+            *plan = Plan::Elsewhere { spec, args, elsewhere };
+        }
+    }
+
+    /// What happens to a command on one slot; `None` if it runs here.
+    pub(crate) fn route_slot(&self, writes: bool, slot: Slot) -> Option<Elsewhere> {
+        let (view, group) = (self.view?, slot.group());
+        if !self.is_leased {
+            return Some(unleased(view));
+        }
+        if view.primary_of().contains(group)
+            || self.caller.readonly && !writes && view.keeps().contains(group)
+        {
+            return None;
+        }
+        if view.handovers().contains(group) {
+            return Some(Elsewhere::NoPrimary(HANDED_OVER));
+        }
+        let Some(owner) = view.topology().owner(group) else {
+            return Some(Elsewhere::NoPrimary(NOT_SERVED));
+        };
+        if self.caller.forwards {
+            return Some(Elsewhere::Forward(Scope::Group(group)));
+        }
+        match view.reached(owner, self.caller.entrance) {
+            Some(at) => {
+                Some(Elsewhere::Refused(format!("MOVED {} {}:{}", slot.number(), at.host, at.port)))
+            }
+            None => refused(NOT_SERVED),
+        }
+    }
+
+    /// What happens to a transaction that watches keys of this slot; `None` if it runs here.
+    pub(crate) fn route_queue(&self, queue: &Queue, watched: Option<Slot>) -> Option<Elsewhere> {
+        let view = self.view?;
+        if queue.is_on_all && !view.primary_of().is_full() {
+            return refused(NOT_IN_CLUSTER);
+        }
+        let Some(slot) = queue.slot.or(watched) else {
+            let needs_lease = queue.has_scripts || queue.is_on_all;
+            return (needs_lease && !self.is_leased).then(|| unleased(view));
+        };
+        if queue.crosses_slots || watched.is_some_and(|watched| watched != slot) {
+            return refused(CROSS_SLOT);
+        }
+        self.route_slot(queue.writes, slot)
+    }
+
+    fn route_keys(&self, view: &ClusterView, writes: bool, op: &KeysOp<'_>) -> Option<Elsewhere> {
+        let mut slots = op.keys().map(Slot::of);
+        let first = slots.next()?;
+        let mut here = self.route_slot(writes, first).is_none();
+        let mut many = false;
+        for slot in slots.filter(|slot| *slot != first) {
+            many = true;
+            here = here && self.route_slot(writes, slot).is_none();
+        }
+        match (many, self.caller.forwards && spans_slots(op)) {
+            (false, _) => self.route_slot(writes, first),
+            (true, false) => refused(CROSS_SLOT),
+            (true, true) if !self.is_leased => Some(unleased(view)),
+            (true, true) => (!here).then_some(Elsewhere::Forward(Scope::Keys)),
+        }
+    }
+
+    /// What happens to a script, whose keys must be in one slot; `None` if it runs here.
+    fn route_script(&self, view: &ClusterView, spec: &Spec, args: Args<'_>) -> Option<Elsewhere> {
+        let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
+        let Some(first) = slots.next() else {
+            return (!self.is_leased).then(|| unleased(view));
+        };
+        if slots.any(|slot| slot != first) {
+            return refused(CROSS_SLOT);
+        }
+        self.route_slot(spec.is_write(), first)
+    }
+
+    /// What happens to a command on all keys; `None` if it covers only groups of this node.
+    fn route_all_keys(&self, view: &ClusterView, writes: bool) -> Option<Elsewhere> {
+        let forwards = self.caller.forwards && self.caller.origin == Origin::Client;
+        if !self.is_leased && (forwards || writes) {
+            return Some(unleased(view));
+        }
+        (forwards && !view.primary_of().is_full()).then_some(Elsewhere::Forward(Scope::Everywhere))
+    }
+}
+
+/// Without a lease, a command waits for one if the node can get it again.
+fn unleased(view: &ClusterView) -> Elsewhere {
+    match view.is_removed() {
+        true => Elsewhere::Refused(REMOVED.into()),
+        false => Elsewhere::NoPrimary(NO_LEASE),
+    }
+}
+
+/// Whether a plan uses a type that nodes of the first protocol cannot read.
+fn is_on_collections(plan: &Plan<'_>) -> bool {
+    matches!(
+        plan,
+        Plan::Key { op: KeyOp::Typed(_), .. }
+            | Plan::Data { command: Command::Keys(KeysOp::Typed(..)), .. }
+    )
+}
+
+fn refused(text: &str) -> Option<Elsewhere> {
+    Some(Elsewhere::Refused(text.into()))
+}
+
+/// Whether a command may be split by slots, because it need not be atomic.
+fn spans_slots(op: &KeysOp<'_>) -> bool {
+    match op {
+        KeysOp::MGet(_)
+        | KeysOp::MSet(_)
+        | KeysOp::Delete(_)
+        | KeysOp::Exists(_)
+        | KeysOp::Touch(_) => true,
+        // It takes something from the first key that has any.
+        KeysOp::Typed(_, SeveralOp::Wait(op)) => {
+            matches!(op.take, Take::Value(_) | Take::Member(_))
+        }
+        KeysOp::MSetNx(_)
+        | KeysOp::MSetEx { .. }
+        | KeysOp::Rename { .. }
+        | KeysOp::Copy { .. }
+        | KeysOp::Lcs(_)
+        | KeysOp::Typed(..) => false,
+    }
+}

@@ -1,0 +1,132 @@
+//! Runs scripts and functions, and checks and executes the commands that they call.
+
+use super::check::NOT_IN_SCRIPT;
+use super::stats::index;
+use super::transaction::Running;
+use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand};
+use crate::clock;
+use crate::command::Args;
+use crate::command::session::RunOp;
+use crate::command::spec::Spec;
+use crate::engine::Outside;
+use crate::metrics::WorkerMetrics;
+use crate::resp::{Output, Version, replay};
+use crate::script::{Call, CallReply, Commands, ScriptRun};
+use cluster::group_set::GroupSet;
+
+const NOT_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
+
+impl Dispatch<'_> {
+    /// Runs a script or function, on the shards of a running transaction if there is one.
+    pub(super) fn run_script(
+        &mut self,
+        (spec, op, args): (&'static Spec, RunOp, Args<'_>),
+        within: Option<&mut Running<'_, '_>>,
+        client: &mut dyn ClientSession,
+        out: &mut Answer<'_>,
+    ) -> Result<(), Retry> {
+        let (node, since) = (self.node, clock::monotonic_nanos());
+        let Some(worker) = self.worker else { unreachable!("only workers run scripts") };
+        if self.is_monitored()
+            && let Some(address) = client.address()
+        {
+            self.show_script(&address, args);
+        }
+        let (metrics, used) = (worker.metrics, GroupSet::default());
+        let mut calls = ScriptCalls { dispatch: self, client, metrics, used };
+        if let Some(Running { transaction, when, since, used }) = within {
+            let call = (Call { op, args, when: *when }, *since);
+            worker.scripts.run_within(&node.scripting, transaction, call, &mut calls, out);
+            *used = used.union(&calls.used);
+        } else {
+            let call = Call { op, args, when: self.when(spec.is_write()) };
+            let wrote = worker.scripts.run(&node.scripting, &node.engine, call, &mut calls, out)?;
+            let used = calls.used;
+            self.touch_groups(used.iter(), wrote, client);
+        }
+        self.count(spec, Some(since), out);
+        Ok(())
+    }
+}
+
+/// Executes the commands that one script calls.
+struct ScriptCalls<'s> {
+    dispatch: &'s Dispatch<'s>,
+    client: &'s mut dyn ClientSession,
+    metrics: &'s WorkerMetrics,
+    /// The groups whose keys the script has used.
+    used: GroupSet,
+}
+
+impl Commands for ScriptCalls<'_> {
+    fn call(&mut self, args: Args<'_>, run: &mut ScriptRun<'_, '_>, out: &mut impl CallReply) {
+        let plan = self.dispatch.check_in_script(args, run);
+        self.dispatch.observe(&plan, args, Some(&"lua"), self.client);
+        let began = clock::monotonic_nanos();
+        let done = match &plan {
+            Plan::Key { spec, key, .. } => {
+                self.used.insert(key.group());
+                self.execute_on_data(spec, &plan, run, out)
+            }
+            Plan::Data { spec, command, .. } => {
+                self.dispatch.add_groups(command, &mut self.used);
+                self.execute_on_data(spec, &plan, run, out)
+            }
+            Plan::Session { spec, op, .. } => self.execute_session((spec, *op, args), out),
+            Plan::Refused(refusal) => Err(&refusal.text[..]),
+            Plan::Elsewhere { .. } => unreachable!("a script is routed as a whole"),
+        };
+        match done {
+            Ok(spec) => {
+                self.metrics.calls(index(spec), 1, clock::monotonic_nanos().saturating_sub(began));
+                if let Some(text) = out.failure() {
+                    self.metrics.failed(index(spec));
+                    self.metrics.error(&String::from_utf8_lossy(text));
+                }
+            }
+            Err(text) => {
+                out.error(text);
+                self.metrics.rejected(plan.spec().map(index));
+                self.metrics.error(text);
+            }
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.dispatch.rules.flags.is_full()
+    }
+}
+
+impl ScriptCalls<'_> {
+    /// Returns the row of the command, or the error if it was not executed.
+    #[inline]
+    fn execute_on_data(
+        &mut self,
+        spec: &'static Spec,
+        plan: &Plan<'_>,
+        run: &mut ScriptRun<'_, '_>,
+        out: &mut impl CallReply,
+    ) -> Result<&'static Spec, &'static str> {
+        if spec.is_write() {
+            run.note_write();
+        }
+        let done = self.dispatch.execute_locked(plan, run.transaction, out);
+        run.needs_other_shards |= done == Err(Outside::Unlocked);
+        done.map(|()| spec).map_err(|_| NOT_LOCAL)
+    }
+
+    /// Like [`ScriptCalls::execute_on_data`], for a command about the connection or the node.
+    fn execute_session(
+        &mut self,
+        command: SessionCommand<'_>,
+        out: &mut impl CallReply,
+    ) -> Result<&'static Spec, &'static str> {
+        let (mut output, mut reply) = (Output::new(), Vec::new());
+        let answer = &mut Answer::uncounted(&mut output, Version::Resp3);
+        if !self.client.run(command, self.dispatch.now, answer) {
+            return Err(NOT_IN_SCRIPT);
+        }
+        output.move_to(&mut reply);
+        replay(&reply, out).map(|()| command.0).ok_or(NOT_IN_SCRIPT)
+    }
+}

@@ -1,0 +1,240 @@
+//! Executes transactions: all commands under one set of shard locks, as one record per group.
+
+use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, SessionCommand};
+use crate::clock;
+use crate::command::Args;
+use crate::command::parse::{Action, parse};
+use crate::command::reply::ReplyWriter;
+use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
+use crate::command::session::SessionOp;
+use crate::command::spec::{self, CommandId, Flag, Spec};
+use crate::engine::{Access, Requirements, Transaction, Watch, When};
+use crate::limits::{
+    FORWARD_REPLY_BYTES_MAX, PEER_DATA_MESSAGE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED,
+};
+use crate::messages::Cause;
+use crate::script::Call;
+use cluster::group_set::GroupSet;
+
+/// The ID of EXEC in the command table.
+pub(crate) const EXEC: CommandId = spec::id_of("exec");
+
+/// The error for a queued command whose reply is not available at once.
+pub(crate) const WOULD_WAIT: &str =
+    "ERR Command would wait, which is not possible inside a transaction";
+
+/// The length of a forwarded transaction's replies, including values sent by reference, after which
+/// one more value of any size still fits into a message.
+const REMOTE_REPLY_BYTES_MAX: usize =
+    PEER_DATA_MESSAGE_BYTES_MAX - VALUE_BYTES_MAX_RELAXED - 2 * FORWARD_REPLY_BYTES_MAX;
+
+/// The reply to an EXEC that is refused with this error.
+pub(crate) fn exec_aborted(error: &str) -> String {
+    let reason = error.strip_prefix("ERR ").unwrap_or(error);
+    format!("EXECABORT Transaction discarded because of: {reason}")
+}
+
+/// The state of a transaction that is executing.
+pub(super) struct Running<'t, 'e> {
+    pub(super) transaction: &'t mut Transaction<'e>,
+    pub(super) when: When,
+    /// When it began, in monotonic nanoseconds. All its scripts share one time limit.
+    pub(super) since: u64,
+    /// The groups that its scripts have used.
+    pub(super) used: GroupSet,
+}
+
+impl Dispatch<'_> {
+    /// Watches keys of this node.
+    pub(crate) fn watch(&self, names: Args<'_>) -> Result<Watch, Retry> {
+        let when = When { access: Access::Untouched, ..self.when(true) };
+        Ok(self.node.engine.watch(names.iter(), when)?)
+    }
+
+    /// Executes a transaction that arrived in one batch and has only commands on one key each. It
+    /// needs no queue. `begin` writes the replies before that of EXEC. As with
+    /// [`Dispatch::execute_run`], the node must not be observed, nor the caller tracking.
+    #[inline]
+    pub(crate) fn execute_simple_transaction(
+        &mut self,
+        plans: &[Plan<'_>],
+        client: &mut dyn ClientSession,
+        out: &mut Answer<'_>,
+        begin: impl FnOnce(&mut Answer<'_>),
+    ) -> Result<(), Retry> {
+        if plans.iter().any(|plan| self.is_locked_out(plan)) {
+            return Err(Retry::Paused);
+        }
+        let commands = plans.iter().map(|plan| match plan {
+            Plan::Key { spec, key, .. } => (*spec, key.group()),
+            _ => unreachable!("other transactions are queued"),
+        });
+        let writes = commands.clone().any(|(spec, _)| spec.is_write());
+        let groups = commands.clone().map(|(_, group)| group);
+        let (node, when) = (self.node, self.when(writes));
+        let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
+        node.engine.transact_on(groups.clone(), when, |transaction| {
+            begin(out);
+            out.array(plans.len());
+            let out = &mut out.with_limit(node.buffers_left().for_transaction());
+            for (plan, (spec, _)) in plans.iter().zip(commands) {
+                self.execute_queued_data(spec, plan, transaction, out);
+            }
+        })?;
+        self.touch_groups(groups, writes, client);
+        Ok(())
+    }
+
+    /// Executes a queue, and returns false without a reply if a watched key has changed.
+    ///
+    /// With `ends`, commands that must run after the shards are unlocked are left to the caller, as
+    /// is the head of the array. `ends` receives the length of the output after each command.
+    pub(crate) fn execute_transaction(
+        &mut self,
+        (queue, watches): (&Queue, &[Watch]),
+        client: &mut dyn ClientSession,
+        out: &mut Answer<'_>,
+        mut ends: Option<&mut Vec<usize>>,
+    ) -> Result<bool, Retry> {
+        let (node, when) = (self.node, self.when(queue.writes));
+        let needs = self.requirements(queue, when);
+        let room = match self.caller.origin == Origin::Client || queue.has_scripts {
+            true => node.buffers_left().for_transaction(),
+            false => FORWARD_REPLY_BYTES_MAX,
+        };
+        let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
+        let used = node.engine.transact_planned(&needs, watches, when, |transaction| {
+            if ends.is_none() {
+                out.array(queue.len());
+            }
+            let out = &mut out.with_limit(room);
+            let (since, used) = (clock::monotonic_nanos(), GroupSet::default());
+            let mut running = Running { transaction, when, since, used };
+            for args in queue.commands() {
+                let plan = self.check_rules(args, clock::random_u64());
+                let is_deferred = ends.is_some()
+                    && matches!(plan, Plan::Session { op, .. } if !queue.runs_under_lock(op));
+                self.observe(&plan, args, client.address().as_ref(), client);
+                if !is_deferred {
+                    self.execute_queued(&plan, &mut running, client, out);
+                }
+                if let Some(ends) = &mut ends {
+                    ends.push(out.output().len());
+                }
+            }
+            running.used
+        })?;
+        let Some(used) = used else { return Ok(false) };
+        if self.is_recording(queue.writes) {
+            let groups = needs.groups().map_or_else(|| self.all_groups(), |own| own.union(&used));
+            self.touch_groups(groups.iter(), queue.writes, client);
+        }
+        Ok(true)
+    }
+
+    /// The shards and memory that the commands of a queue need.
+    fn requirements<'q>(&self, queue: &'q Queue, when: When) -> Requirements<'q> {
+        let mut needs = Requirements::default();
+        for args in queue.commands() {
+            match (parse(args, self.now, 0).map(|request| request.action), self.worker) {
+                (Ok(Action::Data(command)), _) => needs.add(&command),
+                (Ok(Action::Session(SessionOp::Run(op))), Some(worker)) => {
+                    let call = Call { op, args, when };
+                    worker.scripts.require(&self.node.scripting, call, &mut needs);
+                }
+                (Ok(Action::Session(_)) | Err(_), _) => {}
+            }
+        }
+        needs
+    }
+
+    fn execute_queued(
+        &mut self,
+        plan: &Plan<'_>,
+        running: &mut Running<'_, '_>,
+        client: &mut dyn ClientSession,
+        out: &mut Answer<'_>,
+    ) {
+        match plan {
+            Plan::Key { spec, .. } | Plan::Data { spec, .. } => {
+                self.execute_queued_data(spec, plan, running.transaction, out);
+            }
+            Plan::Session { spec, op: SessionOp::Run(op), args, .. } if self.worker.is_some() => {
+                let _cause = self.cause(plan);
+                if out.room() == 0 {
+                    self.reject(Some(spec), LONG_TRANSACTION, out);
+                } else if self.run_script((spec, *op, *args), Some(running), client, out).is_err() {
+                    out.error(HANDED_OVER);
+                }
+            }
+            Plan::Session { spec, op, args, .. } => {
+                self.execute_nested_session((spec, *op, *args), client, out);
+            }
+            Plan::Refused(refusal) => {
+                out.error(&refusal.text);
+                out.take_failed();
+            }
+            Plan::Elsewhere { .. } => unreachable!("a transaction is routed as a whole"),
+        }
+    }
+
+    /// Executes a queued command on data. Reads are refused once there is no space for their
+    /// replies, because a transaction cannot pause until the client has received some.
+    #[inline]
+    fn execute_queued_data(
+        &mut self,
+        spec: &Spec,
+        plan: &Plan<'_>,
+        transaction: &mut Transaction<'_>,
+        out: &mut Answer<'_>,
+    ) {
+        let is_long = out.room() == 0
+            || self.caller.origin != Origin::Client && out.output().len() >= REMOTE_REPLY_BYTES_MAX;
+        if is_long && !spec.is_write() {
+            out.error(LONG_TRANSACTION);
+        } else if self.execute_locked(plan, transaction, out).is_err() {
+            out.error(HANDED_OVER);
+        }
+        self.count(spec, None, out);
+    }
+
+    /// Executes a command about the connection or the node where it cannot wait.
+    pub(super) fn execute_nested_session(
+        &mut self,
+        command: SessionCommand<'_>,
+        client: &mut dyn ClientSession,
+        out: &mut Answer<'_>,
+    ) {
+        if !client.run(command, self.now, out) {
+            out.error(WOULD_WAIT);
+        }
+        self.count(command.0, None, out);
+    }
+
+    /// Shows a command of a transaction or script to MONITOR clients as coming from `source`, and
+    /// registers the keys that it reads for a tracking client.
+    #[inline]
+    pub(super) fn observe(
+        &self,
+        plan: &Plan<'_>,
+        args: Args<'_>,
+        source: Option<&impl std::fmt::Display>,
+        client: &dyn ClientSession,
+    ) {
+        let spec = match plan {
+            Plan::Key { spec, .. } | Plan::Data { spec, .. } | Plan::Session { spec, .. } => spec,
+            Plan::Elsewhere { .. } | Plan::Refused(_) => return,
+        };
+        if let Some(source) = source.filter(|_| self.is_monitored()) {
+            self.show(source, spec, args);
+        }
+        // A script registers only the keys that it reads.
+        if spec.flags.contains(Flag::ReadOnly)
+            && !plan.is_script()
+            && let Some(tracked) = client.tracked()
+            && tracked.registers(tracked.caching)
+        {
+            spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The interfaces through which workers reach other nodes.
+
+use super::admin::{ClusterAdmin, Librarian};
+use crate::dispatch::Caller;
+use crate::messages::{Kind, Subscribers, Survey};
+use crate::resp::Forwarding;
+use bytes::Bytes;
+use cluster::group_set::GroupSet;
+use cluster::node::NodeId;
+use cluster::record::Seq;
+use cluster::replication::Lag;
+use cluster::slot::Group;
+use futures_util::Stream;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// A reply that is not available yet, encoded for the client. It comes in parts, and each part is
+/// requested when the client has received the previous ones. An empty part means that the rest is
+/// lost and the connection must end.
+pub type Later = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
+
+/// Sends commands to other nodes.
+pub trait Forwarder: Send + Sync {
+    /// Executes commands where they belong, within a limited time; those on the same group in
+    /// order. The reply contains complete values in the requested protocol, in order, including
+    /// errors. The connection's next commands wait for it.
+    fn forward(&self, caller: Caller, forwarding: Forwarding) -> Later;
+}
+
+/// Knows the subscribers of other nodes.
+pub trait Messenger: Send + Sync {
+    /// Sends a message to all other nodes, behind earlier ones. It is lost for those that cannot be
+    /// reached.
+    fn publish(&self, kind: Kind, channel: &[u8], value: &[u8]);
+
+    /// Registers keys at their nodes, whose values a client is about to read and keep.
+    fn track(&self, keys: Vec<Bytes>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+
+    /// Has the other nodes relay the events and changes that clients of this one need now, within a
+    /// limited time. `None` if they do so already.
+    fn relay(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
+
+    /// Asks the other nodes, within a limited time. Those that do not answer are left out.
+    fn ask(&self, survey: &Survey) -> Pin<Box<dyn Future<Output = Subscribers> + Send>>;
+}
+
+/// Knows how far replicas are.
+pub trait Copies: Send + Sync {
+    /// Number of other nodes that have the group up to this record.
+    fn copies(&self, group: Group, seq: Seq) -> u32;
+
+    /// Whether another node has taken over any of these groups since this time of
+    /// [`crate::clock::monotonic_nanos`], so that recent writes may be lost.
+    fn took(&self, groups: &GroupSet, since_nanos: u64) -> bool;
+
+    /// How far other nodes are behind with replicas of this node's groups, and the total number of
+    /// records.
+    fn behind(&self) -> (u64, Vec<(NodeId, Lag)>);
+
+    /// How far each node is behind with its replicas, as far as known.
+    fn all_behind(&self) -> BTreeMap<NodeId, Lag>;
+
+    /// Asks the primaries of these groups how many replicas have all writes so far. Returns when
+    /// there are enough or the time is over, with the smallest number of any group.
+    fn elsewhere(
+        &self,
+        groups: GroupSet,
+        wanted: u32,
+        time: Duration,
+    ) -> Pin<Box<dyn Future<Output = u32> + Send>>;
+
+    /// Hands over the node's groups to complete replicas before it ends. Returns when clients are
+    /// redirected there, within a limited time.
+    fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+
+    /// The node does not end after all.
+    fn stay(&self);
+
+    /// Whether this node has had complete replicas of all its groups since it started.
+    fn is_settled(&self) -> bool {
+        true
+    }
+}
+
+/// Services of other nodes. Each is set once, when it is available.
+#[derive(Default)]
+pub struct Others {
+    /// Forwards commands.
+    pub forwarder: OnceLock<Box<dyn Forwarder>>,
+    /// Knows their subscribers.
+    pub messenger: OnceLock<Box<dyn Messenger>>,
+    /// Knows how far replicas are.
+    pub copies: OnceLock<Box<dyn Copies>>,
+    /// Proposes commands to the cluster.
+    pub admin: OnceLock<Box<dyn ClusterAdmin>>,
+    /// Changes the libraries of functions.
+    pub librarian: OnceLock<Arc<dyn Librarian>>,
+}
+
+impl Others {
+    /// Registers keys that a tracking client reads at their nodes; `None` if nothing is to be done.
+    pub(super) fn track(
+        &self,
+        keys: Vec<Bytes>,
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        self.messenger.get().filter(|_| !keys.is_empty()).map(|messenger| messenger.track(keys))
+    }
+}
+
+impl fmt::Debug for Others {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Others").finish_non_exhaustive()
+    }
+}
