@@ -42,17 +42,34 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "dispatch",
+        &[
+            "wal",
+            "config",
+            "messages",
+            "script",
+            "engine",
+            "resp",
+            "command",
+            "metrics",
+            "clock",
+            "nonblocking",
+            "limits",
+        ],
+    ),
+    ("forward", &["dispatch", "peer", "engine", "resp", "command", "clock", "limits"]),
+    (
         "worker",
         &[
-            "wal", "security", "config", "messages", "script", "engine", "resp", "command",
-            "metrics", "clock", "spare", "limits",
+            "dispatch", "wal", "security", "config", "messages", "script", "engine", "resp",
+            "command", "metrics", "clock", "spare", "limits",
         ],
     ),
     (
         "server",
         &[
-            "worker", "wal", "security", "config", "messages", "engine", "resp", "command",
-            "vitals", "metrics", "clock", "limits",
+            "worker", "dispatch", "wal", "security", "config", "messages", "engine", "resp",
+            "command", "vitals", "metrics", "clock", "limits",
         ],
     ),
     ("http", &["wal", "engine", "vitals", "metrics", "spare", "nonblocking", "limits"]),
@@ -63,6 +80,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "http",
             "server",
             "worker",
+            "forward",
+            "dispatch",
             "replication",
             "peer",
             "wal",
@@ -269,6 +288,43 @@ fn mentions(code: &str, word: &str) -> bool {
     let joins = |c: char| c.is_alphanumeric() || c == '_';
     code.match_indices(word)
         .any(|(at, _)| !code[..at].ends_with(joins) && !code[at + word.len()..].starts_with(joins))
+}
+
+/// The engine's methods that execute a command, and the usual receivers of `execute` and `run`.
+const EXECUTING_CALLS: &[&str] = &[
+    ".execute_as(",
+    ".execute_for(",
+    ".execute_within(",
+    ".begin_within(",
+    ".run_on_key(",
+    ".transact_on(",
+    ".transact_planned(",
+    "engine.execute(",
+    "engine.begin(",
+    "engine.go_on(",
+    "engine.watch(",
+    "locked.execute(",
+    "shard.execute(",
+    "guard.execute(",
+    "transaction.run(",
+];
+
+/// Code outside `dispatch` that executes commands which no client has sent: the dashboard describes
+/// a key, and `restore` fills an engine that serves no clients.
+const OWN_COMMANDS: &[&str] = &["src/server/board/key.rs", "src/wal/backup/"];
+
+#[test]
+fn only_dispatch_executes_client_commands() {
+    let mut findings = Vec::new();
+    for source in sources() {
+        let is_exempt = matches!(source.module(), None | Some("engine" | "dispatch"))
+            || source.path.ends_with("tests.rs")
+            || OWN_COMMANDS.iter().any(|path| source.path.starts_with(path));
+        let code: String = source.code_without_tests().split_whitespace().collect();
+        let calls = EXECUTING_CALLS.iter().filter(|call| !is_exempt && code.contains(**call));
+        findings.extend(calls.map(|call| format!("{}: {call}", source.path)));
+    }
+    report(findings, "client commands reach the engine only through `dispatch`");
 }
 
 #[test]

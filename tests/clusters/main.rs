@@ -10,6 +10,7 @@ mod cluster_world;
 mod collections;
 #[path = "../support/common.rs"]
 mod common;
+mod conformance;
 mod demo;
 #[path = "../support/demo_world.rs"]
 mod demo_world;

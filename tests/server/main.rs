@@ -44,6 +44,7 @@ mod surroundings;
 mod tracking;
 mod transactions;
 mod tutorial;
+mod wakeups;
 mod wal;
 mod wal_deadlines;
 mod wal_missing;

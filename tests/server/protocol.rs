@@ -178,3 +178,20 @@ fn an_inline_client_may_half_close() {
     client.stream().read_to_string(&mut all).expect("the answers");
     assert_eq!(all, "+OK\r\n$1\r\n1\r\n");
 }
+
+#[test]
+fn a_malformed_request_closes_the_connection_while_the_client_still_writes() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.send("*1\r\n!");
+    client.expect("-ERR Protocol error: expected '$', got '!'\r\n");
+    // A connection that lingers would be counted for as long as input arrives.
+    let mut admin = node.connect();
+    let mut written = 0;
+    common::eventually("a closed connection", || {
+        written += 1;
+        assert!(written < 5000, "the connection outlasts its error reply");
+        let _ = std::io::Write::write_all(client.stream(), b"more");
+        admin.text(&["INFO", "clients"]).contains("connected_clients:1\r\n")
+    });
+}

@@ -428,3 +428,12 @@ fn commands_for_a_second_database_are_refused_as_in_a_cluster() {
     client.check(&["SWAPDB", "0", "1"], "-ERR SWAPDB is not allowed in cluster mode\r\n");
     client.check(&["GET", "a"], "$1\r\n1\r\n");
 }
+
+#[test]
+fn unsubscribe_can_be_queued() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.send("MULTI\nUNSUBSCRIBE news\nSET k 1\nEXEC\n");
+    client.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n");
+    client.expect("*3\r\n$11\r\nunsubscribe\r\n$4\r\nnews\r\n:0\r\n+OK\r\n");
+}
