@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 /// A number that is followed over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Series {
-    /// Commands a second.
+    /// Commands a second from clients of this node.
     Ops,
+    /// Commands a second that other nodes have forwarded.
+    PeerOps,
     /// 99th percentile of the duration of reads and writes, in microseconds.
     P99,
     /// Reads a second that found an item.
@@ -36,12 +38,13 @@ pub enum Series {
     Cpu,
 }
 
-const COUNT: usize = 13;
+const COUNT: usize = 14;
 
 impl Series {
     /// All of them, with their names in JSON.
     pub const ALL: [(Series, &'static str); COUNT] = [
         (Series::Ops, "ops"),
+        (Series::PeerOps, "peer_ops"),
         (Series::P99, "p99_us"),
         (Series::Hits, "hits"),
         (Series::Misses, "misses"),
@@ -72,7 +75,7 @@ pub struct Totals {
     /// Monotonic nanoseconds.
     pub nanos: u64,
     /// The totals, by series.
-    pub counts: [(Option<Series>, f64); 9],
+    pub counts: [(Option<Series>, f64); 10],
 }
 
 impl Pulse {

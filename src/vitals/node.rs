@@ -35,8 +35,10 @@ pub struct Vitals {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Lines {
-    /// Commands a second.
+    /// Commands a second from clients.
     pub ops: Vec<f32>,
+    /// Commands a second that other nodes have forwarded.
+    pub peer_ops: Vec<f32>,
     /// 99th percentile of reads and writes in microseconds.
     pub p99_us: Vec<f32>,
     /// Reads a second that found an item.
@@ -122,6 +124,7 @@ impl Lines {
     pub fn of(history: &History) -> Lines {
         Lines {
             ops: history.line(Series::Ops),
+            peer_ops: history.line(Series::PeerOps),
             p99_us: history.line(Series::P99),
             hits: history.line(Series::Hits),
             misses: history.line(Series::Misses),
@@ -138,7 +141,8 @@ impl Row {
             (&vitals.lines, |line: &[f32]| line.last().copied().unwrap_or_default());
         let reads = last(&lines.hits) + last(&lines.misses);
         self.known = true;
-        self.ops = lines.ops.clone();
+        // The total counts a forwarded command once, but it is work for both nodes.
+        self.ops = joined(&[&lines.ops, &lines.peer_ops], |a, b| a + b);
         self.p99_us = last(&lines.p99_us);
         self.hit_ratio = (reads > 0.0).then(|| rounded(last(&lines.hits) / reads));
         self.memory = last(&lines.memory);
@@ -183,6 +187,7 @@ fn total(reports: &[Vitals]) -> Lines {
     let fullest: Vec<Vec<f32>> = reports.iter().filter_map(percent).collect();
     Lines {
         ops: join(|lines| &lines.ops, |a, b| a + b),
+        peer_ops: join(|lines| &lines.peer_ops, |a, b| a + b),
         p99_us: join(|lines| &lines.p99_us, f32::max),
         hits: join(|lines| &lines.hits, |a, b| a + b),
         misses: join(|lines| &lines.misses, |a, b| a + b),
@@ -218,6 +223,7 @@ mod tests {
     fn report(id: u64, ops: &[f32], memory: f32) -> Vitals {
         let lines = Lines {
             ops: ops.to_vec(),
+            peer_ops: vec![4.0],
             p99_us: vec![id as f32],
             hits: vec![9.0],
             misses: vec![1.0],
@@ -235,6 +241,7 @@ mod tests {
         let reports = [report(1, &[10.0], 100.0), late];
         let seen = overview(Overview { nodes: rows.to_vec(), ..Overview::default() }, &reports);
         assert_eq!(seen.total.ops, [1.0, 12.0], "lines end together");
+        assert_eq!(seen.nodes[1].ops, [1.0, 6.0], "a node also shows what it does for others");
         assert_eq!((seen.total.p99_us[0], seen.total.memory[0]), (2.0, 50.0));
         assert_eq!(seen.nodes.iter().map(|row| row.known).collect::<Vec<_>>(), [true, true, false]);
         assert_eq!((seen.state, seen.nodes[0].hit_ratio), ("attention", Some(0.9)));

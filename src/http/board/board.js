@@ -173,7 +173,8 @@ function nodes(data) {
 }
 
 // Lines of a node: name, kind of number, and what it is at most.
-const LINES = [['ops', 'Operations per second', short], ['p99_us', 'p99 latency', micros],
+const LINES = [['ops', 'Operations per second', short], ['peer_ops', 'Operations per second for other nodes', short],
+  ['p99_us', 'p99 latency', micros],
   ['memory', 'Used memory', bytes], ['clients', 'Clients', n => short(Math.round(n))], ['hits', 'Hits per second', short],
   ['misses', 'Misses per second', short], ['evictions', 'Evictions per second', short],
   ['errors', 'Errors per second', short], ['refused', 'Rejected commands per second', short],

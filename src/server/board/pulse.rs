@@ -230,6 +230,7 @@ fn totals(counted: &PulseTotals, reads: [u64; 2], evictions: u64) -> Totals {
         counts: [
             // Forwarded commands count where clients send them.
             count(Series::Ops, counted.commands - counted.totals.commands_of_others),
+            count(Series::PeerOps, counted.totals.commands_of_others),
             count(Series::Hits, reads[0]),
             count(Series::Misses, reads[1]),
             count(Series::BytesIn, counted.totals.bytes_in),
