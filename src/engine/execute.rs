@@ -33,9 +33,6 @@ pub(super) fn execute<W: ReplyWriter>(
     access: Access,
     out: &mut W,
 ) {
-    if !matches!(op, KeyOp::Get | KeyOp::Set(_)) {
-        store.expire_hash(key, now);
-    }
     let mut at = Target { store, key, now, access };
     match *op {
         KeyOp::Get => get(&mut at, out),

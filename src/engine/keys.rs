@@ -81,12 +81,6 @@ pub(super) fn execute_locked<W: ReplyWriter>(
     op: &KeysOp<'_>,
     out: &mut W,
 ) {
-    if !matches!(op, KeysOp::MGet(_) | KeysOp::MSet(_)) {
-        for i in 0..locked.len() {
-            let Target { store, key, now, .. } = locked.at(i);
-            store.expire_hash(key, now);
-        }
-    }
     match *op {
         KeysOp::MGet(_) if !long::fit(locked, out.room()) => out.error(errors::LONG_TRANSACTION),
         KeysOp::MGet(names) => {

@@ -102,17 +102,8 @@ impl Store {
         self.fields.by_key.contains_key(key.bytes)
     }
 
-    /// Removes a hash whose fields have all expired, so that a command does not find it before the
-    /// sweep does.
-    #[inline]
+    /// Removes a hash whose fields have all expired, without waiting for the sweep.
     pub(in crate::engine) fn expire_hash(&mut self, key: &Key<'_>, now: Time) {
-        if !self.fields.by_key.is_empty() {
-            self.expire_hash_if_due(key, now);
-        }
-    }
-
-    #[inline(never)]
-    fn expire_hash_if_due(&mut self, key: &Key<'_>, now: Time) {
         let local = self.local(key.group());
         if self.fields.is_due(key.bytes, now)
             && !self.roles.is_replica(local)

@@ -13,6 +13,10 @@ use values::{Edits, Field, Kind, View};
 /// Executes `op` and writes its reply.
 pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyWriter) -> Done {
     let (kind, now) = (Kind::Hash, at.now);
+    if may_add_fields(op) {
+        // A new field must not revive a hash whose fields have all expired, and inherit its TTL.
+        at.store.expire_hash(at.key, now);
+    }
     match *op {
         HashOp::Set { pairs, is_old } => set(at, pairs, is_old, out)?,
         HashOp::SetNew(pair) => {
@@ -68,6 +72,11 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
         }
     }
     Ok(())
+}
+
+fn may_add_fields(op: &HashOp<'_>) -> bool {
+    use HashOp::{IncrBy, IncrByFloat, Set, SetExpire, SetExpireIf, SetNew};
+    matches!(op, Set { .. } | SetNew(_) | IncrBy(..) | IncrByFloat(..) | SetExpire { .. } | SetExpireIf { .. })
 }
 
 /// HGETDEL. A field that is named again is already deleted.

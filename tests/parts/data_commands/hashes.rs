@@ -18,15 +18,14 @@ fn commands_see_their_own_changes_of_a_repeated_field() {
 }
 
 #[test]
-fn hash_is_gone_once_all_fields_have_expired() {
+fn field_added_after_all_have_expired_starts_a_new_hash() {
     for case in [
         "HSET h new 1 => 1\nTTL h => -1\nHLEN h => 1",
         "HINCRBY h f 5 => 5\nTTL h => -1",
         "HSETEX h NX FIELDS 1 a 1 => 1\nTTL h => -1",
-        "RPUSH h a => 1",
-        "TYPE h => none",
-        "EXISTS h h => 0",
-        "HLEN h => 0",
+        "HSETNX h f 1 => 1\nTTL h => -1",
+        "HINCRBYFLOAT h f 0.5 => 0.5\nTTL h => -1",
+        "HSETEX h FIELDS 1 a 1 => 1\nTTL h => -1",
     ] {
         check(&format!(
             "HSET h f 1 g 2
