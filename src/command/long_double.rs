@@ -70,6 +70,20 @@ impl LongDouble {
         Some(LongDouble { negative, size })
     }
 
+    /// The nearest double; an infinity or zero outside of its range.
+    pub(super) fn to_double(self) -> f64 {
+        let size = match self.size {
+            Size::Zero => 0.0,
+            Size::Infinite => f64::INFINITY,
+            Size::Finite { significand, exponent } => {
+                // In two steps, because the power of two alone may be out of range.
+                let half = exponent / 2;
+                significand as f64 * f64::from(half).exp2() * f64::from(exponent - half).exp2()
+            }
+        };
+        if self.negative { -size } else { size }
+    }
+
     /// The sum, rounded to 64 bits; `None` when it is not finite.
     pub fn plus(self, other: LongDouble) -> Option<LongDouble> {
         match (self.size, other.size) {

@@ -1,5 +1,6 @@
 //! Parses numbers as strictly as Redis: no blanks, plus signs or leading zeros.
 
+use crate::command::LongDouble;
 use crate::command::reply::errors;
 
 /// Parses an integer: digits without leading zeros, optionally after a minus sign; `-0` is refused.
@@ -57,20 +58,32 @@ pub fn unsigned(text: &[u8]) -> Option<u64> {
 /// Longest text that is parsed as a floating-point number, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
 const FLOAT_BYTES_MAX: usize = 5 * 1024;
 
-/// Parses a number with optional fraction and exponent, or an infinity. NaN is refused, and so is a
-/// number that is too large or too close to zero for a double.
+/// Parses a decimal or hexadecimal number with optional fraction and exponent, or an infinity. NaN
+/// is refused, and so is a number that is too large or too close to zero for a double.
 pub fn float(text: &[u8]) -> Option<f64> {
     let value = saturating_float(text)?;
-    let mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
-    let is_out_of_range = (value.is_infinite() || value == 0.0)
-        && mantissa.copied().any(|byte| matches!(byte, b'1'..=b'9'));
+    let is_out_of_range = (value.is_infinite() || value == 0.0) && has_nonzero_digit(text);
     (!is_out_of_range).then_some(value)
+}
+
+/// Whether a valid number has a digit other than zero before its exponent.
+fn has_nonzero_digit(text: &[u8]) -> bool {
+    let (radix, exponent) = if is_hexadecimal(text) { (16, 'p') } else { (10, 'e') };
+    let letters = text.iter().map(|byte| char::from(byte.to_ascii_lowercase()));
+    letters.take_while(|c| *c != exponent).any(|c| c != '0' && c.is_digit(radix))
+}
+
+fn is_hexadecimal(text: &[u8]) -> bool {
+    matches!(text, [b'0', b'x' | b'X', ..] | [b'+' | b'-', b'0', b'x' | b'X', ..])
 }
 
 /// Like [`float`], but a number outside of the range of a double becomes an infinity or zero.
 pub fn saturating_float(text: &[u8]) -> Option<f64> {
     if text.len() >= FLOAT_BYTES_MAX {
         return None;
+    }
+    if is_hexadecimal(text) {
+        return LongDouble::parse(text).map(LongDouble::to_double);
     }
     let value: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (!value.is_nan()).then_some(value)

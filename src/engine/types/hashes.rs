@@ -76,7 +76,15 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
 
 fn may_add_fields(op: &HashOp<'_>) -> bool {
     use HashOp::{IncrBy, IncrByFloat, Set, SetExpire, SetExpireIf, SetNew};
-    matches!(op, Set { .. } | SetNew(_) | IncrBy(..) | IncrByFloat(..) | SetExpire { .. } | SetExpireIf { .. })
+    matches!(
+        op,
+        Set { .. }
+            | SetNew(_)
+            | IncrBy(..)
+            | IncrByFloat(..)
+            | SetExpire { .. }
+            | SetExpireIf { .. }
+    )
 }
 
 /// HGETDEL. A field that is named again is already deleted.

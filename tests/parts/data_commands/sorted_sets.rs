@@ -66,6 +66,19 @@ fn scores_must_fit_a_double_but_bounds_need_not() {
 }
 
 #[test]
+fn scores_may_be_hexadecimal() {
+    check(
+        "ZADD z 0x0p+0 a -0X1.8p1 b 0xe c 0x1p-1074 d 0x1.fffffffffffffp1023 e
+         ZMSCORE z a b c d e => [0 -3 14 5e-324 1.7976931348623157e+308]
+         ZCOUNT z 0x1 0x10 => 1
+         ZADD z 0xep1024 a => ERR value is not a valid float
+         ZADD z 0xep-2000 a => ERR value is not a valid float
+         ZADD z 0x a => ERR value is not a valid float
+         BZPOPMIN z 0x7FFFFFFFFFFFFF => ERR timeout is out of range",
+    );
+}
+
+#[test]
 fn scores_are_added_from_the_smallest_set_on() {
     check(
         "ZADD three 0.1 m 0 x 0 y
