@@ -88,31 +88,26 @@ pub(in crate::command) fn getbit(call: Call<'_>) -> Parsed<'_> {
     bits(call, BitsOp::Get(offset(call.args.get(2))?))
 }
 
-/// The bounds from argument `i` on.
-fn range(call: Call<'_>, i: usize) -> Result<BitRange, Refused> {
-    let args = call.args;
-    let mut range = BitRange::default();
-    if i < args.len() {
-        range.start = Some(call.integer(i)?);
+/// Argument `i` as a bound, if it is given.
+fn bound(call: Call<'_>, i: usize) -> Result<Option<i64>, Refused> {
+    (i < call.args.len()).then(|| call.integer(i)).transpose()
+}
+
+/// Whether the optional argument `i` is BIT instead of BYTE.
+fn is_bits(call: Call<'_>, i: usize) -> Result<bool, Refused> {
+    match call.args.get(i) {
+        unit if unit.eq_ignore_ascii_case(b"bit") => Ok(true),
+        unit if unit.eq_ignore_ascii_case(b"byte") || i >= call.args.len() => Ok(false),
+        _ => Err(errors::SYNTAX.into()),
     }
-    if i + 1 < args.len() {
-        range.end = Some(call.integer(i + 1)?);
-    }
-    if i + 2 < args.len() {
-        range.is_bits = match args.get(i + 2).to_ascii_lowercase().as_slice() {
-            b"bit" => true,
-            b"byte" => false,
-            _ => return Err(errors::SYNTAX.into()),
-        };
-    }
-    if args.len() > i + 3 { Err(errors::SYNTAX.into()) } else { Ok(range) }
 }
 
 pub(in crate::command) fn bitcount(call: Call<'_>) -> Parsed<'_> {
-    if call.args.len() == 3 {
+    if !matches!(call.args.len(), 2 | 4 | 5) {
         return Err(errors::SYNTAX.into());
     }
-    bits(call, BitsOp::Count(range(call, 2)?))
+    let (start, end) = (bound(call, 2)?, bound(call, 3)?);
+    bits(call, BitsOp::Count(BitRange { start, end, is_bits: is_bits(call, 4)? }))
 }
 
 pub(in crate::command) fn bitpos(call: Call<'_>) -> Parsed<'_> {
@@ -120,7 +115,12 @@ pub(in crate::command) fn bitpos(call: Call<'_>) -> Parsed<'_> {
         return Err(errors::NOT_AN_INTEGER.into());
     }
     let bit = bit(call.args.get(2), "ERR The bit argument must be 1 or 0.")?;
-    bits(call, BitsOp::Find(bit, range(call, 3)?))
+    if call.args.len() > 6 {
+        return Err(errors::SYNTAX.into());
+    }
+    // Redis checks the unit before the end.
+    let (start, is_bits) = (bound(call, 3)?, is_bits(call, 5)?);
+    bits(call, BitsOp::Find(bit, BitRange { start, end: bound(call, 4)?, is_bits }))
 }
 
 pub(in crate::command) fn bitop(call: Call<'_>) -> Parsed<'_> {

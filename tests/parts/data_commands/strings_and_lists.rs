@@ -21,6 +21,16 @@ fn bitpos_clamps_negative_bounds_before_comparing_them() {
 }
 
 #[test]
+fn invalid_bit_ranges_are_refused() {
+    check(
+        "BITPOS s 0 1 x y => ERR syntax error
+         BITPOS s 0 1 x BIT => ERR value is not an integer or out of range
+         BITCOUNT s 1 x y => ERR value is not an integer or out of range
+         BITCOUNT s x 1 BIT y => ERR syntax error",
+    );
+}
+
+#[test]
 fn bitop_differences_need_two_sources() {
     for op in ["DIFF", "DIFF1", "ANDOR"] {
         check(&format!(
