@@ -1,0 +1,101 @@
+"""Counts the instructions per request of a node's worker thread with callgrind.
+
+Usage: instructions.py BINARY [BINARY ...]
+"""
+
+import hashlib
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+PIPELINE = 16
+KEYS = 1024
+# The difference between a short and a long run leaves out startup and shutdown.
+ROUNDS = (500, 4500)
+VALUE = "v" * 32
+SCRIPT = "return redis.call('GET', KEYS[1])"
+SHA = hashlib.sha1(SCRIPT.encode()).hexdigest()
+
+
+def command(*words: str) -> bytes:
+    return (f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words)).encode()
+
+
+def transaction(key: str) -> bytes:
+    return command("MULTI") + command("SET", key, VALUE) + command("GET", key) + command("EXEC")
+
+
+OK = b"+OK\r\n"
+FOUND = f"${len(VALUE)}\r\n{VALUE}\r\n".encode()
+# For each workload, the request for a key and its reply.
+WORKLOADS: dict[str, tuple[Callable[[str], bytes], bytes]] = {
+    "GET": (lambda key: command("GET", key), FOUND),
+    "SET": (lambda key: command("SET", key, VALUE), OK),
+    "EXEC": (transaction, OK + b"+QUEUED\r\n" * 2 + b"*2\r\n" + OK + FOUND),
+    "EVALSHA": (lambda key: command("EVALSHA", SHA, "1", key), FOUND),
+}
+
+
+def exchange(client: socket.socket, request: bytes, expected: bytes) -> None:
+    client.sendall(request)
+    reply = client.recv(len(expected), socket.MSG_WAITALL)
+    if reply != expected:
+        raise RuntimeError(f"unexpected reply: {reply[:200]!r}")
+
+
+def connect(node: "subprocess.Popen[str]") -> socket.socket:
+    for line in node.stdout or []:
+        if " address=" in line:
+            host, port = line.split(" address=")[1].split()[0].rsplit(":", 1)
+            return socket.create_connection((host, int(port)))
+    raise RuntimeError("the node did not start")
+
+
+def drive(client: socket.socket, workload: str, rounds: int) -> None:
+    keys = [f"key:{i:012}" for i in range(KEYS)]
+    exchange(client, b"".join(command("SET", key, VALUE) for key in keys), OK * KEYS)
+    exchange(client, command("SCRIPT", "LOAD", SCRIPT), f"$40\r\n{SHA}\r\n".encode())
+    request, reply = WORKLOADS[workload]
+    batches = [b"".join(map(request, keys[i : i + PIPELINE])) for i in range(0, KEYS, PIPELINE)]
+    for i in range(rounds):
+        exchange(client, batches[i % len(batches)], reply * PIPELINE)
+    client.sendall(command("SHUTDOWN", "NOSAVE"))
+
+
+def instructions(binary: str, workload: str, rounds: int) -> int:
+    """Returns the instructions of the thread that executed the requests."""
+    with tempfile.TemporaryDirectory() as directory:
+        args = ["valgrind", "--tool=callgrind", "--separate-threads=yes"]
+        args += [f"--callgrind-out-file={directory}/out", binary, "server"]
+        settings = ["server.port=0", "http.port=0", "server.workers=1", "memory.max_memory=256MiB"]
+        # Everything is slow under valgrind.
+        for setting in [*settings, "slowlog.threshold=off"]:
+            args += ["--set", setting]
+        pipe, both = subprocess.PIPE, subprocess.STDOUT
+        with subprocess.Popen(args, stdout=pipe, stderr=both, text=True) as node:
+            try:
+                with connect(node) as client:
+                    drive(client, workload, rounds)
+                    node.communicate(timeout=120)
+            finally:
+                node.kill()
+        profiles = [path.read_text() for path in Path(directory).glob("out-*")]
+    worker = next(profile for profile in profiles if "crabcache::worker::run" in profile)
+    return int(worker.rsplit("totals:", 1)[1].split()[0])
+
+
+def main(binaries: list[str]) -> None:
+    print("workload", *binaries, sep="\t")
+    requests = (ROUNDS[1] - ROUNDS[0]) * PIPELINE
+    for workload in WORKLOADS:
+        runs = [[instructions(binary, workload, n) for n in ROUNDS] for binary in binaries]
+        print(workload, *(f"{(long - short) / requests:.0f}" for short, long in runs), sep="\t")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    main(sys.argv[1:])
