@@ -197,3 +197,19 @@ fn what_was_on_disk_survives_the_end_of_all_nodes_in_the_middle_of_a_move() {
 fn what_was_synced_survives_the_end_of_all_nodes_in_the_middle_of_a_move() {
     everything_ends("async");
 }
+
+#[test]
+fn a_forwarded_flushall_survives_the_end_of_all_nodes() {
+    let mut nodes = Nodes::start(3, &["wal.policy=sync"]);
+    let mut client = nodes.plain(1);
+    let keys: Vec<String> = (0..3000).map(|i| format!("key:{i}")).collect();
+    let pairs = keys.iter().flat_map(|key| [key.as_str(), "value"]);
+    let mset: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
+    assert_eq!(answered(&mut client, &mset), "+OK");
+    assert_eq!(answered(&mut client, &["FLUSHALL"]), "+OK");
+    (1..=3).for_each(|number| nodes.signal(number, "KILL"));
+    (1..=3).for_each(|number| nodes.kill(number));
+    (1..=3).for_each(|number| nodes.start_one(number));
+    nodes.until_well();
+    assert_eq!(answered(&mut nodes.plain(2), &["DBSIZE"]), ":0");
+}
