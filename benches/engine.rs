@@ -159,7 +159,7 @@ fn work(engine: &Engine, requests: &Requests, from: usize, nanos: u64) -> f64 {
     }
 }
 
-/// What `worker::execute` does with a batch: plans all, then executes in order, keeping a lock
+/// What `dispatch` does with a batch: plans all, then executes in order, keeping a lock
 /// as long as the next command is on the same shard.
 #[inline]
 fn batch(engine: &Engine, requests: &Requests, at: usize, out: &mut Output) {

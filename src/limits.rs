@@ -399,7 +399,7 @@ const _: () = assert!(SHARD_LATENCY_GROUPING < HISTOGRAM_NANOS_BITS);
 const _: () = assert!(HTTP_HEAD_MS_MAX < HTTP_CONNECTION_MS_MAX);
 // The minimum that hyper requires.
 const _: () = assert!(HTTP_HEAD_BYTES_MAX >= 8 * 1024);
-// Number of serving workers (`worker::load`).
+// Number of serving workers (`worker::scheduler::load`).
 
 /// Interval of measuring the load, in milliseconds.
 pub const LOAD_TICK_MS: u64 = 100;

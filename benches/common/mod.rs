@@ -119,7 +119,7 @@ pub(crate) fn engine(max_memory: Option<u64>) -> Engine {
     })
 }
 
-/// When a worker does which step of upkeep: the pace of `worker::upkeep`, between commands.
+/// When a worker does which step of upkeep: the pace of a worker's upkeep, between commands.
 #[derive(Debug)]
 pub(crate) struct UpkeepPace {
     home: Vec<usize>,
