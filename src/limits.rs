@@ -179,8 +179,10 @@ pub const WAIT_AGAIN_MS_MIN: u64 = 1;
 pub const WAIT_AGAIN_MS_MAX: u64 = 50;
 /// Elements of a large collection that one step writes to a reply.
 pub const LONG_STEP_ELEMENTS_MAX: usize = 2048;
-/// Memory that the value of a RESTORE may take while it is read, about 48 bytes for each element
-/// included: as much as its shard holds, within these bounds.
+/// Bytes of elements that RESTORE reads before it adds them to the new collection.
+pub const RESTORE_STEP_BYTES: usize = 64 * 1024;
+/// Memory that the value of a RESTORE may take while it is built: as much as its shard holds and
+/// could borrow, within these bounds.
 pub const RESTORE_MEMORY_MIN: u64 = 64 * 1024 * 1024;
 /// The upper of these bounds.
 pub const RESTORE_MEMORY_MAX: u64 = 4 * 1024 * 1024 * 1024;
@@ -497,9 +499,19 @@ pub const BACKUP_STEPS_MAX: usize = 256;
 pub const BACKUP_SHARED_BYTES_MIN: usize = 64 * 1024;
 /// A backup that is not read for this long is dropped.
 pub const BACKUP_IDLE_MS_MAX: u64 = 30_000;
-/// Most reasons that are told apart why keys of an RDB file are left out.
+/// Most reasons for keys left behind that `crabcache restore` and `crabcache migrate` list.
 pub const IMPORT_REASONS_MAX: usize = 32;
-/// Interval of its progress messages.
+/// Most keys that they name for each reason.
+pub const IMPORT_NAMES_MAX: usize = 20;
+/// Bytes of a key name that they print.
+pub const IMPORT_NAME_BYTES_MAX: usize = 100;
+/// Size from which a file is not the manifest of an append-only directory.
+pub const IMPORT_MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
+/// Most databases that an append-only file may use at the same time.
+pub const IMPORT_DATABASES_MAX: usize = 256;
+/// Replayed commands after which the memory of old values is freed.
+pub const IMPORT_UPKEEP_COMMANDS: u64 = 1024;
+/// Interval of the progress messages of `crabcache backup` and `crabcache restore`.
 pub const BACKUP_TOLD_MS: u64 = 1000;
 /// Most unused segments that are kept for reuse; others are deleted.
 pub const WAL_SPARE_SEGMENTS_MAX: usize = 2;

@@ -1,6 +1,7 @@
 //! Payloads of DUMP and RESTORE: `type u8, value, version u16, CRC-64`.
 
 use crate::input::Input;
+use crate::part::{Collector, Sink};
 use crate::value::Value;
 use crate::write::{VERSION_OLDEST, number_for, put_value, version_for};
 use crate::{Crc64, Error, VALUE_MEMORY_MAX, VERSION_MAX, VERSION_VALKEY, load as read, module};
@@ -33,29 +34,47 @@ fn payload(value: &Value, version: u16) -> Option<Vec<u8>> {
     let number = number_for(value, version)?;
     let mut out = vec![number];
     put_value(&mut out, value, number);
-    out.extend_from_slice(&version.to_le_bytes());
-    let sum = Crc64::of(&out);
-    out.extend_from_slice(&sum.to_le_bytes());
-    Some(out)
+    Some(seal(out, version))
 }
 
-/// What a payload holds, by its first bytes alone: `list`, or `module ReJSON-RL`, or `type 99`.
+/// Appends version and checksum to a type and its value.
+pub(crate) fn seal(mut body: Vec<u8>, version: u16) -> Vec<u8> {
+    body.extend_from_slice(&version.to_le_bytes());
+    let sum = Crc64::of(&body);
+    body.extend_from_slice(&sum.to_le_bytes());
+    body
+}
+
+/// What a payload holds, by its first bytes alone: `list`, or `module ReJSON-RL`, or `99`.
 pub fn kind_of(payload: &[u8]) -> String {
-    let Some((&number, mut rest)) = payload.split_first() else { return "nothing".to_owned() };
-    let kind = match number {
+    match payload {
+        [] => "nothing".to_owned(),
+        [7, rest @ ..] => match Input::new(rest, 0).number() {
+            Ok(id) => format!("module {}", module::name(id)),
+            Err(_) => "module".to_owned(),
+        },
+        [number, ..] => type_name(*number),
+    }
+}
+
+/// Whether a payload holds a hash whose fields may have deadlines, by its first byte alone.
+pub fn has_field_deadlines(payload: &[u8]) -> bool {
+    matches!(payload, [22..=25, ..])
+}
+
+/// The name of a type, or its number if it is unknown.
+pub(crate) fn type_name(number: u8) -> String {
+    let name = match number {
         0 => "string",
         1 | 10 | 14 | 18 => "list",
         2 | 11 | 20 => "set",
         3 | 5 | 12 | 17 => "zset",
         4 | 9 | 13 | 16 | 22..=25 => "hash",
         15 | 19 | 21 | 26 | 27 => "stream",
-        7 => match Input::new(&mut rest, 0).number() {
-            Ok(id) => return format!("module {}", module::name(id)),
-            Err(_) => "module",
-        },
-        _ => return format!("type {number}"),
+        read::ARRAY => "array",
+        _ => return number.to_string(),
     };
-    kind.to_owned()
+    name.to_owned()
 }
 
 /// Reads a payload. The value may take [`VALUE_MEMORY_MAX`] bytes.
@@ -66,6 +85,14 @@ pub fn load(payload: &[u8]) -> Result<Value, Error> {
 /// Reads a payload whose value takes at most `memory_max` bytes, about 48 for each element
 /// included.
 pub fn load_within(payload: &[u8], memory_max: u64) -> Result<Value, Error> {
+    let mut collector = Collector::new(memory_max);
+    load_parts(payload, memory_max, &mut |part| collector.add(part))?;
+    collector.finish()
+}
+
+/// Reads a payload and passes its value to `sink` part by part. No part, and no packed group of
+/// parts, may take more than `memory_max` bytes. After an error, the parts must be discarded.
+pub fn load_parts(payload: &[u8], memory_max: u64, sink: &mut Sink<'_>) -> Result<(), Error> {
     let (mut rest, version) = checked_body(payload)?;
     let mut input = Input::new(&mut rest, memory_max);
     let mut number = input.byte()?;
@@ -73,14 +100,8 @@ pub fn load_within(payload: &[u8], memory_max: u64) -> Result<Value, Error> {
         module::skip_attached(&mut input)?;
         number = input.byte()?;
     }
-    let value = read::value(&mut input, number, version)?;
-    if !rest.is_empty() {
-        return Err(Error::Data("something stands behind the value"));
-    }
-    if value.is_void() {
-        return Err(Error::Data("a collection is empty"));
-    }
-    Ok(value)
+    read::value(&mut input, number, version, sink)??;
+    if rest.is_empty() { Ok(()) } else { Err(Error::Data("there is data after the value")) }
 }
 
 /// What stands before version and checksum, and the version, if both fit.

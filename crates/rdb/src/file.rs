@@ -1,7 +1,9 @@
 //! Whole files: `REDIS0011` or `VALKEY080`, then marks, keys and values, then a checksum. A reader
 //! holds one value at a time.
 
+use crate::dump::seal;
 use crate::input::Input;
+use crate::part::Collector;
 use crate::value::Value;
 use crate::write::{number_for, put_number, put_string, put_value};
 use crate::{Crc64, Error, VERSION_MAX, VERSION_VALKEY, load, module};
@@ -28,9 +30,12 @@ const VERSION_SUMMED: u16 = 5;
 /// Memory that remarks, names and code beside the values may take.
 const BESIDE_MEMORY_MAX: u64 = 1 << 30;
 
+/// Bytes of a function library that are kept, for its name.
+const LIBRARY_START_BYTES: usize = 256;
+
 /// A key with its value, as a file holds it.
 #[derive(Debug)]
-pub struct Item {
+pub struct Item<V = Value> {
     /// Number of the database.
     pub database: u64,
     /// The key.
@@ -41,9 +46,8 @@ pub struct Item {
     pub idle_s: Option<u64>,
     /// Logarithmic counter of its uses, where the server evicted by that.
     pub frequency: Option<u8>,
-    /// The value, or why it cannot be used: it belongs to a module, or is an empty collection,
-    /// which Redis has written by mistake and skips, too.
-    pub value: Result<Value, Error>,
+    /// The value, or why it cannot be used: its type is not supported, or its content is invalid.
+    pub value: Result<V, Error>,
 }
 
 /// Reads a file from front to back.
@@ -52,7 +56,8 @@ pub struct Reader<R> {
     version: u16,
     memory_max: u64,
     database: u64,
-    functions: u64,
+    libraries: Vec<Vec<u8>>,
+    failed_key: Option<Vec<u8>>,
     ended: bool,
 }
 
@@ -60,7 +65,7 @@ impl<R: Read> Reader<R> {
     /// Begins a file. No value may take more than `memory_max` bytes, about 48 for each element
     /// included.
     pub fn new(read: R, memory_max: u64) -> Result<Reader<R>, Error> {
-        const BAD: Error = Error::Data("this is no RDB file");
+        const BAD: Error = Error::Data("this is not an RDB file");
         let mut input = Input::new(BufReader::new(read), memory_max);
         let head: [u8; 9] = input.array()?;
         let valkey = head.starts_with(b"VALKEY");
@@ -73,8 +78,8 @@ impl<R: Read> Reader<R> {
         if version == 0 || !fits {
             return Err(Error::Version(version));
         }
-        let (database, functions, ended) = (0, 0, false);
-        Ok(Reader { input, version, memory_max, database, functions, ended })
+        let (database, libraries, failed_key, ended) = (0, Vec::new(), None, false);
+        Ok(Reader { input, version, memory_max, database, libraries, failed_key, ended })
     }
 
     /// Version of the format.
@@ -82,14 +87,52 @@ impl<R: Read> Reader<R> {
         self.version
     }
 
-    /// Libraries of functions passed over so far.
+    /// Number of function libraries skipped so far.
     pub fn functions(&self) -> u64 {
-        self.functions
+        self.libraries.len() as u64
+    }
+
+    /// The start of each of these libraries' code, such as `#!lua name=first`.
+    pub fn libraries(&self) -> &[Vec<u8>] {
+        &self.libraries
+    }
+
+    /// The key whose value could not be read, after an error.
+    pub fn failed_key(&self) -> Option<&[u8]> {
+        self.failed_key.as_deref()
+    }
+
+    /// What follows the last item: in an append-only file, commands.
+    pub fn into_rest(self) -> BufReader<R> {
+        self.input.into_inner()
     }
 
     /// Reads the next key with its value; none at the end of the file, whose checksum then matched.
     /// After an error the rest of the file cannot be read.
     pub fn next_item(&mut self) -> Result<Option<Item>, Error> {
+        let (version, mut collector) = (self.version, Collector::new(self.memory_max));
+        self.next_with(|input, number| {
+            let read = load::value(input, number, version, &mut |part| collector.add(part))?;
+            Ok(read.and_then(|()| collector.finish()))
+        })
+    }
+
+    /// Like [`Reader::next_item`], with the value as a payload for RESTORE. That takes only as much
+    /// memory as the value takes in the file, and is not checked for duplicate elements.
+    pub fn next_payload(&mut self) -> Result<Option<Item<Vec<u8>>>, Error> {
+        let version = self.version;
+        self.next_with(|input, number| {
+            input.start_recording(number);
+            let read = load::value(input, number, version, &mut |_| Ok(()));
+            let body = input.end_recording();
+            Ok(read?.map(|()| seal(body, version)))
+        })
+    }
+
+    fn next_with<V>(
+        &mut self,
+        read: impl FnOnce(&mut Input<BufReader<R>>, u8) -> Result<Result<V, Error>, Error>,
+    ) -> Result<Option<Item<V>>, Error> {
         if self.ended {
             return Ok(None);
         }
@@ -109,20 +152,13 @@ impl<R: Read> Reader<R> {
                 mark @ SLOT_OR_ATTACHED.. => self.skip(mark)?,
                 number => {
                     let key = self.input.string()?;
-                    let (database, value) = (self.database, self.value(number)?);
+                    self.input.allow(self.memory_max);
+                    let value = read(&mut self.input, number)
+                        .inspect_err(|_| self.failed_key = Some(key.clone()))?;
+                    let database = self.database;
                     return Ok(Some(Item { database, key, deadline_ms, idle_s, frequency, value }));
                 }
             }
-        }
-    }
-
-    fn value(&mut self, number: u8) -> Result<Result<Value, Error>, Error> {
-        self.input.allow(self.memory_max);
-        match load::value(&mut self.input, number, self.version) {
-            Ok(value) if value.is_void() => Ok(Err(Error::Data("the collection is empty"))),
-            Ok(value) => Ok(Ok(value)),
-            Err(Error::Module(name)) => Ok(Err(Error::Module(name))),
-            Err(error) => Err(error),
         }
     }
 
@@ -140,11 +176,13 @@ impl<R: Read> Reader<R> {
             }
             SLOT_SIZES => drop((input.number()?, input.number()?, input.number()?)),
             FUNCTIONS => {
-                input.string()?;
-                self.functions += 1;
+                let code = input.string()?;
+                self.libraries.push(code[..code.len().min(LIBRARY_START_BYTES)].to_vec());
             }
             FUNCTIONS_PREVIEW => {
-                return Err(Error::Data("functions of a release candidate of Redis 7"));
+                return Err(Error::Data(
+                    "functions from a Redis 7.0 release candidate are not supported",
+                ));
             }
             OF_MODULE => {
                 let (_id, _mark, _when) = (input.number()?, input.number()?, input.number()?);

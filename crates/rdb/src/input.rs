@@ -1,12 +1,11 @@
 //! Reads the format's lengths, numbers and strings, sums what it read, and counts the memory that
 //! it hands out. A length is believed only as far as its bytes arrive.
 
-use crate::packed::Element;
 use crate::{Crc64, Error, lzf};
 use std::io::Read;
 
 /// Memory that an element takes beside its bytes: its `Vec` and the allocator's share.
-const ELEMENT_BYTES: u64 = 48;
+pub(crate) const ELEMENT_BYTES: u64 = 48;
 
 /// Reserved at first for a string, however long it claims to be; then as much as has arrived.
 const STEP_BYTES: usize = 64 << 10;
@@ -23,11 +22,56 @@ pub(crate) struct Input<R> {
     read: R,
     sum: Crc64,
     memory_left: u64,
+    /// The first reason why the current value cannot be used, although it can be read to its end.
+    defect: Option<Error>,
+    /// The bytes read since [`Input::start_recording`].
+    recorded: Option<Vec<u8>>,
 }
 
 impl<R: Read> Input<R> {
     pub(crate) fn new(read: R, memory_max: u64) -> Input<R> {
-        Input { read, sum: Crc64::default(), memory_left: memory_max }
+        Input { read, sum: Crc64::default(), memory_left: memory_max, defect: None, recorded: None }
+    }
+
+    pub(crate) fn into_inner(self) -> R {
+        self.read
+    }
+
+    /// Notes that the current value cannot be used.
+    pub(crate) fn note_defect(&mut self, defect: Error) {
+        self.defect.get_or_insert(defect);
+    }
+
+    /// Turns invalid content, in bytes that were read completely, into a defect of the value.
+    pub(crate) fn tolerate(&mut self, result: Result<(), Error>) -> Result<(), Error> {
+        let Err(defect @ Error::Data(_)) = result else { return result };
+        self.note_defect(defect);
+        Ok(())
+    }
+
+    pub(crate) fn take_defect(&mut self) -> Option<Error> {
+        self.defect.take()
+    }
+
+    /// Keeps a copy of all bytes read from now on, behind `first`.
+    pub(crate) fn start_recording(&mut self, first: u8) {
+        self.recorded = Some(vec![first]);
+    }
+
+    pub(crate) fn end_recording(&mut self) -> Vec<u8> {
+        self.recorded.take().unwrap_or_default()
+    }
+
+    fn consumed(&mut self, bytes: &[u8]) {
+        self.sum.add(bytes);
+        if let Some(recorded) = &mut self.recorded {
+            recorded.extend_from_slice(bytes);
+        }
+    }
+
+    /// The memory that further strings may take.
+    pub(crate) fn memory_left(&self) -> u64 {
+        self.memory_left
     }
 
     /// The sum of all bytes read so far.
@@ -54,7 +98,7 @@ impl<R: Read> Input<R> {
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let mut bytes = [0; N];
         self.read.read_exact(&mut bytes)?;
-        self.sum.add(&bytes);
+        self.consumed(&bytes);
         Ok(bytes)
     }
 
@@ -75,7 +119,7 @@ impl<R: Read> Input<R> {
             2 => match first {
                 0x80 => Length::Plain(u64::from(u32::from_be_bytes(self.array()?))),
                 0x81 => Length::Plain(u64::from_be_bytes(self.array()?)),
-                _ => return Err(Error::Data("a length is damaged")),
+                _ => return Err(Error::Data("a length is corrupt")),
             },
             _ => Length::Special(first & 63),
         })
@@ -85,7 +129,7 @@ impl<R: Read> Input<R> {
     pub(crate) fn number(&mut self) -> Result<u64, Error> {
         match self.length()? {
             Length::Plain(number) => Ok(number),
-            Length::Special(_) => Err(Error::Data("a string stands where a number should")),
+            Length::Special(_) => Err(Error::Data("a number was expected, not a string")),
         }
     }
 
@@ -97,9 +141,11 @@ impl<R: Read> Input<R> {
             Length::Special(1) => i64::from(i16::from_le_bytes(self.array()?)),
             Length::Special(2) => i64::from(i32::from_le_bytes(self.array()?)),
             Length::Special(3) => return self.compressed(),
-            Length::Special(_) => return Err(Error::Data("a string's encoding is not known")),
+            Length::Special(_) => return Err(Error::Data("a string has an unknown encoding")),
         };
-        self.keep(Element::Integer(number))
+        let string = number.to_string().into_bytes();
+        self.take(string.len() as u64 + ELEMENT_BYTES)?;
+        Ok(string)
     }
 
     fn compressed(&mut self) -> Result<Vec<u8>, Error> {
@@ -123,21 +169,7 @@ impl<R: Read> Input<R> {
             bytes.resize(from + step, 0);
             self.read.read_exact(&mut bytes[from..])?;
         }
-        self.sum.add(&bytes);
+        self.consumed(&bytes);
         Ok(bytes)
-    }
-
-    /// An element of a packed form as a string of its own.
-    pub(crate) fn keep(&mut self, element: Element<'_>) -> Result<Vec<u8>, Error> {
-        match element {
-            Element::Bytes(bytes) => self.copy(bytes),
-            Element::Integer(number) => self.copy(number.to_string().as_bytes()),
-        }
-    }
-
-    /// A copy that counts.
-    pub(crate) fn copy(&mut self, bytes: &[u8]) -> Result<Vec<u8>, Error> {
-        self.take(bytes.len() as u64 + ELEMENT_BYTES)?;
-        Ok(bytes.to_vec())
     }
 }

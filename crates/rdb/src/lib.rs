@@ -1,10 +1,11 @@
-//! Redis's serialised values, as DUMP and RESTORE exchange them, and whole RDB files, of Redis 5
-//! to 8 and Valkey 7.2 to 9.
+//! Redis's serialised values, as DUMP and RESTORE exchange them, RDB files and append-only
+//! files, of Redis 5 to 8 and Valkey 7.2 to 9.
 //!
 //! Reading checks all that it relies on: lengths against the bytes that are there, order,
 //! duplicates, and the memory that a value takes. The crate knows no command, clock or socket; a
 //! file is anything that implements [`std::io::Read`].
 
+mod aof;
 mod crc64;
 mod dump;
 mod error;
@@ -15,15 +16,18 @@ mod load;
 mod lzf;
 mod module;
 mod packed;
+mod part;
 mod stream;
 mod value;
 mod write;
 
+pub use aof::{parse_manifest, read_command};
 pub use crc64::Crc64;
-pub use dump::{dump, dump_for, kind_of, load, load_within};
+pub use dump::{dump, dump_for, has_field_deadlines, kind_of, load, load_parts, load_within};
 pub use error::Error;
 pub use file::{Item, Reader, Writer};
 pub use functions::{dump_functions, load_functions};
+pub use part::{Part, Sink};
 pub use value::{Consumer, Entry, Field, Group, Pending, Stream, StreamId, Value};
 
 /// Memory that [`load`] lets a value take. A small payload can expand a thousandfold.

@@ -1,229 +1,246 @@
-//! Reads a value of any type that Redis and Valkey write.
+//! Reads a value of any type that Redis and Valkey write, and passes it on part by part.
 
 use crate::input::Input;
-use crate::packed::{self, Form};
-use crate::value::{Field, Value};
+use crate::packed::{self, Element, Form};
+use crate::part::{Part, Sink};
 use crate::{Error, VERSION_VALKEY, module, stream};
-use std::collections::HashSet;
 use std::io::Read;
 
 /// Latest deadline of a field; Redis has 48 bits for it.
 const DEADLINE_MS_MAX: u64 = (1 << 48) - 1;
 
-/// Reads the value of type `number` that begins here. [`Error::Module`] means that it was read to
-/// its end and cannot be used.
+/// Type of the arrays of Redis 8.8.
+pub(crate) const ARRAY: u8 = 28;
+
+/// No key can hold an empty collection. Redis has written some by mistake, and skips them too.
+pub(crate) const EMPTY: Error = Error::Data("the collection is empty");
+
+/// Reads the value of type `number` that begins here.
+///
+/// The inner error means that the value was read to its end and cannot be used, so that a file can
+/// continue with the next key. After the outer error the position in the input is unknown.
 pub(crate) fn value<R: Read>(
     input: &mut Input<R>,
     number: u8,
     version: u16,
-) -> Result<Value, Error> {
-    let value = match number {
-        0 => Value::String(input.string()?),
-        1 => Value::List(strings(input, 1)?),
-        10 => Value::List(unpack(input, Form::Ziplist)?),
-        14 => Value::List(parts(input)?),
-        18 => Value::List(parts_or_elements(input)?),
-        2 => Value::Set(strings(input, 1)?),
-        11 => Value::Set(unpack(input, Form::Intset)?),
-        20 => Value::Set(unpack(input, Form::Listpack)?),
-        3 => Value::Sorted(sorted(input, written_score)?),
-        5 => Value::Sorted(sorted(input, |input| Ok(f64::from_le_bytes(input.array()?)))?),
-        12 => Value::Sorted(unpack_sorted(input, Form::Ziplist)?),
-        17 => Value::Sorted(unpack_sorted(input, Form::Listpack)?),
-        4 => Value::Hash(fields(strings(input, 2)?)?),
-        9 => Value::Hash(fields(unpack(input, Form::Zipmap)?)?),
-        13 => Value::Hash(fields(unpack(input, Form::Ziplist)?)?),
-        16 => Value::Hash(fields(unpack(input, Form::Listpack)?)?),
-        15 | 19 | 21 => Value::Stream(stream::read(input, number)?),
-        22 if version >= VERSION_VALKEY => Value::Hash(fields_of_valkey(input)?),
-        22 => Value::Hash(fields_with_deadlines(input, None)?),
+    sink: &mut Sink<'_>,
+) -> Result<Result<(), Error>, Error> {
+    let mut is_empty = true;
+    parts(input, number, version, &mut |part| {
+        is_empty = false;
+        sink(part)
+    })?;
+    Ok(input.take_defect().or(is_empty.then_some(EMPTY)).map_or(Ok(()), Err))
+}
+
+fn parts<R: Read>(
+    input: &mut Input<R>,
+    number: u8,
+    version: u16,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    let is_valkey = version >= VERSION_VALKEY;
+    match number {
+        0 => sink(Part::String(input.string()?)),
+        1 => repeat(input, |input| sink(Part::Element(&input.string()?))),
+        10 => packed_list(input, Form::Ziplist, sink),
+        14 => repeat(input, |input| packed_list(input, Form::Ziplist, sink)),
+        18 => repeat(input, |input| match input.number()? {
+            1 => sink(Part::Element(&input.string()?)),
+            2 => packed_list(input, Form::Listpack, sink),
+            _ => Err(Error::Data("a list node is corrupt")),
+        }),
+        2 => repeat(input, |input| sink(Part::Member(&input.string()?))),
+        11 => unpack(input, Form::Intset, |[member]| sink(Part::Member(member))),
+        20 => unpack(input, Form::Listpack, |[member]| sink(Part::Member(member))),
+        3 => sorted(input, score_as_text, sink),
+        5 => sorted(input, |input| Ok(f64::from_le_bytes(input.array()?)), sink),
+        12 => packed_sorted(input, Form::Ziplist, sink),
+        17 => packed_sorted(input, Form::Listpack, sink),
+        4 => repeat(input, |input| sink(field(&input.string()?, &input.string()?, None))),
+        9 => packed_hash(input, Form::Zipmap, sink),
+        13 => packed_hash(input, Form::Ziplist, sink),
+        16 => packed_hash(input, Form::Listpack, sink),
+        22 if is_valkey => valkey_hash(input, sink),
+        22 => hash_with_deadlines(input, None, sink),
         24 => {
             let earliest = input.time_ms()?;
-            Value::Hash(fields_with_deadlines(input, Some(earliest))?)
+            hash_with_deadlines(input, Some(earliest), sink)
         }
-        23 | 25 if version < VERSION_VALKEY => {
+        23 | 25 if !is_valkey => {
             if number == 25 {
                 input.time_ms()?;
             }
-            Value::Hash(unpack_fields_with_deadlines(input)?)
+            packed_hash_with_deadlines(input, sink)
         }
-        26 | 27 if version < VERSION_VALKEY => Value::Stream(stream::read(input, number)?),
+        15 | 19 | 21 => stream::read(input, number, sink),
+        26 | 27 if !is_valkey => stream::read(input, number, sink),
         7 => {
             let name = module::name(input.number()?);
-            module::skip(input)?;
-            return Err(Error::Module(name));
+            input.note_defect(Error::Module(name));
+            module::skip(input)
         }
-        _ => return Err(Error::Type(number)),
-    };
-    if has_duplicates(&value) {
-        return Err(Error::Data("an element stands twice in a collection"));
-    }
-    Ok(value)
-}
-
-fn has_duplicates(value: &Value) -> bool {
-    fn among<'a>(names: impl ExactSizeIterator<Item = &'a [u8]>) -> bool {
-        let mut seen = HashSet::with_capacity(names.len());
-        !names.into_iter().all(|name| seen.insert(name))
-    }
-    match value {
-        Value::String(_) | Value::List(_) | Value::Stream(_) => false,
-        Value::Set(members) => among(members.iter().map(Vec::as_slice)),
-        Value::Sorted(members) => among(members.iter().map(|(member, _)| member.as_slice())),
-        Value::Hash(fields) => among(fields.iter().map(|field| field.name.as_slice())),
+        ARRAY if !is_valkey => {
+            input.note_defect(Error::Type(ARRAY));
+            skip_array(input)
+        }
+        _ => Err(Error::Type(number)),
     }
 }
 
-/// A number of elements of `each` strings. Nothing is reserved for the number.
-fn strings<R: Read>(input: &mut Input<R>, each: u64) -> Result<Vec<Vec<u8>>, Error> {
-    let count = input.number()?.saturating_mul(each);
-    (0..count).map(|_| input.string()).collect::<Result<_, _>>()
-}
-
-/// The elements of a packed form.
-fn unpack<R: Read>(input: &mut Input<R>, form: Form) -> Result<Vec<Vec<u8>>, Error> {
-    let mut elements = Vec::new();
-    unpack_into(input, form, &mut elements)?;
-    Ok(elements)
-}
-
-fn unpack_into<R: Read>(
+/// Reads a count, and calls `read` that often. What a call reads does not stay in memory.
+pub(crate) fn repeat<R: Read>(
     input: &mut Input<R>,
-    form: Form,
-    elements: &mut Vec<Vec<u8>>,
+    mut read: impl FnMut(&mut Input<R>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let pack = input.string()?;
-    for element in packed::read(form, &pack)? {
-        elements.push(input.keep(element?)?);
+    let memory_left = input.memory_left();
+    for _ in 0..input.number()? {
+        read(input)?;
+        input.allow(memory_left);
     }
-    input.give_back(&pack);
     Ok(())
 }
 
-/// A list as ziplists.
-fn parts<R: Read>(input: &mut Input<R>) -> Result<Vec<Vec<u8>>, Error> {
-    let mut elements = Vec::new();
-    for _ in 0..input.number()? {
-        unpack_into(input, Form::Ziplist, &mut elements)?;
-    }
-    Ok(elements)
+/// Reads a packed form, and passes on its elements `N` at a time.
+fn unpack<R: Read, const N: usize>(
+    input: &mut Input<R>,
+    form: Form,
+    mut each: impl FnMut([&[u8]; N]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let pack = input.string()?;
+    let mut read = || {
+        let mut elements = packed::read(form, &pack)?;
+        while let Some(first) = elements.next() {
+            let mut group = [first?; N];
+            for element in &mut group[1..] {
+                *element = elements.next().ok_or(Error::Data("an element is incomplete"))??;
+            }
+            each(group.map(Element::into_bytes).each_ref().map(|bytes| &**bytes))?;
+        }
+        Ok(())
+    };
+    input.tolerate(read())
 }
 
-/// A list as listpacks, and long elements by themselves.
-fn parts_or_elements<R: Read>(input: &mut Input<R>) -> Result<Vec<Vec<u8>>, Error> {
-    let mut elements = Vec::new();
-    for _ in 0..input.number()? {
-        match input.number()? {
-            1 => elements.push(input.string()?),
-            2 => unpack_into(input, Form::Listpack, &mut elements)?,
-            _ => return Err(Error::Data("a part of a list is damaged")),
-        }
-    }
-    Ok(elements)
+fn packed_list<R: Read>(
+    input: &mut Input<R>,
+    form: Form,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    unpack(input, form, |[element]| sink(Part::Element(element)))
 }
 
 fn sorted<R: Read>(
     input: &mut Input<R>,
     read_score: impl Fn(&mut Input<R>) -> Result<f64, Error>,
-) -> Result<Vec<(Vec<u8>, f64)>, Error> {
-    let members = (0..input.number()?).map(|_| {
-        let member = input.string()?;
-        Ok((member, a_number(read_score(input)?)?))
-    });
-    members.collect()
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    repeat(input, |input| {
+        let (member, score) = (input.string()?, read_score(input)?);
+        input.tolerate(scored(&member, score).and_then(&mut *sink))
+    })
+}
+
+fn packed_sorted<R: Read>(
+    input: &mut Input<R>,
+    form: Form,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    unpack(input, form, |[member, score]| sink(scored(member, parse_score(score))?))
 }
 
 /// A score as text behind its length, or one of three marks.
-fn written_score<R: Read>(input: &mut Input<R>) -> Result<f64, Error> {
+fn score_as_text<R: Read>(input: &mut Input<R>) -> Result<f64, Error> {
     match input.byte()? {
         253 => Ok(f64::NAN),
         254 => Ok(f64::INFINITY),
         255 => Ok(f64::NEG_INFINITY),
         length => {
             let text = (0..length).map(|_| input.byte()).collect::<Result<Vec<u8>, _>>()?;
-            score_of(&text)
+            Ok(parse_score(&text))
         }
     }
 }
 
-fn unpack_sorted<R: Read>(input: &mut Input<R>, form: Form) -> Result<Vec<(Vec<u8>, f64)>, Error> {
-    let pairs = groups_of::<2>(unpack(input, form)?)?;
-    pairs.map(|[member, score]| Ok((member, a_number(score_of(&score)?)?))).collect()
+fn parse_score(text: &[u8]) -> f64 {
+    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN)
 }
 
-fn score_of(text: &[u8]) -> Result<f64, Error> {
-    let score = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    score.ok_or(Error::Data("a score is damaged"))
+fn scored(member: &[u8], score: f64) -> Result<Part<'_>, Error> {
+    match score.is_nan() {
+        true => Err(Error::Data("a score is not a number")),
+        false => Ok(Part::Scored(member, score)),
+    }
 }
 
-fn a_number(score: f64) -> Result<f64, Error> {
-    if score.is_nan() { Err(Error::Data("a score is not a number")) } else { Ok(score) }
+fn field<'a>(name: &'a [u8], value: &'a [u8], deadline_ms: Option<u64>) -> Part<'a> {
+    Part::Field { name, value, deadline_ms: deadline_ms.map(|ms| ms.min(DEADLINE_MS_MAX)) }
 }
 
-fn fields(names_and_values: Vec<Vec<u8>>) -> Result<Vec<Field>, Error> {
-    let pairs = groups_of::<2>(names_and_values)?;
-    Ok(pairs.map(|[name, value]| Field { name, value, deadline_ms: None }).collect())
+fn packed_hash<R: Read>(
+    input: &mut Input<R>,
+    form: Form,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    unpack(input, form, |[name, value]| sink(field(name, value, None)))
 }
 
-/// Valkey's hash: each field with its deadline behind it, or -1.
-fn fields_of_valkey<R: Read>(input: &mut Input<R>) -> Result<Vec<Field>, Error> {
-    let fields = (0..input.number()?).map(|_| {
+/// Valkey's hash: each field is followed by its deadline, or -1.
+fn valkey_hash<R: Read>(input: &mut Input<R>, sink: &mut Sink<'_>) -> Result<(), Error> {
+    repeat(input, |input| {
         let (name, value) = (input.string()?, input.string()?);
         let deadline_ms = match i64::from_le_bytes(input.array()?) {
             -1 => None,
-            deadline => Some(u64::try_from(deadline).unwrap_or(0).min(DEADLINE_MS_MAX)),
+            deadline => Some(u64::try_from(deadline).unwrap_or(0)),
         };
-        Ok(Field { name, value, deadline_ms })
-    });
-    fields.collect()
+        sink(field(&name, &value, deadline_ms))
+    })
 }
 
-/// Redis's hash: each field with its deadline before it, 0 for none; counted from the earliest
-/// deadline, which is then 1, or from 1970.
-fn fields_with_deadlines<R: Read>(
+/// Redis's hash: each field follows its deadline, 0 for none; counted from the earliest deadline,
+/// which is then 1, or from 1970.
+fn hash_with_deadlines<R: Read>(
     input: &mut Input<R>,
     earliest: Option<u64>,
-) -> Result<Vec<Field>, Error> {
-    let fields = (0..input.number()?).map(|_| {
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    repeat(input, |input| {
         let deadline_ms = match (input.number()?, earliest) {
             (0, _) => None,
-            (deadline, None) => Some(deadline.min(DEADLINE_MS_MAX)),
-            (behind, Some(earliest)) => {
-                Some(earliest.saturating_add(behind - 1).min(DEADLINE_MS_MAX))
-            }
+            (deadline, None) => Some(deadline),
+            (offset, Some(earliest)) => Some(earliest.saturating_add(offset - 1)),
         };
-        Ok(Field { name: input.string()?, value: input.string()?, deadline_ms })
-    });
-    fields.collect()
+        sink(field(&input.string()?, &input.string()?, deadline_ms))
+    })
 }
 
-/// The small form of it: name, value and deadline by turns, 0 for none.
-fn unpack_fields_with_deadlines<R: Read>(input: &mut Input<R>) -> Result<Vec<Field>, Error> {
-    let triples = groups_of::<3>(unpack(input, Form::Listpack)?)?;
-    let fields = triples.map(|[name, value, deadline]| {
-        let deadline = std::str::from_utf8(&deadline).ok().and_then(|text| text.parse().ok());
-        let deadline_ms = match deadline.ok_or(Error::Data("a field's deadline is damaged"))? {
-            0 => None,
-            deadline => Some(u64::min(deadline, DEADLINE_MS_MAX)),
-        };
-        Ok(Field { name, value, deadline_ms })
-    });
-    fields.collect()
+/// The small form of that hash: name, value and deadline in turn, 0 for none.
+fn packed_hash_with_deadlines<R: Read>(
+    input: &mut Input<R>,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    unpack(input, Form::Listpack, |[name, value, deadline]| {
+        let deadline = std::str::from_utf8(deadline).ok().and_then(|text| text.parse().ok());
+        let deadline: u64 = deadline.ok_or(Error::Data("a field's expiry time is corrupt"))?;
+        sink(field(name, value, Some(deadline).filter(|ms| *ms != 0)))
+    })
 }
 
-/// Strings by `N`; there must be none left over.
-fn groups_of<const N: usize>(
-    strings: Vec<Vec<u8>>,
-) -> Result<impl Iterator<Item = [Vec<u8>; N]>, Error> {
-    if !strings.len().is_multiple_of(N) {
-        return Err(Error::Data("a part of an element is missing"));
+/// Skips an array: its length, an optional insert position, then index, tag and value of each
+/// element.
+fn skip_array<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
+    let (length, memory_left) = (input.number()?, input.memory_left());
+    if input.number()? != 0 {
+        input.number()?;
     }
-    let mut strings = strings.into_iter();
-    Ok(std::iter::from_fn(move || {
-        let first = strings.next()?;
-        let mut group = [const { Vec::new() }; N];
-        group[0] = first;
-        group[1..].iter_mut().zip(&mut strings).for_each(|(place, string)| *place = string);
-        Some(group)
-    }))
+    for _ in 0..length {
+        let (_index, tag) = (input.number()?, input.number()?);
+        match tag {
+            0 | 3 => drop(input.string()?),
+            1 | 2 => drop(input.array::<8>()?),
+            _ => return Err(Error::Data("an array element is corrupt")),
+        }
+        input.allow(memory_left);
+    }
+    Ok(())
 }

@@ -7,7 +7,7 @@ const EXPANSION_MAX: usize = 88;
 
 /// The `length` bytes that `packed` stands for.
 pub(crate) fn decompress(packed: &[u8], length: usize) -> Result<Vec<u8>, Error> {
-    const BAD: Error = Error::Data("a compressed string is damaged");
+    const BAD: Error = Error::Data("a compressed string is corrupt");
     if length > packed.len().saturating_mul(EXPANSION_MAX) {
         return Err(BAD);
     }

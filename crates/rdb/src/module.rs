@@ -25,7 +25,7 @@ pub(crate) fn skip<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
                 let string = input.string()?;
                 input.give_back(&string);
             }
-            _ => return Err(Error::Data("a module's value is damaged")),
+            _ => return Err(Error::Data("a module's value is corrupt")),
         }
     }
 }

@@ -2,11 +2,13 @@
 //! entry's fields, and ids count from that entry's. Groups and their consumers follow.
 
 use crate::Error;
-use crate::input::Input;
+use crate::input::{ELEMENT_BYTES, Input};
+use crate::load::repeat;
 use crate::packed::{Element, Listpack, ListpackWriter};
+use crate::part::{Part, Sink, has_duplicates};
 use crate::value::{Consumer, Entry, Group, Pending, Stream, StreamId};
 use crate::write::{put_number, put_string};
-use std::collections::HashSet;
+use std::borrow::Cow;
 use std::io::Read;
 
 /// Marks of an entry: it was deleted; its fields have the names of the listpack's first entry.
@@ -18,47 +20,56 @@ const SAME_NAMES: i64 = 2;
 const PACK_ENTRIES_MAX: usize = 100;
 const PACK_BYTES_MAX: usize = 4096;
 
-const BAD_ENTRY: Error = Error::Data("a stream's entry is damaged");
+const BAD_ENTRY: Error = Error::Data("a stream's entry is corrupt");
 
 /// Reads a stream of type `number`. Later types know more of it: 19 ids and numbers of the past, 21
 /// when consumers were active, 26 what producers sent, 27 entries that consumers released.
-pub(crate) fn read<R: Read>(input: &mut Input<R>, number: u8) -> Result<Stream, Error> {
-    let mut stream = Stream::default();
-    for _ in 0..input.number()? {
-        read_pack(input, &mut stream.entries)?;
+pub(crate) fn read<R: Read>(
+    input: &mut Input<R>,
+    number: u8,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    let mut entries = Extent::default();
+    repeat(input, |input| {
+        let (first_id, pack) = (input.string()?, input.string()?);
+        let fields_max = input.memory_left() / (2 * ELEMENT_BYTES);
+        input.tolerate(read_pack(&first_id, &pack, fields_max, &mut entries, sink))
+    })?;
+    // Some servers have stated a wrong length, so the entries are counted instead.
+    let _length = input.number()?;
+    let mut stream = Stream {
+        last_id: read_id(input)?,
+        first_id: entries.first.unwrap_or_default(),
+        entries_added: entries.count,
+        ..Stream::default()
+    };
+    if entries.last > Some(stream.last_id) {
+        input.note_defect(Error::Data("a stream has an entry after its last ID"));
     }
-    let length = stream.entries.len() as u64;
-    if input.number()? != length {
-        return Err(Error::Data("a stream has another number of entries than it says"));
-    }
-    stream.last_id = read_id(input)?;
-    let last = stream.entries.last().map(|entry| entry.id);
-    if last > Some(stream.last_id) {
-        return Err(Error::Data("a stream has an entry behind its last id"));
-    }
-    stream.first_id = stream.entries.first().map(|entry| entry.id).unwrap_or_default();
-    stream.entries_added = length;
     if number >= 19 {
         let _first_id = read_id(input)?;
         stream.max_deleted_id = read_id(input)?;
-        stream.entries_added = input.number()?.max(length);
+        stream.entries_added = input.number()?.max(entries.count);
     }
     for _ in 0..input.number()? {
         let group = read_group(input, number, &stream)?;
         stream.groups.push(group);
     }
     if has_duplicates(stream.groups.iter().map(|group| &group.name)) {
-        return Err(Error::Data("a stream has two groups of one name"));
+        input.note_defect(Error::Data("a stream has two groups with the same name"));
     }
     if number >= 26 {
         skip_producers(input)?;
     }
-    Ok(stream)
+    sink(Part::StreamEnd(stream))
 }
 
-fn has_duplicates<'a>(mut names: impl Iterator<Item = &'a Vec<u8>>) -> bool {
-    let mut seen = HashSet::new();
-    !names.all(|name| seen.insert(name))
+/// The entries read so far.
+#[derive(Default)]
+struct Extent {
+    count: u64,
+    first: Option<StreamId>,
+    last: Option<StreamId>,
 }
 
 fn read_id<R: Read>(input: &mut Input<R>) -> Result<StreamId, Error> {
@@ -71,12 +82,13 @@ fn read_raw_id<R: Read>(input: &mut Input<R>) -> Result<StreamId, Error> {
 }
 
 /// Elements of a listpack one by one.
-struct Words<'a, 'i, R> {
+struct Words<'a> {
     pack: Listpack<'a>,
-    input: &'i mut Input<R>,
+    /// Most fields of an entry that fit the memory limit.
+    fields_max: u64,
 }
 
-impl<'a, R: Read> Words<'a, '_, R> {
+impl<'a> Words<'a> {
     fn next(&mut self) -> Result<Element<'a>, Error> {
         self.pack.next().unwrap_or(Err(BAD_ENTRY))
     }
@@ -92,73 +104,63 @@ impl<'a, R: Read> Words<'a, '_, R> {
         u64::try_from(self.integer()?).map_err(|_| BAD_ENTRY)
     }
 
-    fn string(&mut self) -> Result<Vec<u8>, Error> {
-        let element = self.next()?;
-        self.input.keep(element)
+    /// The strings of `fields` fields, `each` for one.
+    fn strings(&mut self, fields: u64, each: u64) -> Result<Vec<Cow<'a, [u8]>>, Error> {
+        let count = fields.min(self.fields_max) * each;
+        let strings = (0..count).map(|_| self.next().map(Element::into_bytes));
+        let strings = strings.collect::<Result<_, _>>()?;
+        if fields > self.fields_max { Err(Error::TooLarge) } else { Ok(strings) }
     }
 }
 
-/// Adds the entries of a listpack that were not deleted.
-fn read_pack<R: Read>(input: &mut Input<R>, entries: &mut Vec<Entry>) -> Result<(), Error> {
-    let first = input.string()?;
-    let (ms, seq) = first.split_first_chunk::<8>().ok_or(BAD_ENTRY)?;
+/// Passes on the entries of a listpack that were not deleted.
+fn read_pack(
+    first_id: &[u8],
+    pack: &[u8],
+    fields_max: u64,
+    entries: &mut Extent,
+    sink: &mut Sink<'_>,
+) -> Result<(), Error> {
+    let (ms, seq) = first_id.split_first_chunk::<8>().ok_or(BAD_ENTRY)?;
     let seq = u64::from_be_bytes(seq.try_into().map_err(|_| BAD_ENTRY)?);
-    let first_id = StreamId { ms: u64::from_be_bytes(*ms), seq };
-    let pack = input.string()?;
-    let mut words = Words { pack: Listpack::new(&pack)?, input };
+    let ms = u64::from_be_bytes(*ms);
+    let mut words = Words { pack: Listpack::new(pack)?, fields_max };
     let count = words.count()?.saturating_add(words.count()?);
-    let names = (0..words.count()?).map(|_| words.string()).collect::<Result<Vec<_>, _>>()?;
+    let names = words.count().and_then(|fields| words.strings(fields, 1))?;
     if words.integer()? != 0 {
         return Err(BAD_ENTRY);
     }
     for _ in 0..count {
-        let (entry, deleted) = read_entry(&mut words, first_id, &names)?;
-        if deleted {
+        let marks = words.integer()?;
+        let id = StreamId {
+            ms: ms.wrapping_add_signed(words.integer()?),
+            seq: seq.wrapping_add_signed(words.integer()?),
+        };
+        let has_names = marks & SAME_NAMES == 0;
+        let strings = match has_names {
+            true => words.count().and_then(|fields| words.strings(fields, 2))?,
+            false => words.strings(names.len() as u64, 1)?,
+        };
+        // For reading backwards, an entry ends with its number of elements.
+        let elements = 3 + u64::from(has_names) + strings.len() as u64;
+        if strings.is_empty() || words.count()? != elements {
+            return Err(BAD_ENTRY);
+        }
+        if marks & DELETED != 0 {
             continue;
         }
-        if entries.last().is_some_and(|before| before.id >= entry.id) {
+        if entries.last >= Some(id) {
             return Err(Error::Data("a stream's entries are out of order"));
         }
-        entries.push(entry);
+        let first = entries.first.or(Some(id));
+        *entries = Extent { count: entries.count + 1, first, last: Some(id) };
+        let fields: Vec<(&[u8], &[u8])> = match has_names {
+            true => strings.chunks(2).map(|pair| (&*pair[0], &*pair[1])).collect(),
+            false => names.iter().zip(&strings).map(|(name, value)| (&**name, &**value)).collect(),
+        };
+        sink(Part::Entry(id, &fields))?;
     }
-    if words.pack.next().is_some() {
-        return Err(BAD_ENTRY);
-    }
-    input.give_back(&pack);
-    Ok(())
-}
-
-fn read_entry<R: Read>(
-    words: &mut Words<'_, '_, R>,
-    first_id: StreamId,
-    names: &[Vec<u8>],
-) -> Result<(Entry, bool), Error> {
-    let marks = words.integer()?;
-    let id = StreamId {
-        ms: first_id.ms.wrapping_add_signed(words.integer()?),
-        seq: first_id.seq.wrapping_add_signed(words.integer()?),
-    };
-    let mut fields = Vec::new();
-    let elements = if marks & SAME_NAMES != 0 {
-        for name in names {
-            fields.push((words.input.copy(name)?, words.string()?));
-        }
-        3 + names.len() as u64
-    } else {
-        let count = words.count()?;
-        for _ in 0..count {
-            fields.push((words.string()?, words.string()?));
-        }
-        4 + 2 * count
-    };
-    if fields.is_empty() {
-        return Err(BAD_ENTRY);
-    }
-    // For who reads backwards: how many elements the entry has.
-    if words.count()? != elements {
-        return Err(BAD_ENTRY);
-    }
-    Ok((Entry { id, fields }, marks & DELETED != 0))
+    if words.pack.next().is_some() { Err(BAD_ENTRY) } else { Ok(()) }
 }
 
 fn read_group<R: Read>(input: &mut Input<R>, number: u8, stream: &Stream) -> Result<Group, Error> {
@@ -177,7 +179,7 @@ fn read_group<R: Read>(input: &mut Input<R>, number: u8, stream: &Stream) -> Res
     }
     group.pending.sort_by_key(|pending| pending.id);
     if group.pending.windows(2).any(|pair| pair[0].id == pair[1].id) {
-        return Err(Error::Data("a group has an entry pending twice"));
+        input.note_defect(Error::Data("a group has a duplicate pending entry"));
     }
     let mut owned = vec![false; group.pending.len()];
     for _ in 0..input.number()? {
@@ -185,14 +187,14 @@ fn read_group<R: Read>(input: &mut Input<R>, number: u8, stream: &Stream) -> Res
         group.consumers.push(consumer);
     }
     if has_duplicates(group.consumers.iter().map(|consumer| &consumer.name)) {
-        return Err(Error::Data("a group has two consumers of one name"));
+        input.note_defect(Error::Data("a group has two consumers with the same name"));
     }
     if number >= 27 {
         let released = read_owned(input, &group.pending, &mut owned)?;
         adopt(&mut group, released);
     }
     if owned.contains(&false) {
-        return Err(Error::Data("a pending entry belongs to no consumer"));
+        input.note_defect(Error::Data("a pending entry belongs to no consumer"));
     }
     Ok(group)
 }
@@ -225,7 +227,7 @@ fn read_owned<R: Read>(
         let place = pending.binary_search_by_key(&id, |pending| pending.id).ok();
         match place.map(|place| &mut owned[place]) {
             Some(owned @ false) => *owned = true,
-            _ => return Err(Error::Data("a consumer has an entry that is not pending")),
+            _ => input.note_defect(Error::Data("a consumer has an entry that is not pending")),
         }
         ids.push(id);
     }
@@ -249,7 +251,7 @@ fn adopt(group: &mut Group, released: Vec<StreamId>) {
 
 /// How many entries of a stream without a past a group has read, as Redis estimates it.
 fn read_up_to(stream: &Stream, id: StreamId) -> Option<u64> {
-    if stream.entries.is_empty() || id == stream.last_id {
+    if stream.entries_added == 0 || id == stream.last_id {
         return Some(stream.entries_added);
     }
     match id.cmp(&stream.first_id) {

@@ -46,16 +46,6 @@ impl Value {
             }
         }
     }
-
-    /// Whether this is a collection without elements, which no key can hold.
-    pub(crate) fn is_void(&self) -> bool {
-        match self {
-            Value::String(_) | Value::Stream(_) => false,
-            Value::List(elements) | Value::Set(elements) => elements.is_empty(),
-            Value::Sorted(members) => members.is_empty(),
-            Value::Hash(fields) => fields.is_empty(),
-        }
-    }
 }
 
 /// One field of a hash.

@@ -40,6 +40,13 @@ pub(in crate::engine) struct Loans {
     pub(in crate::engine) unasked_bytes: u64,
 }
 
+impl Loans {
+    /// About how much the shard could borrow.
+    pub(in crate::engine) fn available_bytes(&self) -> u64 {
+        self.free.as_ref().map_or(0, |free| free.bytes.load(Ordering::Relaxed))
+    }
+}
+
 impl Store {
     /// How much higher the limit must be so that `bytes` more cause no eviction.
     pub(in crate::engine) fn missing_for(&self, bytes: u64) -> u64 {

@@ -217,9 +217,9 @@ impl Store {
         }
     }
 
-    /// The memory that items may take.
+    /// The memory that items may take, including what the shard could borrow.
     pub(in crate::engine) fn memory_max(&self) -> u64 {
-        self.limit_bytes
+        self.limit_bytes.saturating_add(self.loans.available_bytes())
     }
 
     /// The current policy.

@@ -4,7 +4,7 @@
 use super::{Element, integer_24, take, take_array};
 use crate::Error;
 
-const BAD: Error = Error::Data("a listpack is damaged");
+const BAD: Error = Error::Data("a listpack is corrupt");
 
 /// Bytes before the first element.
 const HEAD_BYTES: usize = 6;

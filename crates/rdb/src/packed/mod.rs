@@ -7,12 +7,23 @@ pub(crate) use listpack::{Listpack, ListpackWriter, integer_of};
 
 use crate::Error;
 use old::{Intset, Ziplist, Zipmap};
+use std::borrow::Cow;
 
 /// An element as a packed form holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Element<'a> {
     Bytes(&'a [u8]),
     Integer(i64),
+}
+
+impl<'a> Element<'a> {
+    /// The element as a string.
+    pub(crate) fn into_bytes(self) -> Cow<'a, [u8]> {
+        match self {
+            Element::Bytes(bytes) => Cow::Borrowed(bytes),
+            Element::Integer(number) => Cow::Owned(number.to_string().into_bytes()),
+        }
+    }
 }
 
 /// The packed forms.

@@ -16,7 +16,7 @@ pub(crate) struct Ziplist<'a> {
     left: Option<u16>,
 }
 
-const BAD_ZIPLIST: Error = Error::Data("a ziplist is damaged");
+const BAD_ZIPLIST: Error = Error::Data("a ziplist is corrupt");
 
 impl<'a> Ziplist<'a> {
     pub(crate) fn new(pack: &'a [u8]) -> Result<Ziplist<'a>, Error> {
@@ -90,7 +90,7 @@ pub(crate) struct Zipmap<'a> {
     value_next: bool,
 }
 
-const BAD_ZIPMAP: Error = Error::Data("a zipmap is damaged");
+const BAD_ZIPMAP: Error = Error::Data("a zipmap is corrupt");
 
 impl<'a> Zipmap<'a> {
     pub(crate) fn new(pack: &'a [u8]) -> Result<Zipmap<'a>, Error> {
@@ -137,7 +137,7 @@ pub(crate) struct Intset<'a> {
     before: Option<i64>,
 }
 
-const BAD_INTSET: Error = Error::Data("a set of integers is damaged");
+const BAD_INTSET: Error = Error::Data("a set of integers is corrupt");
 
 impl<'a> Intset<'a> {
     pub(crate) fn new(pack: &'a [u8]) -> Result<Intset<'a>, Error> {

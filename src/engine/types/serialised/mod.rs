@@ -1,5 +1,6 @@
 //! DUMP and RESTORE: between what a key holds and the values of `rdb`.
 
+mod build;
 mod streams;
 
 use super::{Done, Refusal};
@@ -8,14 +9,16 @@ use crate::command::types::{RestoreOp, SerialisedOp};
 use crate::command::{Time, Value};
 use crate::engine::execute::Target;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_MEMORY_MIN};
+use build::{Built, build};
 use bytes::Bytes;
 use rdb::Error;
-use values::{Collection, Edits, Field, Kind, Large, View, decode};
+use values::{Field, Kind, Large, View};
 
 const BUSY: &str = "BUSYKEY Target key name already exists.";
 const BAD_CHECKSUM: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_DATA: &str = "ERR Bad data format";
-const TOO_LARGE: &str = "ERR the value takes too much memory while it is read";
+const NO_MEMORY: &str = "ERR not enough free memory to restore the value; raise memory.max_memory";
+const TOO_LARGE: &str = "ERR the value is larger than 4 GiB, the limit of RESTORE";
 
 pub(super) fn execute(
     at: &mut Target<'_>,
@@ -81,62 +84,27 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
     }
     // While the payload is read, its value is not counted among the data.
     let memory_max = at.store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
-    let value = rdb::load_within(op.payload, memory_max).map_err(|error| match error {
+    let built = build(op.payload, memory_max, at.store.elements_seed(), at.now);
+    let built = built.map_err(|error| match error {
         Error::Version(_) | Error::Checksum => Refusal::Other(BAD_CHECKSUM),
+        Error::TooLarge if memory_max < RESTORE_MEMORY_MAX => Refusal::Other(NO_MEMORY),
         Error::TooLarge => Refusal::Other(TOO_LARGE),
         Error::Data(_) | Error::Module(_) | Error::Type(_) | Error::Io(_) => {
             Refusal::Other(BAD_DATA)
         }
     })?;
-    if let rdb::Value::String(string) = value {
-        let string = Bytes::from(string);
-        at.store.borrow_for(string.len() as u64);
-        at.put(Value::Shared(&string), op.deadline)?;
-    } else {
-        let new = collection_of(&value, at.store.elements_seed(), at.now)?;
-        if new.is_empty() || op.deadline.is_some_and(|deadline| deadline <= at.now) {
-            at.remove();
-        } else {
-            at.store.put_collection(at.key, new, op.deadline, at.now)?;
+    let has_expired = op.deadline.is_some_and(|deadline| deadline <= at.now);
+    match built {
+        Built::String(string) => {
+            let string = Bytes::from(string);
+            at.store.borrow_for(string.len() as u64);
+            at.put(Value::Shared(&string), op.deadline)?;
         }
+        Built::Collection(new) if new.is_empty() || has_expired => {
+            at.remove();
+        }
+        Built::Collection(new) => at.store.put_collection(at.key, new, op.deadline, at.now)?,
     }
     out.simple("OK");
     Ok(())
-}
-
-/// A collection of the same elements, without fields that have expired.
-fn collection_of(value: &rdb::Value, seed: u64, now: Time) -> Result<Collection, Refusal> {
-    let mut edits = Edits::new();
-    let kind = match value {
-        rdb::Value::List(elements) => {
-            edits.splice(0, 0, elements.iter().map(Vec::as_slice));
-            Kind::List
-        }
-        rdb::Value::Set(members) => {
-            members.iter().for_each(|member| edits.add(member));
-            Kind::Set
-        }
-        rdb::Value::Sorted(members) => {
-            members.iter().for_each(|(member, score)| edits.score(member, *score));
-            Kind::Sorted
-        }
-        rdb::Value::Hash(fields) => {
-            for rdb::Field { name, value, deadline_ms: deadline } in fields {
-                if is_live(*deadline, now) {
-                    edits.field(&Field { name, value, deadline: *deadline });
-                }
-            }
-            Kind::Hash
-        }
-        rdb::Value::Stream(stream) => {
-            streams::put(stream, &mut edits);
-            Kind::Stream
-        }
-        rdb::Value::String(_) => return Err(Refusal::WrongType),
-    };
-    let (mut new, mut rest) = (Collection::new(kind, seed), edits.bytes());
-    while let Ok(Some(edit)) = decode(kind, &mut rest) {
-        new.apply(&edit, seed);
-    }
-    Ok(new)
 }

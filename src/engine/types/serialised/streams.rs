@@ -50,13 +50,15 @@ fn group_of(name: &[u8], group: &stream::Group) -> Group {
     }
 }
 
-/// The changes that make this stream of an empty one.
-pub(super) fn put(stream: &rdb::Stream, edits: &mut Edits) {
-    for entry in &stream.entries {
-        let mut fields = NewFields::default();
-        entry.fields.iter().for_each(|(name, value)| fields.push(name, value));
-        edits.entry(of_id(entry.id), &fields.as_fields(), false);
-    }
+/// Appends an entry.
+pub(super) fn put_entry(id: StreamId, fields: &[(&[u8], &[u8])], edits: &mut Edits) {
+    let mut new = NewFields::default();
+    fields.iter().for_each(|(name, value)| new.push(name, value));
+    edits.entry(of_id(id), &new.as_fields(), false);
+}
+
+/// Sets all that a stream has besides its entries.
+pub(super) fn put_counters_and_groups(stream: &rdb::Stream, edits: &mut Edits) {
     edits.counters(&Counters {
         last: of_id(stream.last_id),
         deleted: of_id(stream.max_deleted_id),
