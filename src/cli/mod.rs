@@ -8,6 +8,7 @@ mod demo;
 mod healthcheck;
 mod logging;
 mod migrate;
+mod restore;
 mod wal;
 
 use crate::config::{Config, ConfigError};
@@ -41,8 +42,8 @@ enum Command {
     Healthcheck(healthcheck::HealthOptions),
     /// Back up all keys of a running node to a file and verify it.
     Backup(backup::BackupOptions),
-    /// Verify a backup, and restore it into a new data directory.
-    Restore(backup::RestoreOptions),
+    /// Create a data directory from a backup, or from the files of Redis or Valkey.
+    Restore(restore::RestoreOptions),
     /// Copy all keys of a running Redis, Valkey, Dragonfly or CrabCache to a running CrabCache.
     Migrate(migrate::MigrateOptions),
     /// Inspect, check and repair the write-ahead log of a stopped node.
@@ -87,7 +88,7 @@ pub fn main() -> ExitCode {
         Command::Demo(options) => demo::run(&options),
         Command::Bench(options) => bench::run(*options),
         Command::Backup(options) => backup::backup(&options),
-        Command::Restore(options) => backup::restore(&options),
+        Command::Restore(options) => restore::run(&options),
         Command::Migrate(options) => migrate::run(&options),
         Command::Wal(options) => wal::run(options),
         Command::Cluster(options) => cluster::run(&options),

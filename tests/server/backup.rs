@@ -147,7 +147,7 @@ fn a_node_that_is_written_to_comes_back_from_its_backup() {
         node.connect().check(&["GET", "new"], "$3\r\none\r\n");
         drop(node);
         let again = restore(&file, &restored);
-        assert!(!again.status.success() && said(&again).contains("empty folder"), "{again:?}");
+        assert!(!again.status.success() && said(&again).contains("empty directory"), "{again:?}");
         std::fs::remove_dir_all(&restored).expect("removed");
         std::fs::remove_file(&file).expect("removed");
     }

@@ -1,33 +1,36 @@
 //! Backups: all items of a node in one file, created while the node serves clients, verified as a
-//! whole, and restored to a data folder. Knows no connection.
+//! whole, and restored to a data directory. Knows no connection.
 //!
 //! The format is that of a snapshot with another header: "CRABBAK1" in the first block, then the
 //! frames of all groups. The last frame contains its own offset, and nothing follows it.
 
 mod import;
+mod omissions;
 mod read;
 mod restore;
 mod write;
 
 pub use import::{Imported, import};
+pub use omissions::{Omissions, quoted};
 pub use read::{BackupFacts, verify};
 pub use restore::restore;
 pub use write::{BackupStream, Overrun};
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// File that exists while a data folder is being restored. The folder must not be used before it is
-/// gone.
+/// File that exists while a data directory is being restored. The directory must not be used before
+/// it is gone.
 pub const RESTORING: &str = "RESTORING";
 
 /// Why a backup could not be created or used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// A file or folder could not be read or written.
+    /// A file or directory could not be read or written.
+    #[error("{}: {}", .0.display(), .1)]
     Io(PathBuf, io::Error),
     /// The file is damaged or not a backup.
+    #[error("{} at byte {offset}: {reason}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -36,7 +39,8 @@ pub enum BackupError {
         /// Description of the damage.
         reason: String,
     },
-    /// The backup cannot be restored to this folder, for this reason.
+    /// This file or directory cannot be used, for this reason.
+    #[error("{}: {}", .0.display(), .1)]
     Place(PathBuf, String),
 }
 
@@ -47,17 +51,3 @@ impl BackupError {
         move |error| BackupError::Io(path, error)
     }
 }
-
-impl fmt::Display for BackupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BackupError::Io(path, error) => write!(f, "{}: {error}", path.display()),
-            BackupError::Damaged { path, offset, reason } => {
-                write!(f, "{} at byte {offset}: {reason}", path.display())
-            }
-            BackupError::Place(path, reason) => write!(f, "{}: {reason}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for BackupError {}

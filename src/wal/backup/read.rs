@@ -41,7 +41,7 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
     let bytes = file.metadata().map_err(BackupError::io(path))?.len();
     let header = match read_header(&mut file).map_err(BackupError::io(path))? {
         Ok(header) => header,
-        Err(HeaderError::Magic) => return Err(damaged(0, "not a backup of CrabCache")),
+        Err(HeaderError::Magic) => return Err(damaged(0, "not a CrabCache backup")),
         Err(error) => return Err(damaged(0, &error.to_string())),
     };
     let mut stream = FrameStream::new(file, header.salt, HEADER_BYTES as u64, bytes);
@@ -51,12 +51,14 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
         let at = stream.offset();
         let frame = match stream.next_frame().map_err(BackupError::io(path))? {
             Ok((_, frame)) => frame,
-            Err(End::Unknown(_)) => return Err(damaged(at, "a newer version wrote this")),
+            Err(End::Unknown(_)) => {
+                return Err(damaged(at, "written by a newer version of CrabCache"));
+            }
             Err(End::Clean | End::Broken { .. }) if at >= bytes => {
-                return Err(damaged(at, "cut short: the end is missing"));
+                return Err(damaged(at, "the file is truncated"));
             }
             Err(End::Clean | End::Broken { .. }) => {
-                return Err(damaged(at, "damaged, or cut short: there is no whole frame here"));
+                return Err(damaged(at, "the file is corrupt or truncated"));
             }
         };
         for record in frame.records() {
@@ -68,7 +70,7 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
         }
     }
     if stream.offset() != bytes {
-        return Err(damaged(stream.offset(), "something stands behind the end"));
+        return Err(damaged(stream.offset(), "there is data after the end marker"));
     }
     let Content { groups, items, .. } = content;
     Ok(BackupFacts { header, bytes, groups, items })
@@ -103,21 +105,21 @@ impl Content {
     fn take(&mut self, record: &Record<'_>, at: u64) -> Result<(), &'static str> {
         let header = &record.header;
         if self.closed {
-            return Err("something stands behind the end");
+            return Err("there is data after the end marker");
         }
         if header.kind.meaning() == Meaning::Note {
             let says = record.payload.try_into().map(u64::from_le_bytes).ok();
             if self.groups != GROUPS || !self.living.is_empty() || says != Some(at) {
-                return Err("the end comes too early");
+                return Err("the end marker comes before the last group");
             }
             self.closed = true;
             return Ok(());
         }
         if header.group.number() != self.groups {
-            return Err("a group is not where it should be");
+            return Err("the groups are out of order");
         }
         if !header.kind.is_in_snapshots() {
-            return Err("a record that no backup holds");
+            return Err("a record has a type that does not belong in a backup");
         }
         match header.kind.meaning() {
             Meaning::Data => self.effects(header.group, record.payload),
@@ -137,10 +139,10 @@ impl Content {
 
     fn effects(&mut self, group: Group, mut payload: &[u8]) -> Result<(), &'static str> {
         while !payload.is_empty() {
-            let effect = Effect::decode(&mut payload).map_err(|_| "these bytes are not an item")?;
+            let effect = Effect::decode(&mut payload).map_err(|_| "a key cannot be decoded")?;
             let key = effect.key();
             if key.is_some_and(|key| Slot::of(key).group() != group) {
-                return Err("an item is not in its group");
+                return Err("a key is stored in the wrong group");
             }
             let hash = key.map_or(0, |key| self.hashes.hash_one(key));
             match effect {
@@ -157,7 +159,7 @@ impl Content {
                     self.living.retain(|_, deadline| deadline.is_none_or(|time| time > up_to));
                 }
                 Effect::Change { .. } | Effect::Patch { .. } => {}
-                Effect::Copy { .. } => return Err("an item refers to another one"),
+                Effect::Copy { .. } => return Err("a key is stored as a reference to another key"),
                 Effect::Flush => self.living.clear(),
             }
         }

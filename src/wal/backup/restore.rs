@@ -72,14 +72,14 @@ pub(super) fn check_place(to: &Path) -> Result<(), BackupError> {
         return Ok(());
     }
     if lock::is_owned(to) {
-        return Err(place("a node is running on it: stop it, and restore to another folder"));
+        return Err(place("a node is running on it: restore to another directory"));
     }
     if names.iter().any(|name| name == RESTORING) {
         return Err(place(
-            "an earlier restore to it was not finished: remove what is in it, then try again",
+            "an earlier restore to it was not finished: empty the directory, then try again",
         ));
     }
-    Err(place("there is something in it; a backup is restored to an empty folder"))
+    Err(place("is not empty: restore to a new or empty directory"))
 }
 
 /// Copies a backup as a snapshot. Frames keep their offsets; only the first block is replaced.
@@ -115,7 +115,7 @@ fn compare(from: &Path, to: &Path) -> Result<(), BackupError> {
         }
         right.read_exact(&mut b[..read]).map_err(BackupError::io(to))?;
         if a[..read] != b[..read] {
-            let (path, reason) = (to.to_owned(), "not what was written".to_owned());
+            let (path, reason) = (to.to_owned(), "the copy differs from the backup".to_owned());
             return Err(BackupError::Damaged { path, offset, reason });
         }
         offset += read as u64;

@@ -1,0 +1,105 @@
+//! One database of the source while it is imported: an engine, and what could not be put into it.
+
+use crate::clock;
+use crate::command::parse::{Action, parse};
+use crate::command::reply::{Reply, ReplyBuilder};
+use crate::command::types::{RestoreOp, SerialisedOp, TypedOp};
+use crate::command::{Arg, Args, Command, KeyOp, Time};
+use crate::engine::{Engine, EngineOptions, Policy};
+use crate::limits::{IMPORT_UPKEEP_COMMANDS, KEY_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
+use crate::wal::backup::Omissions;
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The two times of an import.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Clocks {
+    /// The real time, from which relative TTLs count.
+    pub(super) now: Time,
+    /// The time at which commands are executed. It is never later than the time at which they were
+    /// logged, because a key whose TTL has passed by now may get a new one from a later command.
+    pub(super) replay: Time,
+}
+
+pub(super) struct Database {
+    pub(super) engine: Arc<Engine>,
+    pub(super) omissions: Omissions,
+    commands: u64,
+}
+
+impl Database {
+    pub(super) fn new() -> Database {
+        let (hash_seed, policy) = (clock::random_u64(), Policy::NoEviction);
+        let engine = Engine::new(&EngineOptions { hash_seed, policy, ..EngineOptions::default() });
+        engine.set_value_bytes_max(VALUE_BYTES_MAX_RELAXED);
+        Database { engine: Arc::new(engine), omissions: Omissions::default(), commands: 0 }
+    }
+
+    /// Stores a DUMP payload, or notes why that failed.
+    pub(super) fn restore(&mut self, key: &[u8], payload: &[u8], deadline: Option<Time>, at: Time) {
+        let op = RestoreOp { payload, deadline, replace: true };
+        let op = KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(op)));
+        let stored = check_key(key).and_then(|()| self.execute(&Command::Key(key, op), at));
+        let stored =
+            stored.and_then(|_| match self.execute(&Command::Key(key, KeyOp::StrLen), at) {
+                Ok(Reply::Integer(length)) if length > VALUE_BYTES_MAX_RELAXED as i64 => {
+                    self.execute(&Command::Key(key, KeyOp::GetDel), at)?;
+                    Err(format!("the string is longer than {} MiB", VALUE_BYTES_MAX_RELAXED >> 20))
+                }
+                _ => Ok(()),
+            });
+        if let Err(reason) = stored {
+            self.omissions.add(key, &rdb::kind_of(payload), &reason);
+        }
+    }
+
+    /// Parses and executes a command. The error says why that failed.
+    pub(super) fn run(&mut self, words: &[Bytes], clocks: Clocks) -> Result<Reply, String> {
+        const UNSUPPORTED: &str = "the command cannot be replayed";
+        let list: Vec<_> = words.iter().cloned().map(Arg::Shared).collect();
+        let args = Args::new(&[], &list);
+        // The error for an unknown command quotes its arguments.
+        let request = parse(args, clocks.now, self.commands).map_err(|refusal| {
+            refusal.spec.map_or_else(|| UNSUPPORTED.to_owned(), |_| refusal.text.into_owned())
+        })?;
+        let Action::Data(command) = request.action else { return Err(UNSUPPORTED.to_owned()) };
+        if !matches!(request.spec.name, "del" | "unlink") {
+            request.spec.key_positions(args).try_for_each(|at| check_key(args.get(at)))?;
+        }
+        self.commands += 1;
+        if self.commands.is_multiple_of(IMPORT_UPKEEP_COMMANDS) {
+            self.clean_up(clocks.replay);
+        }
+        self.execute(&command, clocks.replay)
+    }
+
+    fn execute(&self, command: &Command<'_>, at: Time) -> Result<Reply, String> {
+        let mut reply = ReplyBuilder::default();
+        self.engine.execute(command, at, &mut reply);
+        match reply.finish().pop() {
+            Some(Reply::Error(text)) => Err(text),
+            reply => Ok(reply.unwrap_or(Reply::Null)),
+        }
+    }
+
+    /// Frees the memory of values that were overwritten or deleted, or have expired by `at`.
+    pub(super) fn clean_up(&self, at: Time) {
+        for shard in 0..self.engine.shard_count() {
+            // Far more steps than there can be work for.
+            let steps_max = self.engine.lock(shard).store().len() + IMPORT_UPKEEP_COMMANDS;
+            (0..steps_max).find(|_| !self.engine.lock(shard).store().upkeep(at));
+        }
+    }
+
+    /// Number of keys, including expired ones that were not cleaned up.
+    pub(super) fn len(&self) -> u64 {
+        (0..self.engine.shard_count()).map(|shard| self.engine.lock(shard).store().len()).sum()
+    }
+}
+
+fn check_key(key: &[u8]) -> Result<(), String> {
+    match key.len() {
+        0..=KEY_BYTES_MAX => Ok(()),
+        _ => Err(format!("the key name is longer than {} KiB", KEY_BYTES_MAX >> 10)),
+    }
+}

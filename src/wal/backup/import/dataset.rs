@@ -1,0 +1,213 @@
+//! All data of the source while it is imported: applies the keys of RDB files and the commands of
+//! append-only files to its databases.
+
+use super::database::{Clocks, Database};
+use crate::command::Time;
+use crate::command::reply::Reply;
+use crate::limits::{IMPORT_DATABASES_MAX, RESTORE_MEMORY_MIN};
+use crate::wal::backup::quoted;
+use bytes::Bytes;
+use rdb::Item;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Where the replay clock starts: in 1970, before any real expiry time.
+const REPLAY_START: Time = Time(1_000_000_000);
+
+/// Which keys of an RDB file are loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The keys of this database that have not expired. Enough unless commands follow.
+    Live(u64),
+    /// All keys, since commands may move them between databases or extend their TTLs.
+    All,
+}
+
+/// The source has more databases than can be loaded.
+#[derive(Debug, thiserror::Error)]
+#[error("uses more than {IMPORT_DATABASES_MAX} databases")]
+pub(super) struct TooManyDatabases;
+
+pub(super) struct Dataset {
+    scope: Scope,
+    pub(super) clocks: Clocks,
+    pub(super) databases: BTreeMap<u64, Database>,
+    /// Number of live keys that were not loaded, by database.
+    pub(super) unloaded: BTreeMap<u64, u64>,
+    /// Expired keys that were not loaded.
+    pub(super) expired: u64,
+    /// Names of the function libraries, in quotes.
+    pub(super) libraries: BTreeSet<String>,
+    /// The database that commands apply to.
+    pub(super) selected: u64,
+    has_skipped_keys: bool,
+}
+
+impl Dataset {
+    pub(super) fn new(scope: Scope, now: Time) -> Dataset {
+        Dataset {
+            scope,
+            clocks: Clocks { now, replay: REPLAY_START },
+            databases: BTreeMap::new(),
+            unloaded: BTreeMap::new(),
+            expired: 0,
+            libraries: BTreeSet::new(),
+            selected: 0,
+            has_skipped_keys: false,
+        }
+    }
+
+    /// Whether all keys so far were loaded, so that commands have the right effect.
+    pub(super) fn can_replay(&self) -> bool {
+        !self.has_skipped_keys
+    }
+
+    fn database(&mut self, number: u64) -> Result<&mut Database, TooManyDatabases> {
+        if self.databases.len() >= IMPORT_DATABASES_MAX && !self.databases.contains_key(&number) {
+            return Err(TooManyDatabases);
+        }
+        Ok(self.databases.entry(number).or_insert_with(Database::new))
+    }
+
+    /// Adds a key of an RDB file.
+    pub(super) fn add_item(&mut self, item: Item<Vec<u8>>) -> Result<(), TooManyDatabases> {
+        let (deadline, Clocks { now, replay }) = (item.deadline_ms.map(Time), self.clocks);
+        let has_expired = deadline.is_some_and(|deadline| deadline <= now);
+        if let Scope::Live(wanted) = self.scope
+            && (has_expired || item.database != wanted)
+        {
+            self.has_skipped_keys = true;
+            if !has_expired {
+                *self.unloaded.entry(item.database).or_default() += 1;
+            } else if item.database == wanted {
+                self.expired += 1;
+            }
+            return Ok(());
+        }
+        let database = self.database(item.database)?;
+        match item.value {
+            Ok(payload) => database.restore(&item.key, &payload, deadline, replay),
+            Err(error) => database.omissions.add(&item.key, "key", &error.to_string()),
+        }
+        Ok(())
+    }
+
+    /// Notes a function library by the first line of its code.
+    pub(super) fn add_library(&mut self, code: &[u8]) {
+        let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let mut words = first_line.split(u8::is_ascii_whitespace);
+        let name = words.find_map(|word| word.strip_prefix(b"name="));
+        self.libraries.insert(quoted(name.unwrap_or(first_line)));
+    }
+
+    /// Replays a command of an append-only file, or notes why that failed.
+    pub(super) fn replay(&mut self, words: &[Bytes]) -> Result<(), TooManyDatabases> {
+        let Some((name, args)) = words.split_first() else { return Ok(()) };
+        let name = name.to_ascii_uppercase();
+        let numbers = || [0, 1].map(|at| args.get(at).and_then(number));
+        match (name.as_slice(), args) {
+            (b"SELECT", [_]) if let [Some(database), _] = numbers() => self.selected = database,
+            (b"FLUSHALL", _) => self.databases.clear(),
+            (b"FLUSHDB", _) => drop(self.databases.remove(&self.selected)),
+            (b"SWAPDB", [_, _]) if let [Some(a), Some(b)] = numbers() => {
+                let swapped = [(b, self.databases.remove(&a)), (a, self.databases.remove(&b))];
+                self.databases.extend(swapped.into_iter().filter_map(|(n, db)| Some((n, db?))));
+            }
+            (b"MOVE", [key, _]) if let [_, Some(to)] = numbers() => {
+                self.copy(key, to, key)?;
+                self.run(&[Bytes::from_static(b"DEL"), key.clone()])?;
+            }
+            (b"COPY", [from, to, options @ ..]) if let Some(db) = option(options, b"DB") => {
+                self.copy(from, db, to)?;
+            }
+            (b"FUNCTION", [action, args @ ..]) => self.change_libraries(action, args),
+            (b"SCRIPT" | b"PING" | b"PUBLISH" | b"SPUBLISH", _) => {}
+            // What a stream remembers of its producers is dropped, as it is from an RDB file.
+            (b"XCFGSET" | b"XIDMPRECORD", _) => {}
+            (b"XADD", _) => self.run(&without_producer(words))?,
+            (b"XCLAIM", [_key, _group, _consumer, options @ ..]) => {
+                // A delivery time in the future would be replaced by the time of the command.
+                let delivered = Time(option(options, b"TIME").unwrap_or(0)).min(self.clocks.now);
+                self.clocks.replay = self.clocks.replay.max(delivered);
+                self.run(words)?;
+            }
+            _ => self.run(words)?,
+        }
+        Ok(())
+    }
+
+    fn run(&mut self, words: &[Bytes]) -> Result<(), TooManyDatabases> {
+        let clocks = self.clocks;
+        let database = self.database(self.selected)?;
+        if let Err(reason) = database.run(words, clocks) {
+            let name = quoted(&words[0].to_ascii_uppercase());
+            let kind = format!("command {}", name.trim_matches('\''));
+            database.omissions.add(words.get(1).unwrap_or(&words[0]), &kind, &reason);
+        }
+        Ok(())
+    }
+
+    /// Copies a key of the selected database. Redis logs MOVE and COPY only if they succeeded.
+    fn copy(&mut self, key: &Bytes, database: u64, name: &[u8]) -> Result<(), TooManyDatabases> {
+        let clocks = self.clocks;
+        let source = self.database(self.selected)?;
+        let [payload, deadline] = [b"DUMP".as_slice(), b"PEXPIRETIME"]
+            .map(|command| source.run(&[Bytes::from_static(command), key.clone()], clocks));
+        let target = self.database(database)?;
+        match (payload, deadline) {
+            (Ok(Reply::Bulk(payload)), Ok(Reply::Integer(deadline))) => {
+                let deadline = u64::try_from(deadline).ok().map(Time);
+                target.restore(name, &payload, deadline, clocks.replay);
+            }
+            _ => target.omissions.add(name, "key", "it is a copy of a key that was not restored"),
+        }
+        Ok(())
+    }
+
+    fn change_libraries(&mut self, action: &[u8], args: &[Bytes]) {
+        match (action.to_ascii_uppercase().as_slice(), args) {
+            (b"LOAD", [.., code]) => self.add_library(code),
+            (b"DELETE", [name]) => drop(self.libraries.remove(&quoted(name))),
+            (b"FLUSH", _) => self.libraries.clear(),
+            (b"RESTORE", [payload, policy @ ..]) => {
+                if policy.iter().any(|policy| policy.eq_ignore_ascii_case(b"FLUSH")) {
+                    self.libraries.clear();
+                }
+                let codes = rdb::load_functions(payload, RESTORE_MEMORY_MIN);
+                let codes = codes.unwrap_or_else(|_| vec![b"(unreadable)".to_vec()]);
+                codes.iter().for_each(|code| self.add_library(code));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// An XADD without its option `IDMP producer message` or `IDMPAUTO producer`.
+fn without_producer(words: &[Bytes]) -> Cow<'_, [Bytes]> {
+    // The options end with the entry's ID; only MINID's threshold looks like one.
+    let mut is_threshold = false;
+    for (at, word) in words.iter().enumerate().skip(2) {
+        let length = match word.to_ascii_uppercase().as_slice() {
+            b"IDMP" => 3,
+            b"IDMPAUTO" => 2,
+            b"=" | b"~" => continue,
+            b"*" => break,
+            word if word.contains(&b'-') && !is_threshold => break,
+            word => {
+                is_threshold = word == b"MINID";
+                continue;
+            }
+        };
+        return [&words[..at], words.get(at + length..).unwrap_or_default()].concat().into();
+    }
+    words.into()
+}
+
+fn number(word: &Bytes) -> Option<u64> {
+    std::str::from_utf8(word).ok()?.parse().ok()
+}
+
+/// The number that follows the option `name`.
+fn option(options: &[Bytes], name: &[u8]) -> Option<u64> {
+    options.windows(2).find(|pair| pair[0].eq_ignore_ascii_case(name)).and_then(|p| number(&p[1]))
+}
