@@ -56,10 +56,24 @@ pub const TRANSFER_CALL_MS_MAX: u64 = 30_000;
 pub const TRANSFER_REPLY_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 /// Keys that `crabcache migrate` asks for in one SCAN.
 pub const MIGRATE_SCAN_KEYS: usize = 512;
-/// Most values that it reads in one pipeline.
-pub const MIGRATE_PIPELINE_KEYS_MAX: u64 = 256;
-/// Bytes that such a pipeline is to hold: the source keeps all of its replies.
-pub const MIGRATE_PIPELINE_BYTES: u64 = 8 * 1024 * 1024;
+/// Bytes that it requests from the source at once, if the source has the memory for the replies.
+pub const MIGRATE_BUDGET_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Bytes that it requests at once from a source without free memory.
+pub const MIGRATE_BUDGET_BYTES_MIN: u64 = 64 * 1024;
+/// Largest key that it reads with DUMP when it cannot be copied in pieces.
+pub const MIGRATE_DUMP_BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// Most elements in a piece of a collection, and how many the source samples to estimate its size.
+pub const MIGRATE_PIECE_ELEMENTS_MAX: u64 = 1024;
+/// Pending entries of a stream that travel in one RESTORE, at about 41 bytes each.
+pub const MIGRATE_PENDING_RESTORED_MAX: usize = 500_000;
+/// How often it starts the copy of a large key that changes meanwhile.
+pub const MIGRATE_LARGE_TRIES_MAX: u32 = 3;
+/// How long a partly copied collection stays on the target after its last piece.
+pub const MIGRATE_STAGING_TTL_MS: u64 = 10 * 60 * 1000;
+/// Difference up to which the clocks of source and target count as equal.
+pub const MIGRATE_CLOCK_TOLERANCE_MS: u64 = 250;
+/// Keys and hash fields that expire this soon are left out of the final check.
+pub const MIGRATE_EXPIRY_MARGIN_MS: u64 = 1000;
 /// How often it tries to copy a key while a server says that it cannot serve for now.
 pub const MIGRATE_TRIES_MAX: u32 = 10;
 /// Pause between these tries.
@@ -68,5 +82,5 @@ pub const MIGRATE_PAUSE_MS: u64 = 500;
 pub const MIGRATE_FULL_MAX: u32 = 8;
 /// Keys that it compares at the end.
 pub const MIGRATE_SAMPLE_KEYS: usize = 1000;
-/// Most kinds of failures that it lists.
-pub const MIGRATE_FAILURES_MAX: usize = 32;
+/// Most failed keys that it remembers, so as to report each only once.
+pub const MIGRATE_FAILED_KEYS_MAX: usize = 1_000_000;

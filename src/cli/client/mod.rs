@@ -120,6 +120,15 @@ impl Client {
         })
     }
 
+    /// Whether a connection on which no reply is due can take another command. Servers close idle
+    /// connections.
+    pub(super) fn is_open(&self) -> bool {
+        let stream = self.reader.get_ref();
+        let peeked = stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0]));
+        let is_silent = peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+        stream.set_nonblocking(false).is_ok() && is_silent
+    }
+
     fn flush(&mut self) -> Result<(), ClientError> {
         let sent = self.reader.get_mut().write_all(&self.out);
         self.out.clear();

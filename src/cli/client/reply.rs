@@ -17,7 +17,7 @@ pub(in crate::cli) enum Reply {
 
 impl Reply {
     /// Turns an error reply into [`ClientError::Refused`].
-    pub(in crate::cli) fn into_result(self) -> Result<Reply, ClientError> {
+    pub(super) fn into_result(self) -> Result<Reply, ClientError> {
         match self {
             Reply::Error(text) => Err(ClientError::Refused(text)),
             reply => Ok(reply),
@@ -38,6 +38,37 @@ impl Reply {
             Reply::Array(elements) => Ok(elements),
             _ => Err(ClientError::Protocol),
         }
+    }
+
+    /// The first `N` elements of an array.
+    pub(in crate::cli) fn into_tuple<const N: usize>(self) -> Result<[Reply; N], ClientError> {
+        let mut elements = self.into_array()?;
+        elements.truncate(N);
+        elements.try_into().or(Err(ClientError::Protocol))
+    }
+
+    /// The bytes of an array of bulk strings.
+    pub(in crate::cli) fn into_bulks(self) -> Result<Vec<Vec<u8>>, ClientError> {
+        self.into_array()?.into_iter().map(Reply::into_bulk).collect()
+    }
+
+    /// The value of an integer.
+    pub(in crate::cli) fn into_integer(self) -> Result<i64, ClientError> {
+        match self.into_result()? {
+            Reply::Integer(number) => Ok(number),
+            _ => Err(ClientError::Protocol),
+        }
+    }
+
+    /// The value for `name` in an array of names and values.
+    pub(in crate::cli) fn field(&self, name: &str) -> Option<Reply> {
+        let Reply::Array(elements) = self else { return None };
+        let is_name = |reply: &Reply| match reply {
+            Reply::Bulk(bytes) => bytes == name.as_bytes(),
+            Reply::Status(text) => text == name,
+            _ => false,
+        };
+        elements.chunks_exact(2).find(|pair| is_name(&pair[0])).map(|pair| pair[1].clone())
     }
 
     /// The reply as text; the elements of an array are joined by line breaks.

@@ -1,230 +1,269 @@
-//! The copying: SCAN finds keys, PTTL and DUMP read them, RESTORE writes them, in pipelines. One
-//! value at a time is in memory.
+//! Copies the keys of a node: small ones with DUMP and RESTORE in pipelines, large ones through
+//! `large`.
 
-use super::check::{Sample, compare};
-use super::decide::{Found, Outcome, Window, found};
-use super::source::{self, forwards};
-use super::tally::Tally;
-use super::{Failed, MigrateOptions};
+use super::budget::Budget;
+use super::large::{Kind, LargeCopy};
+use super::outcome::{Outcome, remaining_ttl};
+use super::report::Report;
+use super::server::Side;
+use super::source::Node;
+use super::target::Target;
+use super::verify::Sample;
+use super::{MigrateError, MigrateOptions};
 use crate::cli::backup::pace;
-use crate::cli::client::{Client, ClientError, ClientLimits, Reply};
+use crate::cli::client::Reply;
 use crate::cli::cluster::wait::{Line, pause};
 use crate::clock;
-use crate::limits::operators::{
-    MIGRATE_FULL_MAX, MIGRATE_PAUSE_MS, MIGRATE_SCAN_KEYS, MIGRATE_TRIES_MAX,
-};
+use crate::limits::operators::{MIGRATE_FULL_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
 
-/// Copies all keys and compares some of them.
-pub(super) fn all(options: &MigrateOptions, tally: &mut Tally) -> Result<(), Failed> {
-    let mut sources = source::connect(options)?;
-    let mut target = connect_target(options)?;
-    if run_id(&mut sources[0])?.is_some_and(|id| run_id(&mut target).is_ok_and(|t| t == Some(id))) {
-        return Err(Failed::Usage("the source and the target are the same server".to_owned()));
-    }
-    let mut total = 0;
-    for source in &mut sources {
-        total += size(source)?;
-    }
-    let (began_nanos, line) = (clock::monotonic_nanos(), Line::new(options.quiet));
-    let (window, mut sample) = (Window::default(), Sample::default());
-    let mut copier = Copier { options, target, tally, window, full: 0, line, total, began_nanos };
-    for (number, source) in sources.iter_mut().enumerate() {
-        copier.copy(source, &mut |key| sample.offer(number, key, clock::random_u64()))?;
-    }
-    copier.line.end();
-    let Copier { mut target, tally, .. } = copier;
-    let mut check = compare(&mut sources, &mut target, &options.prefix, sample)?;
-    for source in &mut sources {
-        check.sizes.0 += size(source)?;
-    }
-    check.sizes.1 = size(&mut target)?;
-    tally.check = Some(check);
-    Ok(())
-}
+/// A key with its estimated size.
+type SizedKey = (Vec<u8>, u64);
 
-fn connect_target(options: &MigrateOptions) -> Result<Client, Failed> {
-    let target = options.target();
-    let mut client = Client::connect(&target.address(), ClientLimits::TRANSFER)?;
-    let token = target.token().map_err(|error| Failed::Usage(error.to_string()))?;
-    if let Some(token) = token {
-        client.call(&[b"AUTH", token.expose().as_bytes()])?;
-    }
-    forwards(&mut client)?;
-    Ok(client)
-}
+/// A key's type and what became of it.
+pub(super) type KeyResult = (String, Outcome);
 
-/// Keys of a server's database.
-fn size(client: &mut Client) -> Result<u64, ClientError> {
-    match client.call(&[b"DBSIZE"])? {
-        Reply::Integer(size) => Ok(size.unsigned_abs()),
-        _ => Err(ClientError::Protocol),
-    }
-}
-
-/// The unique ID of the running server, if it reports one.
-fn run_id(client: &mut Client) -> Result<Option<Vec<u8>>, ClientError> {
-    let info = match client.call(&[b"INFO", b"server"]) {
-        Ok(answer) => answer.into_bulk()?,
-        Err(ClientError::Refused(_)) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut lines = info.split(|byte| *byte == b'\n');
-    Ok(lines.find_map(|line| line.strip_prefix(b"run_id:")).map(<[u8]>::to_vec))
-}
-
-struct Copier<'a> {
+pub(super) struct Copier<'a> {
     options: &'a MigrateOptions,
-    target: Client,
-    tally: &'a mut Tally,
-    window: Window,
-    /// Values in a row for which the target had no room.
+    target: &'a mut Target,
+    meter: Meter,
+    sample: Sample,
+    /// Values in a row for which the target had no memory.
     full: u32,
-    line: Line,
-    /// About how many keys there are.
-    total: u64,
-    began_nanos: u64,
 }
 
-/// Keys to try again, each with what it holds and why.
-type Later = Vec<(Vec<u8>, String, String)>;
+/// Counts the bytes read, keeps to the rate, and shows the progress.
+pub(super) struct Meter {
+    line: Line,
+    started_nanos: u64,
+    rate: u64,
+    bytes: u64,
+    keys: u64,
+    total_keys: u64,
+}
 
-impl Copier<'_> {
-    /// Copies the keys of one server. `copied` hears of each.
-    fn copy(&mut self, source: &mut Client, copied: &mut dyn FnMut(&[u8])) -> Result<(), Failed> {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let (next, mut keys) = scan(source, &cursor, self.options.pattern.as_deref())?;
-            // A page may hold a key twice.
-            keys.sort_unstable();
-            keys.dedup();
-            self.page(source, keys, copied)?;
-            if next == b"0" {
-                return Ok(());
-            }
-            cursor = next;
-        }
+impl Meter {
+    pub(super) fn add(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+        let Meter { keys, total_keys, bytes, .. } = *self;
+        self.line.show(&format!("{keys} of about {total_keys} keys, {} MiB", bytes >> 20));
+        pace(self.started_nanos, bytes, self.rate);
+    }
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(
+        options: &'a MigrateOptions,
+        target: &'a mut Target,
+        total_keys: u64,
+    ) -> Self {
+        let (line, rate) = (Line::new(options.quiet), options.rate_bytes());
+        let started_nanos = clock::monotonic_nanos();
+        let meter = Meter { line, started_nanos, rate, bytes: 0, keys: 0, total_keys };
+        Copier { options, target, meter, sample: Sample::default(), full: 0 }
     }
 
-    /// Copies these keys, some of them in several tries.
-    fn page(
+    /// Ends the progress line, and returns a sample of the copied keys.
+    pub(super) fn finish(mut self) -> Sample {
+        self.meter.line.end();
+        self.sample
+    }
+
+    pub(super) fn copy_node(
         &mut self,
-        source: &mut Client,
+        node: &mut Node,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        node.scan(self.options.pattern.as_deref(), |node, keys| self.copy_page(node, keys, report))
+    }
+
+    /// Copies these keys, and tries again those for which a server was unavailable.
+    fn copy_page(
+        &mut self,
+        node: &mut Node,
         mut keys: Vec<Vec<u8>>,
-        copied: &mut dyn FnMut(&[u8]),
-    ) -> Result<(), Failed> {
-        for tries in 1.. {
-            let mut later = Later::new();
-            let mut rest = keys.as_slice();
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        for tries in 1..=MIGRATE_TRIES_MAX {
+            let budget = Budget::new(&node.server.info(&[b"memory"])?, self.meter.rate);
+            let sizes = budget.sizes(&mut node.server, &keys)?;
+            let sized: Vec<SizedKey> = keys.drain(..).zip(sizes).collect();
+            let mut rest = sized.as_slice();
             while !rest.is_empty() {
-                let (now, behind) = rest.split_at(self.window.keys().min(rest.len()));
-                self.pipeline(source, now, &mut later, copied)?;
-                rest = behind;
-                self.line.show(&self.tally.progress(self.total));
-                pace(self.began_nanos, self.tally.bytes(), self.options.rate << 20);
-            }
-            if later.is_empty() {
-                break;
-            }
-            if tries == MIGRATE_TRIES_MAX {
-                for (key, kind, reason) in later {
-                    self.tally.add(&key, &kind, Outcome::Again(reason));
+                let batch;
+                (batch, rest) = rest.split_at(budget.keys_that_fit(rest.iter().map(|key| key.1)));
+                let mut stopped = Ok(());
+                for ((key, _), result) in batch.iter().zip(self.copy_batch(node, batch, budget)?) {
+                    match result {
+                        (_, Outcome::Retry(_)) if tries < MIGRATE_TRIES_MAX => {
+                            keys.push(key.clone())
+                        }
+                        result => stopped = stopped.and(self.record(key, result, report)),
+                    }
                 }
+                (report.bytes, self.meter.keys) = (self.meter.bytes, report.keys());
+                stopped?;
+            }
+            if keys.is_empty() {
                 break;
             }
-            keys = later.into_iter().map(|(key, ..)| key).collect();
             pause(MIGRATE_PAUSE_MS);
         }
         Ok(())
     }
 
-    /// Copies these keys in one pipeline at each server.
-    fn pipeline(
+    /// Copies one large key, or several small ones.
+    fn copy_batch(
         &mut self,
-        source: &mut Client,
-        keys: &[Vec<u8>],
-        later: &mut Later,
-        copied: &mut dyn FnMut(&[u8]),
-    ) -> Result<(), Failed> {
-        for key in keys {
-            source.queue(&[b"PTTL", key])?;
-            source.queue(&[b"DUMP", key])?;
+        node: &mut Node,
+        batch: &[SizedKey],
+        budget: Budget,
+    ) -> Result<Vec<KeyResult>, MigrateError> {
+        if let [(key, size)] = batch
+            && *size > budget.bytes
+        {
+            return Ok(vec![self.copy_large(node, key, *size, budget)?]);
         }
-        let (mut sent, mut largest) = (Vec::new(), 0);
-        let mut ended = Vec::new();
-        for key in keys {
-            match found(
-                source.receive().and_then(Reply::into_result),
-                source.receive().and_then(Reply::into_result),
-            )? {
-                Ok(Found { payload, ttl_ms }) => {
-                    self.tally.read(payload.len() as u64);
-                    largest = largest.max(payload.len() as u64);
-                    self.restore(key, &payload, ttl_ms)?;
-                    sent.push((key, rdb::kind_of(&payload)));
+        let keys: Vec<_> = batch.iter().map(|(key, _)| key.as_slice()).collect();
+        let mut results = self.copy_whole(node, &keys)?;
+        for ((key, size), (kind, outcome)) in batch.iter().zip(&mut results) {
+            match outcome {
+                Outcome::Copied => self.sample.offer(node, key, clock::random_u64()),
+                // The target may take the elements of a value whose DUMP it refuses.
+                Outcome::Failed(_) if kind != "key" => {
+                    let (name, in_pieces) = self.copy_in_pieces(node, key, *size, budget)?;
+                    if Kind::named(&name).is_some() {
+                        (*kind, *outcome) = (name, in_pieces);
+                    } else if Kind::named(kind).is_none() {
+                        *outcome = in_pieces;
+                    }
                 }
-                Err(outcome) => ended.push((key, "key".to_owned(), outcome)),
+                _ => {}
             }
         }
-        self.window.saw(largest);
-        for (key, kind) in sent {
-            let outcome = Outcome::of_restore(self.target.receive().and_then(Reply::into_result))?;
-            if outcome == Outcome::Copied {
-                copied(key);
-            }
-            ended.push((key, kind, outcome));
-        }
-        let mut stopped = None;
-        for (key, kind, outcome) in ended {
-            stopped = stopped.or(self.record_outcome(key, kind, outcome, later));
-        }
-        stopped.map_or(Ok(()), |reason| Err(Failed::Stopped(format!("a server refuses: {reason}"))))
+        Ok(results)
     }
 
-    /// Counts what became of a key. Returns a reason if nothing more can be copied.
-    fn record_outcome(
+    /// Falls back on DUMP if the source has the memory for it: for a key that keeps changing, a
+    /// string that is too long unless compressed, or a user who may not read elements.
+    fn copy_large(
+        &mut self,
+        node: &mut Node,
+        key: &[u8],
+        size: u64,
+        budget: Budget,
+    ) -> Result<KeyResult, MigrateError> {
+        let (kind, outcome) = self.copy_in_pieces(node, key, size, budget)?;
+        let dump_may_work = match outcome {
+            Outcome::Failed(_) => Kind::named(&kind).is_some(),
+            Outcome::Stop(side, _) => side == Side::Source,
+            _ => false,
+        };
+        if dump_may_work
+            && size <= budget.dump_bytes
+            && let Some(whole @ (_, Outcome::Copied)) = self.copy_whole(node, &[key])?.pop()
+        {
+            return Ok(whole);
+        }
+        Ok((kind, outcome))
+    }
+
+    fn copy_in_pieces(
+        &mut self,
+        node: &mut Node,
+        key: &[u8],
+        size: u64,
+        budget: Budget,
+    ) -> Result<KeyResult, MigrateError> {
+        let (source, target, meter) = (&mut node.server, &mut *self.target, &mut self.meter);
+        let (name, replace) = (self.options.target_name(key), self.options.replace);
+        LargeCopy { source, target, meter, key, name: &name, replace, size, budget }.run()
+    }
+
+    /// Copies these keys in one pipeline on each server.
+    fn copy_whole(
+        &mut self,
+        node: &mut Node,
+        keys: &[&[u8]],
+    ) -> Result<Vec<KeyResult>, MigrateError> {
+        let reads = keys.iter().flat_map(|key| [[b"PTTL".as_slice(), key], [b"DUMP", key]]);
+        let mut replies = node.server.pipeline(reads)?.into_iter();
+        let shift_ms = self.target.clock_shift_ms(node.clock_offset_ms);
+        let (mut results, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for key in keys {
+            let [ttl, dump] = [(); 2].map(|()| replies.next().unwrap_or(Reply::Null));
+            results.push(match dumped(ttl, dump) {
+                Err(outcome) => ("key".to_owned(), outcome),
+                Ok((ttl_ms, payload)) => {
+                    bytes += payload.len();
+                    let (name, kind) = (self.options.target_name(key), rdb::kind_of(&payload));
+                    let payload = shift_field_expiry(payload, shift_ms);
+                    let fits = self.target.check_length(name.len() + payload.len());
+                    if fits.is_ok() {
+                        writes.push((results.len(), name, ttl_ms.to_string(), payload));
+                    }
+                    (kind, fits.err().unwrap_or(Outcome::Copied))
+                }
+            });
+        }
+        let restores = writes.iter().map(|(_, name, ttl, payload)| {
+            let mut words = vec![b"RESTORE".as_slice(), name, ttl.as_bytes(), payload];
+            words.extend(self.options.replace.then_some(b"REPLACE".as_slice()));
+            words
+        });
+        for ((at, ..), reply) in writes.iter().zip(self.target.server.pipeline(restores)?) {
+            results[*at].1 = Outcome::check(Side::Target, reply).err().unwrap_or(Outcome::Copied);
+        }
+        self.meter.add(bytes);
+        Ok(results)
+    }
+
+    /// Counts what became of a key. Fails if nothing more can be copied.
+    fn record(
         &mut self,
         key: &[u8],
-        kind: String,
-        outcome: Outcome,
-        later: &mut Later,
-    ) -> Option<String> {
+        result: KeyResult,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        let (kind, outcome) = result;
         self.full = if matches!(outcome, Outcome::Full(_)) { self.full + 1 } else { 0 };
         match outcome {
-            Outcome::Again(reason) => later.push((key.to_vec(), kind, reason)),
-            Outcome::Stop(reason) => return Some(reason),
-            Outcome::Full(reason) if self.full >= MIGRATE_FULL_MAX => return Some(reason),
-            Outcome::Copied
-            | Outcome::Existed
-            | Outcome::Gone
-            | Outcome::Refused(_)
-            | Outcome::Full(_) => self.tally.add(key, &kind, outcome),
+            Outcome::Copied => report.copied += 1,
+            Outcome::Existed => report.existed += 1,
+            Outcome::Gone => report.gone += 1,
+            Outcome::Stop(side, text) => {
+                return Err(MigrateError::Fatal(format!("{side} refuses: {text}")));
+            }
+            Outcome::Full(text) if self.full >= MIGRATE_FULL_MAX => {
+                report.fail(key, &kind, &text);
+                let message = format!("the target refuses: {text} Raise its memory.max_memory");
+                return Err(MigrateError::Interrupted(Side::Target, message));
+            }
+            Outcome::Failed(reason) | Outcome::Retry(reason) | Outcome::Full(reason) => {
+                report.fail(key, &kind, &reason);
+            }
         }
-        None
-    }
-
-    fn restore(&mut self, key: &[u8], payload: &[u8], ttl_ms: u64) -> Result<(), ClientError> {
-        let name = [self.options.prefix.as_bytes(), key].concat();
-        let ttl = ttl_ms.to_string();
-        let words = [b"RESTORE", name.as_slice(), ttl.as_bytes(), payload, b"REPLACE"];
-        self.target.queue(if self.options.replace { &words } else { &words[..4] })
+        Ok(())
     }
 }
 
-/// One page of keys, and where the next begins.
-fn scan(
-    source: &mut Client,
-    cursor: &[u8],
-    pattern: Option<&str>,
-) -> Result<(Vec<u8>, Vec<Vec<u8>>), ClientError> {
-    let count = MIGRATE_SCAN_KEYS.to_string();
-    let mut words = vec![b"SCAN", cursor, b"COUNT", count.as_bytes()];
-    if let Some(pattern) = pattern {
-        words.extend([b"MATCH", pattern.as_bytes()]);
+/// Interprets the replies to PTTL and DUMP: the TTL as RESTORE takes it, and the payload.
+fn dumped(ttl: Reply, dump: Reply) -> Result<(u64, Vec<u8>), Outcome> {
+    let ttl_ms = remaining_ttl(ttl)?.unwrap_or(0);
+    match Outcome::check(Side::Source, dump)? {
+        Reply::Null => Err(Outcome::Gone),
+        reply => Ok((ttl_ms, reply.into_bulk()?)),
     }
-    let mut parts = source.call(&words)?.into_array()?.into_iter();
-    let (Some(next), Some(keys), None) = (parts.next(), parts.next(), parts.next()) else {
-        return Err(ClientError::Protocol);
-    };
-    let keys = keys.into_array()?.into_iter().map(Reply::into_bulk).collect::<Result<_, _>>()?;
-    Ok((next.into_bulk()?, keys))
+}
+
+/// Converts the expiry times of hash fields, which a payload holds as absolute times, to the
+/// target's clock.
+pub(super) fn shift_field_expiry(payload: Vec<u8>, shift_ms: i64) -> Vec<u8> {
+    if shift_ms == 0 || !rdb::has_field_deadlines(&payload) {
+        return payload;
+    }
+    let Ok(rdb::Value::Hash(mut fields)) = rdb::load(&payload) else { return payload };
+    for deadline in fields.iter_mut().filter_map(|field| field.deadline_ms.as_mut()) {
+        *deadline = deadline.saturating_add_signed(shift_ms);
+    }
+    rdb::dump(&rdb::Value::Hash(fields))
 }

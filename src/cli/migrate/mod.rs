@@ -1,53 +1,67 @@
 //! `crabcache migrate`: copies the keys of a running server into a running CrabCache, as an
-//! ordinary client of both. `decide` and `tally` are the decisions, `copy` and `check` the work.
+//! ordinary client of both.
+//!
+//! `source` finds the servers to read, `copy` and `large` move the keys, and `verify` and
+//! `inventory` look for anything that was left behind.
 
-mod check;
+mod budget;
 mod copy;
-mod decide;
+mod endpoint;
+mod inventory;
+mod large;
+mod outcome;
+mod report;
+mod server;
 mod source;
-mod tally;
+mod target;
+mod verify;
 
 use super::WRONG_USE;
-use super::client::{ClientError, Target};
 use clap::Args;
-use std::fmt;
+use copy::Copier;
+use endpoint::Endpoint;
+use report::Report;
+use server::Side;
+use source::Source;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tally::Tally;
+use target::Target;
 
 /// Options of `migrate`.
 #[derive(Args, Debug)]
 pub(super) struct MigrateOptions {
-    /// Server to copy from: Redis, Valkey, Dragonfly or CrabCache. Of a cluster, any node.
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Redis, Valkey, Dragonfly or CrabCache server to copy from: HOST:PORT, or a redis:// URL with
+    /// optional user, password and database. For a cluster, name any node.
+    #[arg(long, value_name = "ADDRESS")]
     from: String,
-    /// Client port of the CrabCache node to copy to. Of a cluster, any node [default:
+    /// CrabCache node to copy to, in the same forms. For a cluster, name any node [default:
     /// CRABCACHE_ADDRESS, or 127.0.0.1:7001].
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
-    /// User at the source [default: CRABCACHE_FROM_USER].
+    /// User name for the source [default: the URL's, or CRABCACHE_FROM_USER].
     #[arg(long, value_name = "NAME")]
     from_user: Option<String>,
-    /// File with the password for the source [default: CRABCACHE_FROM_PASSWORD].
+    /// File that contains the source's password [default: the URL's, or CRABCACHE_FROM_PASSWORD].
     #[arg(long, value_name = "FILE")]
     from_password_file: Option<PathBuf>,
-    /// File with the token for the target [default: CRABCACHE_TOKEN].
+    /// File that contains the target's token [default: the URL's password, or CRABCACHE_TOKEN].
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Copy only keys that match this pattern, such as 'user:*'.
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Database of the source.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    db: u64,
-    /// Put this in front of the names of all keys.
+    /// Copy this database of the source and ignore the others [default: database 0, with exit code
+    /// 1 if others have keys].
+    #[arg(long, value_name = "N")]
+    db: Option<u64>,
+    /// Add this prefix to every key name.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
-    /// Overwrite keys that the target has.
+    /// Overwrite keys that already exist on the target.
     #[arg(long)]
     replace: bool,
-    /// Most MiB to read per second; 0: no limit.
+    /// Maximum read rate in MiB per second; 0 means no limit.
     #[arg(long, value_name = "MIB", default_value_t = 64)]
     rate: u64,
     /// Print errors only.
@@ -56,61 +70,81 @@ pub(super) struct MigrateOptions {
 }
 
 impl MigrateOptions {
-    /// The target, as operators' commands name it.
-    fn target(&self) -> Target {
-        Target { address: self.to.clone(), token_file: self.token_file.clone(), json: true }
+    /// The name that a key of the source gets on the target.
+    fn target_name(&self, key: &[u8]) -> Vec<u8> {
+        [self.prefix.as_bytes(), key].concat()
+    }
+
+    fn rate_bytes(&self) -> u64 {
+        self.rate.saturating_mul(1 << 20)
     }
 }
 
 /// Why a migration ended early.
-#[derive(Debug)]
-enum Failed {
-    /// The options make no sense for these servers; nothing was copied.
+#[derive(Debug, thiserror::Error)]
+enum MigrateError {
+    /// The options are wrong; nothing was copied.
+    #[error("{0}")]
     Usage(String),
-    /// A server failed, or refuses everything.
-    Stopped(String),
+    /// Another run would fail in the same way.
+    #[error("{0}")]
+    Fatal(String),
+    /// A server failed or is unavailable; another run may get further.
+    #[error("{1}")]
+    Interrupted(Side, String),
 }
 
-impl fmt::Display for Failed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Failed::Usage(reason) | Failed::Stopped(reason)) = self;
-        f.write_str(reason)
-    }
-}
-
-impl From<ClientError> for Failed {
-    fn from(error: ClientError) -> Failed {
-        Failed::Stopped(error.to_string())
-    }
-}
-
-/// Migrates; the exit code is 0 if the target then has all keys that were asked for.
+/// Migrates. The exit code is 0 if the target then has everything and the source lost nothing.
 pub(super) fn run(options: &MigrateOptions) -> ExitCode {
-    let mut tally = Tally::default();
-    let ended = copy::all(options, &mut tally);
-    if !options.quiet && tally.seen() > 0 {
-        // A closed pipe is not an error.
-        let _ = write!(io::stdout(), "{tally}");
-    } else if !options.quiet && ended.is_ok() {
-        let _ = writeln!(io::stdout(), "The source has no keys to copy.");
-    }
-    match ended {
-        Ok(()) if tally.is_complete() => ExitCode::SUCCESS,
-        Ok(()) => {
-            if options.quiet {
-                eprint!("{tally}");
-            }
-            ExitCode::FAILURE
-        }
-        Err(failed) => {
-            eprintln!("crabcache: {failed}");
-            match failed {
-                Failed::Usage(_) => ExitCode::from(WRONG_USE),
-                Failed::Stopped(_) => {
-                    eprintln!("crabcache: run the same command again to continue");
-                    ExitCode::FAILURE
-                }
-            }
+    let mut report = Report::default();
+    let result = migrate(options, &mut report);
+    let is_complete = result.is_ok() && report.is_complete();
+    if result.is_ok() || report.keys() > 0 {
+        if !options.quiet {
+            // A closed pipe is not an error.
+            let _ = write!(io::stdout(), "{report}");
+        } else if !is_complete {
+            eprint!("{report}");
         }
     }
+    let Err(error) = result else {
+        return if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    };
+    eprintln!("crabcache: {error}");
+    match error {
+        MigrateError::Usage(_) => return ExitCode::from(WRONG_USE),
+        MigrateError::Interrupted(..) if report.keys() > 0 => {
+            eprintln!("crabcache: run the same command again to continue");
+        }
+        MigrateError::Interrupted(..) | MigrateError::Fatal(_) => {}
+    }
+    ExitCode::FAILURE
+}
+
+fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateError> {
+    let (from, to) = (Endpoint::of_source(options)?, Endpoint::of_target(options)?);
+    let mut source = Source::connect(from)?;
+    let mut target = Target::connect(to)?;
+    if source.run_id.is_some() && source.run_id == target.run_id {
+        return Err(MigrateError::Usage("the source and the target are the same server".into()));
+    }
+    let mut total = 0;
+    source.for_each_node(report, |node, _| {
+        total += node.prepare()?;
+        Ok(())
+    })?;
+    let mut copier = Copier::new(options, &mut target, total);
+    let copied = source.for_each_node(report, |node, report| copier.copy_node(node, report));
+    let sample = copier.finish();
+    copied?;
+    source.for_each_node(report, |node, report| {
+        verify::compare_sample(options, &sample, node, &mut target, report)?;
+        verify::find_missing_keys(options, node, &mut target, report)?;
+        node.check_unharmed(report)
+    })?;
+    inventory::check(options, &mut source, &mut target, report)?;
+    source.check_slots_unchanged(report)?;
+    target.check_no_evictions(report)?;
+    report.target_keys = target.server.key_count()?;
+    Ok(())
 }

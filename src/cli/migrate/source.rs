@@ -1,128 +1,241 @@
-//! Finds the servers that hold the source's keys: itself, or the primaries of its cluster.
+//! The servers that hold the source's keys: the named one, or the primaries of its cluster.
 
-use super::{Failed, MigrateOptions};
-use crate::cli::client::{Client, ClientError, ClientLimits, Reply};
-use crate::config::{Secret, Text};
+use super::MigrateError;
+use super::endpoint::Endpoint;
+use super::report::Report;
+use super::server::{Info, Server, Side};
+use crate::cli::client::{ClientError, Reply};
+use crate::limits::operators::MIGRATE_SCAN_KEYS;
+use std::collections::BTreeSet;
 
-/// Environment variables for credentials, which must not appear on a command line.
-const USER_VARIABLE: &str = "CRABCACHE_FROM_USER";
-const PASSWORD_VARIABLE: &str = "CRABCACHE_FROM_PASSWORD";
+/// Slot ranges, each with the address of its primary.
+type SlotMap = BTreeSet<(i64, i64, String)>;
 
-/// Connections to all servers that hold keys of the source.
-pub(super) fn connect(options: &MigrateOptions) -> Result<Vec<Client>, Failed> {
-    let (user, password) = (user(options), password(options)?);
-    let open = |address: &str| -> Result<Client, Failed> {
-        let mut client = Client::connect(address, ClientLimits::TRANSFER)?;
-        if let Some(password) = &password {
-            let mut words: Vec<&[u8]> = vec![b"AUTH"];
-            words.extend(user.as_ref().map(String::as_bytes));
-            words.push(password.expose().as_bytes());
-            client.call(&words)?;
-        }
-        Ok(client)
-    };
-    let mut first = open(&options.from)?;
-    let primaries = if forwards(&mut first)? { Vec::new() } else { find(&mut first, options)? };
-    // One server, or a cluster of one, is best reached where it was found.
-    let mut clients = match primaries.as_slice() {
-        [] | [_] => vec![first],
-        all => all.iter().map(|address| open(address)).collect::<Result<_, _>>()?,
-    };
-    if options.db > 0 {
-        let number = options.db.to_string();
-        for client in &mut clients {
-            client.call(&[b"SELECT", number.as_bytes()]).map_err(|error| {
-                Failed::Usage(format!("database {number} of the source: {error}"))
-            })?;
-        }
-    }
-    Ok(clients)
+pub(super) struct Source {
+    /// The server that the user named.
+    seed: Server,
+    pub(super) run_id: Option<String>,
+    /// `None` unless the source is a Redis cluster.
+    slots: Option<SlotMap>,
+    nodes: Vec<Node>,
 }
 
-/// Makes a CrabCache answer for its whole cluster; false if the server is another one.
-pub(super) fn forwards(client: &mut Client) -> Result<bool, ClientError> {
-    match client.call(&[b"CLIENT", b"ROUTING", b"FORWARD"]) {
-        Ok(_) => Ok(true),
-        Err(ClientError::Refused(text)) if text.starts_with("NOAUTH") => {
-            Err(ClientError::Refused(text))
+/// A server to read keys from.
+pub(super) struct Node {
+    pub(super) server: Server,
+    /// How far its clock is ahead of this machine's, if known.
+    pub(super) clock_offset_ms: Option<i64>,
+    /// Its evictions before the migration, if known.
+    evicted_keys: Option<u64>,
+}
+
+impl Source {
+    pub(super) fn connect(endpoint: Endpoint) -> Result<Source, MigrateError> {
+        let mut seed = Server::new(Side::Source, endpoint.clone());
+        let info = describe(&mut seed)?;
+        let slots = if seed.is_crabcache { None } else { slot_map(&mut seed, &info)? };
+        let primaries = slots.iter().flatten().map(|(_, _, address)| address.clone());
+        let mut addresses: BTreeSet<String> = primaries.collect();
+        // The address that a lone primary announces may not be reachable from here.
+        if addresses.is_empty() || addresses.len() == 1 && !is_replica(&info) {
+            addresses = BTreeSet::from([endpoint.address.clone()]);
         }
-        Err(ClientError::Refused(_)) => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-fn find(client: &mut Client, options: &MigrateOptions) -> Result<Vec<String>, Failed> {
-    let host = options.from.rsplit_once(':').map_or(options.from.as_str(), |(host, _)| host);
-    match client.call(&[b"CLUSTER", b"SLOTS"]) {
-        Ok(slots) => primaries(slots, host).ok_or_else(|| ClientError::Protocol.into()),
-        // No cluster, or no such command.
-        Err(ClientError::Refused(_)) => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// The addresses of the primaries in a reply to CLUSTER SLOTS. A node that has no name is at the
-/// `host` that was asked.
-fn primaries(slots: Reply, host: &str) -> Option<Vec<String>> {
-    let mut found = Vec::new();
-    for range in slots.into_array().ok()? {
-        let primary = range.into_array().ok()?.into_iter().nth(2)?;
-        let mut parts = primary.into_array().ok()?.into_iter();
-        let name = match parts.next()? {
-            Reply::Bulk(name) if !name.is_empty() => String::from_utf8(name).ok()?,
-            Reply::Bulk(_) | Reply::Null => host.to_owned(),
-            _ => return None,
+        let node = |address| {
+            let server = Server::new(Side::Source, Endpoint { address, ..endpoint.clone() });
+            Node { server, clock_offset_ms: None, evicted_keys: None }
         };
-        let Reply::Integer(port) = parts.next()? else { return None };
-        let is_bare = name.contains(':') && !name.starts_with('[');
-        let address = if is_bare { format!("[{name}]:{port}") } else { format!("{name}:{port}") };
-        if !found.contains(&address) {
-            found.push(address);
+        let nodes = addresses.into_iter().map(node).collect();
+        seed.disconnect();
+        Ok(Source { seed, run_id: info.text("run_id").map(str::to_owned), slots, nodes })
+    }
+
+    /// The database that the user chose, if any.
+    pub(super) fn database(&self) -> Option<u64> {
+        self.seed.endpoint.database
+    }
+
+    /// Visits the nodes in turn, each on a new connection. A node that fails is reported and not
+    /// visited again, unless it is the last one.
+    pub(super) fn for_each_node(
+        &mut self,
+        report: &mut Report,
+        mut visit: impl FnMut(&mut Node, &mut Report) -> Result<(), MigrateError>,
+    ) -> Result<(), MigrateError> {
+        let mut at = 0;
+        while at < self.nodes.len() {
+            let visited = visit(&mut self.nodes[at], report);
+            self.nodes[at].server.disconnect();
+            match visited {
+                Err(MigrateError::Interrupted(Side::Source, reason)) if self.nodes.len() > 1 => {
+                    let address = self.nodes.remove(at).server.endpoint.address;
+                    report.problem(format!("not copied: some or all keys of {address}: {reason}"));
+                }
+                Err(error) => return Err(error),
+                Ok(()) => at += 1,
+            }
+        }
+        Ok(())
+    }
+
+    /// SCAN's guarantee holds for one server, not for keys that move between servers.
+    pub(super) fn check_slots_unchanged(
+        &mut self,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        if self.slots.is_some() && slot_map(&mut self.seed, &Info::default())? != self.slots {
+            report.problem(
+                "the source's slots moved during the copy, so keys may be missing: run the same \
+                 command again"
+                    .to_owned(),
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Node {
+    /// Checks that the node can be read, notes its state, and returns about how many keys it has.
+    pub(super) fn prepare(&mut self) -> Result<u64, MigrateError> {
+        self.evicted_keys = self.check_link()?.number("evicted_keys");
+        self.clock_offset_ms = self.server.clock_offset_ms()?;
+        Ok(self.server.key_count()?.unwrap_or(0))
+    }
+
+    /// Reports evictions since [`Node::prepare`].
+    pub(super) fn check_unharmed(&mut self, report: &mut Report) -> Result<(), MigrateError> {
+        match (self.evicted_keys, self.check_link()?.number("evicted_keys")) {
+            (Some(before), Some(after)) if after > before => report.problem(format!(
+                "{} evicted {} keys during the copy: raise its maxmemory, or copy from a replica",
+                self.server,
+                after - before
+            )),
+            (Some(_), Some(_)) => {}
+            _ => report.note("not checked: evictions on the source, which needs INFO".to_owned()),
+        }
+        Ok(())
+    }
+
+    /// Refuses a replica that may lack its primary's keys.
+    fn check_link(&mut self) -> Result<Info, MigrateError> {
+        let info = describe(&mut self.server)?;
+        let problem = match info.text("master_link_status") {
+            _ if !is_replica(&info) || self.server.is_crabcache => return Ok(info),
+            Some("up") => return Ok(info),
+            Some(_) => "whose link to its primary is down: wait until it has synced",
+            None => "whose link to its primary cannot be checked: allow INFO",
+        };
+        let message = format!("{} is a replica {problem}, or name the primary", self.server);
+        Err(MigrateError::Fatal(message))
+    }
+
+    /// Passes the node's keys to `visit`, one page of SCAN at a time.
+    pub(super) fn scan(
+        &mut self,
+        pattern: Option<&str>,
+        mut visit: impl FnMut(&mut Node, Vec<Vec<u8>>) -> Result<(), MigrateError>,
+    ) -> Result<(), MigrateError> {
+        let (mut cursor, count) = (b"0".to_vec(), MIGRATE_SCAN_KEYS.to_string());
+        loop {
+            let mut words = vec![b"SCAN".as_slice(), &cursor, b"COUNT", count.as_bytes()];
+            words.extend(pattern.iter().flat_map(|pattern| [b"MATCH", pattern.as_bytes()]));
+            let reply = self.server.read(&[words])?.pop().unwrap_or(Reply::Null);
+            let (next, mut keys) = scan_page(reply).map_err(|e| self.server.refused("SCAN", e))?;
+            // A page may contain a key twice.
+            keys.sort_unstable();
+            keys.dedup();
+            if !keys.is_empty() {
+                visit(self, keys)?;
+            }
+            if next == b"0" {
+                return Ok(());
+            }
+            cursor = next;
         }
     }
-    Some(found)
 }
 
-fn user(options: &MigrateOptions) -> Option<String> {
-    options.from_user.clone().or_else(|| std::env::var(USER_VARIABLE).ok())
+/// The next cursor and the strings of a reply to SCAN, HSCAN, SSCAN or ZSCAN.
+pub(super) fn scan_page(reply: Reply) -> Result<(Vec<u8>, Vec<Vec<u8>>), ClientError> {
+    let [cursor, strings] = reply.into_tuple()?;
+    Ok((cursor.into_bulk()?, strings.into_bulks()?))
 }
 
-fn password(options: &MigrateOptions) -> Result<Option<Secret>, Failed> {
-    let Some(path) = &options.from_password_file else {
-        return Ok(std::env::var(PASSWORD_VARIABLE).ok().map(Secret::new));
+/// The server's INFO. A read-only user may not run that, but HELLO also reports mode and role.
+fn describe(server: &mut Server) -> Result<Info, MigrateError> {
+    let mut info = server.info(&[])?;
+    if info.0.is_empty() {
+        let hello = server.call(&[b"HELLO", b"2"])?;
+        for (name, field) in [("mode", "redis_mode"), ("role", "role")] {
+            let value = hello.field(name).and_then(|value| value.into_text().ok());
+            info.0.extend(value.map(|value| (field.to_owned(), value)));
+        }
+    }
+    Ok(info)
+}
+
+fn is_replica(info: &Info) -> bool {
+    matches!(info.text("role"), Some("slave" | "replica"))
+}
+
+/// The slot map of a cluster; `None` for a single server.
+fn slot_map(seed: &mut Server, info: &Info) -> Result<Option<SlotMap>, MigrateError> {
+    let reply = seed.read(&[[b"CLUSTER".as_slice(), b"SLOTS"]])?.pop().unwrap_or(Reply::Null);
+    let Reply::Error(text) = reply else {
+        let slots = parse_slots(reply, seed.endpoint.host());
+        return slots.map(Some).map_err(|error| seed.refused("CLUSTER SLOTS", error));
     };
-    let read = Text::read(path);
-    let read = read.map_err(|error| Failed::Usage(format!("{}: {error}", path.display())))?;
-    Ok(Some(Secret::new(read.text.trim())))
+    let problem = match info.text("redis_mode").or(info.text("server_mode")) {
+        _ if text.contains("cluster support disabled") => return Ok(None),
+        Some("standalone") => return Ok(None),
+        Some("sentinel") => {
+            return Err(MigrateError::Usage(format!("{seed} is a Sentinel: name the primary")));
+        }
+        Some(_) => "is part of a cluster",
+        // A proxy, which has no CLUSTER command.
+        None if !info.0.is_empty() && text.starts_with("ERR") => return Ok(None),
+        None => "may be part of a cluster",
+    };
+    Err(MigrateError::Fatal(format!(
+        "{seed} {problem}, but refuses CLUSTER SLOTS: {text}. The user needs the permission \
+         +cluster|slots"
+    )))
+}
+
+/// Parses a reply to CLUSTER SLOTS. A node without a name is on `seed_host`.
+fn parse_slots(reply: Reply, seed_host: &str) -> Result<SlotMap, ClientError> {
+    let range = |range: Reply| {
+        let [first, last, primary] = range.into_tuple()?;
+        let [host, port] = primary.into_tuple()?;
+        let host = match if host == Reply::Null { String::new() } else { host.into_text()? } {
+            host if host.is_empty() => seed_host.to_owned(),
+            host if host.contains(':') && !host.starts_with('[') => format!("[{host}]"),
+            host => host,
+        };
+        let address = format!("{host}:{}", port.into_integer()?);
+        Ok((first.into_integer()?, last.into_integer()?, address))
+    };
+    reply.into_array()?.into_iter().map(range).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::primaries;
-    use crate::cli::client::Reply;
+    use super::parse_slots;
+    use crate::cli::client::Reply::{self, Array, Bulk, Integer, Null};
 
-    fn range(host: Reply, port: &str) -> Reply {
-        let line = |text: &str| text.parse().map_or(Reply::Null, Reply::Integer);
-        let node = |host| Reply::Array(vec![host, line(port), Reply::Bulk(b"id".to_vec())]);
-        let replica = node(Reply::Bulk(b"replica".to_vec()));
-        Reply::Array(vec![line("0"), line("9"), node(host), replica])
+    fn range(host: Reply, port: i64) -> Reply {
+        let node = |host| Array(vec![host, Integer(port), Bulk(b"id".to_vec())]);
+        Array(vec![Integer(port), Integer(9), node(host), node(Bulk(b"replica".to_vec()))])
     }
 
     #[test]
-    fn primaries_are_found_once_each() {
-        let name = |name: &str| Reply::Bulk(name.into());
-        let slots = vec![
-            range(name("a"), "1"),
-            range(name("::1"), "2"),
-            range(name("a"), "1"),
-            range(name(""), "3"),
-            range(Reply::Null, "4"),
-        ];
-        let found = primaries(Reply::Array(slots), "host").unwrap();
-        assert_eq!(found, ["a:1", "[::1]:2", "host:3", "host:4"]);
-        assert_eq!(primaries(Reply::Array(vec![]), "host"), Some(vec![]));
-        for odd in [Reply::Null, Reply::Array(vec![Reply::Array(vec![])])] {
-            assert_eq!(primaries(odd, "host"), None);
+    fn slot_map_has_the_address_of_each_primary() {
+        let hosts = [Bulk(b"a".to_vec()), Bulk(b"::1".to_vec()), Bulk(Vec::new()), Null];
+        let ranges = hosts.into_iter().zip(1..).map(|(host, port)| range(host, port)).collect();
+        let slots = parse_slots(Array(ranges), "seed").unwrap();
+        let addresses: Vec<_> = slots.into_iter().map(|(_, _, address)| address).collect();
+        assert_eq!(addresses, ["a:1", "[::1]:2", "seed:3", "seed:4"]);
+        for invalid in [Null, Array(vec![Array(vec![])])] {
+            assert!(parse_slots(invalid, "seed").is_err());
         }
     }
 }

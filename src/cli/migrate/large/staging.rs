@@ -1,0 +1,117 @@
+//! The temporary key under which a collection is built on the target.
+
+use super::Kind;
+use crate::cli::client::Reply;
+use crate::cli::migrate::outcome::{KeyError, Outcome};
+use crate::cli::migrate::server::Side;
+use crate::cli::migrate::target::Target;
+use crate::limits::operators::MIGRATE_STAGING_TTL_MS;
+use cluster::slot::Slot;
+use xxhash_rust::xxh3::xxh3_128;
+
+const LOST: KeyError = KeyError::Inconsistent("the target evicted or lost it while it was copied");
+
+/// A temporary key. It has a TTL, so that it disappears after an interrupted run. The TTL also
+/// reveals an eviction: a write would create the key again, without one.
+pub(super) struct Staging {
+    pub(super) name: Vec<u8>,
+    has_ttl: bool,
+}
+
+impl Staging {
+    /// Begins the key for `name`, and deletes what an interrupted run has left there.
+    pub(super) fn create(target: &mut Target, name: &[u8]) -> Result<Staging, KeyError> {
+        let name = staging_name(name);
+        target.server.require(&[b"UNLINK", &name])?;
+        Ok(Staging { name, has_ttl: false })
+    }
+
+    /// Sends commands that write to the key, renews its TTL, and returns their replies.
+    pub(super) fn write(
+        &mut self,
+        target: &mut Target,
+        commands: &[Vec<&[u8]>],
+    ) -> Result<Vec<Reply>, KeyError> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        for words in commands {
+            // The first words are the command, the key and perhaps an ID.
+            target.check_length(words.iter().skip(2).map(|word| word.len()).sum())?;
+        }
+        let ttl = MIGRATE_STAGING_TTL_MS.to_string();
+        let mut renew = vec![b"PEXPIRE".as_slice(), &self.name, ttl.as_bytes()];
+        renew.extend(self.has_ttl.then_some(b"XX".as_slice()));
+        let mut replies = target.server.pipeline(commands.iter().chain([&renew]))?;
+        let renewed = Outcome::check(Side::Target, replies.pop().unwrap_or(Reply::Null))?;
+        if self.has_ttl && renewed != Reply::Integer(1) {
+            return Err(LOST);
+        }
+        self.has_ttl = true;
+        let replies = replies.into_iter().map(|reply| Outcome::check(Side::Target, reply));
+        Ok(replies.collect::<Result<_, _>>()?)
+    }
+
+    /// Checks that no piece is missing, as after a failover of the target.
+    pub(super) fn check_length(
+        &self,
+        target: &mut Target,
+        kind: Kind,
+        length: u64,
+    ) -> Result<(), KeyError> {
+        let found = target.server.require(&[kind.length_command(), &self.name])?.into_integer()?;
+        if found.unsigned_abs() == length { Ok(()) } else { Err(LOST) }
+    }
+
+    /// Gives the key its TTL, and then its name.
+    pub(super) fn commit(
+        &self,
+        target: &mut Target,
+        name: &[u8],
+        ttl_ms: Option<u64>,
+        replace: bool,
+    ) -> Result<(), KeyError> {
+        let changed = match ttl_ms.map(|ttl_ms| ttl_ms.to_string()) {
+            Some(ttl) => target.server.require(&[b"PEXPIRE", &self.name, ttl.as_bytes(), b"XX"])?,
+            None => target.server.require(&[b"PERSIST", &self.name])?,
+        };
+        if changed != Reply::Integer(1) {
+            return Err(LOST);
+        }
+        let rename: &[u8] = if replace { b"RENAME" } else { b"RENAMENX" };
+        match target.server.call(&[rename, &self.name, name])? {
+            Reply::Integer(0) => Err(Outcome::Existed.into()),
+            Reply::Error(text) if text.contains("no such key") => Err(LOST),
+            reply => Ok(Outcome::check(Side::Target, reply).map(drop)?),
+        }
+    }
+
+    /// Deletes the key. If that fails, it expires.
+    pub(super) fn discard(self, target: &mut Target) {
+        let _ = target.server.call(&[b"UNLINK", &self.name]);
+    }
+}
+
+/// A name in the same slot as `name`, as RENAME needs in a cluster, and the same in every run.
+fn staging_name(name: &[u8]) -> Vec<u8> {
+    let (slot, mut digits) = (Slot::of(name), itoa::Buffer::new());
+    let tag = (0..u32::MAX).find(|tag| Slot::of(digits.format(*tag).as_bytes()) == slot);
+    let Some(tag) = tag else { unreachable!("every slot has a number below 200,000") };
+    format!("crabcache-migrate:{{{tag}}}:{:032x}", xxh3_128(name)).into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Slot, staging_name};
+    use std::collections::HashSet;
+
+    #[test]
+    fn staging_key_is_in_the_slot_of_its_key() {
+        for name in [b"list".as_slice(), b"", b"a{tag}b", b"a{}b}", b"\xff}{"] {
+            assert_eq!(Slot::of(&staging_name(name)), Slot::of(name));
+        }
+        assert_ne!(staging_name(b"{tag}a"), staging_name(b"{tag}b"));
+        let slot = |number: u32| Slot::of(number.to_string().as_bytes()).number();
+        assert_eq!((0..200_000).map(slot).collect::<HashSet<_>>().len(), 16384);
+    }
+}

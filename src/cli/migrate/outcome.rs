@@ -1,0 +1,146 @@
+//! What became of a key, and what a server's error replies mean for it.
+
+use super::MigrateError;
+use super::server::Side;
+use crate::cli::client::{ClientError, Reply};
+
+/// The result of migrating one key.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The target has it now.
+    Copied,
+    /// The target already had it, and keeps its own value.
+    Existed,
+    /// The source no longer has it.
+    Gone,
+    /// The key cannot be copied, for this reason.
+    Failed(String),
+    /// A server is unavailable for now, for this reason.
+    Retry(String),
+    /// The target has no memory left, at least not for this value.
+    Full(String),
+    /// A server refuses all keys, for this reason.
+    Stop(Side, String),
+}
+
+/// Why the copy of a key ended early.
+#[derive(Debug)]
+pub(super) enum KeyError {
+    /// The key has this outcome.
+    Decided(Outcome),
+    /// The pieces copied so far do not add up, for this reason.
+    Inconsistent(&'static str),
+    /// The migration cannot continue.
+    Migrate(MigrateError),
+}
+
+impl From<Outcome> for KeyError {
+    fn from(outcome: Outcome) -> KeyError {
+        KeyError::Decided(outcome)
+    }
+}
+
+impl From<MigrateError> for KeyError {
+    fn from(error: MigrateError) -> KeyError {
+        KeyError::Migrate(error)
+    }
+}
+
+impl From<ClientError> for Outcome {
+    fn from(error: ClientError) -> Outcome {
+        Outcome::Failed(error.to_string())
+    }
+}
+
+impl From<ClientError> for KeyError {
+    fn from(error: ClientError) -> KeyError {
+        KeyError::Decided(error.into())
+    }
+}
+
+/// What error replies mean, by their first words. Any other error is about one key.
+const RETRY: &[&str] = &["TRYAGAIN", "UNCERTAIN", "LOADING", "CLUSTERDOWN", "MASTERDOWN", "BUSY"];
+const STOP: &[&str] = &[
+    "NOAUTH",
+    "NOPERM",
+    "MISCONF",
+    "READONLY",
+    "NOREPLICAS",
+    "ERR unknown command",
+    "ERR DUMP is not",
+];
+
+impl Outcome {
+    /// Classifies an error reply.
+    pub(super) fn of_error(side: Side, text: &str) -> Outcome {
+        let begins = |all: &[&str]| {
+            all.iter().any(|words| {
+                let rest = text.strip_prefix(words);
+                rest.is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_alphanumeric()))
+            })
+        };
+        if begins(&["BUSYKEY"]) {
+            Outcome::Existed
+        } else if begins(RETRY) {
+            Outcome::Retry(format!("{side} is unavailable: {text}"))
+        } else if begins(&["OOM"]) && side == Side::Target {
+            Outcome::Full(text.to_owned())
+        } else if begins(&["NOPERM"]) && text.contains(" to access ") {
+            Outcome::Failed(format!("the user may not access this key on {side}"))
+        } else if begins(STOP) {
+            Outcome::Stop(side, text.to_owned())
+        } else if begins(&["MOVED", "ASK"]) {
+            Outcome::Failed(format!("its slot is served by another node of {side}"))
+        } else if side == Side::Source {
+            Outcome::Failed(format!("the source replied: {text}"))
+        } else {
+            Outcome::Failed(text.to_owned())
+        }
+    }
+
+    /// Passes a reply through unless it is an error.
+    pub(super) fn check(side: Side, reply: Reply) -> Result<Reply, Outcome> {
+        match reply {
+            Reply::Error(text) => Err(Outcome::of_error(side, &text)),
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// Interprets the source's reply to PTTL: the remaining milliseconds, or `None` without a TTL.
+pub(super) fn remaining_ttl(reply: Reply) -> Result<Option<u64>, Outcome> {
+    match Outcome::check(Side::Source, reply)?.into_integer()? {
+        -1 => Ok(None),
+        ..=0 => Err(Outcome::Gone),
+        ttl_ms => Ok(Some(ttl_ms.unsigned_abs())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Outcome, Reply, Side, remaining_ttl};
+
+    #[test]
+    fn errors_concern_a_key_a_moment_or_everything() {
+        let of = |text| Outcome::of_error(Side::Target, text);
+        assert_eq!(of("BUSYKEY Target key name already exists."), Outcome::Existed);
+        for text in ["TRYAGAIN later", "LOADING Redis is loading", "CLUSTERDOWN The cluster"] {
+            assert!(matches!(of(text), Outcome::Retry(_)), "{text}");
+        }
+        assert_eq!(of("OOM command not allowed"), Outcome::Full("OOM command not allowed".into()));
+        for text in ["ERR unknown command 'RESTORE'", "NOPERM no permissions to run 'dump'"] {
+            assert_eq!(of(text), Outcome::Stop(Side::Target, text.into()));
+        }
+        for text in ["ERR unknown", "OOMPH", "MOVED 7 a:1", "NOPERM No permissions to access a key"]
+        {
+            assert!(matches!(of(text), Outcome::Failed(_)), "{text}");
+        }
+    }
+
+    #[test]
+    fn key_without_time_left_is_gone() {
+        let of = |ttl_ms| remaining_ttl(Reply::Integer(ttl_ms));
+        assert_eq!([of(-1), of(5000)], [Ok(None), Ok(Some(5000))]);
+        assert_eq!([of(-2), of(0)], [Err(Outcome::Gone), Err(Outcome::Gone)]);
+    }
+}

@@ -1,0 +1,229 @@
+//! A server of the source or the target. Connects when it is needed, again if the server has closed
+//! an idle connection, and names the side in every error.
+
+use super::MigrateError;
+use super::endpoint::{Endpoint, NO_TLS};
+use super::outcome::{KeyError, Outcome};
+use crate::cli::client::{Client, ClientError, ClientLimits, Reply};
+use crate::cli::cluster::wait::pause;
+use crate::clock;
+use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Which end of the migration a server is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Source,
+    Target,
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Side::Source { "the source" } else { "the target" })
+    }
+}
+
+/// The fields of a reply to INFO; none if the server refuses the command.
+#[derive(Debug, Default)]
+pub(super) struct Info(pub(super) BTreeMap<String, String>);
+
+impl Info {
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.text(name)?.parse().ok()
+    }
+}
+
+pub(super) struct Server {
+    pub(super) side: Side,
+    pub(super) endpoint: Endpoint,
+    /// Whether this is a CrabCache node, which serves the keys of its whole cluster.
+    pub(super) is_crabcache: bool,
+    client: Option<Client>,
+}
+
+impl Server {
+    pub(super) fn new(side: Side, endpoint: Endpoint) -> Server {
+        Server { side, endpoint, is_crabcache: false, client: None }
+    }
+
+    /// Closes the connection; the next command opens another.
+    pub(super) fn disconnect(&mut self) {
+        self.client = None;
+    }
+
+    /// Sends commands and returns their replies, which may be error replies.
+    pub(super) fn pipeline<'w, C: AsRef<[&'w [u8]]>>(
+        &mut self,
+        commands: impl IntoIterator<Item = C>,
+    ) -> Result<Vec<Reply>, MigrateError> {
+        let mut client = match self.client.take().filter(Client::is_open) {
+            Some(client) => client,
+            None => self.connect()?,
+        };
+        let mut count = 0;
+        for command in commands {
+            client.queue(command.as_ref()).map_err(|error| self.lost(error))?;
+            count += 1;
+        }
+        let replies = (0..count).map(|_| client.receive()).collect::<Result<_, _>>();
+        let replies = replies.map_err(|error| self.lost(error))?;
+        self.client = Some(client);
+        Ok(replies)
+    }
+
+    /// Like [`Server::pipeline`] for reads, which are repeated while the server is unavailable.
+    pub(super) fn read<'w, C: AsRef<[&'w [u8]]>>(
+        &mut self,
+        commands: &[C],
+    ) -> Result<Vec<Reply>, MigrateError> {
+        let side = self.side;
+        let is_temporary = |reply: &Reply| match reply {
+            Reply::Error(text) => matches!(Outcome::of_error(side, text), Outcome::Retry(_)),
+            _ => false,
+        };
+        for _ in 1..MIGRATE_TRIES_MAX {
+            let replies = self.pipeline(commands)?;
+            if !replies.iter().any(is_temporary) {
+                return Ok(replies);
+            }
+            pause(MIGRATE_PAUSE_MS);
+        }
+        self.pipeline(commands)
+    }
+
+    /// Sends a command and returns its reply, which may be an error reply.
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, MigrateError> {
+        Ok(self.pipeline([words])?.pop().unwrap_or(Reply::Null))
+    }
+
+    /// Sends a command about a key, whose outcome an error reply decides.
+    pub(super) fn require(&mut self, words: &[&[u8]]) -> Result<Reply, KeyError> {
+        let reply = self.call(words)?;
+        Ok(Outcome::check(self.side, reply)?)
+    }
+
+    /// INFO for these sections, or the default ones.
+    pub(super) fn info(&mut self, sections: &[&[u8]]) -> Result<Info, MigrateError> {
+        let text = self.call(&[&[b"INFO".as_slice()], sections].concat())?.into_text();
+        let text = text.unwrap_or_default();
+        let fields = text.lines().filter_map(|line| line.split_once(':'));
+        Ok(Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
+    }
+
+    /// Number of keys in the database, if the server allows DBSIZE.
+    pub(super) fn key_count(&mut self) -> Result<Option<u64>, MigrateError> {
+        Ok(self.call(&[b"DBSIZE"])?.into_integer().ok().map(i64::unsigned_abs))
+    }
+
+    /// Milliseconds by which the server's clock is ahead of this machine's, if it reports its time.
+    pub(super) fn clock_offset_ms(&mut self) -> Result<Option<i64>, MigrateError> {
+        let time = self.call(&[b"TIME"])?.into_text().ok().and_then(|text| {
+            let (seconds, micros) = text.split_once('\n')?;
+            seconds
+                .parse::<u64>()
+                .ok()?
+                .checked_mul(1000)?
+                .checked_add(micros.parse::<u64>().ok()? / 1000)
+        });
+        let time_ms = match time {
+            Some(time_ms) => Some(time_ms),
+            None => self.info(&[b"server"])?.number("server_time_usec").map(|micros| micros / 1000),
+        };
+        Ok(time_ms.and_then(|time_ms| time_ms.checked_signed_diff(clock::now().0)))
+    }
+
+    /// The error for a refused command without which nothing can be copied.
+    pub(super) fn refused(&self, command: &str, error: ClientError) -> MigrateError {
+        let ClientError::Refused(text) = error else { return self.lost(error) };
+        let message = format!("{self} refuses {command}: {text}");
+        match Outcome::of_error(self.side, &text) {
+            Outcome::Retry(_) => MigrateError::Interrupted(self.side, message),
+            _ => MigrateError::Fatal(message),
+        }
+    }
+
+    fn lost(&self, error: ClientError) -> MigrateError {
+        let message = match error {
+            ClientError::Io(_, error) => format!("lost the connection to {self}: {error}"),
+            ClientError::Refused(text) => format!("{self} replied: {text}"),
+            ClientError::Protocol => format!("{self} sent an unexpected reply"),
+        };
+        MigrateError::Interrupted(self.side, message)
+    }
+
+    fn connect(&mut self) -> Result<Client, MigrateError> {
+        let connected = Client::connect(&self.endpoint.address, ClientLimits::TRANSFER);
+        let mut client = connected.map_err(|error| match error {
+            ClientError::Io(_, error) => {
+                MigrateError::Interrupted(self.side, format!("cannot connect to {self}: {error}"))
+            }
+            error => self.lost(error),
+        })?;
+        self.log_in(&mut client)?;
+        let mut optional = |words: &[&[u8]]| match client.call(words) {
+            Ok(_) => Ok(None),
+            Err(ClientError::Refused(text)) => Ok(Some(text)),
+            Err(error) => Err(self.lost(error)),
+        };
+        let refusal = optional(&[b"CLIENT", b"ROUTING", b"FORWARD"])?;
+        if let Some(text) = refusal.as_ref().filter(|text| text.starts_with("NOAUTH")) {
+            return Err(self.unauthenticated(text));
+        }
+        if self.side == Side::Source {
+            // Keeps the copy from changing which keys the source evicts first.
+            optional(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
+        }
+        if let Some(number) = self.endpoint.database.filter(|number| *number != 0)
+            && let Some(text) = optional(&[b"SELECT", number.to_string().as_bytes()])?
+        {
+            return Err(MigrateError::Usage(format!("{self} refuses database {number}: {text}")));
+        }
+        self.is_crabcache = refusal.is_none();
+        Ok(client)
+    }
+
+    /// Checks that the server speaks RESP before it gets the password.
+    fn log_in(&self, client: &mut Client) -> Result<(), MigrateError> {
+        let Endpoint { user, password, .. } = &self.endpoint;
+        match client.call(&[b"PING"]) {
+            Err(ClientError::Refused(text)) if text.starts_with("NOAUTH") && password.is_none() => {
+                return Err(self.unauthenticated(&text));
+            }
+            Err(ClientError::Refused(text))
+                if text.starts_with("DENIED") || text.starts_with("ERR max number") =>
+            {
+                return Err(MigrateError::Fatal(format!("{self} refuses the connection: {text}")));
+            }
+            Ok(_) | Err(ClientError::Refused(_)) => {}
+            Err(ClientError::Io(..) | ClientError::Protocol) => {
+                let message = format!("{self} did not reply to PING. Is this a TLS port? {NO_TLS}");
+                return Err(MigrateError::Fatal(message));
+            }
+        }
+        let Some(password) = password else { return Ok(()) };
+        client.authenticate(user.as_deref(), password).map_err(|error| match error {
+            ClientError::Refused(text) => self.unauthenticated(&text),
+            error => self.lost(error),
+        })
+    }
+
+    fn unauthenticated(&self, text: &str) -> MigrateError {
+        let advice = match self.side {
+            Side::Source => "password in the URL, --from-password-file or CRABCACHE_FROM_PASSWORD",
+            Side::Target => "token in the URL, --token-file or CRABCACHE_TOKEN",
+        };
+        let text = text.trim_end_matches('.');
+        MigrateError::Fatal(format!("cannot log in to {self}: {text}. Check the {advice}"))
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.side, self.endpoint.address)
+    }
+}
