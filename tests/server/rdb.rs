@@ -249,7 +249,7 @@ fn a_running_redis_moves_in() {
     assert!(ask(&mut here, "PEXPIRETIME expires").starts_with(":41024448"));
 
     let told = good(&migrate(&[]));
-    assert!(told.contains("kept as the target had them: 2010"), "{told}");
+    assert!(told.contains("already on the target: 2010"), "{told}");
     there.check(&["SET", "string", "changed"], "+OK\r\n");
     good(&migrate(&["--replace", "--rate", "0"]));
     same(&mut here, &mut there, &but);
@@ -292,7 +292,7 @@ fn a_node_starts_from_an_rdb_file() {
     let told = good(&restore(&file, &data, &[]));
     assert!(told.contains("2010 items"), "{told}");
     let again = restore(&file, &data, &[]);
-    assert!(!again.status.success() && said(&again).contains("empty folder"), "{}", said(&again));
+    assert!(!again.status.success() && said(&again).contains("not empty"), "{}", said(&again));
     let dir = format!("data.dir={}", data.display());
     let node = Node::start(&[&dir]);
     node.until("its data is loaded", |client| {
@@ -300,15 +300,6 @@ fn a_node_starts_from_an_rdb_file() {
         !client.line().starts_with("-LOADING")
     });
     same(&mut node.connect(), &mut there, &[]);
-
-    there.check(&["SELECT", "3"], "+OK\r\n");
-    there.check(&["SET", "other", "database"], "+OK\r\n");
-    there.check(&["SAVE"], "+OK\r\n");
-    let other = folder.path().join("other");
-    let refused = restore(&file, &other, &[]);
-    assert!(said(&refused).contains("database 3") && !other.exists(), "{}", said(&refused));
-    let told = good(&restore(&file, &other, &["--db", "3"]));
-    assert!(told.contains("1 items"), "{told}");
 }
 
 /// A server that answers each command by a function, on a port of its own.

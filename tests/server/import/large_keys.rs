@@ -1,0 +1,154 @@
+//! `migrate` copies large keys in pieces, and never leaves a part of one under its name.
+
+use super::support::{Action, Connection, Redis, migrate, noise, proxy, start_node};
+
+/// A proxy that reports a source without free memory, so that keys above 64 KiB count as large.
+fn full(source: &str, mut intercept: impl FnMut(&str) -> Action + Send + 'static) -> String {
+    proxy(source, move |command| match command {
+        "INFO memory" => Action::bulk("used_memory:1\r\nmaxmemory:1\r\n"),
+        _ => intercept(command),
+    })
+}
+
+/// Fails DUMP, so that a key can only arrive in pieces.
+fn without_dump(command: &str) -> Action {
+    if command.starts_with("DUMP") { Action::Close } else { Action::Forward }
+}
+
+/// 300 commands in which `#` is a number and `@` a distinct text of 500 bytes.
+fn repeated(template: &str) -> impl Iterator<Item = String> {
+    (1..=300).map(move |n| template.replace('#', &n.to_string()).replace('@', &format!("{n:0500}")))
+}
+
+#[test]
+fn all_types_arrive_in_pieces() {
+    let Some(redis) = Redis::start("") else { return };
+    let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
+    source.get_with::<()>("SET string", &[&noise(300_000)]);
+    for template in [
+        "RPUSH list @",
+        "SADD set @",
+        "ZADD zset #.1 @",
+        "HSET hash # @",
+        "XADD stream #-1 a @ a 2",
+    ] {
+        source.run(repeated(template));
+    }
+    source.run([
+        "ZADD zset -inf low inf high",
+        "EXPIRE list 100000",
+        "EXPIRE string 100000",
+        "XGROUP CREATE stream readers 0",
+        "XGROUP CREATE stream late $",
+        "XGROUP CREATECONSUMER stream late idle",
+        "XREADGROUP GROUP readers first COUNT 20 STREAMS stream >",
+        "XREADGROUP GROUP readers second COUNT 20 STREAMS stream >",
+        "XCLAIM stream readers second 0 9-1 IDLE 3600000",
+        "XTRIM stream MINID 4",
+        "XDEL stream 30-1 300-1",
+    ]);
+    let from = full(&redis.address, without_dump);
+    migrate(&from, &to, &[]).expect(0, &["copied: 6 keys"]);
+    source.assert_same(&mut target);
+    assert!(target.get::<i64>("TTL list") > 90_000 && target.get::<i64>("TTL string") > 90_000);
+    assert_eq!(target.get::<i64>("TTL set"), -1);
+    let idle: Vec<(String, String, u64, u64)> =
+        target.get("XPENDING stream readers IDLE 3000000 - + 9");
+    assert!(matches!(&idle[..], [(id, _, _, 2)] if id == "9-1"), "{idle:?}");
+
+    target.run(["RPUSH list more"]);
+    migrate(&from, &to, &[]).expect(0, &["already on the target: 6"]);
+    assert_eq!(target.get::<u64>("LLEN list"), 301);
+    migrate(&from, &to, &["--replace"]).expect(0, &["copied: 6 keys"]);
+    source.assert_same(&mut target);
+}
+
+#[test]
+fn field_ttls_arrive_in_pieces() {
+    let ((_source, from, mut source), (_target, to, mut target)) =
+        (start_node(&[]), start_node(&[]));
+    source.run(repeated("HSET hash # @"));
+    source.run(["HEXPIRE hash 100000 FIELDS 2 1 300"]);
+    migrate(&full(&from, without_dump), &to, &["--prefix", "new:"]).expect(0, &["copied: 1 keys"]);
+    let ttls: (i64, i64, i64) = target.get("HTTL new:hash FIELDS 3 1 2 300");
+    assert!(matches!(ttls, (90_000.., -1, 90_000..)), "{ttls:?}");
+    assert_eq!((target.get("HLEN new:hash"), target.get("TTL new:hash")), (300, -1));
+}
+
+#[test]
+fn interrupted_copy_leaves_only_an_expiring_temporary_key() {
+    let ((_source, from, mut source), (_target, to, mut target)) =
+        (start_node(&[]), start_node(&[]));
+    source.run(repeated("RPUSH list @"));
+    let failing = full(&from, |command| match command {
+        "LRANGE list 7" => Action::Close,
+        _ => Action::Forward,
+    });
+    let unreachable = proxy(&to, {
+        let mut unlinks = 0;
+        move |command| {
+            unlinks += u32::from(command.starts_with("UNLINK"));
+            if unlinks > 1 { Action::Close } else { Action::Forward }
+        }
+    });
+    migrate(&failing, &unreachable, &[]).expect(1, &["lost the connection to the source"]);
+    let (left,): (String,) = target.get("KEYS *");
+    assert!(left.starts_with("crabcache-migrate:"), "{left}");
+    assert!(target.get::<i64>(&format!("TTL {left}")) > 0);
+    migrate(&full(&from, without_dump), &to, &[]).expect(0, &["copied: 1 keys"]);
+    source.assert_same(&mut target);
+}
+
+#[test]
+fn key_that_changes_is_copied_again_or_named() {
+    let Some(redis) = Redis::start("") else { return };
+    let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
+    source.run(repeated("RPUSH list @"));
+    let writing = |mut writes: u32| {
+        let mut writer = redis.connect();
+        full(&redis.address, move |command| {
+            if command == "LRANGE list 7" && writes > 0 {
+                writes -= 1;
+                writer.run([format!("LSET list 2 changed{writes}")]);
+            }
+            Action::Forward
+        })
+    };
+    migrate(&writing(9), &to, &[]).expect(1, &["(list), such as 'list': it kept changing"]);
+    assert_eq!(target.get::<u64>("DBSIZE"), 0);
+    migrate(&writing(1), &to, &[]).expect(0, &["copied: 1 keys"]);
+    source.assert_same(&mut target);
+}
+
+#[test]
+fn pieces_that_the_target_loses_are_noticed() {
+    let ((_source, from, mut source), (_target, to, mut target)) =
+        (start_node(&[]), start_node(&[]));
+    source.run(repeated("SADD set @"));
+    let (mut evictor, mut pieces) = (Connection::to(&to), 0);
+    let forgetful = proxy(&to, move |command| {
+        pieces += u32::from(command.starts_with("SADD"));
+        if command.starts_with("SADD") && pieces % 3 == 0 {
+            evictor.run(["FLUSHALL"]);
+        }
+        Action::Forward
+    });
+    migrate(&full(&from, without_dump), &forgetful, &[]).expect(1, &["the target evicted or lost"]);
+    assert_eq!(target.get::<u64>("DBSIZE"), 0);
+}
+
+#[test]
+fn value_above_the_limit_is_named_and_the_rest_is_copied() {
+    let ((_source, from, mut source), (_target, to, mut target)) =
+        (start_node(&[]), start_node(&[]));
+    source.get_with::<()>("SET long", &[&noise(1_100_000)]);
+    source.run(repeated("SET key# value"));
+    let small = proxy(&to, |command| match command {
+        "CONFIG GET proto-max-bulk-len" => {
+            Action::Reply("*2\r\n+proto-max-bulk-len\r\n+1048576\r\n".to_owned())
+        }
+        _ => Action::Forward,
+    });
+    migrate(&from, &small, &[]).expect(1, &["such as 'long'", "limit of 1 MiB", "relaxed"]);
+    assert_eq!(target.get::<u64>("DBSIZE"), 300);
+}

@@ -1,0 +1,229 @@
+//! What `migrate` accepts as a source, and what it reports as left behind.
+
+use super::support::{Action, Connection, Redis, migrate, noise, proxy, start_node};
+use crate::ports;
+
+fn keys(prefix: &str, count: usize) -> impl Iterator<Item = String> {
+    (0..count).map(move |n| format!("SET {prefix}{n} value"))
+}
+
+/// A reply to CLUSTER SLOTS: ranges with the address of their primary.
+fn slots(ranges: &[(u16, u16, &str)]) -> Action {
+    let range = |(first, last, address): &(u16, u16, &str)| {
+        let port = address.rsplit(':').next().expect("a port");
+        format!("*3\r\n:{first}\r\n:{last}\r\n*2\r\n$9\r\n127.0.0.1\r\n:{port}\r\n")
+    };
+    Action::Reply(format!("*{}\r\n{}", ranges.len(), ranges.iter().map(range).collect::<String>()))
+}
+
+#[test]
+fn nearly_full_source_evicts_nothing() {
+    let Some(redis) = Redis::start("--maxmemory-policy allkeys-lru") else { return };
+    let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
+    source.run(keys("small", 300));
+    let value = noise(100_000);
+    (0..150).for_each(|n| source.get_with::<()>(&format!("SET large{n}"), &[&value]));
+    let limit = source.info("used_memory") * 100 / 95;
+    source.run([format!("CONFIG SET maxmemory {limit}")]);
+    migrate(&redis.address, &to, &[]).expect(0, &["copied: 450 keys"]);
+    assert_eq!((source.info("evicted_keys"), target.get("DBSIZE")), (0, 450));
+}
+
+#[test]
+fn evictions_on_the_source_are_reported() {
+    let Some(redis) = Redis::start("--maxmemory-policy allkeys-lru") else { return };
+    let ((_node, to, _), mut source) = (start_node(&[]), redis.connect());
+    source.run(keys("key", 1));
+    let to = proxy(&to, move |command| {
+        if command.starts_with("RESTORE") {
+            source.run(["CONFIG SET maxmemory 1", "PING", "CONFIG SET maxmemory 0"]);
+        }
+        Action::Forward
+    });
+    migrate(&redis.address, &to, &[]).expect(1, &["the source 127.0.0.1", "evicted 1 keys"]);
+}
+
+#[test]
+fn evictions_on_the_target_are_reported_with_the_keys() {
+    let ((_source, from, mut source), (_target, to, _)) =
+        (start_node(&[]), start_node(&["memory.max_items=990"]));
+    source.run(keys("key", 1000));
+    migrate(&from, &to, &[]).expect(1, &["raise its memory.max_memory", "such as 'key"]);
+}
+
+#[test]
+fn key_created_during_the_copy_is_named() {
+    let ((_source, from, mut source), (_target, to, _)) = (start_node(&[]), start_node(&[]));
+    source.run(keys("key", 1));
+    let to = proxy(&to, move |command| {
+        if command.starts_with("DUMP") {
+            source.run(["SET late value"]);
+        }
+        Action::Forward
+    });
+    migrate(&from, &to, &[]).expect(1, &["not copied: 1 (key), such as 'late'"]);
+}
+
+#[test]
+fn read_only_user_copies_a_server_but_not_one_node_of_a_cluster() {
+    let user = "--user reader on >secret ~* +@read +@connection";
+    let Some(single) = Redis::start(user) else { return };
+    let cluster = format!("{user} --cluster-enabled yes --cluster-port {}", ports::free_port());
+    let Some(member) = Redis::start(&cluster) else { return };
+    let (_node, to, _) = start_node(&[]);
+    let url = |redis: &Redis| format!("redis://reader:secret@{}", redis.address);
+    migrate(&url(&member), &to, &[]).expect(1, &["is part of a cluster", "+cluster|slots"]);
+    single.connect().run(keys("key", 3));
+    migrate(&url(&single), &to, &[]).expect(0, &["copied: 3 keys", "not checked: evictions"]);
+    single.connect().run(["SELECT 2", "SET other value"]);
+    migrate(&url(&single), &to, &[]).expect(1, &["database 2 (1 keys)"]);
+}
+
+#[test]
+fn other_databases_and_functions_are_named() {
+    let Some(redis) = Redis::start("") else { return };
+    let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
+    let from = &redis.address;
+    migrate(from, &to, &[]).expect(0, &["no keys to copy"]);
+    source.run(["SELECT 1", "SET one value", "SELECT 0"]);
+    migrate(from, &to, &[]).expect(1, &["database 1 (1 keys)", "--db N"]).expect_no("no keys");
+    migrate(from, &to, &["--db", "3"]).expect(1, &["database 1 (1 keys)"]);
+    source.run(["SET zero value"]);
+    migrate(from, &to, &[]).expect(1, &["copied: 1 keys", "not copied: database 1"]);
+    migrate(&format!("redis://{from}/1"), &to, &[]).expect(0, &["ignored: database 0"]);
+    assert_eq!(target.get::<u64>("EXISTS zero one"), 2);
+
+    let code = b"#!lua name=tools\nredis.register_function('one', function() return 1 end)";
+    source.get_with::<()>("FUNCTION LOAD", &[code]);
+    migrate(from, &to, &["--db", "0"]).expect(1, &["not copied: function libraries 'tools'"]);
+    if cfg!(feature = "scripts") {
+        target.get_with::<()>("FUNCTION LOAD", &[code]);
+        migrate(from, &to, &["--db", "0"]).expect(0, &[]);
+    }
+}
+
+#[test]
+fn replica_without_a_link_is_refused() {
+    let Some(redis) = Redis::start(&format!("--replicaof 127.0.0.1 {}", ports::free_port())) else {
+        return;
+    };
+    let (_node, to, _) = start_node(&[]);
+    migrate(&redis.address, &to, &[]).expect(1, &["link to its primary is down"]);
+}
+
+#[test]
+fn moved_slots_and_dead_primaries_are_reported() {
+    let Some(redis) = Redis::start("") else { return };
+    let (_node, to, mut target) = start_node(&[]);
+    redis.connect().run(keys("key", 3));
+    let (live, dead) = (redis.address.clone(), format!("127.0.0.1:{}", ports::free_port()));
+    let (expected, mut border) = (format!("some or all keys of {dead}"), 100);
+    let from = proxy(&redis.address, move |command| match command {
+        "CLUSTER SLOTS" => {
+            border += 500;
+            slots(&[(0, border, &dead), (border + 1, 16383, &live)])
+        }
+        _ => Action::Forward,
+    });
+    migrate(&from, &to, &[]).expect(1, &["slots moved during the copy", &expected]);
+    assert_eq!(target.get::<u64>("DBSIZE"), 3);
+}
+
+#[test]
+fn replica_of_a_single_shard_leads_to_its_primary() {
+    let (Some(primary), Some(replica)) = (Redis::start(""), Redis::start("")) else { return };
+    let (_node, to, _) = start_node(&[]);
+    primary.connect().run(keys("key", 3));
+    let address = primary.address.clone();
+    let from = proxy(&replica.address, move |command| match command {
+        "INFO" => Action::bulk("redis_mode:cluster\r\nrole:slave\r\n"),
+        "CLUSTER SLOTS" => slots(&[(0, 16383, &address)]),
+        _ => Action::Forward,
+    });
+    migrate(&from, &to, &[]).expect(0, &["copied: 3 keys"]);
+}
+
+#[test]
+fn connections_that_were_closed_while_idle_are_opened_again() {
+    let (Some(first), Some(second)) = (Redis::start(""), Redis::start("")) else { return };
+    let (_node, to, _) = start_node(&[]);
+    let mut sources = [first.connect(), second.connect()];
+    sources[0].run(keys("a", 2));
+    sources[1].run(keys("b", 2));
+    let addresses = [first.address.clone(), second.address.clone()];
+    let from = proxy(&first.address, move |command| match command {
+        "CLUSTER SLOTS" => slots(&[(0, 99, &addresses[0]), (100, 16383, &addresses[1])]),
+        _ => Action::Forward,
+    });
+    let to = proxy(&to, move |command| {
+        if command.starts_with("RESTORE") {
+            sources.iter_mut().for_each(|source| source.run(["CLIENT KILL TYPE normal"]));
+        }
+        Action::Forward
+    });
+    migrate(&from, &to, &[]).expect(0, &["copied: 4 keys", "4 of the copied keys, all equal"]);
+}
+
+#[test]
+fn field_ttls_survive_a_clock_difference() {
+    let ((_source, from, mut source), (_target, to, mut target)) =
+        (start_node(&[]), start_node(&[]));
+    source.run(["HSET hash a 1 b 2", "HPEXPIREAT hash 4102444800000 FIELDS 1 a"]);
+    let mut clock = Connection::to(&from);
+    let from = proxy(&from, move |command| match command {
+        "TIME" => {
+            let behind = clock.get::<(u64, u64)>("TIME").0 - 86_400;
+            Action::Reply(format!("*2\r\n$10\r\n{behind}\r\n$1\r\n0\r\n"))
+        }
+        _ => Action::Forward,
+    });
+    migrate(&from, &to, &[]).expect(0, &["all equal"]);
+    let (a, b): (i64, i64) = target.get("HEXPIRETIME hash FIELDS 2 a b");
+    assert_eq!(((a - 4_102_444_800 + 1800) / 3600, b), (24, -1));
+}
+
+#[test]
+fn optional_commands_may_be_disabled() {
+    let disabled = ["DBSIZE", "MEMORY", "TIME", "WATCH", "CLUSTER"];
+    let options = disabled.map(|name| format!("--rename-command {name} hidden-{name}")).join(" ");
+    let Some(redis) = Redis::start(&options) else { return };
+    let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
+    source.run(keys("key", 3).chain((0..1500).map(|n| format!("RPUSH long {n}"))));
+    source.run(["HSET short a 1"]);
+    migrate(&redis.address, &to, &[]).expect(0, &["copied: 5 keys"]);
+    source.assert_same(&mut target);
+}
+
+#[test]
+fn urls_carry_credentials_that_are_never_printed() {
+    let Some(redis) = Redis::start("--requirepass s3cret:@/ --user app on >s3cret% ~* +@all")
+    else {
+        return;
+    };
+    let (_node, to, _) = start_node(&[]);
+    let from = &redis.address;
+    for credentials in [":s3cret%3A%40%2F", "s3cret%3A%40%2F", "default:s3cret:@/", "app:s3cret%25"]
+    {
+        let url = format!("redis://{credentials}@{from}");
+        migrate(&url, &format!("redis://{to}/0"), &[]).expect(0, &[]).expect_no("s3cret");
+    }
+    let (good, wrong) =
+        (format!("redis://app:s3cret%25@{from}"), format!("redis://:s3cret@{from}"));
+    for (from, to, code, text) in [
+        (wrong.as_str(), to.as_str(), 1, "cannot log in to the source"),
+        (from, &to, 1, "cannot log in to the source"),
+        (&good, &wrong, 1, "cannot log in to the target"),
+        (&good.replace("redis:", "rediss:"), &to, 2, "TLS is not supported"),
+        (&format!("{good}/one"), &to, 2, "not a number"),
+        (&good, &format!("redis://:s3cret@{to}/1"), 2, "only database 0"),
+    ] {
+        migrate(from, to, &[]).expect(code, &[text]).expect_no("s3cret").expect_no("again");
+    }
+}
+
+#[test]
+fn port_that_closes_at_once_may_be_tls() {
+    let (_node, to, _) = start_node(&[]);
+    let from = proxy(&to, |_| Action::Close);
+    migrate(&from, &to, &[]).expect(1, &["the source", "TLS is not supported"]).expect_no("again");
+}
