@@ -111,7 +111,7 @@ pub enum DiskError {
     #[error("the control store is damaged: {0}")]
     Damaged(String),
     /// A system call failed.
-    #[error("control store I/O error: {0}")]
+    #[error("I/O error in the control store: {0}")]
     Io(io::Error),
 }
 

@@ -63,11 +63,12 @@ impl NodeState {
             return Some(errors::OUT_OF_MEMORY.into());
         }
         if self.is_held && origin != Origin::Client {
-            return Some("LOADING This node is saving its data before it stops".into());
+            return Some("LOADING This node is saving its data before shutting down".into());
         }
         let reason = self.log_failure.as_ref()?;
         let text = format!(
-            "MISCONF Errors writing to the log: {reason}. Writes are refused until it works"
+            "MISCONF Errors writing to the log: {reason}. Writes are rejected until the log is \
+             writable again"
         );
         Some(text.into())
     }

@@ -17,9 +17,9 @@ pub const CALLER_PROTOCOL: u16 = 5;
 
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 pub(crate) const NOT_IN_CLUSTER: &str =
-    "ERR Commands on all keys are not allowed inside a transaction of a cluster";
-const MIXED: &str = "ERR a node of this cluster runs an older version, which does not know \
-     collections: upgrade it first";
+    "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode";
+const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
+    collections: upgrade it first";
 const REMOVED: &str = "CLUSTERDOWN This node was removed from its cluster";
 
 /// What happens to a command that does not run here and now.

@@ -21,7 +21,7 @@ pub(crate) const EXEC: CommandId = spec::id_of("exec");
 
 /// The error for a queued command whose reply is not available at once.
 pub(crate) const WOULD_WAIT: &str =
-    "ERR Command would wait, which is not possible inside a transaction";
+    "ERR Command would block, which is not possible inside a transaction";
 
 /// The length of a forwarded transaction's replies, including values sent by reference, after which
 /// one more value of any size still fits into a message.

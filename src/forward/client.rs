@@ -63,9 +63,9 @@ enum Sent {
 /// How long something is retried.
 pub(super) struct RetryDeadline(u64);
 
-const NO_CLUSTER: &str = "CLUSTERDOWN This node does not know its cluster yet";
-const TOO_MUCH: &str = "TRYAGAIN Too much waits for the node that keeps the slot";
-pub(super) const NONSENSE: &str = "ERR The answer of another node is none";
+const NO_CLUSTER: &str = "CLUSTERDOWN This node has not received the cluster topology yet";
+const TOO_MUCH: &str = "TRYAGAIN Too many commands are queued for the node that owns the slot";
+pub(super) const NONSENSE: &str = "ERR invalid reply from another node";
 
 impl Exchange {
     /// Creates an exchange that uses `endpoint`. Call it within the endpoint's runtime.
@@ -226,12 +226,13 @@ impl Exchange {
         };
         loop {
             if let Ok(outcome) = timeout(step, &mut ticket.outcome).await {
-                return outcome.unwrap_or_else(|_| Err(NotDone::unknown("this node ends")));
+                return outcome
+                    .unwrap_or_else(|_| Err(NotDone::unknown("this node is shutting down")));
             }
             let passed_ms = clock::monotonic_nanos().saturating_sub(began) / 1_000_000;
             if passed_ms >= FORWARD_WAIT_MS_MAX && !self.look().is_some_and(|view| view.is_up(node))
             {
-                let down = "the node is down, and nobody has taken its place";
+                let down = "the node is down, and no replica has been promoted";
                 return Err(if ticket.withdraw() { unsent(down) } else { NotDone::unknown(down) });
             }
             if !keeps() {
@@ -239,7 +240,7 @@ impl Exchange {
                     return Err(NotDone::again(HANDED_OVER));
                 }
                 let grace = Duration::from_millis(FORWARD_GRACE_MS);
-                let silent = "the node that kept the slot is silent, and was replaced";
+                let silent = "the node that owned the slot stopped responding and was failed over";
                 let outcome = timeout(grace, &mut ticket.outcome).await.ok().and_then(Result::ok);
                 return outcome.unwrap_or_else(|| Err(NotDone::unknown(silent)));
             }

@@ -72,8 +72,8 @@ impl NotDone {
 }
 
 /// Start of an error about a command that can be sent again.
-const NO_ANSWER: &str = "CLUSTERDOWN The node that keeps the slot does not answer";
-const UNCERTAIN: &str = "UNCERTAIN Whether the command was carried out is not known";
+const NO_ANSWER: &str = "CLUSTERDOWN The node that owns the slot is not responding";
+const UNCERTAIN: &str = "UNCERTAIN The command may or may not have been executed";
 
 /// Encodes an error as a reply.
 fn error(text: &str) -> Bytes {

@@ -67,9 +67,8 @@ pub(super) struct Ticket {
     pub(super) outcome: oneshot::Receiver<Outcome>,
 }
 
-pub(super) const LOG_FULL: &str =
-    "TRYAGAIN The log of the node that keeps the slot takes no more now";
-const PAUSED: &str = "TRYAGAIN The node that keeps the slot is paused";
+pub(super) const LOG_FULL: &str = "TRYAGAIN The WAL buffer of the node that owns the slot is full";
+const PAUSED: &str = "TRYAGAIN The node that owns the slot is paused";
 
 const QUEUED: u8 = 0;
 const SENT: u8 = 1;
@@ -195,7 +194,7 @@ impl NodeQueue {
 
 /// The result for commands that did not reach the node.
 pub(super) fn unsent(why: &str) -> NotDone {
-    NotDone::again(format!("CLUSTERDOWN The node that keeps the slot cannot be reached: {why}"))
+    NotDone::again(format!("CLUSTERDOWN The node that owns the slot is unreachable: {why}"))
 }
 
 /// The result for commands that a node did not execute.
@@ -208,7 +207,7 @@ pub(super) fn undone(why: Undone) -> NotDone {
 }
 
 fn outcome(message: Option<&Bytes>) -> Outcome {
-    let nonsense = || Err(NotDone::unknown("its answer is none"));
+    let nonsense = || Err(NotDone::unknown("the node sent an invalid reply"));
     let Some(bytes) = message else { return nonsense() };
     match Message::decode(bytes) {
         Ok(Message::Forwarded(Forwarded::Reply(reply))) => Ok(bytes.slice_ref(reply)),

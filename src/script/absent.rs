@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const ABSENT: &str = "ERR this program was built without scripts";
+const ABSENT: &str = "ERR this build of CrabCache does not support scripts";
 
 /// Nothing is known of scripts.
 #[derive(Debug, Default)]

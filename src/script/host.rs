@@ -7,7 +7,7 @@ use crate::command::{Arg, Args};
 use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_LOG_BYTES_MAX};
 use scripts::{Host, Reply};
 
-const TOO_LONG: &str = "OOM the command is too long for a script";
+const TOO_LONG: &str = "OOM the command is too large to be called from a script";
 
 /// The host of one run.
 pub(super) struct RunHost<'t, 'e, C> {

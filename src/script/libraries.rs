@@ -89,7 +89,7 @@ impl Libraries {
         let result = change(&mut libraries)?;
         if let Some(folder) = &kept.folder {
             save(folder, &libraries)
-                .map_err(|error| format!("ERR the libraries cannot be saved: {error}"))?;
+                .map_err(|error| format!("ERR cannot save the function libraries: {error}"))?;
         }
         for name in std::mem::replace(&mut kept.libraries, libraries).keys() {
             if !kept.libraries.contains_key(name) {
@@ -131,7 +131,7 @@ pub(super) fn put(libraries: &mut Shelf, library: Library) -> Result<String, Str
     }
     let bytes: usize = others.clone().map(|other| other.source.len()).sum();
     if others.count() >= LIBRARIES_MAX || bytes + library.source.len() > LIBRARIES_BYTES_MAX {
-        return Err("OOM there is no room for more libraries of functions".into());
+        return Err("OOM the memory limit for function libraries is reached".into());
     }
     let name = library.name.clone();
     libraries.insert(name.clone(), Arc::new(library));
@@ -150,7 +150,7 @@ pub(super) fn learn(source: &[u8], ms_max: u64) -> Result<Library, String> {
             ControlFlow::Continue(())
         }
     })
-    .map_err(|reason| format!("ERR no library can be loaded: {reason}"))?;
+    .map_err(|reason| format!("ERR cannot load the library: {reason}"))?;
     runtime.load_library(&mut Nobody, source)
 }
 

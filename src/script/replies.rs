@@ -39,7 +39,11 @@ impl Collector {
         self.open.clear();
         let is_long = std::mem::take(&mut self.bytes) > SCRIPT_REPLY_BYTES_MAX;
         let reply = self.done.take().unwrap_or(Reply::Null);
-        if is_long { Reply::error("OOM the reply is too long for a script") } else { reply }
+        if is_long {
+            Reply::error("OOM the reply is too large to be returned to a script")
+        } else {
+            reply
+        }
     }
 
     /// Adds a value of so many bytes. Of a reply that is too long nothing is kept.
@@ -225,7 +229,7 @@ mod tests {
             out.array(8);
             (0..8).for_each(|_| out.bulk(&value));
         });
-        assert_eq!(reply, Reply::error("OOM the reply is too long for a script"));
+        assert_eq!(reply, Reply::error("OOM the reply is too large to be returned to a script"));
     }
 
     #[test]

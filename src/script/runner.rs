@@ -210,7 +210,7 @@ impl Runner {
             let bounds =
                 Bounds { run_bytes_max: SCRIPT_BYTES_MAX, reply_bytes_max: SCRIPT_REPLY_BYTES_MAX };
             let new = Runtime::new(bounds, move || run.check(&*late));
-            *runtime = Some(new.map_err(|reason| format!("ERR no script can run: {reason}"))?);
+            *runtime = Some(new.map_err(|reason| format!("ERR cannot run the script: {reason}"))?);
         }
         Ok(())
     }

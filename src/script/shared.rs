@@ -52,8 +52,8 @@ impl Scripting {
         if functions.with(&change).is_none() || after.len() > LIBRARIES_MAX {
             let (all, once) = (FUNCTIONS_BYTES_MAX >> 10, FUNCTIONS_CHANGE_BYTES_MAX >> 10);
             return Err(format!(
-                "OOM the libraries of functions of a cluster may have {all} KiB, of which {once} \
-                 KiB can change at once"
+                "OOM function libraries in a cluster are limited to {all} KiB in total and {once} \
+                 KiB per change"
             ));
         }
         Ok((change, name))

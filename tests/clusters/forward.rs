@@ -319,7 +319,7 @@ fn nobody_waits_for_another_node_as_long_as_it_is_paused() {
     let mut operator = world.connect(1);
     operator.check(&["CLIENT", "PAUSE", "600000"], "+OK\r\n");
     for words in [&["GET", HIGH][..], &["DBSIZE"]] {
-        plain.check(words, "-TRYAGAIN The node that keeps the slot is paused\r\n");
+        plain.check(words, "-TRYAGAIN The node that owns the slot is paused\r\n");
     }
     operator.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
     plain.check(&["DBSIZE"], ":1\r\n");
@@ -380,7 +380,7 @@ fn a_dead_node_without_a_successor_is_not_waited_for_longer_than_anybody_else() 
     });
     for (client, code) in [(&mut writer, "UNCERTAIN "), (&mut reader, "CLUSTERDOWN ")] {
         let answer = reply(client);
-        let told = "the node is down, and nobody has taken its place";
+        let told = "the node is down, and no replica has been promoted";
         let is_told =
             matches!(&answer, Value::Error(t) if t.starts_with(code) && t.ends_with(told));
         assert!(is_told, "{answer:?}");

@@ -27,7 +27,7 @@ fn the_node_of_the_slot_executes_all_of_it() {
     client.expect(
         ["+OK\r\n", &QUEUED.repeat(3), "*3\r\n+OK\r\n+OK\r\n:1\r\n+OK\r\n+OK\r\n"].concat(),
     );
-    assert!(client.line().starts_with("-ERR Commands on all keys are not allowed"));
+    assert!(client.line().starts_with("-ERR Commands on the whole keyspace are not allowed"));
     client.expect(ABORTED);
     let large = "v".repeat(3 * 1024 * 1024);
     client.check(&["MULTI"], "+OK\r\n");

@@ -157,7 +157,7 @@ fn commands_on_all_keys_are_part_of_a_transaction_where_all_keys_are() {
     let mut client = world.connect(0);
     client.send("SET bar 1\nMULTI\nFLUSHALL\nEXEC\nDBSIZE\n");
     client.expect("+OK\r\n+OK\r\n");
-    assert!(client.line().starts_with("-ERR Commands on all keys are not allowed"));
+    assert!(client.line().starts_with("-ERR Commands on the whole keyspace are not allowed"));
     client.expect("-EXECABORT Transaction discarded because of previous errors.\r\n:1\r\n");
 }
 
@@ -312,7 +312,7 @@ fn who_hangs_up_is_not_waited_for() {
     shows("connected_clients:2\r\n");
     // Who has only said the last word is told so, and what came behind is carried out.
     reader.finish();
-    assert_eq!(reader.rest(), b"-UNBLOCKED The client has hung up\r\n:1\r\n");
+    assert_eq!(reader.rest(), b"-UNBLOCKED The client closed the connection\r\n:1\r\n");
     shows("connected_clients:1\r\n");
     watcher.check(&["MGET", "gone"], "*1\r\n$1\r\n1\r\n");
 }

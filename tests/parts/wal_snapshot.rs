@@ -466,7 +466,7 @@ fn one_at_a_time_and_only_the_newest_stays() {
     assert!(status.last_save_unix > Some(5) && status.last_error.is_none());
     drop(go);
     snapshotter.save().expect_err("the log is gone");
-    assert!(snapshotter.status().last_error.is_some_and(|e| e.contains("log")));
+    assert!(snapshotter.status().last_error.is_some_and(|e| e.contains("WAL")));
     assert_eq!(names(&folder), [snapshot::file_name(43), "notes".into()]);
     assert_eq!(saved.lock().len(), 2);
 }

@@ -81,7 +81,7 @@ fn whoever_sends_too_much_is_told_so() {
     let names: Vec<String> = (0..150).map(|i| format!("k{i}")).collect();
     let pairs = names.iter().flat_map(|name| [name.as_str(), &value]);
     let words: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
-    let most = "command is too long, 67108864 bytes are the most (server.query_limit)";
+    let most = "command is too long: the limit is 67108864 bytes (server.query_limit)";
     refused(&resp(&words), most);
     let most = "invalid bulk length: the limit is 67108864 bytes (server.validation)";
     refused(&resp(&["SET", "k", &"v".repeat(65 * MIB)]), &format!("Protocol error: {most}"));

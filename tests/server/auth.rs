@@ -113,7 +113,7 @@ fn silence_ends() {
     // From the start it would end those too who are only slow.
     known.check(&["CONFIG", "SET", "server.auth_timeout", "1s"], "+OK\r\n");
     client.expect_end();
-    node.logged("closing a connection: it did not authenticate in time");
+    node.logged("closing a connection: authentication timeout");
     known.check(&["PING"], "+PONG\r\n");
 }
 

@@ -212,7 +212,7 @@ fn a_client_that_hangs_up_during_a_pause_takes_nothing() {
     blocked(&node, 1);
     gone.finish();
     writer.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
-    assert_eq!(gone.rest(), b"-UNBLOCKED The client has hung up\r\n");
+    assert_eq!(gone.rest(), b"-UNBLOCKED The client closed the connection\r\n");
     writer.check(&["LLEN", "q"], ":1\r\n");
 }
 

@@ -68,8 +68,8 @@ fn a_command_without_end() {
     let before = node.resident_bytes();
     (0..400).for_each(|_| client.send(&part));
     assert!(node.resident_bytes().saturating_sub(before) < 256 << 20, "it is kept");
-    node.logged("closing a connection: its query buffer is full");
-    let most = "-ERR command is too long, 67108864 bytes are the most (server.validation)\r\n";
+    node.logged("closing a connection: query buffer limit reached");
+    let most = "-ERR command is too long: the limit is 67108864 bytes (server.validation)\r\n";
     client.expect(most);
     client.expect_end();
     node.connect().check(&["PING"], "+PONG\r\n");
@@ -79,8 +79,8 @@ fn a_command_without_end() {
 fn strict_validation_takes_only_clean_keys() {
     let node = Node::start(&["server.validation=strict"]);
     let mut client = node.connect();
-    let refused = "-ERR key is not allowed: server.validation = \"strict\" requires 1 to 1024 bytes \
-                   of UTF-8 without control characters\r\n";
+    let refused = "-ERR key is not allowed: server.validation = \"strict\" requires 1 to 1024 \
+                   bytes of UTF-8 without control characters\r\n";
     client.check(&["SET", "grün", "1"], "+OK\r\n");
     client.check(&["SET", "", "1"], refused);
     client.check(&["MGET", "a", "b\n"], refused);
@@ -122,7 +122,7 @@ fn who_once_sent_a_command_in_pieces_may_be_idle() {
     half_sent(&mut stuck);
     node.connect().check(&["CONFIG", "SET", "server.partial_timeout", "1s"], "+OK\r\n");
     stuck.expect_end();
-    node.logged("closing a connection: a command of it stands still half-sent");
+    node.logged("closing a connection: timeout in the middle of a command");
     idle.check(&["PING"], "+PONG\r\n");
 }
 
@@ -153,7 +153,7 @@ fn a_client_that_never_reads() {
     assert!(sent < 10_000, "the node reads on though nobody takes its answers");
     assert!(node.resident_bytes().saturating_sub(before) < 64 << 20, "answers pile up");
     node.connect().check(&["STRLEN", "k"], ":10000\r\n");
-    node.logged("closing a connection: it takes no answers");
+    node.logged("closing a connection: write timeout");
     node.until("it is gone", |client| client.text(&["CLIENT", "LIST"]).lines().count() == 1);
 }
 
@@ -205,7 +205,7 @@ fn a_command_that_stands_still_half_sent() {
     let mut client = node.connect();
     client.send("*2\r\n$3\r\nGET\r\n$5\r\nhal");
     client.expect_end();
-    node.logged("closing a connection: a command of it stands still half-sent");
+    node.logged("closing a connection: timeout in the middle of a command");
     // Half a large value is half a command too.
     let mut client = node.connect();
     client.send("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000\r\nhal");
@@ -220,7 +220,7 @@ fn an_idle_client() {
     client.check(&["PING"], "+PONG\r\n");
     node.connect().check(&["CONFIG", "SET", "server.idle_timeout", "1s"], "+OK\r\n");
     client.expect_end();
-    node.logged("closing a connection: it is idle");
+    node.logged("closing a connection: idle timeout");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn too_many_clients() {
     let mut fourth = node.connect();
     fourth.expect("-ERR max number of clients reached\r\n");
     fourth.expect_end();
-    node.logged("too many clients");
+    node.logged("max_clients reached");
     clients[0].check(&["CONFIG", "SET", "maxclients", "4"], "+OK\r\n");
     node.connect().check(&["PING"], "+PONG\r\n");
 }

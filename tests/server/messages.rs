@@ -133,7 +133,7 @@ fn who_does_not_read_is_closed_and_others_are_not() {
     idle.stream().set_read_timeout(Some(PATIENCE)).expect("a socket");
     let mut all = Vec::new();
     idle.stream().read_to_end(&mut all).expect("the end");
-    let end = b"-ERR Too many messages wait for this connection (server.subscriber_limit)\r\n";
+    let end = b"-ERR Too many unread messages for this connection (server.subscriber_limit)\r\n";
     assert!(all.ends_with(end) && all.starts_with(expected.as_bytes()));
     assert_eq!((all.len() - end.len()) % expected.len(), 0, "whole messages only");
 }

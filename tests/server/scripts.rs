@@ -282,7 +282,7 @@ fn a_script_cannot_multiply_its_memory_in_a_command() {
     let script = "local long, all = string.rep('x', 2e7), {} for i = 1, 7000 do all[i] = long end \
                   return redis.pcall('RPUSH', KEYS[1], unpack(all))";
     let node = Node::start(&[]);
-    let refusal = "-OOM the command is too long for a script\r\n";
+    let refusal = "-OOM the command is too large to be called from a script\r\n";
     node.connect().check(&["EVAL", script, "1", "k"], refusal);
 }
 

@@ -90,7 +90,7 @@ fn the_questions_of_other_nodes_break_no_link_meanwhile() {
     // Both make another node ask this one for something that its shards know.
     waiter.send_command(&["WAIT", "1", "0"]);
     assert!(nodes.page(2, "/v1/vitals").starts_with("HTTP/1.1 200"));
-    worker.check(&["BLPOP", &key, "0"], "-TRYAGAIN The node that keeps the slot is paused\r\n");
+    worker.check(&["BLPOP", &key, "0"], "-TRYAGAIN The node that owns the slot is paused\r\n");
     within("the script ends", || answered(&mut other, &["SCRIPT", "KILL"]) == "+OK");
     assert_eq!(answered(&mut worker, &["LLEN", &key]), ":1");
     assert_eq!(waiter.line(), ":1");

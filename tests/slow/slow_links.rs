@@ -85,7 +85,7 @@ fn a_client_that_hangs_up_loses_no_element_of_a_distant_list() {
             until_blocked(0);
         }
         check_answered(&mut far, &["RPUSH", &key, "job"], ":1\r\n");
-        assert_eq!(gone.rest(), b"-UNBLOCKED The client has hung up\r\n");
+        assert_eq!(gone.rest(), b"-UNBLOCKED The client closed the connection\r\n");
         check_answered(&mut other, &["LLEN", &key], ":1\r\n");
 
         // A client that closes only its sending side, as `nc` does, gets what it has taken.

@@ -119,7 +119,7 @@ fn register(worker: &Worker, stream: &TcpStream, peer: SocketAddr) -> Option<Ent
     if entry.is_none() {
         worker.metrics().connections_rejected.add(1);
         if let Some(more) = worker.log_limiter.pass(clock::monotonic_nanos()) {
-            tracing::warn!(%peer, more, "too many clients: turned one away");
+            tracing::warn!(%peer, more, "rejected a connection: max_clients reached");
         }
     }
     entry

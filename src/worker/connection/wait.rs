@@ -21,14 +21,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The error for a client that hangs up while it waits: it may still read.
-const HUNG_UP: &str = "UNBLOCKED The client has hung up";
+const HUNG_UP: &str = "UNBLOCKED The client closed the connection";
 
 /// The error for a client that has not read its messages.
-const BEHIND: &str = "ERR Too many messages wait for this connection (server.subscriber_limit)";
+const BEHIND: &str = "ERR Too many unread messages for this connection (server.subscriber_limit)";
 
 /// The error for a command that does not fit beside those of other clients.
-const NO_ROOM: &str = "ERR command is too long for now: commands and answers that wait may take an \
-                       eighth of memory.max_memory, all clients together";
+const NO_ROOM: &str = "ERR command is too long for the free buffer memory: the buffers of all \
+    clients are limited to an eighth of memory.max_memory";
 
 /// Why a client that waits cannot be served any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,21 +90,21 @@ impl Connection {
                 return false;
             }
             Pause::NoMemory => {
-                self.refuse("there is no memory for its large value", errors::OUT_OF_MEMORY).await;
+                self.refuse("not enough memory for a large value", errors::OUT_OF_MEMORY).await;
                 return false;
             }
             Pause::Behind => {
                 self.metrics().output_overflows.add(1);
                 self.leave_channels();
-                self.refuse("it does not read its messages", BEHIND).await;
+                self.refuse("subscriber output buffer limit reached", BEHIND).await;
                 return false;
             }
             Pause::TooLong => {
                 self.metrics().query_overflows.add(1);
                 let (most, setting) = self.state.command_limit();
                 let text =
-                    format!("ERR command is too long, {most} bytes are the most ({setting})");
-                self.refuse("its query buffer is full", &text).await;
+                    format!("ERR command is too long: the limit is {most} bytes ({setting})");
+                self.refuse("query buffer limit reached", &text).await;
                 return false;
             }
             Pause::NoRoom => {
@@ -113,7 +113,7 @@ impl Connection {
                     return true;
                 }
                 self.metrics().query_overflows.add(1);
-                self.refuse("the buffers of all clients are full", NO_ROOM).await;
+                self.refuse("total client buffer limit reached", NO_ROOM).await;
                 return false;
             }
         }
@@ -221,7 +221,7 @@ impl Connection {
             is_first = false;
             let Some(bytes) = part else { break };
             if bytes.is_empty() {
-                self.log_close("the rest of an answer cannot be had from another node");
+                self.log_close("cannot fetch the rest of a reply from another node");
                 return false;
             }
             pending.count_errors(&bytes, last, self.metrics());

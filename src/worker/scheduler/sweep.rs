@@ -40,23 +40,24 @@ fn overdue(client: &Client, settings: &Settings, now: u64) -> Option<&'static st
         !limit.is_zero() && Duration::from_nanos(now.saturating_sub(since)) > limit
     };
     if !client.is_authenticated() && late(settings.auth, client.opened_nanos) {
-        return Some("it did not authenticate in time");
+        return Some("authentication timeout");
     }
     if client.is_held() {
         return None;
     }
     if client.output_bytes.get() > 0 {
-        return late(settings.write, client.sent_nanos.get()).then_some("it takes no answers");
+        return late(settings.write, client.sent_nanos.get())
+            .then_some("write timeout: the client is not reading its replies");
     }
     if client.is_waiting() {
         return None;
     }
     let heard = client.heard_nanos.get();
     if client.query_bytes.get() > 0 {
-        return late(settings.partial, heard).then_some("a command of it stands still half-sent");
+        return late(settings.partial, heard).then_some("timeout in the middle of a command");
     }
     // A subscriber is there to listen.
-    (late(settings.idle, heard) && !client.is_subscriber()).then_some("it is idle")
+    (late(settings.idle, heard) && !client.is_subscriber()).then_some("idle timeout")
 }
 
 #[cfg(test)]

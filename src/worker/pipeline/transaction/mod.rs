@@ -42,7 +42,7 @@ pub struct Transaction {
 const NESTED: &str = "ERR MULTI calls can not be nested";
 const WATCH_INSIDE: &str = "ERR WATCH inside MULTI is not allowed";
 const NO_MULTI: &str = "ERR Command not allowed inside a transaction";
-const TOO_LONG: &str = "ERR transaction is too long: there is no space for its commands";
+const TOO_LONG: &str = "ERR transaction is too long: not enough memory to queue its commands";
 const TOO_MANY_KEYS: &str = "ERR too many keys are watched";
 
 impl Transaction {

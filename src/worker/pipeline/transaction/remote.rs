@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 const OLD_NODES: &str =
     "ERR transactions on keys of other nodes need the same version of CrabCache on all nodes";
 const TOO_LONG: &str = "ERR transaction is too long to be forwarded";
-const LOST: &str = "UNCERTAIN Whether the transaction was carried out is not known";
+const LOST: &str = "UNCERTAIN The transaction may or may not have been executed";
 
 impl Transaction {
     /// EXEC for another node, with the commands on data and scripts; `None` if they are too long.
