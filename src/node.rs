@@ -144,6 +144,7 @@ pub fn run_with(
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
     runtime.spawn(note_numbers(server.clone()));
+    let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
     let meter = meter(&config, &server, numbers.iter().take(threads.len()).collect());
@@ -168,7 +169,6 @@ pub fn run_with(
         serve_alone(&ready, storage.is_some());
     }
 
-    let maintenance = Maintenance::start(shared.engine.clone(), server.clone())?;
     let watch = watch_over(&mut signals, &shared, &server, &mut ending, &threads, meter);
     let lost = run_nonblocking(&runtime, watch);
     ready.store(false, Ordering::Release);

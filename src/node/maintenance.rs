@@ -1,9 +1,9 @@
 //! The thread for periodic work on the whole node that may wait for shards: dividing the memory
 //! limit between them, and dropping abandoned backups.
 
-use crate::engine::Engine;
 use crate::limits::REBALANCE_MS;
 use crate::server::Server;
+use crate::worker::Shared;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -17,13 +17,15 @@ pub(super) struct Maintenance {
 }
 
 impl Maintenance {
-    pub(super) fn start(engine: Arc<Engine>, server: Arc<Server>) -> io::Result<Maintenance> {
+    pub(super) fn start(shared: Arc<Shared>, server: Arc<Server>) -> io::Result<Maintenance> {
         let (stop, stopped) = mpsc::channel();
         let interval = Duration::from_millis(REBALANCE_MS);
         let thread = thread::Builder::new().name("maintenance".into()).spawn(move || {
             loop {
                 server.apply_data_limit();
-                engine.rebalance();
+                if !shared.status.flags().is_loading() {
+                    shared.engine.rebalance();
+                }
                 server.sweep();
                 if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
                     break;
