@@ -6,7 +6,7 @@ use super::transaction::Running;
 use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand};
 use crate::clock;
 use crate::command::Args;
-use crate::command::session::RunOp;
+use crate::command::session::{NodeOp, RunOp, SessionOp};
 use crate::command::spec::Spec;
 use crate::engine::Outside;
 use crate::metrics::WorkerMetrics;
@@ -72,7 +72,16 @@ impl Commands for ScriptCalls<'_> {
                 self.dispatch.add_groups(command, &mut self.used);
                 self.execute_on_data(spec, &plan, run, out)
             }
-            Plan::Session { spec, op, .. } => self.execute_session((spec, *op, args), out),
+            Plan::Session { spec, op, .. } => {
+                // Statistics are read without locks, so they would miss the script's own shards.
+                if matches!(
+                    op,
+                    SessionOp::Node(NodeOp::Info | NodeOp::Stats) | SessionOp::Memory(_)
+                ) {
+                    run.transaction.publish_stats();
+                }
+                self.execute_session((spec, *op, args), out)
+            }
             Plan::Refused(refusal) => Err(&refusal.text[..]),
             Plan::Elsewhere { .. } => unreachable!("a script is routed as a whole"),
         };

@@ -78,6 +78,8 @@ fn scripts_that_hold_shards_can_read_statistics() {
         let script = format!("redis.call('SET', KEYS[1], '1') return #redis.call({call}) > 0");
         client.check(&["EVAL", &script, "1", "a"], ":1\r\n");
     }
+    let script = "redis.call('SET', KEYS[1], '1') return redis.call('INFO'):match('keys=(%d+),')";
+    client.check(&["EVAL", script, "1", "b"], "$1\r\n2\r\n");
     let script = "return redis.call('INFO', 'server'):match('redis_mode:(%a+)')";
     client.check(&["EVAL", script, "0"], "$10\r\nstandalone\r\n");
 }
