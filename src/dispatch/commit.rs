@@ -1,7 +1,7 @@
 //! Decides when the replies of a batch may be sent: after the log has synced what they depend on,
 //! and only if the node has kept its lease.
 
-use super::{ClientSession, ClusterView, Dispatch, NodeContext, Wakeup};
+use super::{ClientSession, ClusterView, Dispatch, NodeContext};
 use crate::limits::FORWARD_CALL_MS_MAX;
 use cluster::record::Seq;
 use cluster::slot::Group;
@@ -19,9 +19,6 @@ pub struct ReplyCondition {
     wrote: bool,
     /// When the first batch began, in monotonic nanoseconds.
     began_nanos: u64,
-    /// Blocked clients that forwarded commands have woken. The sender's next commands would
-    /// overtake them if the replies were sent at once.
-    pub(super) wakeups: Vec<Wakeup>,
 }
 
 /// Whether replies may be sent.
@@ -92,14 +89,12 @@ impl ReplyCondition {
     /// The condition of a batch that begins at this monotonic time and has done nothing yet.
     #[inline]
     pub(crate) fn new(began_nanos: u64) -> ReplyCondition {
-        let (records, wakeups) = (Vec::new(), Vec::new());
-        ReplyCondition { records, had_records: false, wrote: false, began_nanos, wakeups }
+        ReplyCondition { records: Vec::new(), had_records: false, wrote: false, began_nanos }
     }
 
     /// Adds the condition of a later batch.
     pub(crate) fn merge(&mut self, mut later: ReplyCondition) {
         self.records.append(&mut later.records);
-        self.wakeups.append(&mut later.wakeups);
         self.had_records |= later.had_records;
         self.wrote |= later.wrote;
     }
@@ -145,9 +140,6 @@ impl ReplyCondition {
     /// Waits, for a limited time, until the replies may be sent. Returns whether they may. For
     /// tasks; workers poll the conditions of all their connections after each round of the log.
     pub(crate) async fn wait(mut self, node: &NodeContext) -> bool {
-        for wakeup in std::mem::take(&mut self.wakeups) {
-            wakeup.served().await;
-        }
         if self.is_throttled(node) {
             node.pressure.pass().await;
         }

@@ -169,7 +169,10 @@ impl<'a> Dispatch<'a> {
         // A flush that fails may have emptied some groups.
         self.invalidate_if_flush(command);
         let rest = done?;
-        self.touch_command(command, spec.is_write(), client);
+        // A client that stays blocked has no reply, and must not miss a wakeup while the log syncs.
+        if !(self.is_unblocking && matches!(rest, Some(Rest::Waits(_)))) {
+            self.touch_command(command, spec.is_write(), client);
+        }
         self.count(spec, slow_since, out);
         Ok(rest)
     }

@@ -47,6 +47,7 @@ pub(crate) use execute::{Retry, is_slow};
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings};
 pub use pressure::WriteDelay;
 pub(crate) use queue::Queue;
+pub use remote::RemoteReplies;
 pub(crate) use remote::{RemoteRequest, needs_worker};
 pub use route::{CALLER_PROTOCOL, COLLECTIONS_PROTOCOL};
 pub(crate) use route::{CROSS_SLOT, Elsewhere, NOT_IN_CLUSTER};
@@ -55,7 +56,7 @@ pub(crate) use transaction::{EXEC, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
 pub use waiters::Waiters;
 pub(crate) use waiters::{Ticket, Unblocked, Wants};
-pub(crate) use wakeup::{Serving, Wakeup, has_woken_clients};
+pub(crate) use wakeup::{Serving, Wakeup, WakeupBudget, has_woken_clients};
 pub use watch_tickets::WatchTickets;
 
 use crate::clock;

@@ -40,6 +40,16 @@ pub(crate) struct RemoteRequest<'a> {
     pub(crate) is_transaction: bool,
 }
 
+/// The result of a forwarded request.
+#[derive(Debug)]
+pub struct RemoteReplies {
+    /// The encoded replies.
+    pub(crate) replies: Vec<u8>,
+    pub(crate) condition: ReplyCondition,
+    /// Blocked clients that the last command has woken, which go before the caller's next one.
+    pub(crate) wakeup: Option<Wakeup>,
+}
+
 /// Whether a request runs a script, so that a worker has to execute it.
 pub(crate) fn needs_worker(commands: &[u8], is_transaction: bool) -> bool {
     let name = || split_command(commands).and_then(|words| words.first().copied());
@@ -56,8 +66,8 @@ impl From<Retry> for Undone {
 }
 
 impl RemoteRequest<'_> {
-    /// Executes the request and returns its replies, with the condition for sending them. At least
-    /// the first command has a reply; the sender repeats those without one.
+    /// Executes the request and returns its replies. At least the first command has a reply; those
+    /// without one were not executed.
     ///
     /// # Errors
     /// When nothing was executed.
@@ -66,7 +76,7 @@ impl RemoteRequest<'_> {
         node: &NodeContext,
         worker: Option<WorkerParts<'_>>,
         client: &mut dyn ClientSession,
-    ) -> Result<(Vec<u8>, ReplyCondition), Undone> {
+    ) -> Result<RemoteReplies, Undone> {
         let view = node.views.get().ok_or(Undone::Refused)?;
         let (mut tally, began) = (Tally::default(), clock::monotonic_nanos());
         let caller = (self.caller, Rules::current(node));
@@ -91,9 +101,8 @@ impl RemoteRequest<'_> {
         }
         let mut replies = Vec::new();
         output.move_to(&mut replies);
-        let mut condition = dispatch.commit(clock::monotonic_nanos());
-        condition.wakeups.extend(Wakeup::take());
-        Ok((replies, condition))
+        let condition = dispatch.commit(clock::monotonic_nanos());
+        Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take() })
     }
 }
 

@@ -5,6 +5,7 @@
 //! continues when no token is left. The engine reports changes without naming the command, so the
 //! token of the running command is kept per thread.
 
+use crate::clock;
 use crate::limits::{WAKERS_MAX, WAKEUP_MS_MAX};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
@@ -59,8 +60,24 @@ impl Wakeup {
 
     /// Waits, for a limited time, until all of them have looked at their keys.
     pub(crate) async fn served(self) {
-        let _ = tokio::time::timeout(Duration::from_millis(WAKEUP_MS_MAX), self.0).await;
+        self.served_within(&mut WakeupBudget::default()).await;
     }
+
+    /// Like [`Wakeup::served`], where several waits share the time limit.
+    pub(crate) async fn served_within(self, budget: &mut WakeupBudget) {
+        let began = clock::monotonic_nanos();
+        let left = Duration::from_millis(WAKEUP_MS_MAX).saturating_sub(budget.spent);
+        if !left.is_zero() {
+            let _ = tokio::time::timeout(left, self.0).await;
+            budget.spent += Duration::from_nanos(clock::monotonic_nanos().saturating_sub(began));
+        }
+    }
+}
+
+/// The time that the requests of one forwarded call have waited for woken clients.
+#[derive(Debug, Default)]
+pub(crate) struct WakeupBudget {
+    spent: Duration,
 }
 
 /// The tokens that a blocked client holds.

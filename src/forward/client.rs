@@ -10,7 +10,8 @@ use super::{NO_ANSWER, NotDone, Outcome, Request, error};
 use crate::clock;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
-    CALLER_PROTOCOL, Caller, ClusterView, RemoteRequest, ReplyCondition, needs_worker,
+    CALLER_PROTOCOL, Caller, ClusterView, RemoteReplies, RemoteRequest, ReplyCondition,
+    WakeupBudget, needs_worker,
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_REPLY_BYTES_MAX, FORWARD_STEP_MS_MAX,
@@ -188,7 +189,7 @@ impl Exchange {
             return;
         }
         let mut condition = ReplyCondition::new(clock::monotonic_nanos());
-        let mut executed = Vec::new();
+        let (mut executed, mut budget) = (Vec::new(), WakeupBudget::default());
         for (unit, sent) in units.iter().zip(sent).filter(|(_, sent)| is_here(sent)) {
             let request = RemoteRequest {
                 caller: unit.caller,
@@ -196,8 +197,8 @@ impl Exchange {
                 groups: unit.on_all_keys.then_some(&unit.groups),
                 is_transaction: unit.is_transaction,
             };
-            match self.server.execute(request).await {
-                Ok((replies, its_condition)) => {
+            match self.server.execute(request, &mut budget).await {
+                Ok(RemoteReplies { replies, condition: its_condition, .. }) => {
                     condition.merge(its_condition);
                     *sent = Sent::Over(Ok(replies.into()));
                     executed.push(sent);

@@ -7,13 +7,14 @@
 
 use super::ClusterAccess;
 use crate::dispatch::{
-    Caller, NoSession, NodeContext, Origin, RemoteRequest, ReplyCondition, needs_worker,
+    Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
+    WakeupBudget, needs_worker,
 };
 use crate::limits::{
     FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, FORWARD_WAIT_MS_MAX,
     PEER_DATA_MESSAGE_BYTES_MAX,
 };
-use crate::resp::{Version, value_end};
+use crate::resp::{Version, outcomes, value_end};
 use crate::{clock, peer};
 use bytes::{Buf, Bytes};
 use cluster::message::{Forward, Forwarded, Message, Undone};
@@ -23,9 +24,8 @@ use tokio::sync::Semaphore;
 
 const REPLY_TOO_LONG: &[u8] = b"-ERR the reply is too long to be forwarded\r\n";
 
-/// The encoded replies to a request and the condition for sending them, or why nothing was
-/// executed.
-pub type Executed = Result<(Vec<u8>, ReplyCondition), Undone>;
+/// The replies to a request, or why nothing was executed.
+pub type Executed = Result<RemoteReplies, Undone>;
 
 /// Executes forwarded requests, of other nodes and of this one.
 pub struct ForwardServer {
@@ -54,6 +54,7 @@ impl ForwardServer {
         let log_has_space = self.wait_for_log_space().await;
         let mut turn = clock::monotonic_nanos();
         let (mut out, mut condition) = (Vec::new(), ReplyCondition::new(turn));
+        let mut budget = WakeupBudget::default();
         while !body.is_empty() {
             let bytes = take(&mut body)?;
             let executed = match decode(&bytes)? {
@@ -64,10 +65,10 @@ impl ForwardServer {
                     Err(Undone::Refused)
                 }
                 Forward { groups: Some(_), .. } => self.execute_on_all_keys(bytes.clone()).await?,
-                forward => self.execute(request(&forward)).await,
+                forward => self.execute(request(&forward), &mut budget).await,
             };
             match executed {
-                Ok((mut replies, its_condition)) => {
+                Ok(RemoteReplies { mut replies, condition: its_condition, .. }) => {
                     condition.merge(its_condition);
                     if replies.len() > PEER_DATA_MESSAGE_BYTES_MAX - 2 * FORWARD_REPLY_BYTES_MAX {
                         replace_last_reply(&mut replies);
@@ -84,8 +85,35 @@ impl ForwardServer {
         condition.wait(self.node()).await.then(|| out.into())
     }
 
-    /// Executes a request on this thread, or on a worker if it has scripts.
-    pub(super) async fn execute(&self, request: RemoteRequest<'_>) -> Executed {
+    /// Executes a request. After a command that wakes blocked clients, it continues when these
+    /// have been served.
+    pub(super) async fn execute(
+        &self,
+        mut request: RemoteRequest<'_>,
+        budget: &mut WakeupBudget,
+    ) -> Executed {
+        let mut all = self.execute_part(request).await?;
+        let mut from = 0;
+        while let Some(wakeup) = all.wakeup.take() {
+            wakeup.served_within(budget).await;
+            if request.is_transaction || all.replies.len() >= FORWARD_REPLY_BYTES_MAX {
+                break;
+            }
+            let answered = outcomes(&all.replies[from..]).count();
+            let at = (0..answered).try_fold(0, |at, _| value_end(request.commands, at));
+            let Some(at) = at.filter(|at| *at < request.commands.len()) else { break };
+            (request.commands, from) = (&request.commands[at..], all.replies.len());
+            // The sender repeats the commands that have no reply.
+            let Ok(mut part) = self.execute_part(request).await else { break };
+            all.replies.append(&mut part.replies);
+            all.condition.merge(part.condition);
+            all.wakeup = part.wakeup;
+        }
+        Ok(all)
+    }
+
+    /// Executes the first commands of a request on this thread, or on a worker if it has scripts.
+    async fn execute_part(&self, request: RemoteRequest<'_>) -> Executed {
         match needs_worker(request.commands, request.is_transaction) {
             true => self.access.run_script(request.caller, request.commands.to_vec()).await,
             false => request.execute(self.node(), None, &mut NoSession),

@@ -9,6 +9,7 @@ use crate::common::{Client, eventually, resp};
 use crate::forward::{Link, PLAIN, link};
 use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
 use std::sync::Arc;
+use tempfile::TempDir;
 
 /// The node that leads the slot of `{foo}`, and the other one.
 const OWNER: usize = 1;
@@ -111,6 +112,19 @@ fn cluster(sets: &[&str]) -> (World, Vec<Link>) {
     let world = World::start(2, &[&[PLAIN], sets].concat());
     let links = link(&world);
     (world, links)
+}
+
+/// A cluster under `wal.policy = sync`, whose syncs can be held up.
+fn cluster_with_log() -> (TempDir, StuckFiles, World, Vec<Link>) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = format!("data.dir={}/{{node}}", directory.path().display());
+    let disk = StuckFiles::new(Arc::new(SystemFiles));
+    let files: Arc<dyn Files> = Arc::new(disk.clone());
+    let world = World::start_on(2, &[PLAIN, "wal.policy=sync", &data], &files);
+    let links = link(&world);
+    let mut admin = world.nodes[OWNER].connect(1);
+    eventually("loaded nodes", || ask(&mut admin, &["DBSIZE"]) == Value::Integer(0));
+    (directory, disk, world, links)
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -259,14 +273,8 @@ fn no_touch_applies() {
 
 #[test]
 fn replies_wait_for_the_log() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let data = format!("data.dir={}/{{node}}", directory.path().display());
-    let disk = StuckFiles::new(Arc::new(SystemFiles));
-    let files: Arc<dyn Files> = Arc::new(disk.clone());
-    let world = World::start_on(2, &[PLAIN, "wal.policy=sync", &data], &files);
-    let _links = link(&world);
+    let (_directory, disk, world, _links) = cluster_with_log();
     let mut admin = world.nodes[OWNER].connect(1);
-    eventually("loaded nodes", || ask(&mut admin, &["DBSIZE"]) == Value::Integer(0));
     let engine = &world.nodes[OWNER].shared.engine;
     let group = engine.key(KEY.as_bytes()).group();
     let flushes = [Port::Direct, Port::OwnForwarding, Port::OtherForwarding]
@@ -330,5 +338,33 @@ fn a_blocked_command_is_counted_and_notified_once() {
         let events: Vec<&str> = messages.iter().map(|message| message.list()[2].text()).collect();
         assert_eq!(events, ["rpush", "lpop", "del"], "{port:?}");
         assert_eq!(counts(&mut stats, "blpop")[0], before + 1, "{port:?}");
+    }
+}
+
+#[test]
+fn a_pipeline_feeds_blocked_clients_without_a_sync_for_each() {
+    let (_directory, disk, world, _links) = cluster_with_log();
+    let blocked = &world.nodes[OWNER].shared.metrics.worker(0).connections_blocked;
+    let engine = &world.nodes[OWNER].shared.engine;
+    let group = engine.key(KEY.as_bytes()).group();
+    for port in [Port::Direct, Port::OtherForwarding] {
+        let mut waiters = [1, 2, 3].map(|count| {
+            let mut waiter = world.connect(OWNER);
+            waiter.send_command(&["BLPOP", KEY, "0"]);
+            eventually("a blocked client", || blocked.get() == count);
+            waiter
+        });
+        let mut producer = Entry(Form::Alone, port).connect(&world);
+        // Batches of a new connection are short at first.
+        producer.send(resp(&["TYPE", KEY]).repeat(16));
+        producer.skip(16);
+        let (stuck, before) = (disk.stick(), engine.log_seq(group).0);
+        producer.send(["a", "b", "c"].map(|job| resp(&["RPUSH", KEY, job])).concat());
+        eventually("all pushes and pops", || engine.log_seq(group).0 >= before + 6);
+        drop(stuck);
+        producer.skip(3);
+        for (waiter, job) in waiters.iter_mut().zip(["a", "b", "c"]) {
+            assert_eq!(reply(waiter).list()[1].text(), job, "{port:?}");
+        }
     }
 }

@@ -18,6 +18,8 @@ pub(crate) struct GatedReplies {
     pub(crate) condition: ReplyCondition,
     /// What the connection does after them.
     pub(crate) next: Next,
+    /// Whether further commands of the same pipeline run before the connection waits for the log.
+    pub(crate) is_open: bool,
 }
 
 /// The connections of a worker that wait for the log, each at most once.

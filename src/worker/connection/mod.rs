@@ -25,7 +25,7 @@ use super::pipeline::pause::{Next, Pause};
 use super::scheduler::handover;
 use super::session::Session;
 use super::{Desk, Worker};
-use crate::dispatch::ReplyState;
+use crate::dispatch::{ReplyCondition, ReplyState};
 use crate::limits;
 use crate::metrics::WorkerMetrics;
 use std::io;
@@ -192,6 +192,11 @@ impl Connection {
         let mut desk = worker.desk.borrow_mut();
         for _ in 0..limits::TURN_READS_MAX {
             if worker.shared.log.is_some() {
+                if let Some(held) = self.held.take_if(|held| held.is_open) {
+                    desk.tools.held = Some(held.condition);
+                    let next = self.execute_rest(&mut desk);
+                    self.executed(&mut desk, next, &worker)?;
+                }
                 self.wait_for_log(&worker)?;
             }
             if self.client().has_mail() {
@@ -217,8 +222,7 @@ impl Connection {
         if desk.tools.held.is_some()
             && let Some(condition) = desk.tools.held.take()
         {
-            self.hold(desk, GatedReplies { condition, next }, worker);
-            return Continue(());
+            return self.hold(desk, condition, next, worker);
         }
         if self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker).is_err() {
             return Break(Pause::Gone);
@@ -251,10 +255,22 @@ impl Connection {
 
     /// Keeps replies until the log has synced their records.
     #[cold]
-    fn hold(&mut self, desk: &mut Desk, replies: GatedReplies, worker: &Worker) {
+    fn hold(
+        &mut self,
+        desk: &mut Desk,
+        condition: ReplyCondition,
+        next: Next,
+        worker: &Worker,
+    ) -> ControlFlow<Pause> {
         self.sender.hold(&mut desk.out, &self.state);
-        self.held = Some(Box::new(replies));
+        // Otherwise a pipeline that feeds blocked clients would need one sync per command.
+        let is_open = next == Next::Pause(Pause::Woken) && !self.rest.is_empty() && !self.is_full();
+        self.held = Some(Box::new(GatedReplies { condition, next, is_open }));
+        if is_open {
+            return Break(Pause::Woken);
+        }
         worker.gate.ask();
+        Continue(())
     }
 
     /// Waits until held replies may be sent, and until the log accepts more. Execution then

@@ -300,7 +300,7 @@ fn run_batch(
         (executed, pause) = put_off(worker, state, left, commands, (executed, pause), is_full);
     }
     if let Some(wakeup) = Wakeup::take()
-        && pause.is_none()
+        && matches!(pause, None | Some(Pause::Yield))
     {
         *state.session.client.wakeup.lock() = Some(wakeup);
         pause = Some(Pause::Woken);

@@ -2,7 +2,7 @@
 //! such a request between two turns of its connections.
 
 use crate::clock;
-use crate::dispatch::{Caller, RemoteRequest, ReplyCondition};
+use crate::dispatch::{Caller, RemoteReplies, RemoteRequest};
 use crate::limits::FORWARD_WAIT_MS_MAX;
 use crate::worker::clients::Client;
 use crate::worker::scheduler::handover::Newcomer;
@@ -11,7 +11,7 @@ use crate::worker::{Shared, Worker};
 use cluster::message::Undone;
 use tokio::sync::oneshot;
 
-type Outcome = Result<(Vec<u8>, ReplyCondition), Undone>;
+type Outcome = Result<RemoteReplies, Undone>;
 
 /// A script, a function or a transaction with scripts, on its way to a worker.
 #[derive(Debug)]
@@ -25,8 +25,7 @@ pub(crate) struct ForwardedScript {
 }
 
 impl Shared {
-    /// Has a worker execute a forwarded request with scripts. Returns its encoded reply, and the
-    /// condition for sending that.
+    /// Has a worker execute a forwarded request with scripts.
     ///
     /// # Errors
     /// When nothing was executed.
