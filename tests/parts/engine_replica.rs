@@ -9,6 +9,7 @@ use cluster::record::frame::Frame;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::replication::Digester;
 use cluster::slot::{Group, Slot};
+use crabcache::command::reply::Reply;
 use crabcache::command::{Time, Value};
 use crabcache::engine::{Engine, EngineOptions, Followed, LogPiece, Role, WalkChunk, WalkStep};
 use crabcache::limits::WALK_FORWARD_BYTES_MAX;
@@ -105,6 +106,20 @@ impl Pair {
             assert_eq!(live(&self.primary), live(&self.replica), "group {}", group.number());
         }
     }
+}
+
+#[test]
+fn hrandfield_on_a_replica_skips_expired_fields_without_removing_them() {
+    let mut pair = Pair::new(&EngineOptions::default());
+    for command in ["HSET h gone 1 stays 2", "HPEXPIRE h 10 FIELDS 1 gone"] {
+        pair.step(&Step::Do(engine_ops::words(command)));
+    }
+    pair.pass();
+    pair.now += 10;
+    let read = |command| run(&pair.replica, &engine_ops::words(command), Time(pair.now));
+    assert_eq!(read("HRANDFIELD h -20"), Reply::Array(vec![Reply::bulk("stays"); 20]));
+    assert_eq!(read("HLEN h"), Reply::Integer(2));
+    pair.check();
 }
 
 fn config(cases: u32) -> ProptestConfig {

@@ -44,8 +44,10 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
         HashOp::IncrBy(name, by) => incr_by(at, name, by, out)?,
         HashOp::IncrByFloat(name, by) => incr_by_float(at, name, by, out)?,
         HashOp::Random { count, with_values, chance } => {
-            at.remove_expired_fields()?;
-            random(at.read(kind)?, (count, with_values), Dice::new(chance), out);
+            let has_expired = at.remove_expired_fields()?;
+            let view = at.read(kind)?;
+            let live = has_expired.then(|| live_places(view, now));
+            random((view, live), (count, with_values), Dice::new(chance), out);
         }
         HashOp::Scan(ref op) => {
             let row = if op.is_bare { Row::FieldName } else { Row::Field };
@@ -185,21 +187,31 @@ fn incr_by_float(
     Ok(())
 }
 
-/// HRANDFIELD.
+/// The places of the fields that have not expired.
+fn live_places(view: View<'_>, now: Time) -> Vec<usize> {
+    let live = view.fields().enumerate().filter(|(_, field)| !field.is_expired(now.0));
+    live.map(|(place, _)| place).collect()
+}
+
+/// HRANDFIELD. `live` has the places to choose from, if that is not all.
 fn random(
-    view: View<'_>,
+    (view, live): (View<'_>, Option<Vec<usize>>),
     (count, with_values): (Option<i64>, bool),
     mut dice: Dice,
     out: &mut dyn ReplyWriter,
 ) {
-    let get = |place: usize| values::field(view.get(place).unwrap_or_default());
+    let len = live.as_ref().map_or(view.len(), Vec::len);
+    let get = |i: usize| {
+        let place = live.as_ref().map_or(i, |live| live[i]);
+        values::field(view.get(place).unwrap_or_default())
+    };
     let Some(count) = count else {
-        return match view.is_empty() {
+        return match len == 0 {
             true => out.null(),
-            false => out.bulk(get(dice.below(view.len())).name),
+            false => out.bulk(get(dice.below(len)).name),
         };
     };
-    let places = dice.places(count, view.len());
+    let places = dice.places(count, len);
     match with_values {
         true => out.pairs(places.len()),
         false => out.array(places.len()),

@@ -28,7 +28,7 @@ pub use waiting::Waits;
 use super::execute::Target;
 use super::keys::Locked;
 use super::listen::Names;
-use super::{Full, Item};
+use super::{Full, Item, Role};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{SeveralOp, TypedOp};
 use std::collections::HashSet;
@@ -171,15 +171,20 @@ impl Target<'_> {
         Ok(self.store.moving_in(|store| store.change(key, kind, edits, now))?)
     }
 
-    /// Removes the fields of a hash that have expired.
-    pub(super) fn remove_expired_fields(&mut self) -> Result<(), Refusal> {
+    /// Removes the fields of a hash that have expired. Returns whether some are still stored: on a
+    /// replica, only the primary's records remove them.
+    pub(super) fn remove_expired_fields(&mut self) -> Result<bool, Refusal> {
         if !self.store.may_have_expired_fields(self.key) {
-            return Ok(());
+            return Ok(false);
         }
         let (view, mut edits) = (self.look(Kind::Hash)?, Edits::new());
         let expired = view.expired(self.now.0, usize::MAX);
+        if self.store.role(self.key.group()) == Role::Replica {
+            return Ok(!expired.is_empty());
+        }
         expired.into_iter().for_each(|name| edits.remove(name));
-        self.change_as(&["hexpired"], Kind::Hash, &edits)
+        self.change_as(&["hexpired"], Kind::Hash, &edits)?;
+        Ok(false)
     }
 
     /// Replaces whatever the key has by a collection without a deadline. An empty one deletes it.
