@@ -13,7 +13,7 @@ use values::{Edits, Field, Kind, View};
 /// Executes `op` and writes its reply.
 pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyWriter) -> Done {
     let (kind, now) = (Kind::Hash, at.now);
-    if may_add_fields(op) {
+    if is_write(op) {
         // A new field must not revive a hash whose fields have all expired, and inherit its TTL.
         at.store.expire_hash(at.key, now);
     }
@@ -76,16 +76,19 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
     Ok(())
 }
 
-fn may_add_fields(op: &HashOp<'_>) -> bool {
-    use HashOp::{IncrBy, IncrByFloat, Set, SetExpire, SetExpireIf, SetNew};
-    matches!(
+fn is_write(op: &HashOp<'_>) -> bool {
+    use HashOp::{Exists, Get, GetAll, GetSeveral, Len, Random, Scan, StrLen, Ttl};
+    !matches!(
         op,
-        Set { .. }
-            | SetNew(_)
-            | IncrBy(..)
-            | IncrByFloat(..)
-            | SetExpire { .. }
-            | SetExpireIf { .. }
+        Get(_)
+            | GetSeveral(_)
+            | GetAll { .. }
+            | Len
+            | Exists(_)
+            | StrLen(_)
+            | Random { .. }
+            | Scan(_)
+            | Ttl { .. }
     )
 }
 

@@ -18,7 +18,7 @@ fn commands_see_their_own_changes_of_a_repeated_field() {
 }
 
 #[test]
-fn field_added_after_all_have_expired_starts_a_new_hash() {
+fn writes_do_not_find_a_hash_whose_fields_have_all_expired() {
     for case in [
         "HSET h new 1 => 1\nTTL h => -1\nHLEN h => 1",
         "HINCRBY h f 5 => 5\nTTL h => -1",
@@ -26,6 +26,7 @@ fn field_added_after_all_have_expired_starts_a_new_hash() {
         "HSETNX h f 1 => 1\nTTL h => -1",
         "HINCRBYFLOAT h f 0.5 => 0.5\nTTL h => -1",
         "HSETEX h FIELDS 1 a 1 => 1\nTTL h => -1",
+        "HGETEX h PERSIST FIELDS 1 f => [nil]\nEXISTS h => 0",
     ] {
         check(&format!(
             "HSET h f 1 g 2
