@@ -21,6 +21,8 @@ pub(super) struct Published {
     positions: Mutex<Vec<(Group, Seq)>>,
     /// Items in the groups that this node is the primary of.
     primary_items: AtomicU64,
+    /// Fields of hashes that were removed after their deadline.
+    expired_fields: AtomicU64,
     /// Whether the shard was last found locked for long, so that waiting again is pointless.
     is_held: AtomicBool,
 }
@@ -31,6 +33,11 @@ impl Store {
     pub(super) fn publish_stats(&self) {
         *self.published.stats.lock() = self.stats();
         self.published.is_held.store(false, Ordering::Relaxed);
+    }
+
+    /// Counts fields of a hash that were removed after their deadline.
+    pub(super) fn count_expired_fields(&self, fields: usize) {
+        self.published.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
     }
 
     /// Publishes the statistics and the state of the groups.
@@ -135,6 +142,11 @@ impl StatsReader {
     pub fn primary_items(&self) -> u64 {
         self.0.publish_all();
         self.0.published.iter().map(|shard| shard.primary_items.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Number of hash fields that were removed after their deadline.
+    pub fn expired_fields(&self) -> u64 {
+        self.0.published.iter().map(|shard| shard.expired_fields.load(Ordering::Relaxed)).sum()
     }
 
     /// See [`Engine::loose_bytes`].

@@ -166,6 +166,7 @@ fn reading() -> Reading {
         memory_peak_bytes: 5001,
         loose_bytes: 5002,
         incoming_bytes: 5003,
+        expired_fields: 7,
         process: Process {
             resident_bytes: 4_194_304,
             virtual_bytes: 5004,

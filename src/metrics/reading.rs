@@ -21,6 +21,8 @@ pub struct Reading {
     pub loose_bytes: u64,
     /// Bytes of values that are still being received, which are part of `loose_bytes`.
     pub incoming_bytes: u64,
+    /// Fields of hashes that were removed after their deadline.
+    pub expired_fields: u64,
     /// Numbers from the kernel.
     pub process: Process,
     /// Number of worker threads.
@@ -40,6 +42,7 @@ impl Reading {
             memory_peak_bytes: metrics.memory_peak(used_bytes),
             loose_bytes: engine.loose_bytes(),
             incoming_bytes: engine.incoming_bytes(),
+            expired_fields: engine.expired_fields(),
             process: Process::now(),
             workers: metrics.worker_count() as u64,
         }

@@ -235,6 +235,7 @@ fn stats(text: &mut Text, reading: &Reading) {
     );
     text.field("instantaneous_input_kbps", kib(rates.bytes_in_per_sec));
     text.field("instantaneous_output_kbps", kib(rates.bytes_out_per_sec));
+    text.field("expired_subkeys", reading.expired_fields);
     text.fields(
         reading,
         "instantaneous_input_repl_kbps:0.00 instantaneous_output_repl_kbps:0.00 \

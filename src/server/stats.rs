@@ -21,6 +21,7 @@ pub struct Statistics {
 struct Baseline {
     counted: Snapshot,
     shards: Vec<StoreStats>,
+    expired_fields: u64,
 }
 
 impl Statistics {
@@ -34,6 +35,7 @@ impl Statistics {
         let mut reading = Reading::now(&self.engine, &self.metrics, facts);
         if let Some(baseline) = &*self.baseline.lock() {
             reading.counted = reading.counted.since(&baseline.counted);
+            reading.expired_fields = reading.expired_fields.saturating_sub(baseline.expired_fields);
             for (now, then) in reading.shards.iter_mut().zip(&baseline.shards) {
                 subtract(now, then);
             }
@@ -44,7 +46,8 @@ impl Statistics {
     /// CONFIG RESETSTAT: restarts counting at zero.
     pub fn reset(&self) {
         let (counted, shards) = (self.metrics.snapshot(), self.engine.shards());
-        *self.baseline.lock() = Some(Baseline { counted, shards });
+        let expired_fields = self.engine.expired_fields();
+        *self.baseline.lock() = Some(Baseline { counted, shards, expired_fields });
     }
 
     /// Counters of the workers only, for LATENCY HISTOGRAM and INFO commandstats. Locks no shard.
@@ -160,6 +163,7 @@ pub(super) mod tests {
             memory_peak_bytes: 2_097_152,
             loose_bytes: 24_576,
             incoming_bytes: 4_096,
+            expired_fields: 7,
             process: Process {
                 resident_bytes: 4_194_304,
                 cpu_user_seconds: 1.5,

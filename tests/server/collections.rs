@@ -251,3 +251,16 @@ fn a_collection_may_take_most_of_the_memory() {
         client.check(&["DEL", "list"], ":1\r\n");
     }
 }
+
+#[test]
+fn info_counts_expired_fields() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.check(&["HSET", "h", "a", "1", "b", "2", "c", "3"], ":3\r\n");
+    client.check(&["HPEXPIRE", "h", "1", "FIELDS", "2", "a", "b"], "*2\r\n:1\r\n:1\r\n");
+    node.until("two fields have expired", |client| {
+        client.text(&["INFO", "stats"]).contains("expired_subkeys:2\r\n")
+    });
+    client.check(&["CONFIG", "RESETSTAT"], "+OK\r\n");
+    assert!(client.text(&["INFO", "stats"]).contains("expired_subkeys:0\r\n"));
+}

@@ -107,7 +107,10 @@ impl Store {
         let local = self.local(key.group());
         if self.fields.is_due(key.bytes, now)
             && !self.roles.is_replica(local)
-            && self.hash(key, now).is_some_and(|view| view.expired_len(now.0) == view.len())
+            && let Some(len) = self
+                .hash(key, now)
+                .filter(|view| view.expired_len(now.0) == view.len())
+                .map(View::len)
             && let Some((at, word)) = self.find_live(key, now)
         {
             // `Change::Deleted` would be published as an event of the current command.
@@ -116,6 +119,7 @@ impl Store {
             }
             self.log_delete(local, word.offset());
             self.drop_item(local, &at);
+            self.count_expired_fields(len);
         }
     }
 
@@ -173,6 +177,9 @@ impl Store {
         // Removing needs no room.
         let is_done =
             self.named(&["hexpired"], |store| store.change(&key, Kind::Hash, &edits, now)).is_ok();
+        if is_done {
+            self.count_expired_fields(removed);
+        }
         if is_done && removed > 0 && self.find(&key).is_none() {
             // No command is there to which listeners could put down the deletion.
             self.tell(name, Change::Named("del"));

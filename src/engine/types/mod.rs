@@ -182,8 +182,10 @@ impl Target<'_> {
         if self.store.role(self.key.group()) == Role::Replica {
             return Ok(!expired.is_empty());
         }
+        let count = expired.len();
         expired.into_iter().for_each(|name| edits.remove(name));
         self.change_as(&["hexpired"], Kind::Hash, &edits)?;
+        self.store.count_expired_fields(count);
         Ok(false)
     }
 
