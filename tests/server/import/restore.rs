@@ -158,6 +158,19 @@ fn entries_of_idempotent_producers_are_restored() {
 }
 
 #[test]
+fn trimming_with_a_limit_is_replayed() {
+    let file = commands(&[
+        "XADD stream MAXLEN = 9 LIMIT 100 1-1 LIMIT 1",
+        "XADD stream MINID = 0-1 LIMIT 100 2-1 a 2",
+        "XADD stream 3-1 a 3",
+        "XTRIM stream MINID = 2-1 LIMIT 100",
+    ]);
+    let scratch = Scratch::new();
+    scratch.restore_bytes(&file, &[]).expect(0, &["1 items"]);
+    assert_eq!(scratch.start().1.get::<u64>("XLEN stream"), 2);
+}
+
+#[test]
 fn what_cannot_be_replayed_is_named() {
     let (scratch, start) = (Scratch::new(), commands(&["SET a 1"]));
     let whole = commands(&["SET b 2"]);

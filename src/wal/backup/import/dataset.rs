@@ -8,7 +8,6 @@ use crate::limits::{IMPORT_DATABASES_MAX, RESTORE_MEMORY_MIN};
 use crate::wal::backup::quoted;
 use bytes::Bytes;
 use rdb::Item;
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where the replay clock starts: in 1970, before any real expiry time.
@@ -124,7 +123,7 @@ impl Dataset {
             (b"SCRIPT" | b"PING" | b"PUBLISH" | b"SPUBLISH", _) => {}
             // What a stream remembers of its producers is dropped, as it is from an RDB file.
             (b"XCFGSET" | b"XIDMPRECORD", _) => {}
-            (b"XADD", _) => self.run(&without_producer(words))?,
+            (b"XADD" | b"XTRIM", _) => self.run(&without_unused_options(words))?,
             (b"XCLAIM", [_key, _group, _consumer, options @ ..]) => {
                 // A delivery time in the future would be replaced by the time of the command.
                 let delivered = Time(option(options, b"TIME").unwrap_or(0)).min(self.clocks.now);
@@ -182,25 +181,29 @@ impl Dataset {
     }
 }
 
-/// An XADD without its option `IDMP producer message` or `IDMPAUTO producer`.
-fn without_producer(words: &[Bytes]) -> Cow<'_, [Bytes]> {
+/// An XADD or XTRIM without `IDMP producer message`, `IDMPAUTO producer` and `LIMIT count`. Redis
+/// logs the exact threshold that it has trimmed to, but keeps a LIMIT, which is then an error.
+fn without_unused_options(words: &[Bytes]) -> Vec<Bytes> {
+    let mut at = words.len().min(2);
+    let (mut kept, mut is_threshold) = (words[..at].to_vec(), false);
     // The options end with the entry's ID; only MINID's threshold looks like one.
-    let mut is_threshold = false;
-    for (at, word) in words.iter().enumerate().skip(2) {
-        let length = match word.to_ascii_uppercase().as_slice() {
+    while let Some(word) = words.get(at) {
+        let dropped = match word.to_ascii_uppercase().as_slice() {
             b"IDMP" => 3,
-            b"IDMPAUTO" => 2,
-            b"=" | b"~" => continue,
+            b"IDMPAUTO" | b"LIMIT" => 2,
+            b"=" | b"~" => 0,
             b"*" => break,
             word if word.contains(&b'-') && !is_threshold => break,
             word => {
                 is_threshold = word == b"MINID";
-                continue;
+                0
             }
         };
-        return [&words[..at], words.get(at + length..).unwrap_or_default()].concat().into();
+        kept.extend((dropped == 0).then(|| word.clone()));
+        at += dropped.max(1);
     }
-    words.into()
+    kept.extend_from_slice(words.get(at..).unwrap_or_default());
+    kept
 }
 
 fn number(word: &Bytes) -> Option<u64> {
