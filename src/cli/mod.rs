@@ -13,6 +13,7 @@ mod wal;
 
 use crate::config::{Config, ConfigError};
 use crate::node;
+use clap::error::{ContextKind, ContextValue};
 use clap::{Args, Parser, Subcommand};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -77,7 +78,7 @@ impl Settings {
 
 /// Runs the command that the process's arguments name.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::try_parse().unwrap_or_else(|error| without_credentials(error).exit());
     match cli.command.unwrap_or(Command::Server(cli.settings)) {
         Command::Server(settings) => {
             with_config(&settings, |config| serve(config, settings.config.as_deref()))
@@ -93,6 +94,21 @@ pub fn main() -> ExitCode {
         Command::Wal(options) => wal::run(options),
         Command::Cluster(options) => cluster::run(&options),
     }
+}
+
+/// Removes the user and password from a URL that an error about the command line quotes.
+fn without_credentials(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand]
+    {
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && let Some((scheme, rest)) = text.split_once("://")
+            && let Some((_, host)) = rest.rsplit_once('@')
+        {
+            let text = format!("{scheme}://...@{host}");
+            error.insert(kind, ContextValue::String(text));
+        }
+    }
+    error
 }
 
 fn with_config(settings: &Settings, run: impl FnOnce(Config) -> ExitCode) -> ExitCode {
@@ -124,6 +140,13 @@ mod tests {
     #[test]
     fn clap_finds_no_contradiction() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn usage_errors_do_not_quote_passwords() {
+        let error = Cli::try_parse_from(["crabcache", "migrate", "redis://:hunter2@host:1"]);
+        let text = super::without_credentials(error.expect_err("no --from")).to_string();
+        assert!(text.contains("redis://...@host:1") && !text.contains("hunter2"), "{text}");
     }
 
     #[test]
