@@ -140,6 +140,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     source.for_each_node(report, |node, report| {
         verify::compare_sample(options, &sample, node, &mut target, report)?;
         verify::find_missing_keys(options, node, &mut target, report)?;
+        node.check_not_resharding(report)?;
         node.check_unharmed(report)
     })?;
     inventory::check(options, &mut source, &mut target, report)?;

@@ -27,6 +27,9 @@ pub(super) struct Node {
     pub(super) clock_offset_ms: Option<i64>,
     /// Its evictions before the migration, if known.
     evicted_keys: Option<u64>,
+    /// Its number of keys before the migration, if known.
+    keys: Option<u64>,
+    is_in_cluster: bool,
 }
 
 impl Source {
@@ -42,7 +45,13 @@ impl Source {
         }
         let node = |address| {
             let server = Server::new(Side::Source, Endpoint { address, ..endpoint.clone() });
-            Node { server, clock_offset_ms: None, evicted_keys: None }
+            Node {
+                server,
+                clock_offset_ms: None,
+                evicted_keys: None,
+                keys: None,
+                is_in_cluster: slots.is_some(),
+            }
         };
         let nodes = addresses.into_iter().map(node).collect();
         seed.disconnect();
@@ -98,7 +107,8 @@ impl Node {
     pub(super) fn prepare(&mut self) -> Result<u64, MigrateError> {
         self.evicted_keys = self.check_link()?.number("evicted_keys");
         self.clock_offset_ms = self.server.clock_offset_ms()?;
-        Ok(self.server.key_count()?.unwrap_or(0))
+        self.keys = self.server.key_count()?;
+        Ok(self.keys.unwrap_or(0))
     }
 
     /// Reports evictions since [`Node::prepare`].
@@ -110,7 +120,28 @@ impl Node {
                 after - before
             )),
             (Some(_), Some(_)) => {}
+            _ if report.gone > 0 || self.server.key_count()? < self.keys => report.problem(format!(
+                "{} lost keys during the copy: allow INFO, which shows whether they were evicted",
+                self.server
+            )),
             _ => report.note("not checked: evictions on the source, which needs INFO".to_owned()),
+        }
+        Ok(())
+    }
+
+    /// Reports a slot that is being moved. Its keys may be on a node that the slot map lacks.
+    pub(super) fn check_not_resharding(&mut self, report: &mut Report) -> Result<(), MigrateError> {
+        if !self.is_in_cluster {
+            return Ok(());
+        }
+        match self.server.call(&[b"CLUSTER", b"NODES"])?.into_text() {
+            Ok(nodes) if nodes.contains("->-") || nodes.contains("-<-") => report.problem(format!(
+                "{} is in the middle of moving a slot, so keys may be missing: finish the move, for \
+                 example with redis-cli --cluster fix",
+                self.server
+            )),
+            Ok(_) => {}
+            Err(_) => report.note("not checked: unfinished slot moves, which needs CLUSTER NODES".to_owned()),
         }
         Ok(())
     }

@@ -76,6 +76,22 @@ fn field_ttls_arrive_in_pieces() {
 }
 
 #[test]
+fn distant_field_ttls_and_deleted_fields_do_not_hide_changes() {
+    let ((_source, from, mut source), (_target, to, _)) = (start_node(&[]), start_node(&[]));
+    source.run(repeated("HSET hash # @"));
+    source.run(["HEXPIRE hash 100000 FIELDS 1 300"]);
+    let mut deleted = 0;
+    let deleting = full(&from, move |command| {
+        if command.starts_with("HPTTL") && deleted < 200 {
+            deleted += 1;
+            source.run([format!("HDEL hash {deleted}")]);
+        }
+        Action::Forward
+    });
+    migrate(&deleting, &to, &[]).expect(1, &["it kept changing"]);
+}
+
+#[test]
 fn interrupted_copy_leaves_only_an_expiring_temporary_key() {
     let ((_source, from, mut source), (_target, to, mut target)) =
         (start_node(&[]), start_node(&[]));

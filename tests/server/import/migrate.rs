@@ -130,6 +130,36 @@ fn moved_slots_and_dead_primaries_are_reported() {
 }
 
 #[test]
+fn half_moved_slot_is_reported() {
+    let Some(redis) = Redis::start("") else { return };
+    let ((_node, to, _), address) = (start_node(&[]), redis.address.clone());
+    redis.connect().run(keys("key", 3));
+    let from = proxy(&redis.address, move |command| match command {
+        "CLUSTER SLOTS" => slots(&[(0, 16383, &address)]),
+        "CLUSTER NODES" => Action::bulk("a :1@2 myself,master - 0 0 1 connected 0-16383 [7->-b]\n"),
+        _ => Action::Forward,
+    });
+    migrate(&from, &to, &[]).expect(1, &["copied: 3 keys", "in the middle of moving a slot"]);
+}
+
+#[test]
+fn lost_keys_are_reported_if_evictions_cannot_be_checked() {
+    let Some(redis) = Redis::start("--user reader on >secret ~* +@read +@connection") else {
+        return;
+    };
+    let ((_node, to, _), mut evictor) = (start_node(&[]), redis.connect());
+    evictor.run(keys("key", 3));
+    let from = proxy(&redis.address, move |command| {
+        if command.starts_with("SCAN") {
+            evictor.run(["DEL key0"]);
+        }
+        Action::Forward
+    });
+    migrate(&format!("redis://reader:secret@{from}"), &to, &[])
+        .expect(1, &["lost keys during the copy"]);
+}
+
+#[test]
 fn replica_of_a_single_shard_leads_to_its_primary() {
     let (Some(primary), Some(replica)) = (Redis::start(""), Redis::start("")) else { return };
     let (_node, to, _) = start_node(&[]);

@@ -7,7 +7,11 @@ use crate::cli::migrate::budget::Window;
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::server::Side;
 use crate::cli::migrate::source::scan_page;
+use crate::clock;
 use crate::limits::operators::MIGRATE_BUDGET_BYTES_MAX;
+
+/// Time allowed for the checks that follow the last piece.
+const FINAL_CHECKS_MS: u64 = 1000;
 
 pub(super) fn copy_list(
     copy: &mut LargeCopy<'_>,
@@ -30,7 +34,7 @@ pub(super) fn copy_list(
     Ok(())
 }
 
-/// Copies a set, sorted set or hash, and returns whether it has fields with a TTL.
+/// Copies a set, sorted set or hash, and returns whether a field may have expired meanwhile.
 pub(super) fn copy_members(
     copy: &mut LargeCopy<'_>,
     kind: Kind,
@@ -43,7 +47,8 @@ pub(super) fn copy_members(
         _ => (b"HSCAN", b"HSET", 2),
     };
     let (mut window, name) = (Window::new(copy.budget, copy.size, length), staging.name.clone());
-    let (mut cursor, mut has_ttls, mut may_have_ttls) = (b"0".to_vec(), false, kind == Kind::Hash);
+    let (mut cursor, mut may_have_ttls) = (b"0".to_vec(), kind == Kind::Hash);
+    let (began, mut shortest_ttl_ms) = (clock::monotonic_nanos(), u64::MAX);
     loop {
         let count = window.elements().to_string();
         let reply = copy.source.require(&[scan, copy.key, &cursor, b"COUNT", count.as_bytes()])?;
@@ -55,18 +60,18 @@ pub(super) fn copy_members(
         }
         let mut ttls = Vec::new();
         if may_have_ttls && !piece.is_empty() {
-            let found = field_ttls(copy, &piece)?;
+            let found = field_ttls(copy, &piece, &mut shortest_ttl_ms)?;
             may_have_ttls = found.is_some();
             ttls = found.unwrap_or_default();
         }
-        has_ttls |= !ttls.is_empty();
         let mut writes = commands(add, &name, &piece, stride);
         writes.extend(ttls.iter().map(|(field, ttl)| {
             vec![b"HPEXPIRE".as_slice(), &name, ttl.as_bytes(), b"FIELDS", b"1", field]
         }));
         staging.write(copy.target, &writes)?;
         if next == b"0" {
-            return Ok(has_ttls);
+            let passed_ms = clock::monotonic_nanos().saturating_sub(began) / 1_000_000;
+            return Ok(shortest_ttl_ms <= passed_ms + FINAL_CHECKS_MS);
         }
         cursor = next;
     }
@@ -79,6 +84,7 @@ type FieldTtls<'a> = Vec<(&'a [u8], String)>;
 fn field_ttls<'a>(
     copy: &mut LargeCopy<'_>,
     piece: &'a [Vec<u8>],
+    shortest_ms: &mut u64,
 ) -> Result<Option<FieldTtls<'a>>, KeyError> {
     let fields: Vec<&[u8]> = piece.iter().step_by(2).map(Vec::as_slice).collect();
     let count = fields.len().to_string();
@@ -91,8 +97,12 @@ fn field_ttls<'a>(
     for (field, reply) in fields.into_iter().zip(replies) {
         match reply.into_integer()? {
             -1 => {}
-            // A TTL of 0 deletes a field that has just expired.
-            ttl_ms => ttls.push((field, ttl_ms.max(0).to_string())),
+            // A TTL of 0 deletes a field that has just expired or been deleted.
+            ..0 => ttls.push((field, "0".to_owned())),
+            ttl_ms => {
+                *shortest_ms = ttl_ms.unsigned_abs().min(*shortest_ms);
+                ttls.push((field, ttl_ms.to_string()));
+            }
         }
     }
     Ok(Some(ttls))

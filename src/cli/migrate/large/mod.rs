@@ -156,7 +156,7 @@ impl LargeCopy<'_> {
             }
         }
         let ttl_ms = self.remaining_ttl()?;
-        // A hash with field TTLs changes by itself. HSCAN has returned all fields that stayed.
+        // A hash whose fields expire changes by itself. HSCAN has returned all fields that stayed.
         if !has_expiring_fields {
             self.check_unchanged(kind, before)?;
             staging.check_length(self.target, kind, before.length)?;
