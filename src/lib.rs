@@ -6,6 +6,9 @@
 //! - [`command`] parses commands and builds replies.
 //! - [`resp`] decodes and encodes the Redis protocol.
 //!
+//! The enums of [`command`] gain variants when commands or options are added, so match them with a
+//! wildcard arm.
+//!
 //! Slots and the ring are in `slot` and `ring` of the crate `crabcache-cluster`. `tests/api.rs` has
 //! an example of each, which keeps compiling in later releases. All other modules are public only
 //! for the project's own tests and benchmarks, and may change in any release.

@@ -180,7 +180,7 @@ fn wake_next(queue: &VecDeque<Arc<Ticket>>) {
 
 impl Listener for Waiters {
     fn changed(&self, key: &[u8], change: Change) {
-        if change == Change::Deadline || !(change.is_of_value() || change == Change::Claimable) {
+        if change == Change::Deadline || !(change.is_of_value() || change == Change::CLAIMABLE) {
             return;
         }
         if let Some(queue) = self.queues.lock().by_key.get(key) {

@@ -36,14 +36,16 @@ pub enum Change {
     /// Redis's name for the event, where the name of the command does not tell it. The change has a
     /// report of its own.
     Named(&'static str),
-    /// A pending entry of its stream may have been idle for as long as a blocked client requires.
-    Claimable,
 }
 
 /// Names of events, for [`Change::Named`].
 pub(super) type Names = &'static [&'static str];
 
 impl Change {
+    /// A pending entry of a stream may have been idle for as long as a blocked client requires.
+    /// There is no keyspace notification for it.
+    pub(crate) const CLAIMABLE: Change = Change::Named("");
+
     /// Whether it changes what readers of the key find.
     pub fn is_of_value(self) -> bool {
         use Change::{Deadline, Deleted, Dropped, Evicted, Expired, Value};

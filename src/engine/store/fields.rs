@@ -123,7 +123,7 @@ impl Store {
         }
     }
 
-    /// Reports [`Change::Claimable`] for a stream at this time, or earlier.
+    /// Reports [`Change::CLAIMABLE`] for a stream at this time, or earlier.
     pub(in crate::engine) fn report_claimable_at(&mut self, key: &Key<'_>, at: Time) {
         self.fields.add(key.bytes, at);
     }
@@ -168,7 +168,7 @@ impl Store {
             return 0;
         }
         let Some(view) = self.hash(&key, now) else {
-            self.tell(name, Change::Claimable);
+            self.tell(name, Change::CLAIMABLE);
             return 0;
         };
         let (expired, mut edits) = (view.expired(now.0, UPKEEP_ITEMS_MAX), Edits::new());
