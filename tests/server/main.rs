@@ -47,6 +47,5 @@ mod transactions;
 mod tutorial;
 mod wakeups;
 mod wal;
-mod wal_deadlines;
 mod wal_missing;
 mod wal_several;

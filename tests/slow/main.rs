@@ -19,6 +19,7 @@ mod demo_world;
 mod examples;
 #[path = "../support/folders.rs"]
 mod folders;
+mod half_sent;
 mod jepsen;
 #[cfg(feature = "scripts")]
 mod long_scripts;
@@ -35,3 +36,4 @@ mod restarts;
 mod slow_links;
 mod trust;
 mod upgrade;
+mod wal_deadlines;

@@ -44,13 +44,26 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
+// Two tests, so that two cores share the seeds.
 #[test]
-fn clusters_survive_what_happens_to_them() {
+fn clusters_survive_faults_with_even_seeds() {
+    survive(0);
+}
+
+#[test]
+fn clusters_survive_faults_with_odd_seeds() {
+    survive(1);
+}
+
+fn survive(parity: u64) {
     if let Some(seed) = number("CRABCACHE_SEED") {
-        return run(seed);
+        if seed % 2 == parity {
+            run(seed);
+        }
+        return;
     }
     let (mut writes, mut lost, mut moves) = (0, 0, 0);
-    for seed in 0..number("CRABCACHE_SEEDS").unwrap_or(SEEDS) {
+    for seed in (parity..number("CRABCACHE_SEEDS").unwrap_or(SEEDS).max(2)).step_by(2) {
         let ran = std::panic::catch_unwind(|| {
             let mut world = World::new(seed);
             world.run();
