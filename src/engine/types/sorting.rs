@@ -29,11 +29,14 @@ pub(super) fn sort(
             false => "ERR GET option of SORT denied in cluster mode",
         }));
     }
-    let mut list = elements(locked, op)?;
+    let mut list = elements(locked)?;
     let is_sorted = op.by.is_none_or(|by| by.contains(&b'*'));
     if !is_sorted && locked.elements(0).flatten().is_some_and(|view| view.kind() == Kind::Set) {
         // A set has no order of its own that scripts and STORE could keep.
         list.sort_by(|a, b| a.element.cmp(&b.element));
+    }
+    if !is_sorted && op.is_descending {
+        list.reverse();
     } else if is_sorted {
         weigh(locked, op, &mut list)?;
         list.sort_by(|a, b| {
@@ -71,7 +74,7 @@ pub(super) fn sort(
 }
 
 /// The elements of a list, set or sorted set, in the order that they have there.
-fn elements(locked: &Locked<'_, '_>, op: &SortOp<'_>) -> Result<Vec<Sorted>, Refusal> {
+fn elements(locked: &Locked<'_, '_>) -> Result<Vec<Sorted>, Refusal> {
     let view = match locked.elements(0) {
         None => return Ok(Vec::new()),
         Some(Some(view)) if !matches!(view.kind(), Kind::Hash | Kind::Stream) => view,
@@ -82,11 +85,7 @@ fn elements(locked: &Locked<'_, '_>, op: &SortOp<'_>) -> Result<Vec<Sorted>, Ref
         let name = if is_scored { member(element).name } else { element };
         Sorted { element: name.to_vec(), number: 0.0, text: None }
     };
-    let mut list: Vec<Sorted> = view.iter().map(new).collect();
-    if is_scored && op.is_descending && op.by.is_some_and(|by| !by.contains(&b'*')) {
-        list.reverse();
-    }
-    Ok(list)
+    Ok(view.iter().map(new).collect())
 }
 
 /// Finds what the elements are sorted by.
@@ -101,7 +100,8 @@ fn weigh(locked: &Locked<'_, '_>, op: &SortOp<'_>, list: &mut [Sorted]) -> Done 
             (false, None) => {}
             (false, Some(weight)) => {
                 let text = "ERR One or more scores can't be converted into double";
-                one.number = float(&weight).ok_or(Refusal::Other(text))?;
+                // Adding zero turns -0 into 0, so that the two are equal.
+                one.number = float(&weight).ok_or(Refusal::Other(text))? + 0.0;
             }
         }
     }

@@ -4,6 +4,7 @@
 mod geo;
 mod hashes;
 mod sorted_sets;
+mod sorting;
 mod streams;
 mod strings_and_lists;
 
