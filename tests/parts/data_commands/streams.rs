@@ -88,3 +88,27 @@ fn claim_returns_the_longest_idle_entries_before_new_ones() {
              ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead."
     ));
 }
+
+#[test]
+fn acked_reports_references_to_missing_entries() {
+    check(
+        "XGROUP CREATE s g 0 MKSTREAM
+         XADD s 1 a b
+         XREADGROUP GROUP g c STREAMS s >
+         XDEL s 1
+         XDELEX s ACKED IDS 3 1 0-5 3 => [2 -1 2]
+         XGROUP CREATE s unread 0
+         XACKDEL s g ACKED IDS 2 1 1 => [2 -1]",
+    );
+}
+
+#[test]
+fn history_excludes_what_the_same_command_delivers_later() {
+    check(
+        "XADD s 1 a b
+         XADD s 2 c d
+         XGROUP CREATE s g 0
+         XCLAIM s g c 0 2 FORCE
+         XREADGROUP GROUP g c COUNT 1 STREAMS s s 0 > => [s [[2-0 [c d]]] s [[1-0 [a b]]]]",
+    );
+}

@@ -93,7 +93,7 @@ impl<'a> Deletion<'a> {
                     id > group.last()
                         || group.pending(id).is_some() && !self.is_acknowledged(name, id)
                 };
-                if is_there && stream.groups().any(needs) {
+                if stream.groups().any(needs) {
                     return STILL_REFERENCED;
                 }
             }

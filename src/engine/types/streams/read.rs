@@ -60,7 +60,10 @@ fn read_all(
             Some(group) => deliver(locked, op, i, (group, from))?,
             None => stream(locked, i)?.and_then(|stream| select(stream, op, from)),
         };
-        lists.extend(selected.map(|selected| (i, selected)));
+        // A later key may be the same stream, and change the pending entries that were selected.
+        let is_history = op.group.is_some() && matches!(from, Start::Behind(_));
+        let snapshot = stream(locked, i)?.filter(|_| is_history && i + 1 < locked.len()).cloned();
+        lists.extend(selected.map(|selected| (i, selected, snapshot)));
     }
     if let (true, Some(timeout_ms)) = (lists.is_empty(), op.block) {
         if let (Some((group, _)), Some(idle_min)) = (op.group, claim) {
@@ -276,7 +279,7 @@ impl GroupRead<'_> {
 /// Writes the entries by stream, or no array if there are none.
 fn write(
     locked: &mut Locked<'_, '_>,
-    lists: Vec<(usize, Selected)>,
+    lists: Vec<(usize, Selected, Option<Stream>)>,
     out: &mut dyn ReplyWriter,
 ) -> Outcome {
     if lists.is_empty() {
@@ -285,8 +288,8 @@ fn write(
     }
     out.keyed(lists.len());
     let mut rest: Option<Entries> = None;
-    for (i, selected) in lists {
-        let Some(stream) = stream(locked, i)? else { continue };
+    for (i, selected, snapshot) in lists {
+        let Some(stream) = snapshot.as_ref().or(stream(locked, i)?) else { continue };
         match &mut rest {
             Some(rest) => rest.push(locked.name(i), stream, selected),
             None => {
