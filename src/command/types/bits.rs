@@ -244,13 +244,14 @@ pub(in crate::command) fn bitfield_ro(call: Call<'_>) -> Parsed<'_> {
 }
 
 fn fields(call: Call<'_>, may_write: bool) -> Parsed<'_> {
-    let (all, mut i) = (call.args.from(2), 0);
+    let (all, mut i, mut writes) = (call.args.from(2), 0, false);
     while i < all.len() {
         let (op, words) = field_op(all.from(i))?;
-        if !may_write && matches!(op, FieldOp::Set(..) | FieldOp::IncrBy(..)) {
-            return Err("ERR BITFIELD_RO only supports the GET subcommand".into());
-        }
+        writes |= matches!(op, FieldOp::Set(..) | FieldOp::IncrBy(..));
         i += words;
+    }
+    if writes && !may_write {
+        return Err("ERR BITFIELD_RO only supports the GET subcommand".into());
     }
     bits(call, BitsOp::Fields(all))
 }

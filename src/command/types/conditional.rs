@@ -23,10 +23,12 @@ pub enum ConditionalOp<'a> {
         /// What happens to the deadline: removed, kept, or set to these milliseconds.
         expiry: CompactExpiry,
     },
-    /// DELEX, DELIFEQ.
+    /// DELEX.
     Delete(Option<Compare>, &'a [u8]),
     /// DIGEST.
     Digest,
+    /// DELIFEQ.
+    DeleteIfEqual(&'a [u8]),
 }
 
 /// What happens to a deadline, in eight bytes: 0 removes it, the largest number keeps it.
@@ -104,6 +106,5 @@ pub(in crate::command) fn delex(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn delifeq(call: Call<'_>) -> Parsed<'_> {
-    let op = ConditionalOp::Delete(Some(Compare::Equal), call.args.get(2));
-    on_key(call, TypedOp::Conditional(op))
+    on_key(call, TypedOp::Conditional(ConditionalOp::DeleteIfEqual(call.args.get(2))))
 }

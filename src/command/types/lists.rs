@@ -168,7 +168,10 @@ pub(in crate::command) fn linsert(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn lrem(call: Call<'_>) -> Parsed<'_> {
-    list(call, ListsOp::Remove { count: call.integer(2)?, value: call.args.get(3) })
+    match call.integer(2)? {
+        i64::MIN => Err(super::NOT_NEGATABLE.into()),
+        count => list(call, ListsOp::Remove { count, value: call.args.get(3) }),
+    }
 }
 
 pub(in crate::command) fn ltrim(call: Call<'_>) -> Parsed<'_> {

@@ -149,7 +149,10 @@ fn random_options(call: Call<'_>, word: &[u8]) -> Result<(Option<i64>, bool), Co
     let count = random_count(call, 2)?;
     match call.args.len() {
         3 => Ok((Some(count), false)),
-        4 if call.args.get(3).eq_ignore_ascii_case(word) => Ok((Some(count), true)),
+        4 if call.args.get(3).eq_ignore_ascii_case(word) => match count.checked_mul(2) {
+            Some(_) => Ok((Some(count), true)),
+            None => Err("ERR value is out of range".into()),
+        },
         _ => Err(errors::SYNTAX.into()),
     }
 }

@@ -96,15 +96,13 @@ pub(in crate::command) fn brpoplpush(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(in crate::command) fn blmpop(call: Call<'_>) -> Parsed<'_> {
-    let timeout_ms = timeout(call, 1)?;
     let (words, rest) = counted(call, 2)?;
     let take = Take::Values(end(rest.get(0))?, pop_count(rest.from(1))?);
-    wait(Names { first: None, words }, take, timeout_ms)
+    wait(Names { first: None, words }, take, timeout(call, 1)?)
 }
 
 pub(in crate::command) fn bzmpop(call: Call<'_>) -> Parsed<'_> {
-    let timeout_ms = timeout(call, 1)?;
     let (words, rest) = counted(call, 2)?;
     let take = Take::Members(is_max(rest.get(0))?, pop_count(rest.from(1))?);
-    wait(Names { first: None, words }, take, timeout_ms)
+    wait(Names { first: None, words }, take, timeout(call, 1)?)
 }

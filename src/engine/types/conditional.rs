@@ -19,8 +19,13 @@ pub(super) fn execute(
         }
         ConditionalOp::Delete(None, _) => out.integer(at.remove().into()),
         ConditionalOp::Delete(Some(how), other) => {
-            let old = string(at)?;
+            let text = "ERR Key should be of string type if conditions are specified";
+            let old = string(at).or(Err(Refusal::Other(text)))?;
             let is_gone = old.is_some() && fits(old, how, other) && at.remove();
+            out.integer(is_gone.into());
+        }
+        ConditionalOp::DeleteIfEqual(other) => {
+            let is_gone = string(at)? == Some(other) && at.remove();
             out.integer(is_gone.into());
         }
         ConditionalOp::Digest => match string(at)? {
