@@ -1,0 +1,98 @@
+//! Sends the same random commands to CrabCache and to Redis, and compares replies and final data.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `CRABCACHE_REFERENCE` | path of `redis-server`; by default one of version 8 on the PATH |
+//! | `CRABCACHE_SEED` | selects the commands; 1 by default |
+//! | `CRABCACHE_COMMANDS` | how many commands each test sends |
+//!
+//! Against Valkey, or Redis before 8.8, newer options and damaged commands are left out, and only
+//! the codes of errors are compared.
+//!
+//! Commands come in short test cases, each on empty servers, so one run finds many differences. It
+//! reports each kind once, with the few commands that reproduce it.
+
+#[path = "../support/cluster_nodes.rs"]
+mod cluster_nodes;
+#[path = "../support/common.rs"]
+mod common;
+mod compare;
+mod generate;
+mod grammar;
+mod intended;
+mod normalise;
+mod pair;
+#[path = "../support/ports.rs"]
+mod ports;
+mod servers;
+mod wire;
+
+use compare::{Difference, Outcome};
+use grammar::Grammar;
+use pair::{Case, Pair};
+use servers::{Reference, Server, Target};
+use std::collections::BTreeMap;
+
+const GRAMMAR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential/commands.txt");
+const CASE_COMMANDS: usize = 150;
+
+#[test]
+fn single_node_replies_like_redis() {
+    run(Target::SingleNode, 40_000);
+}
+
+#[test]
+fn forwarding_port_replies_like_redis() {
+    run(Target::Cluster, 10_000);
+}
+
+fn run(target: Target, default_count: usize) {
+    let Some(reference) = Reference::find() else {
+        println!("not run: set CRABCACHE_REFERENCE to a redis-server of version 8 or later");
+        return;
+    };
+    let seed = common::seed();
+    let count = std::env::var("CRABCACHE_COMMANDS");
+    let count = count.map_or(default_count, |count| count.parse().expect("a number of commands"));
+    let mut features = Vec::from_iter(reference.is_current.then_some("redis"));
+    features.extend(matches!(target, Target::SingleNode).then_some("single"));
+    let grammar = Grammar::parse(&std::fs::read_to_string(GRAMMAR).expect("a file"), &features);
+    let theirs = Server::start(Target::Reference(reference.clone()));
+    let mut pair = Pair { ours: Server::start(target), theirs, is_exact: reference.is_current };
+
+    let mut findings: BTreeMap<String, usize> = BTreeMap::new();
+    let (mut sent, mut cases, mut abandoned) = (0, 0, 0);
+    while sent < count {
+        let commands = generate::commands(&grammar, seed, cases, CASE_COMMANDS);
+        sent += commands.len();
+        cases += 1;
+        let mut case = Case { protocol: 2 + (cases % 2) as u8, commands };
+        match pair.check(&mut case) {
+            Outcome::Same => {}
+            Outcome::Abandoned => abandoned += 1,
+            Outcome::Different(mut difference) => {
+                let count = findings.entry(difference.kind.clone()).or_default();
+                *count += 1;
+                if *count == 1 {
+                    pair.shrink(&mut case, &mut difference);
+                    report(&case, &difference);
+                }
+            }
+        }
+    }
+    let summary = format!(
+        "CRABCACHE_SEED={seed} CRABCACHE_COMMANDS={count} against {}: {cases} cases, \
+         {abandoned} abandoned, {} kinds of difference",
+        reference.version,
+        findings.len()
+    );
+    findings.iter().for_each(|(kind, count)| println!("{count:5} × {kind}"));
+    println!("{summary}");
+    assert!(findings.is_empty() && abandoned <= cases / 2, "{summary}");
+}
+
+fn report(case: &Case, difference: &Difference) {
+    println!("{} (RESP{})", difference.kind, case.protocol);
+    case.commands.iter().for_each(|command| println!("  > {command}"));
+    println!("  CrabCache: {}\n  reference: {}", difference.ours, difference.theirs);
+}

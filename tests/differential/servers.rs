@@ -1,0 +1,131 @@
+//! Starts the servers that are compared, and sends them pipelines.
+
+use crate::cluster_nodes::Nodes;
+use crate::common::{Client, Node, eventually};
+use crate::ports::free_port;
+use crate::wire::{Command, Reply};
+use std::any::Any;
+use std::io::{BufReader, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::PathBuf;
+use std::process::{self, Child, Stdio};
+
+/// A Redis or Valkey program of version 8 or later.
+#[derive(Clone)]
+pub(crate) struct Reference {
+    program: PathBuf,
+    /// What `--version` prints, up to the number.
+    pub(crate) version: String,
+    /// Whether it is Redis 8.8 or later, which CrabCache follows. Other versions lack some options
+    /// and word their errors differently.
+    pub(crate) is_current: bool,
+}
+
+impl Reference {
+    /// The program in `CRABCACHE_REFERENCE`, or else one on the PATH.
+    pub(crate) fn find() -> Option<Reference> {
+        match std::env::var_os("CRABCACHE_REFERENCE").filter(|path| !path.is_empty()) {
+            Some(path) => {
+                let reference = Reference::at(path.into());
+                Some(reference.expect("CRABCACHE_REFERENCE names Redis or Valkey 8 or later"))
+            }
+            None => ["redis-server", "valkey-server"].iter().find_map(|p| Reference::at(p.into())),
+        }
+    }
+
+    fn at(program: PathBuf) -> Option<Reference> {
+        let output = process::Command::new(&program).arg("--version").output().ok()?;
+        let version = String::from_utf8_lossy(&output.stdout).split(" sha=").next()?.to_owned();
+        let mut parts = version.split_once("v=")?.1.split('.').map(str::parse::<u32>);
+        let number = (parts.next()?.ok()?, parts.next()?.ok()?);
+        let is_current = version.starts_with("Redis") && number >= (8, 8);
+        (number >= (8, 0)).then_some(Reference { program, version, is_current })
+    }
+}
+
+/// What a [`Server`] runs.
+#[derive(Clone)]
+pub(crate) enum Target {
+    Reference(Reference),
+    SingleNode,
+    /// The forwarding port of one of three nodes.
+    Cluster,
+}
+
+/// A connection to running processes, which end when it is dropped.
+pub(crate) struct Server {
+    target: Target,
+    connection: BufReader<TcpStream>,
+    _processes: Box<dyn Any>,
+}
+
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Server {
+    pub(crate) fn start(target: Target) -> Server {
+        let (mut client, processes): (Client, Box<dyn Any>) = match &target {
+            Target::Reference(reference) => start_reference(reference),
+            Target::SingleNode => {
+                let node = Node::start(&["server.workers=1", "memory.max_memory=256MiB"]);
+                (node.connect(), Box::new(node))
+            }
+            Target::Cluster => {
+                let nodes = Nodes::start(3, &[]);
+                (nodes.plain(1), Box::new(nodes))
+            }
+        };
+        let connection = BufReader::new(client.stream().try_clone().expect("a socket"));
+        Server { target, connection, _processes: processes }
+    }
+
+    /// Ends a transaction that is still open, and skips surplus replies to earlier commands.
+    pub(crate) fn reset(&mut self) {
+        self.send(&[Command::new(&[b"RESET"])]);
+        while Reply::read(&mut self.connection).is_ok_and(|reply| !reply.is_status("RESET")) {}
+    }
+
+    /// Sends a pipeline. A failure shows when the replies are read.
+    pub(crate) fn send(&mut self, commands: &[Command]) {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|command| command.encode(&mut bytes));
+        let _ = self.connection.get_mut().write_all(&bytes);
+    }
+
+    /// Reads replies. If the connection is lost, the server is replaced for the next test case.
+    pub(crate) fn receive(&mut self, count: usize) -> Vec<Reply> {
+        let replies = (0..count).map_while(|_| Reply::read(&mut self.connection).ok());
+        let mut replies: Vec<Reply> = replies.collect();
+        if replies.len() < count {
+            replies.resize(count, Reply::Lost);
+            *self = Server::start(self.target.clone());
+        }
+        replies
+    }
+}
+
+fn start_reference(reference: &Reference) -> (Client, Box<dyn Any>) {
+    let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let child = process::Command::new(&reference.program)
+        .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""])
+        // Blocked commands time out at the next tick.
+        .args(["--hz", "500"])
+        .current_dir(directory.path())
+        // SORT ALPHA follows the locale.
+        .env("LC_ALL", "C")
+        .stdout(Stdio::null())
+        .spawn();
+    let child = KillOnDrop(child.expect("the reference starts"));
+    let mut stream = None;
+    eventually("the reference listens", || {
+        stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok();
+        stream.is_some()
+    });
+    (Client::new(stream.expect("a connection")), Box::new((child, directory)))
+}
