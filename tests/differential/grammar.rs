@@ -10,7 +10,7 @@
 //! | `{ a }`, `{9 a }` | one to three repetitions; one to nine |
 //! | `#{ a }` | one to three repetitions, preceded by their number |
 //! | `;`, `!` | the end of a command; the end of one that must not be damaged |
-//! | `<name>`, `<1..9>` | a rule or a built-in of the generator; a number. Both also within a word |
+//! | `<name>`, `<1..9>` | a rule or a built-in of the generator; a number. Also within a word |
 //! | `@name` | a key, which gets the hash tag of the test case |
 //! | `""`, `\x20` | a quoted word; a byte |
 //! | `redis:`, `single:` | at the start of a line: used only where that feature is enabled |
