@@ -58,8 +58,14 @@ impl Engine {
     /// shards. Only the first attempt during a long command waits, for a few milliseconds.
     pub fn try_lock(&self, shard: usize) -> Option<ShardGuard<'_>> {
         let is_held = &self.published[shard].is_held;
-        let wait_ms = if is_held.load(Ordering::Relaxed) { 0 } else { SHARD_TRY_LOCK_MS_MAX };
-        let guard = self.lock_soon(shard, Duration::from_millis(wait_ms));
+        let guard = if is_held.load(Ordering::Relaxed) {
+            // Not a timeout of zero: the mutex would first yield the processor several times, which
+            // takes tens of milliseconds on a core that the long command keeps busy.
+            let locked = self.shards[shard].0.try_lock();
+            locked.map(|locked| ShardGuard { shard: Some(locked), arena: &self.arena })
+        } else {
+            self.lock_soon(shard, Duration::from_millis(SHARD_TRY_LOCK_MS_MAX))
+        };
         is_held.store(guard.is_none(), Ordering::Relaxed);
         guard
     }
