@@ -224,6 +224,12 @@ impl Connection {
         {
             return self.hold(desk, condition, next, worker);
         }
+        if next == Next::Pause(Pause::Woken) {
+            // As in Redis, the woken clients are served by the time the reply arrives.
+            self.sender.hold(&mut desk.out, &self.state);
+            Sender::release(&self.state);
+            return Break(Pause::Woken);
+        }
         if self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker).is_err() {
             return Break(Pause::Gone);
         }
