@@ -57,6 +57,7 @@ impl<'a> Answer<'a> {
     }
 
     /// Writes an already encoded reply.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.raw(bytes);
     }

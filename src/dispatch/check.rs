@@ -115,16 +115,31 @@ enum KeyUse {
 impl Dispatch<'_> {
     /// Parses a command and decides whether it runs, and where. `chance` is the random number for
     /// commands that choose at random.
-    #[inline]
     pub(crate) fn check<'c>(&self, args: Args<'c>, chance: u64) -> Plan<'c> {
         let mut plan = self.check_rules(args, chance);
+        self.route_and_admit(&mut plan, args);
+        plan
+    }
+
+    /// Like [`Dispatch::check`], but builds the plan at the end of a batch, which saves copying it.
+    #[inline(always)]
+    pub(crate) fn check_into<'c>(&self, args: Args<'c>, chance: u64, plans: &mut Vec<Plan<'c>>) {
+        plans.push(self.check_rules(args, chance));
+        if (self.view.is_some() || self.is_restricted)
+            && let Some(plan) = plans.last_mut()
+        {
+            self.route_and_admit(plan, args);
+        }
+    }
+
+    #[inline(always)]
+    fn route_and_admit<'c>(&self, plan: &mut Plan<'c>, args: Args<'c>) {
         if let Some(view) = self.view {
-            self.route(view, &mut plan, args);
+            self.route(view, plan, args);
         }
         if self.is_restricted {
-            self.admit(&mut plan, args);
+            self.admit(plan, args);
         }
-        plan
     }
 
     /// Parses a command and applies the rules that hold for every command. Commands inside a

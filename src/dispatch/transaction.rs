@@ -62,7 +62,7 @@ impl Dispatch<'_> {
         out: &mut Answer<'_>,
         begin: impl FnOnce(&mut Answer<'_>),
     ) -> Result<(), Retry> {
-        if plans.iter().any(|plan| self.is_locked_out(plan)) {
+        if !self.node.scripting.is_idle() && plans.iter().any(|plan| self.is_locked_out(plan)) {
             return Err(Retry::Paused);
         }
         let commands = plans.iter().map(|plan| match plan {
@@ -70,15 +70,17 @@ impl Dispatch<'_> {
             _ => unreachable!("other transactions are queued"),
         });
         let writes = commands.clone().any(|(spec, _)| spec.is_write());
-        let groups = commands.clone().map(|(_, group)| group);
+        let groups = commands.map(|(_, group)| group);
         let (node, when) = (self.node, self.when(writes));
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
         node.engine.transact_on(groups.clone(), when, |transaction| {
             begin(out);
             out.array(plans.len());
             let out = &mut out.with_limit(node.buffers_left().for_transaction());
-            for (plan, (spec, _)) in plans.iter().zip(commands) {
-                self.execute_queued_data(spec, plan, transaction, out);
+            for plan in plans {
+                if let Plan::Key { spec, .. } = plan {
+                    self.execute_queued_data(spec, plan, transaction, out);
+                }
             }
         })?;
         self.touch_groups(groups, writes, client);

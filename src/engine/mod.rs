@@ -324,6 +324,7 @@ impl Engine {
 
     /// Locks a shard, unless another thread holds it for longer than `wait`: a script may run for
     /// seconds.
+    #[inline]
     pub fn lock_soon(&self, shard: usize, wait: Duration) -> Option<ShardGuard<'_>> {
         let locked = self.shards[shard].0.try_lock_for(wait)?;
         Some(ShardGuard { shard: Some(locked), arena: &self.arena })

@@ -264,7 +264,7 @@ impl<'e> Transaction<'e> {
     ///
     /// # Errors
     /// When the key is out of reach.
-    #[inline]
+    #[inline(always)]
     pub fn run_on_key<W: ReplyWriter>(
         &mut self,
         key: &Key<'_>,
@@ -334,7 +334,7 @@ impl<'e> Transaction<'e> {
 
 /// Completes the reply to a command, and frees the large values that it has removed. They cannot
 /// wait until the shard is unlocked, since a script may replace any number of them.
-#[inline]
+#[inline(always)]
 fn end_command(shard: &mut ShardGuard<'_>, out: &mut impl ReplyWriter) {
     shard.write_rest(out);
     drop(shard.store().take_garbage());

@@ -375,7 +375,7 @@ fn make_plans<'a>(
     // Position of a MULTI whose EXEC has not been found yet.
     let mut begun = None;
     for (i, span) in commands.spans.iter().enumerate() {
-        plans.push(dispatch.check(commands.args_of(*span), random()));
+        dispatch.check_into(commands.args_of(*span), random(), plans);
         let Some(plan) = plans.last() else { break };
         if begun.is_none() && !matches!(plan, Plan::Session { .. }) {
             continue;
