@@ -2,7 +2,7 @@
 //! snapshot and a log, and a backup. The files of each version were written by the commit that the
 //! table in docs/upgrades.md names for it.
 
-use crate::common::{Client, Node};
+use crate::common::{Client, Node, eventually};
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -73,6 +73,14 @@ fn strings(client: &mut Client) {
     client.expect([&b"$256\r\n"[..], &(0..=255).collect::<Vec<u8>>(), b"\r\n"].concat());
 }
 
+/// The files contain an expired key, which DBSIZE counts until maintenance has removed it.
+fn holds_keys(client: &mut Client, count: usize) {
+    eventually(&format!("{count} keys"), || {
+        client.send_command(&["DBSIZE"]);
+        client.line() == format!(":{count}")
+    });
+}
+
 const PENDING: &str = "*4\r\n:2\r\n$3\r\n1-1\r\n$3\r\n1-3\r\n*1\r\n*2\r\n$2\r\nme\r\n$1\r\n2\r\n";
 
 const MANY: &str = "*4\r\n$3\r\none\r\n$3\r\ntwo\r\n$14\r\nthe empty name\r\n$0\r\n\r\n";
@@ -81,7 +89,7 @@ const MANY: &str = "*4\r\n$3\r\none\r\n$3\r\ntwo\r\n$14\r\nthe empty name\r\n$0\
 fn what_version_1_stored_opens_whole() {
     each(1, |client| {
         strings(client);
-        client.check(&["DBSIZE"], ":410\r\n");
+        holds_keys(client, 410);
     });
 }
 
@@ -107,10 +115,10 @@ fn what_version_2_stored_opens_whole() {
             ("XPENDING stream group", PENDING),
             ("BITCOUNT bits", ":2\r\n"),
             ("PFCOUNT distinct", ":100\r\n"),
-            ("DBSIZE", ":419\r\n"),
         ] {
             client.check(&command.split(' ').collect::<Vec<_>>(), answer);
         }
+        holds_keys(client, 419);
     });
 }
 
