@@ -134,14 +134,16 @@ impl Node {
         if !self.is_in_cluster {
             return Ok(());
         }
-        match self.server.call(&[b"CLUSTER", b"NODES"])?.into_text() {
-            Ok(nodes) if nodes.contains("->-") || nodes.contains("-<-") => report.problem(format!(
-                "{} is in the middle of moving a slot, so keys may be missing: finish the move, for \
-                 example with redis-cli --cluster fix",
+        let Ok(nodes) = self.server.call(&[b"CLUSTER", b"NODES"])?.into_text() else {
+            report.note("not checked: unfinished slot moves, which needs CLUSTER NODES".into());
+            return Ok(());
+        };
+        if nodes.contains("->-") || nodes.contains("-<-") {
+            report.problem(format!(
+                "{} is in the middle of moving a slot, so keys may be missing: finish the move, \
+                 for example with redis-cli --cluster fix",
                 self.server
-            )),
-            Ok(_) => {}
-            Err(_) => report.note("not checked: unfinished slot moves, which needs CLUSTER NODES".to_owned()),
+            ));
         }
         Ok(())
     }
