@@ -1,12 +1,12 @@
 //! The one path on which client commands reach the engine.
 //!
-//! Pipelines, transactions, scripts and forwarded requests all create a [`Dispatch`] for their
+//! Pipelines, transactions, scripts and forwarded requests all create a `Dispatch` for their
 //! [`Caller`] and take the same three steps:
 //!
-//! 1. [`Dispatch::check`] parses a command and decides whether, and where, it may run. It is the
-//!    only source of an executable [`Plan`].
-//! 2. [`Dispatch::execute`] runs the plan under the shard locks it needs and counts it.
-//! 3. [`Dispatch::commit`] returns what must hold before the replies are sent.
+//! 1. `Dispatch::check` parses a command and decides whether, and where, it may run. It is the
+//!    only source of an executable `Plan`.
+//! 2. `Dispatch::execute` runs the plan under the shard locks it needs and counts it.
+//! 3. `Dispatch::commit` returns what must hold before the replies are sent.
 //!
 //! A rule about what may run belongs in `check.rs`, and a rule about when a reply may be sent in
 //! `commit.rs`. Replicas apply records instead of commands and do not come here.

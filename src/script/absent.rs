@@ -56,7 +56,7 @@ impl Scripting {
 
 /// No change is possible.
 #[derive(Clone, Debug)]
-pub enum Edit {}
+pub struct Edit(());
 
 impl Edit {
     /// There is no edit to repeat.
@@ -76,21 +76,21 @@ impl Scripting {
     /// Changes nothing.
     ///
     /// # Errors
-    /// None.
-    pub fn change(&self, edit: &Edit) -> Result<Option<String>, String> {
-        match *edit {}
+    /// Always.
+    pub fn change(&self, _edit: &Edit) -> Result<Option<String>, String> {
+        Err(ABSENT.into())
     }
 
     /// Plans nothing.
     ///
     /// # Errors
-    /// None.
+    /// Always.
     pub fn plan(
         &self,
         _functions: &Functions,
-        edit: &Edit,
+        _edit: &Edit,
     ) -> Result<(FunctionsChange, Option<String>), String> {
-        match *edit {}
+        Err(ABSENT.into())
     }
 
     /// Takes over nothing.
