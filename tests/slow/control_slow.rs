@@ -4,7 +4,7 @@
 use crate::control_world;
 
 use cluster::slot::Group;
-use control_world::{PATIENCE, World};
+use control_world::{PATIENCE, World, node};
 use crabcache::clock::monotonic_nanos;
 use crabcache::control::{BadDisk, Published, Store};
 use std::sync::atomic::Ordering;
@@ -101,8 +101,10 @@ fn a_slow_disk_without_a_leader_does_not_keep_a_node_from_ending() {
     let (mut world, disks, _) = slow(0, 0);
     let leader = world.leader(&ALL);
     let last = leader % 3 + 1;
-    ALL.into_iter().filter(|number| *number != last).for_each(|number| world.stop(number));
-    // Saving a vote now takes longer than the pause between two of them.
+    // A node starts elections only while it hears a majority. So the third node keeps running, but
+    // receives no vote requests, and every election fails.
+    world.network.cut(node(last), node(last % 3 + 1));
+    world.stop(leader);
     disks[usize::try_from(last - 1).expect("small")].sync_ms.store(600, Ordering::Relaxed);
     world.wait(last, "without a leader", |p| p.leader.is_none());
     let (stopped, has_stopped) = mpsc::channel();
