@@ -194,17 +194,9 @@ impl Core {
     /// in order.
     pub(super) async fn look_around(self: &Arc<Core>) -> Vec<Answer> {
         let seeds = self.options.seeds.clone();
-        let addresses = self.all_addresses();
-        self.unheard.lock().retain(|address, _| addresses.contains(address));
-        let mut asked = JoinSet::new();
-        for address in addresses {
-            let core = self.clone();
-            asked.spawn(async move {
-                let iam = core.who(&address).await;
-                (address, iam)
-            });
-        }
-        let answers = asked.join_all().await;
+        let mut answers = self.ask_all(self.all_addresses()).await;
+        answers.extend(self.ask_all(self.other_addresses(&answers)).await);
+        self.unheard.lock().retain(|address, _| answers.iter().any(|(at, _)| at == address));
         let mut twin = None;
         for (at, iam) in answers.iter().filter_map(|(at, iam)| Some((at, iam.as_ref().ok()?))) {
             if let Affiliation::Member { nodes, .. } = &iam.affiliation {
@@ -227,6 +219,40 @@ impl Core {
             return vec![(self.registration.addresses.control.clone(), Ok(self.iam()))];
         }
         seeds.into_iter().map(answer).collect()
+    }
+
+    /// Asks the nodes at these addresses for their identities, concurrently.
+    async fn ask_all(self: &Arc<Core>, addresses: BTreeSet<String>) -> Vec<Answer> {
+        let mut asked = JoinSet::new();
+        for address in addresses {
+            let core = self.clone();
+            asked.spawn(async move {
+                let iam = core.who(&address).await;
+                (address, iam)
+            });
+        }
+        asked.join_all().await
+    }
+
+    /// The untried addresses that members report for known nodes that did not answer. Such a node
+    /// may have moved, or the report may be out of date, so an address counts only once the node
+    /// answers there.
+    fn other_addresses(&self, answers: &[Answer]) -> BTreeSet<String> {
+        let replies = || answers.iter().filter_map(|(_, iam)| iam.as_ref().ok());
+        let is_missing = |node: NodeId| {
+            self.address_of(node).is_some() && replies().all(|iam| iam.registration.node != node)
+        };
+        let reports = replies().filter_map(|iam| match &iam.affiliation {
+            Affiliation::Member { nodes, .. } => Some(nodes),
+            Affiliation::Blank { .. } => None,
+        });
+        reports
+            .flatten()
+            .filter(|(node, address)| {
+                is_missing(*node) && answers.iter().all(|(at, _)| at != address)
+            })
+            .map(|(_, address)| address.clone())
+            .collect()
     }
 
     /// Asks the node at an address for its identity.

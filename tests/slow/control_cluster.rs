@@ -196,6 +196,39 @@ fn most_return_with_other_addresses_at_once() {
     world.leader(&[1, 2, 3]);
 }
 
+/// Restarts all three nodes at new addresses. Node 3 comes last and has only the follower as its
+/// seed, so that it and the leader know only each other's old addresses. `address_of_last` gets
+/// the leader's number.
+fn move_all_nodes(address_of_last: impl Fn(u64) -> String) {
+    let mut world = World::formed(3);
+    (1..=3).for_each(|number| world.stop(number));
+    let moved = |number: u64| format!("elsewhere:{number}");
+    let restart = |world: &mut World, number, at: String, seed| {
+        let bind = world.network.bind(node(number), &at);
+        world.start_with(number, |options| {
+            (options.addresses.control, options.bind) = (at, bind);
+            options.seeds = vec![moved(seed)];
+        });
+    };
+    let is_back = |p: &Published| p.me.is_some_and(|me| me.incarnation.0 == 2);
+    restart(&mut world, 1, moved(1), 2);
+    restart(&mut world, 2, moved(2), 1);
+    (1..=2).for_each(|number| world.wait(number, "back", is_back));
+    let leader = world.leader(&[1, 2]);
+    restart(&mut world, 3, address_of_last(leader), 3 - leader);
+    world.wait(3, "back", is_back);
+}
+
+#[test]
+fn a_node_learns_the_leaders_new_address_from_a_follower() {
+    move_all_nodes(|_| "elsewhere:3".to_owned());
+}
+
+#[test]
+fn a_node_that_took_the_leaders_old_address_finds_the_leader() {
+    move_all_nodes(control_world::address);
+}
+
 #[test]
 fn two_operators_at_once_both_get_an_answer() {
     let world = World::formed(3);

@@ -123,7 +123,7 @@ fn a_bad_network_is_enough() {
 
 #[test]
 fn nodes_whose_addresses_have_all_changed_say_what_to_do() {
-    let mut nodes = Nodes::with_default_timeouts(3, &[]);
+    let mut nodes = Nodes::start(3, &[]);
     let cluster = nodes.status(1).expect("a status")["cluster"].clone();
     (1..=3).for_each(|number| nodes.stop(number));
     let old = nodes.control_addresses();
