@@ -68,8 +68,11 @@ fn a_control_group_is_not_charged_for_what_was_deleted() {
         println!("not run: no control group for memory can be made here");
         return;
     };
-    let node = Node::start(&["server.workers=1", "memory.max_memory=256MiB"]);
-    fs::write(group.0.join("cgroup.procs"), node.process().to_string()).expect("a member");
+    // Join before the server starts: a group is not charged for memory that was touched earlier.
+    let mut in_group = Command::new("/bin/sh");
+    in_group.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(group.0.join("cgroup.procs"));
+    in_group.arg(env!("CARGO_BIN_EXE_crabcache"));
+    let node = Node::run(in_group, None, &["server.workers=1", "memory.max_memory=256MiB"]);
     let mut client = node.connect();
     let value = "v".repeat(1000);
     let keys: Vec<String> = (0..100_000).map(|i| format!("key:{i}")).collect();
