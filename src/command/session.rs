@@ -53,19 +53,6 @@ pub enum SessionOp {
     Function(FunctionOp),
 }
 
-impl SessionOp {
-    /// Whether the command waits for shard locks. It is postponed while a long script holds one,
-    /// and scripts that hold any cannot call it.
-    pub fn locks_shards(self) -> bool {
-        matches!(
-            self,
-            SessionOp::Cluster(ClusterOp::CountKeysInSlot | ClusterOp::GetKeysInSlot)
-                | SessionOp::Config(ConfigOp::Set)
-                | SessionOp::Wait
-        )
-    }
-}
-
 impl MessageOp {
     /// Whether the command subscribes or unsubscribes.
     pub fn changes_subscriptions(self) -> bool {

@@ -3,7 +3,7 @@
 
 use super::{Dispatch, NodeContext, Plan, Queue};
 use crate::command::Command;
-use crate::command::session::{SessionOp, TransactionOp};
+use crate::command::session::{ClusterOp, ConfigOp, SessionOp, TransactionOp};
 use crate::engine::{ShardGuard, Watch};
 use crate::limits::SCRIPT_LOCK_US;
 use crate::nonblocking;
@@ -25,10 +25,16 @@ impl Dispatch<'_> {
                 || watched.any(|group| node.script_holds(node.engine.shard_of_group(group))))
     }
 
-    /// Whether a command about the connection or the node waits for shard locks.
+    /// Whether a command about the connection or the node waits for shard locks. It is postponed
+    /// while a long script holds one, and scripts that hold any cannot call it.
     pub(super) fn locks_shards(&self, op: SessionOp) -> bool {
-        // Without a cluster, WAIT has no log positions to look up.
-        op.locks_shards() && (op != SessionOp::Wait || self.view.is_some())
+        match op {
+            SessionOp::Cluster(ClusterOp::CountKeysInSlot | ClusterOp::GetKeysInSlot)
+            | SessionOp::Config(ConfigOp::Set) => true,
+            // Without a cluster, WAIT has no log positions to look up.
+            SessionOp::Wait => self.view.is_some(),
+            _ => false,
+        }
     }
 
     #[cold]

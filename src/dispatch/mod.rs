@@ -51,7 +51,7 @@ pub use remote::RemoteReplies;
 pub(crate) use remote::{RemoteRequest, needs_worker};
 pub use route::{CALLER_PROTOCOL, COLLECTIONS_PROTOCOL};
 pub(crate) use route::{CROSS_SLOT, Elsewhere, NOT_IN_CLUSTER};
-pub(crate) use stats::Tally;
+pub(crate) use stats::{Tally, command_index};
 pub(crate) use transaction::{EXEC, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
 pub use waiters::Waiters;

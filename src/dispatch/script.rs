@@ -1,7 +1,7 @@
 //! Runs scripts and functions, and checks and executes the commands that they call.
 
 use super::check::NOT_IN_SCRIPT;
-use super::stats::index;
+use super::stats::command_index;
 use super::transaction::Running;
 use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand};
 use crate::clock;
@@ -87,15 +87,19 @@ impl Commands for ScriptCalls<'_> {
         };
         match done {
             Ok(spec) => {
-                self.metrics.calls(index(spec), 1, clock::monotonic_nanos().saturating_sub(began));
+                self.metrics.calls(
+                    command_index(spec),
+                    1,
+                    clock::monotonic_nanos().saturating_sub(began),
+                );
                 if let Some(text) = out.failure() {
-                    self.metrics.failed(index(spec));
+                    self.metrics.failed(command_index(spec));
                     self.metrics.error(&String::from_utf8_lossy(text));
                 }
             }
             Err(text) => {
                 out.error(text);
-                self.metrics.rejected(plan.spec().map(index));
+                self.metrics.rejected(plan.spec().map(command_index));
                 self.metrics.error(text);
             }
         }

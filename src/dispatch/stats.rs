@@ -47,7 +47,7 @@ impl Tally {
 
 /// The index of a command in the metrics.
 #[inline]
-pub(super) fn index(spec: &Spec) -> CommandIndex {
+pub(crate) fn command_index(spec: &Spec) -> CommandIndex {
     CommandIndex(spec.id.index() as u16)
 }
 
@@ -63,7 +63,7 @@ impl Dispatch<'_> {
             // A blocking command is one call, however often it looks at its keys.
             _ if self.is_unblocking => {}
             Some(since) if self.caller.origin == Origin::Client => self.count_timed(spec, since),
-            Some(_) | None => self.tally.add(index(spec)),
+            Some(_) | None => self.tally.add(command_index(spec)),
         }
     }
 
@@ -73,7 +73,7 @@ impl Dispatch<'_> {
         if let Some((_, operations)) = self.tally.runs.last_mut() {
             *operations += 1;
         }
-        self.tally.add(index(spec));
+        self.tally.add(command_index(spec));
         if out.take_failed() {
             self.count_failure(spec);
         }
@@ -84,7 +84,7 @@ impl Dispatch<'_> {
     pub(crate) fn reject(&self, spec: Option<&Spec>, text: &str, out: &mut Answer<'_>) {
         out.error(text);
         out.take_failed();
-        self.with_counters(|counters| counters.rejected(spec.map(index)));
+        self.with_counters(|counters| counters.rejected(spec.map(command_index)));
     }
 
     /// The number of commands so far that share the duration of the batch.
@@ -104,12 +104,12 @@ impl Dispatch<'_> {
         let nanos = ended.saturating_sub(since);
         self.tally.timed_nanos += nanos;
         self.tally.timed_until = ended;
-        self.with_counters(|counters| counters.calls(index(spec), 1, nanos));
+        self.with_counters(|counters| counters.calls(command_index(spec), 1, nanos));
     }
 
     #[cold]
     fn count_failure(&self, spec: &Spec) {
-        self.with_counters(|counters| counters.failed(index(spec)));
+        self.with_counters(|counters| counters.failed(command_index(spec)));
     }
 
     /// Adds the counts of a batch that ends at this time to the metrics.

@@ -9,10 +9,9 @@ use super::tracked;
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args};
-use crate::dispatch::{Elsewhere, Plan};
+use crate::dispatch::{Elsewhere, Plan, command_index};
 use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
 use crate::messages::Tracked;
-use crate::metrics::CommandIndex;
 use crate::resp::{Forwarding, HangUp, Routed, Scope, split_command};
 use crate::worker::session::Session;
 use bytes::Bytes;
@@ -82,7 +81,7 @@ impl Batch<'_> {
         if spec.is_write() {
             session.note_writes(concerned(scope, spec, args));
         }
-        session.answer_taker(CommandIndex(spec.id.index() as u16), answer, hang_up);
+        session.answer_taker(command_index(spec), answer, hang_up);
         true
     }
 
@@ -143,7 +142,7 @@ impl Batch<'_> {
         let Some(forwarder) = self.worker.shared.others.forwarder.get() else { return false };
         forwarding.commands.iter().for_each(|command| self.count(command.spec));
         self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
-        let index = |command: &Routed| CommandIndex(command.spec.id.index() as u16);
+        let index = |command: &Routed| command_index(command.spec);
         let commands = forwarding.commands.iter().map(index).collect();
         let tracked = self.worker.shared.others.track(read);
         let answer = forwarder.forward(self.dispatch.caller, forwarding);

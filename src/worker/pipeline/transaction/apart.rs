@@ -7,7 +7,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::session::{MessageOp, SessionOp};
 use crate::command::spec::Spec;
 use crate::command::{Args, Command, Value};
-use crate::dispatch::{Plan, Queue, encoded};
+use crate::dispatch::{Plan, Queue, command_index, encoded};
 use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
 use crate::messages::Kind;
 use crate::metrics::CommandIndex;
@@ -151,7 +151,7 @@ impl Batch<'_> {
         read: &mut Vec<Bytes>,
     ) -> (Step, CommandIndex) {
         let plan = self.dispatch.check_rules(args, 0);
-        let index = CommandIndex(plan.spec().map_or(0, |spec| spec.id.index()) as u16);
+        let index = plan.spec().map_or(CommandIndex(0), command_index);
         let spec = match &plan {
             Plan::Key { spec, .. }
             | Plan::Data { spec, .. }
