@@ -25,7 +25,9 @@ mod vote;
 use crate::clock;
 use crate::command::spec;
 use crate::config::{Config, WalPolicy};
-use crate::dispatch::{NodeContext, WatchTickets};
+use crate::dispatch::{
+    Buffers, Entrance, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
+};
 use crate::engine::{self, Engine, EngineOptions, StatsReader};
 use crate::http::{self, HttpServer, HttpState};
 use crate::limits;
@@ -38,8 +40,8 @@ use crate::wal::files::{Files, SystemFiles};
 use crate::wal::log::Log;
 use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{
-    self, Buffers, Clients, DemandMeter, Elastic, Entrance, HotKeys, Inboxes, Latency, Load,
-    NodeStatus, Others, Settings, Shared, Slowlog, Views, WorkerOptions, WriteDelay,
+    self, Clients, DemandMeter, Elastic, HotKeys, Inboxes, Latency, Load, Others, Shared, Slowlog,
+    WorkerOptions,
 };
 use ::cluster::node::Protocols;
 use cluster::{Cluster, Membership};

@@ -2,8 +2,9 @@
 
 use super::NodeError;
 use crate::config::{Config, Listener};
+use crate::dispatch::Entrance;
 use crate::security;
-use crate::worker::{self, Entrance};
+use crate::worker;
 use cluster::node::ClientAddress;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};

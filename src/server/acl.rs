@@ -4,7 +4,7 @@ use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::AclOp;
 use crate::command::spec::{self, Category};
-use crate::worker::Answer;
+use crate::dispatch::Answer;
 
 /// Executes a subcommand of ACL; `args` exclude both names. `open`: clients need no password.
 pub(super) fn run(op: AclOp, args: Args<'_>, open: bool, out: &mut Answer<'_>) {

@@ -10,8 +10,9 @@ use crate::clock;
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::NodeOp;
+use crate::dispatch::{Answer, encoded};
 use crate::metrics::thread_cpu_seconds;
-use crate::worker::{Answer, Call, Pause, Session, encoded};
+use crate::worker::{Call, Pause, Session};
 
 const CRAB: &str = "
     _~^~^~_

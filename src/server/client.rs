@@ -10,8 +10,9 @@ use crate::command::introspect;
 use crate::command::parse::{self, number};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ClientOp;
+use crate::dispatch::{Answer, PausedCommands};
 use crate::messages::{Kind, Tracker, Tracking, Who};
-use crate::worker::{Answer, Call, Client, Pause, PausedCommands, Replies, Session};
+use crate::worker::{Call, Client, Pause, Replies, Session};
 use std::fmt::Write;
 use std::sync::Arc;
 

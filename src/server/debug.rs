@@ -6,8 +6,9 @@ use crate::clock;
 use crate::command::Args;
 use crate::command::parse::{self, number};
 use crate::command::reply::{ReplyWriter, errors};
+use crate::dispatch::{Answer, encoded};
 use crate::limits;
-use crate::worker::{Answer, Pause, Session, SlowEntry, Source, encoded};
+use crate::worker::{Pause, Session, SlowEntry, Source};
 use std::time::Duration;
 
 const HELP: [&str; 12] = [

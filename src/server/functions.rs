@@ -4,7 +4,8 @@ use super::Server;
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::FunctionOp;
-use crate::worker::{Answer, Pause, Session, encoded};
+use crate::dispatch::{Answer, encoded};
+use crate::worker::{Pause, Session};
 
 impl Server {
     /// Executes a subcommand, whose arguments follow both names.

@@ -6,8 +6,9 @@ use crate::command::Args;
 use crate::command::parse::{self, number};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{LatencyOp, MemoryOp, SlowlogOp};
+use crate::dispatch::Answer;
 use crate::metrics::Reading;
-use crate::worker::{Answer, SlowEntry, Source, Spikes};
+use crate::worker::{SlowEntry, Source, Spikes};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 

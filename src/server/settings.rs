@@ -5,8 +5,8 @@ use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ConfigOp;
 use crate::config::{self, Config, KEYS, redis};
+use crate::dispatch::{Answer, Settings};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
-use crate::worker::{Answer, Settings};
 
 impl Server {
     /// Executes a subcommand of CONFIG; `args` exclude both names. `forwards`: the connection sees

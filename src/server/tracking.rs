@@ -5,8 +5,9 @@ use super::Server;
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
+use crate::dispatch::Answer;
 use crate::messages::{Target, Tracked, TrackingOptions, Who};
-use crate::worker::{Answer, Pause, Session};
+use crate::worker::{Pause, Session};
 use bytes::Bytes;
 use futures_util::FutureExt;
 

@@ -13,10 +13,6 @@ mod services;
 mod session;
 mod slowlog;
 
-pub use crate::dispatch::{
-    Answer, Buffers, ClusterView, Entrance, Lease, NodeStatus, PausedCommands, Reached, Settings,
-    TopologyAnswer, ViewParts, Views, WriteDelay, encoded,
-};
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
 pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
@@ -34,7 +30,7 @@ pub use slowlog::{SlowEntry, Slowlog};
 
 use crate::clock;
 use crate::command::Value;
-use crate::dispatch::{NodeContext, WorkerParts};
+use crate::dispatch::{Entrance, NodeContext, WorkerParts};
 use crate::limits;
 use crate::messages::Kind;
 use crate::metrics::WorkerMetrics;

@@ -3,7 +3,7 @@
 
 use crate::cluster_world;
 use crate::common;
-use crabcache::dispatch::Caller;
+use crabcache::dispatch::{Caller, encoded};
 
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
@@ -15,7 +15,7 @@ use cluster_world::{Value, World, ask};
 use common::Client;
 use crabcache::command::reply::ReplyWriter;
 use crabcache::resp::{Forwarding, Scope};
-use crabcache::worker::{Copies, Forwarder, Later, encoded};
+use crabcache::worker::{Copies, Forwarder, Later};
 use futures_util::stream;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

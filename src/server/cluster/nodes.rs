@@ -2,7 +2,7 @@
 
 use super::slots::is_name;
 use crate::command::reply::ReplyWriter;
-use crate::worker::{ClusterView, Reached};
+use crate::dispatch::{ClusterView, Reached};
 use cluster::node::NodeId;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use std::collections::{BTreeMap, BTreeSet};

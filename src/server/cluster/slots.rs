@@ -1,7 +1,7 @@
 //! CLUSTER SLOTS and CLUSTER SHARDS in the formats of Redis 7. Pure.
 
 use crate::command::reply::ReplyWriter;
-use crate::worker::{ClusterView, Reached};
+use crate::dispatch::{ClusterView, Reached};
 use cluster::node::NodeId;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use std::net::IpAddr;

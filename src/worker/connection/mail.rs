@@ -29,7 +29,7 @@ pub struct Mail {
 struct Waiting {
     pieces: Vec<Piece>,
     bytes: usize,
-    /// Those that are copies, which count in the node's [`Buffers`](crate::worker::Buffers).
+    /// Those that are copies, which count in the node's [`Buffers`](crate::dispatch::Buffers).
     copied_bytes: usize,
     /// Whether there were too many, so that the connection must end.
     is_over: bool,
