@@ -28,7 +28,7 @@ pub(super) fn copy_list(
             return Err(KeyError::Inconsistent(CHANGED));
         }
         staging.write(copy.target, &commands(b"RPUSH", &name, &piece, 1))?;
-        count_piece(copy, &mut window, &piece, 1);
+        copy.count_piece(&mut window, piece.chunks(1));
         next += piece.len() as u64;
     }
     Ok(())
@@ -53,7 +53,7 @@ pub(super) fn copy_members(
         let count = window.elements().to_string();
         let reply = copy.source.require(&[scan, copy.key, &cursor, b"COUNT", count.as_bytes()])?;
         let (next, mut piece) = scan_page(reply)?;
-        count_piece(copy, &mut window, &piece, stride);
+        copy.count_piece(&mut window, piece.chunks(stride));
         if kind == Kind::SortedSet {
             // ZADD takes the score first.
             piece.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
@@ -106,12 +106,6 @@ fn field_ttls<'a>(
         }
     }
     Ok(Some(ttls))
-}
-
-fn count_piece(copy: &mut LargeCopy<'_>, window: &mut Window, piece: &[Vec<u8>], stride: usize) {
-    let sizes = piece.chunks(stride).map(|element| element.iter().map(Vec::len).sum::<usize>());
-    window.adapt(sizes.clone().max().unwrap_or(0));
-    copy.meter.add(sizes.sum());
 }
 
 /// Commands of bounded size that add elements of `stride` strings each to `key`.

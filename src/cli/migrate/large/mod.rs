@@ -7,7 +7,7 @@ mod staging;
 mod stream;
 
 use super::MigrateError;
-use super::budget::Budget;
+use super::budget::{Budget, Window};
 use super::copy::{KeyResult, Meter};
 use super::outcome::{KeyError, Outcome, remaining_ttl};
 use super::server::Server;
@@ -162,6 +162,17 @@ impl LargeCopy<'_> {
             staging.check_length(self.target, kind, before.length)?;
         }
         staging.commit(self.target, self.name, ttl_ms, self.replace)
+    }
+
+    /// Counts the bytes of a piece, and adapts the window to its largest element.
+    fn count_piece<'e>(
+        &mut self,
+        window: &mut Window,
+        elements: impl Iterator<Item = &'e [Vec<u8>]> + Clone,
+    ) {
+        let sizes = elements.map(|strings| strings.iter().map(Vec::len).sum::<usize>());
+        window.adapt(sizes.clone().max().unwrap_or(0));
+        self.meter.add(sizes.sum());
     }
 
     fn remaining_ttl(&mut self) -> Result<Option<u64>, KeyError> {

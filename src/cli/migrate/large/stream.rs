@@ -67,9 +67,7 @@ fn copy_entries(
             head.into_iter().chain(fields.iter().map(Vec::as_slice)).collect()
         });
         staging.write(copy.target, &adds.collect::<Vec<_>>())?;
-        let sizes = entries.iter().map(|(_, fields)| fields.iter().map(Vec::len).sum::<usize>());
-        window.adapt(sizes.clone().max().unwrap_or(0));
-        copy.meter.add(sizes.sum());
+        copy.count_piece(&mut window, entries.iter().map(|(_, fields)| fields.as_slice()));
         copied += entries.len() as u64;
     }
     Ok(())
