@@ -143,8 +143,9 @@ impl<'a> Copier<'a> {
         Ok(results)
     }
 
-    /// Falls back on DUMP if the source has the memory for it: for a key that keeps changing, a
-    /// string that is too long unless compressed, or a user who may not read elements.
+    /// Copies a key in pieces, and falls back to DUMP if that fails and the source has the memory.
+    /// DUMP can still work if the key keeps changing, if a string fits only when compressed, or if
+    /// the source's ACL denies the commands that read elements.
     fn copy_large(
         &mut self,
         node: &mut Node,

@@ -1,5 +1,5 @@
 //! Backups: all items of a node in one file, created while the node serves clients, verified as a
-//! whole, and restored to a data directory. Knows no connection.
+//! whole, and restored to a data directory. This module does no network I/O.
 //!
 //! The format is that of a snapshot with another header: "CRABBAK1" in the first block, then the
 //! frames of all groups. The last frame contains its own offset, and nothing follows it.

@@ -48,7 +48,7 @@ impl Worker {
         let listeners = self.listeners.0.borrow();
         for (entrance, listener) in (0..).zip(listeners.iter()) {
             let Some(listener) = listener.upgrade() else { continue };
-            // An error means that nobody else is there, or that a later attempt reports it.
+            // Stop at any error: the backlog is empty, or the accept loop reports it later.
             for _ in 0..NEWCOMERS_MAX {
                 let Ok((socket, peer)) = SockRef::from(&*listener).accept() else { break };
                 if let (Ok(()), Some(peer)) = (socket.set_nonblocking(true), peer.as_socket()) {

@@ -69,7 +69,7 @@ pub(super) struct LargeCopy<'a> {
     pub(super) budget: Budget,
 }
 
-/// What reveals most changes of a key to a user who may not run WATCH.
+/// Detects most concurrent changes to a key when the source's ACL denies WATCH.
 #[derive(PartialEq, Eq)]
 struct Fingerprint {
     length: u64,
