@@ -72,9 +72,10 @@ pub use replication::{
     ROOM_SHORT_PART, SETTLE_MS_MAX, VOTE_MS_MAX, WRITE_HOLD_MS_MAX,
 };
 pub use room::{
-    CEILING_LOOSE_PART, CHANGE_AHEAD_BYTES_MIN, GIANT_PART, GIANTS_LEAVE_PART, INCOMING_STEP_BYTES,
-    LOOSE_AHEAD_BYTES_MAX, LOOSE_AHEAD_PART, LOOSE_PART, PINNED_PASSES_MAX, ROOM_STEPS_MAX,
-    SECOND_CHANCES_MAX, UPKEEP_REST_BATCHES, UPKEEP_REST_MS, WIDEN_AGAIN_BYTES,
+    CEILING_LOOSE_PART, CHANGE_AHEAD_BYTES_MIN, COPY_LEAVES_PART, DEFERRED_EVICTION_PART,
+    INCOMING_STEP_BYTES, LOOSE_PART, OVERDRAFT_PART, OVERHEAD_PART, PINNED_PASSES_MAX,
+    RESERVATION_PART, RESERVE_PART, ROLE_CHANGE_MS, ROOM_STEPS_MAX, SECOND_CHANCES_MAX,
+    TRACKING_FREE_PART, UPKEEP_REST_BATCHES, UPKEEP_REST_MS,
 };
 pub use scripts::{
     FUNCTION_ATTEMPTS_MAX, FUNCTION_EDITS_MAX, FUNCTION_FOLLOW_MS_MAX, FUNCTION_LOAD_MS_MAX,
@@ -162,9 +163,6 @@ pub const ARENA_AHEAD_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const ARENA_AHEAD_PART: u64 = 256;
 /// Free blocks whose pages are returned to the system after each use of a shard.
 pub const ARENA_TRIM_BLOCKS_MAX: usize = 8;
-/// A shard asks for a larger part of the memory limit when a collection leaves less than one in so
-/// many bytes of its own.
-pub const TIGHT_PART: u64 = 4;
 /// Items examined by a step of expiry or of cleaning.
 pub const UPKEEP_ITEMS_MAX: usize = 256;
 /// Parts of a removed large collection that are freed in one step.
@@ -213,8 +211,6 @@ pub const STEP_ITEMS_MAX: usize = 1024;
 pub const STEP_BYTES_MAX: usize = 512 * 1024;
 /// … or after passing this many bytes of dead items, at most a cache line for each.
 pub const STEP_DEAD_BYTES_MAX: usize = 1024 * 1024;
-/// A write that finds no space after such a step may exceed the limit by at most this part of it.
-pub const CREDIT_PART: u64 = 128;
 /// Leaves examined by a step that empties a block of the index.
 pub const COMPACT_LEAVES_MAX: usize = 1024;
 /// Index blocks examined in search of the sparsest one.
@@ -532,8 +528,8 @@ pub const LOG_SPLICE_BYTES_MIN: usize = 64 * 1024;
 pub const CLEAR_ITEMS_PER_LOCK: usize = 256;
 /// Items of a group that a digest covers while a lock is held.
 pub const DIGEST_ITEMS_PER_LOCK: usize = 512;
-/// Memory may exceed its limit by this part while data is loaded that must not be evicted, because
-/// it may be packed less densely than before.
+/// Memory may exceed its limit by this part while data is loaded, because it may be packed less
+/// densely than before.
 pub const RECOVERY_SPARE_PART: u64 = 8;
 /// Approximate overhead of an item, for estimating how much memory is needed.
 pub const RECOVERY_ITEM_BYTES: u64 = 24;

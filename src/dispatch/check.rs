@@ -10,7 +10,7 @@ use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{self, CommandId, Flag, Spec};
 use crate::command::{Args, Command, KeyOp};
 use crate::config::Validation;
-use crate::engine::Key;
+use crate::engine::{Growth, Key};
 use crate::script::ScriptRun;
 use std::borrow::Cow;
 
@@ -205,7 +205,11 @@ impl Dispatch<'_> {
 
     /// Like [`Dispatch::check_rules`], with the further rules for commands that a script calls.
     #[inline]
-    pub(super) fn check_in_script<'c>(&self, args: Args<'c>, run: &ScriptRun<'_, '_>) -> Plan<'c> {
+    pub(super) fn check_in_script<'c>(
+        &self,
+        args: Args<'c>,
+        run: &mut ScriptRun<'_, '_>,
+    ) -> Plan<'c> {
         let mut plan = self.check_rules(args, clock::random_u64());
         if let Some(text) = self.script_error(&plan, args, run) {
             plan = refused(plan.spec(), text);
@@ -218,7 +222,7 @@ impl Dispatch<'_> {
         &self,
         plan: &Plan<'_>,
         args: Args<'_>,
-        run: &ScriptRun<'_, '_>,
+        run: &mut ScriptRun<'_, '_>,
     ) -> Option<&'static str> {
         let Some(spec) = plan.spec() else {
             return Some("ERR Unknown Redis command called from script");
@@ -237,9 +241,15 @@ impl Dispatch<'_> {
         if run.is_read_only && (spec.is_write() || spec.flags.contains(Flag::MayReplicate)) {
             return Some(READ_ONLY_SCRIPT);
         }
-        // A script that has begun to write is not stopped halfway.
-        let is_full = self.rules.flags.is_full() && !run.allows_oom && !run.has_written();
-        (is_full && spec.flags.contains(Flag::DenyOom)).then_some(errors::OUT_OF_MEMORY)
+        // Only the first write is checked, so that a script is not stopped halfway.
+        if !spec.is_write() || run.transaction.is_admitted() {
+            return None;
+        }
+        let adds = spec.flags.contains(Flag::DenyOom) && !run.allows_oom;
+        let growth = if adds { Growth::Adds(run.arg_bytes) } else { Growth::Moves(run.arg_bytes) };
+        let has_room = !(adds && self.rules.flags.is_full())
+            && (run.transaction.has_room(growth) || !adds && run.only_removes());
+        (!has_room).then_some(errors::OUT_OF_MEMORY)
     }
 
     /// Refuses or pauses a command that the state of the node or the caller does not allow now. As

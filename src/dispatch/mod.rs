@@ -52,7 +52,7 @@ pub(crate) use remote::{RemoteRequest, needs_worker};
 pub use route::{CALLER_PROTOCOL, COLLECTIONS_PROTOCOL};
 pub(crate) use route::{CROSS_SLOT, Elsewhere, NOT_IN_CLUSTER};
 pub(crate) use stats::{Tally, command_index};
-pub(crate) use transaction::{EXEC, WOULD_WAIT, exec_aborted};
+pub(crate) use transaction::{EXEC, NotExecuted, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
 pub use waiters::Waiters;
 pub(crate) use waiters::{Ticket, Unblocked, Wants};

@@ -11,9 +11,9 @@
 
 use super::caller::NOT_FORWARDED;
 use super::{
-    Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, NodeContext, Plan,
-    Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts, exec_aborted,
-    has_woken_clients,
+    Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, NodeContext,
+    NotExecuted, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts,
+    exec_aborted, has_woken_clients,
 };
 use crate::clock;
 use crate::command::reply::ReplyWriter;
@@ -175,14 +175,14 @@ impl Dispatch<'_> {
             Admission::Refuse(text) => out.error(&exec_aborted(&text)),
             Admission::Run if !self.is_queue_locked_out(&queue, &[]) => {
                 // A ticket is good for one EXEC, so it is taken only now.
-                let is_done = match self.node.watch_tickets.take_all(tickets) {
+                let refusal = match self.node.watch_tickets.take_all(tickets) {
                     Some(watches) => {
                         self.execute_transaction((&queue, &watches), client, out, None)?
                     }
-                    None => false,
+                    None => Some(NotExecuted::WatchedKeyChanged),
                 };
-                if !is_done {
-                    out.null_array();
+                if let Some(reason) = refusal {
+                    reason.reply(out);
                 }
             }
             Admission::Run | Admission::Wait => return Err(Retry::Paused),

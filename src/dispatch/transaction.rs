@@ -3,12 +3,12 @@
 use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, SessionCommand};
 use crate::clock;
 use crate::command::Args;
-use crate::command::parse::{Action, parse};
+use crate::command::parse::{Action, Request, parse};
 use crate::command::reply::ReplyWriter;
-use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
+use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION, OUT_OF_MEMORY};
 use crate::command::session::SessionOp;
 use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::engine::{Access, Requirements, Transaction, Watch, When};
+use crate::engine::{Access, Growth, Requirements, Transaction, Watch, When, padded_len};
 use crate::limits::{
     FORWARD_REPLY_BYTES_MAX, PEER_DATA_MESSAGE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED,
 };
@@ -34,6 +34,47 @@ pub(crate) fn exec_aborted(error: &str) -> String {
     format!("EXECABORT Transaction discarded because of: {reason}")
 }
 
+/// Approximate memory that an argument takes beyond its bytes once it is stored.
+const ARG_OVERHEAD_BYTES: usize = 8;
+
+/// Why no command of a transaction was executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotExecuted {
+    WatchedKeyChanged,
+    OutOfMemory,
+}
+
+impl NotExecuted {
+    /// Writes the reply to EXEC.
+    pub(crate) fn reply(self, out: &mut Answer<'_>) {
+        match self {
+            NotExecuted::WatchedKeyChanged => out.null_array(),
+            NotExecuted::OutOfMemory => out.error(&exec_aborted(OUT_OF_MEMORY)),
+        }
+    }
+}
+
+/// Decides whether a queue runs on a node that may be full, given the size of the commands that add
+/// data. Without such commands it always runs, unless a script in it may add data after a write.
+/// Scripts before the first write are admitted on their own.
+fn admit(
+    transaction: &mut Transaction<'_>,
+    queue: &Queue,
+    needs: &Requirements<'_>,
+    added_bytes: Option<u64>,
+) -> bool {
+    let Some(bytes) = added_bytes else {
+        return !(queue.has_scripts && queue.writes) || transaction.has_room(Growth::Moves(0));
+    };
+    let bytes = bytes.saturating_sub(needs.large_bytes());
+    let bytes = bytes.saturating_add(transaction.implied_bytes(needs));
+    let has_room = transaction.has_room(Growth::Adds(bytes));
+    if has_room {
+        transaction.admit();
+    }
+    has_room
+}
+
 /// The state of a transaction that is executing.
 pub(super) struct Running<'t, 'e> {
     pub(super) transaction: &'t mut Transaction<'e>,
@@ -51,29 +92,39 @@ impl Dispatch<'_> {
         Ok(self.node.engine.watch(names.iter(), when)?)
     }
 
-    /// Executes a transaction that arrived in one batch and has only commands on one key each. It
-    /// needs no queue. `begin` writes the replies before that of EXEC. As with
-    /// [`Dispatch::execute_run`], the node must not be observed, nor the caller tracking.
+    /// Executes a transaction that arrived in one batch and has only commands on one key each, with
+    /// `bytes` of arguments. It needs no queue. `begin` writes the replies before that of EXEC. As
+    /// with [`Dispatch::execute_run`], the node must not be observed, nor the caller tracking.
+    ///
+    /// Returns false, with nothing done, if the transaction must wait or might be refused.
     #[inline]
     pub(crate) fn execute_simple_transaction(
         &mut self,
-        plans: &[Plan<'_>],
+        (plans, mut bytes): (&[Plan<'_>], u64),
         client: &mut dyn ClientSession,
         out: &mut Answer<'_>,
         begin: impl FnOnce(&mut Answer<'_>),
-    ) -> Result<(), Retry> {
+    ) -> bool {
         if !self.node.scripting.is_idle() && plans.iter().any(|plan| self.is_locked_out(plan)) {
-            return Err(Retry::Paused);
+            return false;
         }
         let commands = plans.iter().map(|plan| match plan {
-            Plan::Key { spec, key, .. } => (*spec, key.group()),
+            Plan::Key { spec, key, op, .. } => (*spec, key.group(), op),
             _ => unreachable!("other transactions are queued"),
         });
-        let writes = commands.clone().any(|(spec, _)| spec.is_write());
-        let groups = commands.map(|(_, group)| group);
+        let mut writes = false;
+        for (spec, _, op) in commands.clone() {
+            writes |= spec.is_write();
+            bytes = bytes.saturating_add(padded_len(op));
+        }
+        let groups = commands.map(|(_, group, _)| group);
         let (node, when) = (self.node, self.when(writes));
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
-        node.engine.transact_on(groups.clone(), when, |transaction| {
+        let done = node.engine.transact_on(groups.clone(), when, |transaction| {
+            if writes && !transaction.has_room(Growth::Adds(bytes)) {
+                return false;
+            }
+            transaction.admit();
             begin(out);
             out.array(plans.len());
             let out = &mut out.with_limit(node.buffers_left().for_transaction());
@@ -82,12 +133,15 @@ impl Dispatch<'_> {
                     self.execute_queued_data(spec, plan, transaction, out);
                 }
             }
-        })?;
-        self.touch_groups(groups, writes, client);
-        Ok(())
+            true
+        });
+        if done == Ok(true) {
+            self.touch_groups(groups, writes, client);
+        }
+        done == Ok(true)
     }
 
-    /// Executes a queue, and returns false without a reply if a watched key has changed.
+    /// Executes a queue, or returns why it was not executed, without a reply.
     ///
     /// With `ends`, commands that must run after the shards are unlocked are left to the caller, as
     /// is the head of the array. `ends` receives the length of the output after each command.
@@ -97,15 +151,18 @@ impl Dispatch<'_> {
         client: &mut dyn ClientSession,
         out: &mut Answer<'_>,
         mut ends: Option<&mut Vec<usize>>,
-    ) -> Result<bool, Retry> {
+    ) -> Result<Option<NotExecuted>, Retry> {
         let (node, when) = (self.node, self.when(queue.writes));
-        let needs = self.requirements(queue, when);
+        let (needs, added_bytes) = self.requirements(queue, when);
         let room = match self.caller.origin == Origin::Client || queue.has_scripts {
             true => node.buffers_left().for_transaction(),
             false => FORWARD_REPLY_BYTES_MAX,
         };
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
         let used = node.engine.transact_planned(&needs, watches, when, |transaction| {
+            if !admit(transaction, queue, &needs, added_bytes) {
+                return None;
+            }
             if ends.is_none() {
                 out.array(queue.len());
             }
@@ -124,30 +181,37 @@ impl Dispatch<'_> {
                     ends.push(out.output().len());
                 }
             }
-            running.used
+            Some(running.used)
         })?;
-        let Some(used) = used else { return Ok(false) };
+        let Some(used) = used else { return Ok(Some(NotExecuted::WatchedKeyChanged)) };
+        let Some(used) = used else { return Ok(Some(NotExecuted::OutOfMemory)) };
         if self.is_recording(queue.writes) {
             let groups = needs.groups().map_or_else(|| self.all_groups(), |own| own.union(&used));
             self.touch_groups(groups.iter(), queue.writes, client);
         }
-        Ok(true)
+        Ok(None)
     }
 
-    /// The shards and memory that the commands of a queue need.
-    fn requirements<'q>(&self, queue: &'q Queue, when: When) -> Requirements<'q> {
-        let mut needs = Requirements::default();
+    /// The shards and memory that the commands of a queue need, and the size of the arguments of
+    /// those that add data, if there are any.
+    fn requirements<'q>(&self, queue: &'q Queue, when: When) -> (Requirements<'q>, Option<u64>) {
+        let (mut needs, mut added_bytes) = (Requirements::default(), None);
         for args in queue.commands() {
-            match (parse(args, self.now, 0).map(|request| request.action), self.worker) {
-                (Ok(Action::Data(command)), _) => needs.add(&command),
-                (Ok(Action::Session(SessionOp::Run(op))), Some(worker)) => {
+            let Ok(Request { spec, action }) = parse(args, self.now, 0) else { continue };
+            match (action, self.worker) {
+                (Action::Data(command), _) => needs.add(&command),
+                (Action::Session(SessionOp::Run(op)), Some(worker)) => {
                     let call = Call { op, args, when };
                     worker.scripts.require(&self.node.scripting, call, &mut needs);
                 }
-                (Ok(Action::Session(_)) | Err(_), _) => {}
+                (Action::Session(_), _) => {}
+            }
+            if spec.flags.contains(Flag::DenyOom) {
+                let bytes: usize = args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum();
+                *added_bytes.get_or_insert(0) += bytes as u64;
             }
         }
-        needs
+        (needs, added_bytes)
     }
 
     fn execute_queued(
@@ -159,6 +223,9 @@ impl Dispatch<'_> {
     ) {
         match plan {
             Plan::Key { spec, .. } | Plan::Data { spec, .. } => {
+                if spec.is_write() {
+                    running.transaction.admit();
+                }
                 self.execute_queued_data(spec, plan, running.transaction, out);
             }
             Plan::Session { spec, op: SessionOp::Run(op), args, .. } if self.worker.is_some() => {

@@ -1,8 +1,7 @@
 //! Replays log records: the counterpart of `execute`. A payload is validated completely before any
 //! part of it is applied.
 
-use super::store::GROWTH_FACTOR;
-use super::{Engine, Full, Key, ShardGuard, Store};
+use super::{Engine, Full, Key, Store};
 use crate::command::effect::{Effect, EffectError};
 use crate::command::{Time, Value};
 use bytes::Bytes;
@@ -130,7 +129,7 @@ impl Engine {
             for step in now {
                 let Payload { group, now, .. } = payloads[step.payload - first];
                 let Step { effect, key, .. } = step;
-                guard = self.widen_to_load(shard, guard, effect, now);
+                guard.store().limit_overdraft(now);
                 let done = apply_one(guard.store(), group, effect, key.as_ref(), None, now);
                 if let (Err(Full), Some(key)) = (done, key) {
                     drop(guard);
@@ -142,44 +141,7 @@ impl Engine {
         }
     }
 
-    /// Divides the limits if an effect would make its shard evict: a log can fill one shard much
-    /// faster than they are divided otherwise.
-    fn widen_to_load<'e>(
-        &'e self,
-        shard: usize,
-        mut guard: ShardGuard<'e>,
-        effect: &Effect<'_>,
-        now: Time,
-    ) -> ShardGuard<'e> {
-        let store = guard.store();
-        let factor = if let Effect::Change { .. } = effect { GROWTH_FACTOR } else { 1 };
-        let bytes =
-            factor * effect.encoded_bytes() as u64 + self.growth(store, effect, now).unwrap_or(0);
-        store.loans.unasked_bytes = store.loans.unasked_bytes.saturating_sub(bytes);
-        if store.loans.unasked_bytes > 0 || store.missing_for(bytes) == 0 {
-            return guard;
-        }
-        let wanted = bytes + store.margin_bytes();
-        drop(guard);
-        self.divide(Some((shard, wanted)));
-        let mut guard = self.lock(shard);
-        if guard.store().missing_for(bytes) > 0 {
-            guard.store().loans.unasked_bytes = self.arena.block_bytes() as u64;
-        }
-        guard
-    }
-
-    /// Memory that an effect needs beyond the bytes that it carries, if any.
-    pub(super) fn growth(&self, store: &Store, effect: &Effect<'_>, now: Time) -> Option<u64> {
-        let size = |name| store.item_bytes(&self.key(name), now);
-        match *effect {
-            Effect::Copy { from, is_move: false, .. } => size(from),
-            Effect::Patch { key, patches } => (patches.end() as u64).checked_sub(size(key)?),
-            _ => None,
-        }
-    }
-
-    /// Applies an effect again with space taken from other shards. If that is not enough, the item
+    /// Applies an effect again after other shards have freed what they can. If that is not enough, the item
     /// is removed, because an outdated value or deadline would be wrong.
     #[cold]
     fn apply_again(
@@ -197,21 +159,16 @@ impl Engine {
             _ => 0,
         };
         let bytes = (key.bytes.len() + value_bytes) as u64;
-        self.divide(Some((shard, bytes)));
-        // Large values evict many small items, in steps.
-        let room = self.reserve(shard, self.extents.value_bytes_of(value_bytes), 0, now);
+        self.compact_for(RETRY_FACTOR * (bytes + self.arena.block_bytes() as u64), now);
         let mut guard = self.lock(shard);
         let store = guard.store();
-        let done = apply_one(store, group, effect, Some(key), None, now).map_err(|Full| {
+        apply_one(store, group, effect, Some(key), None, now).map_err(|Full| {
             let is_part = matches!(effect, Effect::Change { .. });
             let bytes = bytes + store.item_bytes(key, now).filter(|_| is_part).unwrap_or(0);
             store.remove(key, now);
             store.log_given_up_of(group);
             Refused { hash: key.hash, bytes }
-        });
-        drop(guard);
-        drop(room);
-        done
+        })
     }
 
     /// Removes all items of a group without recording it.
@@ -220,6 +177,8 @@ impl Engine {
     }
 }
 
+/// An effect is tried again with this many times its size and a block free, for what it may add.
+const RETRY_FACTOR: u64 = 2;
 /// Effects whose cache lines are asked for at once.
 const APPLY_AHEAD: usize = 64;
 

@@ -1,29 +1,12 @@
-//! Divides the node's limits on bytes and items between its shards. Pure arithmetic.
+//! Divides the node's limit on the number of items between its shards. Pure arithmetic.
 
-/// Use of one limit by a shard.
+/// Use of the limit by a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Use {
-    /// Bytes or items held.
+    /// Items held.
     pub(super) held: u64,
     /// Its current limit.
     pub(super) limit: u64,
-}
-
-/// Use of all limits by a shard.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Uses {
-    /// Bytes.
-    pub(super) memory: Use,
-    /// Items.
-    pub(super) items: Use,
-}
-
-impl Uses {
-    /// Excludes this many bytes from the division.
-    pub(super) fn set_aside(&mut self, bytes: u64) {
-        self.memory.held = self.memory.held.saturating_sub(bytes);
-        self.memory.limit = self.memory.limit.saturating_sub(bytes);
-    }
 }
 
 /// Percentage of its limit above which a shard needs more.

@@ -1,5 +1,6 @@
 //! The locks of several shards, taken in ascending order. Knows no command.
 
+use super::store::Debt;
 use super::{Duty, Engine, SHARDS_MAX, ShardGuard, Unserved};
 use cluster::slot::Group;
 use smallvec::SmallVec;
@@ -83,6 +84,18 @@ impl<'e> Guards<'e> {
     #[inline]
     fn position(&self, shard: usize) -> Option<usize> {
         self.0.binary_search_by_key(&shard, |(shard, _)| *shard).ok()
+    }
+}
+
+impl Drop for Guards<'_> {
+    /// Unlocks all shards before any debt is repaid, since any of them may have to pay.
+    #[inline]
+    fn drop(&mut self) {
+        let debts = self.0.iter_mut().filter_map(|(_, guard)| guard.release());
+        let total = debts.reduce(|sum, debt| Debt { bytes: sum.bytes + debt.bytes, ..debt });
+        if let (Some(debt), Some(guard)) = (total, self.first()) {
+            guard.engine.repay(debt);
+        }
     }
 }
 

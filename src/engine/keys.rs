@@ -38,20 +38,8 @@ pub(super) fn execute<W: ReplyWriter>(
             let mode = MsetMode::of(condition, expiry);
             mset::write_set(mset::mset(engine, pairs, mode, when)?, out);
         }
-        KeysOp::Delete(_) | KeysOp::Exists(_) | KeysOp::Touch(_) => {
+        KeysOp::Delete(_) | KeysOp::Exists(_) | KeysOp::Touch(_) | KeysOp::Rename { .. } => {
             execute_locked(&mut Locked::new(engine, op.keys(), when)?, op, out);
-        }
-        KeysOp::Rename { from, to, if_absent } => {
-            let mut dividing = None;
-            loop {
-                let mut locked = Locked::new(engine, [from, to].into_iter(), when)?;
-                if dividing.is_some() || !locked.will_move_bound() {
-                    break rename(&mut locked, if_absent, out);
-                }
-                // While a limit moves along with a value, nobody else may divide the limits.
-                drop(locked);
-                dividing = Some(engine.dividing());
-            }
         }
         KeysOp::Copy { from, to, replace } => {
             let room = engine.make_room_for_copy(from, to, replace, when.now);
@@ -247,32 +235,13 @@ impl<'e, 'k> Locked<'e, 'k> {
         Target { store: &mut shard.store, key, now, access }
     }
 
-    /// Moves a part of the memory limit from the first key's shard to the second's, along with a
-    /// value.
-    fn move_bound(&mut self, bytes: u64) {
-        let [from, to] = [0, 1].map(|i| self.engine.shard_of(&self.keys[i]));
-        if from != to {
-            let lost = self.guards.get_mut(from).map_or(0, |shard| shard.store.lose_bound(bytes));
-            if let Some(shard) = self.guards.get_mut(to) {
-                shard.store.gain_bound(lost);
-            }
-        }
-    }
-
-    /// Whether the first key has a large value, and the second key is in another shard.
-    pub(super) fn will_move_bound(&mut self) -> bool {
-        let [from, to] = [0, 1].map(|i| self.engine.shard_of(&self.keys[i]));
-        from != to && self.outside_bytes().is_some()
-    }
-
-    /// Memory of the first key's value, if it is a large string or a large collection.
-    fn outside_bytes(&mut self) -> Option<u64> {
-        let engine = self.engine;
-        match self.at(0).peek()?.value {
-            ItemValue::Inline(_) => None,
-            ItemValue::Shared(value) => Some(engine.value_bytes_of(value.len())),
-            ItemValue::Elements(view) => Some(view.as_large()?.bytes() as u64),
-        }
+    /// Whether the first key's value is a large string or a large collection.
+    fn is_large(&mut self) -> bool {
+        self.at(0).peek().is_some_and(|item| match item.value {
+            ItemValue::Inline(_) => false,
+            ItemValue::Shared(_) => true,
+            ItemValue::Elements(view) => view.as_large().is_some(),
+        })
     }
 
     /// Number of keys for which `test` is true, evaluated in order.
@@ -301,13 +270,10 @@ fn rename<W: ReplyWriter>(locked: &mut Locked<'_, '_>, if_absent: bool, out: &mu
     }
     if !same {
         let origin = Origin { key: locked.keys[0], is_move: true };
-        let done = match locked.outside_bytes() {
+        let done = match locked.is_large() {
             // Store it like any other value if there is space.
-            None => locked.at(1).put_held(&value, origin, deadline, edited),
-            Some(bytes) => {
-                locked.move_bound(bytes);
-                Err(Full)
-            }
+            false => locked.at(1).put_held(&value, origin, deadline, edited),
+            true => Err(Full),
         };
         if done.is_err() && locked.at(1).move_in(&value, origin, deadline, edited).is_err() {
             return out.error(errors::OUT_OF_MEMORY);

@@ -3,6 +3,7 @@
 
 mod apply;
 mod budget;
+mod ceiling;
 mod execute;
 mod export;
 mod extents;
@@ -17,7 +18,9 @@ mod long;
 mod names;
 mod peek;
 mod policy;
+mod pool;
 mod published;
+mod reclaim;
 mod replica;
 mod room;
 mod served;
@@ -46,7 +49,7 @@ pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};
 pub(crate) use store::prefetch;
 pub use store::{Full, Garbage, Item, ItemValue, Role, Store, StoreStats};
-pub use transaction::{Outside, Reach, Requirements, Transaction};
+pub use transaction::{Growth, Outside, Reach, Requirements, Transaction, padded_len};
 pub use types::{Rows, Waits};
 pub use walks::{WalkChunk, WalkId, WalkStep};
 pub use watch::Watch;
@@ -59,11 +62,12 @@ use cluster::slot::{Group, Slot};
 use extents::Extents;
 use log::LogShared;
 use parking_lot::{Mutex, MutexGuard};
+use pool::{NO_LIMIT, Pool};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use store::{Arena, FreeMemory};
+use store::{Arena, Debt, SharedParts};
 
 /// Settings of an engine.
 #[derive(Clone, Debug)]
@@ -130,16 +134,14 @@ pub struct Engine {
     /// What each shard has published for readers that cannot wait for its lock.
     published: Box<[Arc<published::Published>]>,
     seed: HashSeed,
-    max_memory: AtomicU64,
+    /// Whether the policy may evict any key.
+    evicts_all: AtomicBool,
     max_items: AtomicU64,
     /// Temporary limit on the average size of the groups that this node leads.
     ceiling: AtomicU64,
-    /// Locked while limits are divided between shards, before any shard is locked. Two simultaneous
-    /// divisions could exceed the limit.
+    /// Locked while limits change or the limit on items is divided, before any shard is locked.
     dividing: Mutex<()>,
-    aside: room::Aside,
-    /// Free memory, from which shards borrow between two divisions of the limit.
-    free: Arc<FreeMemory>,
+    pool: Arc<Pool>,
     arena: Arc<Arena>,
     extents: Arc<Extents>,
     log: Arc<LogShared>,
@@ -159,32 +161,28 @@ pub struct Shard {
 impl Engine {
     /// Creates an empty engine.
     pub fn new(options: &EngineOptions) -> Engine {
-        let arena = Arc::new(Arena::new(block_bytes(options)));
-        let extents = Extents::new();
+        let block_bytes = block_bytes(options);
         let mut options = options.clone();
         options.shards = options.shards.clamp(1, SHARDS_MAX).next_power_of_two();
-        let listeners = Arc::<listen::Listeners>::default();
-        let free = Arc::<FreeMemory>::default();
+        let shared = SharedParts::new(options.shards, block_bytes);
         let mut published = Vec::new();
         let shards = (0..options.shards)
-            .map(|_| {
-                let shared = (arena.clone(), extents.clone(), listeners.clone());
-                let mut store = Store::new(&options, shared);
-                store.loans.free = (options.shards > 1).then(|| free.clone());
+            .map(|shard| {
+                let store = Store::new(&options, shard, shared.clone());
                 published.push(store.published.clone());
                 ShardCell(Mutex::new(Shard { store }))
             })
             .collect();
+        let SharedParts { arena, extents, listeners, pool } = shared;
         let engine = Engine {
             shards,
             published: published.into(),
             seed: HashSeed::new(options.hash_seed),
-            max_memory: AtomicU64::new(u64::MAX),
+            evicts_all: AtomicBool::new(options.policy.evicts_all()),
             max_items: AtomicU64::new(u64::MAX),
             ceiling: AtomicU64::new(u64::MAX),
             dividing: Mutex::new(()),
-            aside: room::Aside::default(),
-            free,
+            pool,
             arena,
             extents,
             log: Arc::new(LogShared::new(options.shards)),
@@ -255,26 +253,75 @@ impl Engine {
         self.arena.prepare()
     }
 
-    /// Sets the node's limits on memory and on the number of items, and divides them between the
-    /// shards.
+    /// Sets the node's limits on memory and on the number of items. Maintenance frees what exceeds
+    /// them.
     pub fn set_limits(&self, max_memory: Option<u64>, max_items: Option<u64>) {
         let _dividing = self.dividing();
-        let (memory, items) = (max_memory.unwrap_or(u64::MAX), max_items.unwrap_or(u64::MAX));
-        let old_memory = self.max_memory.swap(memory, Ordering::Relaxed);
+        let (memory, items) = (max_memory.unwrap_or(NO_LIMIT), max_items.unwrap_or(u64::MAX));
+        let old_memory = self.pool.set_limit(memory);
         let old_items = self.max_items.swap(items, Ordering::Relaxed);
         if (old_memory, old_items) == (memory, items) {
             return;
         }
-        self.free.set(0, &self.arena, &self.extents);
         let ahead = usize::try_from(memory / limits::ARENA_AHEAD_PART).unwrap_or(usize::MAX);
         self.arena.set_ahead_bytes(ahead);
-        let uses: Vec<_> = (0..self.shards.len()).map(|s| self.lock(s).store().uses()).collect();
-        let bytes = max_memory.map(|max| budget::divide(max, uses.iter().map(|u| u.memory)));
-        let items = max_items.map(|max| budget::divide(max, uses.iter().map(|u| u.items)));
-        let part = |parts: &Option<Vec<u64>>, shard: usize| parts.as_ref().map(|p| p[shard]);
+        let items = self.divide_items();
         for shard in 0..self.shards.len() {
-            self.lock(shard).store().set_limits(part(&bytes, shard), part(&items, shard));
+            let items = items.as_ref().map(|parts| parts[shard]);
+            self.lock(shard).store().follow_limits(old_memory, items);
         }
+    }
+
+    /// Periodic work on the whole node: publishes statistics, applies the ceiling, and moves unused
+    /// parts of the limit on items to shards that need them. Call it a few times per second.
+    pub fn rebalance(&self) {
+        self.rest_watches();
+        self.pool.expire_request();
+        // A script may hold a shard for seconds.
+        if !self.publish_all() {
+            return;
+        }
+        let _dividing = self.dividing();
+        self.update_ceiling();
+        for (shard, items) in self.divide_items().into_iter().flatten().enumerate() {
+            self.lock(shard).store().move_item_limit(items);
+        }
+    }
+
+    /// Each shard's part of the limit on items, if there is one.
+    fn divide_items(&self) -> Option<Vec<u64>> {
+        let max = Some(self.max_items.load(Ordering::Relaxed)).filter(|max| *max != u64::MAX)?;
+        let uses = (0..self.shards.len()).map(|shard| self.lock(shard).store().item_use());
+        Some(budget::divide(max, uses))
+    }
+
+    fn dividing(&self) -> MutexGuard<'_, ()> {
+        nonblocking::assert_may_block();
+        self.dividing.lock()
+    }
+
+    /// How far scripts and transactions may exceed the memory limit if nothing can be evicted.
+    pub fn overdraft_bytes(&self) -> u64 {
+        self.lock(0).store().overdraft_max()
+    }
+
+    /// Reports memory outside the engine that counts against the limit, up to a quarter of it.
+    pub fn set_overhead_bytes(&self, bytes: u64) {
+        self.pool.set_overhead(bytes);
+    }
+
+    /// The part of that memory that counts.
+    pub fn overhead_bytes(&self) -> u64 {
+        self.pool.overhead()
+    }
+
+    #[inline]
+    fn has_item_limit(&self) -> bool {
+        self.max_items.load(Ordering::Relaxed) != u64::MAX
+    }
+
+    fn evicts_all(&self) -> bool {
+        self.evicts_all.load(Ordering::Relaxed)
     }
 
     /// Smallest possible memory limit of this engine: each shard needs a few blocks.
@@ -284,6 +331,7 @@ impl Engine {
 
     /// Changes the eviction policy.
     pub fn set_policy(&self, policy: Policy) {
+        self.evicts_all.store(policy.evicts_all(), Ordering::Relaxed);
         (0..self.shards.len()).for_each(|shard| self.lock(shard).store().set_policy(policy));
     }
 
@@ -304,14 +352,7 @@ impl Engine {
 
     /// The memory limit, if there is one.
     pub fn max_memory(&self) -> Option<u64> {
-        Some(self.max_memory.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
-    }
-
-    /// Limits the average size of the groups that this node leads, within its memory limit, from
-    /// the next [`Engine::rebalance`] on, because other nodes have no space for larger replicas. It
-    /// applies to the groups and replicas that are here by then.
-    pub fn set_ceiling(&self, bytes_each: Option<u64>) {
-        self.ceiling.store(bytes_each.unwrap_or(u64::MAX), Ordering::Relaxed);
+        Some(self.pool.limit()).filter(|bytes| *bytes != NO_LIMIT)
     }
 
     /// Locks a shard. Lock several only in ascending order, and never hold a lock across an await.
@@ -319,7 +360,7 @@ impl Engine {
     #[inline]
     pub fn lock(&self, shard: usize) -> ShardGuard<'_> {
         nonblocking::assert_may_block();
-        ShardGuard { shard: Some(self.shards[shard].0.lock()), arena: &self.arena }
+        ShardGuard { shard: Some(self.shards[shard].0.lock()), engine: self }
     }
 
     /// Locks a shard, unless another thread holds it for longer than `wait`: a script may run for
@@ -327,7 +368,7 @@ impl Engine {
     #[inline]
     pub fn lock_soon(&self, shard: usize, wait: Duration) -> Option<ShardGuard<'_>> {
         let locked = self.shards[shard].0.try_lock_for(wait)?;
-        Some(ShardGuard { shard: Some(locked), arena: &self.arena })
+        Some(ShardGuard { shard: Some(locked), engine: self })
     }
 
     /// Locks a shard for prefetching, unless it is already locked.
@@ -360,11 +401,11 @@ impl Engine {
     }
 }
 
-/// A locked shard. After the lock is released, removed values are dropped and their pages returned
-/// to the system.
+/// A locked shard. After the lock is released, removed values are dropped, their pages returned to
+/// the system, and memory that was overdrawn is reclaimed.
 pub struct ShardGuard<'a> {
     shard: Option<MutexGuard<'a, Shard>>,
-    arena: &'a Arena,
+    engine: &'a Engine,
 }
 
 impl Deref for ShardGuard<'_> {
@@ -389,13 +430,36 @@ impl DerefMut for ShardGuard<'_> {
     }
 }
 
+impl ShardGuard<'_> {
+    /// Unlocks the shard, and returns what the caller must repay once it holds no other shard.
+    #[inline]
+    fn release(&mut self) -> Option<Debt> {
+        if self.shard.as_ref().is_some_and(|shard| shard.store.needs_settling()) {
+            return self.settle_and_release();
+        }
+        self.shard = None;
+        None
+    }
+
+    #[cold]
+    fn settle_and_release(&mut self) -> Option<Debt> {
+        let mut shard = self.shard.take()?;
+        let debt = shard.store.settle();
+        let garbage = shard.store.take_garbage();
+        shard.store.mark_settled();
+        drop(shard);
+        drop(garbage);
+        debt
+    }
+}
+
 impl Drop for ShardGuard<'_> {
     #[inline]
     fn drop(&mut self) {
-        let garbage = self.shard.as_mut().and_then(|s| s.store.take_garbage());
-        self.shard = None;
-        drop(garbage);
-        self.arena.trim();
+        if let Some(debt) = self.release() {
+            self.engine.repay(debt);
+        }
+        self.engine.arena.trim();
     }
 }
 

@@ -62,7 +62,7 @@ impl Engine {
             // Not a timeout of zero: the mutex would first yield the processor several times, which
             // takes tens of milliseconds on a core that the long command keeps busy.
             let locked = self.shards[shard].0.try_lock();
-            locked.map(|locked| ShardGuard { shard: Some(locked), arena: &self.arena })
+            locked.map(|locked| ShardGuard { shard: Some(locked), engine: self })
         } else {
             self.lock_soon(shard, Duration::from_millis(SHARD_TRY_LOCK_MS_MAX))
         };

@@ -146,7 +146,6 @@ impl Engine {
     ) -> Result<Followed, FollowError> {
         let group = header.group;
         let effects = self.read(group, payload)?;
-        self.widen_for(group, &effects, now);
         let mut guard = self.lock(self.shard_of_group(group));
         if guard.store().role(group) != Role::Replica || !guard.store().is_whole(group) {
             return Ok(Followed::NotReplica);
@@ -200,7 +199,6 @@ impl Engine {
     /// Why it was not.
     pub fn copy_at(&self, group: Group, payload: &Bytes, now: Time) -> Result<(), FollowError> {
         let effects = self.read(group, payload)?;
-        self.widen_for(group, &effects, now);
         // A part of a large collection is enough work for one lock.
         let is_part = |ready: &Ready<'_>| matches!(ready.effect, Effect::Change { .. });
         effects.split_inclusive(is_part).try_for_each(|effects| {
@@ -284,6 +282,7 @@ impl Engine {
             let large = match effect {
                 Effect::Set { value, .. } if value.len() >= SHARED_VALUE_BYTES_MIN => {
                     let mut buffer = self.buffer(value.len()).ok_or(FollowError::Memory)?;
+                    self.pool.raise_ceiling(self.value_bytes_of(value.len()));
                     buffer.copy_from_slice(value);
                     Some(buffer.freeze())
                 }
@@ -300,40 +299,6 @@ impl Engine {
             effects.push(Ready { effect, key, large });
         }
         Ok(effects)
-    }
-
-    /// Gives a shard a larger part of the bound, if it needs one for what comes to a copy: that
-    /// shall not push out what is led while other shards have room.
-    fn widen_for(&self, group: Group, effects: &[Ready<'_>], now: Time) {
-        if self.max_memory().is_none() {
-            return;
-        }
-        let shard = self.shard_of_group(group);
-        let large = effects.iter().filter_map(|ready| ready.large.as_ref());
-        let mut large_bytes: u64 = large.map(|value| value.len() as u64).sum();
-        let small = effects.iter().filter_map(Ready::small);
-        let wanting = {
-            let mut guard = self.lock(shard);
-            let store = guard.store();
-            large_bytes += effects
-                .iter()
-                .filter_map(|ready| self.growth(store, &ready.effect, now))
-                .sum::<u64>();
-            let lacks = large_bytes > 0 && store.lacks_room_for_big_copy(large_bytes);
-            let blocks_bytes = store.lacks_blocks_for_copy(small, now);
-            blocks_bytes + if lacks { large_bytes } else { 0 }
-        };
-        if wanting == 0 {
-            return;
-        }
-        self.divide_for_copy(shard, wanting);
-        let small = effects.iter().filter_map(Ready::small);
-        let mut guard = self.lock(shard);
-        let store = guard.store();
-        let big = large_bytes > 0 && store.lacks_room_for_big_copy(large_bytes);
-        if big || store.lacks_blocks_for_copy(small, now) > 0 {
-            store.found_no_room_for_copy();
-        }
     }
 
     /// Applies effects without recording them.
@@ -392,18 +357,6 @@ struct Ready<'p> {
     effect: Effect<'p>,
     key: Option<Key<'p>>,
     large: Option<Bytes>,
-}
-
-impl<'p> Ready<'p> {
-    /// Key, value and deadline of an item that will be stored in a segment.
-    fn small(&self) -> Option<(&'p [u8], &'p [u8], Option<Time>)> {
-        match (&self.effect, &self.key, &self.large) {
-            (Effect::Set { value, deadline, .. }, Some(key), None) => {
-                Some((key.bytes, value, *deadline))
-            }
-            _ => None,
-        }
-    }
 }
 
 /// What time it was for the command of a record: its own may have been a little behind.

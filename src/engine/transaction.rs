@@ -1,8 +1,13 @@
 //! Several commands under one lock: transactions and scripts. Nobody sees a part of what they do,
 //! neither clients nor whoever has the log. Knows no connection and no command by name.
 
+mod admission;
+
+pub use admission::{Growth, padded_len};
+
 use super::guards::Guards;
 use super::keys::{Locked, When, execute_locked, mset};
+use super::store::Unit;
 use super::{
     Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
 };
@@ -49,6 +54,10 @@ pub struct Requirements<'c> {
     uses_others: bool,
     /// Large values to be stored, with their keys.
     large: Vec<(&'c [u8], Value<'c>)>,
+    /// Keys whose values are copied.
+    copied: Vec<&'c [u8]>,
+    /// Keys whose strings may grow, and up to which length.
+    extended: Vec<(&'c [u8], u64)>,
 }
 
 impl<'c> Requirements<'c> {
@@ -60,6 +69,9 @@ impl<'c> Requirements<'c> {
                 if let Stores::Value(value) = op.stores() {
                     self.add_value(name, value);
                 }
+                if let len @ 1.. = padded_len(op) {
+                    self.extended.push((name, len));
+                }
             }
             Command::Keys(op) => {
                 op.keys().for_each(|name| self.add_key(name));
@@ -70,6 +82,7 @@ impl<'c> Requirements<'c> {
                     KeysOp::Typed(_, SeveralOp::Sort(sort)) => {
                         self.uses_others |= sort.reads_others();
                     }
+                    KeysOp::Copy { from, .. } => self.copied.push(from),
                     _ => {}
                 }
             }
@@ -90,6 +103,11 @@ impl<'c> Requirements<'c> {
         (!self.is_on_all).then_some(&self.groups)
     }
 
+    /// Size of the large values for which [`Engine::transact_planned`] makes space.
+    pub fn large_bytes(&self) -> u64 {
+        self.large.iter().map(|(_, value)| value.bytes().len() as u64).sum()
+    }
+
     fn add_key(&mut self, name: &[u8]) {
         self.groups.insert(Slot::of(name).group());
     }
@@ -106,8 +124,7 @@ pub struct Transaction<'e> {
     engine: &'e Engine,
     guards: Guards<'e>,
     when: When,
-    /// Whether a value has moved to another shard without its part of the memory limit.
-    unbalanced: bool,
+    unit: Unit,
 }
 
 impl Engine {
@@ -154,15 +171,10 @@ impl Engine {
         when: When,
         act: impl FnOnce(&mut Transaction<'_>) -> T,
     ) -> T {
-        let mut transaction = Transaction { engine: self, guards, when, unbalanced: false };
+        let mut transaction = Transaction { engine: self, guards, when, unit: Unit::Open };
         log::begin_together(transaction.guards.iter_mut(), when.now);
         let done = act(&mut transaction);
         log::end_together(transaction.guards.iter_mut());
-        let unbalanced = transaction.unbalanced;
-        drop(transaction);
-        if unbalanced {
-            self.divide(None);
-        }
         done
     }
 
@@ -281,6 +293,7 @@ impl<'e> Transaction<'e> {
             return Ok(());
         }
         let guard = self.guards.get_mut(shard).ok_or(Outside::Unlocked)?;
+        guard.store().unit = self.unit;
         execute::execute(guard.store(), key, op, self.when.now, self.when.access, out);
         end_command(guard, out);
         Ok(())
@@ -292,13 +305,12 @@ impl<'e> Transaction<'e> {
             out.error(TOO_MUCH);
             return Ok(());
         }
-        let guards = std::mem::take(&mut self.guards);
+        let mut guards = std::mem::take(&mut self.guards);
+        for store in guards.iter_mut().map(|shard| shard.store()) {
+            store.limit_overdraft(self.when.now);
+            store.unit = self.unit;
+        }
         let mut locked = Locked::lent(self.engine, op.keys(), guards, self.when);
-        let moves_bound = matches!(op, KeysOp::Rename { .. }) && locked.will_move_bound();
-        // While a limit moves along with a value, nobody else may divide the limits. Who does that
-        // now may wait for our locks, so the limits are divided again after the transaction.
-        let dividing = if moves_bound { self.engine.try_dividing() } else { None };
-        self.unbalanced |= moves_bound && dividing.is_none();
         execute_locked(&mut locked, op, out);
         if locked.waits.take().is_some() {
             match op {
@@ -336,6 +348,7 @@ impl<'e> Transaction<'e> {
 /// wait until the shard is unlocked, since a script may replace any number of them.
 #[inline(always)]
 fn end_command(shard: &mut ShardGuard<'_>, out: &mut impl ReplyWriter) {
+    shard.store().unit = Unit::None;
     shard.write_rest(out);
     drop(shard.store().take_garbage());
 }

@@ -141,6 +141,7 @@ impl Storage {
             engine.follow_all();
             incomplete::keep(&self.folder, engine).map_err(|error| refused(error.to_string()))?;
         }
+        engine.compact(clock::now());
         let Some(log) = shared.log.clone().filter(|_| config.wal.policy != WalPolicy::None) else {
             engine.count_only();
             damaged.iter().for_each(|group| engine.drop_group(group));
@@ -207,8 +208,9 @@ fn evictions(engine: &Engine) -> u64 {
 }
 
 impl Storage {
-    /// Loads the data and returns whether items did not fit. If the policy may not evict them,
-    /// memory may exceed its limit slightly meanwhile; beyond that the node does not start.
+    /// Loads the data and returns whether items did not fit. Memory may exceed its limit meanwhile,
+    /// since the log has already recorded what was evicted. Beyond that items are evicted, or the
+    /// node does not start if the policy forbids it.
     fn recover_within(
         &self,
         shared: &Shared,
@@ -216,13 +218,13 @@ impl Storage {
     ) -> Result<(Outcome, GroupSet, bool), String> {
         let engine = &*shared.engine;
         let (clustered, policy) = (config.cluster.enabled, config.memory.policy_in_force());
-        let bound = engine.max_memory().filter(|_| !policy.evicts_all());
-        let Some(bound) = bound else {
+        let Some(bound) = engine.max_memory() else {
             let (found, damaged, refused) = self.recover(shared, clustered)?;
             return Ok((found, damaged, refused > 0));
         };
         let items = config.memory.items_bound();
-        let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART);
+        let overdraft = if policy.evicts_all() { 0 } else { engine.overdraft_bytes() };
+        let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART + overdraft);
         engine.set_limits(Some(wide), items);
         let recovered = self.recover(shared, clustered);
         // Unless the limit was changed meanwhile.
@@ -230,7 +232,7 @@ impl Storage {
             engine.set_limits(Some(bound), items);
         }
         let (found, damaged, refused) = recovered?;
-        if refused > 0 {
+        if refused > 0 && !policy.evicts_all() {
             let mib = |bytes: u64| bytes.div_ceil(1 << 20);
             // Memory of the items that fit, and of those that did not.
             let used = engine.used_bytes();
@@ -242,7 +244,7 @@ impl Storage {
                 mib(used.saturating_add(refused)),
             ));
         }
-        Ok((found, damaged, false))
+        Ok((found, damaged, refused > 0))
     }
 
     /// Loads snapshots and log. In a cluster, damaged groups are dropped and returned. Also returns

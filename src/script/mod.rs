@@ -42,6 +42,7 @@ pub use scripting::Scripting;
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::RunOp;
+use crate::command::spec::{Flag, lookup};
 use crate::engine::{Transaction, When};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -75,6 +76,10 @@ pub struct ScriptRun<'t, 'e> {
     pub is_read_only: bool,
     /// Whether it has the flag `allow-oom`.
     pub allows_oom: bool,
+    /// Size of its arguments, which it may store.
+    pub arg_bytes: u64,
+    /// Its source, unless it is a function.
+    source: Option<&'t [u8]>,
     /// Whether a command has needed a shard that is not locked.
     pub needs_other_shards: bool,
     /// Whether it has written. SCRIPT KILL reads this from another thread.
@@ -82,10 +87,22 @@ pub struct ScriptRun<'t, 'e> {
 }
 
 impl ScriptRun<'_, '_> {
-    /// Records that the script is about to write.
+    /// Records that the script is about to write. It is not refused for lack of memory after that.
     #[inline]
-    pub fn note_write(&self) {
+    pub fn note_write(&mut self) {
         self.wrote.store(true, Ordering::Relaxed);
+        self.transaction.admit();
+    }
+
+    /// Whether the script names no command that adds data, like one that releases a lock. It may
+    /// then run on a node that refuses all others.
+    #[cold]
+    pub fn only_removes(&self) -> bool {
+        let adds = |word: &[u8]| {
+            !word.is_empty() && lookup(word).is_some_and(|spec| spec.flags.contains(Flag::DenyOom))
+        };
+        let words = |source: &'_ [u8]| source.split(|byte| !byte.is_ascii_alphabetic()).any(adds);
+        self.source.is_some_and(|source| !words(source))
     }
 
     /// Whether the script has written.

@@ -12,7 +12,7 @@ use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::RunOp;
-use crate::engine::{Duty, Engine, Reach, Requirements, Transaction, Unserved};
+use crate::engine::{Duty, Engine, Growth, Reach, Requirements, Transaction, Unserved};
 use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, SHARED_VALUE_BYTES_MIN};
 use scripts::{Bounds, Flags, Reply, Runtime};
 use smallvec::SmallVec;
@@ -44,6 +44,20 @@ impl Program {
         match self {
             Program::Script(ready) => ready.script.flags,
             Program::Function(found) => Some(found.flags),
+        }
+    }
+
+    /// Whether it declares that it may write, and does not ask to run on a full node.
+    fn needs_memory(&self) -> bool {
+        let may_run =
+            |flags: Flags| flags.contains(Flags::ALLOW_OOM) || flags.contains(Flags::NO_WRITES);
+        !self.flags().is_none_or(may_run)
+    }
+
+    fn source(&self) -> Option<&[u8]> {
+        match self {
+            Program::Script(ready) => Some(&ready.script.source),
+            Program::Function(_) => None,
         }
     }
 
@@ -86,8 +100,7 @@ impl Runner {
         commands: &mut impl Commands,
         out: &mut W,
     ) -> Result<bool, Unserved> {
-        let found = self.find(scripting, call).and_then(|found| has_room(found, commands));
-        let (count, program) = match found {
+        let (count, program) = match self.find(scripting, call) {
             Ok(found) => found,
             Err(text) => {
                 out.error(&text);
@@ -143,7 +156,7 @@ impl Runner {
     ) {
         let found = match self.run.refusal(since) {
             Some(reason) => Err(format!("ERR {reason}")),
-            None => self.find(scripting, call).and_then(|found| has_room(found, commands)),
+            None => self.find(scripting, call),
         };
         let (count, program) = match found {
             Ok(found) => found,
@@ -268,12 +281,21 @@ impl Started<'_> {
     ) -> (Reply, bool, bool) {
         let Runner { run, late, .. } = self.runner;
         let flags = self.program.flags().unwrap_or_default();
+        let arg_bytes = self.rest.iter().map(|arg| arg.len() as u64).sum();
+        if self.program.needs_memory()
+            && !transaction.is_admitted()
+            && (commands.is_full() || !transaction.has_room(Growth::Adds(arg_bytes)))
+        {
+            return (Reply::error(NO_MEMORY), false, false);
+        }
         run.begin(self.what(), since);
         let mut scratch = self.runner.scratch.borrow_mut();
         let state = ScriptRun {
             transaction,
             is_read_only: self.call.op.is_read_only() || flags.contains(Flags::NO_WRITES),
             allows_oom: flags.contains(Flags::ALLOW_OOM),
+            arg_bytes,
+            source: self.program.source(),
             needs_other_shards: false,
             wrote: run.wrote(),
         };
@@ -309,14 +331,6 @@ impl Started<'_> {
             }
         }
     }
-}
-
-/// Refuses a program that declares that it may write, if there is no memory for it.
-fn has_room(found: (usize, Program), commands: &impl Commands) -> Result<(usize, Program), String> {
-    let flags = found.1.flags().filter(|_| commands.is_full());
-    let may_run =
-        |flags: Flags| flags.contains(Flags::ALLOW_OOM) || flags.contains(Flags::NO_WRITES);
-    if flags.is_none_or(may_run) { Ok(found) } else { Err(NO_MEMORY.into()) }
 }
 
 /// How many keys a call declares.

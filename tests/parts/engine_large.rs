@@ -181,9 +181,6 @@ fn log_replicas_and_walks_give_the_same_items() {
 fn upkeep(engine: &Engine) {
     for shard in 0..engine.shard_count() {
         while engine.lock(shard).store().upkeep(NOW) {}
-        if engine.lock(shard).store().take_tight() {
-            engine.widen(shard);
-        }
     }
     engine.rebalance();
 }
@@ -340,14 +337,13 @@ fn a_walk_ends_although_a_collection_is_replaced_all_the_time() {
 
 #[test]
 fn a_bitmap_that_cannot_grow_stays() {
-    let max_memory = Some(64 * MIB);
+    let max_memory = Some(60 * MIB);
     let engine = Engine::new(&EngineOptions { shards: 4, max_memory, ..Default::default() });
     let set = |byte: u64| command(&engine, &format!("setbit bits {} 1", byte * 8));
     assert_eq!(set(7 * MIB), Reply::Integer(0));
-    for byte in [20 * MIB, 16 * MIB - 10_000] {
-        assert!(matches!(set(byte), Reply::Error(_)), "{byte}");
-        assert_eq!(command(&engine, "bitcount bits"), Reply::Integer(1));
-    }
+    assert_eq!(set(40 * MIB), Reply::Integer(0), "it may be larger than a shard's share");
+    assert!(matches!(set(64 * MIB - 1), Reply::Error(_)));
+    assert_eq!(command(&engine, "bitcount bits"), Reply::Integer(2));
 }
 
 #[test]
@@ -435,12 +431,11 @@ fn bitmaps_of_one_slot_may_use_the_free_memory_of_the_node() {
 }
 
 #[test]
-fn memory_that_was_filled_since_the_last_division_is_not_lent() {
+fn a_bitmap_is_refused_if_other_shards_have_taken_the_memory() {
     for shards in [1, 4] {
         let (max_memory, policy) = (Some(64 * MIB), Policy::NoEviction);
         let engine =
             Engine::new(&EngineOptions { shards, max_memory, policy, ..Default::default() });
-        engine.widen(0);
         (0..4000).for_each(|i| drop(command(&engine, &format!("set small{i} {i:010000}"))));
         assert!(matches!(command(&engine, "setbit bits 300000000 1"), Reply::Error(_)));
     }

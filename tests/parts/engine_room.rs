@@ -217,11 +217,14 @@ fn mset_fits_where_its_sets_do() {
                     pairs.iter().all(|pair| set_small(&one, "set", std::slice::from_ref(pair)));
                 let before = run(&all, vec![word("dbsize")]);
                 let done = set_small(&all, "mset", &pairs);
-                assert!(done || !sets, "refused at pair {next} in steps of {count}");
+                // Each shard keeps a few spare blocks, which the others cannot use.
+                let bytes: usize = pairs.iter().map(|(_, value)| value.len()).sum();
+                let is_full = all.used_bytes() + bytes as u64 > MAX * 98 / 100;
+                assert!(done || !sets || is_full, "refused at pair {next} in steps of {count}");
                 if !done {
                     assert_eq!(run(&all, vec![word("dbsize")]), before, "nothing is set");
                 }
-                if !sets {
+                if !sets || !done {
                     break;
                 }
             }
@@ -314,15 +317,17 @@ fn what_becomes_of_a_big_value_is_within_the_bound() {
 }
 
 #[test]
-fn what_takes_too_many_steps_to_make_room_for_is_refused() {
+fn a_large_value_written_under_the_lock_is_paid_for_after_it() {
     let engine = engine(Policy::AllKeysLru);
     fill(&engine);
     let key = engine.key(b"big");
     let mut shard = engine.lock(engine.shard_of(&key));
     let value = vec![7; 12 << 20];
-    assert_eq!(shard.store().set(&key, Value::Slice(&value), None, NOW), Err(Full));
-    assert!(shard.store().peek(&key, NOW).is_none());
+    assert_eq!(shard.store().set(&key, Value::Slice(&value), None, NOW), Ok(()));
+    let too_large = vec![7; MAX as usize];
+    assert_eq!(shard.store().set(&key, Value::Slice(&too_large), None, NOW), Err(Full));
     drop(shard);
+    assert_eq!(len(&engine, "big"), Reply::Integer(12 << 20));
     check_bound(&engine);
 }
 

@@ -6,6 +6,7 @@ mod bench_trace;
 mod config;
 mod data_commands;
 mod engine_clocks;
+mod engine_full;
 mod engine_large;
 mod engine_log;
 mod engine_model;

@@ -17,6 +17,7 @@ mod elastic;
 mod events;
 mod faults;
 mod formats;
+mod full_node;
 mod import;
 mod introspection;
 mod limits;

@@ -12,7 +12,6 @@ use bytes::Bytes;
 #[must_use = "to be dropped when the command is done"]
 pub struct Room<'a> {
     _reservation: Option<Reservation<'a>>,
-    _kept: Option<Reservation<'a>>,
     _pinned: Option<Pinned<'a>>,
 }
 
@@ -65,7 +64,7 @@ impl Engine {
         let bytes = self.extents.value_bytes_of(value.bytes().len());
         let here = if self.is_ours(value) { bytes } else { 0 };
         let reservation = self.reserve(coming.shard, bytes, here, coming.now)?;
-        Some(Room { _reservation: Some(reservation), _kept: None, _pinned: None })
+        Some(Room { _reservation: Some(reservation), _pinned: None })
     }
 
     /// Makes space for a value that a key will receive from another one, before their shards are
@@ -92,9 +91,8 @@ impl Engine {
         if !replace && self.lock(target).store().peek(&to, now).is_some() {
             return None;
         }
-        let kept = Some(self.keep_in(shard, bytes));
         let reservation = self.reserve(target, bytes, 0, now);
-        Some(Room { _reservation: reservation, _kept: kept, _pinned: Some(pinned) })
+        Some(Room { _reservation: reservation, _pinned: Some(pinned) })
     }
 
     /// Assembles the result of APPEND or SETRANGE if it is long, and makes space for it. Until then
@@ -116,11 +114,6 @@ impl Engine {
         }
         let bytes = self.extents.value_bytes_of(len);
         if len < CHANGE_AHEAD_BYTES_MIN {
-            let is_narrow = store.is_narrow_for(bytes);
-            drop(locked);
-            if is_narrow {
-                self.divide(Some((shard, bytes)));
-            }
             return None;
         }
         let old = old.map(Held::of);
@@ -132,7 +125,7 @@ impl Engine {
             Err(Full) => None,
         };
         prepared::keep(old, change, new);
-        Some(Room { _reservation: reservation, _kept: None, _pinned: Some(pinned) })
+        Some(Room { _reservation: reservation, _pinned: Some(pinned) })
     }
 
     fn put_together(

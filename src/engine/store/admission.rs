@@ -23,6 +23,9 @@ const GAIN: f64 = 0.06;
 /// requested.
 const CHANCES_MAX: u32 = 2;
 
+/// Requests within the window from which a key counts as regularly used.
+const REGULAR_REFERENCES: u8 = 3;
+
 /// One of two items of which one will be evicted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contender {
@@ -30,6 +33,11 @@ pub(super) struct Contender {
     pub(super) hash: u64,
     /// Its share of the limit; at least 1.
     pub(super) size: u64,
+    /// Number of requests since it was stored or the hand last passed it.
+    pub(super) references: u8,
+    /// Whether it is a collection. Its loss costs more than one miss, since it is rebuilt by many
+    /// commands or, like a queue, not at all.
+    pub(super) is_collection: bool,
 }
 
 /// The statistics of the policy.
@@ -138,7 +146,8 @@ impl Admission {
             u128::from(2 * u64::from(self.sketch.estimate(contender.hash)) + 1)
                 * u128::from(size(other))
         };
-        let admit = worth(candidate, victim) > worth(victim, candidate);
+        let admit = worth(candidate, victim) > worth(victim, candidate)
+            || self.is_in_use(candidate, victim);
         if admit {
             self.admitted += 1;
         } else {
@@ -148,6 +157,17 @@ impl Admission {
             }
         }
         admit
+    }
+
+    /// Whether a candidate is used so regularly that its size must not count against it.
+    /// Frequencies saturate, so otherwise no amount of use could save a large key.
+    fn is_in_use(&self, candidate: Contender, victim: Contender) -> bool {
+        if candidate.size <= victim.size || victim.references > 0 {
+            return false;
+        }
+        candidate.references >= REGULAR_REFERENCES
+            || candidate.references > 0
+                && (candidate.is_collection || self.sketch.estimate(victim.hash) <= 1)
     }
 
     /// Number of rounds of the hand that an item of `size` survives in the main region without
@@ -183,7 +203,7 @@ mod tests {
 
     fn asked(admission: &mut Admission, hash: u64, size: u64, times: u32) -> Contender {
         (0..times).for_each(|_| admission.accessed(hash, None));
-        Contender { hash, size }
+        Contender { hash, size, references: 0, is_collection: false }
     }
 
     #[test]

@@ -104,6 +104,7 @@ impl Arena {
     }
 
     /// Number of allocated blocks.
+    #[cfg(test)]
     pub(super) fn blocks_used(&self) -> usize {
         let inner = self.inner.lock();
         let mapped: usize = inner.regions.iter().map(|(_, bytes)| bytes).sum();

@@ -6,35 +6,6 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Number of size classes, one per power of two.
-const SIZES: usize = u64::BITS as usize;
-
-/// The total size of the values in each size class.
-#[derive(Debug)]
-pub(super) struct SizeClasses([u64; SIZES]);
-
-impl Default for SizeClasses {
-    fn default() -> SizeClasses {
-        SizeClasses([0; SIZES])
-    }
-}
-
-impl SizeClasses {
-    pub(super) fn add(&mut self, bytes: u64) {
-        self.0[bytes.ilog2() as usize] += bytes;
-    }
-
-    pub(super) fn remove(&mut self, bytes: u64) {
-        self.0[bytes.ilog2() as usize] -= bytes;
-    }
-
-    /// Size of the values that take at least `from` bytes, including some that are slightly
-    /// smaller.
-    pub(super) fn bytes_from(&self, from: u64) -> u64 {
-        self.0[from.max(1).ilog2() as usize..].iter().sum()
-    }
-}
-
 /// The large values of a shard by ID.
 #[derive(Debug)]
 pub(super) struct Bigs {
@@ -42,7 +13,6 @@ pub(super) struct Bigs {
     free: Vec<u32>,
     /// Size of all values in whole pages.
     bytes: u64,
-    pub(super) sizes: SizeClasses,
     /// The buffers of values that were patched.
     editable: BTreeMap<u32, Editable>,
     /// Size of removed values that were not collected for dropping yet.
@@ -52,8 +22,8 @@ pub(super) struct Bigs {
 
 impl Bigs {
     pub(super) fn new(extents: Arc<Extents>) -> Bigs {
-        let (list, free, sizes, editable) = Default::default();
-        Bigs { list, free, bytes: 0, sizes, editable, leaving: 0, extents }
+        let (list, free, editable) = Default::default();
+        Bigs { list, free, bytes: 0, editable, leaving: 0, extents }
     }
 
     /// Memory used by the values, in whole pages.
@@ -71,7 +41,6 @@ impl Bigs {
         let bytes = self.bytes_of(value.len());
         self.extents.keep(bytes);
         self.bytes += bytes;
-        self.sizes.add(bytes);
         match self.free.pop() {
             Some(id) => {
                 self.list[id as usize] = Some(value);
@@ -113,8 +82,6 @@ impl Bigs {
         if after > before {
             self.extents.keep(after - before);
             self.bytes += after - before;
-            self.sizes.remove(before);
-            self.sizes.add(after);
         }
         Some(())
     }
@@ -129,7 +96,6 @@ impl Bigs {
         self.extents.let_go(self.bytes);
         self.leaving += self.bytes;
         self.bytes = 0;
-        self.sizes = SizeClasses::default();
         self.editable.clear();
         self.free.clear();
         std::mem::take(&mut self.list).into_iter().flatten().collect()
@@ -142,7 +108,6 @@ impl Bigs {
         self.extents.let_go(bytes);
         self.leaving += bytes;
         self.bytes -= bytes;
-        self.sizes.remove(bytes);
         self.editable.remove(&id);
         self.free.push(id);
         Some(value)

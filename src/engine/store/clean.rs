@@ -11,8 +11,10 @@ use crate::limits::{REPLICA_EXPIRY_MS, UPKEEP_BLOCKS_MAX, UPKEEP_ITEMS_MAX, WEIG
 /// Percentage of dead and expired bytes in all segments above which cleaning starts.
 const CLEAN_ABOVE: u64 = 8;
 /// That percentage while small collections change, which leaves whole items dead. At 8 % each dead
-/// byte would cost about five moved ones. A shard at its limit cleans earlier all the same.
+/// byte would cost about five moved ones.
 const CLEAN_ABOVE_REWRITING: u64 = 20;
+/// The node is short of memory when less than this part of its limit is free.
+const SHORT_FREE_PART: u64 = 16;
 /// Milliseconds after the last such change for which this holds.
 const REWRITING_MS: u64 = 1000;
 /// Percentage of dead and expired bytes above which cleaning a segment is worthwhile.
@@ -42,10 +44,16 @@ impl Cleaning {
         self.rewritten = Some(now);
     }
 
-    /// Percentage of unused bytes above which maintenance cleans.
-    fn threshold(&self, now: Time) -> u64 {
+    /// The time of the last maintenance step.
+    pub(super) fn last_step(&self) -> Time {
+        self.last
+    }
+
+    /// Percentage of unused bytes above which maintenance cleans. Dead bytes in one shard must not
+    /// make another one evict, so `is_short` means that the node has little free memory.
+    fn threshold(&self, is_short: bool, now: Time) -> u64 {
         let is_recent = self.rewritten.is_some_and(|time| time.0.abs_diff(now.0) < REWRITING_MS);
-        if is_recent { CLEAN_ABOVE_REWRITING } else { CLEAN_ABOVE }
+        if is_recent && !is_short { CLEAN_ABOVE_REWRITING } else { CLEAN_ABOVE }
     }
 }
 
@@ -80,8 +88,16 @@ impl Store {
         more |= self.larges.free_step() || self.larges.free_returned_step();
         more |= self.fields_step(now);
         more |= self.expire_step(now);
-        more |= self.clean_step(now, self.cleaning.threshold(now));
+        let is_short = self.account.pool.has_less_than(SHORT_FREE_PART);
+        more |= self.clean_step(now, self.cleaning.threshold(is_short, now));
         more |= self.shrink_step(now);
+        self.update_account(now);
+        // Shards that only serve reads must know their hot keys before others make them evict.
+        if self.has_memory_limit() && self.len() > self.segments.sums(Region::Replica).items {
+            self.note_memory_pressure();
+            self.start_tracking();
+        }
+        more |= self.repay_debt_step(now);
         more |= self.roles_step(now);
         self.segments.work().assert_bounded();
         more
@@ -214,7 +230,8 @@ impl Store {
         weighing.at = weighing.at.saturating_add(count as u32);
     }
 
-    fn move_within_region(&mut self, offset: u64, now: Time) -> bool {
+    /// Moves an item to the end of the region that its role calls for.
+    pub(super) fn move_within_region(&mut self, offset: u64, now: Time) -> bool {
         let found = self.locate(offset);
         let region = self.region_of(found.group, offset);
         self.relocate(offset, &found.at, region, None, now)
@@ -268,7 +285,7 @@ impl Store {
         self.fields.forget_all();
         self.cleaning = Cleaning::default();
         self.evicting = super::evict::Hands::default();
-        let (bytes, items) = (self.limit_bytes, self.limit_items);
-        self.set_limits((bytes != u64::MAX).then_some(bytes), (items != u64::MAX).then_some(items));
+        self.limit_open_segments();
+        self.is_unsettled = true;
     }
 }

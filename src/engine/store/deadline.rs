@@ -61,8 +61,9 @@ impl Store {
             return Ok(true);
         }
         let local = self.local(key.group());
+        // Under `noeviction`, TTLs are what frees memory later.
         if let Err(Full) = self.make_room(local, draft, false, now)
-            && !self.may_overdraw()
+            && !self.is_within_overdraft(self.block_bytes())
         {
             return Err(Full);
         }

@@ -9,11 +9,8 @@ use crate::command::effect::Effect;
 use crate::engine::Change;
 use crate::engine::export::{Export, export_small};
 use crate::engine::journal::Scope;
-use crate::limits::{LARGE_AT_ONCE_BYTES_MAX, SHARED_VALUE_BYTES_MIN, TIGHT_PART};
+use crate::limits::LARGE_AT_ONCE_BYTES_MAX;
 use values::{Collection, Edit, Edits, Kind, Large, Packed, decode, stream};
-
-/// Memory that elements may need beyond their bytes.
-pub(in crate::engine) const GROWTH_FACTOR: u64 = 2;
 
 /// What is known of a key before its collection is changed.
 struct Found {
@@ -70,7 +67,6 @@ impl Store {
         if edits.is_empty() {
             return Ok(());
         }
-        let grown = added_bytes(kind, edits);
         let Some(found) = self.found(key, now) else {
             let mut new = Collection::new(kind, self.larges.seed);
             each_edit(kind, edits, |edit| new.apply(edit, self.larges.seed));
@@ -79,20 +75,27 @@ impl Store {
                 false => self.put_collection(key, new, None, now),
             };
         };
-        let Some(id) = found.large else {
-            return self.change_small(key, kind, edits, &found, grown > 0, now);
-        };
-        if grown >= SHARED_VALUE_BYTES_MIN as u64 || self.limit_bytes != u64::MAX && grown > 0 {
-            let is_moved = self.make_room_to_grow(key, grown, now)?;
-            let is_there = |found: Found| found.large == Some(id);
-            if is_moved && !self.found(key, now).is_some_and(is_there) {
-                // It was evicted to make room. A command begins a new collection, but the rest of a
-                // log would make one that never existed.
-                return if self.replaying {
-                    Ok(())
-                } else {
-                    self.change_with(key, kind, edits, now)
-                };
+        // The edits were computed for the collection as it is, so it must not be evicted now.
+        self.editing(|store| match found.large {
+            None => store.change_small(key, kind, edits, &found, now),
+            Some(id) => store.change_large(key, kind, edits, (&found, id), now),
+        })
+    }
+
+    fn change_large(
+        &mut self,
+        key: &Key<'_>,
+        kind: Kind,
+        edits: &[u8],
+        (found, id): (&Found, u32),
+        now: Time,
+    ) -> Result<(), Full> {
+        let grown = if self.has_memory_limit() { added_bytes(kind, edits) } else { 0 };
+        if grown > 0 {
+            self.make_room_to_grow(key, grown, now)?;
+            if self.find(key).is_none() {
+                // A log is replayed, and making room has removed the item, which had expired.
+                return Ok(());
             }
         }
         let shrunk = self.larges.change(id, |large| {
@@ -105,8 +108,11 @@ impl Store {
         }
         self.note_fields(key, kind, edits);
         self.log_change(key, kind, edits);
+        if grown == 0 {
+            self.note_freed(now);
+        }
         match shrunk.1 {
-            Some(packed) => self.moving_in(|store| store.write_small(key, &packed, &found, now)),
+            Some(packed) => self.moving_in(|store| store.write_small(key, &packed, found, now)),
             None => {
                 self.touch_key(key);
                 self.weigh(key, id, found.stated_bytes, now);
@@ -121,7 +127,6 @@ impl Store {
         kind: Kind,
         edits: &[u8],
         found: &Found,
-        grows: bool,
         now: Time,
     ) -> Result<(), Full> {
         let run = run_of(self.segments.item(self.index.get(&found.at).offset()).value);
@@ -134,7 +139,9 @@ impl Store {
             return Ok(());
         }
         match new {
-            Collection::Small(packed) if grows => self.write_small(key, &packed, found, now)?,
+            Collection::Small(packed) if added_bytes(kind, edits) > 0 => {
+                self.write_small(key, &packed, found, now)?;
+            }
             Collection::Small(packed) => {
                 self.moving_in(|store| store.write_small(key, &packed, found, now))?;
             }
@@ -329,31 +336,15 @@ impl Store {
         done
     }
 
-    /// Makes space for a value to grow, and returns whether anything may have been evicted.
+    /// Makes space for a value to grow. Nothing is evicted before the shard is unlocked.
     pub(super) fn make_room_to_grow(
         &mut self,
         key: &Key<'_>,
         bytes: u64,
         now: Time,
-    ) -> Result<bool, Full> {
-        self.borrow_for(bytes);
-        if self.roles.is_replica(self.local(key.group())) {
-            self.make_room_for_big_replica(bytes, now);
-            return Ok(true);
-        }
-        let most = self.limit_bytes - self.limit_bytes / TIGHT_PART;
-        if self.used_bytes().saturating_add(bytes) <= most {
-            return Ok(false);
-        }
-        self.is_tight = true;
-        self.make_room_for_big(bytes, now)?;
-        Ok(true)
-    }
-
-    /// Whether a collection has nearly reached the shard's part of the limit since the last call.
-    /// It may grow faster than the limits are divided again by themselves.
-    pub fn take_tight(&mut self) -> bool {
-        std::mem::take(&mut self.is_tight)
+    ) -> Result<(), Full> {
+        let local = self.local(key.group());
+        self.editing(|store| store.make_room_outside(local, bytes, now))
     }
 
     /// Corrects the size that the item of a large collection states, if it is off by an eighth.
@@ -433,7 +424,7 @@ pub(super) fn each_edit(kind: Kind, mut edits: &[u8], mut act: impl FnMut(&Edit<
     }
 }
 
-/// Memory that edits may need.
+/// Approximate memory that edits need. The account is corrected afterwards.
 fn added_bytes(kind: Kind, edits: &[u8]) -> u64 {
     let mut bytes = 0;
     each_edit(kind, edits, |edit| {
@@ -444,5 +435,6 @@ fn added_bytes(kind: Kind, edits: &[u8]) -> u64 {
             Edit::Drop(_) => 0,
         };
     });
-    bytes as u64 * GROWTH_FACTOR
+    // A large sorted set stores each element twice: by score and by name.
+    bytes as u64 * if kind == Kind::Sorted { 2 } else { 1 }
 }

@@ -12,12 +12,14 @@ use super::{Change, Key, Policy, Store};
 use crate::command::Time;
 use crate::limits::{PINNED_PASSES_MAX, SECOND_CHANCES_MAX};
 
-/// Percentage of a limit above which requests are counted.
+/// Percentage of the limit on items above which requests are counted.
 const TRACKING_FROM: u64 = 80;
 /// The statistics allow for this many times the present number of items …
 const EXPECTED_GROWTH: u64 = 4;
 /// … and at least for this many.
 const EXPECTED_ITEMS_MIN: u64 = 4096;
+/// An item counts as large from this many times the mean size.
+const LARGE_FACTOR: u64 = 4;
 
 /// A position in a segment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,6 +55,15 @@ pub(super) struct Found {
     hash: u64,
     pub(super) at: SlotRef,
     pub(super) bytes: usize,
+}
+
+/// The result of a search for a victim.
+enum Search {
+    Found(Found),
+    /// The region has no item, or none within this step.
+    Empty,
+    /// The hand has only passed items that stay.
+    Unfinished,
 }
 
 impl Store {
@@ -103,12 +114,9 @@ impl Store {
 
     /// Starts to count requests when a limit is near.
     pub(super) fn start_tracking(&mut self) {
-        if !self.tracking {
-            let near = |used: u64, limit: u64| {
-                limit != u64::MAX && used.saturating_mul(100) >= limit.saturating_mul(TRACKING_FROM)
-            };
+        if !self.tracking && self.limit_items != u64::MAX {
             self.tracking =
-                near(self.len(), self.limit_items) || near(self.used_bytes(), self.limit_bytes);
+                self.len().saturating_mul(100) >= self.limit_items.saturating_mul(TRACKING_FROM);
         }
         let learns = matches!(self.policy, Policy::TinyLfu | Policy::AllKeysLfu);
         if !self.tracking || !learns {
@@ -123,17 +131,16 @@ impl Store {
             _ => Admission::adaptive(items),
         };
         self.set_admission(Some(admission));
-        // Memory needed at once is not claimed in advance.
-        self.anchor = self.anchor.max(self.used_bytes());
+        self.is_unsettled = true;
     }
 
     /// Expected number of items at the limit, or somewhat more than now if the limit is far away.
     fn expected_items(&self) -> usize {
-        let by_bytes = if self.limit_bytes == u64::MAX {
-            u64::MAX
+        let by_bytes = if self.has_memory_limit() {
+            let (limit, used) = (self.account.pool.bound(), self.account.pool.charged().max(1));
+            (u128::from(self.len()) * u128::from(limit) / u128::from(used)) as u64
         } else {
-            let used = self.used_bytes().max(1);
-            (u128::from(self.len()) * u128::from(self.limit_bytes) / u128::from(used)) as u64
+            u64::MAX
         };
         let soon = self.len().saturating_mul(EXPECTED_GROWTH).max(EXPECTED_ITEMS_MIN);
         by_bytes.min(self.limit_items).min(soon).min(u64::from(u32::MAX)) as usize
@@ -149,7 +156,7 @@ impl Store {
             return;
         }
         let full = self.limit_items != u64::MAX && self.len() + 1 >= self.limit_items
-            || self.limit_bytes != u64::MAX && !self.room_left(SPARE_BLOCKS);
+            || self.has_memory_limit() && !self.room_left(SPARE_BLOCKS);
         if full {
             return;
         }
@@ -183,8 +190,16 @@ impl Store {
         let Some(candidate) = self.under_hand(Region::Window, now) else {
             return self.evict_main(now, true);
         };
-        let candidate = self.contender(&candidate);
-        let victim = self.main_victim(true, now);
+        let (candidate, is_large) = (self.contender(&candidate), self.is_large(&candidate));
+        if is_large && main > 0 && window.saturating_sub(candidate.size) < target {
+            // It fills the window alone, and has had less time than others to be requested.
+            return self.evict_main(now, true);
+        }
+        let victim = match self.main_victim(true, now) {
+            Search::Found(victim) => Some(victim),
+            Search::Empty => None,
+            Search::Unfinished => return true,
+        };
         let challenged = victim.as_ref().map(|victim| self.contender(victim));
         let admit = match (challenged, &mut self.admission) {
             (Some(victim), Some(admission)) => admission.admit(candidate, victim),
@@ -199,10 +214,19 @@ impl Store {
         if !admit {
             return self.evict(&candidate, now);
         }
-        let chances = self.chances(&candidate);
+        let earned = if is_large { self.index.get(&candidate.at).references() } else { 0 };
+        let chances = self.chances(&candidate).max(earned);
         self.move_to_main(&candidate, chances, now)
             || victim.is_some()
             || self.evict(&candidate, now)
+    }
+
+    /// Whether an item is several times as large as the mean of the main region.
+    fn is_large(&self, found: &Found) -> bool {
+        let main = self.segments.sums(Region::Main);
+        self.limit_items == u64::MAX
+            && (found.bytes as u64).saturating_mul(main.items)
+                > LARGE_FACTOR * (main.bytes + main.big_bytes)
     }
 
     /// Number of rounds an item may stay; see [`Admission::chances`].
@@ -216,7 +240,9 @@ impl Store {
     /// Properties of an item that the policy compares. Sizes count only for the memory limit.
     fn contender(&self, found: &Found) -> Contender {
         let size = if self.limit_items == u64::MAX { found.bytes as u64 } else { 1 };
-        Contender { hash: found.hash, size }
+        let references = self.index.get(&found.at).references();
+        let is_collection = self.segments.item(found.offset).kind().is_some();
+        Contender { hash: found.hash, size, references, is_collection }
     }
 
     fn evict_main(&mut self, now: Time, second_chance: bool) -> bool {
@@ -227,8 +253,9 @@ impl Store {
             return self.evict(&found, now);
         }
         match self.main_victim(second_chance, now) {
-            Some(victim) if !self.is_stuck(&victim) => self.evict(&victim, now),
-            _ => match self.under_hand(Region::Window, now) {
+            Search::Found(victim) if !self.is_stuck(&victim) => self.evict(&victim, now),
+            Search::Unfinished => true,
+            Search::Found(_) | Search::Empty => match self.under_hand(Region::Window, now) {
                 Some(found) => self.evict(&found, now),
                 None => false,
             },
@@ -263,6 +290,7 @@ impl Store {
         }
         // There are other items than the protected ones.
         self.evicting.pinned.iter_mut().for_each(|pinned| pinned.passes = PINNED_PASSES_MAX);
+        self.advance_hand();
         self.evicting.debt -= found.bytes as i64;
         self.tell_at(found.offset, Change::Evicted);
         self.log_given_up(found.group);
@@ -275,24 +303,31 @@ impl Store {
     /// Moves a protected item out of the way: out of the window, where the hand would see nothing
     /// but a large value, and to the end of the main region, not of the segment being examined.
     fn pass_over(&mut self, found: &Found, now: Time) -> bool {
+        self.advance_hand();
         self.segments.close(self.segments.segment_of(found.offset));
         self.move_to_main(found, 0, now)
     }
 
     /// Finds the next item of the main region that was not requested since the hand's last visit.
-    /// Requested ones are written again at the end.
-    fn main_victim(&mut self, second_chance: bool, now: Time) -> Option<Found> {
-        for _ in 0..SECOND_CHANCES_MAX {
-            let found = self.under_hand(Region::Main, now)?;
+    /// Requested ones are written again at the end. If that takes too long, the next one is chosen
+    /// all the same, unless it is large: most items are not, so the search soon continues and ends.
+    fn main_victim(&mut self, second_chance: bool, now: Time) -> Search {
+        for passed in 0..=SECOND_CHANCES_MAX {
+            let Some(found) = self.under_hand(Region::Main, now) else { return Search::Empty };
             let references = self.index.get(&found.at).references();
-            if references == 0 || !second_chance || self.segments.work().is_enough() {
-                return Some(found);
+            let is_last = passed == SECOND_CHANCES_MAX || self.segments.work().is_enough();
+            if references == 0 || !second_chance || is_last && !self.is_large(&found) {
+                return Search::Found(found);
             }
             if !self.move_to_main(&found, references - 1, now) {
-                return Some(found);
+                return Search::Found(found);
+            }
+            self.advance_hand();
+            if is_last || self.is_ahead() && self.limit_items == u64::MAX {
+                break;
             }
         }
-        self.under_hand(Region::Main, now)
+        Search::Unfinished
     }
 
     /// Moves an item to the end of the main region, and returns whether there was a block for it.

@@ -22,6 +22,7 @@ impl Store {
         if self.garbage.is_empty() {
             return None;
         }
+        self.is_unsettled = true;
         let list = std::mem::take(&mut self.garbage);
         Some(Garbage { list, big_bytes: self.bigs.take_leaving(), extents: self.extents.clone() })
     }

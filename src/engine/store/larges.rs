@@ -1,6 +1,5 @@
 //! Large collections by ID. Removed ones are freed in steps, because they may have many parts.
 
-use super::big::SizeClasses;
 use crate::limits::LARGE_PARTS_PER_STEP;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -18,7 +17,7 @@ pub(super) struct Larges {
     /// Memory of all of them.
     bytes: u64,
     /// Memory of those that are not removed.
-    pub(super) sizes: SizeClasses,
+    live_bytes: u64,
     returned: Returned,
     /// Decides the order of sets and hashes; the same on all nodes of a cluster.
     pub(super) seed: u64,
@@ -55,8 +54,8 @@ impl Drop for LentLarge {
 
 impl Larges {
     pub(super) fn new(seed: u64) -> Larges {
-        let (list, free, leaving, sizes, returned) = Default::default();
-        Larges { list, free, leaving, bytes: 0, sizes, returned, seed }
+        let (list, free, leaving, returned) = Default::default();
+        Larges { list, free, leaving, bytes: 0, live_bytes: 0, returned, seed }
     }
 
     /// Prepares a clone for a reader.
@@ -75,10 +74,15 @@ impl Larges {
         self.bytes
     }
 
+    /// Memory of removed collections that is not free yet.
+    pub(super) fn freeing_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.live_bytes)
+    }
+
     /// Stores a collection and returns its ID.
     pub(super) fn insert(&mut self, large: Large) -> u32 {
         self.bytes += large.bytes() as u64;
-        self.sizes.add(large.bytes() as u64);
+        self.live_bytes += large.bytes() as u64;
         let large = Some(Box::new(large));
         match self.free.pop() {
             Some(id) => {
@@ -109,8 +113,7 @@ impl Larges {
         let done = change(large);
         let after = large.bytes() as u64;
         self.bytes = (self.bytes + after).saturating_sub(before);
-        self.sizes.remove(before);
-        self.sizes.add(after);
+        self.live_bytes = self.live_bytes + after - before;
         done
     }
 
@@ -118,7 +121,7 @@ impl Larges {
     pub(super) fn remove(&mut self, id: u32) {
         if let Some(large) = self.list[id as usize].take() {
             self.free.push(id);
-            self.sizes.remove(large.bytes() as u64);
+            self.live_bytes -= large.bytes() as u64;
             self.leaving.push_front(large);
         }
     }
@@ -126,7 +129,7 @@ impl Larges {
     /// Removes all collections.
     pub(super) fn remove_all(&mut self) {
         self.free.clear();
-        self.sizes = SizeClasses::default();
+        self.live_bytes = 0;
         self.leaving.extend(std::mem::take(&mut self.list).into_iter().flatten());
     }
 

@@ -4,20 +4,21 @@
 mod admission;
 mod arena;
 mod big;
-mod big_room;
 mod clean;
 mod deadline;
 mod elements;
 mod evict;
 mod fields;
 mod garbage;
+mod grant;
+mod hand;
 mod index;
 mod item;
 mod larges;
-mod loans;
 mod logged;
 mod padding;
 mod patch;
+mod repay;
 mod roles;
 mod room;
 mod segments;
@@ -39,16 +40,17 @@ pub use stats::StoreStats;
 pub use view::{Item, ItemValue};
 
 pub(super) use arena::Arena;
-pub(super) use big_room::BigRoom;
-pub(super) use elements::{GROWTH_FACTOR, Origin};
+pub(super) use elements::Origin;
+pub(super) use grant::{Debt, Unit};
 pub(super) use larges::LentLarge;
-pub(super) use loans::FreeMemory;
+pub(super) use repay::Source;
 pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
 
 use super::extents::{BigBuffer, Extents};
 use super::journal::Journal;
 use super::listen::{Listeners, Names};
+use super::pool::{NO_LIMIT, Pool};
 use super::published::Published;
 use super::{Change, EngineOptions, HashSeed, Key, Policy, Rows};
 use crate::command::{Time, Value};
@@ -74,6 +76,23 @@ pub(in crate::engine) use view::prefetch_to_write;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Full;
 
+/// What all shards of a node share.
+#[derive(Clone)]
+pub(super) struct SharedParts {
+    pub(super) arena: Arc<Arena>,
+    pub(super) extents: Arc<Extents>,
+    pub(super) listeners: Arc<Listeners>,
+    pub(super) pool: Arc<Pool>,
+}
+
+impl SharedParts {
+    pub(super) fn new(shards: usize, block_bytes: usize) -> SharedParts {
+        let (arena, extents) = (Arc::new(Arena::new(block_bytes)), Extents::new());
+        let pool = Arc::new(Pool::new(shards, extents.clone()));
+        SharedParts { arena, extents, listeners: Arc::default(), pool }
+    }
+}
+
 /// The items of one shard.
 // The order matters: fields that every request writes are next to the lock, so that only one cache
 // line moves between cores.
@@ -89,6 +108,11 @@ pub struct Store {
     unlimited: bool,
     /// Records of a log are carried out: they change what is there, dead or not.
     replaying: bool,
+    /// Whether a value that was read before is being changed, so that nothing may be evicted.
+    is_editing: bool,
+    /// Whether the account must be settled when the shard is unlocked.
+    is_unsettled: bool,
+    pub(in crate::engine) unit: Unit,
     index: Index,
     segments: Segments,
     bigs: Bigs,
@@ -97,11 +121,9 @@ pub struct Store {
     extents: Arc<Extents>,
     seed: HashSeed,
     policy: Policy,
-    limit_bytes: u64,
+    /// Memory that the shard has taken from the pool, or [`NO_LIMIT`].
+    granted_bytes: u64,
     limit_items: u64,
-    /// Memory that may be used without borrowing: the limit, or what was in use when it was lowered
-    /// and has not been freed yet.
-    anchor: u64,
     value_bytes_max: usize,
     admission: Option<Admission>,
     evicting: evict::Hands,
@@ -115,9 +137,8 @@ pub struct Store {
     /// A packed collection on its way into an item.
     run: Vec<u8>,
     fields: FieldDeadlines,
-    /// Whether a collection needs a larger part of the limit soon.
-    is_tight: bool,
-    pub(in crate::engine) loans: loans::Loans,
+    account: grant::Account,
+    rotation: hand::Rotation,
     /// Most entries of a new block of a stream.
     pub(in crate::engine) stream_block_entries: usize,
     /// What is left of a reply that was too long to be written at once.
@@ -130,15 +151,12 @@ pub struct Store {
 }
 
 impl Store {
-    /// Creates an empty store: one of `options.shards` that share the arena, the extents for large
-    /// values, and the listeners.
-    pub(super) fn new(
-        options: &EngineOptions,
-        (arena, extents, listeners): (Arc<Arena>, Arc<Extents>, Arc<Listeners>),
-    ) -> Store {
+    /// Creates an empty store without limits: number `shard` of `options.shards`.
+    pub(super) fn new(options: &EngineOptions, shard: usize, shared: SharedParts) -> Store {
+        let SharedParts { arena, extents, listeners, pool } = shared;
         let shard_bits = options.shards.trailing_zeros();
         let groups = usize::from(cluster::slot::GROUPS) >> shard_bits;
-        let mut store = Store {
+        Store {
             index: Index::new(arena.clone(), groups),
             segments: Segments::new(arena.clone()),
             bigs: Bigs::new(extents.clone()),
@@ -148,9 +166,11 @@ impl Store {
             shard_bits,
             seed: HashSeed::new(options.hash_seed),
             policy: options.policy,
-            limit_bytes: u64::MAX,
+            granted_bytes: NO_LIMIT,
             limit_items: u64::MAX,
-            anchor: u64::MAX,
+            is_editing: false,
+            is_unsettled: false,
+            unit: Unit::None,
             unlimited: false,
             replaying: false,
             value_bytes_max: VALUE_BYTES_MAX,
@@ -165,28 +185,20 @@ impl Store {
             scratch: Vec::new(),
             run: Vec::new(),
             fields: FieldDeadlines::default(),
-            is_tight: false,
-            loans: loans::Loans::default(),
+            account: grant::Account::new(pool, shard),
+            rotation: hand::Rotation::default(),
             stream_block_entries: BLOCK_ENTRIES_MAX,
             rest: None,
             journal: None,
             listeners,
             naming: &[],
             published: Arc::default(),
-        };
-        store.set_limits(None, None);
-        store
+        }
     }
 
-    /// Changes the limits slightly and keeps the statistics.
-    pub(super) fn move_limits(&mut self, bytes: u64, items: u64) {
-        self.limit_bytes = bytes;
+    /// Changes the shard's limit on items slightly and keeps the statistics.
+    pub(super) fn move_item_limit(&mut self, items: u64) {
         self.limit_items = items;
-        self.bounds_moved();
-        if bytes == u64::MAX && items == u64::MAX {
-            self.set_admission(None);
-            self.tracking = false;
-        }
     }
 
     /// Restarts or stops the statistics. Old ones are dropped without the lock.
@@ -195,16 +207,31 @@ impl Store {
         self.garbage.extend(old.map(Admission::into_garbage));
     }
 
-    /// Sets the shard's limits on memory and on the number of items.
+    /// Sets the limit on the node's memory, and the limit on this shard's number of items.
     pub fn set_limits(&mut self, bytes: Option<u64>, items: Option<u64>) {
-        let half = |old: u64, new: Option<u64>| old != u64::MAX && new.is_some_and(|n| n < old / 2);
-        if half(self.limit_bytes, bytes) || half(self.limit_items, items) {
-            // The statistics are made for many more items than there will be.
+        let old_bytes = self.account.pool.set_limit(bytes.unwrap_or(NO_LIMIT));
+        self.follow_limits(old_bytes, items);
+    }
+
+    /// Adapts to the pool's limit, which was `old_bytes` before, and sets the limit on items.
+    pub(super) fn follow_limits(&mut self, old_bytes: u64, items: Option<u64>) {
+        let (bytes, items) = (self.account.pool.limit(), items.unwrap_or(u64::MAX));
+        let is_halved = |old: u64, new: u64| old != u64::MAX && new < old / 2;
+        let is_unlimited = bytes == NO_LIMIT && items == u64::MAX;
+        if is_unlimited || is_halved(old_bytes, bytes) || is_halved(self.limit_items, items) {
+            // The statistics are not needed, or made for many more items than there will be.
             self.set_admission(None);
         }
-        self.move_limits(bytes.unwrap_or(u64::MAX), items.unwrap_or(u64::MAX));
-        let blocks = bytes.map_or(u64::MAX, |b| b / self.arena.block_bytes() as u64);
-        // On average half of each open segment is empty, which is at most 3 % of the limit.
+        self.tracking &= !is_unlimited;
+        self.limit_items = items;
+        self.follow_pool_limit();
+        self.limit_open_segments();
+    }
+
+    /// On average half of each open segment is empty, which must be at most 3 % of the limit.
+    fn limit_open_segments(&mut self) {
+        let pool = &self.account.pool;
+        let blocks = pool.limit() / pool.shard_count() as u64 / self.block_bytes();
         self.segments.set_open_max((blocks / 16) as usize);
     }
 
@@ -214,12 +241,8 @@ impl Store {
             self.policy = policy;
             self.set_admission(None);
             self.tracking = false;
+            self.is_unsettled = true;
         }
-    }
-
-    /// The memory that items may take, including what the shard could borrow.
-    pub(in crate::engine) fn memory_max(&self) -> u64 {
-        self.limit_bytes.saturating_add(self.loans.available_bytes())
     }
 
     /// The current policy.
@@ -400,20 +423,22 @@ impl Store {
         now: Time,
     ) -> Result<(), Full> {
         let bytes = self.bigs.bytes_of(value.bytes().len());
-        if self.roles.is_replica(self.local(key.group())) {
-            self.make_room_for_big_replica(bytes, now);
-        } else {
-            self.make_room_for_big(bytes, now)?;
-        }
-        let shared = match value {
-            Value::Shared(b) if self.extents.owns(b) => b.clone(),
-            Value::Shared(_) | Value::Slice(_) => self.extents.copy(value.bytes()).ok_or(Full)?,
+        let owned = match value {
+            Value::Shared(owned) if self.extents.owns(owned) => Some(owned.clone()),
+            Value::Shared(_) | Value::Slice(_) => None,
         };
+        // The pool counts a value that was received into a buffer, unless another key has it too.
+        let counted = if owned.is_some() { bytes.min(self.extents.loose_bytes()) } else { 0 };
+        if counted < bytes {
+            self.make_room_outside(self.local(key.group()), bytes - counted, now)?;
+        }
+        let shared = owned.or_else(|| self.extents.copy(value.bytes())).ok_or(Full)?;
         let id = self.bigs.insert(shared);
         let stub = item::stub(id, self.bigs.bytes_of(self.bigs.get(id).len()));
         let (kind, big, edited) = (None, true, false);
         let draft = Draft { key: key.bytes, value: &stub, kind, big, edited, deadline };
-        let result = self.write(key, &draft, now);
+        let result = self.adopt_value(self.local(key.group()), counted, now);
+        let result = result.and_then(|()| self.write(key, &draft, now));
         match result {
             Ok(()) => self.log_set_big(key, id, deadline),
             Err(Full) => self.garbage.extend(self.bigs.remove(id)),
@@ -519,6 +544,7 @@ impl Store {
         self.tell(key.bytes, Change::Deleted);
         self.log_delete(self.local(key.group()), word.offset());
         self.drop_item(self.local(key.group()), &at);
+        self.note_freed(now);
         true
     }
 
@@ -545,7 +571,10 @@ impl Store {
         match outside {
             None => {}
             Some(Outside::String(id)) => self.garbage.extend(self.bigs.remove(id)),
-            Some(Outside::Large(id)) => self.larges.remove(id),
+            Some(Outside::Large(id)) => {
+                self.larges.remove(id);
+                self.is_unsettled = true;
+            }
         }
     }
 

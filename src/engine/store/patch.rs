@@ -52,7 +52,7 @@ impl Store {
             patches.write(&mut old);
             return self.set_as(key, Value::Slice(&old), deadline, true, now);
         }
-        self.borrow_for(len as u64);
+        self.make_room_to_grow(key, self.bigs.bytes_of(len), now)?;
         let mut buffer = self.buffer(len)?;
         buffer[..old.len()].copy_from_slice(&old);
         patches.write(&mut buffer);
@@ -70,15 +70,11 @@ impl Store {
         let before = self.bigs.bytes_of(self.bigs.get(id).len());
         let after = self.bigs.bytes_of(patches.end());
         if after > before {
-            self.borrow_for(after - before);
-            if after > self.limit_bytes && !self.roles.is_replica(self.local(key.group())) {
-                self.is_tight = true;
+            if after > self.account.pool.bound() && !self.roles.is_replica(self.local(key.group()))
+            {
                 return Err(Full);
             }
-            self.pin(key.hash);
-            let room = self.make_room_to_grow(key, after - before, now);
-            self.unpin(key.hash);
-            room?;
+            self.make_room_to_grow(key, after - before, now)?;
             let stub = item::stub(id, after);
             let draft = Draft {
                 key: key.bytes,

@@ -3,12 +3,19 @@
 //! this machine's clock and by their primary's log. Knows neither epochs nor who else keeps a
 //! group.
 
+use super::evict::Hand;
+use super::room::SPARE_BLOCKS;
 use super::segments::Region;
 use super::{Full, Store};
 use crate::command::Time;
 use crate::engine::store::item::Draft;
-use crate::limits::{ROLE_ITEMS_MAX, WIDEN_AGAIN_BYTES};
+use crate::limits::{ROLE_CHANGE_MS, ROLE_ITEMS_MAX};
 use cluster::slot::Group;
+
+/// A promoted group's items are moved one by one if they are at most this part of the replicas, …
+const SMALL_GROUP_PART: u64 = 8;
+/// … and at least this part of the memory limit is free.
+const SMALL_GROUP_FREE_PART: u64 = 4;
 
 /// Role of a node for a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,10 +38,10 @@ pub(super) struct Roles {
     dropping: Vec<usize>,
     /// Groups whose items may be in the wrong region.
     retags: Vec<Retag>,
-    /// Bytes by which replicas may exceed the shard's limit until it is computed again.
-    spare_bytes: u64,
-    /// Bytes of replicas that must arrive before a larger part of the limit is requested again.
-    unasked_bytes: u64,
+    /// The next item to move out of the replicas' region.
+    evacuating: Hand,
+    /// When a role changed last, by the time of maintenance.
+    changed: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,14 +72,29 @@ impl Roles {
             replicas: 0,
             dropping: Vec::new(),
             retags: Vec::new(),
-            spare_bytes: 0,
-            unasked_bytes: 0,
+            evacuating: Hand::default(),
+            changed: None,
         }
     }
 
     /// Whether the node has replicas in this shard.
     pub(super) fn has_replicas(&self) -> bool {
         self.replicas > 0
+    }
+
+    /// Whether items of groups that the node leads may still be in the replicas' region.
+    pub(super) fn is_promoting(&self) -> bool {
+        !self.retags.is_empty()
+    }
+
+    /// Whether commands on any group are paused.
+    pub(super) fn has_fenced(&self) -> bool {
+        self.groups.iter().any(|group| group.fenced)
+    }
+
+    /// Whether a group has come, gone or changed its role in the last few seconds.
+    pub(super) fn has_changed_recently(&self, now: Time) -> bool {
+        self.changed.is_some_and(|time| time.0.abs_diff(now.0) < ROLE_CHANGE_MS)
     }
 
     /// Whether an item with this deadline may be removed, and not only hidden. Of a replica it may
@@ -176,6 +198,8 @@ impl Store {
         }
         self.roles.groups[local].fenced = false;
         self.roles.groups[local].copying = false;
+        self.roles.changed = Some(self.cleaning.last_step());
+        self.is_unsettled = true;
         if old == role {
             return;
         }
@@ -234,10 +258,13 @@ impl Store {
         self.segments.begin_step();
         let blocks = u64::from(self.segments.needs_block(Region::Replica, draft, now))
             + u64::from(!self.index.is_ready());
-        if self.limit_bytes != u64::MAX && blocks > 0 {
-            // Groups that the node leads keep their space as long as possible.
-            self.lend(blocks * self.arena.block_bytes() as u64);
-            let _ = self.free_blocks(blocks, now);
+        if self.has_memory_limit() && blocks > 0 {
+            let bytes = blocks * self.block_bytes();
+            // The spare blocks stay for the groups that the node leads, as long as possible.
+            let with_spare = bytes + SPARE_BLOCKS * self.block_bytes();
+            self.account.pool.raise_ceiling(self.missing_for(with_spare).max(bytes));
+            self.acquire(with_spare);
+            let _ = self.free_bytes(bytes, now);
         }
         while !self.index.is_ready() {
             if !self.index.grow() {
@@ -247,71 +274,6 @@ impl Store {
         Ok(true)
     }
 
-    /// Makes space for a large value of a replica, if there is any; see
-    /// [`Store::make_room_for_replica`].
-    pub(super) fn make_room_for_big_replica(&mut self, bytes: u64, now: Time) {
-        let blocks = self.blocks_of(bytes);
-        if self.limit_bytes != u64::MAX && !self.room_left(blocks) {
-            self.lend(blocks * self.arena.block_bytes() as u64);
-        }
-        let _ = self.make_room_for_big(bytes, now);
-    }
-
-    /// Raises the limit by what replicas need in addition to led groups, as long as the node has
-    /// it.
-    fn lend(&mut self, bytes: u64) {
-        let lent = bytes.min(self.roles.spare_bytes);
-        if lent > 0 {
-            self.roles.spare_bytes -= lent;
-            self.move_limits(self.limit_bytes.saturating_add(lent), self.limit_items);
-        }
-    }
-
-    /// After dividing the limits again, there was still no space for a replica. More is requested
-    /// only after more of it has arrived.
-    pub(in crate::engine) fn found_no_room_for_copy(&mut self) {
-        self.roles.unasked_bytes = WIDEN_AGAIN_BYTES;
-    }
-
-    /// Whether large values of a replica exceed the limit, and it is time to request more.
-    pub(in crate::engine) fn lacks_room_for_big_copy(&mut self, bytes: u64) -> bool {
-        if self.limit_bytes == u64::MAX || self.room_left(self.blocks_of(bytes)) {
-            return false;
-        }
-        self.roles.unasked_bytes = self.roles.unasked_bytes.saturating_sub(bytes);
-        self.roles.unasked_bytes == 0 || self.is_narrow_for(bytes)
-    }
-
-    /// Number of blocks that a large value counts as.
-    pub(super) fn blocks_of(&self, bytes: u64) -> u64 {
-        bytes.div_ceil(self.arena.block_bytes() as u64) + 1
-    }
-
-    /// Size of the blocks needed by these items of a replica (key, value, deadline), if they exceed
-    /// the limit.
-    pub(in crate::engine) fn lacks_blocks_for_copy<'a>(
-        &mut self,
-        items: impl Iterator<Item = (&'a [u8], &'a [u8], Option<Time>)>,
-        now: Time,
-    ) -> u64 {
-        if self.limit_bytes == u64::MAX {
-            return 0;
-        }
-        let (mut bytes, mut opens) = (0, false);
-        for (key, value, deadline) in items {
-            let draft = Draft { key, value, kind: None, big: false, edited: false, deadline };
-            bytes += draft.len();
-            opens |= self.segments.needs_block(Region::Replica, &draft, now);
-        }
-        self.roles.unasked_bytes = self.roles.unasked_bytes.saturating_sub(bytes as u64);
-        if self.roles.unasked_bytes > 0 {
-            return 0;
-        }
-        let block = self.arena.block_bytes();
-        let blocks = bytes / block + usize::from(opens) + usize::from(!self.index.is_ready());
-        if blocks == 0 || self.room_left(blocks as u64) { 0 } else { (blocks * block) as u64 }
-    }
-
     /// Performs a step of the work caused by changed roles, and returns whether there is more.
     pub(super) fn roles_step(&mut self, now: Time) -> bool {
         self.drop_step() || self.retag_step(now)
@@ -319,7 +281,7 @@ impl Store {
 
     /// Removes some items of groups that are no longer stored, and returns whether there were such
     /// groups.
-    fn drop_step(&mut self) -> bool {
+    pub(super) fn drop_step(&mut self) -> bool {
         let Some(&local) = self.roles.dropping.last() else { return false };
         let absent = self.roles.groups[local].role == Role::Absent;
         if !absent || !self.clear_step(local, ROLE_ITEMS_MAX) {
@@ -349,20 +311,23 @@ impl Store {
         let leads = self.roles.groups[local].role == Role::Primary;
         let mut words = Vec::new();
         let next = leads.then(|| self.index.leaf_at(local, at, &mut words)).flatten();
+        let is_whole_segments = self.promotes_whole_segments(local);
         let mut moved = 0;
         for offset in words.iter().map(|word| word.offset()) {
-            if self.segments.get(self.segments.segment_of(offset)).region != Region::Replica {
+            let segment = self.segments.segment_of(offset);
+            if self.segments.get(segment).region != Region::Replica {
                 continue;
             }
             if moved == ROLE_ITEMS_MAX || self.segments.work().is_enough() {
                 return true;
             }
-            let (found, before) = (self.locate(offset), self.used_bytes());
-            if !self.relocate(offset, &found.at, Region::Main, None, now) {
+            if is_whole_segments {
+                // This moves other items of the leaf as well, so the next step reads it again.
+                return self.evacuate_step(segment, now);
+            }
+            if !self.move_within_region(offset, now) {
                 return moved > 0;
             }
-            // The old segment is cleaned later; nothing must be evicted for this.
-            self.lend(self.used_bytes().saturating_sub(before));
             moved += 1;
         }
         self.roles.retags.pop();
@@ -371,9 +336,41 @@ impl Store {
         true
     }
 
+    /// Whether a promotion empties one segment after the other, which frees each at once. Moving
+    /// only the group's items is less work, but their old copies stay until the next cleaning.
+    fn promotes_whole_segments(&self, local: usize) -> bool {
+        let replicas = self.segments.sums(Region::Replica).items;
+        u64::from(self.index.count(local)) > replicas / SMALL_GROUP_PART
+            || self.account.pool.has_less_than(SMALL_GROUP_FREE_PART)
+    }
+
+    /// Moves some live items out of a segment of the replicas' region, each to the region of its
+    /// role. Returns whether there were blocks for them.
+    fn evacuate_step(&mut self, id: u32, now: Time) -> bool {
+        self.segments.close(id);
+        let segment = self.segments.remember(id);
+        if self.roles.evacuating.segment != segment {
+            self.roles.evacuating = Hand { segment, at: 0 };
+        }
+        for _ in 0..ROLE_ITEMS_MAX {
+            let at = self.roles.evacuating.at;
+            let Some((offset, raw)) = self.segments.item_at(id, at) else { return false };
+            let (len, is_dead) = (raw.len as u32, raw.is_dead());
+            if !is_dead && !self.move_within_region(offset, now) {
+                return false;
+            }
+            self.roles.evacuating.at = at + len;
+            if !self.segments.is_used(segment) || self.segments.work().is_enough() {
+                break;
+            }
+        }
+        true
+    }
+
     /// Nothing is left to be moved.
     pub(super) fn forget_moving(&mut self) {
         self.roles.retags.clear();
+        self.roles.evacuating = Hand::default();
     }
 
     /// Data of the groups that the node leads. Items that are still in the replicas' region do not
@@ -400,11 +397,6 @@ impl Store {
         };
         let of_items = held.saturating_sub(copies.bytes + copies.big_bytes);
         Led { groups, bytes: part(of_items, others) + part(index, all), of: held + index }
-    }
-
-    /// Sets by how many bytes replicas may exceed the shard's limit until it changes again.
-    pub(in crate::engine) fn set_spare(&mut self, bytes: u64) {
-        self.roles.spare_bytes = bytes;
     }
 
     /// Approximate size of all replicas with their part of the index. Items of recently led groups

@@ -1,14 +1,16 @@
 //! Makes space when a limit is reached, and determines how much of this work each write does. A
-//! write performs one bounded step. If that does not free enough, it may exceed the limit slightly,
-//! and later writes free more. `evict` chooses the items.
+//! write performs one bounded step. If that does not free enough it overdraws, and the rest is
+//! reclaimed after the shard is unlocked. `evict` chooses the items.
 
+use super::grant::Unit;
 use super::item::Draft;
 use super::segments::Region;
 use super::{Full, Store};
 use crate::command::Time;
-use crate::limits::{COMPACT_LEAVES_MAX, CREDIT_PART, LARGE_PARTS_PER_STEP, STEP_ITEMS_MAX};
+use crate::engine::pool::signed;
+use crate::limits::{COMPACT_LEAVES_MAX, LARGE_PARTS_PER_STEP, RESERVE_PART, STEP_ITEMS_MAX};
 
-/// Blocks kept free below the limit, so that no write has to wait for a whole segment.
+/// Blocks that a shard keeps free, so that no write has to wait for a whole segment.
 pub(super) const SPARE_BLOCKS: u64 = 2;
 /// Bytes of items removed for each byte written while one spare block is left. A write thereby
 /// frees more than it uses, even if two regions and the index need blocks at the same time …
@@ -18,20 +20,29 @@ const DEBT_FACTOR: i64 = 4;
 const DEBT_FACTOR_URGENT: i64 = 32;
 /// Most items or segments that one write frees beyond what it strictly needs.
 const STEPS_MAX: u32 = 64;
-/// Most steps of a write that must not exceed the limit.
+/// Most steps of a write that cannot overdraw.
 const FREE_STEPS_MAX: u32 = 16 * 1024;
 /// Steps towards a lowered limit in each maintenance round.
 pub(super) const SHRINK_STEPS: u32 = 64;
 /// Bytes of debt repaid by a step of cleaning, in which at least one item was examined.
 const CLEAN_DEBT: i64 = 256;
-/// Percentage of dead bytes in the segments above which cleaning comes before eviction.
+/// Percentage of dead bytes in the segments above which cleaning comes before eviction, …
 const DEAD_SHARE_MAX: u64 = 8;
-/// How far deadlines, and led groups beside replicas, may exceed the limit, as a part of it, …
-const OVERDRAFT_PART: u64 = 64;
-/// … or this many blocks if that is more, since items of each TTL class begin a new one.
-const OVERDRAFT_BLOCKS_MIN: u64 = 2;
-/// The same for the number of items.
-const OVERDRAFT_ITEMS_MIN: u64 = 2;
+/// … and that percentage after roles have changed: moving groups must not cost other groups keys.
+const DEAD_SHARE_MAX_MOVING: u64 = 2;
+/// Least number of items in the reserve beside replicas.
+const RESERVE_ITEMS_MIN: u64 = 2;
+
+/// Whether a step towards free memory may evict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Eviction {
+    /// It only frees what is unused.
+    Never,
+    /// It evicts unless other shards are due first.
+    InTurn,
+    /// It evicts regardless of other shards.
+    Forced,
+}
 
 impl Store {
     /// Makes space to append an item. `Ok(true)` means that the index has changed.
@@ -43,7 +54,7 @@ impl Store {
         is_new: bool,
         now: Time,
     ) -> Result<bool, Full> {
-        let bounded = self.limit_bytes != u64::MAX || self.limit_items != u64::MAX;
+        let bounded = self.has_memory_limit() || self.limit_items != u64::MAX;
         if !bounded && self.index.is_ready() {
             return Ok(false);
         }
@@ -64,16 +75,16 @@ impl Store {
         if is_new && self.len() >= self.limit_items && !self.unlimited {
             changed |= self.free_items(now)?;
         }
-        if self.limit_bytes != u64::MAX {
+        if self.has_memory_limit() {
             // A large value that moves here counts twice for a moment, which is no reason to evict.
             if !(self.unlimited && draft.big) {
-                changed |= self.pay(draft.len(), now);
+                changed |= self.pay(draft.len() as u64, now);
             }
             let region = if is_new { self.default_region() } else { Region::Main };
             let blocks = u64::from(self.segments.needs_block(region, draft, now))
                 + u64::from(!self.index.is_ready());
             if blocks > 0 {
-                changed |= self.free_blocks(blocks, now)?;
+                changed |= self.free_bytes(blocks * self.block_bytes(), now)?;
             }
         }
         while !self.index.is_ready() {
@@ -89,9 +100,10 @@ impl Store {
         Ok(changed)
     }
 
+    /// Whether the shard has been granted `blocks` more than it uses.
+    #[inline]
     pub(super) fn room_left(&self, blocks: u64) -> bool {
-        let bytes = blocks * self.arena.block_bytes() as u64;
-        self.used_bytes() + bytes <= self.limit_bytes
+        self.used_bytes() + blocks * self.block_bytes() <= self.granted_bytes
     }
 
     /// Makes space for one more item, and returns whether the index has changed. Above a lowered
@@ -107,73 +119,112 @@ impl Store {
             let expiries = self.counters.expiries;
             let gone = !enough && self.expire_step(now) || self.evict_led(now);
             if !gone && self.counters.expiries == expiries {
-                return (room || self.beside_copies(0, 1)).then_some(true).ok_or(Full);
+                let fits = room || self.unit == Unit::Admitted || self.is_reserve_only(1);
+                return fits.then_some(true).ok_or(Full);
             }
         }
         if self.len() < goal { Ok(true) } else { Err(Full) }
     }
 
-    /// Repays memory for `bytes` more while space is short, and returns whether anything was
+    /// What the current write may evict. Commands of an atomic unit and changes of a collection
+    /// rely on the keys that they have read, so they overdraw instead.
+    fn eviction(&self) -> Eviction {
+        if self.is_editing || self.unit != Unit::None { Eviction::Never } else { Eviction::InTurn }
+    }
+
+    /// Frees some memory for `bytes` more while space is short, and returns whether anything was
     /// evicted or moved.
-    fn pay(&mut self, bytes: usize, now: Time) -> bool {
+    #[inline]
+    pub(super) fn pay(&mut self, bytes: u64, now: Time) -> bool {
         if self.room_left(SPARE_BLOCKS) {
             self.evicting.debt = 0;
             return false;
         }
+        self.pay_when_short(bytes, now)
+    }
+
+    fn pay_when_short(&mut self, bytes: u64, now: Time) -> bool {
+        if self.acquire(SPARE_BLOCKS * self.block_bytes()) {
+            self.evicting.debt = 0;
+            self.settle_later(now);
+            return false;
+        }
         let factor = if self.room_left(1) { DEBT_FACTOR } else { DEBT_FACTOR_URGENT };
         // At most a segment is needed next, so large items do not repay more than that.
-        let block = self.arena.block_bytes() as i64;
-        self.evicting.debt = (self.evicting.debt + bytes as i64 * factor).min(block);
-        let mut steps = 0;
-        while self.evicting.debt > 0
-            && steps < STEPS_MAX
-            && !self.room_left(SPARE_BLOCKS)
-            && !self.segments.work().is_enough()
-            && self.relieve(now)
-        {
-            steps += 1;
+        let block = self.block_bytes();
+        let added = signed(bytes.min(block)) * factor;
+        self.evicting.debt = (self.evicting.debt + added).min(signed(block));
+        if self.eviction() == Eviction::Never {
+            self.settle_later(now);
+            return false;
         }
+        self.work_off_debt(STEPS_MAX, now);
         true
     }
 
-    /// Ensures that `blocks` more fit, and returns whether the index has changed, in which case
-    /// slots found earlier are invalid. If a little is still missing after one bounded step, the
-    /// limit may be exceeded. Above a limit that was just lowered, which happens whenever the node
-    /// divides its memory again, a write frees only what it uses; [`Store::pay`] and
-    /// [`Store::shrink_step`] do the rest.
-    #[cold]
-    pub(super) fn free_blocks(&mut self, blocks: u64, now: Time) -> Result<bool, Full> {
-        if self.unlimited {
-            return Ok(false);
+    /// Does the work that [`Store::pay`] has deferred.
+    pub(super) fn pay_deferred(&mut self, now: Time) {
+        if self.evicting.debt > 0 {
+            self.segments.begin_step();
+            self.work_off_debt(STEP_ITEMS_MAX as u32, now);
         }
-        let bytes = blocks * self.arena.block_bytes() as u64;
-        let used = self.used_bytes();
-        self.anchor = self.limit_bytes.max(self.anchor.min(used));
-        // Open segments whose items were all evicted occupy blocks without need.
-        self.segments.close_empty();
-        let mut changed = self.compact_step();
-        let mut steps = 0;
-        while self.used_bytes() + bytes > self.anchor {
-            if steps >= STEPS_MAX || self.segments.work().is_enough() {
-                let most = self.anchor.saturating_add(self.limit_bytes / CREDIT_PART);
-                if self.used_bytes() + bytes <= most {
-                    break;
-                }
-                return self.free_at_length(bytes, most.max(used), now);
-            }
-            if !self.relieve(now) {
-                return self.beside_copies(bytes, 0).then_some(changed).ok_or(Full);
-            }
-            steps += 1;
-            changed = true;
-        }
-        Ok(changed)
     }
 
-    /// Evicts items until `bytes` more fit below `goal`, in any number of steps: for large values,
-    /// and for shards that are too small to exceed their limit by a block.
-    fn free_at_length(&mut self, bytes: u64, goal: u64, now: Time) -> Result<bool, Full> {
-        self.counters.long_writes += 1;
+    fn work_off_debt(&mut self, steps_max: u32, now: Time) {
+        for _ in 0..steps_max {
+            if self.evicting.debt <= 0
+                || self.room_left(SPARE_BLOCKS)
+                || self.segments.work().is_enough()
+            {
+                return;
+            }
+            if !self.relieve(Eviction::InTurn, now) {
+                self.evicting.debt = 0;
+            }
+        }
+    }
+
+    /// Ensures that `bytes` more are covered by the pool, by freeing memory or by an overdraft.
+    /// Returns whether the index has changed, in which case slots found earlier are invalid. While
+    /// the node is in debt, a write frees only what it uses, and maintenance does the rest.
+    #[cold]
+    pub(super) fn free_bytes(&mut self, bytes: u64, now: Time) -> Result<bool, Full> {
+        self.settle_later(now);
+        let eviction = self.eviction();
+        let is_deferred = eviction == Eviction::Never && self.is_covered(bytes);
+        if self.unlimited || is_deferred || self.acquire(bytes) {
+            return Ok(false);
+        }
+        if self.is_hopeless(bytes) {
+            return self.overdraw(bytes).map(|()| false);
+        }
+        // Open segments whose items were all evicted occupy blocks without need.
+        self.segments.close_empty();
+        self.compact_step();
+        for _ in 0..STEPS_MAX {
+            if self.used_bytes() + bytes <= self.granted_bytes
+                || self.segments.work().is_enough()
+                || !self.relieve(eviction, now)
+            {
+                break;
+            }
+        }
+        if self.is_overextended() && !self.is_editing {
+            self.free_at_length(bytes, Eviction::Forced, now);
+        } else if self.overdraw(bytes).is_err() {
+            self.free_at_length(bytes, eviction, now);
+        }
+        self.overdraw(bytes).map(|()| true)
+    }
+
+    /// Whether a large write would not fit even after all eviction and cleaning.
+    fn is_hopeless(&mut self, bytes: u64) -> bool {
+        bytes > SPARE_BLOCKS * self.block_bytes()
+            && !self.is_repayable(bytes.saturating_sub(self.dead_bytes()))
+    }
+
+    /// Frees memory until `bytes` more are covered, in any number of steps.
+    fn free_at_length(&mut self, bytes: u64, eviction: Eviction, now: Time) {
         for step in 0..FREE_STEPS_MAX {
             self.segments.work().assert_bounded();
             self.segments.begin_step();
@@ -181,38 +232,43 @@ impl Store {
                 self.segments.close_empty();
                 self.compact_step();
             }
-            if self.used_bytes() + bytes <= goal {
-                // Above a recently lowered limit, maintenance continues the work.
-                return Ok(true);
+            if self.is_covered(bytes) || !self.relieve(eviction, now) {
+                return;
             }
-            if !self.relieve(now) {
-                return self.beside_copies(bytes, 0).then_some(true).ok_or(Full);
-            }
+            self.counters.long_writes += u64::from(step == 0);
         }
-        Err(Full)
     }
 
-    /// Whether led groups may grow by this much although the limit is reached. Replicas that fill
-    /// the memory must not block writes where eviction is allowed: a small part is reserved for led
-    /// groups until other primaries have reduced what this node has no space for.
-    pub(super) fn beside_copies(&self, bytes: u64, items: u64) -> bool {
-        if !self.roles.has_replicas() || !self.evicts_any() {
+    /// Evicts between two commands if a long series of them under one lock has overdrawn too much.
+    #[inline]
+    pub(in crate::engine) fn limit_overdraft(&mut self, now: Time) {
+        if self.is_unsettled && self.is_overextended() {
+            self.free_at_length(SPARE_BLOCKS * self.block_bytes(), Eviction::Forced, now);
+        }
+    }
+
+    /// Whether the groups that the node leads, with `items` more, are within the reserve that
+    /// eviction leaves alone. Replicas that fill the memory must not block writes, and their
+    /// primaries will soon reduce them.
+    pub(super) fn is_reserve_only(&self, items: u64) -> bool {
+        if !self.roles.has_replicas() || !self.policy.evicts_all() || self.roles.is_promoting() {
             return false;
         }
         let led = [Region::Window, Region::Main].map(|region| self.segments.sums(region));
-        let bytes: u64 = led.iter().map(|sums| sums.bytes + sums.big_bytes).sum::<u64>() + bytes;
+        let bytes: u64 = led.iter().map(|sums| sums.bytes + sums.big_bytes).sum();
         let items: u64 = led.iter().map(|sums| sums.items).sum::<u64>() + items;
-        let items_most = (self.limit_items / OVERDRAFT_PART).max(OVERDRAFT_ITEMS_MIN);
-        bytes <= self.overdraft() && items <= items_most
+        let shards = self.account.pool.shard_count() as u64;
+        bytes + self.block_bytes() <= self.part_of_limit(RESERVE_PART) / shards
+            && items <= (self.limit_items / RESERVE_PART).max(RESERVE_ITEMS_MIN)
     }
 
-    /// Like [`Store::evict_one`], except for the part reserved beside replicas.
+    /// Like [`Store::evict_one`], except for the reserve beside replicas.
     fn evict_led(&mut self, now: Time) -> bool {
-        !self.beside_copies(self.arena.block_bytes() as u64, 1) && self.evict_one(now)
+        !self.is_reserve_only(1) && self.evict_one(now)
     }
 
     /// Performs a step towards freeing a block of the index, and returns whether it did anything.
-    fn compact_step(&mut self) -> bool {
+    pub(super) fn compact_step(&mut self) -> bool {
         let any = self.index.compact();
         if any {
             self.segments.count(|work| work.leaves += COMPACT_LEAVES_MAX);
@@ -220,26 +276,42 @@ impl Store {
         any
     }
 
-    /// Performs some steps towards a lowered limit, and returns whether there is more to do.
-    pub(super) fn shrink_step(&mut self, now: Time) -> bool {
-        if self.used_bytes() > self.limit_bytes && self.compact_step() {
-            return true;
-        }
-        for _ in 0..SHRINK_STEPS {
-            let above = self.used_bytes() > self.limit_bytes || self.len() > self.limit_items;
-            if !above || !self.relieve(now) {
-                return false;
-            }
-            if self.segments.work().is_enough() {
-                break;
-            }
-        }
-        true
+    fn dead_bytes(&self) -> u64 {
+        self.segments.len_sum() - self.segments.live_bytes()
+    }
+
+    /// Dead bytes beyond the share at which cleaning comes before eviction.
+    pub(super) fn excess_dead_bytes(&self) -> u64 {
+        let is_moving = self.roles.has_changed_recently(self.cleaning.last_step());
+        let share = if is_moving { DEAD_SHARE_MAX_MOVING } else { DEAD_SHARE_MAX };
+        self.dead_bytes().saturating_sub(self.segments.len_sum() * share / 100)
     }
 
     /// Performs a step towards more space: removes dead items first, then lets the policy evict.
     /// Returns whether anything was done.
-    pub(super) fn relieve(&mut self, now: Time) -> bool {
+    pub(super) fn relieve(&mut self, eviction: Eviction, now: Time) -> bool {
+        if self.free_unused(now) {
+            return true;
+        }
+        let is_due = match eviction {
+            Eviction::Never => false,
+            Eviction::InTurn => !self.is_ahead() || self.compare_hands(),
+            Eviction::Forced => true,
+        };
+        if is_due {
+            let expiries = self.counters.expiries;
+            if self.evict_led(now) || self.counters.expiries > expiries {
+                return true;
+            }
+        } else if self.policy.evicts_all() {
+            // Evicting elsewhere or later is much cheaper than cleaning nearly full segments.
+            return false;
+        }
+        self.free_remains(now)
+    }
+
+    /// Performs a step of the work that frees memory cheaply and without eviction.
+    pub(super) fn free_unused(&mut self, now: Time) -> bool {
         if let Some(block) = self.graveyard.pop() {
             self.arena.give(block);
             return true;
@@ -250,33 +322,35 @@ impl Store {
             self.segments.count(|work| work.items += LARGE_PARTS_PER_STEP.min(left));
             return true;
         }
-        if self.expire_step(now) {
+        if self.expire_step(now) || self.drop_step() {
             return true;
         }
-        let dead = self.segments.len_sum() - self.segments.live_bytes();
-        if dead * 100 > self.segments.len_sum() * DEAD_SHARE_MAX && self.clean_step(now, 1) {
-            self.evicting.debt -= CLEAN_DEBT;
-            return true;
-        }
-        let expiries = self.counters.expiries;
-        if self.evict_led(now) || self.counters.expiries > expiries || self.roles_step(now) {
-            return true;
-        }
+        let is_cleaning = self.excess_dead_bytes() > 0 && self.clean_step(now, 1);
+        self.evicting.debt -= i64::from(is_cleaning) * CLEAN_DEBT;
+        is_cleaning
+    }
+
+    /// Performs a step of the expensive work that is left when nothing can be evicted.
+    pub(super) fn free_remains(&mut self, now: Time) -> bool {
         self.evicting.debt -= CLEAN_DEBT;
-        self.clean_step(now, 0) || self.segments.close_empty() || self.compact_step()
+        self.roles_step(now)
+            || self.clean_step(now, 0)
+            || self.segments.close_empty()
+            || self.compact_step()
     }
 
-    /// Whether an operation that must not fail for lack of a few bytes may still take a block.
-    /// Under `noeviction`, deadlines are what frees memory later.
-    pub(super) fn may_overdraw(&self) -> bool {
-        let block = self.arena.block_bytes() as u64;
-        self.used_bytes() + block <= self.bytes_goal().saturating_add(self.overdraft())
-    }
-
-    /// How far such operations may exceed the limit.
-    fn overdraft(&self) -> u64 {
-        let least = OVERDRAFT_BLOCKS_MIN * self.arena.block_bytes() as u64;
-        (self.limit_bytes / OVERDRAFT_PART).max(least)
+    /// Performs some steps towards a lowered limit on items, and returns whether there is more to
+    /// do.
+    pub(super) fn shrink_step(&mut self, now: Time) -> bool {
+        for _ in 0..SHRINK_STEPS {
+            if self.len() <= self.limit_items || !self.relieve(Eviction::Forced, now) {
+                return false;
+            }
+            if self.segments.work().is_enough() {
+                break;
+            }
+        }
+        true
     }
 
     /// Calls `write` without checking the limit, to store a value that is removed elsewhere.
@@ -287,25 +361,39 @@ impl Store {
         done
     }
 
-    /// Reduces the shard's part of the memory limit, and returns by how much.
-    pub(in crate::engine) fn lose_bound(&mut self, bytes: u64) -> u64 {
-        if self.limit_bytes == u64::MAX {
-            return 0;
+    /// Calls `edit`, which changes a value that was read before, without evicting anything.
+    #[inline]
+    pub(super) fn editing<T>(&mut self, edit: impl FnOnce(&mut Store) -> T) -> T {
+        let is_editing = std::mem::replace(&mut self.is_editing, true);
+        let done = edit(self);
+        self.is_editing = is_editing;
+        done
+    }
+
+    /// Makes space for `bytes` outside of the segments, for a large value or collection.
+    ///
+    /// # Errors
+    /// [`Full`] when there is none, unless the key belongs to a replica, which must be complete.
+    pub(super) fn make_room_outside(
+        &mut self,
+        local: usize,
+        bytes: u64,
+        now: Time,
+    ) -> Result<(), Full> {
+        if !self.has_memory_limit() {
+            return Ok(());
         }
-        let lost = bytes.min(self.limit_bytes);
-        self.move_limits(self.limit_bytes - lost, self.limit_items);
-        lost
-    }
-
-    /// Increases the limit by what another shard has given.
-    pub(in crate::engine) fn gain_bound(&mut self, bytes: u64) {
-        self.move_limits(self.limit_bytes.saturating_add(bytes), self.limit_items);
-    }
-
-    /// The limits have changed. Maintenance frees what exceeds them, and no write has to wait for
-    /// it.
-    pub(super) fn bounds_moved(&mut self) {
-        let held = self.anchor.min(self.used_bytes());
-        self.anchor = self.limit_bytes.max(held);
+        let is_replica = self.roles.is_replica(local);
+        if is_replica {
+            self.account.pool.raise_ceiling(bytes);
+        }
+        self.segments.begin_step();
+        if !self.unlimited {
+            self.pay(bytes, now);
+        }
+        match self.is_covered(bytes) || self.free_bytes(bytes, now).is_ok() || is_replica {
+            true => Ok(()),
+            false => Err(Full),
+        }
     }
 }

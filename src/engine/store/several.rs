@@ -2,8 +2,9 @@
 //! if they were stored one after the other.
 
 use super::item::Draft;
+use super::room::Eviction;
 use super::segments::Region;
-use super::{Full, Key, Policy, Store};
+use super::{Full, Key, Store, Unit};
 use crate::command::{Time, Value};
 use crate::limits::ROOM_STEPS_MAX;
 use std::collections::{HashMap, HashSet};
@@ -27,8 +28,6 @@ pub(in crate::engine) struct Needs {
     bytes: u64,
     /// Largest temporary need while they are stored, which may be more.
     bytes_most: u64,
-    /// Size of the items that can make space themselves where eviction is allowed.
-    small_bytes: u64,
     /// Whether there are large items.
     any_big: bool,
     /// Free space in the open segments of window and main region.
@@ -55,10 +54,10 @@ impl Needs {
 impl Store {
     /// Whether items of about this size certainly fit, however they are arranged. Up to half of a
     /// block may stay empty if the next item does not fit, and some blocks are partly used.
-    pub(in crate::engine) fn has_plenty(&self, bytes: u64, items: u64) -> bool {
+    pub(in crate::engine) fn has_plenty(&mut self, bytes: u64, items: u64) -> bool {
         const BEGUN_BLOCKS: u64 = 3;
         let blocks = (2 * bytes).div_ceil(self.arena.block_bytes() as u64) + BEGUN_BLOCKS;
-        (self.limit_bytes == u64::MAX || self.room_left(blocks))
+        (!self.has_memory_limit() || self.acquire(blocks * self.block_bytes()))
             && (self.limit_items == u64::MAX || self.len() + items <= self.limit_items)
     }
 
@@ -68,7 +67,6 @@ impl Store {
             items: 0,
             bytes: 0,
             bytes_most: 0,
-            small_bytes: 0,
             any_big: false,
             left: [Region::Window, Region::Main].map(|region| self.segments.left(region)),
             chunks: self.index.free_chunks(),
@@ -81,14 +79,14 @@ impl Store {
     pub(in crate::engine) fn add_up(&self, needs: &mut Needs, key: &Key<'_>, value: Value<'_>) {
         let (len, stub, block) = (value.bytes().len(), [0; 8], self.arena.block_bytes());
         let big = len > self.inline_max();
-        if big {
+        // The pool already counts a value that was received into a buffer.
+        if big && !matches!(value, Value::Shared(bytes) if self.extents.owns(bytes)) {
             let bytes = self.bigs.bytes_of(len);
             needs.any_big = true;
-            needs.take((bytes.div_ceil(block as u64) + 1) * block as u64, bytes);
+            needs.take(bytes, bytes);
         }
         let value = if big { &stub } else { value.bytes() };
         let draft = Draft { key: key.bytes, value, kind: None, big, edited: false, deadline: None };
-        needs.small_bytes += draft.len() as u64;
         let again = !needs.seen.insert(key.hash);
         let found = self.find(key).map(|at| self.index.get(&at).offset());
         if found.is_some_and(|at| !again && self.segments.item(at).has_place_for(&draft)) {
@@ -132,25 +130,17 @@ impl Store {
         steps: &mut u32,
         now: Time,
     ) -> Result<SeveralRoom, Full> {
-        let own = [Region::Window, Region::Main].map(|region| self.segments.sums(region).bytes);
-        if self.evicts_any() && !needs.any_big && own[0] + own[1] >= 2 * needs.small_bytes {
-            // Each item can make space itself, because enough may be evicted.
+        if self.policy.evicts_all() && !needs.any_big {
+            // Each item can make space itself.
             return Ok(SeveralRoom::Enough);
         }
-        if needs.bytes_most > self.bytes_goal() {
-            return Err(Full);
-        }
         let mut changed = false;
-        while !self.has_room_for_all(needs) {
+        while !self.has_room_for_all(needs, now) {
             self.segments.begin_step();
-            if *steps >= ROOM_STEPS_MAX || !self.relieve(now) {
-                if changed {
-                    return Ok(SeveralRoom::Changed);
-                }
-                if self.beside_copies(needs.bytes_most, needs.items) {
-                    break;
-                }
-                return Err(Full);
+            let lacks_items = !self.has_room_for_items(needs);
+            let eviction = if lacks_items { Eviction::Forced } else { Eviction::Never };
+            if *steps >= ROOM_STEPS_MAX || !self.relieve(eviction, now) {
+                return if changed { Ok(SeveralRoom::Changed) } else { Err(Full) };
             }
             self.segments.work().assert_bounded();
             (changed, *steps) = (true, *steps + 1);
@@ -168,27 +158,18 @@ impl Store {
         self.unlimited = false;
     }
 
-    fn has_room_for_all(&self, needs: &Needs) -> bool {
-        self.used_bytes().saturating_add(needs.bytes_most) <= self.bytes_goal()
-            && (needs.items == 0 || self.len() + needs.items <= self.limit_items)
+    fn has_room_for_all(&mut self, needs: &Needs, now: Time) -> bool {
+        self.settle_later(now);
+        self.has_room_for_items(needs)
+            && (needs.bytes_most == 0
+                || self.acquire(needs.bytes_most)
+                || self.overdraw(needs.bytes_most).is_ok())
     }
 
-    /// Limit for writes. What exceeded a lowered limit is freed later.
-    pub(super) fn bytes_goal(&self) -> u64 {
-        self.limit_bytes.max(self.anchor.min(self.used_bytes()))
-    }
-
-    /// Whether the policy may evict any item.
-    pub(super) fn evicts_any(&self) -> bool {
-        match self.policy {
-            Policy::TinyLfu | Policy::AllKeysLru | Policy::AllKeysLfu | Policy::AllKeysRandom => {
-                true
-            }
-            Policy::NoEviction
-            | Policy::VolatileTtl
-            | Policy::VolatileLru
-            | Policy::VolatileLfu
-            | Policy::VolatileRandom => false,
-        }
+    fn has_room_for_items(&self, needs: &Needs) -> bool {
+        needs.items == 0
+            || self.len() + needs.items <= self.limit_items
+            || self.unit == Unit::Admitted && !self.policy.evicts_all()
+            || self.is_reserve_only(needs.items)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Store;
 use super::admission::Admission;
-use crate::engine::budget::{Use, Uses};
+use crate::engine::budget::Use;
 use cluster::slot::Group;
 
 /// Statistics of a store. Totals count since its creation.
@@ -75,12 +75,15 @@ impl Store {
         self.index.count(self.local(group)).into()
     }
 
-    /// Use of the limits.
-    pub(in crate::engine) fn uses(&self) -> Uses {
-        Uses {
-            memory: Use { held: self.used_bytes(), limit: self.limit_bytes },
-            items: Use { held: self.len(), limit: self.limit_items },
-        }
+    /// Use of the limit on items.
+    pub(in crate::engine) fn item_use(&self) -> Use {
+        Use { held: self.len(), limit: self.limit_items }
+    }
+
+    /// Like [`Store::item_use`], without items that may be evicted because they have a TTL.
+    pub(in crate::engine) fn unevictable_item_use(&self) -> Use {
+        let volatile = if self.policy.only_volatile() { self.segments.with_deadline[0] } else { 0 };
+        Use { held: self.len() - volatile, limit: self.limit_items }
     }
 
     /// Memory use in bytes.
@@ -92,8 +95,8 @@ impl Store {
         (blocks * self.arena.block_bytes() + heap) as u64 + outside
     }
 
-    /// Number of writes that needed more than one bounded step to make space: those of large
-    /// values, and others in very small shards.
+    /// Number of writes that needed more than one bounded step to make space: those that could
+    /// not overdraw.
     pub fn long_writes(&self) -> u64 {
         self.counters.long_writes
     }

@@ -4,7 +4,7 @@ use super::tests::{Rng, store};
 use super::{Full, Store};
 use crate::command::{Time, Value};
 use crate::engine::{HashSeed, Key, Policy};
-use crate::limits::{CREDIT_PART, STEP_ITEMS_MAX};
+use crate::limits::STEP_ITEMS_MAX;
 use values::{Edits, Field, Kind};
 
 const BOUND: u64 = 16 * 1024 * 1024;
@@ -53,9 +53,9 @@ fn a_write_at_the_bound_does_one_step_and_stays_near_the_bound() {
                     let name = rng.below(i + 1).to_le_bytes();
                     store.get(&Key::new(&name, &HashSeed::new(7)), now);
                 }
-                // What is lent, a block for items that are moved, and what the index takes beside
+                // What is overdrawn, a block for items that are moved, and what the index takes beside
                 // its blocks.
-                let most = BOUND + BOUND / CREDIT_PART + 2 * store.arena.block_bytes() as u64;
+                let most = BOUND + BOUND / 128 + 2 * store.arena.block_bytes() as u64;
                 assert!(store.used_bytes() <= most, "{policy:?} {i}: {}", store.used_bytes());
             }
             assert_eq!(store.long_writes(), 0, "{policy:?} {value_max}");
@@ -221,7 +221,7 @@ fn what_is_pinned_stays_and_keeps_nobody_looking_for_something_else() {
         }
         store.pin(Key::new(&names(pinned), &HashSeed::new(7)).hash);
         store.set_limits(Some(BOUND / 16), None);
-        let steps = (0..20_000).find(|_| !store.give_up_step(now));
+        let steps = (0..20_000).find(|_| !store.upkeep(now));
         assert!(steps.is_some(), "{policy:?}: {:?}", store.stats());
         let mut there = |i: u64| store.get(&Key::new(&names(i), &HashSeed::new(7)), now).is_some();
         assert!(there(pinned), "{policy:?}");

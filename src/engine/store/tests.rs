@@ -1,12 +1,10 @@
 //! The store against a plain map, under every policy, with bounds and deadlines.
 
-use super::{Arena, Full, Role, Store};
+use super::{Full, Role, SharedParts, Store};
 use crate::command::{Time, Value};
-use crate::engine::extents::Extents;
 use crate::engine::{EngineOptions, HashSeed, Key, Policy};
 use cluster::slot::Group;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub(super) struct Rng(pub(super) u64);
 
@@ -19,8 +17,7 @@ impl Rng {
 
 pub(super) fn store(policy: Policy, max_memory: Option<u64>, max_items: Option<u64>) -> Store {
     let options = EngineOptions { shards: 1, hash_seed: 7, max_memory, max_items, policy };
-    let arena = Arc::new(Arena::new(64 * 1024));
-    let mut store = Store::new(&options, (arena, Extents::new(), Arc::default()));
+    let mut store = Store::new(&options, 0, SharedParts::new(1, 64 * 1024));
     store.set_limits(max_memory, max_items);
     store
 }

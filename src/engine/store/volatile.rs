@@ -81,6 +81,10 @@ impl Store {
             let word = self.index.get(&found.at);
             if second_chance && word.references() > 0 && !self.segments.work().is_enough() {
                 self.index.set(&found.at, word.with_references(word.references() - 1));
+                self.advance_hand();
+                if self.is_ahead() && self.limit_items == u64::MAX {
+                    return true;
+                }
                 continue;
             }
             if self.is_stuck(&found) {

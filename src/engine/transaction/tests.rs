@@ -151,7 +151,6 @@ fn large_values_find_room_that_was_made_before() {
     let large = vec![b'x'; 8 << 20];
     let set = Command::Key(b"a", KeyOp::GetSet(Value::Slice(&large)));
     let full = [Reply::error(errors::OUT_OF_MEMORY)];
-    assert_eq!(transact(&engine, Reach::All, &[set]), full);
     let pairs = [(&b"a"[..], Value::Slice(&large))];
     let room = engine.make_room_for_several(pairs.into_iter(), WHEN.now);
     let rename = Command::Keys(KeysOp::Rename { from: b"a", to: b"b", if_absent: false });

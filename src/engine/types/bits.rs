@@ -239,7 +239,6 @@ pub(super) fn execute_several(
     }
     result.truncate(len);
     let mut to = locked.at(0);
-    to.store.borrow_for(len as u64);
     match len {
         0 => drop(to.remove()),
         _ => to.put(Value::Slice(&result), None)?,

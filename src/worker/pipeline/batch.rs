@@ -87,6 +87,17 @@ impl<'a> Commands<'a> {
         Some((self.buffer.get(self.at..span.end)?, args, self.at))
     }
 
+    /// Approximate size of the arguments of the first `count` commands.
+    #[inline]
+    pub(crate) fn bytes(self, count: usize) -> u64 {
+        let spans = self.spans.get(..count).unwrap_or(self.spans);
+        let range = spans.first().zip(spans.last()).map(|(a, b)| a.args_from..b.args_to);
+        let args = range.and_then(|range| self.args.get(range)).unwrap_or_default();
+        let separate =
+            args.iter().map(|arg| if let Arg::Shared(own) = arg { own.len() } else { 0 });
+        (self.end(count).saturating_sub(self.at) + separate.sum::<usize>()) as u64
+    }
+
     /// Position after the first `count` commands.
     #[inline]
     fn end(self, count: usize) -> usize {

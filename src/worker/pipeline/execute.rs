@@ -96,7 +96,7 @@ impl Batch<'_> {
     ) -> ControlFlow<(usize, Option<Pause>), usize> {
         let plan = &plans[0];
         let begins = Piece::of(plan) == Piece::Begin;
-        if begins && let Some(count) = self.exec_whole(session, plans) {
+        if begins && let Some(count) = self.exec_whole(session, plans, commands) {
             return ControlFlow::Continue(count);
         }
         if let Plan::Elsewhere { .. } = plan {

@@ -55,20 +55,16 @@ fn step(worker: &Worker, home: &[usize]) -> bool {
         // another one from a later record.
         return false;
     }
-    let (mut more, mut tight) = (false, None);
+    let mut more = false;
     for shard in home {
         // The clients of this worker do not wait for a script that runs on another one.
         let wait = Duration::from_micros(limits::UPKEEP_LOCK_US_MAX);
         let Some(mut locked) = worker.shared.engine.lock_soon(*shard, wait) else { continue };
         let began = clock::monotonic_nanos();
         more |= locked.store().upkeep(clock::now());
-        tight = locked.store().take_tight().then_some(*shard).or(tight);
         let nanos = clock::monotonic_nanos().saturating_sub(began);
         worker.shared.latency.note(Source::ExpireCycle, clock::now().0, nanos);
         worker.metrics().upkeep_steps.add(1);
-    }
-    if let Some(shard) = tight {
-        worker.shared.engine.widen(shard);
     }
     more
 }

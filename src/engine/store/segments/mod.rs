@@ -48,6 +48,8 @@ pub(super) struct Segments {
     mortal: BTreeSet<u32>,
     /// Items with a deadline that this node decides about, and those of copies.
     pub(super) with_deadline: [u64; 2],
+    /// Size of the former, with their large values.
+    pub(super) volatile_bytes: u64,
     /// The sum of all these deadlines, in milliseconds since the Unix epoch.
     pub(super) deadline_sum_ms: u128,
 }
@@ -72,6 +74,7 @@ impl Segments {
             deadlines: BTreeSet::new(),
             mortal: BTreeSet::new(),
             with_deadline: [0; 2],
+            volatile_bytes: 0,
             deadline_sum_ms: 0,
         }
     }
@@ -242,6 +245,9 @@ impl Segments {
         sums.items += 1;
         if let Some(deadline) = draft.deadline {
             self.with_deadline[usize::from(segment.region == Region::Replica)] += 1;
+            if segment.region != Region::Replica {
+                self.volatile_bytes += len as u64 + draft.big_bytes();
+            }
             self.deadline_sum_ms += u128::from(deadline.0);
             self.note_deadline(id, deadline, len as u32);
         }
@@ -370,6 +376,9 @@ impl Segments {
         segment.live_items -= 1;
         if let Some(deadline) = deadline {
             self.with_deadline[usize::from(segment.region == Region::Replica)] -= 1;
+            if segment.region != Region::Replica {
+                self.volatile_bytes -= u64::from(len) + big_bytes;
+            }
             self.deadline_sum_ms -= u128::from(deadline.0);
             segment.discount(deadline, len);
         }

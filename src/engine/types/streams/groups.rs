@@ -46,7 +46,10 @@ fn set_group(
     let mut edits = Edits::new();
     let read = op.read.map(|read| read.min(counters.added));
     edits.group(op.name, op.last.unwrap_or(counters.last), read);
-    at.change(Kind::Stream, &edits)?;
+    match look(at)?.is_some_and(|stream| stream.group(op.name).is_some()) {
+        true => at.change_anyway(Kind::Stream, &edits)?,
+        false => at.change(Kind::Stream, &edits)?,
+    }
     out.simple("OK");
     Ok(())
 }

@@ -107,15 +107,19 @@ impl Batch<'_> {
         }
         let (client, work) = (&mut self.worker.client(session), (queue, watches));
         if !queue.has_session {
-            if !self.dispatch.execute_transaction(work, client, &mut self.answer, None)? {
-                self.answer.null_array();
+            if let Some(reason) =
+                self.dispatch.execute_transaction(work, client, &mut self.answer, None)?
+            {
+                reason.reply(&mut self.answer);
             }
             return Ok(None);
         }
         let (mut output, mut ends, mut replies) = (Output::new(), Vec::new(), Vec::new());
         let out = &mut Answer::new(&mut output, self.answer.version(), self.worker.metrics());
-        if !self.dispatch.execute_transaction(work, client, out, Some(&mut ends))? {
-            self.answer.null_array();
+        if let Some(reason) =
+            self.dispatch.execute_transaction(work, client, out, Some(&mut ends))?
+        {
+            reason.reply(&mut self.answer);
             return Ok(None);
         }
         output.move_to(&mut replies);

@@ -5,6 +5,7 @@
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::dispatch::Plan;
+use crate::worker::pipeline::batch::Commands;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::session::Session;
 
@@ -42,6 +43,7 @@ impl Batch<'_> {
         &mut self,
         session: &mut Session,
         plans: &[Plan<'_>],
+        commands: Commands<'_>,
     ) -> Option<usize> {
         let end = plans.iter().position(|plan| Piece::of(plan) == Piece::End)?;
         let (multi, queued, exec) = (plans[0].spec()?, &plans[1..end], plans[end].spec()?);
@@ -52,11 +54,12 @@ impl Batch<'_> {
             return None;
         }
         let (client, out) = (&mut self.worker.client(session), &mut self.answer);
-        let done = self.dispatch.execute_simple_transaction(queued, client, out, |out| {
+        let work = (queued, commands.bytes(end));
+        let is_done = self.dispatch.execute_simple_transaction(work, client, out, |out| {
             out.simple("OK");
             queued.iter().for_each(|_| out.raw(b"+QUEUED\r\n"));
         });
-        done.ok()?;
+        is_done.then_some(())?;
         self.count(multi);
         self.count(exec);
         self.last.may_be_whole = true;

@@ -1,0 +1,343 @@
+//! The shard's account with the node's pool: takes memory a block at a time, overdraws when other
+//! shards must evict or an atomic unit must finish, and returns what it no longer needs.
+
+use super::room::SPARE_BLOCKS;
+use super::segments::Region;
+use super::{Full, Store};
+use crate::command::Time;
+use crate::engine::pool::{NO_LIMIT, Offer, Pool, signed};
+use crate::limits::{DEFERRED_EVICTION_PART, OVERDRAFT_PART, RESERVE_PART, TRACKING_FREE_PART};
+use std::sync::Arc;
+
+/// Blocks beyond its use that a shard keeps, so that it does not take and return them in turns.
+const KEPT_BLOCKS: u64 = SPARE_BLOCKS + 2;
+/// The reserve and the overdraft are at least this many blocks for each shard, since items of each
+/// TTL class begin a new one.
+const OVERDRAFT_BLOCKS_MIN: u64 = 2;
+
+/// Whether a command is part of a script or transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) enum Unit {
+    /// It is not.
+    None,
+    /// It is, so eviction waits until the unit ends.
+    Open,
+    /// The unit was also admitted, so it may overdraw even if nothing can be evicted.
+    Admitted,
+}
+
+/// Bytes that a shard has overdrawn, to be reclaimed once it is unlocked.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) struct Debt {
+    pub(in crate::engine) bytes: u64,
+    pub(in crate::engine) now: Time,
+}
+
+/// The state of the account besides `Store::granted_bytes`. The pool is charged for the sum of the
+/// granted and the overdrawn bytes.
+#[derive(Debug)]
+pub(super) struct Account {
+    pub(super) pool: Arc<Pool>,
+    pub(super) shard: usize,
+    /// Bytes overdrawn since the shard was locked.
+    overdrawn_bytes: u64,
+    /// The largest write among them.
+    largest_write: u64,
+    /// Granted bytes that are kept for values about to be stored.
+    reserved_bytes: u64,
+    /// The time of the last write that needed memory.
+    now: Time,
+}
+
+impl Account {
+    pub(super) fn new(pool: Arc<Pool>, shard: usize) -> Account {
+        let now = Time(0);
+        Account { pool, shard, overdrawn_bytes: 0, largest_write: 0, reserved_bytes: 0, now }
+    }
+}
+
+impl Store {
+    /// Whether the node has a memory limit.
+    #[inline]
+    pub(super) fn has_memory_limit(&self) -> bool {
+        self.granted_bytes != NO_LIMIT
+    }
+
+    #[inline]
+    pub(super) fn block_bytes(&self) -> u64 {
+        self.arena.block_bytes() as u64
+    }
+
+    /// Opens or closes the account after the pool's limit has changed.
+    pub(super) fn follow_pool_limit(&mut self) {
+        let is_limited = self.account.pool.limit() != NO_LIMIT;
+        if is_limited && !self.has_memory_limit() {
+            self.granted_bytes = 0;
+            self.set_granted(self.used_bytes());
+            self.publish_offer();
+        } else if !is_limited && self.has_memory_limit() {
+            self.set_granted(0);
+            self.granted_bytes = NO_LIMIT;
+        }
+    }
+
+    /// Whether `bytes` more are within what the shard has taken or overdrawn.
+    pub(super) fn is_covered(&self, bytes: u64) -> bool {
+        self.missing_for(bytes) == 0
+    }
+
+    fn charged_bytes(&self) -> u64 {
+        self.granted_bytes.saturating_add(self.account.overdrawn_bytes)
+    }
+
+    /// Bytes that the shard must obtain to store `bytes` more.
+    pub(super) fn missing_for(&self, bytes: u64) -> u64 {
+        self.used_bytes().saturating_add(bytes).saturating_sub(self.charged_bytes())
+    }
+
+    /// Sets the granted bytes and clears the overdraft, whether or not the pool has the difference.
+    fn set_granted(&mut self, bytes: u64) {
+        self.account.pool.adjust(self.charged_bytes(), bytes);
+        self.granted_bytes = bytes;
+        (self.account.overdrawn_bytes, self.account.largest_write) = (0, 0);
+    }
+
+    /// Ensures that `bytes` more are granted, if the pool has them.
+    pub(super) fn acquire(&mut self, bytes: u64) -> bool {
+        let wanted = self.used_bytes().saturating_add(bytes);
+        if wanted <= self.granted_bytes {
+            return true;
+        }
+        self.note_memory_pressure();
+        let missing = wanted.saturating_sub(self.charged_bytes());
+        // At least a block if possible, so that growing collections seldom write to the counter.
+        let mut amounts = [missing.max(self.block_bytes()), missing].into_iter();
+        let Some(taken) = amounts.find(|bytes| self.account.pool.take(*bytes)) else {
+            return false;
+        };
+        self.granted_bytes = self.charged_bytes() + taken;
+        self.account.overdrawn_bytes = 0;
+        self.is_unsettled = true;
+        true
+    }
+
+    /// Starts to count accesses when the node is nearly full.
+    pub(super) fn note_memory_pressure(&mut self) {
+        self.tracking = self.tracking || self.account.pool.has_less_than(TRACKING_FREE_PART);
+    }
+
+    /// Adds to the granted bytes, whether or not the pool has them.
+    fn force(&mut self, bytes: u64) {
+        self.account.pool.adjust(0, bytes);
+        self.granted_bytes += bytes;
+        self.is_unsettled = true;
+    }
+
+    /// Charges the shard for `bytes` of a value that it has just received, and that the pool
+    /// counted as loose until then.
+    ///
+    /// # Errors
+    /// [`Full`] when the node is in debt with it and cannot repay that.
+    pub(super) fn adopt_value(&mut self, local: usize, bytes: u64, now: Time) -> Result<(), Full> {
+        if bytes == 0 || !self.has_memory_limit() {
+            return Ok(());
+        }
+        self.settle_later(now);
+        self.force(bytes);
+        let owed = self.account.pool.debt().min(bytes);
+        let may_stay = owed == 0
+            || self.unlimited
+            || self.roles.is_replica(local)
+            || self.unit == Unit::Admitted && self.is_within_overdraft(0)
+            || self.policy.evicts_all() && bytes <= self.part_of_limit(RESERVE_PART)
+            || self.obtainable_bytes() >= 0;
+        self.granted_bytes -= owed;
+        self.account.overdrawn_bytes += owed;
+        self.account.largest_write = self.account.largest_write.max(owed);
+        if may_stay && !self.policy.evicts_all() && !self.is_covered(self.block_bytes()) {
+            // The value has its memory, so it is not refused for the few bytes of its key.
+            self.force(self.block_bytes());
+        }
+        may_stay.then_some(()).ok_or(Full)
+    }
+
+    /// Bytes that the shard could store if all shards freed and evicted what they can.
+    pub(in crate::engine) fn obtainable_bytes(&mut self) -> i64 {
+        if !self.has_memory_limit() {
+            return signed(NO_LIMIT);
+        }
+        self.publish_offer();
+        self.account.pool.obtainable() + self.slack_bytes()
+    }
+
+    /// Bytes that the shard has taken and does not use; negative if it uses more.
+    pub(in crate::engine) fn slack_bytes(&self) -> i64 {
+        signed(self.charged_bytes()) - signed(self.used_bytes())
+    }
+
+    /// Whether an overdraft for `bytes` could be repaid. Under a policy that may evict any key,
+    /// small writes qualify even if replicas fill the node.
+    pub(in crate::engine) fn is_repayable(&mut self, bytes: u64) -> bool {
+        self.policy.evicts_all() && bytes <= self.part_of_limit(RESERVE_PART)
+            || self.obtainable_bytes() >= signed(bytes)
+    }
+
+    /// Whether `bytes` more stay within the overdraft of operations that must not fail halfway.
+    pub(super) fn is_within_overdraft(&self, bytes: u64) -> bool {
+        let pool = &self.account.pool;
+        signed(self.missing_for(bytes)) <= pool.free() + signed(self.overdraft_max())
+    }
+
+    /// How far the node may exceed its limit for operations that must not fail halfway.
+    pub(in crate::engine) fn overdraft_max(&self) -> u64 {
+        self.part_of_limit(OVERDRAFT_PART)
+    }
+
+    /// One in `part` bytes of the node's limit, and at least a few blocks for each shard.
+    pub(super) fn part_of_limit(&self, part: u64) -> u64 {
+        let pool = &self.account.pool;
+        let least = OVERDRAFT_BLOCKS_MIN * self.block_bytes() * pool.shard_count() as u64;
+        (pool.bound() / part).max(least)
+    }
+
+    /// Whether the shard has overdrawn so much under one lock that it must evict its own items.
+    /// The largest write does not count, or it would be evicted by the next one.
+    pub(super) fn is_overextended(&self) -> bool {
+        let Account { pool, overdrawn_bytes, largest_write, .. } = &self.account;
+        *overdrawn_bytes > largest_write + KEPT_BLOCKS * self.block_bytes()
+            && pool.debt() > largest_write + pool.bound() / DEFERRED_EVICTION_PART
+    }
+
+    /// Charges the pool for `bytes` more although it does not have them.
+    ///
+    /// # Errors
+    /// [`Full`] when that could not be repaid and no admitted unit needs it.
+    pub(super) fn overdraw(&mut self, bytes: u64) -> Result<(), Full> {
+        if self.is_covered(bytes) {
+            return Ok(());
+        }
+        let is_admitted = self.unit == Unit::Admitted && self.is_within_overdraft(bytes);
+        if !is_admitted && !self.is_repayable(bytes) {
+            return Err(Full);
+        }
+        let missing = self.missing_for(bytes);
+        self.account.pool.adjust(0, missing);
+        self.account.overdrawn_bytes += missing;
+        self.account.largest_write = self.account.largest_write.max(bytes);
+        self.is_unsettled = true;
+        Ok(())
+    }
+
+    /// Has the account settled when the shard is unlocked.
+    #[inline]
+    pub(super) fn settle_later(&mut self, now: Time) {
+        self.is_unsettled = true;
+        self.account.now = now;
+    }
+
+    /// Like [`Store::settle_later`], if a deletion has left memory that other shards could use.
+    #[inline]
+    pub(super) fn note_freed(&mut self, now: Time) {
+        if self.has_memory_limit() && self.room_left(KEPT_BLOCKS + 1) {
+            self.settle_later(now);
+        }
+    }
+
+    /// Whether there is work to do when the shard is unlocked.
+    #[inline]
+    pub(in crate::engine) fn needs_settling(&self) -> bool {
+        self.is_unsettled || !self.garbage.is_empty()
+    }
+
+    /// Does the eviction that writes have deferred, and brings the account up to date. Returns what
+    /// is still overdrawn.
+    pub(in crate::engine) fn settle(&mut self) -> Option<Debt> {
+        let now = self.account.now;
+        if self.has_memory_limit() {
+            self.pay_deferred(now);
+        }
+        let bytes = self.balance_account(KEPT_BLOCKS);
+        (bytes > 0).then_some(Debt { bytes, now })
+    }
+
+    /// Notes that nothing is left to settle.
+    pub(in crate::engine) fn mark_settled(&mut self) {
+        self.is_unsettled = false;
+    }
+
+    /// Charges the pool for what the shard uses, returns what exceeds that by more than
+    /// `kept_blocks`, and publishes the offer. Returns by how much the use exceeded the grant.
+    pub(super) fn balance_account(&mut self, kept_blocks: u64) -> u64 {
+        self.is_unsettled = false;
+        if !self.has_memory_limit() {
+            return 0;
+        }
+        let (used, granted) = (self.used_bytes(), self.granted_bytes);
+        self.set_granted(granted.clamp(used, self.wanted_bytes(kept_blocks)));
+        self.publish_offer();
+        used.saturating_sub(granted)
+    }
+
+    /// Like [`Store::balance_account`], for maintenance.
+    pub(super) fn update_account(&mut self, now: Time) {
+        self.account.now = now;
+        self.balance_account(KEPT_BLOCKS);
+    }
+
+    fn wanted_bytes(&self, kept_blocks: u64) -> u64 {
+        self.used_bytes() + self.account.reserved_bytes + kept_blocks * self.block_bytes()
+    }
+
+    /// Bytes that the shard could return while keeping its spare blocks.
+    pub(super) fn surplus_bytes(&self) -> u64 {
+        self.granted_bytes.saturating_sub(self.wanted_bytes(SPARE_BLOCKS))
+    }
+
+    /// Takes `bytes` for a value that is about to be stored, unless they cannot be obtained. The
+    /// caller reclaims the node's debt afterwards.
+    pub(in crate::engine) fn reserve(&mut self, bytes: u64) -> bool {
+        if !self.has_memory_limit() || self.obtainable_bytes() < signed(bytes) {
+            return false;
+        }
+        self.account.reserved_bytes += bytes;
+        self.force(bytes);
+        true
+    }
+
+    /// Ends a reservation.
+    pub(in crate::engine) fn end_reservation(&mut self, bytes: u64) {
+        self.account.reserved_bytes -= bytes;
+        self.is_unsettled = true;
+    }
+
+    /// Publishes what the shard could return to the pool.
+    pub(super) fn publish_offer(&mut self) {
+        let (unused_bytes, evictable_bytes) = (self.unused_bytes(), self.evictable_bytes());
+        let (turns, next_turn) = self.join_rotation(evictable_bytes > 0);
+        let offer = Offer { unused_bytes, evictable_bytes, turns, next_turn };
+        self.account.pool.publish(self.account.shard, offer);
+    }
+
+    /// Memory that is about to be freed, or that cleaning frees before anything is evicted.
+    fn unused_bytes(&self) -> u64 {
+        let flushed = self.graveyard.len() as u64 * self.block_bytes();
+        let dead = self.excess_dead_bytes().saturating_sub(SPARE_BLOCKS * self.block_bytes());
+        flushed + self.larges.freeing_bytes() + dead
+    }
+
+    /// Approximate size of the items that the policy may evict.
+    fn evictable_bytes(&self) -> u64 {
+        if self.policy.only_volatile() {
+            return self.segments.volatile_bytes;
+        }
+        if !self.policy.evicts_all() || self.is_reserve_only(0) {
+            return 0;
+        }
+        let regions: &[Region] = match self.roles.is_promoting() {
+            true => &[Region::Window, Region::Main, Region::Replica],
+            false => &[Region::Window, Region::Main],
+        };
+        let sums = regions.iter().map(|region| self.segments.sums(*region));
+        sums.map(|sums| sums.bytes + sums.big_bytes).sum()
+    }
+}

@@ -1,0 +1,109 @@
+//! Returns memory to the pool while the node is in debt, in steps between which others can use the
+//! shard.
+
+use super::Store;
+use super::room::{Eviction, SHRINK_STEPS, SPARE_BLOCKS};
+use crate::command::Time;
+use crate::limits::ROOM_STEPS_MAX;
+
+/// How a shard obtains the memory that it returns, from the cheapest way to the most expensive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) enum Source {
+    /// It frees deleted, expired and dead items.
+    Unused,
+    /// It evicts.
+    Eviction,
+    /// It cleans nearly full segments, and gives up its spare blocks.
+    Remains,
+}
+
+impl Store {
+    /// Performs a bounded step towards returning `wanted` bytes. Returns how many the pool has
+    /// received, or `None` if the shard has no more from this source.
+    pub(in crate::engine) fn repay_step(
+        &mut self,
+        wanted: u64,
+        source: Source,
+        now: Time,
+    ) -> Option<u64> {
+        if !self.has_memory_limit() {
+            return None;
+        }
+        if let Some(journal) = self.journal() {
+            journal.begin(now);
+        }
+        self.segments.begin_step();
+        if source == Source::Eviction {
+            self.release_hand();
+        }
+        let (granted, evictions) = (self.granted_bytes, self.counters.evictions);
+        let has_worked = self.free_surplus(wanted, source, now);
+        self.segments.work().assert_bounded();
+        let is_exhausted = !has_worked && source == Source::Remains;
+        self.balance_account(if is_exhausted { 0 } else { SPARE_BLOCKS });
+        let returned = granted.saturating_sub(self.granted_bytes);
+        // The hand passes over the items of a group that is being handed over, without end.
+        let is_blocked = self.counters.evictions == evictions && self.roles.has_fenced();
+        if returned > 0 || has_worked && !is_blocked {
+            return Some(returned);
+        }
+        if source == Source::Eviction {
+            self.skip_turn();
+            self.publish_offer();
+        }
+        None
+    }
+
+    /// Frees about `bytes` by cleaning, keeps them, and returns how many it has freed.
+    pub(in crate::engine) fn free_without_eviction(&mut self, bytes: u64, now: Time) -> u64 {
+        let before = self.used_bytes();
+        for _ in 0..ROOM_STEPS_MAX {
+            self.segments.begin_step();
+            if self.used_bytes() + bytes <= before
+                || !(self.free_unused(now) || self.free_remains(now))
+            {
+                break;
+            }
+            self.settle_later(now);
+        }
+        before.saturating_sub(self.used_bytes())
+    }
+
+    /// Works towards a surplus of `wanted` bytes, and returns whether there was anything to do.
+    fn free_surplus(&mut self, wanted: u64, source: Source, now: Time) -> bool {
+        let mut has_worked = self.compact_step();
+        for _ in 0..SHRINK_STEPS {
+            if self.surplus_bytes() >= wanted || self.segments.work().is_enough() {
+                break;
+            }
+            let did_work = match source {
+                Source::Unused => self.free_unused(now),
+                Source::Eviction => self.relieve(Eviction::InTurn, now),
+                Source::Remains => self.free_unused(now) || self.free_remains(now),
+            };
+            if !did_work {
+                break;
+            }
+            has_worked = true;
+        }
+        has_worked
+    }
+
+    /// Performs a step of this shard's part in repaying the node's debt, as maintenance. Returns
+    /// whether there is more to do.
+    pub(super) fn repay_debt_step(&mut self, now: Time) -> bool {
+        let debt = if self.has_memory_limit() { self.account.pool.debt() } else { 0 };
+        if debt == 0 {
+            return false;
+        }
+        let is_due = self.compare_hands();
+        let has_worked = self.free_surplus(debt, Source::Eviction, now);
+        // Spare blocks are returned only when no shard can evict any more.
+        let offers_nothing = self.account.pool.obtainable() == self.account.pool.free();
+        self.balance_account(if !has_worked && offers_nothing { 0 } else { SPARE_BLOCKS });
+        if is_due && !has_worked && self.account.pool.debt() > 0 {
+            self.skip_turn();
+        }
+        has_worked
+    }
+}

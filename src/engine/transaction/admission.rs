@@ -1,0 +1,117 @@
+//! Admits a transaction or script once, before its first write. From then on its commands may
+//! overdraw, so that it does not stop halfway on a full node.
+
+use super::{Requirements, Transaction};
+use crate::command::KeyOp;
+use crate::command::types::{BitsOp, TypedOp};
+use crate::engine::pool::signed;
+use crate::engine::store::Unit;
+use std::collections::BTreeMap;
+
+/// Units that begin by removing data may exceed the limit on items by this part of it.
+const EXTRA_ITEMS_PART: u64 = 16;
+
+/// How a unit is expected to change the memory in use, with the size of what it may store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// It adds data, so it needs free memory.
+    Adds(u64),
+    /// It begins by removing or changing data, as a worker that takes a job does. It may use a part
+    /// of the overdraft, or a full queue could not be drained.
+    Moves(u64),
+}
+
+impl Transaction<'_> {
+    /// Lets the remaining commands exceed the memory limit, within the overdraft.
+    #[inline]
+    pub fn admit(&mut self) {
+        self.unit = Unit::Admitted;
+    }
+
+    /// Whether [`Transaction::admit`] was called.
+    #[inline]
+    pub fn is_admitted(&self) -> bool {
+        self.unit == Unit::Admitted
+    }
+
+    /// Whether the node has memory for a unit to begin.
+    #[inline]
+    pub fn has_room(&mut self, growth: Growth) -> bool {
+        let (Growth::Adds(bytes) | Growth::Moves(bytes)) = growth;
+        let wanted = bytes.saturating_add(self.engine.arena.block_bytes() as u64);
+        self.has_room_for_items(growth)
+            && (self.engine.max_memory().is_none()
+                || self.engine.pool.free() >= signed(wanted)
+                || self.can_obtain(wanted, growth))
+    }
+
+    #[inline]
+    fn has_room_for_items(&mut self, growth: Growth) -> bool {
+        if !self.engine.has_item_limit() || self.engine.evicts_all() {
+            return true;
+        }
+        let uses = self.guards.iter_mut().map(|shard| shard.store().unevictable_item_use());
+        let (held, limit) =
+            uses.fold((0, 0), |sum, of| (sum.0 + of.held, of.limit.saturating_add(sum.1)));
+        match growth {
+            _ if self.guards.len() == 0 => true,
+            Growth::Adds(_) => held < limit,
+            Growth::Moves(_) => held.saturating_sub(limit) <= limit.div_ceil(EXTRA_ITEMS_PART),
+        }
+    }
+
+    /// Whether `bytes` are available after eviction, or after the locked shards have cleaned.
+    #[cold]
+    fn can_obtain(&mut self, bytes: u64, growth: Growth) -> bool {
+        let (pool, now) = (&self.engine.pool, self.when.now);
+        let Some(first) = self.guards.iter_mut().next().map(|shard| shard.store()) else {
+            return self.engine.evicts_all() || pool.obtainable() >= signed(bytes);
+        };
+        if first.is_repayable(bytes) {
+            return true;
+        }
+        let overdraft = match growth {
+            Growth::Adds(_) => 0,
+            Growth::Moves(_) => first.overdraft_max() / 2,
+        };
+        let slack: i64 = self.guards.iter_mut().map(|shard| shard.store().slack_bytes()).sum();
+        let mut missing = signed(bytes) - signed(overdraft) - pool.obtainable() - slack;
+        for shard in self.guards.iter_mut() {
+            if missing > 0 {
+                missing -= signed(shard.store().free_without_eviction(missing.unsigned_abs(), now));
+            }
+        }
+        missing <= 0
+    }
+
+    /// Memory that commands need beyond their arguments: for copies of keys, and for strings that
+    /// grow to an offset.
+    pub fn implied_bytes(&mut self, needs: &Requirements<'_>) -> u64 {
+        // Several commands may extend the same string.
+        let mut lens = BTreeMap::new();
+        for (name, len) in &needs.extended {
+            let longest: &mut u64 = lens.entry(*name).or_default();
+            *longest = (*len).max(*longest);
+        }
+        let copied: u64 = needs.copied.iter().map(|name| self.item_bytes(name)).sum();
+        lens.into_iter().fold(copied, |sum, (name, len)| {
+            sum.saturating_add(len.saturating_sub(self.item_bytes(name)))
+        })
+    }
+
+    fn item_bytes(&mut self, name: &[u8]) -> u64 {
+        let key = self.engine.key(name);
+        let shard = self.guards.get_mut(self.engine.shard_of(&key));
+        shard.and_then(|shard| shard.store().item_bytes(&key, self.when.now)).unwrap_or(0)
+    }
+}
+
+/// The length up to which an operation pads a string, whatever the size of its arguments.
+#[inline]
+pub fn padded_len(op: &KeyOp<'_>) -> u64 {
+    match *op {
+        KeyOp::SetRange { offset, .. } => offset,
+        KeyOp::Typed(TypedOp::Bits(BitsOp::Set(bit, _))) => bit / 8,
+        _ => 0,
+    }
+}

@@ -1,0 +1,230 @@
+//! An engine at its memory limit: all shards draw on one pool, and eviction spares keys in use
+//! wherever they are and however large they are.
+
+use crate::engine_ops::{run, words};
+use cluster::record::Epoch;
+use cluster::slot::{Group, Slot};
+use crabcache::cli::bench::Random;
+use crabcache::command::reply::Reply;
+use crabcache::command::{Time, Value};
+use crabcache::engine::{Engine, EngineOptions, Policy};
+
+const NOW: Time = Time(1_800_000_000_000);
+const MIB: u64 = 1 << 20;
+const RECENCY_POLICIES: [Policy; 3] = [Policy::TinyLfu, Policy::AllKeysLru, Policy::AllKeysLfu];
+
+fn engine(policy: Policy, mib: u64, shards: usize) -> Engine {
+    let max_memory = Some(mib * MIB);
+    Engine::new(&EngineOptions { shards, max_memory, policy, ..Default::default() })
+}
+
+fn command(engine: &Engine, line: &str) -> Reply {
+    run(engine, &words(line), NOW)
+}
+
+/// Runs a command whose last argument is a value of `len` bytes.
+fn write(engine: &Engine, line: &str, len: usize) -> Reply {
+    let mut words = words(line);
+    words.push(vec![b'v'; len]);
+    run(engine, &words, NOW)
+}
+
+#[track_caller]
+fn succeed(reply: Reply) {
+    assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
+}
+
+fn exists(engine: &Engine, key: &str) -> bool {
+    command(engine, &format!("exists {key}")) == Reply::Integer(1)
+}
+
+fn evictions(engine: &Engine) -> u64 {
+    (0..engine.shard_count()).map(|shard| engine.lock(shard).store().stats().evictions).sum()
+}
+
+/// Runs maintenance to its end, and returns the most memory that was in use meanwhile.
+fn maintain(engine: &Engine) -> u64 {
+    let mut peak = 0;
+    let step = |shard| engine.lock(shard).store().upkeep(NOW);
+    while (0..engine.shard_count()).filter(|shard| step(*shard)).count() > 0 {
+        peak = peak.max(engine.used_bytes());
+    }
+    peak
+}
+
+/// Writes keys that nobody reads until `mib` MiB are written.
+fn flood(engine: &Engine, prefix: &str, mib: u64) {
+    (0..mib * MIB / 500).for_each(|i| succeed(write(engine, &format!("set {prefix}:{i}"), 500)));
+}
+
+#[test]
+fn one_shard_may_take_all_memory_at_once() {
+    for (_, policy) in Policy::NAMES {
+        for tag in ["", "{t}"] {
+            let engine = engine(policy, 128, 8);
+            (0..16_000).for_each(|_| succeed(write(&engine, "rpush {l}", 1000)));
+            let mut i = 0;
+            while engine.used_bytes() < 128 * MIB * 95 / 100 {
+                succeed(write(&engine, &format!("set {tag}{i}"), 10_000));
+                assert_eq!(evictions(&engine), 0, "{policy:?} at {}", engine.used_bytes());
+                i += 1;
+            }
+        }
+    }
+}
+
+#[test]
+fn memory_freed_in_one_shard_is_available_to_others_at_once() {
+    let fills = [("set {a}#", 500), ("set {a}#", 100_000), ("rpush {a}0", 500)];
+    for (fill, len) in fills {
+        let engine = engine(Policy::NoEviction, 64, 4);
+        let is_stored = |i: &u32| {
+            !matches!(write(&engine, &fill.replace('#', &i.to_string()), len), Reply::Error(_))
+        };
+        let count = (0..200_000).take_while(is_stored).count();
+        assert!(engine.used_bytes() > 62 * MIB && count < 200_000, "{fill}");
+        (0..count).for_each(|i| succeed(command(&engine, &format!("del {{a}}{i}"))));
+        flood(&engine, "{b}", 50);
+    }
+}
+
+#[test]
+fn large_keys_in_use_outlive_keys_that_nobody_reads() {
+    let kinds = [
+        ("xadd # * a", 300, 100, "xlen #"),
+        ("rpush #", 300, 100, "lindex # 0"),
+        ("append #", 1, 30_000, "getrange # 0 1"),
+    ];
+    for policy in RECENCY_POLICIES {
+        let engine = engine(policy, 32, 2);
+        flood(&engine, "old", 35);
+        let keys: Vec<_> = (0..30).map(|i| (format!("hot:{i}"), kinds[i % 3])).collect();
+        for (key, (add, count, len, _)) in &keys {
+            (0..*count).for_each(|_| succeed(write(&engine, &add.replace('#', key), *len)));
+        }
+        for round in 0..1500 {
+            for (key, (.., read)) in &keys {
+                succeed(command(&engine, &read.replace('#', key)));
+                assert!(exists(&engine, key), "{policy:?}: {key} in round {round}");
+            }
+            (0..100).for_each(|i| succeed(write(&engine, &format!("set {round}:{i}"), 500)));
+        }
+    }
+}
+
+#[test]
+fn a_key_of_half_the_node_stays_while_it_is_read_and_not_longer() {
+    for policy in RECENCY_POLICIES {
+        for is_full_before in [false, true] {
+            let engine = engine(policy, 128, 8);
+            flood(&engine, "old", if is_full_before { 140 } else { 1 });
+            (0..60_000).for_each(|_| succeed(write(&engine, "rpush list", 1000)));
+            for i in 0..40_000 {
+                (0..10).for_each(|j| succeed(write(&engine, &format!("set {i}:{j}"), 500)));
+                succeed(command(&engine, "lindex list 0"));
+            }
+            let case = format!("{policy:?} {is_full_before}");
+            assert_eq!(command(&engine, "llen list"), Reply::Integer(60_000), "{case}");
+            assert!(engine.used_bytes() <= 129 * MIB, "{case}: {}", engine.used_bytes());
+            if policy == Policy::AllKeysLru && is_full_before {
+                flood(&engine, "new", 800);
+                assert!(!exists(&engine, "list"), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn hot_keys_of_one_slot_take_memory_from_cold_keys_in_other_shards() {
+    for policy in [Policy::TinyLfu, Policy::AllKeysLru] {
+        let engine = engine(policy, 64, 4);
+        flood(&engine, "cold", 70);
+        let count = 40 * MIB / 4000;
+        let pass = || {
+            let is_miss =
+                |key: &String| command(&engine, &format!("strlen {key}")) == Reply::Integer(0);
+            let misses = (0..count).map(|i| format!("{{t}}{i}")).filter(is_miss);
+            misses.map(|key| succeed(write(&engine, &format!("set {key}"), 4000))).count()
+        };
+        let misses: Vec<usize> = (0..12).map(|_| pass()).collect();
+        assert_eq!(misses.last(), Some(&0), "{policy:?}: {misses:?}");
+    }
+}
+
+#[test]
+fn volatile_policies_evict_in_other_shards() {
+    for policy in [Policy::VolatileLru, Policy::VolatileTtl, Policy::VolatileRandom] {
+        let engine = engine(policy, 64, 4);
+        (0..60_000).for_each(|i| succeed(write(&engine, &format!("setex {{a}}{i} 9999"), 1000)));
+        flood(&engine, "{b}", 50);
+        assert!(engine.used_bytes() <= 65 * MIB, "{policy:?}: {}", engine.used_bytes());
+    }
+}
+
+#[test]
+fn a_write_is_never_applied_to_a_collection_that_it_has_evicted() {
+    for (first, more) in [("rpush q", "rpushx q"), ("xadd q * a", "xadd q nomkstream * a")] {
+        let engine = engine(Policy::TinyLfu, 32, 2);
+        succeed(write(&engine, first, 1));
+        let is_added = |reply| !matches!(reply, Reply::Integer(0) | Reply::Null | Reply::Error(_));
+        let added = (0..40_000).take_while(|_| is_added(write(&engine, more, 1000))).count();
+        assert!((25_000..40_000).contains(&added), "{more}: {added}");
+        assert!(!exists(&engine, "q"), "{more}");
+    }
+}
+
+#[test]
+fn replicas_in_one_shard_do_not_make_it_refuse_writes() {
+    let engine = engine(Policy::TinyLfu, 64, 4);
+    let is_replica = |key: &str| Slot::of(key.as_bytes()).group().number() / 4 % 2 == 1;
+    Group::all().filter(|g| g.number() / 4 % 2 == 1).for_each(|g| engine.become_replica(g));
+    let tag = (0..).map(|i| format!("{{{i}}}")).find(|tag| is_replica(tag)).expect("a tag");
+    for i in 0..10_000 {
+        let name = format!("{tag}{i}");
+        let key = engine.key(name.as_bytes());
+        let mut shard = engine.lock(engine.shard_of(&key));
+        assert_eq!(shard.store().set(&key, Value::Slice(&[0; 4000]), None, NOW), Ok(()));
+    }
+    let mut random = Random::new(1);
+    for _ in 0..20_000 {
+        let key = format!("l{}", random.below(600).pow(3) / 360_000);
+        if !is_replica(&key) {
+            succeed(write(&engine, &format!("rpush {key}"), 15_000));
+            assert!(engine.used_bytes() < 66 * MIB, "{}", engine.used_bytes());
+        }
+    }
+}
+
+#[test]
+fn a_promotion_needs_no_second_copy() {
+    for (tag, mib) in [("", 61), ("{t}", 61), ("{t}", 30)] {
+        let engine = engine(Policy::TinyLfu, 64, 4);
+        Group::all().for_each(|group| engine.become_replica(group));
+        for i in (0..).take_while(|_| engine.used_bytes() < mib * MIB) {
+            let name = format!("{tag}{i}");
+            let key = engine.key(name.as_bytes());
+            let mut shard = engine.lock(engine.shard_of(&key));
+            assert_eq!(shard.store().set(&key, Value::Slice(&[0; 1000]), None, NOW), Ok(()));
+        }
+        let before = engine.used_bytes();
+        let promoted = |group: &Group| !tag.is_empty() || group.number() / 4 % 2 == 0;
+        Group::all().filter(promoted).for_each(|g| engine.become_primary(g, Epoch(2), NOW));
+        let peak = maintain(&engine);
+        assert!(peak < before + MIB, "{tag} {mib}: {before} grew to {peak}");
+        assert_eq!(evictions(&engine), 0, "{tag} {mib}");
+        assert!(engine.replica_bytes() < before * 55 / 100, "{tag} {mib}");
+    }
+}
+
+#[test]
+fn overhead_displaces_data_until_it_is_gone() {
+    let engine = engine(Policy::AllKeysLru, 64, 4);
+    flood(&engine, "a", 70);
+    engine.set_overhead_bytes(10 * MIB);
+    maintain(&engine);
+    assert!((52 * MIB..=54 * MIB).contains(&engine.used_bytes()), "{}", engine.used_bytes());
+    engine.set_overhead_bytes(0);
+    let before = evictions(&engine);
+    flood(&engine, "b", 8);
+    assert_eq!(evictions(&engine), before);
+}
