@@ -9,9 +9,11 @@ use mlua::{
     VmState,
 };
 
+use crate::compiler::compile;
 use crate::functions::register;
 use crate::libraries::{function, json, msgpack, random, structs, text};
-use crate::script::{Sha1, compile};
+use crate::limits::VALUES_MAX;
+use crate::script::Sha1;
 use crate::stack::{Entry, FullInterrupt, command_function, with_host};
 use crate::state::State;
 
@@ -56,12 +58,6 @@ impl Environment {
         result
     }
 
-    /// Allows the runtime to use this many bytes; 0: any number.
-    pub(crate) fn limit_memory(&self, bytes: usize) {
-        // It fails only in runtimes that do not own their memory.
-        let _ = self.lua.set_memory_limit(bytes);
-    }
-
     /// The function of a compiled script.
     pub(crate) fn load(&self, code: &[u8], name: &str) -> mlua::Result<RegistryKey> {
         let chunk = self.lua.load(code).set_name(name).set_mode(ChunkMode::Binary);
@@ -73,6 +69,7 @@ impl Environment {
 fn native(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let native = lua.create_table()?;
     native.raw_set("null", Value::NULL)?;
+    native.raw_set("values_max", VALUES_MAX)?;
     native.raw_set("shared_json", json::library(lua, state, &state.json)?)?;
     let shared = Rc::clone(state);
     let new_json =
@@ -81,9 +78,9 @@ fn native(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     native.raw_set("msgpack", msgpack::library(lua, state)?)?;
     native.raw_set("struct", structs::library(lua, state)?)?;
     native.raw_set("random", random::library(lua, state)?)?;
-    text::add(lua, &native)?;
+    text::add(lua, state, &native)?;
     add_host(lua, state, &native)?;
-    let sha1hex = function(lua, "sha1hex", |lua, args| {
+    let sha1hex = function(lua, state, "sha1hex", |lua, args| {
         let text = args.string(lua, 0)?;
         let name = Sha1::of(&text.as_bytes()).to_string();
         Ok(MultiValue::from_iter([Value::String(lua.create_string(name)?)]))
@@ -91,7 +88,7 @@ fn native(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     native.raw_set("sha1hex", sha1hex)?;
     let shared = Rc::clone(state);
     let register =
-        function(lua, "register_function", move |lua, args| register(lua, &shared, &args))?;
+        function(lua, state, "register_function", move |lua, args| register(lua, &shared, &args))?;
     native.raw_set("register_function", register)?;
     let shared = Rc::clone(state);
     let is_loading = move |_: &Lua, ()| Ok(shared.registration.borrow().is_some());
@@ -145,7 +142,9 @@ fn load(lua: &Lua, (text, name): (Value, Value)) -> mlua::Result<MultiValue> {
     let (Some(text), Some(name)) = (lua.coerce_string(text)?, lua.coerce_string(name)?) else {
         return failed("bad argument #1 to 'loadstring' (string expected)".into());
     };
-    let name = name.to_string_lossy();
+    let name = name.as_bytes();
+    // Four more bytes complete the last character and show whether the name is cut off.
+    let name = String::from_utf8_lossy(&name[..name.len().min(CHUNK_NAME_BYTES_MAX + 4)]);
     let first = name.lines().next().unwrap_or_default();
     let end = first.floor_char_boundary(CHUNK_NAME_BYTES_MAX);
     let shown = match first[..end].strip_prefix(['=', '@']) {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use mlua::{Lua, MultiValue, RegistryKey, Table, Value};
 
+use crate::compiler::compile;
 use crate::header::{self, Flags};
 use crate::libraries::{Answer, Args};
-use crate::script::{Sha1, compile};
+use crate::limits::{FUNCTION_OVERHEAD_BYTES, REGISTRATION_BYTES_MAX};
 use crate::state::State;
 
 /// A function that clients call by its name.
@@ -21,7 +22,15 @@ pub struct Function {
     pub flags: Flags,
 }
 
-/// A library. Every [`Runtime`](crate::Runtime) can call its functions.
+impl Function {
+    /// What it counts against the limits of libraries.
+    fn bytes(&self) -> usize {
+        self.name.len() + self.description.as_ref().map_or(0, Vec::len) + FUNCTION_OVERHEAD_BYTES
+    }
+}
+
+/// A library. Every [`Runtime`](crate::Runtime) can call its functions, and keeps its own copy of
+/// the library's variables as long as this value exists.
 #[derive(Debug)]
 pub struct Library {
     /// Its name.
@@ -30,7 +39,8 @@ pub struct Library {
     pub source: Arc<[u8]>,
     /// Its functions, by name.
     pub functions: Vec<Function>,
-    pub(crate) sha1: Sha1,
+    /// Tells this library from others with the same source. Runtimes hold weak references to it.
+    pub(crate) identity: Arc<()>,
     pub(crate) code: Vec<u8>,
 }
 
@@ -40,13 +50,24 @@ impl Library {
         let (name, text) = header::library(source)?;
         let code = compile(text, "user_function")
             .map_err(|error| format!("ERR Error compiling function: {error}"))?;
-        let sha1 = Sha1::of(source);
-        Ok(Self { name, source: source.into(), functions: Vec::new(), sha1, code })
+        let identity = Arc::new(());
+        Ok(Self { name, source: source.into(), functions: Vec::new(), identity, code })
+    }
+
+    /// The length of its source, or of its functions' names and descriptions if the source computes
+    /// longer ones.
+    pub fn bytes(&self) -> usize {
+        self.source.len().max(self.functions.iter().map(Function::bytes).sum())
     }
 }
 
-/// The functions that a library has registered, with their code.
-pub(crate) type Registration = BTreeMap<String, (Function, RegistryKey)>;
+/// The functions that a library has registered.
+#[derive(Default)]
+pub(crate) struct Registration {
+    /// Each function with its code, by name.
+    pub(crate) functions: BTreeMap<String, (Function, RegistryKey)>,
+    bytes: usize,
+}
 
 /// `redis.register_function`, with a name and a function or with a table of both and more.
 pub(crate) fn register(lua: &Lua, state: &State, args: &Args) -> Answer {
@@ -72,10 +93,15 @@ pub(crate) fn register(lua: &Lua, state: &State, args: &Args) -> Answer {
         }
         _ => return Err("wrong number of arguments to redis.register_function".into()),
     };
-    if registration.contains_key(&function.name) {
+    if registration.functions.contains_key(&function.name) {
         return Err("Function already exists in the library".into());
     }
-    registration.insert(function.name.clone(), (function, lua.create_registry_value(code)?));
+    if registration.bytes + function.bytes() > REGISTRATION_BYTES_MAX {
+        return Err("too many functions, or their names and descriptions are too long".into());
+    }
+    registration.bytes += function.bytes();
+    let code = lua.create_registry_value(code)?;
+    registration.functions.insert(function.name.clone(), (function, code));
     Ok(MultiValue::new())
 }
 
@@ -135,12 +161,12 @@ fn checked(name: &[u8], description: Option<Vec<u8>>, flags: Flags) -> Answer<Fu
     Ok(Function { name, description, flags })
 }
 
-/// A string, or a number as one.
+/// A string, or a number as one. Text that is too long to register is cut off beyond the limit.
 fn text(lua: &Lua, value: &Value) -> Option<Vec<u8>> {
     let text = match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(_) | Value::Number(_) => lua.coerce_string(value.clone()).ok().flatten(),
         _ => None,
     };
-    text.map(|text| text.as_bytes().to_vec())
+    text.map(|text| text.as_bytes().iter().take(REGISTRATION_BYTES_MAX + 1).copied().collect())
 }

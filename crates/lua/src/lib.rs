@@ -28,13 +28,16 @@
 #[cfg(panic = "abort")]
 compile_error!("a stopped script would end the process: build with panic = \"unwind\"");
 
+mod budget;
 mod cache;
+mod compiler;
 mod environment;
 mod functions;
 mod header;
 mod host;
 mod libraries;
 mod limits;
+mod loaded;
 mod number;
 mod runtime;
 mod script;

@@ -1,7 +1,27 @@
 //! The bounds of scripts. Numbers only.
 
-/// Memory that one run may take, beyond what compiled scripts and libraries hold.
+/// Memory that one run may use, beyond the code of scripts and libraries. The variables of all
+/// libraries in a runtime count against the limit of each function. Garbage does not count, and may
+/// briefly take as much again.
 pub const RUN_BYTES_MAX: usize = 64 << 20;
+
+/// Growth of a runtime after which it reports its memory and adjusts its allocator's limit.
+pub(crate) const MEMORY_CHECK_BYTES: usize = 1 << 20;
+
+/// Most arguments and results of a function written in Rust, as in Lua 5.1. They are held on Rust's
+/// heap, outside the memory limit.
+pub(crate) const VALUES_MAX: usize = 8000;
+
+/// Longest message of an error that ends a run. The rest is cut off.
+pub(crate) const ERROR_BYTES_MAX: usize = 1 << 20;
+
+/// Most `..` in a source that is compiled with constant folding. Each may add a constant of 4 KiB.
+pub(crate) const FOLDED_CONCATENATIONS_MAX: usize = 1024;
+
+/// Most bytes of the names and descriptions of a library's functions, …
+pub(crate) const REGISTRATION_BYTES_MAX: usize = SOURCE_BYTES_MAX;
+/// … where each function counts this much more. It is less than the source that registers one.
+pub(crate) const FUNCTION_OVERHEAD_BYTES: usize = 24;
 
 /// Longest source of a script or library. Compiling cannot be interrupted.
 pub const SOURCE_BYTES_MAX: usize = 1 << 20;
@@ -17,8 +37,8 @@ pub const CACHE_SCRIPTS_MAX: usize = 4096;
 /// See [`CACHE_SCRIPTS_MAX`].
 pub const CACHE_BYTES_MAX: usize = 16 << 20;
 
-/// Scripts and libraries that a [`Runtime`](crate::Runtime) keeps ready to run. When there are
-/// more, it forgets all and loads again what is used.
+/// Scripts that a [`Runtime`](crate::Runtime) keeps ready to run. When there are more, it forgets
+/// all and loads again what is used.
 pub const LOADED_MAX: usize = 1024;
 /// The bytes of their code.
 pub(crate) const LOADED_BYTES_MAX: usize = 8 << 20;
@@ -41,6 +61,8 @@ pub(crate) const REPEATED_SET_BYTES_MAX: usize = 128;
 
 /// Steps of a function of ours after which it asks whether the script has to stop.
 pub(crate) const STEPS_UNCHECKED_MAX: u32 = 256;
+/// Bytes of a long string that are escaped in one step.
+pub(crate) const STEP_BYTES_MAX: usize = 4096;
 
 /// What a [`Runtime`](crate::Runtime) allows each run.
 #[derive(Clone, Copy, Debug)]

@@ -40,9 +40,14 @@ local function checked(ok, ...)
     error((...), 3)
 end
 
+local values_max = native.values_max
+
 -- Makes a function of Rust one for scripts. Its mistakes are raised where it is called.
 local function exported(f)
     return function(...)
+        if select("#", ...) > values_max then
+            error("stack overflow (too many arguments)", 2)
+        end
         return checked(f(...))
     end
 end
@@ -135,6 +140,9 @@ local redis = {
     call = native.call,
     pcall = native.pcall,
     register_function = function(...)
+        if select("#", ...) > 2 then
+            refuse("wrong number of arguments to redis.register_function")
+        end
         return answered(native.register_function(...))
     end,
 }

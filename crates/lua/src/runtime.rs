@@ -1,21 +1,25 @@
-//! Runs scripts and functions, one at a time. Each worker has a runtime of its own.
+//! Runs scripts and functions, one at a time. Each worker has its own runtimes.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use mlua::RegistryKey;
 
+use crate::budget::{Allowance, Budget, collect_garbage};
 use crate::environment::{Environment, describe};
-use crate::functions::{Library, Registration};
+use crate::functions::{Function, Library, Registration};
 use crate::host::{Host, Reply};
 use crate::limits::{
     Bounds, GARBAGE_BYTES_MAX, GARBAGE_BYTES_MIN, LISTS_KEPT_MAX, LOADED_BYTES_MAX, LOADED_MAX,
 };
+use crate::loaded::LoadedLibraries;
 use crate::script::{Script, Sha1};
 use crate::stack::{self, Failure, Input};
-use crate::state::{State, collect_garbage};
+use crate::state::State;
 
 /// Runs scripts and functions.
 pub struct Runtime {
@@ -26,11 +30,25 @@ pub struct Runtime {
     /// beyond a run, so the next one uses them again.
     lists: Option<[RegistryKey; 2]>,
     scripts: BTreeMap<Sha1, RegistryKey>,
-    libraries: BTreeMap<Sha1, Registration>,
-    /// Code of all scripts and libraries that are loaded.
+    /// Code of all scripts that are loaded.
     loaded_bytes: usize,
+    libraries: LoadedLibraries,
+    /// Memory in use before anything was loaded.
+    empty_bytes: usize,
     /// Memory in use after garbage was collected last.
     clean_bytes: usize,
+    activity: Activity,
+}
+
+/// When a runtime has last run something.
+#[derive(Clone, Copy, PartialEq)]
+enum Activity {
+    /// Before the last collection of garbage.
+    Collected,
+    /// Before the last [`Runtime::maintain`].
+    Idle,
+    /// Since then.
+    Busy,
 }
 
 impl Runtime {
@@ -41,17 +59,31 @@ impl Runtime {
         bounds: Bounds,
         interrupt: impl Fn() -> ControlFlow<&'static str> + 'static,
     ) -> Result<Self, String> {
-        let state = Rc::new(State::new(interrupt, bounds.reply_bytes_max));
+        Self::counted_in(Arc::default(), bounds, interrupt)
+    }
+
+    /// Like [`Runtime::new`]. The runtime keeps its memory use added to `total` while it exists,
+    /// also during runs.
+    pub fn counted_in(
+        total: Arc<AtomicUsize>,
+        bounds: Bounds,
+        interrupt: impl Fn() -> ControlFlow<&'static str> + 'static,
+    ) -> Result<Self, String> {
+        let state = Rc::new(State::new(interrupt, Budget::new(total), bounds.reply_bytes_max));
         let environment = Environment::new(&state).map_err(|error| error.to_string())?;
         collect_garbage(&environment.lua).map_err(|error| error.to_string())?;
+        let used = environment.lua.used_memory();
+        state.budget.gauge.set(used);
         Ok(Self {
-            clean_bytes: environment.lua.used_memory(),
+            empty_bytes: used,
+            clean_bytes: used,
+            activity: Activity::Collected,
             environment,
             state,
             lists: None,
             bounds,
             scripts: BTreeMap::new(),
-            libraries: BTreeMap::new(),
+            libraries: LoadedLibraries::default(),
             loaded_bytes: 0,
         })
     }
@@ -64,12 +96,16 @@ impl Runtime {
         keys: &[&[u8]],
         args: &[&[u8]],
     ) -> Reply {
+        self.activity = Activity::Busy;
         let result = self.prepare(script).map_err(failure).and_then(|()| {
             let (Some(function), Some(lists)) = (self.scripts.get(&script.sha1), &self.lists)
             else {
                 unreachable!("they were prepared")
             };
-            self.run(host, function, Input::Globals(lists, [keys, args]))
+            // Scripts keep nothing beyond a run, so each may use the whole limit.
+            let overdraft = self.bounds.run_bytes_max;
+            let allowance = Allowance { limit: self.used_bytes() + overdraft, overdraft };
+            self.run(host, function, Input::Globals(lists, [keys, args]), allowance)
         });
         if keys.len() + args.len() > LISTS_KEPT_MAX {
             // If that fails, they are kept.
@@ -87,7 +123,7 @@ impl Runtime {
         keys: &[&[u8]],
         args: &[&[u8]],
     ) -> Reply {
-        if !self.libraries.contains_key(&library.sha1)
+        if !self.libraries.contains(library)
             && let Err(text) = self.load(host, library)
         {
             return Reply::error(text);
@@ -95,19 +131,17 @@ impl Runtime {
         if let Err(error) = self.remove_lists() {
             return reply(Err(failure(error)), &name);
         }
-        let registration = self.libraries.get(&library.sha1);
-        let Some((_, function)) = registration.and_then(|functions| functions.get(name)) else {
+        let allowance = self.function_allowance(0);
+        let Some(function) = self.libraries.function(library, name) else {
             return Reply::error("ERR Function not found");
         };
-        reply(self.run(host, function, Input::Parameters([keys, args])), &name)
+        reply(self.run(host, function, Input::Parameters([keys, args]), allowance), &name)
     }
 
     /// Compiles a library and learns its functions. The error is the text of a reply.
     pub fn load_library(&mut self, host: &mut dyn Host, source: &[u8]) -> Result<Library, String> {
         let mut library = Library::compile(source)?;
-        self.load(host, &library)?;
-        let functions = self.libraries.get(&library.sha1).into_iter().flat_map(BTreeMap::values);
-        library.functions = functions.map(|(function, _)| function.clone()).collect();
+        library.functions = self.load(host, &library)?;
         Ok(library)
     }
 
@@ -116,11 +150,26 @@ impl Runtime {
     pub fn collect_garbage(&mut self) {
         // Collecting takes time in proportion to what remains.
         let garbage_max = self.clean_bytes.clamp(GARBAGE_BYTES_MIN, GARBAGE_BYTES_MAX);
-        if self.used_bytes() > self.clean_bytes + garbage_max
-            && self.remove_lists().is_ok()
-            && collect_garbage(&self.environment.lua).is_ok()
-        {
+        if self.used_bytes() > self.clean_bytes + garbage_max {
+            self.collect();
+        }
+    }
+
+    /// Frees the variables of libraries that no longer exist, and all garbage if nothing has run
+    /// since the last call. Call it regularly.
+    pub fn maintain(&mut self) {
+        if self.libraries.remove_deleted() || self.activity == Activity::Idle {
+            self.collect();
+        } else if self.activity == Activity::Busy {
+            self.activity = Activity::Idle;
+        }
+    }
+
+    fn collect(&mut self) {
+        if self.remove_lists().is_ok() && collect_garbage(&self.environment.lua).is_ok() {
             self.clean_bytes = self.used_bytes();
+            self.activity = Activity::Collected;
+            self.state.budget.gauge.set(self.clean_bytes);
         }
     }
 
@@ -129,21 +178,42 @@ impl Runtime {
         self.environment.lua.used_memory()
     }
 
-    /// Runs the code of a library, which registers its functions.
-    fn load(&mut self, host: &mut dyn Host, library: &Library) -> Result<(), String> {
-        self.make_room(library.code.len());
-        self.state.registration.replace(Some(Registration::new()));
-        let function = self.load_code(&library.code, "=user_function").map_err(failure);
-        let result = function.and_then(|code| self.run(&mut Loading(host), &code, Input::None));
+    /// Runs the code of a library, and returns the functions that it registers.
+    fn load(&mut self, host: &mut dyn Host, library: &Library) -> Result<Vec<Function>, String> {
+        self.libraries.remove_deleted();
+        let allowance = self.function_allowance(library.code.len());
+        self.state.registration.replace(Some(Registration::default()));
+        let code = self.load_code(&library.code, "=user_function").map_err(failure);
+        let result =
+            code.and_then(|code| self.run(&mut Loading(host), &code, Input::None, allowance));
         let registration = self.state.registration.take().unwrap_or_default();
         if let Err(Failure { text, .. }) = result {
             return Err(format!("ERR Error registering functions: {text}"));
         }
-        if registration.is_empty() {
+        if registration.functions.is_empty() {
             return Err("ERR No functions registered".into());
         }
-        self.libraries.insert(library.sha1, registration);
-        Ok(())
+        Ok(self.libraries.insert(library, registration))
+    }
+
+    /// Prepares a run of a library's code, of which `new_code_bytes` are not loaded yet. Variables
+    /// of libraries outlive a run, so the limit applies to the runtime as a whole.
+    fn function_allowance(&mut self, new_code_bytes: usize) -> Allowance {
+        let run_bytes = self.bounds.run_bytes_max;
+        if self.used_bytes() > run_bytes / 2 {
+            self.libraries.remove_deleted();
+        }
+        let limit = self.empty_bytes + self.libraries.code_bytes() + new_code_bytes + run_bytes;
+        if self.used_bytes() > limit {
+            self.collect();
+        }
+        self.activity = Activity::Busy;
+        match self.used_bytes() {
+            used if used <= limit => Allowance { limit, overdraft: run_bytes },
+            // A function has stored its overdraft. Nothing may grow now, but functions still run,
+            // so that they can read or clear their variables.
+            used => Allowance { limit: used.min(limit + run_bytes), overdraft: 0 },
+        }
     }
 
     /// Loads a script and makes KEYS and ARGV, unless they are there.
@@ -178,13 +248,11 @@ impl Runtime {
         Ok(())
     }
 
-    /// Forgets what is loaded when there is no room for more.
+    /// Forgets the loaded scripts when there is no room for more.
     fn make_room(&mut self, bytes: usize) {
-        let count = self.scripts.len() + self.libraries.len();
         self.loaded_bytes += bytes;
-        if count >= LOADED_MAX || self.loaded_bytes > LOADED_BYTES_MAX {
+        if self.scripts.len() >= LOADED_MAX || self.loaded_bytes > LOADED_BYTES_MAX {
             self.scripts.clear();
-            self.libraries.clear();
             self.loaded_bytes = bytes;
         }
     }
@@ -195,11 +263,12 @@ impl Runtime {
         host: &mut dyn Host,
         function: &RegistryKey,
         input: Input<'_>,
+        allowance: Allowance,
     ) -> Result<Reply, Failure> {
         self.state.reset(host.seed());
-        let used = self.used_bytes();
-        self.state.bound_memory(used, used + self.bounds.run_bytes_max);
+        self.state.budget.begin(self.used_bytes(), allowance);
         let result = stack::run(&self.environment, &self.state, host, function, input);
+        self.state.budget.gauge.set(self.used_bytes());
         match self.state.stopped() {
             Some((reason, place)) => Err(Failure { text: format!("ERR {reason}"), place }),
             None => result,

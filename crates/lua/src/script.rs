@@ -3,11 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use mlua::Error;
-use mlua::chunk::Compiler;
-
+use crate::compiler::compile;
 use crate::header::{self, Flags};
-use crate::limits::SOURCE_BYTES_MAX;
 
 /// What scripts are named by: the SHA-1 of their source.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -76,17 +73,6 @@ impl Script {
     pub(crate) fn bytes(&self) -> usize {
         self.source.len() + self.code.len()
     }
-}
-
-/// Compiles `text`. Errors begin with `name` and the line.
-pub(crate) fn compile(text: &[u8], name: &str) -> Result<Vec<u8>, String> {
-    if text.len() > SOURCE_BYTES_MAX {
-        return Err(format!("{name}: longer than {SOURCE_BYTES_MAX} bytes"));
-    }
-    Compiler::new().compile(text).map_err(|error| match error {
-        Error::SyntaxError { message, .. } => format!("{name}:{message}"),
-        other => format!("{name}: {other}"),
-    })
 }
 
 #[cfg(test)]

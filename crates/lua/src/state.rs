@@ -6,10 +6,11 @@ use std::rc::Rc;
 
 use mlua::{Error, Lua, Result};
 
+use crate::budget::Budget;
 use crate::functions::Registration;
 use crate::libraries::json::Settings;
 use crate::libraries::random::Random;
-use crate::limits::{GARBAGE_BYTES_MAX, STEPS_UNCHECKED_MAX};
+use crate::limits::STEPS_UNCHECKED_MAX;
 
 /// Shared by a runtime and its functions. What a script changes here is reset before each run.
 pub(crate) struct State {
@@ -19,7 +20,7 @@ pub(crate) struct State {
     /// Where the script was then.
     place: RefCell<Option<String>>,
     steps: Cell<u32>,
-    memory: Cell<Memory>,
+    pub(crate) budget: Budget,
     /// In which version of RESP commands reply to the script.
     pub(crate) resp: Cell<u8>,
     pub(crate) random: Cell<Random>,
@@ -33,6 +34,7 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn new(
         interrupt: impl Fn() -> ControlFlow<&'static str> + 'static,
+        budget: Budget,
         text_bytes_max: usize,
     ) -> Self {
         Self {
@@ -40,23 +42,13 @@ impl State {
             stopped: Cell::new(None),
             place: RefCell::new(None),
             steps: Cell::new(0),
-            memory: Cell::new(Memory::UNBOUNDED),
+            budget,
             resp: Cell::new(2),
             random: Cell::default(),
             json: Rc::default(),
             text_bytes_max,
             registration: RefCell::new(None),
         }
-    }
-
-    /// Tells how much memory the run may use.
-    pub(crate) fn bound_memory(&self, used: usize, limit: usize) {
-        self.memory.set(Memory { limit, full: usize::MAX }.after_collection(used));
-    }
-
-    /// How much memory the run may use.
-    pub(crate) fn memory_limit(&self) -> usize {
-        self.memory.get().limit
     }
 
     /// As each run finds it.
@@ -73,17 +65,13 @@ impl State {
         self.stopped.get().map(|reason| (reason, self.place.borrow().clone()))
     }
 
-    /// Whether [`interrupt`](Self::interrupt) has something to do.
-    pub(crate) fn needs_interrupt(&self, lua: &Lua) -> bool {
-        lua.used_memory() > self.memory.get().full || self.reason_to_stop().is_some()
+    /// Whether the run has to stop.
+    pub(crate) fn must_stop(&self) -> bool {
+        self.reason_to_stop().is_some()
     }
 
-    /// Collects garbage if there is much, and fails when the run has to stop.
+    /// Fails when the run has to stop, and notes where the script is.
     pub(crate) fn interrupt(&self, lua: &Lua) -> Result<()> {
-        if lua.used_memory() > self.memory.get().full {
-            collect_garbage(lua)?;
-            self.memory.set(self.memory.get().after_collection(lua.used_memory()));
-        }
         let result = self.check();
         if result.is_err() && self.place.borrow().is_none() {
             self.place.replace(place(lua));
@@ -111,35 +99,12 @@ impl State {
         self.steps.set(steps);
         if steps.is_multiple_of(STEPS_UNCHECKED_MAX) { self.check() } else { Ok(()) }
     }
-}
 
-/// When the garbage of a run is collected. Luau alone does it when the memory has doubled, so a run
-/// that uses a third of its limit could fail for garbage.
-#[derive(Clone, Copy)]
-struct Memory {
-    limit: usize,
-    full: usize,
-}
-
-impl Memory {
-    const UNBOUNDED: Self = Self { limit: usize::MAX, full: usize::MAX };
-
-    /// Collects again when half of what is free now is used. A run that has nearly reached its
-    /// limit is not slowed down by collecting what it does not have.
-    fn after_collection(self, used: usize) -> Self {
-        let free = self.limit.saturating_sub(used);
-        let full = if free < GARBAGE_BYTES_MAX { usize::MAX } else { used + free / 2 };
-        Self { full, ..self }
+    /// A [`step`](Self::step) that creates a value, and so also checks the memory limit.
+    pub(crate) fn allocating_step(&self, lua: &Lua) -> Result<()> {
+        self.budget.check(lua)?;
+        self.step()
     }
-}
-
-/// Collects all garbage, and none until the next call: Luau alone would begin again and again, with
-/// everything that scripts can use.
-pub(crate) fn collect_garbage(lua: &Lua) -> Result<()> {
-    lua.expire_registry_values();
-    lua.gc_collect()?;
-    lua.gc_stop();
-    Ok(())
 }
 
 /// The source and line that a script executes.

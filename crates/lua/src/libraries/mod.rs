@@ -10,7 +10,12 @@ pub(crate) mod random;
 pub(crate) mod structs;
 pub(crate) mod text;
 
+use std::rc::Rc;
+
 use mlua::{FromLua, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Value};
+
+use crate::budget::limit_allocator;
+use crate::state::State;
 
 /// Why a function failed.
 pub(crate) enum Failure {
@@ -41,18 +46,30 @@ impl From<String> for Failure {
 pub(crate) type Answer<T = MultiValue> = Result<T, Failure>;
 
 /// Makes `work` a function for the prelude.
+///
+/// It runs without the allocator's limit, under which mlua would allocate two closures for every
+/// value. Instead, `work` calls [`State::allocating_step`] for each value that it creates, and the
+/// limit is checked again when it returns.
 pub(crate) fn function(
     lua: &Lua,
+    state: &Rc<State>,
     name: &'static str,
     work: impl Fn(&Lua, Args) -> Answer + 'static,
 ) -> mlua::Result<Function> {
-    lua.create_function(move |lua, values: MultiValue| match work(lua, Args { name, values }) {
-        Ok(mut results) => {
-            results.push_front(Value::Boolean(true));
-            Ok(results)
+    let state = Rc::clone(state);
+    lua.create_function(move |lua, values: MultiValue| {
+        limit_allocator(lua, 0);
+        let answer = work(lua, Args { name, values })
+            .and_then(|results| Ok(state.budget.check(lua).map(|()| results)?));
+        limit_allocator(lua, state.budget.ceiling());
+        match answer {
+            Ok(mut results) => {
+                results.push_front(Value::Boolean(true));
+                Ok(results)
+            }
+            Err(Failure::Mistake(text)) => (false, text).into_lua_multi(lua),
+            Err(Failure::Lua(error)) => Err(error),
         }
-        Err(Failure::Mistake(text)) => (false, text).into_lua_multi(lua),
-        Err(Failure::Lua(error)) => Err(error),
     })
 }
 

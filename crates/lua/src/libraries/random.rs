@@ -41,10 +41,10 @@ impl Random {
 pub(crate) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let shared = Rc::clone(state);
-    let random = function(lua, "random", move |lua, args| draw(lua, &shared, &args))?;
+    let random = function(lua, state, "random", move |lua, args| draw(lua, &shared, &args))?;
     library.raw_set("random", random)?;
     let shared = Rc::clone(state);
-    let seed = function(lua, "randomseed", move |lua, args| {
+    let seed = function(lua, state, "randomseed", move |lua, args| {
         shared.random.set(Random::new(args.integer(lua, 0)? as u32));
         Ok(().into_lua_multi(lua)?)
     })?;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::{Answer, Args, function};
+use crate::limits::VALUES_MAX;
 use crate::state::State;
 
 /// Longest integer, in bytes.
@@ -15,10 +16,12 @@ const NATIVE_ALIGN: usize = 8;
 /// The functions of the library.
 pub(crate) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    let shared = Rc::clone(state);
-    library.raw_set("pack", function(lua, "pack", move |lua, args| pack(lua, &shared, &args))?)?;
-    library.raw_set("unpack", function(lua, "unpack", |lua, args| unpack(lua, &args))?)?;
-    library.raw_set("size", function(lua, "size", |lua, args| size(lua, &args))?)?;
+    type Work = fn(&Lua, &State, &Args) -> Answer;
+    for (name, work) in [("pack", pack as Work), ("unpack", unpack), ("size", size)] {
+        let shared = Rc::clone(state);
+        let work = function(lua, state, name, move |lua, args| work(lua, &shared, &args))?;
+        library.raw_set(name, work)?;
+    }
     Ok(library)
 }
 
@@ -59,6 +62,7 @@ impl Item {
 
 /// Reads a format letter by letter.
 struct Format<'a> {
+    state: &'a State,
     args: &'a Args,
     rest: &'a [u8],
     big_endian: bool,
@@ -66,8 +70,8 @@ struct Format<'a> {
 }
 
 impl<'a> Format<'a> {
-    fn new(args: &'a Args, text: &'a [u8]) -> Self {
-        Self { args, rest: text, big_endian: false, align: 1 }
+    fn new(state: &'a State, args: &'a Args, text: &'a [u8]) -> Self {
+        Self { state, args, rest: text, big_endian: false, align: 1 }
     }
 
     /// A number in the format, or `default`.
@@ -94,6 +98,7 @@ impl<'a> Format<'a> {
     /// The next item, with the padding that aligns it at `at`.
     fn next(&mut self, at: usize) -> Answer<Option<(Item, usize)>> {
         while let Some((letter, rest)) = self.rest.split_first() {
+            self.state.step()?;
             self.rest = rest;
             let item = match letter {
                 b'b' | b'B' => Item::Integer { bytes: 1, signed: *letter == b'b' },
@@ -149,10 +154,12 @@ impl<'a> Format<'a> {
 fn pack(lua: &Lua, state: &State, args: &Args) -> Answer {
     let format = args.string(lua, 0)?;
     let format = format.as_bytes();
-    let mut format = Format::new(args, &format);
+    let mut format = Format::new(state, args, &format);
     let mut out = Vec::new();
     let mut index = 1;
     while let Some((item, padding)) = format.next(out.len())? {
+        // One item can be a long string.
+        state.check()?;
         out.resize(out.len() + padding, 0);
         let start = out.len();
         match item {
@@ -165,7 +172,7 @@ fn pack(lua: &Lua, state: &State, args: &Args) -> Answer {
                 out.extend_from_slice(&(args.number(lua, index)? as f32).to_le_bytes());
             }
             Item::Double => out.extend_from_slice(&args.number(lua, index)?.to_le_bytes()),
-            Item::Text | Item::Chars(_) => chars(lua, args, index, item, &mut out)?,
+            Item::Text | Item::Chars(_) => chars(lua, &format, index, item, &mut out)?,
             Item::Padding => {
                 out.push(0);
                 continue;
@@ -175,15 +182,24 @@ fn pack(lua: &Lua, state: &State, args: &Args) -> Answer {
             format.order(&mut out[start..]);
         }
         index += 1;
-        if out.len() > state.text_bytes_max {
-            return Err("the result is too long".into());
-        }
     }
+    check_length(state, out.len())?;
     Ok(MultiValue::from_iter([Value::String(lua.create_string(out)?)]))
 }
 
+fn check_length(state: &State, bytes: usize) -> Answer<()> {
+    if bytes > state.text_bytes_max { Err("the result is too long".into()) } else { Ok(()) }
+}
+
 /// Appends the string at `index` as `item` says.
-fn chars(lua: &Lua, args: &Args, index: usize, item: Item, out: &mut Vec<u8>) -> Answer<()> {
+fn chars(
+    lua: &Lua,
+    format: &Format<'_>,
+    index: usize,
+    item: Item,
+    out: &mut Vec<u8>,
+) -> Answer<()> {
+    let Format { state, args, .. } = format;
     let text = args.string(lua, index)?;
     let text = text.as_bytes();
     let length = match item {
@@ -191,6 +207,7 @@ fn chars(lua: &Lua, args: &Args, index: usize, item: Item, out: &mut Vec<u8>) ->
         _ => text.len(),
     };
     let text = text.get(..length).ok_or_else(|| args.bad(index, "string too short"))?;
+    check_length(state, out.len() + length)?;
     out.extend_from_slice(text);
     if item == Item::Text {
         out.push(0);
@@ -198,7 +215,7 @@ fn chars(lua: &Lua, args: &Args, index: usize, item: Item, out: &mut Vec<u8>) ->
     Ok(())
 }
 
-fn unpack(lua: &Lua, args: &Args) -> Answer {
+fn unpack(lua: &Lua, state: &State, args: &Args) -> Answer {
     let format = args.string(lua, 0)?;
     let format = format.as_bytes();
     let data = args.string(lua, 1)?;
@@ -208,7 +225,7 @@ fn unpack(lua: &Lua, args: &Args) -> Answer {
         return Err(args.bad(2, "offset must be 1 or greater"));
     }
     let mut at = position as usize - 1;
-    let mut format = Format::new(args, &format);
+    let mut format = Format::new(state, args, &format);
     let mut values = MultiValue::new();
     while let Some((item, padding)) = format.next(at)? {
         at = at.saturating_add(padding);
@@ -228,6 +245,10 @@ fn unpack(lua: &Lua, args: &Args) -> Answer {
         let bytes = rest.get(..length).ok_or_else(|| args.bad(1, "data string too short"))?;
         at += length + usize::from(item == Item::Text);
         if let Some(value) = value(lua, &format, item, bytes)? {
+            if values.len() >= VALUES_MAX {
+                return Err("stack overflow (too many results)".into());
+            }
+            state.allocating_step(lua)?;
             values.push_back(value);
         }
     }
@@ -261,10 +282,10 @@ fn value(lua: &Lua, format: &Format<'_>, item: Item, bytes: &[u8]) -> Answer<Opt
     }))
 }
 
-fn size(lua: &Lua, args: &Args) -> Answer {
+fn size(lua: &Lua, state: &State, args: &Args) -> Answer {
     let text = args.string(lua, 0)?;
     let text = text.as_bytes();
-    let mut format = Format::new(args, &text);
+    let mut format = Format::new(state, args, &text);
     let mut bytes = 0usize;
     while let Some((item, padding)) = format.next(bytes)? {
         let length = item.bytes().ok_or_else(|| {

@@ -1,16 +1,19 @@
 //! Searches in long strings. Luau checks for an interrupt before each attempt to match a pattern,
 //! but not during a plain search, nor while a repeated set such as `[a-z]+` consumes a run.
 
+use std::rc::Rc;
+
 use mlua::{IntoLuaMulti, Lua, MultiValue, Table};
 
 use super::{Answer, Args, function};
 use crate::limits::{REPEATED_SET_BYTES_MAX, SEARCH_STEPS_MAX};
+use crate::state::State;
 
 /// Adds `find`, `check_pattern` and the length from which they are needed to `native`.
-pub(crate) fn add(lua: &Lua, native: &Table) -> mlua::Result<()> {
+pub(crate) fn add(lua: &Lua, state: &Rc<State>, native: &Table) -> mlua::Result<()> {
     native.raw_set("search_steps_max", SEARCH_STEPS_MAX)?;
-    native.raw_set("find", function(lua, "find", |lua, args| find(lua, &args))?)?;
-    let check = function(lua, "find", |lua, args| {
+    native.raw_set("find", function(lua, state, "find", |lua, args| find(lua, &args))?)?;
+    let check = function(lua, state, "find", |lua, args| {
         let (text, pattern) = (args.string(lua, 0)?, args.string(lua, 1)?);
         let length = longest_repeated_set(&pattern.as_bytes());
         let steps = text.as_bytes().len().saturating_mul(length);

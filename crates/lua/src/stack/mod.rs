@@ -13,6 +13,7 @@ use std::ptr;
 use mlua::{Function, Lua, RegistryKey, ffi, lua_State};
 use smallvec::SmallVec;
 
+use crate::budget::limit_allocator;
 use crate::environment::Environment;
 use crate::host::{Host, Reply};
 use crate::state::State;
@@ -115,7 +116,7 @@ pub(crate) fn run(
     let current = Current { environment, state, host: RefCell::new(host), function, input };
     let _restore = Restore(CURRENT.replace((&raw const current).cast()));
     let Entry { lua, start, report } = &environment.entry;
-    environment.limit_memory(state.memory_limit());
+    limit_allocator(&environment.lua, state.budget.ceiling());
     // SAFETY: the thread lives as long as the environment, and runs nothing else: a runtime is
     // borrowed mutably for a run. Its stack has space for twenty values, and is left as it was.
     // Nothing raises an error outside of the protected call: tables are read without their
@@ -125,7 +126,7 @@ pub(crate) fn run(
         ffi::lua_rawgeti_(*lua, ffi::LUA_REGISTRYINDEX, report.id());
         ffi::lua_rawgeti_(*lua, ffi::LUA_REGISTRYINDEX, start.id());
         let status = ffi::lua_pcall(*lua, 0, 1, top + 1);
-        environment.limit_memory(0);
+        limit_allocator(&environment.lua, 0);
         let stack = Stack(*lua);
         let result = match (status, input) {
             (ffi::LUA_OK, Input::None) => Ok(Reply::Null),
@@ -181,12 +182,39 @@ impl FullInterrupt {
 /// # Safety
 /// Only Luau may call it.
 unsafe extern "C-unwind" fn interrupt(lua: *mut lua_State, phase: c_int) {
-    let due = |Current { environment, state, .. }: &Current<'_>| {
-        environment.interrupt.0.filter(|_| phase < 0 && state.needs_interrupt(&environment.lua))
-    };
-    if let Some(full) = with_current(due).flatten() {
-        // SAFETY: it was installed for this state, and receives Luau's own arguments.
-        unsafe { full(lua, phase) }
+    if phase >= 0 {
+        return;
+    }
+    with_current(|Current { environment, state, .. }| {
+        if state.must_stop() {
+            if let Some(full) = environment.interrupt.0 {
+                // SAFETY: it was installed for this state, and receives Luau's own arguments.
+                unsafe { full(lua, phase) }
+            }
+        } else if state.budget.is_due(&environment.lua) {
+            // SAFETY: Luau has called the interrupt on this thread.
+            unsafe { check_memory(lua, &environment.lua, state) }
+        }
+    });
+}
+
+/// Checks the memory limit at a safepoint. Scripts may catch the error, so it is not raised through
+/// mlua's interrupt, which overwrites the local variables of the running function.
+///
+/// # Safety
+/// Only the interrupt may call it, with the thread that is running.
+#[cold]
+unsafe fn check_memory(thread: *mut lua_State, lua: &Lua, state: &State) {
+    limit_allocator(lua, 0);
+    let is_exceeded = state.budget.check(lua).is_err();
+    limit_allocator(lua, state.budget.ceiling());
+    if is_exceeded {
+        // SAFETY: an interrupt may raise errors, and this makes space for the message.
+        unsafe {
+            ffi::lua_rawcheckstack(thread, 1);
+            ffi::lua_pushstring_(thread, c"not enough memory".as_ptr());
+            ffi::lua_error(thread)
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use mlua::ffi;
 
 use super::{Failure, LEVEL_SLOTS, Stack};
 use crate::host::Reply;
-use crate::limits::DEPTH_MAX;
+use crate::limits::{DEPTH_MAX, ERROR_BYTES_MAX};
 use crate::state::State;
 
 const TOO_DEEP: &str = "ERR reached lua stack limit";
@@ -140,7 +140,9 @@ pub(super) fn reply(stack: &Stack, state: &State) -> Reply {
 
 /// The failure of which the report is on top.
 pub(super) fn failure(stack: &Stack) -> Failure {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let text = |bytes: &[u8]| {
+        String::from_utf8_lossy(&bytes[..bytes.len().min(ERROR_BYTES_MAX)]).into_owned()
+    };
     stack.look(|report| {
         let Value::Table(report) = report else {
             // There was no memory left to describe the error.

@@ -7,6 +7,8 @@
 //! = ["k2", "a1"]
 //! ```
 
+use scripts::Sha1;
+
 use crate::memory::{Memory, eval, runtime, shown};
 
 /// A script with what it gets and should reply.
@@ -44,6 +46,17 @@ fn cases(text: &str) -> Vec<Case<'_>> {
 
 #[test]
 fn scripts_reply_as_in_redis() {
+    check_cases("");
+}
+
+/// Sources with very many `..` are compiled without optimisation.
+#[test]
+fn unoptimised_scripts_reply_the_same() {
+    check_cases(&format!("--[[{}]]", ".. ".repeat(2000)));
+}
+
+/// Runs all cases with a comment appended.
+fn check_cases(comment: &str) {
     let files = [
         ("conversion", include_str!("cases/conversion.txt")),
         ("redis_api", include_str!("cases/redis_api.txt")),
@@ -56,8 +69,10 @@ fn scripts_reply_as_in_redis() {
     for (file, text) in files {
         let mut memory = Memory::default();
         for case in cases(text) {
-            let reply = eval(&mut runtime, &mut memory, &case.script, &case.keys, &case.args);
-            let reply = shown(&reply);
+            let script = format!("{}{comment}", case.script);
+            let reply = shown(&eval(&mut runtime, &mut memory, &script, &case.keys, &case.args));
+            let name = |source: &str| Sha1::of(source.as_bytes()).to_string();
+            let reply = reply.replace(&name(&script), &name(&case.script));
             if reply != case.reply {
                 let Case { line, script, reply: expected, .. } = case;
                 wrong.push(format!("{file}.txt:{line}: {script}\n! {expected}\n= {reply}"));

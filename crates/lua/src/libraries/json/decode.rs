@@ -73,7 +73,7 @@ struct Decoder<'a> {
 impl Decoder<'_> {
     /// The value that begins with `token`, inside `depth` others.
     fn value(&mut self, token: Placed, depth: u32) -> Answer<Value> {
-        self.state.step()?;
+        self.state.allocating_step(self.lua)?;
         Ok(match token.1 {
             Token::String(text) => Value::String(self.lua.create_string(text)?),
             Token::Number(number) => Value::Number(number),

@@ -4,6 +4,7 @@ use mlua::{Table, Value};
 
 use super::{ARRAY_MARK, Invalid, NESTING_MAX, Settings};
 use crate::libraries::{Answer, Failure};
+use crate::limits::STEP_BYTES_MAX;
 use crate::number;
 use crate::state::State;
 
@@ -21,14 +22,20 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    /// Appends a value that is inside `depth` others.
-    fn value(&mut self, value: &Value, depth: u32) -> Answer<()> {
+    /// Fails if the run has to stop or the output is too long.
+    fn step(&self) -> Answer<()> {
         self.state.step()?;
         if self.out.len() > self.state.text_bytes_max {
             return Err("Cannot serialise: the output is too long".into());
         }
+        Ok(())
+    }
+
+    /// Appends a value that is inside `depth` others.
+    fn value(&mut self, value: &Value, depth: u32) -> Answer<()> {
+        self.step()?;
         match value {
-            Value::String(text) => self.string(&text.as_bytes()),
+            Value::String(text) => self.string(&text.as_bytes())?,
             Value::Integer(number) => self.number(*number as f64)?,
             Value::Number(number) => self.number(*number)?,
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
@@ -99,7 +106,7 @@ impl Encoder<'_> {
                 self.out.push(b',');
             }
             match &key {
-                Value::String(text) => self.string(&text.as_bytes()),
+                Value::String(text) => self.string(&text.as_bytes())?,
                 Value::Integer(_) | Value::Number(_) => {
                     self.out.push(b'"');
                     self.value(&key, depth)?;
@@ -125,9 +132,17 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) {
-        self.out.reserve(text.len() + 2);
+    fn string(&mut self, text: &[u8]) -> Answer<()> {
         self.out.push(b'"');
+        for part in text.chunks(STEP_BYTES_MAX) {
+            self.escape(part);
+            self.step()?;
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+
+    fn escape(&mut self, text: &[u8]) {
         let mut start = 0;
         for (at, byte) in text.iter().enumerate() {
             if !matches!(byte, 0..=31 | b'"' | b'\\' | b'/' | 127) {
@@ -143,14 +158,15 @@ impl Encoder<'_> {
                 13 => b'r',
                 b'"' | b'\\' | b'/' => *byte,
                 _ => {
-                    self.out.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
+                    let digits = [byte >> 4, byte & 15].map(|n| b"0123456789abcdef"[n as usize]);
+                    self.out.extend_from_slice(b"\\u00");
+                    self.out.extend_from_slice(&digits);
                     continue;
                 }
             };
             self.out.extend_from_slice(&[b'\\', letter]);
         }
         self.out.extend_from_slice(&text[start..]);
-        self.out.push(b'"');
     }
 }
 

@@ -69,14 +69,14 @@ type Shared = Rc<Cell<Settings>>;
 pub(crate) fn library(lua: &Lua, state: &Rc<State>, settings: &Shared) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let (shared, own) = (Rc::clone(state), Rc::clone(settings));
-    let encode = function(lua, "encode", move |lua, args| {
+    let encode = function(lua, state, "encode", move |lua, args| {
         one_argument(&args)?;
         let text = encode::encode(&shared, own.get(), args.value(0))?;
         Ok(lua.create_string(text)?.into_lua_multi(lua)?)
     })?;
     library.raw_set("encode", encode)?;
     let (shared, own) = (Rc::clone(state), Rc::clone(settings));
-    let decode = function(lua, "decode", move |lua, args| {
+    let decode = function(lua, state, "decode", move |lua, args| {
         one_argument(&args)?;
         let text = args.string(lua, 0)?;
         let value = decode::decode(lua, &shared, own.get(), &text.as_bytes())?;
@@ -85,7 +85,7 @@ pub(crate) fn library(lua: &Lua, state: &Rc<State>, settings: &Shared) -> mlua::
     library.raw_set("decode", decode)?;
     for (name, set) in SETTERS {
         let own = Rc::clone(settings);
-        let setter = function(lua, name, move |lua, args| {
+        let setter = function(lua, state, name, move |lua, args| {
             let mut settings = own.get();
             let values = set(lua, &args, &mut settings)?;
             own.set(settings);

@@ -8,13 +8,17 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::{Answer, Args, function};
+use crate::limits::VALUES_MAX;
 use crate::state::State;
+
+const TOO_MANY_RESULTS: &str =
+    "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
 
 /// The functions of the library.
 pub(crate) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let shared = Rc::clone(state);
-    let pack = function(lua, "pack", move |lua, args| {
+    let pack = function(lua, state, "pack", move |lua, args| {
         if args.len() == 0 {
             return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
         }
@@ -31,7 +35,7 @@ pub(crate) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     ];
     for (name, read) in variants {
         let shared = Rc::clone(state);
-        let unpack = function(lua, name, move |lua, args| {
+        let unpack = function(lua, state, name, move |lua, args| {
             let text = args.string(lua, 0)?;
             let (limit, offset) = read(lua, &args)?;
             unpack(lua, &shared, &text.as_bytes(), limit, offset)
@@ -59,6 +63,9 @@ fn unpack(lua: &Lua, state: &State, text: &[u8], limit: Option<i64>, offset: i64
     };
     let mut values = MultiValue::new();
     while !rest.is_empty() && limit.is_none_or(|limit| (values.len() as i64) < limit) {
+        if values.len() >= VALUES_MAX {
+            return Err(TOO_MANY_RESULTS.into());
+        }
         let value = unpack::value(lua, state, &mut rest, 0)?;
         values.push_back(value);
     }

@@ -25,11 +25,9 @@ struct Packer<'a> {
 impl Packer<'_> {
     fn value(&mut self, value: &Value, depth: u32) -> Answer<()> {
         self.state.step()?;
-        if self.out.len() > self.state.text_bytes_max {
-            return Err("Cannot pack: the output is too long".into());
-        }
+        self.check_length(0)?;
         match value {
-            Value::String(text) => self.string(&text.as_bytes()),
+            Value::String(text) => self.string(&text.as_bytes())?,
             Value::Boolean(value) => self.out.push(if *value { 0xC3 } else { 0xC2 }),
             Value::Integer(number) => self.integer(*number),
             Value::Number(number) => self.number(*number),
@@ -39,13 +37,23 @@ impl Packer<'_> {
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) {
+    /// Fails if the output would be too long with `more` bytes.
+    fn check_length(&self, more: usize) -> Answer<()> {
+        if self.out.len() + more > self.state.text_bytes_max {
+            return Err("Cannot pack: the output is too long".into());
+        }
+        Ok(())
+    }
+
+    fn string(&mut self, text: &[u8]) -> Answer<()> {
+        self.check_length(text.len())?;
         match text.len() {
             length @ 0..32 => self.out.push(0xA0 | length as u8),
             length @ 32..0x100 => self.out.extend_from_slice(&[0xD9, length as u8]),
             length => self.length(0xDA, length),
         }
         self.out.extend_from_slice(text);
+        Ok(())
     }
 
     /// A length in two bytes behind `short`, or in four behind the next code.

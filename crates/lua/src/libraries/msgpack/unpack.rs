@@ -8,7 +8,7 @@ use crate::state::State;
 
 /// Takes a value from the front of `text`. It is inside `depth` others.
 pub(super) fn value(lua: &Lua, state: &State, text: &mut &[u8], depth: usize) -> Answer<Value> {
-    state.step()?;
+    state.allocating_step(lua)?;
     if depth > DEPTH_MAX {
         return Err("Bad data format in input.".into());
     }
