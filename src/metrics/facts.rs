@@ -36,6 +36,21 @@ pub struct ScriptFacts {
     pub libraries: u64,
     /// Functions.
     pub functions: u64,
+    /// Memory of the workers' runtimes for scripts.
+    pub script_runtime_bytes: u64,
+    /// Memory of the workers' runtimes for functions.
+    pub function_runtime_bytes: u64,
+    /// Memory of the script cache.
+    pub script_bytes: u64,
+    /// Memory of the libraries' sources.
+    pub library_bytes: u64,
+}
+
+impl ScriptFacts {
+    /// Memory of all Lua runtimes.
+    pub fn runtime_bytes(&self) -> u64 {
+        self.script_runtime_bytes + self.function_runtime_bytes
+    }
 }
 
 /// Statistics of the clients that receive pushed messages.

@@ -239,6 +239,9 @@ pub static METRICS: &[Metric] = &[
         .whole(|r| r.incoming_bytes)
         .info("incoming_bytes")
         .stats(Part::Node, "incoming_bytes"),
+    gauge("crabcache_memory_lua_bytes", "Memory of the Lua runtimes for scripts and functions.")
+        .whole(|r| r.facts.scripts.runtime_bytes())
+        .info("used_memory_vm_total"),
     memory("live")
         .each_shard(|s| s.live_bytes)
         .info("live_bytes")

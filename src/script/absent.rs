@@ -1,6 +1,6 @@
 //! What takes the place of scripts in a build without them: all their commands are refused.
 
-use super::{Call, Commands, Lateness};
+use super::{Call, Commands, Lateness, ScriptMemory};
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{FunctionOp, RunOp, ScriptOp};
@@ -33,6 +33,16 @@ impl Scripting {
     /// Nothing is known.
     pub fn counts(&self) -> [usize; 3] {
         [0; 3]
+    }
+
+    /// There are no runtimes.
+    pub fn runtime_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Scripts use no memory.
+    pub fn memory(&self) -> ScriptMemory {
+        ScriptMemory::default()
     }
 
     /// Has no effect.
@@ -115,6 +125,9 @@ impl Runner {
     pub fn new(_scripting: &Scripting, _late: impl Fn(Lateness) + 'static) -> Runner {
         Runner
     }
+
+    /// There is nothing to free.
+    pub fn maintain(&self, _scripting: &Scripting) {}
 
     /// Refuses a call.
     ///

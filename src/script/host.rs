@@ -92,7 +92,7 @@ impl<C: Commands> Host for RunHost<'_, '_, C> {
 }
 
 /// A script's text as one log line of limited length, so that it cannot forge the node's lines.
-fn log_line(text: &[u8]) -> String {
+pub(super) fn log_line(text: &[u8]) -> String {
     let (shown, cut) = text.split_at(text.len().min(SCRIPT_LOG_BYTES_MAX));
     let mut line = String::with_capacity(shown.len());
     for c in String::from_utf8_lossy(shown).chars() {

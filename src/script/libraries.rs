@@ -1,5 +1,6 @@
 //! The libraries of functions that a node has, in memory and in a file.
 
+use super::host::log_line;
 use super::payload::{self, Policy};
 use crate::clock;
 use crate::folder;
@@ -129,8 +130,8 @@ pub(super) fn put(libraries: &mut Shelf, library: Library) -> Result<String, Str
     {
         return Err(format!("ERR Function {} already exists", function.name));
     }
-    let bytes: usize = others.clone().map(|other| other.source.len()).sum();
-    if others.count() >= LIBRARIES_MAX || bytes + library.source.len() > LIBRARIES_BYTES_MAX {
+    let bytes: usize = others.clone().map(|other| other.bytes()).sum();
+    if others.count() >= LIBRARIES_MAX || bytes + library.bytes() > LIBRARIES_BYTES_MAX {
         return Err("OOM the memory limit for function libraries is reached".into());
     }
     let name = library.name.clone();
@@ -162,7 +163,7 @@ impl Host for Nobody {
         Reply::Null
     }
     fn log(&mut self, _level: u8, text: &[u8]) {
-        tracing::info!("library: {}", String::from_utf8_lossy(text));
+        tracing::info!("library: {}", log_line(text));
     }
     fn now_ms(&self) -> u64 {
         clock::now().0

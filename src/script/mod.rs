@@ -24,6 +24,8 @@ mod runner;
 #[cfg(feature = "scripts")]
 mod running;
 #[cfg(feature = "scripts")]
+mod runtimes;
+#[cfg(feature = "scripts")]
 mod scripting;
 #[cfg(feature = "scripts")]
 mod shared;
@@ -55,6 +57,19 @@ pub struct Call<'a> {
     pub args: Args<'a>,
     /// When and how it uses keys.
     pub when: When,
+}
+
+/// The memory of a node's scripts and functions, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScriptMemory {
+    /// The workers' runtimes for scripts.
+    pub script_runtimes: u64,
+    /// The workers' runtimes for functions, with the variables of libraries.
+    pub function_runtimes: u64,
+    /// The source and bytecode of cached scripts.
+    pub scripts: u64,
+    /// The source of libraries.
+    pub libraries: u64,
 }
 
 /// What others have to know of a run that takes long.

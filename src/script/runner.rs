@@ -6,6 +6,7 @@ use super::libraries::Found;
 use super::recent::{Ready, Recent};
 use super::replies;
 use super::running::{Run, What};
+use super::runtimes::Runtimes;
 use super::{Call, Commands, Lateness, ScriptRun, Scripting};
 use crate::clock;
 use crate::command::Args;
@@ -13,8 +14,8 @@ use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::RunOp;
 use crate::engine::{Duty, Engine, Growth, Reach, Requirements, Transaction, Unserved};
-use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, SHARED_VALUE_BYTES_MIN};
-use scripts::{Bounds, Flags, Reply, Runtime};
+use crate::limits::SHARED_VALUE_BYTES_MIN;
+use scripts::{Flags, Reply};
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 /// What a worker needs to run scripts.
 pub struct Runner {
-    runtime: RefCell<Option<Runtime>>,
+    runtimes: RefCell<Runtimes>,
     run: Arc<Run>,
     /// Called when a run has taken long, and when it has ended then.
     late: Rc<dyn Fn(Lateness)>,
@@ -80,7 +81,7 @@ impl Runner {
     /// run has ended.
     pub fn new(scripting: &Scripting, late: impl Fn(Lateness) + 'static) -> Runner {
         Runner {
-            runtime: RefCell::new(None),
+            runtimes: RefCell::default(),
             run: scripting.running.add(),
             late: Rc::new(late),
             recent: RefCell::default(),
@@ -117,7 +118,7 @@ impl Runner {
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
         let result = started.run(engine, commands);
         drop(room);
-        self.collect_garbage();
+        self.collect_garbage(call.op);
         let (reply, wrote) = result?;
         self.answer(&reply, out);
         Ok(wrote)
@@ -169,14 +170,14 @@ impl Runner {
         let rest: Words<'_> = call.args.from(3 + count).iter().collect();
         let started = Started { runner: self, call, program: &program, keys: &keys, rest: &rest };
         let (reply, ..) = started.run_within(transaction, since, commands);
-        self.collect_garbage();
+        self.collect_garbage(call.op);
         self.answer(&reply, out);
     }
 
     /// The number of keys and the program of a call. Which mistake is reported first is as in
     /// Redis.
     fn find(&self, scripting: &Scripting, call: Call<'_>) -> Result<(usize, Program), String> {
-        self.prepare()?;
+        self.prepare(scripting, call.op)?;
         if call.op.is_function() {
             let program = self.program(scripting, call.op, call.args.get(1))?;
             return Ok((keys(call)?, allowed(program, call)?));
@@ -209,21 +210,23 @@ impl Runner {
         }
     }
 
-    fn collect_garbage(&self) {
-        if let Some(runtime) = &mut *self.runtime.borrow_mut() {
+    fn collect_garbage(&self, op: RunOp) {
+        if let Some(runtime) = self.runtimes.borrow_mut().get(op.is_function()) {
             runtime.collect_garbage();
         }
     }
 
-    /// Makes the runtime if there is none yet. The error is the text of a reply.
-    fn prepare(&self) -> Result<(), String> {
-        let mut runtime = self.runtime.borrow_mut();
-        if runtime.is_none() {
+    /// Frees memory that scripts and functions no longer need. Call it regularly.
+    pub fn maintain(&self, scripting: &Scripting) {
+        self.runtimes.borrow_mut().maintain(scripting);
+    }
+
+    /// Creates the runtime for a command if there is none yet. The error is the text of a reply.
+    fn prepare(&self, scripting: &Scripting, op: RunOp) -> Result<(), String> {
+        let mut runtimes = self.runtimes.borrow_mut();
+        if runtimes.get(op.is_function()).is_none() {
             let (run, late) = (self.run.clone(), self.late.clone());
-            let bounds =
-                Bounds { run_bytes_max: SCRIPT_BYTES_MAX, reply_bytes_max: SCRIPT_REPLY_BYTES_MAX };
-            let new = Runtime::new(bounds, move || run.check(&*late));
-            *runtime = Some(new.map_err(|reason| format!("ERR cannot run the script: {reason}"))?);
+            runtimes.create(scripting, op.is_function(), move || run.check(&*late))?;
         }
         Ok(())
     }
@@ -300,8 +303,8 @@ impl Started<'_> {
             wrote: run.wrote(),
         };
         let mut host = RunHost { run: state, commands, scratch: scratch.reset() };
-        let mut runtime = self.runner.runtime.borrow_mut();
-        let reply = match (runtime.as_mut(), self.program) {
+        let mut runtimes = self.runner.runtimes.borrow_mut();
+        let reply = match (runtimes.get(self.call.op.is_function()), self.program) {
             (None, _) => Reply::Null,
             (Some(runtime), Program::Script(ready)) => {
                 runtime.eval(&mut host, &ready.script, self.keys, self.rest)

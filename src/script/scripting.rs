@@ -1,5 +1,6 @@
 //! What a node knows of scripts and functions. All workers share it.
 
+use super::ScriptMemory;
 use super::libraries::Libraries;
 use super::running::Running;
 use crate::command::session::RunOp;
@@ -8,7 +9,7 @@ use parking_lot::Mutex;
 use scripts::{Origin, Script, Scripts, Sha1};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// What a node knows of scripts and functions. All workers share it.
@@ -17,6 +18,11 @@ pub struct Scripting {
     pub(super) known: Mutex<Scripts>,
     /// Changes whenever a script may have been forgotten.
     version: AtomicU64,
+    /// Number of SCRIPT FLUSH commands.
+    flushes: AtomicU64,
+    /// Memory of all workers' runtimes for scripts, and of those for functions.
+    pub(super) script_runtime_bytes: Arc<AtomicUsize>,
+    pub(super) function_runtime_bytes: Arc<AtomicUsize>,
     pub(super) libraries: Libraries,
     pub(super) running: Running,
 }
@@ -26,6 +32,9 @@ impl Default for Scripting {
         Scripting {
             known: Mutex::default(),
             version: AtomicU64::new(0),
+            flushes: AtomicU64::new(0),
+            script_runtime_bytes: Arc::default(),
+            function_runtime_bytes: Arc::default(),
             libraries: Libraries::default(),
             running: Running::new(Duration::from_millis(SCRIPT_MS_MAX_DEFAULT)),
         }
@@ -70,6 +79,31 @@ impl Scripting {
     pub(super) fn flush(&self) {
         self.known.lock().clear();
         self.version.fetch_add(1, Ordering::Release);
+        self.flushes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How often all scripts were forgotten.
+    pub(super) fn flushes(&self) -> u64 {
+        self.flushes.load(Ordering::Relaxed)
+    }
+
+    /// Bytes that the Lua runtimes of all workers hold, including running scripts and garbage.
+    /// Takes no lock. A running script reports its growth in steps of 1 MiB.
+    #[inline]
+    pub fn runtime_bytes(&self) -> u64 {
+        let scripts = self.script_runtime_bytes.load(Ordering::Relaxed);
+        (scripts + self.function_runtime_bytes.load(Ordering::Relaxed)) as u64
+    }
+
+    /// The memory of scripts and functions, by kind.
+    pub fn memory(&self) -> ScriptMemory {
+        let libraries = self.libraries.all();
+        ScriptMemory {
+            script_runtimes: self.script_runtime_bytes.load(Ordering::Relaxed) as u64,
+            function_runtimes: self.function_runtime_bytes.load(Ordering::Relaxed) as u64,
+            scripts: self.known.lock().bytes() as u64,
+            libraries: libraries.values().map(|library| library.source.len() as u64).sum(),
+        }
     }
 
     /// A number that changes whenever a script may have been forgotten.

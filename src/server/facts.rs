@@ -58,7 +58,16 @@ impl Server {
     fn script_facts(&self) -> ScriptFacts {
         let [scripts, libraries, functions] =
             self.shared.scripting.counts().map(|count| count as u64);
-        ScriptFacts { scripts, libraries, functions }
+        let memory = self.shared.scripting.memory();
+        ScriptFacts {
+            scripts,
+            libraries,
+            functions,
+            script_runtime_bytes: memory.script_runtimes,
+            function_runtime_bytes: memory.function_runtimes,
+            script_bytes: memory.scripts,
+            library_bytes: memory.libraries,
+        }
     }
 
     /// Number of log records of the groups that this node leads, and the nodes that replicate them.

@@ -185,21 +185,9 @@ fn memory(text: &mut Text, reading: &Reading) {
     text.fields(reading, "allocator_allocated");
     text.field("allocator_active", reading.process.resident_bytes);
     text.field("allocator_resident", reading.process.resident_bytes);
-    text.fields(
-        reading,
-        "total_system_memory+ used_memory_lua:0 used_memory_vm_eval:0 used_memory_lua_human:0B \
-         used_memory_scripts_eval:0",
-    );
-    let scripts = reading.facts.scripts;
-    text.field("number_of_cached_scripts", scripts.scripts);
-    text.field("number_of_functions", scripts.functions);
-    text.field("number_of_libraries", scripts.libraries);
-    text.fields(
-        reading,
-        "used_memory_vm_functions:0 used_memory_vm_total:0 \
-         used_memory_vm_total_human:0B used_memory_functions:0 used_memory_scripts:0 \
-         used_memory_scripts_human:0B maxmemory+",
-    );
+    text.fields(reading, "total_system_memory+");
+    script_memory(text, reading);
+    text.fields(reading, "maxmemory+");
     text.field("maxmemory_policy", reading.facts.policy);
     fragmentation(text, reading, used);
     text.fields(
@@ -209,6 +197,23 @@ fn memory(text: &mut Text, reading: &Reading) {
          mem_allocator:mimalloc active_defrag_running:0 lazyfree_pending_objects:0 \
          lazyfreed_objects:0",
     );
+}
+
+fn script_memory(text: &mut Text, reading: &Reading) {
+    let scripts = reading.facts.scripts;
+    text.field("used_memory_lua", scripts.script_runtime_bytes);
+    text.field("used_memory_vm_eval", scripts.script_runtime_bytes);
+    text.field("used_memory_lua_human", human(scripts.script_runtime_bytes));
+    text.field("used_memory_scripts_eval", scripts.script_bytes);
+    text.field("number_of_cached_scripts", scripts.scripts);
+    text.field("number_of_functions", scripts.functions);
+    text.field("number_of_libraries", scripts.libraries);
+    text.field("used_memory_vm_functions", scripts.function_runtime_bytes);
+    text.fields(reading, "used_memory_vm_total+");
+    text.field("used_memory_functions", scripts.library_bytes);
+    let sources = scripts.script_bytes + scripts.library_bytes;
+    text.field("used_memory_scripts", sources);
+    text.field("used_memory_scripts_human", human(sources));
 }
 
 fn fragmentation(text: &mut Text, reading: &Reading, used: u64) {

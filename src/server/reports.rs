@@ -187,7 +187,8 @@ impl Server {
         let used = reading.sum(|s| s.used_bytes);
         let keys = reading.sum(|s| s.items);
         let dataset = reading.sum(|s| s.live_bytes);
-        let numbers: [(&str, u64); 11] = [
+        let scripts = reading.facts.scripts;
+        let numbers: [(&str, u64); 14] = [
             ("peak.allocated", reading.memory_peak_bytes),
             ("total.allocated", used),
             ("startup.allocated", 0),
@@ -199,6 +200,9 @@ impl Server {
             ("big-values.bytes", reading.sum(|s| s.big_bytes)),
             ("loose-values.bytes", reading.loose_bytes),
             ("incoming-values.bytes", reading.incoming_bytes),
+            ("lua.caches", scripts.script_bytes),
+            ("functions.caches", scripts.library_bytes),
+            ("script.VMs", scripts.runtime_bytes()),
         ];
         out.map(numbers.len() + 1);
         for (name, value) in numbers {

@@ -37,6 +37,8 @@ mod redis;
 #[path = "../support/replies.rs"]
 mod replies;
 #[cfg(feature = "scripts")]
+mod script_memory;
+#[cfg(feature = "scripts")]
 mod script_transactions;
 #[cfg(feature = "scripts")]
 mod scripts;

@@ -1,5 +1,5 @@
 //! Ends connections that exceed a time limit. A check each second replaces timers for each command.
-//! Knows no command.
+//! The same timer frees the unused memory of scripts. Knows no command.
 
 use crate::clock;
 use crate::dispatch::Settings;
@@ -23,6 +23,7 @@ pub(crate) async fn sweep(worker: Rc<Worker>) {
         for (client, reason) in late {
             close(&worker, &client, reason, now);
         }
+        worker.scripts.maintain(&worker.shared.scripting);
     }
 }
 
