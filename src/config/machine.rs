@@ -67,9 +67,9 @@ fn limits_upward((mount, path, files): (PathBuf, String, &'static [&'static str]
 /// The memory of a control group.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct GroupMemory {
-    /// Memory in use, excluding cached files that were not used recently.
+    /// Memory in use, excluding the file cache that the kernel can reclaim.
     pub used_bytes: u64,
-    /// Its limit.
+    /// Its limit: in version 2 the lower of `memory.max` and `memory.high`.
     pub max_bytes: u64,
     /// Share of the last ten seconds in which something waited for memory, in percent.
     pub stall_percent: f32,
@@ -84,24 +84,62 @@ pub fn group_memory() -> Option<GroupMemory> {
 fn fullest_group(root: &Path, groups: &str) -> Option<GroupMemory> {
     let mounts = groups.lines().filter_map(|line| hierarchy(root, line));
     let of_mount = |(mount, path, files): (PathBuf, String, &'static [&'static str])| {
-        let used = if files == LIMITS_V1 { "memory.usage_in_bytes" } else { "memory.current" };
+        let usage = if files == LIMITS_V1 { &USAGE_V1 } else { &USAGE_V2 };
         let ancestors = Path::new(&path).ancestors().map(|group| mount.join(group));
-        ancestors.filter_map(|group| one_group(&group, files[0], used)).collect::<Vec<_>>()
+        ancestors.filter_map(|group| one_group(&group, files, usage)).collect::<Vec<_>>()
     };
+    let limited: Vec<GroupMemory> = mounts.flat_map(of_mount).collect();
     let part = |group: &GroupMemory| group.used_bytes as f64 / group.max_bytes.max(1) as f64;
-    mounts.flat_map(of_mount).max_by(|a, b| part(a).total_cmp(&part(b)))
+    let fullest = *limited.iter().max_by(|a, b| part(a).total_cmp(&part(b)))?;
+    // The innermost group may thrash on its file cache without being the fullest.
+    let stall_percent = fullest.stall_percent.max(limited.first()?.stall_percent);
+    Some(GroupMemory { stall_percent, ..fullest })
 }
 
-fn one_group(group: &Path, max: &str, used: &str) -> Option<GroupMemory> {
+/// Where a version of control groups reports the usage of a group and its descendants.
+struct Usage {
+    /// The file with the total.
+    file: &'static str,
+    /// The counters of `memory.stat` for the file cache.
+    inactive: &'static str,
+    active: &'static str,
+    /// Those for the part of it that is not on disk yet.
+    unwritten: [&'static str; 2],
+}
+
+const USAGE_V2: Usage = Usage {
+    file: "memory.current",
+    inactive: "inactive_file",
+    active: "active_file",
+    unwritten: ["file_dirty", "file_writeback"],
+};
+
+/// The counters without `total_` leave out descendants.
+const USAGE_V1: Usage = Usage {
+    file: "memory.usage_in_bytes",
+    inactive: "total_inactive_file",
+    active: "total_active_file",
+    unwritten: ["total_dirty", "total_writeback"],
+};
+
+fn one_group(group: &Path, limits: &[&str], usage: &Usage) -> Option<GroupMemory> {
     let text = |file: &str| std::fs::read_to_string(group.join(file)).ok();
     let number = |file: &str| text(file)?.trim().parse::<u64>().ok();
+    let max_bytes = limits.iter().filter_map(|file| number(file)).min()?;
     let stat = text("memory.stat").unwrap_or_default();
-    let idle = stat.lines().find_map(|line| line.strip_prefix("inactive_file ")?.parse().ok());
+    let counter = |name: &str| -> u64 {
+        let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
+        stat.lines().find_map(value).unwrap_or(0)
+    };
+    // Newly written pages are usually inactive, and count as reclaimable so that writing a snapshot
+    // is no memory pressure. Only unwritten pages beyond those are known to be active.
+    let (inactive, unwritten) = (counter(usage.inactive), usage.unwritten.map(counter));
+    let clean = (inactive + counter(usage.active)).saturating_sub(unwritten.iter().sum());
     let stalls = text("memory.pressure").unwrap_or_default();
     let stall = stalls.lines().find_map(|line| line.strip_prefix("some avg10=")?.split(' ').next());
     Some(GroupMemory {
-        max_bytes: number(max)?,
-        used_bytes: number(used)?.saturating_sub(idle.unwrap_or(0)),
+        max_bytes,
+        used_bytes: number(usage.file)?.saturating_sub(clean.max(inactive)),
         stall_percent: stall.and_then(|percent| percent.parse().ok()).unwrap_or(0.0),
     })
 }
@@ -153,6 +191,71 @@ mod tests {
         assert_eq!(fullest_group(dir.path(), "0::/a\n"), Some(found));
         let (free, total) = disk_bytes(dir.path()).expect("a disk");
         assert!(free > 0 && free <= total);
+    }
+
+    /// The fullest group of a process in `groups`, given these files below the mount.
+    fn fullest(groups: &str, files: &[(&str, &str)]) -> Option<(u64, u64, f32)> {
+        let dir = tempfile::tempdir().expect("a directory");
+        for (path, text) in files {
+            let path = dir.path().join(path);
+            fs::create_dir_all(path.parent().expect("a directory")).expect("directories");
+            fs::write(path, text).expect("a file");
+        }
+        let group = fullest_group(dir.path(), groups)?;
+        Some((group.used_bytes, group.max_bytes, group.stall_percent))
+    }
+
+    #[test]
+    fn version_1_subtracts_the_file_cache_of_child_groups() {
+        let stat =
+            "inactive_file 0\nactive_file 0\ntotal_inactive_file 800\ntotal_active_file 90\n";
+        let files = [
+            ("memory/a/memory.limit_in_bytes", "1000\n"),
+            ("memory/a/memory.usage_in_bytes", "990\n"),
+            ("memory/a/memory.stat", stat),
+            ("memory/a/b/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/a/b/memory.usage_in_bytes", "990\n"),
+        ];
+        assert_eq!(fullest("4:memory:/a/b\n0::/\n", &files), Some((100, 1000, 0.0)));
+    }
+
+    #[test]
+    fn only_reclaimable_file_cache_is_subtracted() {
+        for (stat, used) in [
+            ("anon 100\ninactive_file 0\nactive_file 900\n", 100),
+            ("anon 100\nfile_dirty 800\ninactive_file 900\nactive_file 0\n", 100),
+            ("anon 100\nfile_dirty 500\nfile_writeback 100\nactive_file 900\n", 700),
+            ("anon 100\nfile 900\nshmem 900\ninactive_file 0\nactive_file 0\n", 1000),
+        ] {
+            let files = [("memory.max", "1000"), ("memory.current", "1000"), ("memory.stat", stat)];
+            assert_eq!(fullest("0::/\n", &files), Some((used, 1000, 0.0)), "{stat}");
+        }
+    }
+
+    #[test]
+    fn memory_high_is_a_limit() {
+        for (max, high) in [("max", "500"), ("2000", "500"), ("500", "2000")] {
+            let files = [
+                ("memory.max", max),
+                ("memory.high", high),
+                ("memory.current", "520"),
+                ("memory.pressure", "some avg10=80.00 avg60=1.00\n"),
+            ];
+            assert_eq!(fullest("0::/\n", &files), Some((520, 500, 80.0)));
+        }
+    }
+
+    #[test]
+    fn stalls_of_the_innermost_group_count_when_another_is_fuller() {
+        let files = [
+            ("memory.max", "1000"),
+            ("memory.current", "700"),
+            ("a/memory.max", "500"),
+            ("a/memory.current", "500"),
+            ("a/memory.stat", "active_file 400\n"),
+            ("a/memory.pressure", "some avg10=40.00 avg60=1.00\n"),
+        ];
+        assert_eq!(fullest("0::/a\n", &files), Some((700, 1000, 40.0)));
     }
 
     #[test]
