@@ -176,7 +176,8 @@ pub fn run_with(
     ready.store(false, Ordering::Release);
     server.end();
     drop(maintenance);
-    Parts { threads, http, cluster, snapshots, log }.stop(lost)
+    Parts { threads, http, cluster, snapshots, log }.stop(lost)?;
+    server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
 }
 
 /// Runs the main thread's tasks until `task` ends. They handle signals, so none may block.

@@ -41,6 +41,8 @@ pub const DISK_SLOW_MS: f32 = 500.0;
 pub const SLOW_P99_US: f32 = 5000.0;
 /// Clients and files beyond this part of their limit.
 pub const NEARLY_FULL_PERCENT: u64 = 85;
+/// Segments of the log for which the disk must have space, besides a snapshot.
+pub const DISK_SEGMENTS_MIN: u64 = 2;
 /// Memory of the control group beyond this part of its limit.
 pub const MEMORY_GROUP_PERCENT_MAX: u64 = 95;
 /// Time in which something waits for memory.

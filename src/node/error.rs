@@ -1,5 +1,6 @@
 //! Errors that end a node, explained to people. Knows no part of a node.
 
+use crate::config::Config;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -64,6 +65,12 @@ pub enum NodeError {
 }
 
 impl NodeError {
+    /// The final snapshot of a node without a log has failed with this error.
+    pub(super) fn unsaved(config: &Config, error: &str) -> Self {
+        let reason = format!("the final snapshot failed, so unsaved changes are lost: {error}");
+        NodeError::Data(config.data.dir.clone(), reason)
+    }
+
     /// An address cannot be listened on that this setting names.
     pub(super) fn of_port(address: SocketAddr, setting: &'static str, error: io::Error) -> Self {
         match error.kind() {

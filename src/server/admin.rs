@@ -107,7 +107,7 @@ impl Server {
             let then = if has("force") { Then::EndAnyway } else { Then::End };
             match self.save(then, session) {
                 Ok(pause) => return Some(pause),
-                Err(error) if has("force") => tracing::error!("SHUTDOWN: {error}"),
+                Err(error) if has("force") => self.ending.note_unsaved(error),
                 Err(error) => {
                     out.error(error);
                     return None;

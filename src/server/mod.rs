@@ -74,6 +74,8 @@ pub struct Server {
 struct Ending {
     shared: Arc<Shared>,
     told: watch::Sender<bool>,
+    /// Why the final snapshot was not written.
+    save_error: Arc<OnceLock<String>>,
 }
 
 impl Ending {
@@ -100,7 +102,7 @@ impl Server {
             config: Mutex::new(config),
             changed_settings: Mutex::default(),
             attempts: Attempts::default(),
-            ending: Ending { shared: shared.clone(), told: ending },
+            ending: Ending { shared: shared.clone(), told: ending, save_error: Arc::default() },
             shared,
             identity,
             snapshots: None,

@@ -1,7 +1,7 @@
 //! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE, with Redis's replies. A snapshot also shortens the log,
 //! so saving and rewriting are the same operation.
 
-use super::Server;
+use super::{Ending, Server};
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::SaveOp;
@@ -74,6 +74,14 @@ async fn save_last(
     (held, saved)
 }
 
+impl Ending {
+    /// Records that the node stops although its final snapshot has failed.
+    pub(super) fn note_unsaved(&self, error: &str) {
+        tracing::error!("stopping without saving: {error}");
+        self.save_error.get_or_init(|| error.to_owned());
+    }
+}
+
 const OFF: &str = "ERR persistence is disabled: set data.dir";
 const SAVING: &str = "ERR Background save already in progress";
 const REWRITING: &str = "ERR Background append only file rewriting already in progress";
@@ -131,7 +139,7 @@ impl Server {
                 }
                 (saved, Then::End | Then::EndAnyway) => {
                     if let Err(error) = saved {
-                        tracing::error!("stopping without saving: {error}");
+                        ending.note_unsaved(&error);
                     }
                     // The connection closes with all others, without a reply.
                     ending.end();
@@ -154,17 +162,22 @@ impl Server {
         // A snapshot would lack what is not loaded yet, and all of it is on disk anyway.
         let saves = self.saves_at_end() && !self.shared.status.flags().is_loading();
         let snapshots = self.snapshots.as_ref().filter(|_| saves).cloned();
-        let shared = self.shared.clone();
+        let (shared, ending) = (self.shared.clone(), self.ending.clone());
         (snapshots.is_some() || shared.others.copies.get().is_some()).then_some(async move {
             leave(&shared).await;
             let Some(snapshots) = snapshots else { return };
             let (held, saved) = save_last(shared, &snapshots).await;
             if let Err(error) = saved {
-                tracing::error!("stopping without saving: {error}");
+                ending.note_unsaved(&error);
             }
             // No more writes are accepted.
             std::mem::forget(held);
         })
+    }
+
+    /// Why the final snapshot has failed, if that loses data because there is no log.
+    pub fn final_save_error(&self) -> Option<&str> {
+        self.ending.save_error.get().filter(|_| self.saves_at_end()).map(String::as_str)
     }
 
     /// Stops the node after other nodes have taken over its groups.

@@ -36,8 +36,10 @@ pub struct Disk {
     pub free_bytes: u64,
     /// Size in bytes.
     pub total_bytes: u64,
-    /// What two files of the log and a snapshot take.
-    pub needed_bytes: u64,
+    /// Estimated size of the next snapshot.
+    pub snapshot_bytes: u64,
+    /// Space for the next segments of the log; 0 without a log.
+    pub log_bytes: u64,
     /// Seconds until it is full at the present rate; `None` if it does not fill up.
     pub full_in_seconds: Option<u64>,
 }
@@ -133,14 +135,17 @@ impl Signs<'_> {
 
     fn disk_full(&self) -> Option<Finding> {
         let disk = self.disk?;
-        let (free, needed) = (mib(disk.free_bytes), mib(disk.needed_bytes));
-        let mut what =
-            format!("{free} MiB free; a snapshot and two WAL segments need {needed} MiB");
+        let needed_bytes = disk.snapshot_bytes + disk.log_bytes;
+        let (free, needed) = (mib(disk.free_bytes), mib(needed_bytes));
+        let mut what = match disk.log_bytes {
+            0 => format!("{free} MiB free; a snapshot needs {needed} MiB"),
+            _ => format!("{free} MiB free; a snapshot and two WAL segments need {needed} MiB"),
+        };
         if let Some(seconds) = disk.full_in_seconds {
             what = format!("{what}; full in {}", span(seconds));
         }
         let found = || self.finding("disk_full", "is low on disk space").detail(what);
-        (disk.free_bytes < disk.needed_bytes).then(found)
+        (disk.free_bytes < needed_bytes).then(found)
     }
 
     fn memory_pressure(&self) -> Option<Finding> {
@@ -231,7 +236,7 @@ mod tests {
         assert!(lines(&facts(), &History::default(), |_| ()).is_empty());
         let (used_bytes, max_bytes) = (90, 100);
         let cgroup = Some(CgroupMemory { used_bytes, max_bytes, stall_percent: 5.0 });
-        let disk = Some(Disk { free_bytes: 9, needed_bytes: 8, ..Disk::default() });
+        let disk = Some(Disk { free_bytes: 9, snapshot_bytes: 8, ..Disk::default() });
         let few = |signs: &mut Signs<'_>| (signs.cgroup, signs.disk) = (cgroup, disk);
         assert!(lines(&facts(), &minutes(Series::P99, 80.0), few).is_empty());
     }
@@ -242,7 +247,8 @@ mod tests {
         facts.log.health = LogHealth::Failing("No space left on device".into());
         let disk = Some(Disk {
             free_bytes: 5 << 20,
-            needed_bytes: 80 << 20,
+            snapshot_bytes: 16 << 20,
+            log_bytes: 64 << 20,
             full_in_seconds: Some(7_300),
             ..Disk::default()
         });

@@ -16,6 +16,7 @@ mod compatibility;
 mod elastic;
 mod events;
 mod faults;
+mod final_save;
 mod formats;
 mod full_node;
 mod import;

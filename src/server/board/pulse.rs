@@ -6,10 +6,10 @@ use super::answer::Event;
 use super::traffic::Rates;
 use super::{Inner, seen_cluster};
 use crate::clock;
-use crate::config::{Config, machine};
-use crate::limits::board::{DISK_RATE_NANOS, EVENTS_MAX};
+use crate::config::{Config, WalPolicy, machine};
+use crate::limits::board::{DISK_RATE_NANOS, DISK_SEGMENTS_MIN, EVENTS_MAX};
 use crate::limits::{MAX_MEMORY_BYTES_MIN, WORKER_STALL_MS_MAX, board};
-use crate::metrics::{Distribution, NodeFacts, Process, PulseTotals};
+use crate::metrics::{Distribution, Process, PulseTotals};
 use crate::vitals::{CgroupMemory, ClusterFacts, Disk, Finding, Pulse, Series, Signs, Totals};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -40,24 +40,24 @@ struct SystemReadings {
     free_before: (u64, u64),
 }
 
-/// Where the data is, and the size of a file of the log.
+/// Where the data is, and the space that its log needs.
 struct DataFolder {
     folder: PathBuf,
-    file_bytes: u64,
+    log_bytes: u64,
 }
 
 impl DataFolder {
     fn of(config: &Config) -> DataFolder {
-        DataFolder { folder: config.data.dir.clone(), file_bytes: config.wal.segment_bytes }
+        let segments = if config.wal.policy == WalPolicy::None { 0 } else { DISK_SEGMENTS_MIN };
+        DataFolder {
+            folder: config.data.dir.clone(),
+            log_bytes: segments * config.wal.segment_bytes,
+        }
     }
 }
 
 impl SystemReadings {
-    fn now(
-        place: &DataFolder,
-        facts: &NodeFacts,
-        before: Option<&SystemReadings>,
-    ) -> SystemReadings {
+    fn now(place: &DataFolder, before: Option<&SystemReadings>) -> SystemReadings {
         let has_disk = !place.folder.as_os_str().is_empty();
         let disk = has_disk.then(|| machine::disk_bytes(&place.folder)).flatten();
         let now = clock::monotonic_nanos();
@@ -68,8 +68,8 @@ impl SystemReadings {
             disk: disk.map(|(free_bytes, total_bytes)| Disk {
                 free_bytes,
                 total_bytes,
-                needed_bytes: 2 * place.file_bytes + facts.saves.last_bytes,
                 full_in_seconds: full_in(free_before, free_bytes, now - nanos),
+                ..Disk::default()
             }),
             free_before: match disk {
                 Some((free, _)) if is_old => (now, free),
@@ -112,7 +112,7 @@ impl Server {
             Some(before) if !looks.is_multiple_of(board::PULSES_PER_POINT as u64) => before.around,
             _ => {
                 self.shared.hot.glance(facts.monotonic_nanos);
-                SystemReadings::now(&place, &facts, before.as_ref().map(|before| &before.around))
+                SystemReadings::now(&place, before.as_ref().map(|before| &before.around))
             }
         };
         let process = around.process;
@@ -140,7 +140,12 @@ impl Server {
             stalled: self.shared.metrics.stalled(facts.monotonic_nanos, WORKER_STALL_MS_MAX).len(),
             clients: counted.connections,
             files: (process.open_files, process.open_files_max),
-            disk: around.disk,
+            disk: around.disk.map(|disk| Disk {
+                // Items take about as much in a snapshot as in memory, and large collections less.
+                snapshot_bytes: sum(|shard| shard.live_bytes),
+                log_bytes: place.log_bytes,
+                ..disk
+            }),
             cgroup,
             lowered_bytes,
         };
