@@ -3,6 +3,7 @@
 
 pub mod board;
 mod buffers;
+pub mod commands;
 mod control;
 pub mod files;
 mod forward;
@@ -144,7 +145,7 @@ const _: () = assert!(BENCH_OUT_BYTES_MAX <= VALUE_BYTES_MAX);
 pub const LCS_CELLS_MAX: usize = VALUE_BYTES_MAX / 4;
 /// Most vertices of GEOSEARCH BYPOLYGON. Each candidate is tested against every edge.
 pub const POLYGON_VERTICES_MAX: usize = 4096;
-/// Most steps for matching a name against a pattern. More steps count as no match.
+/// Most steps for matching a channel or setting against a pattern. More count as no match.
 pub const GLOB_STEPS_MAX: usize = 1024 * 1024;
 /// Items that SCAN or KEYS visits while it holds a lock.
 pub const WALK_ITEMS_PER_LOCK: usize = 256;

@@ -9,6 +9,7 @@ use super::reply::{ReplyWriter, errors};
 use super::session::CommandOp;
 use super::spec::docs::{Kind, syntax};
 use super::spec::{self, Argument, Category, Docs, Flag, KeyFlag, KeySpec, Spec};
+use crate::limits::commands::COMMAND_NAMES_MAX;
 use std::borrow::Cow;
 
 /// Returns whether a text (second) matches a glob pattern (first).
@@ -20,6 +21,10 @@ pub fn execute(op: CommandOp, args: Args<'_>, glob: Matcher, out: &mut impl Repl
         CommandOp::All => all_infos(out),
         CommandOp::Count => out.integer(int(spec::commands().count())),
         CommandOp::List => list(args, glob, out),
+        // A name can be repeated, and each occurrence adds kilobytes to the reply.
+        CommandOp::Info | CommandOp::Docs if args.len() > 2 + COMMAND_NAMES_MAX => {
+            out.error(&format!("ERR too many command names: the limit is {COMMAND_NAMES_MAX}"));
+        }
         CommandOp::Info if args.len() == 2 => all_infos(out),
         CommandOp::Info => infos(args.from(2), out),
         CommandOp::Docs => docs(args.from(2), out),

@@ -62,6 +62,26 @@ pub trait ReplyWriter {
     fn room(&self) -> usize {
         usize::MAX
     }
+    /// How a long reply is kept until it is sent.
+    fn buffering(&self) -> Buffering {
+        Buffering::Whole
+    }
+    /// Most bytes of values that a reply may repeat if it is not written in steps. A command that
+    /// would exceed this is refused.
+    fn repeated_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+}
+
+/// How a [`ReplyWriter`] keeps a long reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Buffering {
+    /// The reply pauses while there is no [room](ReplyWriter::room), until the client has read.
+    Steps,
+    /// All of it is kept, with large values by reference.
+    Whole,
+    /// All of it is kept, with copies of large values.
+    Copied,
 }
 
 /// The shortest decimal that parses back to `value`, formatted like Redis's fpconv_dtoa: plain for
@@ -291,6 +311,14 @@ pub mod errors {
     pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
     /// A read in a transaction whose other replies are long.
     pub const LONG_TRANSACTION: &str = "OOM not enough memory for the replies of this transaction";
+    /// A command of a transaction whose earlier replies take more than the memory limit.
+    pub const REPLY_DROPPED: &str =
+        "ERR the command was executed, but the replies of this transaction exceed the memory limit";
+    /// A reply that contains the same values too often.
+    pub const MANY_REPEATS: &str =
+        "OOM not enough memory for a result that repeats the same values so often";
+    /// A pattern that takes too many steps to match.
+    pub const COSTLY_PATTERN: &str = "ERR the pattern takes too long to match: use a simpler one";
     /// KEYS that finds more names than there is memory for.
     pub const MANY_NAMES: &str = "OOM not enough memory to return all matching keys: use SCAN";
     /// A key whose group has no primary.

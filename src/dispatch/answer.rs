@@ -1,6 +1,7 @@
 //! Encodes the replies of a batch and notices errors among them.
 
-use crate::command::reply::ReplyWriter;
+use crate::command::reply::{Buffering, ReplyWriter};
+use crate::limits::commands::{REPEATED_BYTES_FORWARDED, REPEATED_BYTES_MIN};
 use crate::messages::Message;
 use crate::metrics::WorkerMetrics;
 use crate::resp::{Encoder, Output, Version};
@@ -13,6 +14,7 @@ pub struct Answer<'a> {
     /// Counts errors by code; `None` if the receiver of the replies counts them.
     metrics: Option<&'a WorkerMetrics>,
     failed: bool,
+    buffering: Buffering,
     /// Unsent bytes at which a long reply pauses.
     copied_max: usize,
 }
@@ -31,19 +33,24 @@ impl<'a> Answer<'a> {
     /// Creates an answer whose errors are counted elsewhere.
     #[inline]
     pub(super) fn uncounted(out: &'a mut Output, version: Version) -> Answer<'a> {
-        Answer { out, version, metrics: None, failed: false, copied_max: usize::MAX }
+        let (buffering, copied_max) = (Buffering::Copied, usize::MAX);
+        Answer { out, version, metrics: None, failed: false, buffering, copied_max }
     }
 
-    /// An answer that writes to the same output, with another limit for long replies.
+    /// An answer that writes to the same output, with another limit, and cannot pause.
     #[inline]
     pub(super) fn with_limit(&mut self, copied_max: usize) -> Answer<'_> {
-        Answer { out: self.out, failed: false, copied_max, ..*self }
+        let buffering = match self.buffering {
+            Buffering::Steps | Buffering::Whole => Buffering::Whole,
+            Buffering::Copied => Buffering::Copied,
+        };
+        Answer { out: self.out, failed: false, buffering, copied_max, ..*self }
     }
 
     /// Pauses long replies at this number of unsent bytes.
     #[inline]
     pub(crate) fn pausing_at(self, copied_max: usize) -> Answer<'a> {
-        Answer { copied_max, ..self }
+        Answer { buffering: Buffering::Steps, copied_max, ..self }
     }
 
     /// The protocol it writes.
@@ -171,6 +178,16 @@ impl ReplyWriter for Answer<'_> {
     #[inline]
     fn room(&self) -> usize {
         self.copied_max.saturating_sub(self.out.copied_bytes())
+    }
+    fn buffering(&self) -> Buffering {
+        self.buffering
+    }
+    fn repeated_bytes_max(&self) -> usize {
+        // Not the room that is left, or the result would depend on earlier replies of a pipeline.
+        match self.copied_max {
+            usize::MAX => REPEATED_BYTES_FORWARDED,
+            bytes => bytes.max(REPEATED_BYTES_MIN),
+        }
     }
 }
 

@@ -20,6 +20,7 @@ mod commit;
 mod context;
 mod execute;
 mod locks;
+mod long_transaction;
 mod monitor;
 mod node_status;
 mod pressure;

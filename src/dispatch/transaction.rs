@@ -1,5 +1,6 @@
 //! Executes transactions: all commands under one set of shard locks, as one record per group.
 
+use super::long_transaction::has_long_replies;
 use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, SessionCommand};
 use crate::clock;
 use crate::command::Args;
@@ -9,9 +10,7 @@ use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION, OUT_OF_MEMORY
 use crate::command::session::SessionOp;
 use crate::command::spec::{self, CommandId, Flag, Spec};
 use crate::engine::{Access, Growth, Requirements, Transaction, Watch, When, padded_len};
-use crate::limits::{
-    FORWARD_REPLY_BYTES_MAX, PEER_DATA_MESSAGE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED,
-};
+use crate::limits::FORWARD_REPLY_BYTES_MAX;
 use crate::messages::Cause;
 use crate::script::Call;
 use cluster::group_set::GroupSet;
@@ -22,11 +21,6 @@ pub(crate) const EXEC: CommandId = spec::id_of("exec");
 /// The error for a queued command whose reply is not available at once.
 pub(crate) const WOULD_WAIT: &str =
     "ERR Command would block, which is not possible inside a transaction";
-
-/// The length of a forwarded transaction's replies, including values sent by reference, after which
-/// one more value of any size still fits into a message.
-const REMOTE_REPLY_BYTES_MAX: usize =
-    PEER_DATA_MESSAGE_BYTES_MAX - VALUE_BYTES_MAX_RELAXED - 2 * FORWARD_REPLY_BYTES_MAX;
 
 /// The reply to an EXEC that is refused with this error.
 pub(crate) fn exec_aborted(error: &str) -> String {
@@ -257,10 +251,8 @@ impl Dispatch<'_> {
         transaction: &mut Transaction<'_>,
         out: &mut Answer<'_>,
     ) {
-        let is_long = out.room() == 0
-            || self.caller.origin != Origin::Client && out.output().len() >= REMOTE_REPLY_BYTES_MAX;
-        if is_long && !spec.is_write() {
-            out.error(LONG_TRANSACTION);
+        if has_long_replies(out) {
+            self.execute_after_long_replies(spec, plan, transaction, out);
         } else if self.execute_locked(plan, transaction, out).is_err() {
             out.error(HANDED_OVER);
         }

@@ -4,45 +4,78 @@
 //! `\` the next byte literally. A class without an end extends to the end of the pattern.
 
 use crate::limits::GLOB_STEPS_MAX;
+use crate::limits::commands::{
+    GLOB_CLASS_BYTES_PER_STEP, GLOB_COMMAND_STEPS_MAX, GLOB_STEPS_PER_BYTE,
+};
 
-/// Whether `text` matches `pattern`. Comparisons of more than [`GLOB_STEPS_MAX`] steps count as no
-/// match.
+/// Whether `text` matches `pattern`. A comparison that needs [`GLOB_STEPS_MAX`] steps more than an
+/// ordinary pattern counts as no match.
 pub fn glob_match(pattern: &[u8], text: &[u8]) -> bool {
+    Glob { pattern, steps_left: GLOB_STEPS_MAX }.matches(text).unwrap_or(false)
+}
+
+/// A command has used up its steps for matching.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TooCostly;
+
+/// The pattern of a command, with one budget of steps for all names. Each name adds to the budget
+/// what an ordinary pattern needs for it.
+pub(super) struct Glob<'p> {
+    pattern: &'p [u8],
+    steps_left: usize,
+}
+
+impl<'p> Glob<'p> {
+    /// Without a pattern, all names match.
+    pub(super) fn new(pattern: Option<&'p [u8]>) -> Glob<'p> {
+        Glob { pattern: pattern.unwrap_or(b"*"), steps_left: GLOB_COMMAND_STEPS_MAX }
+    }
+
+    /// Whether a name matches.
+    pub(super) fn matches(&mut self, name: &[u8]) -> Result<bool, TooCostly> {
+        let budget = self.steps_left + (name.len() + 1) * GLOB_STEPS_PER_BYTE;
+        let (is_match, steps) = compare(self.pattern, name, budget);
+        // Cheap names must not save up steps for a long stall.
+        self.steps_left = budget.checked_sub(steps).ok_or(TooCostly)?.min(GLOB_COMMAND_STEPS_MAX);
+        Ok(is_match)
+    }
+}
+
+/// Whether `text` matches, and the steps that it took. Gives up after more than `steps_max`.
+fn compare(pattern: &[u8], text: &[u8], steps_max: usize) -> (bool, usize) {
     if pattern == b"*" {
-        return true;
+        return (true, 0);
     }
     if text.is_empty() {
         // As in Redis: only here do several stars differ from a single one.
-        return pattern.is_empty();
+        return (pattern.is_empty(), 0);
     }
     let (mut p, mut t, mut steps) = (0, 0, 0);
     // Where to continue if the text after the last star does not match: one byte later. Everything
     // but a star matches exactly one byte, so earlier stars need no other attempt.
     let mut retry: Option<(usize, usize)> = None;
-    loop {
+    while steps <= steps_max {
         steps += 1;
         if pattern.get(p) == Some(&b'*') {
             p += 1;
             retry = Some((p, t));
             if p == pattern.len() {
-                return true;
+                return (true, steps);
             }
             continue;
         }
-        let Some(&byte) = text.get(t) else { return p == pattern.len() };
+        let Some(&byte) = text.get(t) else { return (p == pattern.len(), steps) };
         let (next, cost) = one(pattern, p, byte);
         steps += cost;
         if let Some(next) = next {
             (p, t) = (next, t + 1);
             continue;
         }
-        let Some((star, from)) = &mut retry else { return false };
-        if steps > GLOB_STEPS_MAX {
-            return false;
-        }
+        let Some((star, from)) = &mut retry else { break };
         *from += 1;
         (p, t) = (*star, *from);
     }
+    (false, steps)
 }
 
 /// Matches one byte against the pattern element at `p`. Returns the position of the next element or
@@ -54,7 +87,7 @@ fn one(pattern: &[u8], p: usize, byte: u8) -> (Option<usize>, usize) {
         [b'?', ..] => (Some(p + 1), 0),
         [b'[', ..] => {
             let (matches, end) = class(pattern, p + 1, byte);
-            (matches.then_some(end), end - p)
+            (matches.then_some(end), (end - p) / GLOB_CLASS_BYTES_PER_STEP)
         }
         [b'\\', escaped, ..] => ((escaped == byte).then_some(p + 2), 0),
         [literal, ..] => ((literal == byte).then_some(p + 1), 0),

@@ -71,6 +71,9 @@ pub(super) fn execute_locked<W: ReplyWriter>(
 ) {
     match *op {
         KeysOp::MGet(_) if !long::fit(locked, out.room()) => out.error(errors::LONG_TRANSACTION),
+        KeysOp::MGet(_) if long::check_repeats(locked, out).is_err() => {
+            out.error(errors::MANY_REPEATS);
+        }
         KeysOp::MGet(names) => {
             out.array(names.len());
             (0..locked.len()).for_each(|i| long::write_found(locked.at(i).get(), out));
@@ -179,14 +182,14 @@ impl<'e, 'k> Locked<'e, 'k> {
 
     /// The string of a key that is not among those of the command, or of a field of its hash;
     /// `None` if its shard is not locked.
-    pub(super) fn look_up(&self, name: &[u8], field: Option<&[u8]>) -> Option<Option<Vec<u8>>> {
+    pub(super) fn look_up(&self, name: &[u8], field: Option<&[u8]>) -> Option<Option<&[u8]>> {
         let key = self.engine.key(name);
         let shard = self.guards.get(self.engine.shard_of(&key))?;
         let item = shard.store.peek(&key, self.when.now);
         Some(item.and_then(|item| match (field, item.value.elements()) {
-            (None, _) => item.value.string().map(<[u8]>::to_vec),
+            (None, _) => item.value.string(),
             (Some(field), Some(view)) if view.kind() == Kind::Hash => {
-                view.field(field).map(|field| field.value.to_vec())
+                view.field(field).map(|field| field.value)
             }
             (Some(_), _) => None,
         }))

@@ -5,8 +5,9 @@
 use super::execute::write_value;
 use super::keys::{Locked, When};
 use super::names::Found;
+use super::repeats::{Repeats, TooManyRepeats};
 use super::{Access, Duty, Engine, Item, ItemValue, Rows, Unserved, Waits, keys, space};
-use crate::command::reply::ReplyWriter;
+use crate::command::reply::{Buffering, ReplyWriter, errors};
 use crate::command::{Args, Command, KeysOp, SpaceOp, Time};
 use crate::limits::{LONG_STEP_KEYS_MAX, SHARED_VALUE_BYTES_MIN};
 use cluster::group_set::GroupSet;
@@ -126,6 +127,18 @@ pub(super) fn fit(locked: &mut Locked<'_, '_>, room: usize) -> bool {
     (0..keys).map(bytes).sum::<usize>() <= room
 }
 
+/// Checks the reply to an MGET that may name a key many times, if `out` copies even large values.
+pub(super) fn check_repeats<W: ReplyWriter>(
+    locked: &Locked<'_, '_>,
+    out: &W,
+) -> Result<(), TooManyRepeats> {
+    if out.buffering() != Buffering::Copied {
+        return Ok(());
+    }
+    let values = (0..locked.len()).map(|i| locked.string(i).unwrap_or_default());
+    Repeats::of_reply(out, locked.len()).check(values)
+}
+
 /// Writes the value of an item, if there is one.
 pub(super) fn write_found<W: ReplyWriter>(item: Option<Item<'_>>, out: &mut W) {
     match item {
@@ -146,6 +159,10 @@ pub(super) fn values<W: ReplyWriter>(
     let most = if from == 0 { names.len() } else { LONG_STEP_KEYS_MAX };
     let mut locked = Locked::new(engine, names.from(from).iter().take(most), when)?;
     if from == 0 {
+        if check_repeats(&locked, out).is_err() {
+            out.error(errors::MANY_REPEATS);
+            return Ok(None);
+        }
         out.array(names.len());
     }
     let mut done = 0;

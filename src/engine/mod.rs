@@ -21,6 +21,7 @@ mod policy;
 mod pool;
 mod published;
 mod reclaim;
+mod repeats;
 mod replica;
 mod room;
 mod served;

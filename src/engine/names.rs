@@ -31,11 +31,12 @@ impl Names {
         self.iter().for_each(|name| out.bulk(name));
     }
 
-    /// Visits all, and forgets them.
-    pub(super) fn drain(&mut self, visit: impl FnMut(&[u8])) {
-        self.iter().for_each(visit);
+    /// Visits the names until `visit` fails, and forgets all of them.
+    pub(super) fn drain<E>(&mut self, visit: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        let done = self.iter().try_for_each(visit);
         self.bytes.clear();
         self.ends.clear();
+        done
     }
 
     fn iter(&self) -> impl Iterator<Item = &[u8]> {

@@ -8,9 +8,10 @@ mod parts;
 pub(super) use locked::execute_locked;
 
 use super::execute::type_name;
+use super::glob::{Glob, TooCostly};
 use super::long::Rest;
 use super::names::{Found, Names};
-use super::{Duty, Engine, Item, Shard, Unserved, glob_match, log};
+use super::{Duty, Engine, Item, Shard, Unserved, log};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{ScanOp, SpaceOp, Time};
 use crate::limits::WALK_ITEMS_PER_LOCK;
@@ -95,19 +96,19 @@ fn keys<W: ReplyWriter>(
     now: Time,
     out: &mut W,
 ) -> Result<Option<Rest>, Unserved> {
-    let (mut found, mut seen, mut fits) = (Found::default(), Names::default(), Ok(()));
-    let own_max = out.room();
+    let (mut found, mut seen) = (Found::default(), Names::default());
+    let (own_max, mut glob) = (out.room(), Glob::new(Some(pattern)));
     let mut cursor = Cursor::from_number(0);
     while let Some(at) = cursor.and_then(|at| at.skip_to(within)) {
         let visit = |name: &[u8], _: &Item<'_>| seen.push(name);
         cursor = at.step(engine, within, WALK_ITEMS_PER_LOCK, now, &mut 0, visit)?;
-        seen.drain(|name| {
-            if fits.is_ok() && glob_match(pattern, name) {
-                fits = found.push(name, engine, own_max, now);
-            }
+        let added = seen.drain(|name| match glob.matches(name) {
+            Ok(true) => found.push(name, engine, own_max, now).map_err(|_| errors::MANY_NAMES),
+            Ok(false) => Ok(()),
+            Err(_) => Err(errors::COSTLY_PATTERN),
         });
-        if fits.is_err() {
-            out.error(errors::MANY_NAMES);
+        if let Err(text) = added {
+            out.error(text);
             return Ok(None);
         }
     }
@@ -125,18 +126,17 @@ fn scan<W: ReplyWriter>(
     mut step: impl FnMut(Cursor, usize, &mut usize, &mut Names) -> Result<Option<Cursor>, Unserved>,
 ) -> Result<(), Unserved> {
     let (mut names, mut found) = (Names::default(), Names::default());
-    let wanted = |name: &[u8]| op.pattern.is_none_or(|pattern| glob_match(pattern, name));
+    let mut glob = Glob::new(op.pattern);
     let mut left = usize::try_from(op.count).unwrap_or(usize::MAX).max(1);
     let mut cursor = Cursor::from_number(op.cursor).and_then(|at| at.skip_to(within));
     while let Some(at) = cursor {
         let mut seen = 0;
         let want = left.min(WALK_ITEMS_PER_LOCK);
         cursor = step(at, want, &mut seen, &mut found)?;
-        found.drain(|name| {
-            if wanted(name) {
-                names.push(name);
-            }
-        });
+        if names.add_matching(&mut found, &mut glob).is_err() {
+            out.error(errors::COSTLY_PATTERN);
+            return Ok(());
+        }
         cursor = cursor.and_then(|at| at.skip_to(within));
         if seen >= left || names.bytes() >= out.room() / 2 {
             break;
@@ -172,6 +172,16 @@ fn random_key<W: ReplyWriter>(engine: &Engine, chance: u64, now: Time, out: &mut
 }
 
 impl Names {
+    /// Empties `seen`, and adds its names that match.
+    fn add_matching(&mut self, seen: &mut Names, glob: &mut Glob<'_>) -> Result<(), TooCostly> {
+        seen.drain(|name| {
+            if glob.matches(name)? {
+                self.push(name);
+            }
+            Ok(())
+        })
+    }
+
     /// Adds the name of an item that has the type that SCAN asks for.
     fn add(&mut self, op: &ScanOp<'_>, name: &[u8], item: &Item<'_>) {
         if op.type_name.is_none_or(|wanted| wanted == type_name(item).as_bytes()) {

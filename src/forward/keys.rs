@@ -12,7 +12,7 @@ use crate::limits::{
 use crate::resp::{Forwarding, Scope, number, split_command, value_end};
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// How the replies of the parts are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +112,10 @@ pub(super) struct Values {
     at: usize,
     /// How many go together next.
     step: usize,
+    /// For each key of the current step, its position among the distinct ones that are requested.
+    positions: Vec<usize>,
+    /// Values that are still to be sent. Those of a repeated key share their memory.
+    unsent: VecDeque<Bytes>,
 }
 
 impl Values {
@@ -128,21 +132,51 @@ impl Values {
             return None;
         }
         let (_, at) = word(&commands.requests, at)?;
-        Some(Values { spec: command.spec, keys, left: keys, at, step })
+        let (positions, unsent) = Default::default();
+        Some(Values { spec: command.spec, keys, left: keys, at, step, positions, unsent })
     }
 
-    /// The next keys as a command of their own.
+    /// The next keys as a command of their own, each of them once.
     fn next(&mut self, commands: &Request) -> Option<Request> {
-        let mut words = vec![self.spec.name.as_bytes()];
-        for _ in 0..self.left.min(self.step) {
+        let count = self.left.min(self.step);
+        let (mut words, mut known) =
+            (vec![self.spec.name.as_bytes()], HashMap::with_capacity(count));
+        self.positions.clear();
+        for _ in 0..count {
             let (key, end) = word(&commands.requests, self.at)?;
-            words.push(key);
+            self.positions.push(*known.entry(key).or_insert_with(|| {
+                words.push(key);
+                words.len() - 2
+            }));
             self.at = end;
         }
-        self.left -= words.len() - 1;
+        self.left -= count;
         let mut part = commands.blank();
         part.add(self.spec, Scope::Keys, words.into_iter());
         Some(part)
+    }
+
+    /// Takes the `count` values of a step, and returns the first part of the reply for its keys.
+    fn expand(&mut self, distinct: Bytes, count: i64) -> Option<Bytes> {
+        if usize::try_from(count) == Ok(self.positions.len()) {
+            return Some(distinct);
+        }
+        let distinct: Vec<Bytes> = values(&distinct).collect();
+        for position in &self.positions {
+            self.unsent.push_back(distinct.get(*position)?.clone());
+        }
+        self.take_unsent()
+    }
+
+    /// The next values that wait to be sent, if there are any.
+    fn take_unsent(&mut self) -> Option<Bytes> {
+        let mut part = Vec::new();
+        while part.len() < FORWARD_VALUES_BYTES
+            && let Some(value) = self.unsent.pop_front()
+        {
+            part.extend_from_slice(&value);
+        }
+        (!part.is_empty()).then(|| part.into())
     }
 
     /// The number of keys whose values come to a part of useful length, by those before.
@@ -159,22 +193,28 @@ impl Exchange {
         values: &mut Values,
         commands: &Request,
     ) -> Option<Result<Bytes, BrokenOff>> {
+        if let Some(part) = values.take_unsent() {
+            return Some(Ok(part));
+        }
         if values.left == 0 {
             return None;
         }
         let is_first = values.left == values.keys;
         let Some(part) = values.next(commands) else { return Some(Err(BrokenOff)) };
         let answer = self.on_keys(values.spec, &part).await;
-        let Some((_, from)) = number(&answer, 0, b'*') else {
+        let Some((count, from)) = number(&answer, 0, b'*') else {
             values.left = 0;
             return Some(if is_first { Ok(answer) } else { Err(BrokenOff) });
         };
         values.adapt(answer.len());
+        let Some(part) = values.expand(answer.slice(from..), count) else {
+            return Some(Err(BrokenOff));
+        };
         if !is_first {
-            return Some(Ok(answer.slice(from..)));
+            return Some(Ok(part));
         }
         let head = format!("*{}\r\n", values.keys);
-        Some(Ok([head.as_bytes(), &answer[from..]].concat().into()))
+        Some(Ok([head.as_bytes(), &part].concat().into()))
     }
 }
 

@@ -161,6 +161,9 @@ impl ReplyWriter for Collector {
             self.array(2);
         }
     }
+    fn repeated_bytes_max(&self) -> usize {
+        SCRIPT_REPLY_BYTES_MAX
+    }
 }
 
 /// Writes the reply of a script to a client.

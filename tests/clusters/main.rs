@@ -15,6 +15,7 @@ mod demo;
 #[path = "../support/demo_world.rs"]
 mod demo_world;
 mod forward;
+mod forward_replies;
 mod forward_scripts;
 mod forward_transactions;
 mod functions;

@@ -16,15 +16,15 @@ use crabcache::engine::{
 use crabcache::limits::{LARGE_EXPORT_BYTES, LOG_POSTPONED_BYTES, LONG_STEP_ELEMENTS_MAX};
 use crabcache::resp::{Encoder, Output, Version};
 
-const NOW: Time = Time(1_800_000_000_000);
+pub(crate) const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;
 const KEYS: [&str; 6] = ["{a}1", "{a}2", "{a}3", "{a}4", "{b}1", "{c}1"];
 
-fn command(engine: &Engine, line: &str) -> Reply {
+pub(crate) fn command(engine: &Engine, line: &str) -> Reply {
     run(engine, &words(line), NOW)
 }
 
-fn logging(options: &EngineOptions) -> Engine {
+pub(crate) fn logging(options: &EngineOptions) -> Engine {
     let engine = Engine::new(options);
     engine.open_log();
     engine.start_log();
@@ -32,7 +32,7 @@ fn logging(options: &EngineOptions) -> Engine {
 }
 
 /// The records since the last call, in the order of their groups' logs.
-fn records(engine: &Engine) -> Vec<(Header, Bytes)> {
+pub(crate) fn records(engine: &Engine) -> Vec<(Header, Bytes)> {
     let (mut pieces, mut all, salt) = (Vec::new(), Vec::new(), Salt::new(7).expect("not 0"));
     engine.take_log(&mut Vec::new(), &mut pieces);
     assert_eq!((engine.log_bytes(), engine.log_frames()), (0, 0));
@@ -53,11 +53,11 @@ fn records(engine: &Engine) -> Vec<(Header, Bytes)> {
     all
 }
 
-fn logged_bytes(engine: &Engine) -> usize {
+pub(crate) fn logged_bytes(engine: &Engine) -> usize {
     records(engine).iter().map(|(_, payload)| payload.len()).sum()
 }
 
-fn apply(to: &Engine, group: Group, bytes: &[u8]) {
+pub(crate) fn apply(to: &Engine, group: Group, bytes: &[u8]) {
     to.apply(&[Payload { group, bytes, now: NOW }], &mut Vec::new()).expect("effects");
 }
 
@@ -66,7 +66,7 @@ fn group() -> Group {
 }
 
 /// Type, deadline and content of a key; only lists have an order.
-fn content(engine: &Engine, name: &str) -> impl PartialEq + use<> {
+pub(crate) fn content(engine: &Engine, name: &str) -> impl PartialEq + use<> {
     let key = engine.key(name.as_bytes());
     let mut shard = engine.lock(engine.shard_of(&key));
     shard.store().peek(&key, NOW).map(|item| {
@@ -109,7 +109,7 @@ fn random_command(random: &mut Random) -> String {
     let [key, other] = [(); 2].map(|()| KEYS[random.below(6) as usize]);
     let n = random.below(1000);
     let many = || (n..n + 400).map(|i| format!("{i} {i:0400} ")).collect::<String>();
-    match random.below(24) {
+    match random.below(28) {
         0 => format!("rpush {key} {}", many()),
         1 => format!("hset {key} {}", many()),
         2 => format!("zadd {key} {}", many()),
@@ -124,6 +124,8 @@ fn random_command(random: &mut Random) -> String {
         18 => format!("bitfield {key} incrby u13 {} 77 set i64 {n} -5", n * 300),
         19 => format!("pexpire {key} {}", 100_000 + n),
         20 if n < 100 => "flushall".into(),
+        21 | 22 => format!("append {key} {}", "a".repeat(1 + n as usize)),
+        23 | 24 => format!("setrange {key} {} {n}", n * n / (1 + random.below(100))),
         _ => format!("del {key}"),
     }
 }

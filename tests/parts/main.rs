@@ -3,6 +3,7 @@
 #[path = "../support/bench_server.rs"]
 mod bench_server;
 mod bench_trace;
+mod command_costs;
 mod config;
 mod data_commands;
 mod engine_clocks;

@@ -37,6 +37,7 @@ mod rdb;
 mod redis;
 #[path = "../support/replies.rs"]
 mod replies;
+mod reply_bounds;
 #[cfg(feature = "scripts")]
 mod script_memory;
 #[cfg(feature = "scripts")]

@@ -4,8 +4,9 @@
 use super::{Cursor, scan};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{SpaceOp, Time};
+use crate::engine::glob::Glob;
 use crate::engine::names::Names;
-use crate::engine::{Shard, ShardGuard, glob_match};
+use crate::engine::{Shard, ShardGuard};
 use crate::limits::{TRANSACTION_NAMES_BYTES_MAX, WALK_ITEMS_PER_LOCK};
 
 /// Executes `op` on all shards and writes its whole reply.
@@ -51,13 +52,13 @@ fn keys<W: ReplyWriter>(
     out: &mut W,
 ) {
     let (mut found, mut cursor) = (Names::default(), Cursor::from_number(0));
+    let (mut seen, mut glob) = (Names::default(), Glob::new(Some(pattern)));
     while let Some(at) = cursor {
         let shard = shard_of(shards, at);
-        cursor = at.walk(shard, WALK_ITEMS_PER_LOCK, now, &mut 0, |name, _| {
-            if glob_match(pattern, name) {
-                found.push(name);
-            }
-        });
+        cursor = at.walk(shard, WALK_ITEMS_PER_LOCK, now, &mut 0, |name, _| seen.push(name));
+        if found.add_matching(&mut seen, &mut glob).is_err() {
+            return out.error(errors::COSTLY_PATTERN);
+        }
         if found.bytes() > TRANSACTION_NAMES_BYTES_MAX {
             return out.error(errors::MANY_NAMES);
         }

@@ -1,7 +1,7 @@
 //! Deadlines of a hash's fields.
 
 use super::Done;
-use super::hashes::{live, write_value};
+use super::hashes::{live, write_values};
 use crate::command::Time;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::FieldExpiry;
@@ -19,12 +19,13 @@ struct Draft<'a> {
     now: Time,
     /// `None` for a deleted field.
     changed: HashMap<&'a [u8], Option<Field<'a>>>,
-    edits: Edits,
+    /// The names in `changed`, in the order of their first change.
+    order: Vec<&'a [u8]>,
 }
 
 impl<'a> Draft<'a> {
     fn new(view: View<'a>, now: Time) -> Draft<'a> {
-        Draft { view, now, changed: HashMap::new(), edits: Edits::new() }
+        Draft { view, now, changed: HashMap::new(), order: Vec::new() }
     }
 
     fn get(&self, name: &[u8]) -> Option<Field<'a>> {
@@ -34,15 +35,21 @@ impl<'a> Draft<'a> {
     /// Changes the deadline of a field, or deletes the field if the deadline has passed.
     fn set_deadline(&mut self, field: Field<'a>, deadline: Option<u64>) {
         let new = Some(Field { deadline, ..field }).filter(|new| !new.is_expired(self.now.0));
-        match &new {
-            Some(new) => self.edits.field(new),
-            None => self.edits.remove(field.name),
+        if self.changed.insert(field.name, new).is_none() {
+            self.order.push(field.name);
         }
-        self.changed.insert(field.name, new);
     }
 
+    /// One edit for each field, however often it was named: an edit contains the whole value.
     fn into_edits(self) -> Edits {
-        self.edits
+        let mut edits = Edits::new();
+        for name in self.order {
+            match &self.changed[name] {
+                Some(new) => edits.field(new),
+                None => edits.remove(name),
+            }
+        }
+        edits
     }
 }
 
@@ -128,10 +135,10 @@ pub(super) fn get_expire(
 ) -> Done {
     let now = at.now;
     let mut draft = Draft::new(at.read(Kind::Hash)?, now);
-    out.array(names.len());
+    let mut values = Vec::with_capacity(names.len());
     for name in names.iter() {
         let found = draft.get(name);
-        write_value(found, out);
+        values.push(found.map(|field| field.value));
         match (found, expiry) {
             (None, _) | (_, FieldExpiry::Keep) => {}
             (Some(Field { deadline: None, .. }), FieldExpiry::Clear) => {}
@@ -139,6 +146,7 @@ pub(super) fn get_expire(
             (Some(field), FieldExpiry::Clear) => draft.set_deadline(field, None),
         }
     }
+    write_values(&values, out)?;
     let edits = draft.into_edits();
     let names: Names = match expiry {
         FieldExpiry::At(deadline) if deadline <= now.0 => &["hdel"],

@@ -1,5 +1,6 @@
 //! Commands on hashes. Expired fields are not there, even before they are removed.
 
+use super::draws::{self, Choice};
 use super::random::Dice;
 use super::rows::Row;
 use super::scan::scan;
@@ -8,6 +9,7 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::HashOp;
 use crate::command::{Args, LongDouble, Time};
 use crate::engine::execute::{Target, parse_integer};
+use crate::engine::repeats::Repeats;
 use values::{Edits, Field, Kind, View};
 
 /// Executes `op` and writes its reply.
@@ -30,8 +32,8 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
         HashOp::Get(name) => write_value(live(at.read(kind)?, name, now), out),
         HashOp::GetSeveral(names) => {
             let view = at.read(kind)?;
-            out.array(names.len());
-            names.iter().for_each(|name| write_value(live(view, name, now), out));
+            let values = names.iter().map(|name| live(view, name, now).map(|field| field.value));
+            write_values(&values.collect::<Vec<_>>(), out)?;
         }
         HashOp::GetAll { names, values } => get_all(at, (names, values), out)?,
         HashOp::Delete(names) => out.integer(delete(at, names)?),
@@ -45,13 +47,14 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
         HashOp::IncrByFloat(name, by) => incr_by_float(at, name, by, out)?,
         HashOp::Random { count, with_values, chance } => {
             let has_expired = at.remove_expired_fields()?;
-            let view = at.read(kind)?;
+            let view = at.look(kind)?;
             let live = has_expired.then(|| live_places(view, now));
-            random((view, live), (count, with_values), Dice::new(chance), out);
+            let row = if with_values { Row::Field } else { Row::FieldName };
+            draws::write(at, kind, count, Choice { row, dice: Dice::new(chance), live }, out)?;
         }
         HashOp::Scan(ref op) => {
             let row = if op.is_bare { Row::FieldName } else { Row::Field };
-            scan(at.read(kind)?, op, (row, now), out);
+            scan(at.read(kind)?, op, (row, now), out)?;
         }
         HashOp::Expire { at: deadline, condition, fields } => {
             fields::expire(at, deadline, condition, fields, out)?;
@@ -196,47 +199,24 @@ fn live_places(view: View<'_>, now: Time) -> Vec<usize> {
     live.map(|(place, _)| place).collect()
 }
 
-/// HRANDFIELD. `live` has the places to choose from, if that is not all.
-fn random(
-    (view, live): (View<'_>, Option<Vec<usize>>),
-    (count, with_values): (Option<i64>, bool),
-    mut dice: Dice,
-    out: &mut dyn ReplyWriter,
-) {
-    let len = live.as_ref().map_or(view.len(), Vec::len);
-    let get = |i: usize| {
-        let place = live.as_ref().map_or(i, |live| live[i]);
-        values::field(view.get(place).unwrap_or_default())
-    };
-    let Some(count) = count else {
-        return match len == 0 {
-            true => out.null(),
-            false => out.bulk(get(dice.below(len)).name),
-        };
-    };
-    let places = dice.places(count, len);
-    match with_values {
-        true => out.pairs(places.len()),
-        false => out.array(places.len()),
-    }
-    for place in places {
-        let field = get(place);
-        if with_values {
-            out.pair();
-        }
-        out.bulk(field.name);
-        if with_values {
-            out.bulk(field.value);
-        }
-    }
-}
-
 /// A field that has not expired.
 pub(super) fn live<'a>(view: View<'a>, name: &[u8], now: Time) -> Option<Field<'a>> {
     view.field(name).filter(|field| !field.is_expired(now.0))
 }
 
-pub(super) fn write_value(field: Option<Field<'_>>, out: &mut dyn ReplyWriter) {
+/// Writes the values of fields that a command has named, perhaps many times each.
+pub(super) fn write_values(values: &[Option<&[u8]>], out: &mut dyn ReplyWriter) -> Done {
+    let bytes = values.iter().map(|value| value.unwrap_or_default());
+    Repeats::of_reply(out, values.len()).check(bytes)?;
+    out.array(values.len());
+    values.iter().for_each(|value| match value {
+        Some(value) => out.bulk(value),
+        None => out.null(),
+    });
+    Ok(())
+}
+
+fn write_value(field: Option<Field<'_>>, out: &mut dyn ReplyWriter) {
     match field {
         Some(field) => out.bulk(field.value),
         None => out.null(),

@@ -3,6 +3,8 @@
 
 mod bits;
 mod conditional;
+mod difference;
+mod draws;
 mod fields;
 mod geo;
 mod globe;
@@ -28,6 +30,7 @@ pub use waiting::Waits;
 use super::execute::Target;
 use super::keys::Locked;
 use super::listen::Names;
+use super::repeats::TooManyRepeats;
 use super::{Full, Item, Role};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::{SeveralOp, TypedOp};
@@ -102,6 +105,12 @@ impl Refusal {
 impl From<Full> for Refusal {
     fn from(Full: Full) -> Refusal {
         Refusal::Full
+    }
+}
+
+impl From<TooManyRepeats> for Refusal {
+    fn from(TooManyRepeats: TooManyRepeats) -> Refusal {
+        Refusal::Other(errors::MANY_REPEATS)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 /// A sequence of random numbers.
+#[derive(Clone, Debug)]
 pub(super) struct Dice(u64);
 
 impl Dice {
@@ -35,16 +36,6 @@ impl Dice {
         }
         chosen
     }
-
-    /// The places that a command's count asks for: different ones, or any if it is negative.
-    pub(super) fn places(&mut self, count: i64, len: usize) -> Vec<usize> {
-        let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-        match (len, count) {
-            (0, _) => Vec::new(),
-            (_, 0..) => self.different(wanted, len),
-            (_, _) => (0..wanted).map(|_| self.below(len)).collect(),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -60,7 +51,5 @@ mod tests {
             assert_eq!((chosen.len(), all.len()), (count.min(end), count.min(end)));
             assert!(chosen.iter().all(|place| *place < end));
         }
-        assert_eq!(Dice::new(1).places(-7, 2).len(), 7);
-        assert!(Dice::new(1).places(-7, 0).is_empty());
     }
 }

@@ -1,6 +1,7 @@
 //! Replies with the elements of a collection. From a large one they are written in steps: what is
 //! left keeps the collection as it was when the command was executed.
 
+use super::draws::Draws;
 use super::streams::Entries;
 use crate::command::Time;
 use crate::command::reply::ReplyWriter;
@@ -39,7 +40,16 @@ pub enum Rows {
 
 /// Elements of a collection that are still to be written.
 #[derive(Debug)]
-pub struct Elements {
+pub struct Elements(Selection);
+
+#[derive(Debug)]
+enum Selection {
+    Range(ElementRange),
+    Random(Draws),
+}
+
+#[derive(Debug)]
+struct ElementRange {
     large: LentLarge,
     places: Range<usize>,
     is_back: bool,
@@ -118,17 +128,22 @@ impl Target<'_> {
         let left = write(view, places, is_back, (row, self.now), out);
         if let (false, Some(large)) = (left.is_empty(), view.as_large()) {
             let large = self.store.lend_large(large.clone());
-            let rows = Elements { large, places: left, is_back, row, now: self.now };
-            self.store.rest = Some(Box::new(Rows::Elements(rows)));
+            let range = ElementRange { large, places: left, is_back, row, now: self.now };
+            self.store.rest = Some(Box::new(Rows::Elements(Elements(Selection::Range(range)))));
         }
     }
 }
 
 impl Rows {
+    pub(super) fn of_draws(draws: Draws) -> Rows {
+        Rows::Elements(Elements(Selection::Random(draws)))
+    }
+
     /// Writes more of the reply, and returns whether there is still more.
     pub(in crate::engine) fn write(&mut self, out: &mut dyn ReplyWriter) -> bool {
         match self {
-            Rows::Elements(elements) => elements.write(out),
+            Rows::Elements(Elements(Selection::Range(range))) => range.write(out),
+            Rows::Elements(Elements(Selection::Random(draws))) => draws.write(out),
             Rows::Entries(entries) => entries.write(out),
         }
     }
@@ -139,7 +154,7 @@ impl Rows {
     }
 }
 
-impl Elements {
+impl ElementRange {
     fn write(&mut self, out: &mut dyn ReplyWriter) -> bool {
         let places = self.places.clone();
         let how = (self.row, self.now);

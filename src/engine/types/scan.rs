@@ -1,10 +1,11 @@
 //! HSCAN, SSCAN and ZSCAN.
 
 use super::rows::Row;
+use super::{Done, Refusal};
 use crate::command::Time;
-use crate::command::reply::{ReplyWriter, double_text};
+use crate::command::reply::{ReplyWriter, double_text, errors};
 use crate::command::types::ElementScan;
-use crate::engine::glob_match;
+use crate::engine::glob::Glob;
 use values::{View, field, member};
 
 /// Writes the next elements and their cursor.
@@ -13,18 +14,20 @@ pub(super) fn scan(
     op: &ElementScan<'_>,
     (row, now): (Row, Time),
     out: &mut dyn ReplyWriter,
-) {
-    let mut found = Vec::new();
+) -> Done {
+    let (mut found, mut glob, mut matched) = (Vec::new(), Glob::new(op.pattern), Ok(false));
     let cursor = view.scan(op.cursor, op.count as usize, &mut |element| {
         let name = match row {
             Row::Element => element,
             Row::FieldName | Row::FieldValue | Row::Field => field(element).name,
             Row::Member | Row::Scored => member(element).name,
         };
-        if op.pattern.is_none_or(|pattern| glob_match(pattern, name)) && row.is_live(element, now) {
+        matched = matched.and_then(|_| glob.matches(name));
+        if matched == Ok(true) && row.is_live(element, now) {
             found.push(element);
         }
     });
+    matched.map_err(|_| Refusal::Other(errors::COSTLY_PATTERN))?;
     out.array(2);
     out.bulk(cursor.to_string().as_bytes());
     let words = if matches!(row, Row::Field | Row::Scored) { 2 } else { 1 };
@@ -39,4 +42,5 @@ pub(super) fn scan(
             _ => row.write(element, out),
         }
     }
+    Ok(())
 }

@@ -1,5 +1,7 @@
 //! Commands on sets.
 
+use super::difference::difference;
+use super::draws::{self, Choice};
 use super::random::Dice;
 use super::rows::Row;
 use super::scan::scan;
@@ -54,21 +56,12 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SetsOp<'_>, out: &mut dyn ReplyW
         SetsOp::Len => out.integer(at.read(Kind::Set)?.len() as i64),
         SetsOp::Pop { count, chance } => pop(at, count, chance, out)?,
         SetsOp::Random { count, chance } => {
-            let (view, mut dice) = (at.read(Kind::Set)?, Dice::new(chance));
-            let Some(count) = count else {
-                match view.is_empty() {
-                    true => out.null(),
-                    false => out.bulk(view.get(dice.below(view.len())).unwrap_or_default()),
-                }
-                return Ok(());
-            };
-            let places = dice.places(count, view.len());
-            out.array(places.len());
-            places.iter().for_each(|place| out.bulk(view.get(*place).unwrap_or_default()));
+            let choice = Choice { row: Row::Element, dice: Dice::new(chance), live: None };
+            draws::write(at, Kind::Set, count, choice, out)?;
         }
         SetsOp::Scan(ref op) => {
             let now = at.now;
-            scan(at.read(Kind::Set)?, op, (Row::Element, now), out);
+            scan(at.read(Kind::Set)?, op, (Row::Element, now), out)?;
         }
     }
     Ok(())
@@ -157,10 +150,7 @@ fn combine<'a>(views: &[View<'a>], how: Combine, limit: usize) -> Vec<&'a [u8]> 
             let is_common = |member: &&[u8]| views.iter().all(|view| view.find(member).is_some());
             smallest.iter().filter(is_common).take(limit).collect()
         }
-        Combine::Diff => {
-            let is_alone = |member: &&[u8]| others.iter().all(|view| view.find(member).is_none());
-            first.iter().filter(is_alone).collect()
-        }
+        Combine::Diff => difference(*first, others),
         Combine::Union => {
             let mut seen = HashSet::new();
             views

@@ -1,5 +1,6 @@
 //! Commands on sorted sets.
 
+use super::draws::{self, Choice};
 use super::places::{limited, places_between};
 use super::random::Dice;
 use super::rows::Row;
@@ -66,12 +67,14 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
             None => pop(at, is_max, 1, Listed::Flat, out)?,
         },
         SortedOp::Random { count, with_scores, chance } => {
-            random(at.read(kind)?, (count, with_scores), Dice::new(chance), out);
+            let row = if with_scores { Row::Scored } else { Row::Member };
+            let choice = Choice { row, dice: Dice::new(chance), live: None };
+            draws::write(at, kind, count, choice, out)?;
         }
         SortedOp::Scan(ref op) => {
             let now = at.now;
             let row = if op.is_bare { Row::Member } else { Row::Scored };
-            scan(at.read(kind)?, op, (row, now), out);
+            scan(at.read(kind)?, op, (row, now), out)?;
         }
     }
     Ok(())
@@ -212,35 +215,4 @@ pub(super) fn pop(
         edits.cut(start as u64, count as u64);
     }
     at.change_as(popped(is_max), Kind::Sorted, &edits)
-}
-
-/// ZRANDMEMBER.
-fn random(
-    view: View<'_>,
-    (count, with_scores): (Option<i64>, bool),
-    mut dice: Dice,
-    out: &mut dyn ReplyWriter,
-) {
-    let get = |place: usize| member(view.get(place).unwrap_or_default());
-    let Some(count) = count else {
-        return match view.is_empty() {
-            true => out.null(),
-            false => out.bulk(get(dice.below(view.len())).name),
-        };
-    };
-    let places = dice.places(count, view.len());
-    match with_scores {
-        true => out.pairs(places.len()),
-        false => out.array(places.len()),
-    }
-    for place in places {
-        let member = get(place);
-        if with_scores {
-            out.pair();
-        }
-        out.bulk(member.name);
-        if with_scores {
-            out.double(member.score);
-        }
-    }
 }

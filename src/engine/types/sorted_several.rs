@@ -1,5 +1,6 @@
 //! Commands on several sorted sets. Sets count as sorted sets whose scores are 1.
 
+use super::difference::{difference, name};
 use super::places::{limited, places_between};
 use super::{Done, Refusal, sorted};
 use crate::command::Args;
@@ -86,10 +87,6 @@ fn inputs<'l>(locked: &'l Locked<'_, '_>, from: usize) -> Result<Vec<View<'l>>, 
         .collect()
 }
 
-fn name<'a>(view: View<'_>, element: &'a [u8]) -> &'a [u8] {
-    if view.kind() == Kind::Set { element } else { member(element).name }
-}
-
 fn score(view: View<'_>, element: &[u8]) -> f64 {
     if view.kind() == Kind::Set { 1.0 } else { member(element).score }
 }
@@ -123,7 +120,7 @@ fn combine<'a>(
     let mut members = match how {
         Combine::Union => union(&smallest_first(views, weights), aggregate),
         Combine::Inter => intersection(&smallest_first(views, weights), aggregate),
-        Combine::Diff => difference(views),
+        Combine::Diff => only_in_first(views),
     };
     // Adding zero turns -0 into 0, so that the two are equal.
     members.sort_unstable_by(|a, b| (a.0 + 0.0).total_cmp(&(b.0 + 0.0)).then_with(|| a.1.cmp(b.1)));
@@ -164,18 +161,10 @@ fn intersection<'a>(inputs: &[Weighted<'a>], aggregate: Aggregate) -> Vec<(f64, 
     first.view.iter().filter_map(common).collect()
 }
 
-fn difference<'a>(views: &[View<'a>]) -> Vec<(f64, &'a [u8])> {
+fn only_in_first<'a>(views: &[View<'a>]) -> Vec<(f64, &'a [u8])> {
     let Some((&first, others)) = views.split_first() else { return Vec::new() };
-    let mut scores: HashMap<&'a [u8], f64> =
-        first.iter().map(|element| (name(first, element), score(first, element))).collect();
-    for &other in others {
-        if other.len() > scores.len() {
-            scores.retain(|name, _| other.find(name).is_none());
-        } else {
-            other.iter().for_each(|element| _ = scores.remove(name(other, element)));
-        }
-    }
-    scores.into_iter().map(|(name, score)| (score, name)).collect()
+    let elements = difference(first, others).into_iter();
+    elements.map(|element| (score(first, element), name(first, element))).collect()
 }
 
 fn zero_if_nan(score: f64) -> f64 {

@@ -6,14 +6,17 @@ use crate::command::reply::ReplyWriter;
 use crate::command::types::SortOp;
 use crate::engine::Duty;
 use crate::engine::keys::Locked;
+use crate::engine::repeats::Repeats;
+use crate::limits::commands::REPEATED_BYTES_STORED_MAX;
 use std::cmp::Ordering;
-use values::{Collection, Edit, Kind, member};
+use std::ops::Range;
+use values::{Collection, Edit, Kind, View, member};
 
 /// An element with what it is sorted by.
-struct Sorted {
-    element: Vec<u8>,
+struct Sorted<'a> {
+    element: &'a [u8],
     number: f64,
-    text: Option<Vec<u8>>,
+    text: Option<&'a [u8]>,
 }
 
 /// Sorts the first key, and stores the result in the second if the command says so.
@@ -29,34 +32,11 @@ pub(super) fn sort(
             false => "ERR GET option of SORT denied in cluster mode",
         }));
     }
-    let mut list = elements(locked)?;
-    let is_sorted = op.by.is_none_or(|by| by.contains(&b'*'));
-    if !is_sorted && locked.elements(0).flatten().is_some_and(|view| view.kind() == Kind::Set) {
-        // A set has no order of its own that scripts and STORE could keep.
-        list.sort_by(|a, b| a.element.cmp(&b.element));
-    }
-    if !is_sorted && op.is_descending {
-        list.reverse();
-    } else if is_sorted {
-        weigh(locked, op, &mut list)?;
-        list.sort_by(|a, b| {
-            let order = compare(a, b, op);
-            if op.is_descending { order.reverse() } else { order }
-        });
-    }
-    let skip = usize::try_from(op.offset).unwrap_or(0).min(list.len());
-    let most = usize::try_from(op.count).unwrap_or(usize::MAX);
-    let found = list[skip..].iter().take(most);
-    let mut rows: Vec<Option<Vec<u8>>> = Vec::new();
-    for one in found {
-        let before = rows.len();
-        for pattern in op.gets() {
-            rows.push(look_up(locked, pattern, &one.element)?);
-        }
-        if rows.len() == before && op.gets().next().is_none() {
-            rows.push(Some(one.element.clone()));
-        }
-    }
+    let repeated_max = match op.is_stored {
+        true => locked.at(1).store.memory_max().min(REPEATED_BYTES_STORED_MAX) as usize,
+        false => out.repeated_bytes_max(),
+    };
+    let rows = rows(locked, op, &selected(locked, op)?, repeated_max)?;
     if !op.is_stored {
         out.array(rows.len());
         rows.iter().for_each(|row| match row {
@@ -67,33 +47,80 @@ pub(super) fn sort(
     }
     let (seed, len) = (locked.seed(), rows.len());
     let mut result = Collection::new(Kind::List, seed);
-    rows.iter().for_each(|row| result.apply(&Edit::Put(row.as_deref().unwrap_or(b"")), seed));
+    rows.iter().for_each(|row| result.apply(&Edit::Put(row.unwrap_or_default()), seed));
     locked.at(1).replace(result)?;
     out.integer(len as i64);
     Ok(())
 }
 
-/// The elements of a list, set or sorted set, in the order that they have there.
-fn elements(locked: &Locked<'_, '_>) -> Result<Vec<Sorted>, Refusal> {
+/// The elements within LIMIT, in the order of the result.
+fn selected<'l>(locked: &'l Locked<'_, '_>, op: &SortOp<'_>) -> Result<Vec<&'l [u8]>, Refusal> {
     let view = match locked.elements(0) {
         None => return Ok(Vec::new()),
         Some(Some(view)) if !matches!(view.kind(), Kind::Hash | Kind::Stream) => view,
         Some(_) => return Err(Refusal::WrongType),
     };
-    let is_scored = view.kind() == Kind::Sorted;
-    let new = |element: &[u8]| {
-        let name = if is_scored { member(element).name } else { element };
-        Sorted { element: name.to_vec(), number: 0.0, text: None }
-    };
-    Ok(view.iter().map(new).collect())
+    let skip = usize::try_from(op.offset).unwrap_or(0).min(view.len());
+    let count = usize::try_from(op.count).unwrap_or(usize::MAX).min(view.len() - skip);
+    let window = skip..skip + count;
+    let is_sorted = op.by.is_none_or(|by| by.contains(&b'*'));
+    if !is_sorted && view.kind() != Kind::Set {
+        return Ok(in_stored_order(view, window, op.is_descending));
+    }
+    let new = |element| Sorted { element: name(view, element), number: 0.0, text: None };
+    let mut list: Vec<_> = view.iter().map(new).collect();
+    if is_sorted {
+        weigh(locked, op, &mut list)?;
+    }
+    list.sort_by(|a, b| {
+        // A set has no order of its own that scripts and STORE could keep.
+        let order = if is_sorted { compare(a, b, op) } else { a.element.cmp(b.element) };
+        if op.is_descending { order.reverse() } else { order }
+    });
+    Ok(list[window].iter().map(|one| one.element).collect())
+}
+
+/// Reads only these places of a list or sorted set, counted from the end if `is_back`.
+fn in_stored_order(view: View<'_>, places: Range<usize>, is_back: bool) -> Vec<&[u8]> {
+    let (name, count) = (|element| name(view, element), places.len());
+    match is_back {
+        true => view.iter_back_from(view.len() - places.start).take(count).map(name).collect(),
+        false => view.iter_from(places.start).take(count).map(name).collect(),
+    }
+}
+
+fn name<'a>(view: View<'_>, element: &'a [u8]) -> &'a [u8] {
+    if view.kind() == Kind::Sorted { member(element).name } else { element }
+}
+
+/// The values of the result: the elements, or what the patterns of GET name for each.
+fn rows<'l>(
+    locked: &'l Locked<'_, '_>,
+    op: &SortOp<'_>,
+    elements: &[&'l [u8]],
+    repeated_max: usize,
+) -> Result<Vec<Option<&'l [u8]>>, Refusal> {
+    let patterns: Vec<_> = op.gets().collect();
+    if patterns.is_empty() {
+        return Ok(elements.iter().copied().map(Some).collect());
+    }
+    let (mut rows, mut repeats) = (Vec::new(), Repeats::new(repeated_max, elements.len()));
+    for element in elements {
+        for pattern in &patterns {
+            let row = look_up(locked, pattern, element)?;
+            repeats.add(row.unwrap_or_default())?;
+            rows.push(row);
+        }
+    }
+    Ok(rows)
 }
 
 /// Finds what the elements are sorted by.
-fn weigh(locked: &Locked<'_, '_>, op: &SortOp<'_>, list: &mut [Sorted]) -> Done {
+fn weigh<'l>(locked: &'l Locked<'_, '_>, op: &SortOp<'_>, list: &mut [Sorted<'l>]) -> Done {
     for one in list {
         let weight = match op.by {
-            Some(by) => look_up(locked, by, &one.element)?,
-            None => Some(one.element.clone()),
+            Some(by) => look_up(locked, by, one.element)?,
+            None => Some(one.element),
         };
         match (op.is_alpha, weight) {
             (true, weight) => one.text = weight,
@@ -101,28 +128,28 @@ fn weigh(locked: &Locked<'_, '_>, op: &SortOp<'_>, list: &mut [Sorted]) -> Done 
             (false, Some(weight)) => {
                 let text = "ERR One or more scores can't be converted into double";
                 // Adding zero turns -0 into 0, so that the two are equal.
-                one.number = float(&weight).ok_or(Refusal::Other(text))? + 0.0;
+                one.number = float(weight).ok_or(Refusal::Other(text))? + 0.0;
             }
         }
     }
     Ok(())
 }
 
-fn compare(a: &Sorted, b: &Sorted, op: &SortOp<'_>) -> Ordering {
+fn compare(a: &Sorted<'_>, b: &Sorted<'_>, op: &SortOp<'_>) -> Ordering {
     match op.is_alpha {
         true => a.text.cmp(&b.text),
-        false => a.number.total_cmp(&b.number).then_with(|| a.element.cmp(&b.element)),
+        false => a.number.total_cmp(&b.number).then_with(|| a.element.cmp(b.element)),
     }
 }
 
 /// The string that a pattern names for an element: `#`, a key, or a field of a hash behind `->`.
-fn look_up(
-    locked: &Locked<'_, '_>,
+fn look_up<'l>(
+    locked: &'l Locked<'_, '_>,
     pattern: &[u8],
-    element: &[u8],
-) -> Result<Option<Vec<u8>>, Refusal> {
+    element: &'l [u8],
+) -> Result<Option<&'l [u8]>, Refusal> {
     if pattern == b"#" {
-        return Ok(Some(element.to_vec()));
+        return Ok(Some(element));
     }
     let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return Ok(None) };
     let arrow = pattern[star..].windows(2).position(|two| two == b"->").map(|at| star + at);

@@ -7,6 +7,7 @@ use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::streams::{AutoClaimOp, ClaimOp};
 use crate::engine::execute::Target;
+use crate::engine::repeats::Repeats;
 use std::collections::BTreeMap;
 use values::stream::{Delivery, Group, Id, Stream};
 use values::{Edits, Kind};
@@ -24,6 +25,11 @@ struct Claims {
 }
 
 impl Claims {
+    /// Whether the reply has an entry more than once.
+    fn has_repeats(&self) -> bool {
+        self.claimed.len() > self.changed.values().flatten().count()
+    }
+
     /// Records all changes. The consumer is created if it is not there.
     fn record(
         &self,
@@ -55,6 +61,11 @@ pub(super) fn claim(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWrit
     let (stream, group) = found.ok_or_else(|| no_key_or_group(at, names.0))?;
     let op = ClaimOp::parse(args, now)?;
     let (claims, mut edits) = (claims(stream, group, &op, now), Edits::new());
+    if !op.just_id && claims.has_repeats() {
+        let entries = claims.claimed.iter().filter_map(|id| stream.get(*id));
+        let words = entries.flat_map(|entry| entry.fields.iter()).flat_map(<[_; 2]>::from);
+        Repeats::of_reply(out, op.ids.len()).check(words)?;
+    }
     if op.last > group.last() {
         edits.group(names.0, op.last, group.read());
     }

@@ -6,6 +6,7 @@ use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::streams::{GroupOp, PendingOp, ids};
 use crate::engine::execute::Target;
+use crate::engine::repeats::Repeats;
 use values::stream::{Consumer, Counters, Delivery, Group, Id, Stream};
 use values::{Edits, Kind};
 
@@ -137,6 +138,8 @@ pub(super) fn pending(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWr
         None => summary(group, out),
         Some(op) => {
             let found = pending_in(group, &op, now);
+            let names = found.iter().map(|(_, consumer)| consumer.name());
+            Repeats::of_reply(out, found.len()).check(names)?;
             out.array(found.len());
             for (delivery, consumer) in found {
                 out.array(4);

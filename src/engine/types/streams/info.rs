@@ -7,11 +7,16 @@ use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::types::streams::full_count;
 use crate::engine::execute::Target;
+use crate::engine::repeats::{Repeats, TooManyRepeats};
 use values::stream::{Entry, Group, Id, Stream};
 
 pub(super) fn stream(at: &mut Target<'_>, args: Args<'_>, out: &mut dyn ReplyWriter) -> Outcome {
     let stream = get(at)?.ok_or(errors::NO_SUCH_KEY)?;
     let full = full_count(args)?;
+    let full = full.map(|count| if count == 0 { u64::MAX } else { count });
+    if let Some(count) = full {
+        check_consumer_names(stream, count, out)?;
+    }
     out.map(if full.is_some() { 9 } else { 10 });
     let counters = stream.counters();
     number("length", stream.len(), out);
@@ -49,9 +54,20 @@ fn entry_or_null(entry: Option<Entry<'_>>, out: &mut dyn ReplyWriter) {
     }
 }
 
-/// The first entries, and all groups, each with its first pending entries; 0: all.
+/// Checks the reply of FULL, which has a consumer's name with each of its pending entries.
+fn check_consumer_names(
+    stream: &Stream,
+    count: u64,
+    out: &dyn ReplyWriter,
+) -> Result<(), TooManyRepeats> {
+    let max = usize::try_from(count).unwrap_or(usize::MAX);
+    let len = stream.groups().map(|(_, group)| group.pending_len().min(max)).sum();
+    let pending = stream.groups().flat_map(|(_, group)| group.pending_from(Id::MIN).take(max));
+    Repeats::of_reply(out, len).check(pending.map(|(_, consumer)| consumer.name()))
+}
+
+/// The first entries, and all groups, each with its first pending entries.
 fn write_full(stream: &Stream, count: u64, out: &mut dyn ReplyWriter) {
-    let count = if count == 0 { u64::MAX } else { count };
     let max = usize::try_from(count).unwrap_or(usize::MAX);
     out.bulk(b"entries");
     out.array(stream.len().min(count) as usize);

@@ -19,6 +19,7 @@ use crate::command::{Args, Time};
 use crate::engine::Change;
 use crate::engine::execute::Target;
 use crate::engine::listen::Names;
+use crate::engine::repeats::TooManyRepeats;
 use entries::{Selected, Source, write_id};
 use std::borrow::Cow;
 use values::stream::{Counters, Id, Keep, NewFields, Stream};
@@ -68,6 +69,12 @@ enum Failure {
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Failure {
         Failure::Refusal(refusal)
+    }
+}
+
+impl From<TooManyRepeats> for Failure {
+    fn from(error: TooManyRepeats) -> Failure {
+        Failure::Refusal(error.into())
     }
 }
 

@@ -7,8 +7,9 @@ use crate::command::reply::ReplyWriter;
 use crate::command::types::SeveralStreams;
 use crate::command::types::streams::{ReadOp, id};
 use crate::engine::keys::Locked;
+use crate::engine::repeats::TooManyRepeats;
 use crate::engine::types::{Refusal, Rows, Waits};
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use values::stream::{Delivery, Group, Id, Stream};
 use values::{Edits, Kind};
 
@@ -54,6 +55,7 @@ fn read_all(
             start => starts.push((i, start?)),
         }
     }
+    check_repeated_keys(locked, out.repeated_bytes_max())?;
     let mut lists = Vec::new();
     for (i, from) in starts {
         let selected = match op.group {
@@ -73,6 +75,26 @@ fn read_all(
         return Ok(());
     }
     write(locked, lists, out)
+}
+
+/// Refuses a command that names a stream so often that its reply, or its changes to pending
+/// entries, could be many times as large as the stream. Naming it twice is always possible.
+fn check_repeated_keys(locked: &Locked<'_, '_>, bytes_max: usize) -> Result<(), TooManyRepeats> {
+    const FREE_OCCURRENCES: usize = 2;
+    if locked.len() <= FREE_OCCURRENCES {
+        return Ok(());
+    }
+    let (mut occurrences, mut left) = (HashMap::new(), bytes_max);
+    for i in 0..locked.len() {
+        let count = occurrences.entry(locked.name(i)).or_insert(0);
+        *count += 1;
+        if *count > FREE_OCCURRENCES
+            && let Ok(Some(stream)) = stream(locked, i)
+        {
+            left = left.checked_sub(stream.bytes()).ok_or(TooManyRepeats)?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes a client that is about to block try again when a pending entry has been idle long enough.

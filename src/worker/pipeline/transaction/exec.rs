@@ -149,12 +149,16 @@ impl Batch<'_> {
                 Plan::Refused(_) if !has_reply => {}
                 _ => continue,
             }
+            let excess = self.dispatch.excess_reply(&mut self.answer);
             match self.execute_one(session, &plan) {
                 Some(Pause::Reply) => {
                     session.take_later();
                     self.answer.error(WOULD_WAIT);
                 }
                 other => pause = pause.or(other),
+            }
+            if let Some(excess) = excess {
+                excess.drop_if_long(&mut self.answer);
             }
         }
         self.last.is_in_exec = false;

@@ -1,0 +1,135 @@
+//! SRANDMEMBER, HRANDFIELD and ZRANDMEMBER. A negative count can repeat elements millions of times,
+//! so such a reply is written in steps.
+
+use super::Done;
+use super::random::Dice;
+use super::rows::{Row, Rows};
+use crate::command::reply::{Buffering, ReplyWriter};
+use crate::engine::execute::Target;
+use crate::engine::repeats::Repeats;
+use crate::engine::store::LentLarge;
+use crate::limits::LONG_STEP_ELEMENTS_MAX;
+use values::{Collection, Kind, View, field, member};
+
+/// How elements are chosen and written.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) row: Row,
+    pub(super) dice: Dice,
+    /// The places to choose from, if that is not all: fields may have expired.
+    pub(super) live: Option<Vec<usize>>,
+}
+
+impl Choice {
+    fn len(&self, view: View<'_>) -> usize {
+        self.live.as_ref().map_or(view.len(), Vec::len)
+    }
+
+    fn get<'v>(&self, view: View<'v>, i: usize) -> &'v [u8] {
+        view.get(self.live.as_ref().map_or(i, |live| live[i])).unwrap_or_default()
+    }
+
+    fn write_header(&self, count: usize, out: &mut dyn ReplyWriter) {
+        match self.row {
+            Row::Field | Row::Scored => out.pairs(count),
+            Row::Element | Row::FieldName | Row::FieldValue | Row::Member => out.array(count),
+        }
+    }
+
+    fn write(&self, element: &[u8], out: &mut dyn ReplyWriter) {
+        if self.row == Row::Field {
+            out.pair();
+        }
+        self.row.write(element, out);
+    }
+
+    /// Writes one step of `count` elements, which may be repeated. Returns how many are left.
+    fn write_step(&mut self, view: View<'_>, count: usize, out: &mut dyn ReplyWriter) -> usize {
+        let (len, mut done) = (self.len(view), 0);
+        while done < count.min(LONG_STEP_ELEMENTS_MAX) && (done == 0 || out.room() > 0) {
+            let i = self.dice.below(len);
+            self.write(self.get(view, i), out);
+            done += 1;
+        }
+        count - done
+    }
+
+    /// Checks that the next `count` elements fit into a reply that cannot pause.
+    fn check(&self, view: View<'_>, count: usize, out: &dyn ReplyWriter) -> Done {
+        let (len, mut dice) = (self.len(view), self.dice.clone());
+        let elements = (0..count).map(|_| self.get(view, dice.below(len)));
+        let written = elements.map(|element| match self.row {
+            Row::FieldName => field(element).name,
+            Row::Member => member(element).name,
+            Row::Element | Row::FieldValue | Row::Field | Row::Scored => element,
+        });
+        Ok(Repeats::of_reply(out, 0).check(written)?)
+    }
+}
+
+/// Writes `count` random elements of a collection, or one by itself without a count.
+pub(super) fn write(
+    at: &mut Target<'_>,
+    kind: Kind,
+    count: Option<i64>,
+    mut choice: Choice,
+    out: &mut dyn ReplyWriter,
+) -> Done {
+    let view = at.read(kind)?;
+    let len = choice.len(view);
+    let wanted = usize::try_from(count.unwrap_or(1).unsigned_abs()).unwrap_or(usize::MAX);
+    match count {
+        None if len == 0 => out.null(),
+        None => {
+            let i = choice.dice.below(len);
+            choice.write(choice.get(view, i), out);
+        }
+        Some(count) if count >= 0 || len == 0 => {
+            let places = choice.dice.different(wanted, len);
+            choice.write_header(places.len(), out);
+            places.into_iter().for_each(|i| choice.write(choice.get(view, i), out));
+        }
+        Some(_) => {
+            if out.buffering() != Buffering::Steps {
+                choice.check(view, wanted, out)?;
+            }
+            choice.write_header(wanted, out);
+            let left = choice.write_step(view, wanted, out);
+            if left > 0 {
+                let source = match Collection::of(view) {
+                    Collection::Large(large) => Source::Large(at.store.lend_large(large)),
+                    small @ Collection::Small(_) => Source::Small(small),
+                };
+                at.store.rest = Some(Box::new(Rows::of_draws(Draws { source, choice, left })));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Random elements that are still to be written.
+#[derive(Debug)]
+pub(super) struct Draws {
+    source: Source,
+    choice: Choice,
+    left: usize,
+}
+
+/// The collection as it was when the command was executed.
+#[derive(Debug)]
+enum Source {
+    Small(Collection),
+    Large(LentLarge),
+}
+
+impl Draws {
+    /// Writes more of the reply, and returns whether there is still more.
+    pub(super) fn write(&mut self, out: &mut dyn ReplyWriter) -> bool {
+        let view = match &self.source {
+            Source::Small(small) => small.view(),
+            Source::Large(large) => large.view(),
+        };
+        self.left = self.choice.write_step(view, self.left, out);
+        self.left > 0
+    }
+}

@@ -1,0 +1,5 @@
+//! What commands cost in relation to their inputs, counted in allocated and logged bytes.
+
+mod allocations;
+mod collections;
+mod patterns;
