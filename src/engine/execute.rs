@@ -17,6 +17,7 @@ pub(super) use number::parse_integer;
 pub(super) use object::type_name;
 pub(super) use ttl::wanted;
 
+use super::extents::Editable;
 use super::store::Origin;
 use super::{Full, Item, ItemValue, Key, Store, types};
 use crate::command::effect::Patches;
@@ -169,14 +170,23 @@ impl Target<'_> {
         &mut self,
         patches: impl IntoIterator<Item = (usize, &'b [u8])>,
     ) -> Result<(), Full> {
+        self.patch_with(patches, None)
+    }
+
+    /// Like [`Target::patch`]. `patched` is the result for a large string, if the caller has it.
+    fn patch_with<'b>(
+        &mut self,
+        patches: impl IntoIterator<Item = (usize, &'b [u8])>,
+        patched: Option<Editable>,
+    ) -> Result<(), Full> {
         let mut buffer = Vec::new();
         let patches = Patches::new(patches, &mut buffer);
         let Target { key, now, .. } = *self;
         match (self.peek(), self.access) {
             (None, _) => self.store.set_patched(key, Vec::new(), patches, None, now),
-            (Some(_), Access::Counted) => self.store.patch(key, patches, now),
+            (Some(_), Access::Counted) => self.store.patch_with(key, patches, patched, now),
             (Some(_), Access::Untouched) => {
-                self.store.untouched(|store| store.patch(key, patches, now))
+                self.store.untouched(|store| store.patch_with(key, patches, patched, now))
             }
         }
     }

@@ -335,7 +335,6 @@ fn a_large_value_written_under_the_lock_is_paid_for_after_it() {
 fn a_big_value_is_changed_in_a_copy_made_before_the_shard_is_locked() {
     for text in ["append grows 12345", "setrange grows 4194300 12345"] {
         let engine = engine(Policy::AllKeysLru);
-        assert_eq!(set(&engine, "grows", Bytes::from(vec![3; 4 << 20])), Reply::ok());
         let words: Vec<_> = text.split(' ').map(word).collect();
         let request = parse::parse(Args::new(b"", &words), NOW, 0).expect("a command");
         let Action::Data(Command::Key(name, op)) = request.action else { panic!("on a key") };
@@ -343,6 +342,8 @@ fn a_big_value_is_changed_in_a_copy_made_before_the_shard_is_locked() {
         let shard = engine.shard_of(&key);
         let at = if text.starts_with('a') { 4 << 20 } else { 4_194_300 };
         for changed in [false, true] {
+            // Only the first change of a value copies it.
+            assert_eq!(set(&engine, "grows", Bytes::from(vec![3; 4 << 20])), Reply::ok());
             let room = engine.make_room_for(shard, &key, &op, NOW);
             assert!(engine.loose_bytes() > 4 << 20, "it is there already");
             if changed {

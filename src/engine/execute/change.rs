@@ -1,6 +1,9 @@
 //! Computes the values that APPEND and SETRANGE create. Pure.
 
 use crate::command::KeyOp;
+use crate::engine::ItemValue;
+use crate::limits::SHARED_VALUE_BYTES_MIN;
+use crate::limits::commands::PATCH_PART;
 
 /// A change of a part of a value.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +49,15 @@ impl<'a> Change<'a> {
         len.max(usize::try_from(end).unwrap_or(usize::MAX))
     }
 
-    fn offset(&self, len: usize) -> u64 {
+    /// Whether the change is applied and logged as a patch of `old`, instead of as a new value.
+    pub(in crate::engine) fn is_patch_of(&self, old: ItemValue<'_>) -> bool {
+        let len = old.bytes().len();
+        let is_large = matches!(old, ItemValue::Shared(_));
+        self.bytes.len() <= len / PATCH_PART && (is_large || self.len(len) < SHARED_VALUE_BYTES_MIN)
+    }
+
+    /// Where the change begins in a value of `len` bytes.
+    pub(super) fn offset(&self, len: usize) -> u64 {
         self.at.unwrap_or(len as u64)
     }
 

@@ -4,8 +4,8 @@
 
 use super::Held;
 use super::change::Change;
+use crate::engine::extents::Editable;
 use crate::engine::{Full, ItemValue};
-use bytes::Bytes;
 use std::cell::Cell;
 
 /// The value that a thread has assembled for its next command.
@@ -14,7 +14,7 @@ struct Prepared {
     old: Option<Held>,
     at: Option<u64>,
     bytes: *const [u8],
-    new: Result<Bytes, Full>,
+    new: Result<Editable, Full>,
 }
 
 thread_local! {
@@ -22,14 +22,17 @@ thread_local! {
 }
 
 /// Keeps `new`, the result of applying `change` to `old`.
-pub(in crate::engine) fn keep(old: Option<Held>, change: Change<'_>, new: Result<Bytes, Full>) {
+pub(in crate::engine) fn keep(old: Option<Held>, change: Change<'_>, new: Result<Editable, Full>) {
     let (at, bytes) = change.identity();
     // An ending thread prepares nothing.
     let _ = PREPARED.try_with(|cell| cell.set(Some(Prepared { old, at, bytes, new })));
 }
 
 /// Returns the prepared result of applying `change` to `old`, if this is what was kept.
-pub(super) fn take(old: Option<ItemValue<'_>>, change: Change<'_>) -> Option<Result<Bytes, Full>> {
+pub(super) fn take(
+    old: Option<ItemValue<'_>>,
+    change: Change<'_>,
+) -> Option<Result<Editable, Full>> {
     let prepared = PREPARED.try_with(Cell::take).ok()??;
     let same = match (&prepared.old, old) {
         (None, None) => true,

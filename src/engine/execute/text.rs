@@ -46,14 +46,19 @@ fn write_changed<W: ReplyWriter>(at: &mut Target<'_>, change: Change<'_>, out: &
     if len > at.store.value_bytes_max() {
         return out.error(errors::TOO_LONG);
     }
-    let kept = Kept::of(item, len);
     let prepared = if len < SHARED_VALUE_BYTES_MIN {
         None
     } else {
         prepared::take(item.map(|item| item.value), change)
     };
+    if item.is_some_and(|item| change.is_patch_of(item.value)) {
+        let patch = (change.offset(old.len()) as usize, change.bytes());
+        let done = prepared.transpose().and_then(|patched| at.patch_with([patch], patched));
+        return write_count(done, len as i64, out);
+    }
+    let kept = Kept::of(item, len);
     let new = match prepared {
-        Some(new) => new.map(Held::Shared),
+        Some(new) => new.map(|new| Held::Shared(new.value())),
         None => Held::changed(at.store, old, change),
     };
     write_count(put_changed(at, new, kept), len as i64, out);

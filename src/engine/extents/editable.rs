@@ -1,6 +1,6 @@
 //! Large values that change in place while no reply, log or other key refers to them.
 
-use super::{Extents, Frozen};
+use super::{BigBuffer, Extents, Frozen};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,11 +21,27 @@ impl Editable {
         len: usize,
         write: impl FnOnce(&mut [u8]),
     ) -> Option<Editable> {
-        let mut buffer = extents.buffer(len.checked_mul(GROWTH_FACTOR)?)?;
-        buffer.len = len;
+        let mut buffer = Editable::buffer(extents, len)?;
         buffer[..old.len()].copy_from_slice(old);
         write(&mut buffer);
-        Some(Editable(Arc::new(buffer.frozen())))
+        Some(Editable::of(buffer))
+    }
+
+    /// Allocates a buffer of `len` bytes, with address space to grow into.
+    pub(in crate::engine) fn buffer(extents: &Arc<Extents>, len: usize) -> Option<BigBuffer> {
+        let mut buffer = extents.buffer(len.checked_mul(GROWTH_FACTOR)?)?;
+        buffer.len = len;
+        Some(buffer)
+    }
+
+    /// Converts a filled buffer into a value.
+    pub(in crate::engine) fn of(buffer: BigBuffer) -> Editable {
+        Editable(Arc::new(buffer.frozen()))
+    }
+
+    /// Whether [`Editable::edit`] would succeed now.
+    pub(in crate::engine) fn can_edit(&mut self, value: &mut Bytes, len: usize) -> bool {
+        len <= self.0.0.capacity && self.edit(value, 0, |_| ())
     }
 
     /// A reference to the value.

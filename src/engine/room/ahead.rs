@@ -1,12 +1,12 @@
 //! Prepares a command before its shard is locked: makes space for a large value, and assembles
-//! values that APPEND or SETRANGE create.
+//! values that APPEND or SETRANGE cannot change in place.
 
 use super::Reservation;
 use crate::command::{KeyOp, Stores, Time, Value};
 use crate::engine::execute::{Change, Held, prepared};
+use crate::engine::extents::Editable;
 use crate::engine::{Engine, Full, ItemValue, Key, ShardGuard};
 use crate::limits::{CHANGE_AHEAD_BYTES_MIN, SHARED_VALUE_BYTES_MIN};
-use bytes::Bytes;
 
 /// Space for the value of a command, reserved until this is dropped.
 #[must_use = "to be dropped when the command is done"]
@@ -95,9 +95,9 @@ impl Engine {
         Some(Room { _reservation: reservation, _pinned: Some(pinned) })
     }
 
-    /// Assembles the result of APPEND or SETRANGE if it is long, and makes space for it. Until then
-    /// the key keeps its old value: if that were evicted to make space, only the new part would be
-    /// written.
+    /// Makes space for the result of APPEND or SETRANGE, and assembles it if it is long and needs a
+    /// copy. Until then the key keeps its old value: if that were evicted to make space, only the
+    /// new part would be written.
     fn change_ahead(&self, coming: Coming<'_>, op: &KeyOp<'_>) -> Option<Room<'_>> {
         let Coming { shard, key, now } = coming;
         let change = Change::of(op)?;
@@ -111,6 +111,10 @@ impl Engine {
         if let (None, KeyOp::Append(value)) = (old, op) {
             drop(locked);
             return self.make_room_for_value(coming, *value);
+        }
+        if let Some(old) = old.filter(|old| change.is_patch_of(*old)) {
+            let old_len = old.bytes().len();
+            return self.patch_ahead(coming, locked, change, old_len);
         }
         let bytes = self.extents.value_bytes_of(len);
         if len < CHANGE_AHEAD_BYTES_MIN {
@@ -128,20 +132,54 @@ impl Engine {
         Some(Room { _reservation: reservation, _pinned: Some(pinned) })
     }
 
+    /// Makes space for what a patch adds to a large string. A copy is needed only if the string has
+    /// outgrown its buffer, which then doubles, or if something else refers to it.
+    fn patch_ahead(
+        &self,
+        Coming { shard, key, now }: Coming<'_>,
+        mut locked: ShardGuard<'_>,
+        change: Change<'_>,
+        old_len: usize,
+    ) -> Option<Room<'_>> {
+        let (store, len) = (locked.store(), change.len(old_len));
+        let bytes = self.value_bytes_of(len);
+        let growth = bytes - self.value_bytes_of(old_len);
+        let needs_copy = len >= CHANGE_AHEAD_BYTES_MIN && !store.can_patch_in_place(key, len);
+        if !needs_copy && (growth == 0 || self.max_memory().is_none()) {
+            return None;
+        }
+        let is_narrow = growth > 0 && store.is_narrow_for(bytes);
+        let old = store.peek(key, now).filter(|_| needs_copy).map(|item| Held::of(item.value));
+        let pinned = self.pin(shard, &mut locked, key);
+        drop(locked);
+        let new = old.as_ref().map(|old| self.put_together(len, Some(old), change, now));
+        let mut reservation = None;
+        if !matches!(new, Some(Err(Full))) {
+            if is_narrow {
+                self.divide(Some((shard, growth)));
+            }
+            reservation = self.reserve(shard, growth, 0, now);
+        }
+        if let Some(new) = new {
+            prepared::keep(old, change, new);
+        }
+        Some(Room { _reservation: reservation, _kept: None, _pinned: Some(pinned) })
+    }
+
     fn put_together(
         &self,
         len: usize,
         old: Option<&Held>,
         change: Change<'_>,
         now: Time,
-    ) -> Result<Bytes, Full> {
-        let mut buffer = self.buffer(len).ok_or(Full)?;
+    ) -> Result<Editable, Full> {
+        let mut buffer = Editable::buffer(&self.extents, len).ok_or(Full)?;
         // The bytes to write arrived with the same command.
         if !self.claim(&mut buffer, len, change.bytes().len() as u64, now) {
             return Err(Full);
         }
         change.write(old.map_or(&[], Held::bytes), &mut buffer);
-        Ok(buffer.freeze())
+        Ok(Editable::of(buffer))
     }
 
     fn pin(&self, shard: usize, locked: &mut ShardGuard<'_>, key: &Key<'_>) -> Pinned<'_> {

@@ -61,20 +61,28 @@ impl Bigs {
         }
     }
 
+    /// Whether a value can be patched and grow to `len` bytes without being copied.
+    pub(super) fn can_patch_in_place(&mut self, id: u32, len: usize) -> bool {
+        let both = self.editable.get_mut(&id).zip(self.list[id as usize].as_mut());
+        both.is_some_and(|(buffer, value)| buffer.can_edit(value, len))
+    }
+
     /// Patches a value in place. It is copied the first time, and if anything else refers to it;
-    /// the old value is then added to `garbage`. `None` if the system has no address space left.
+    /// the old value is then added to `garbage`. `patched` is that copy, if the caller has made it.
+    /// `None` if the system has no address space left.
     pub(super) fn patch(
         &mut self,
         id: u32,
-        patches: Patches<'_>,
+        (patches, patched): (Patches<'_>, Option<Editable>),
         garbage: &mut Vec<Bytes>,
     ) -> Option<()> {
         let value = self.list[id as usize].as_mut()?;
         let before = self.extents.value_bytes_of(value.len());
         let len = value.len().max(patches.end());
         let write = |bytes: &mut [u8]| patches.write(bytes);
-        if !self.editable.get_mut(&id).is_some_and(|buffer| buffer.edit(value, len, write)) {
-            let buffer = Editable::new(&self.extents, value, len, write)?;
+        let own = self.editable.get_mut(&id).filter(|_| patched.is_none());
+        if !own.is_some_and(|buffer| buffer.edit(value, len, write)) {
+            let buffer = patched.or_else(|| Editable::new(&self.extents, value, len, write))?;
             garbage.push(std::mem::replace(value, buffer.value()));
             self.editable.insert(id, buffer);
         }

@@ -4,6 +4,7 @@ use super::item::{self, Draft};
 use super::{Full, Key, Store};
 use crate::command::effect::{Effect, Patches};
 use crate::command::{Time, Value};
+use crate::engine::extents::Editable;
 use crate::engine::journal::Scope;
 use crate::engine::{Change, ItemValue};
 
@@ -18,19 +19,64 @@ impl Store {
         patches: Patches<'_>,
         now: Time,
     ) -> Result<(), Full> {
+        self.patch_with(key, patches, None, now)
+    }
+
+    /// Like [`Store::patch`]. `patched` is the result for a large string, if the caller has it.
+    pub(in crate::engine) fn patch_with(
+        &mut self,
+        key: &Key<'_>,
+        patches: Patches<'_>,
+        patched: Option<Editable>,
+        now: Time,
+    ) -> Result<(), Full> {
         let Some((_, word)) = self.find_live(key, now) else { return Ok(()) };
         let raw = self.segments.item(word.offset());
         let deadline = raw.deadline;
         match raw.big() {
-            Some(id) => self.patch_big(key, id, patches, deadline, now)?,
+            Some(id) => self.patch_big(key, id, (patches, patched), deadline, now)?,
             None if !raw.is_plain() => return Ok(()),
             None if patches.end() <= raw.value.len() => {
                 patches.write(item::edit(self.segments.bytes_mut(word.offset())));
+            }
+            None if patches.end() <= self.inline_max() => {
+                return self.grow_small(key, raw.value.to_vec(), patches, deadline, now);
             }
             None => return self.set_patched(key, raw.value.to_vec(), patches, deadline, now),
         }
         self.touch_key(key);
         self.log_patch(key, patches);
+        Ok(())
+    }
+
+    /// Whether the large string of a key can be patched and grow to `len` bytes without a copy.
+    pub(in crate::engine) fn can_patch_in_place(&mut self, key: &Key<'_>, len: usize) -> bool {
+        let id =
+            self.find(key).and_then(|at| self.segments.item(self.index.get(&at).offset()).big());
+        id.is_some_and(|id| self.bigs.can_patch_in_place(id, len))
+    }
+
+    /// Moves a string that patches make longer to a new item.
+    fn grow_small(
+        &mut self,
+        key: &Key<'_>,
+        mut value: Vec<u8>,
+        patches: Patches<'_>,
+        deadline: Option<Time>,
+        now: Time,
+    ) -> Result<(), Full> {
+        value.resize(patches.end(), 0);
+        patches.write(&mut value);
+        let draft =
+            Draft { key: key.bytes, value: &value, kind: None, big: false, edited: true, deadline };
+        self.make_room(self.local(key.group()), &draft, false, now)?;
+        let found = self.find(key);
+        self.append(key, &draft, found, now)?;
+        match found {
+            Some(_) => self.log_patch(key, patches),
+            // Making room has evicted the old item, so the log has nothing left to patch.
+            None => self.log_set(key, &value, deadline),
+        }
         Ok(())
     }
 
@@ -63,7 +109,7 @@ impl Store {
         &mut self,
         key: &Key<'_>,
         id: u32,
-        patches: Patches<'_>,
+        (patches, patched): (Patches<'_>, Option<Editable>),
         deadline: Option<Time>,
         now: Time,
     ) -> Result<(), Full> {
@@ -90,18 +136,19 @@ impl Store {
                 return Ok(());
             }
         }
-        self.bigs.patch(id, patches, &mut self.garbage).ok_or(Full)
+        self.bigs.patch(id, (patches, patched), &mut self.garbage).ok_or(Full)
     }
 
     /// Reports patches to the log, or the whole value if a replica could not apply them.
     fn log_patch(&mut self, key: &Key<'_>, patches: Patches<'_>) {
         let Some(at) = self.find(key) else { return };
         self.tell(key.bytes, Change::Value);
+        let deadline = self.segments.item(self.index.get(&at).offset()).deadline;
+        let may_be_missing = self.may_lack_elsewhere(key, deadline);
         let Some(mut journal) = self.journal.take() else { return };
         let (item, position) = (self.view(self.index.get(&at).offset()), key.position());
-        let whole =
-            Effect::Set { key: key.bytes, value: item.value.bytes(), deadline: item.deadline };
-        let (effect, scope) = match (journal.needs_whole_values(), item.value) {
+        let whole = Effect::Set { key: key.bytes, value: item.value.bytes(), deadline };
+        let (effect, scope) = match (may_be_missing || journal.needs_whole_values(), item.value) {
             (false, _) => (Effect::Patch { key: key.bytes, patches }, Scope::Item(position)),
             (true, ItemValue::Shared(value)) => (whole, Scope::Shared(position, value)),
             (true, _) => (whole, Scope::Item(position)),

@@ -129,7 +129,7 @@ fn a_large_value_that_grows_is_recorded_once() {
     let [records] = &frames(&engine)[..] else { panic!("one frame") };
     let [(_, bytes)] = records[..] else { panic!("one record") };
     let values = 11 * SHARED_VALUE_BYTES_MIN;
-    assert!((values..values + 100).contains(&bytes), "{bytes} bytes");
+    assert!((values..values + 200).contains(&bytes), "{bytes} bytes");
 }
 
 #[test]

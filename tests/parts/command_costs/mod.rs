@@ -2,4 +2,5 @@
 
 mod allocations;
 mod collections;
+mod patches;
 mod patterns;
