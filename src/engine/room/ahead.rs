@@ -148,22 +148,18 @@ impl Engine {
         if !needs_copy && (growth == 0 || self.max_memory().is_none()) {
             return None;
         }
-        let is_narrow = growth > 0 && store.is_narrow_for(bytes);
         let old = store.peek(key, now).filter(|_| needs_copy).map(|item| Held::of(item.value));
         let pinned = self.pin(shard, &mut locked, key);
         drop(locked);
         let new = old.as_ref().map(|old| self.put_together(len, Some(old), change, now));
-        let mut reservation = None;
-        if !matches!(new, Some(Err(Full))) {
-            if is_narrow {
-                self.divide(Some((shard, growth)));
-            }
-            reservation = self.reserve(shard, growth, 0, now);
-        }
+        let reservation = match new {
+            Some(Err(Full)) => None,
+            Some(Ok(_)) | None => self.reserve(shard, growth, 0, now),
+        };
         if let Some(new) = new {
             prepared::keep(old, change, new);
         }
-        Some(Room { _reservation: reservation, _kept: None, _pinned: Some(pinned) })
+        Some(Room { _reservation: reservation, _pinned: Some(pinned) })
     }
 
     fn put_together(

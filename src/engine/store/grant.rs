@@ -170,6 +170,12 @@ impl Store {
         self.account.pool.obtainable() + self.slack_bytes()
     }
 
+    /// The largest value that a command may build for this shard.
+    pub(in crate::engine) fn memory_max(&mut self) -> u64 {
+        let overdraft = if self.unit == Unit::Admitted { self.overdraft_max() } else { 0 };
+        overdraft.saturating_add_signed(self.obtainable_bytes())
+    }
+
     /// Bytes that the shard has taken and does not use; negative if it uses more.
     pub(in crate::engine) fn slack_bytes(&self) -> i64 {
         signed(self.charged_bytes()) - signed(self.used_bytes())

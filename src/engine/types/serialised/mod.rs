@@ -83,12 +83,7 @@ fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -
         return Err(Refusal::Other(BUSY));
     }
     // While the payload is read, its value is not counted among the data.
-    let memory_max = at
-        .store
-        .obtainable_bytes()
-        .max(0)
-        .unsigned_abs()
-        .clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
+    let memory_max = at.store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
     let built = build(op.payload, memory_max, at.store.elements_seed(), at.now);
     let built = built.map_err(|error| match error {
         Error::Version(_) | Error::Checksum => Refusal::Other(BAD_CHECKSUM),
