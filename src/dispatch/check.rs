@@ -246,7 +246,11 @@ impl Dispatch<'_> {
             return None;
         }
         let adds = spec.flags.contains(Flag::DenyOom) && !run.allows_oom;
-        let growth = if adds { Growth::Adds(run.arg_bytes) } else { Growth::Moves(run.arg_bytes) };
+        let growth = match (adds, run.allows_oom) {
+            (true, _) => Growth::Adds(run.arg_bytes),
+            (false, false) => Growth::Moves(run.arg_bytes),
+            (false, true) => Growth::Declared(run.arg_bytes),
+        };
         let has_room = !(adds && self.rules.flags.is_full())
             && (run.transaction.has_room(growth) || !adds && run.only_removes());
         (!has_room).then_some(errors::OUT_OF_MEMORY)

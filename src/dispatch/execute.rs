@@ -101,7 +101,7 @@ impl<'a> Dispatch<'a> {
             self.count_in_run(spec, out);
             if let KeyOp::Typed(_) = op {
                 let rest = locked.take_rest();
-                if rest.is_some() || has_woken_clients() {
+                if rest.is_some() || has_woken_clients() || locked.is_overextended() {
                     return (i + 1, rest);
                 }
             }

@@ -129,7 +129,6 @@ impl Engine {
             for step in now {
                 let Payload { group, now, .. } = payloads[step.payload - first];
                 let Step { effect, key, .. } = step;
-                guard.store().limit_overdraft(now);
                 let done = apply_one(guard.store(), group, effect, key.as_ref(), None, now);
                 if let (Err(Full), Some(key)) = (done, key) {
                     drop(guard);
@@ -137,6 +136,10 @@ impl Engine {
                     guard = self.lock(shard);
                 }
                 guard.store().free_removed();
+                if guard.is_overextended() {
+                    drop(guard);
+                    guard = self.lock(shard);
+                }
             }
         }
     }

@@ -16,10 +16,14 @@ impl Engine {
 
     /// Computes the effect of the ceiling again, since groups and replicas may have come or gone.
     pub(super) fn update_ceiling(&self) {
+        let was_limited = self.pool.bound() != NO_LIMIT;
         self.pool.update_ceiling(|| match self.ceiling.load(Ordering::Relaxed) {
             NO_LIMIT => NO_LIMIT,
             bytes_each => self.limit_under_ceiling(bytes_each),
         });
+        if was_limited != (self.pool.bound() != NO_LIMIT) {
+            (0..self.shard_count()).for_each(|shard| self.lock(shard).store().follow_pool_limit());
+        }
     }
 
     /// The node's memory if its led groups average `bytes_each`. They count with their share of the

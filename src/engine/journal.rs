@@ -139,6 +139,11 @@ impl Journal {
         }
     }
 
+    /// Whether the log has not been started, as while data is loaded.
+    pub(super) fn is_off(&self) -> bool {
+        self.mode == Mode::Off
+    }
+
     /// Changes the mode. Unless the new one records changes, records that were not collected are
     /// dropped.
     pub(super) fn set_mode(&mut self, mode: Mode) {

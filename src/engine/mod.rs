@@ -311,17 +311,13 @@ impl Engine {
         self.pool.set_overhead(bytes);
     }
 
-    /// The part of that memory that counts.
-    pub fn overhead_bytes(&self) -> u64 {
-        self.pool.overhead()
-    }
-
     #[inline]
     fn has_item_limit(&self) -> bool {
         self.max_items.load(Ordering::Relaxed) != u64::MAX
     }
 
-    fn evicts_all(&self) -> bool {
+    /// Whether the policy may evict any key.
+    pub fn evicts_all(&self) -> bool {
         self.evicts_all.load(Ordering::Relaxed)
     }
 
@@ -518,6 +514,13 @@ impl Shard {
     pub fn needs_room(&self, key: &Key<'_>, op: &KeyOp<'_>, now: Time) -> bool {
         let len = self.store.peek(key, now).map_or(0, |item| item.value.bytes().len());
         op.needs_room_with(len as u64)
+    }
+
+    /// Whether the commands under this lock have overdrawn so much memory that the shard should be
+    /// unlocked before the next one, which repays it.
+    #[inline]
+    pub fn is_overextended(&self) -> bool {
+        self.store.is_overextended()
     }
 
     /// Sequence number of the last record of a group in this shard; 0 without a log.

@@ -19,6 +19,7 @@ pub(super) struct Published {
     stats: Mutex<StoreStats>,
     /// The last log record of each group that is stored completely.
     positions: Mutex<Vec<(Group, Seq)>>,
+    large_collection_bytes: AtomicU64,
     /// Items in the groups that this node is the primary of.
     primary_items: AtomicU64,
     /// Fields of hashes that were removed after their deadline.
@@ -32,6 +33,9 @@ impl Store {
     /// that a reader that collides with it still sees every acknowledged write.
     pub(super) fn publish_stats(&self) {
         *self.published.stats.lock() = self.stats();
+        self.published
+            .large_collection_bytes
+            .store(self.large_collection_bytes(), Ordering::Relaxed);
         self.published.is_held.store(false, Ordering::Relaxed);
     }
 
@@ -81,6 +85,19 @@ impl Engine {
         let position = shard.store().journal().map(|journal| journal.position(group));
         let (epoch, seq, _) = position.unwrap_or_default();
         Some((epoch, seq))
+    }
+
+    /// Memory that counts against the limit, without the overhead. Takes no lock.
+    pub fn data_bytes(&self) -> u64 {
+        self.pool.charged() + self.extents.loose_bytes()
+    }
+
+    /// Memory of large collections as of the last maintenance. Takes no lock.
+    pub fn large_collection_bytes(&self) -> u64 {
+        self.published
+            .iter()
+            .map(|shard| shard.large_collection_bytes.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Publishes the state of each shard that is free, and returns whether all were.

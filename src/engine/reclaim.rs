@@ -1,21 +1,37 @@
 //! Repays the node's debt: chooses the shards that free memory, and locks one at a time for a
 //! bounded step. The thread that has overdrawn does this, so writers cannot outrun eviction.
 
+use super::guards::Guards;
 use super::pool::Offer;
 use super::store::{Debt, Source};
-use super::{Engine, SHARDS_MAX};
+use super::{Engine, SHARDS_MAX, ShardGuard};
 use crate::command::Time;
 use crate::limits::ROOM_STEPS_MAX;
 
 /// The sources of memory, in the order in which they are used.
 const ALL_SOURCES: [Source; 3] = [Source::Unused, Source::Eviction, Source::Remains];
+/// Those that are worth trying for every overdraft. Maintenance tries the last one.
+const CHEAP_SOURCES: [Source; 2] = [Source::Unused, Source::Eviction];
 
 impl Engine {
     /// Frees as much as was overdrawn, or less if that ends the node's debt. Shards that a long
     /// command holds are left out, so the caller may hold shards itself.
     #[cold]
     pub(super) fn repay(&self, Debt { bytes, now }: Debt) {
-        self.reclaim(bytes, 0, &ALL_SOURCES, now);
+        self.reclaim(&mut Guards::default(), (bytes, 0), &CHEAP_SOURCES, now);
+    }
+
+    /// Like [`Engine::repay`], for a value that is refused otherwise.
+    pub(super) fn repay_by_all_means(&self, Debt { bytes, now }: Debt) {
+        self.reclaim(&mut Guards::default(), (bytes, 0), &ALL_SOURCES, now);
+    }
+
+    /// Repays what the shards of a long transaction have overdrawn, without unlocking them.
+    #[cold]
+    pub(super) fn repay_within(&self, held: &mut Guards<'_>, now: Time) {
+        let debts = held.iter_mut().filter_map(|guard| guard.store().settle());
+        let bytes = debts.map(|debt| debt.bytes).sum();
+        self.reclaim(held, (bytes, 0), &CHEAP_SOURCES, now);
     }
 
     /// Frees memory without evicting, until the node is within its limit or nothing is left to
@@ -26,11 +42,18 @@ impl Engine {
 
     /// Like [`Engine::compact`], until `bytes` are free.
     pub(super) fn compact_for(&self, bytes: u64, now: Time) {
-        self.reclaim(u64::MAX, bytes, &[Source::Unused, Source::Remains], now);
+        let sources = [Source::Unused, Source::Remains];
+        self.reclaim(&mut Guards::default(), (u64::MAX, bytes), &sources, now);
     }
 
-    /// Frees up to `bytes_max`, until `goal` bytes are free.
-    fn reclaim(&self, mut bytes_max: u64, goal: u64, sources: &[Source], now: Time) {
+    /// Frees up to `bytes_max`, until `goal` bytes are free. The caller has locked `held`.
+    fn reclaim(
+        &self,
+        held: &mut Guards<'_>,
+        (mut bytes_max, goal): (u64, u64),
+        sources: &[Source],
+        now: Time,
+    ) {
         // For each shard, the number of sources that it has exhausted.
         let mut exhausted = [0; SHARDS_MAX];
         for _ in 0..ROOM_STEPS_MAX {
@@ -41,13 +64,16 @@ impl Engine {
             let Some((shard, rank)) = next_payer(self.pool.offers(), &exhausted, sources) else {
                 return;
             };
-            let Some(mut guard) = self.try_lock(shard) else {
-                exhausted[shard] = sources.len();
-                continue;
+            let step =
+                |guard: &mut ShardGuard<'_>| guard.store().repay_step(wanted, sources[rank], now);
+            let done = match held.get_mut(shard) {
+                Some(guard) => Some(step(guard)),
+                None => self.try_lock(shard).map(|mut guard| step(&mut guard)),
             };
-            match guard.store().repay_step(wanted, sources[rank], now) {
-                Some(returned) => bytes_max = bytes_max.saturating_sub(returned),
-                None => exhausted[shard] = rank + 1,
+            match done {
+                None => exhausted[shard] = sources.len(),
+                Some(Some(returned)) => bytes_max = bytes_max.saturating_sub(returned),
+                Some(None) => exhausted[shard] = rank + 1,
             }
         }
     }

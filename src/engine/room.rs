@@ -63,7 +63,7 @@ impl Engine {
         if debt == 0 {
             return true;
         }
-        self.repay(Debt { bytes: added, now });
+        self.repay_by_all_means(Debt { bytes: added, now });
         // Maintenance repays older debt, and replicas that fill the node must not block writes.
         pool.obtainable() >= 0 || self.evicts_all() && own <= pool.bound() / RESERVE_PART
     }
@@ -106,7 +106,7 @@ impl Engine {
         if !self.lock(shard).store().reserve(bytes) {
             return None;
         }
-        self.repay(Debt { bytes, now });
+        self.repay_by_all_means(Debt { bytes, now });
         Some(Reservation { engine: self, shard, bytes })
     }
 }

@@ -5,6 +5,8 @@ mod admission;
 
 pub use admission::{Growth, padded_len};
 
+use admission::stored_combination;
+
 use super::guards::Guards;
 use super::keys::{Locked, When, execute_locked, mset};
 use super::store::Unit;
@@ -12,7 +14,7 @@ use super::{
     Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
 };
 use crate::command::reply::ReplyWriter;
-use crate::command::types::{SeveralOp, Take, WaitOp};
+use crate::command::types::{Combine, SeveralOp, Take, WaitOp};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
 use crate::limits::{
     SHARED_VALUE_BYTES_MIN, TRANSACTION_LOG_BYTES_MAX, TRANSACTION_LOG_BYTES_MIN,
@@ -56,6 +58,8 @@ pub struct Requirements<'c> {
     large: Vec<(&'c [u8], Value<'c>)>,
     /// Keys whose values are copied.
     copied: Vec<&'c [u8]>,
+    /// Keys that are combined into a new value.
+    combined: Vec<(Combine, Vec<&'c [u8]>)>,
     /// Keys whose strings may grow, and up to which length.
     extended: Vec<(&'c [u8], u64)>,
 }
@@ -83,6 +87,11 @@ impl<'c> Requirements<'c> {
                         self.uses_others |= sort.reads_others();
                     }
                     KeysOp::Copy { from, .. } => self.copied.push(from),
+                    KeysOp::Typed(_, several) => {
+                        let sources = || op.keys().skip(1).collect();
+                        self.combined
+                            .extend(stored_combination(several).map(|how| (how, sources())));
+                    }
                     _ => {}
                 }
             }
@@ -286,9 +295,12 @@ impl<'e> Transaction<'e> {
         let shard = self.engine.shard_of(key);
         let guard = self.guards.get_mut(shard).ok_or(Outside::Unlocked)?;
         self.when.duty.check(guard, key.group()).map_err(Outside::Unserved)?;
-        if guard.store().deferred_bytes() > TRANSACTION_LOG_BYTES_MIN / SHARDS_MAX
-            && self.has_logged_too_much()
-        {
+        let has_logged_much =
+            guard.store().deferred_bytes() > TRANSACTION_LOG_BYTES_MIN / SHARDS_MAX;
+        if guard.is_overextended() {
+            self.engine.repay_within(&mut self.guards, self.when.now);
+        }
+        if has_logged_much && self.has_logged_too_much() {
             out.error(TOO_MUCH);
             return Ok(());
         }
@@ -306,10 +318,10 @@ impl<'e> Transaction<'e> {
             return Ok(());
         }
         let mut guards = std::mem::take(&mut self.guards);
-        for store in guards.iter_mut().map(|shard| shard.store()) {
-            store.limit_overdraft(self.when.now);
-            store.unit = self.unit;
+        if guards.iter_mut().any(|shard| shard.is_overextended()) {
+            self.engine.repay_within(&mut guards, self.when.now);
         }
+        guards.iter_mut().for_each(|shard| shard.store().unit = self.unit);
         let mut locked = Locked::lent(self.engine, op.keys(), guards, self.when);
         execute_locked(&mut locked, op, out);
         if locked.waits.take().is_some() {

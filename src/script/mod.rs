@@ -93,8 +93,8 @@ pub struct ScriptRun<'t, 'e> {
     pub allows_oom: bool,
     /// Size of its arguments, which it may store.
     pub arg_bytes: u64,
-    /// Its source, unless it is a function.
-    source: Option<&'t [u8]>,
+    /// Its source, or that of its library.
+    source: &'t [u8],
     /// Whether a command has needed a shard that is not locked.
     pub needs_other_shards: bool,
     /// Whether it has written. SCRIPT KILL reads this from another thread.
@@ -116,8 +116,7 @@ impl ScriptRun<'_, '_> {
         let adds = |word: &[u8]| {
             !word.is_empty() && lookup(word).is_some_and(|spec| spec.flags.contains(Flag::DenyOom))
         };
-        let words = |source: &'_ [u8]| source.split(|byte| !byte.is_ascii_alphabetic()).any(adds);
-        self.source.is_some_and(|source| !words(source))
+        !self.source.split(|byte| !byte.is_ascii_alphabetic()).any(adds)
     }
 
     /// Whether the script has written.

@@ -55,10 +55,10 @@ impl Program {
         !self.flags().is_none_or(may_run)
     }
 
-    fn source(&self) -> Option<&[u8]> {
+    fn source(&self) -> &[u8] {
         match self {
-            Program::Script(ready) => Some(&ready.script.source),
-            Program::Function(_) => None,
+            Program::Script(ready) => &ready.script.source,
+            Program::Function(found) => &found.library.source,
         }
     }
 

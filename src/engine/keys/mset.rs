@@ -91,6 +91,7 @@ fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, expiry: SetExpiry) -> R
     let (bytes, items) = (total(each(pairs)), pairs.len() as u64 / 2);
     let plenty = |guard: &mut ShardGuard<'_>| guard.store().has_plenty(bytes, items);
     let room = if locked.guards.iter_mut().all(plenty) {
+        locked.guards.iter_mut().for_each(|guard| guard.store().begin_all());
         Ok(())
     } else {
         (0..locked.engine.shard_count()).try_for_each(|shard| make_sure(locked, shard, pairs))

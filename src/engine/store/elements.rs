@@ -67,6 +67,17 @@ impl Store {
         if edits.is_empty() {
             return Ok(());
         }
+        // The command relies on what it has read, of this key and others, so nothing is evicted.
+        self.editing(|store| store.apply_edits(key, kind, edits, now))
+    }
+
+    fn apply_edits(
+        &mut self,
+        key: &Key<'_>,
+        kind: Kind,
+        edits: &[u8],
+        now: Time,
+    ) -> Result<(), Full> {
         let Some(found) = self.found(key, now) else {
             let mut new = Collection::new(kind, self.larges.seed);
             each_edit(kind, edits, |edit| new.apply(edit, self.larges.seed));
@@ -75,11 +86,10 @@ impl Store {
                 false => self.put_collection(key, new, None, now),
             };
         };
-        // The edits were computed for the collection as it is, so it must not be evicted now.
-        self.editing(|store| match found.large {
-            None => store.change_small(key, kind, edits, &found, now),
-            Some(id) => store.change_large(key, kind, edits, (&found, id), now),
-        })
+        match found.large {
+            None => self.change_small(key, kind, edits, &found, now),
+            Some(id) => self.change_large(key, kind, edits, (&found, id), now),
+        }
     }
 
     fn change_large(

@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 /// Blocks beyond its use that a shard keeps, so that it does not take and return them in turns.
 const KEPT_BLOCKS: u64 = SPARE_BLOCKS + 2;
+/// Maintenance returns those blocks if, in all shards, they would exceed this part of the limit.
+const KEPT_PART: u64 = 32;
 /// The reserve and the overdraft are at least this many blocks for each shard, since items of each
 /// TTL class begin a new one.
 const OVERDRAFT_BLOCKS_MIN: u64 = 2;
@@ -68,9 +70,9 @@ impl Store {
         self.arena.block_bytes() as u64
     }
 
-    /// Opens or closes the account after the pool's limit has changed.
-    pub(super) fn follow_pool_limit(&mut self) {
-        let is_limited = self.account.pool.limit() != NO_LIMIT;
+    /// Opens or closes the account after the pool's limit or ceiling has changed.
+    pub(in crate::engine) fn follow_pool_limit(&mut self) {
+        let is_limited = self.account.pool.bound() != NO_LIMIT;
         if is_limited && !self.has_memory_limit() {
             self.granted_bytes = 0;
             self.set_granted(self.used_bytes());
@@ -206,11 +208,13 @@ impl Store {
         (pool.bound() / part).max(least)
     }
 
-    /// Whether the shard has overdrawn so much under one lock that it must evict its own items.
-    /// The largest write does not count, or it would be evicted by the next one.
-    pub(super) fn is_overextended(&self) -> bool {
+    /// Whether the shard has overdrawn so much under one lock that the debt must be repaid before
+    /// the next command. The largest write does not count, or the next one could evict it.
+    #[inline]
+    pub(in crate::engine) fn is_overextended(&self) -> bool {
         let Account { pool, overdrawn_bytes, largest_write, .. } = &self.account;
-        *overdrawn_bytes > largest_write + KEPT_BLOCKS * self.block_bytes()
+        self.is_unsettled
+            && *overdrawn_bytes > largest_write + KEPT_BLOCKS * self.block_bytes()
             && pool.debt() > largest_write + pool.bound() / DEFERRED_EVICTION_PART
     }
 
@@ -232,6 +236,13 @@ impl Store {
         self.account.largest_write = self.account.largest_write.max(bytes);
         self.is_unsettled = true;
         Ok(())
+    }
+
+    /// The time by which another thread may expire this shard's items. While a log is loaded, each
+    /// shard is at its own point in it, and a later record may still extend a TTL.
+    pub(super) fn own_time(&mut self, now: Time) -> Time {
+        let is_loading = self.journal().is_some_and(|journal| journal.is_off());
+        if is_loading { now.min(self.account.now) } else { now }
     }
 
     /// Has the account settled when the shard is unlocked.
@@ -287,7 +298,10 @@ impl Store {
     /// Like [`Store::balance_account`], for maintenance.
     pub(super) fn update_account(&mut self, now: Time) {
         self.account.now = now;
-        self.balance_account(KEPT_BLOCKS);
+        let pool = &self.account.pool;
+        let kept_by_all = KEPT_BLOCKS * self.block_bytes() * pool.shard_count() as u64;
+        let is_small = kept_by_all > pool.bound() / KEPT_PART;
+        self.balance_account(if is_small { 0 } else { KEPT_BLOCKS });
     }
 
     fn wanted_bytes(&self, kept_blocks: u64) -> u64 {
@@ -327,7 +341,9 @@ impl Store {
     /// Memory that is about to be freed, or that cleaning frees before anything is evicted.
     fn unused_bytes(&self) -> u64 {
         let flushed = self.graveyard.len() as u64 * self.block_bytes();
-        let dead = self.excess_dead_bytes().saturating_sub(SPARE_BLOCKS * self.block_bytes());
+        // Open segments are not cleaned.
+        let open = (self.segments.open_count() as u64).max(SPARE_BLOCKS) * self.block_bytes();
+        let dead = self.excess_dead_bytes().saturating_sub(open);
         flushed + self.larges.freeing_bytes() + dead
     }
 

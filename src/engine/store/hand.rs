@@ -21,6 +21,8 @@ pub(super) struct Rotation {
     turns: u64,
     /// The position up to which the hand may advance.
     allowed: u64,
+    /// Whether the last comparison found the hand ahead.
+    is_waiting: bool,
     /// Whether the shard had evictable items when it last published its offer.
     is_member: bool,
 }
@@ -30,7 +32,7 @@ impl Store {
     fn next_turn(&self) -> u64 {
         let items = match self.policy.only_volatile() {
             true => self.segments.with_deadline[0],
-            false => self.len() - self.segments.sums(Region::Replica).items,
+            false => self.segments.live_items() - self.segments.sums(Region::Replica).items,
         };
         self.rotation.turns.saturating_add(TURN.div_ceil(items.max(1)))
     }
@@ -56,12 +58,20 @@ impl Store {
             true => 0,
             false => self.slowest_hand().unwrap_or(self.next_turn()).saturating_add(LEAD_MAX),
         };
-        !self.is_ahead()
+        self.rotation.is_waiting = self.is_ahead();
+        !self.rotation.is_waiting
+    }
+
+    /// Whether the hand may advance. One that is waiting is compared again only when the shard
+    /// needs a block, since a comparison reads a cache line of every shard.
+    pub(super) fn may_advance_hand(&mut self) -> bool {
+        !self.is_ahead() || !self.rotation.is_waiting && self.compare_hands()
     }
 
     /// Lets the hand advance a little, wherever the others are.
     pub(super) fn release_hand(&mut self) {
         self.rotation.allowed = self.next_turn().saturating_add(LEAD_WHEN_CHOSEN);
+        self.rotation.is_waiting = false;
     }
 
     /// Skips a turn, so that a shard that cannot evict now does not hold back the others.

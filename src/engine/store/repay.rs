@@ -4,7 +4,6 @@
 use super::Store;
 use super::room::{Eviction, SHRINK_STEPS, SPARE_BLOCKS};
 use crate::command::Time;
-use crate::limits::ROOM_STEPS_MAX;
 
 /// How a shard obtains the memory that it returns, from the cheapest way to the most expensive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +28,7 @@ impl Store {
         if !self.has_memory_limit() {
             return None;
         }
+        let now = self.own_time(now);
         if let Some(journal) = self.journal() {
             journal.begin(now);
         }
@@ -42,8 +42,7 @@ impl Store {
         let is_exhausted = !has_worked && source == Source::Remains;
         self.balance_account(if is_exhausted { 0 } else { SPARE_BLOCKS });
         let returned = granted.saturating_sub(self.granted_bytes);
-        // The hand passes over the items of a group that is being handed over, without end.
-        let is_blocked = self.counters.evictions == evictions && self.roles.has_fenced();
+        let is_blocked = source == Source::Eviction && self.is_blocked_since(evictions);
         if returned > 0 || has_worked && !is_blocked {
             return Some(returned);
         }
@@ -54,10 +53,22 @@ impl Store {
         None
     }
 
-    /// Frees about `bytes` by cleaning, keeps them, and returns how many it has freed.
-    pub(in crate::engine) fn free_without_eviction(&mut self, bytes: u64, now: Time) -> u64 {
+    /// Whether the hand may be passing over the items of a group that is being handed over, which
+    /// would not end. `evictions` is their count before the step.
+    fn is_blocked_since(&self, evictions: u64) -> bool {
+        self.counters.evictions == evictions && self.roles.has_fenced()
+    }
+
+    /// Frees about `bytes` by cleaning, in at most `steps` steps, keeps them, and returns how many it
+    /// has freed.
+    pub(in crate::engine) fn free_without_eviction(
+        &mut self,
+        bytes: u64,
+        steps: usize,
+        now: Time,
+    ) -> u64 {
         let before = self.used_bytes();
-        for _ in 0..ROOM_STEPS_MAX {
+        for _ in 0..steps {
             self.segments.begin_step();
             if self.used_bytes() + bytes <= before
                 || !(self.free_unused(now) || self.free_remains(now))
@@ -96,8 +107,9 @@ impl Store {
         if debt == 0 {
             return false;
         }
-        let is_due = self.compare_hands();
-        let has_worked = self.free_surplus(debt, Source::Eviction, now);
+        let (is_due, evictions) = (self.compare_hands(), self.counters.evictions);
+        let has_worked =
+            self.free_surplus(debt, Source::Eviction, now) && !self.is_blocked_since(evictions);
         // Spare blocks are returned only when no shard can evict any more.
         let offers_nothing = self.account.pool.obtainable() == self.account.pool.free();
         self.balance_account(if !has_worked && offers_nothing { 0 } else { SPARE_BLOCKS });

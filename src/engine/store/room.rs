@@ -32,6 +32,8 @@ const DEAD_SHARE_MAX: u64 = 8;
 const DEAD_SHARE_MAX_MOVING: u64 = 2;
 /// Least number of items in the reserve beside replicas.
 const RESERVE_ITEMS_MIN: u64 = 2;
+/// An admitted unit may double the limit on items, or add this many.
+const OVERDRAFT_ITEMS_MIN: u64 = 1024;
 
 /// Whether a step towards free memory may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,7 +121,7 @@ impl Store {
             let expiries = self.counters.expiries;
             let gone = !enough && self.expire_step(now) || self.evict_led(now);
             if !gone && self.counters.expiries == expiries {
-                let fits = room || self.unit == Unit::Admitted || self.is_reserve_only(1);
+                let fits = room || self.may_overdraw_items(1) || self.is_reserve_only(1);
                 return fits.then_some(true).ok_or(Full);
             }
         }
@@ -198,6 +200,7 @@ impl Store {
         if self.is_hopeless(bytes) {
             return self.overdraw(bytes).map(|()| false);
         }
+        self.compare_hands();
         // Open segments whose items were all evicted occupy blocks without need.
         self.segments.close_empty();
         self.compact_step();
@@ -209,7 +212,8 @@ impl Store {
                 break;
             }
         }
-        if self.is_overextended() && !self.is_editing {
+        // Callers normally unlock the shard long before this.
+        if eviction == Eviction::InTurn && self.is_overextended() {
             self.free_at_length(bytes, Eviction::Forced, now);
         } else if self.overdraw(bytes).is_err() {
             self.free_at_length(bytes, eviction, now);
@@ -239,12 +243,10 @@ impl Store {
         }
     }
 
-    /// Evicts between two commands if a long series of them under one lock has overdrawn too much.
-    #[inline]
-    pub(in crate::engine) fn limit_overdraft(&mut self, now: Time) {
-        if self.is_unsettled && self.is_overextended() {
-            self.free_at_length(SPARE_BLOCKS * self.block_bytes(), Eviction::Forced, now);
-        }
+    /// Whether an admitted unit may add `items` above the shard's limit on items.
+    pub(super) fn may_overdraw_items(&self, items: u64) -> bool {
+        let excess = (self.len() + items).saturating_sub(self.limit_items);
+        self.unit == Unit::Admitted && excess <= self.limit_items.max(OVERDRAFT_ITEMS_MIN)
     }
 
     /// Whether the groups that the node leads, with `items` more, are within the reserve that
@@ -295,7 +297,7 @@ impl Store {
         }
         let is_due = match eviction {
             Eviction::Never => false,
-            Eviction::InTurn => !self.is_ahead() || self.compare_hands(),
+            Eviction::InTurn => self.may_advance_hand(),
             Eviction::Forced => true,
         };
         if is_due {

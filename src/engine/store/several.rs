@@ -4,8 +4,9 @@
 use super::item::Draft;
 use super::room::Eviction;
 use super::segments::Region;
-use super::{Full, Key, Store, Unit};
+use super::{Full, Key, Store};
 use crate::command::{Time, Value};
+use crate::engine::pool::signed;
 use crate::limits::ROOM_STEPS_MAX;
 use std::collections::{HashMap, HashSet};
 
@@ -54,11 +55,21 @@ impl Needs {
 impl Store {
     /// Whether items of about this size certainly fit, however they are arranged. Up to half of a
     /// block may stay empty if the next item does not fit, and some blocks are partly used.
-    pub(in crate::engine) fn has_plenty(&mut self, bytes: u64, items: u64) -> bool {
+    pub(in crate::engine) fn has_plenty(&self, bytes: u64, items: u64) -> bool {
         const BEGUN_BLOCKS: u64 = 3;
-        let blocks = (2 * bytes).div_ceil(self.arena.block_bytes() as u64) + BEGUN_BLOCKS;
-        (!self.has_memory_limit() || self.acquire(blocks * self.block_bytes()))
+        let pool = &self.account.pool;
+        let blocks = (2 * bytes).div_ceil(self.block_bytes()) + BEGUN_BLOCKS;
+        let in_all_shards = blocks + BEGUN_BLOCKS * pool.shard_count() as u64;
+        (!self.has_memory_limit()
+            || self.room_left(blocks)
+            || pool.free() >= signed(in_all_shards * self.block_bytes()))
             && (self.limit_items == u64::MAX || self.len() + items <= self.limit_items)
+    }
+
+    /// Ignores the limits until [`Store::end_all`], so that nothing unforeseen, such as writes in
+    /// other shards, interrupts the operation.
+    pub(in crate::engine) fn begin_all(&mut self) {
+        self.unlimited = true;
     }
 
     /// Creates the needs of no items.
@@ -148,8 +159,7 @@ impl Store {
         if changed {
             return Ok(SeveralRoom::Changed);
         }
-        // The limit is ignored from here on, so that nothing unforeseen interrupts the operation.
-        self.unlimited = true;
+        self.begin_all();
         Ok(SeveralRoom::Enough)
     }
 
@@ -169,7 +179,7 @@ impl Store {
     fn has_room_for_items(&self, needs: &Needs) -> bool {
         needs.items == 0
             || self.len() + needs.items <= self.limit_items
-            || self.unit == Unit::Admitted && !self.policy.evicts_all()
+            || !self.policy.evicts_all() && self.may_overdraw_items(needs.items)
             || self.is_reserve_only(needs.items)
     }
 }

@@ -26,7 +26,8 @@ pub struct StoreStats {
     pub rejections: u64,
     /// Items removed after their deadline.
     pub expiries: u64,
-    /// Current memory use: items, index, sketch, large values.
+    /// Current memory use: items, index, sketch, large values, and an even share of the node's
+    /// overhead.
     pub used_bytes: u64,
     /// Current size of live items: keys, values and headers, with large values in whole pages.
     pub live_bytes: u64,
@@ -95,6 +96,11 @@ impl Store {
         (blocks * self.arena.block_bytes() + heap) as u64 + outside
     }
 
+    /// Memory of the large collections.
+    pub(in crate::engine) fn large_collection_bytes(&self) -> u64 {
+        self.larges.bytes()
+    }
+
     /// Number of writes that needed more than one bounded step to make space: those that could
     /// not overdraw.
     pub fn long_writes(&self) -> u64 {
@@ -105,6 +111,7 @@ impl Store {
     pub fn stats(&self) -> StoreStats {
         let admission = self.admission.as_ref().map(Admission::counts).unwrap_or_default();
         let index_bytes = self.index.blocks() * self.arena.block_bytes() + self.index.heap_bytes();
+        let pool = &self.account.pool;
         StoreStats {
             items: self.len(),
             items_with_deadline: self.segments.with_deadline.iter().sum(),
@@ -115,7 +122,7 @@ impl Store {
             admissions: admission.0,
             rejections: admission.1,
             expiries: self.counters.expiries,
-            used_bytes: self.used_bytes(),
+            used_bytes: self.used_bytes() + pool.overhead() / pool.shard_count() as u64,
             live_bytes: self.segments.live_bytes() + self.bigs.bytes() + self.larges.bytes(),
             index_bytes: index_bytes as u64,
             big_bytes: self.bigs.bytes(),

@@ -2,14 +2,18 @@
 //! overdraw, so that it does not stop halfway on a full node.
 
 use super::{Requirements, Transaction};
-use crate::command::KeyOp;
-use crate::command::types::{BitsOp, TypedOp};
+use crate::command::types::{
+    BitsOp, Combine, FieldOp, SeveralOp, SeveralSets, SeveralSorted, TypedOp, field_op,
+};
+use crate::command::{Args, KeyOp};
 use crate::engine::pool::signed;
 use crate::engine::store::Unit;
 use std::collections::BTreeMap;
 
 /// Units that begin by removing data may exceed the limit on items by this part of it.
 const EXTRA_ITEMS_PART: u64 = 16;
+/// Most steps of cleaning before a unit is refused. The next one continues the work.
+const ADMISSION_STEPS_MAX: usize = 256;
 
 /// How a unit is expected to change the memory in use, with the size of what it may store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +23,8 @@ pub enum Growth {
     /// It begins by removing or changing data, as a worker that takes a job does. It may use a part
     /// of the overdraft, or a full queue could not be drained.
     Moves(u64),
+    /// It declares that it runs on a full node, and may use more of the overdraft.
+    Declared(u64),
 }
 
 impl Transaction<'_> {
@@ -37,12 +43,10 @@ impl Transaction<'_> {
     /// Whether the node has memory for a unit to begin.
     #[inline]
     pub fn has_room(&mut self, growth: Growth) -> bool {
-        let (Growth::Adds(bytes) | Growth::Moves(bytes)) = growth;
+        let (Growth::Adds(bytes) | Growth::Moves(bytes) | Growth::Declared(bytes)) = growth;
         let wanted = bytes.saturating_add(self.engine.arena.block_bytes() as u64);
         self.has_room_for_items(growth)
-            && (self.engine.max_memory().is_none()
-                || self.engine.pool.free() >= signed(wanted)
-                || self.can_obtain(wanted, growth))
+            && (self.engine.pool.free() >= signed(wanted) || self.can_obtain(wanted, growth))
     }
 
     #[inline]
@@ -56,7 +60,9 @@ impl Transaction<'_> {
         match growth {
             _ if self.guards.len() == 0 => true,
             Growth::Adds(_) => held < limit,
-            Growth::Moves(_) => held.saturating_sub(limit) <= limit.div_ceil(EXTRA_ITEMS_PART),
+            Growth::Moves(_) | Growth::Declared(_) => {
+                held.saturating_sub(limit) <= limit.div_ceil(EXTRA_ITEMS_PART)
+            }
         }
     }
 
@@ -73,19 +79,22 @@ impl Transaction<'_> {
         let overdraft = match growth {
             Growth::Adds(_) => 0,
             Growth::Moves(_) => first.overdraft_max() / 2,
+            Growth::Declared(_) => first.overdraft_max() / 4 * 3,
         };
         let slack: i64 = self.guards.iter_mut().map(|shard| shard.store().slack_bytes()).sum();
         let mut missing = signed(bytes) - signed(overdraft) - pool.obtainable() - slack;
+        let steps = ADMISSION_STEPS_MAX.div_ceil(self.guards.len());
         for shard in self.guards.iter_mut() {
             if missing > 0 {
-                missing -= signed(shard.store().free_without_eviction(missing.unsigned_abs(), now));
+                missing -=
+                    signed(shard.store().free_without_eviction(missing.unsigned_abs(), steps, now));
             }
         }
         missing <= 0
     }
 
-    /// Memory that commands need beyond their arguments: for copies of keys, and for strings that
-    /// grow to an offset.
+    /// Memory that commands need beyond their arguments: for copies of keys, for strings that grow
+    /// to an offset, and for stored combinations as far as the overdraft might not cover them.
     pub fn implied_bytes(&mut self, needs: &Requirements<'_>) -> u64 {
         // Several commands may extend the same string.
         let mut lens = BTreeMap::new();
@@ -94,9 +103,23 @@ impl Transaction<'_> {
             *longest = (*len).max(*longest);
         }
         let copied: u64 = needs.copied.iter().map(|name| self.item_bytes(name)).sum();
+        let combined: u64 =
+            needs.combined.iter().map(|(how, names)| self.combined_bytes_max(*how, names)).sum();
+        let overdraft =
+            self.guards.iter_mut().next().map_or(0, |shard| shard.store().overdraft_max());
+        let copied = copied + combined.saturating_sub(overdraft / 2);
         lens.into_iter().fold(copied, |sum, (name, len)| {
             sum.saturating_add(len.saturating_sub(self.item_bytes(name)))
         })
+    }
+
+    fn combined_bytes_max(&mut self, how: Combine, names: &[&[u8]]) -> u64 {
+        let mut sizes = names.iter().map(|name| self.item_bytes(name));
+        match how {
+            Combine::Union => sizes.sum(),
+            Combine::Inter => sizes.min().unwrap_or(0),
+            Combine::Diff => sizes.next().unwrap_or(0),
+        }
     }
 
     fn item_bytes(&mut self, name: &[u8]) -> u64 {
@@ -112,6 +135,31 @@ pub fn padded_len(op: &KeyOp<'_>) -> u64 {
     match *op {
         KeyOp::SetRange { offset, .. } => offset,
         KeyOp::Typed(TypedOp::Bits(BitsOp::Set(bit, _))) => bit / 8,
+        KeyOp::Typed(TypedOp::Bits(BitsOp::Fields(words))) => last_written_bit(words) / 8,
         _ => 0,
+    }
+}
+
+/// The highest offset at which the subcommands of BITFIELD write.
+fn last_written_bit(words: Args<'_>) -> u64 {
+    let (mut at, mut last) = (0, 0);
+    while at < words.len()
+        && let Ok((op, count)) = field_op(words.from(at))
+    {
+        if let FieldOp::Set(field, _) | FieldOp::IncrBy(field, _) = op {
+            last = field.offset.max(last);
+        }
+        at += count;
+    }
+    last
+}
+
+/// How a command combines all keys but the first into a value for that one, if it does.
+pub(super) fn stored_combination(op: &SeveralOp<'_>) -> Option<Combine> {
+    match *op {
+        SeveralOp::Sets(SeveralSets::Combine { how, is_stored: true })
+        | SeveralOp::Sorted(SeveralSorted::Combine { how, is_stored: true, .. }) => Some(how),
+        SeveralOp::Bits(_) => Some(Combine::Union),
+        _ => None,
     }
 }

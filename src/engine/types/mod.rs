@@ -40,7 +40,6 @@ use values::{Collection, Edits, Kind, View};
 /// Executes `op` and writes its reply.
 #[inline(never)]
 pub(super) fn execute(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn ReplyWriter) {
-    at.store.limit_overdraft(at.now);
     let done = match op {
         TypedOp::Hash(op) => hashes::execute(at, op, out),
         TypedOp::Set(op) => sets::execute(at, op, out),

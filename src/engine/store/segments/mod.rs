@@ -84,6 +84,11 @@ impl Segments {
         self.open_max = max.max(4);
     }
 
+    /// Number of open segments.
+    pub(super) fn open_count(&self) -> usize {
+        self.open_count
+    }
+
     /// Number of blocks.
     pub(super) fn blocks(&self) -> usize {
         self.blocks
