@@ -315,8 +315,9 @@ fn share(config: &Config, workers: usize, entrances: Arc<[Entrance]>, hash_seed:
     let channels = Arc::new(Channels::new(subscriptions_bytes_max(config)));
     let events = Arc::new(Events::new(engine.clone(), channels.clone()));
     events.enable(&config.server.keyspace_events);
-    let log = (config.wal.policy != WalPolicy::None)
-        .then(|| Arc::new(Log::new(engine.clone(), config.wal.clone())));
+    let log = (config.wal.policy != WalPolicy::None).then(|| {
+        Arc::new(Log::new(engine.clone(), config.wal.for_memory_limit(config.memory.max_bytes())))
+    });
     let scripting = Scripting::default();
     scripting.set_time_max(config.server.script_time);
     let node = NodeContext {

@@ -2,6 +2,7 @@
 
 use super::ConfigError;
 use super::value::Words;
+use crate::limits::{WAL_BUFFER_BYTES_LEAST, WAL_BUFFER_PART};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -49,6 +50,15 @@ impl Default for Wal {
 }
 
 impl Wal {
+    /// These settings on a node with a memory limit, on which the default buffer is smaller.
+    pub(crate) fn for_memory_limit(&self, max_bytes: Option<u64>) -> Wal {
+        let default = Wal::default().buffer_bytes;
+        let scaled = max_bytes.filter(|_| self.buffer_bytes == default);
+        let scaled =
+            scaled.map(|max| (max / WAL_BUFFER_PART).clamp(WAL_BUFFER_BYTES_LEAST, default));
+        Wal { buffer_bytes: scaled.unwrap_or(self.buffer_bytes), ..self.clone() }
+    }
+
     /// Checks that these settings are consistent.
     ///
     /// # Errors

@@ -58,6 +58,8 @@ pub const REPLICATION_QUIET_MS: u64 = 1000;
 pub const BACKLOG_PART: u64 = 50;
 /// … or this much, where that is more.
 pub const BACKLOG_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// The same minimum for records that all replicas have acknowledged.
+pub const BACKLOG_ACKED_BYTES_MIN: u64 = 2 * 1024 * 1024;
 /// While nothing waits for the data thread, whether something does is looked at this often, in
 /// milliseconds.
 pub const FEED_REST_MS: u64 = 100;

@@ -19,8 +19,18 @@ pub const OVERDRAFT_PART: u64 = 8;
 pub const DEFERRED_EVICTION_PART: u64 = 16;
 /// If replicas fill a node, this part of the limit beyond it is for the groups that the node leads.
 pub const RESERVE_PART: u64 = 64;
-/// Memory outside the engine displaces at most this part of the limit.
+/// Memory outside the engine displaces at most this part of the limit, …
 pub const OVERHEAD_PART: u64 = 4;
+/// … and at most this part on a node that is not full, or that cannot evict.
+pub const OVERHEAD_EARLY_PART: u64 = 16;
+/// Such memory counts only beyond this part of the limit, …
+pub const OVERHEAD_ALLOWANCE_PART: u64 = 16;
+/// … or beyond this much if that is more.
+pub const OVERHEAD_ALLOWANCE_BYTES_MIN: u64 = 8 * 1024 * 1024;
+/// Interval at which it is measured while the node's memory use changes.
+pub const OVERHEAD_SAMPLE_MS: u64 = 50;
+/// Number of consecutive measurements in which it must appear.
+pub const OVERHEAD_SAMPLES: usize = 4;
 /// Accesses are counted for eviction once less than this part of the limit is free.
 pub const TRACKING_FREE_PART: u64 = 5;
 /// For this long after a group's role has changed, a shard cleans more before it evicts.

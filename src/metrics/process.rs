@@ -42,6 +42,15 @@ impl Process {
         }
     }
 
+    /// Resident bytes that are not backed by a file. Takes less time than [`Process::now`].
+    pub fn anonymous_bytes() -> u64 {
+        let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+        let mut pages =
+            statm.split_ascii_whitespace().skip(1).map(|n| n.parse::<u64>().unwrap_or(0));
+        let (resident, shared) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
+        resident.saturating_sub(shared) * page_bytes()
+    }
+
     /// CPU seconds of all threads so far. Takes less time than [`Process::now`].
     pub fn cpu_seconds() -> f64 {
         let (user, system) = cpu_seconds();

@@ -1,8 +1,11 @@
-//! The thread for periodic work on the whole node that may wait for shards: dividing the memory
-//! limit between them, and dropping abandoned backups.
+//! The thread for periodic work on the whole node that may wait for shards: applying memory
+//! limits, measuring memory overhead, and dropping abandoned backups.
 
-use crate::limits::REBALANCE_MS;
+use crate::clock;
+use crate::limits::{OVERHEAD_SAMPLE_MS, REBALANCE_MS};
+use crate::metrics::Process;
 use crate::server::Server;
+use crate::vitals::{MemorySample, Overhead};
 use crate::worker::Shared;
 use std::io;
 use std::sync::Arc;
@@ -19,20 +22,62 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub(super) fn start(shared: Arc<Shared>, server: Arc<Server>) -> io::Result<Maintenance> {
         let (stop, stopped) = mpsc::channel();
-        let interval = Duration::from_millis(REBALANCE_MS);
+        let mut meter = OverheadMeter::new(&shared);
         let thread = thread::Builder::new().name("maintenance".into()).spawn(move || {
+            let mut due_ms = 0;
             loop {
-                server.apply_data_limit();
-                if !shared.status.flags().is_loading() {
-                    shared.engine.rebalance();
+                if clock::boot_millis() >= due_ms {
+                    due_ms = clock::boot_millis() + REBALANCE_MS;
+                    server.apply_data_limit();
+                    if !shared.status.flags().is_loading() {
+                        shared.engine.rebalance();
+                    }
+                    server.sweep();
                 }
-                server.sweep();
-                if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
+                let is_changing = meter.measure(&shared);
+                let wait_ms = if is_changing { OVERHEAD_SAMPLE_MS } else { REBALANCE_MS };
+                let wait = Duration::from_millis(wait_ms);
+                if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     break;
                 }
             }
         })?;
         Ok(Maintenance { stop, thread: Some(thread) })
+    }
+}
+
+/// Tells the engine how much memory the process holds beside the data.
+struct OverheadMeter {
+    idle_bytes: u64,
+    last_resident: u64,
+    overhead: Overhead,
+}
+
+impl OverheadMeter {
+    fn new(shared: &Shared) -> OverheadMeter {
+        let idle_bytes = Process::anonymous_bytes().saturating_sub(shared.engine.data_bytes());
+        OverheadMeter { idle_bytes, last_resident: 0, overhead: Overhead::default() }
+    }
+
+    /// Takes a sample, and returns whether resident memory has changed since the last one.
+    fn measure(&mut self, shared: &Shared) -> bool {
+        let engine = &shared.engine;
+        // Loading must not evict for the sake of its own buffers.
+        let Some(limit) = engine.max_memory().filter(|_| !shared.status.flags().is_loading())
+        else {
+            engine.set_overhead_bytes(0);
+            return false;
+        };
+        let sample = MemorySample {
+            limit,
+            resident: Process::anonymous_bytes().saturating_sub(self.idle_bytes),
+            data: engine.data_bytes(),
+            large_collections: engine.large_collection_bytes(),
+            known: shared.scripting.runtime_bytes() + shared.buffers.used(),
+            evicts: engine.evicts_all(),
+        };
+        engine.set_overhead_bytes(self.overhead.update(&sample));
+        std::mem::replace(&mut self.last_resident, sample.resident) != sample.resident
     }
 }
 

@@ -93,6 +93,9 @@ impl Drive {
             let incomplete: Vec<_> =
                 incomplete.filter(|group| inner.engine.is_incomplete(*group)).collect();
             let mut core = Replication::new(world.me, restored, inner.backlog_bytes);
+            if let Some(max) = inner.engine.max_memory() {
+                core.keep_acked((max / limits::BACKLOG_PART).max(limits::BACKLOG_ACKED_BYTES_MIN));
+            }
             incomplete.into_iter().for_each(|group| core.set_incomplete(group));
             inner.core = Some(core);
         }

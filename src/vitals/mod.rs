@@ -6,6 +6,7 @@ mod data_limit;
 mod finding;
 mod history;
 mod node;
+mod overhead;
 mod question;
 mod signs;
 
@@ -15,5 +16,6 @@ pub use data_limit::DataLimit;
 pub use finding::{CODES, Finding, Level, Since, headline};
 pub use history::{History, Pulse, Series, Totals};
 pub use node::{Lines, Overview, Row, Vitals, overview};
+pub use overhead::{MemorySample, Overhead};
 pub use question::{Board, Later, Neighbours, Question, Reply};
 pub use signs::{CgroupMemory, Disk, Signs};

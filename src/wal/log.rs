@@ -17,7 +17,7 @@ use crate::config::{OnError, Wal, WalPolicy};
 use crate::engine::{Engine, LogPiece};
 use crate::limits;
 use cluster::record::Epoch;
-use cluster::replication::Mark;
+use cluster::replication::{Mark, Piece};
 use cluster::slot::Group;
 use parking_lot::{Condvar, Mutex};
 use put::put;
@@ -422,6 +422,10 @@ impl Writer {
         let took = clock::monotonic_nanos().saturating_sub(began);
         self.log.figures.synced(took);
         self.gather.synced(took, self.served, self.log.bell.asked());
+        // Enough for what is written between two syncs.
+        let spare_bytes_max =
+            (2 * limits::WAL_UNSYNCED_BYTES_MAX).min(self.log.options.buffer_bytes / 2);
+        let mut spare_bytes: u64 = self.spare.iter().map(|piece| piece.bytes() as u64).sum();
         for mut piece in self.unsynced.drain(..) {
             for &Mark { group, last: seq, .. } in piece.marks() {
                 let durable = &self.log.durable[usize::from(group.number())];
@@ -432,8 +436,9 @@ impl Writer {
                 }
             }
             self.log.engine.log_restarted(piece.restarts());
-            if self.spare.len() < limits::WAL_PIECES_KEPT_MAX {
-                piece.clear();
+            piece.clear();
+            spare_bytes += piece.bytes() as u64;
+            if self.spare.len() < limits::WAL_PIECES_KEPT_MAX && spare_bytes <= spare_bytes_max {
                 self.spare.push(piece);
             }
         }

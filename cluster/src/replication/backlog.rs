@@ -109,7 +109,8 @@ impl<P: Piece> Backlog<P> {
         dropped
     }
 
-    fn drop_oldest(&mut self) -> Option<P> {
+    /// Removes the oldest piece.
+    pub fn drop_oldest(&mut self) -> Option<P> {
         let dropped = self.pieces.pop_front()?.piece;
         for mark in dropped.marks() {
             let places = &mut self.places[usize::from(mark.group.number())];

@@ -173,6 +173,8 @@ pub struct Replication<P> {
     /// When the groups were last checked for changes to propose.
     planned: Millis,
     backlog: Backlog<P>,
+    /// Size of the backlog beyond which it keeps only records that a replica still needs.
+    acked_bytes_max: u64,
     /// Resyncs in progress; at most [`RESYNCS_MAX`] per receiver.
     resyncs: Vec<(NodeId, Group)>,
     resync_next: u64,
@@ -242,6 +244,7 @@ impl<P: Piece> Replication<P> {
             ending: BTreeSet::new(),
             planned: Millis(0),
             backlog: Backlog::new(backlog_bytes_max),
+            acked_bytes_max: backlog_bytes_max,
             resyncs: Vec::new(),
             resync_next: 1,
             pressure: Pressure::default(),

@@ -35,7 +35,12 @@ impl<P: Piece> Replication<P> {
         if self.times.back().is_none_or(|(_, at)| now.since(*at) >= TICK_MS) {
             self.times.push_back((self.backlog.end(), now));
         }
-        let dropped = self.backlog.push(piece);
+        let mut dropped = self.backlog.push(piece);
+        while self.backlog.bytes() > self.acked_bytes_max
+            && self.backlog.get(self.backlog.start()).is_some_and(|piece| self.is_acked(piece))
+        {
+            dropped.extend(self.backlog.drop_oldest());
+        }
         self.give_up_overrun(&dropped, now);
         while self.times.get(1).is_some_and(|(number, _)| *number <= self.backlog.start()) {
             self.times.pop_front();
@@ -43,6 +48,23 @@ impl<P: Piece> Replication<P> {
         if self.looked_bytes >= self.backlog.bytes_max() / LOOK_PART {
             self.press(now);
         }
+    }
+
+    /// Limits the backlog to `bytes` while all replicas keep up. Acknowledged records serve only a
+    /// replica that loses them in a crash.
+    pub fn keep_acked(&mut self, bytes: u64) {
+        self.acked_bytes_max = bytes;
+    }
+
+    /// Whether all replicas have acknowledged all records of a piece.
+    fn is_acked(&self, piece: &P) -> bool {
+        piece.marks().iter().all(|mark| {
+            let holders = self.led.get(mark.group).into_iter().flat_map(Led::holders);
+            holders.filter(|node| *node != self.me.node).all(|node| {
+                let link = self.peers.get(&node).and_then(|peer| peer.links.get(index(mark.group)));
+                link.and_then(|link| link.state.acked()).is_some_and(|acked| acked >= mark.last)
+            })
+        })
     }
 
     /// Reports that the group's records up to `last` were logged but not retained. Replicas that

@@ -190,6 +190,22 @@ fn a_copy_is_continued_where_the_backlog_has_it_and_else_copied_anew() {
 }
 
 #[test]
+fn the_backlog_drops_acknowledged_records_early_and_keeps_the_others() {
+    // The backlog holds ten pieces, or two if they are acknowledged.
+    for (acked, position, resyncs) in [(0, 1, 0), (4, 4, 0), (4, 3, 1), (8, 7, 0), (8, 6, 1)] {
+        let mut pair = Pair::formed();
+        pair.primary.keep_acked(200);
+        pair.has(Some(at(1, 0)));
+        (1..=8).for_each(|seq| pair.log(seq, seq));
+        pair.has(Some(at(1, acked)));
+        pair.log(9, 9);
+        pair.outputs();
+        pair.has(Some(at(1, position)));
+        assert_eq!(pair.resyncs(), resyncs, "{acked} {position}");
+    }
+}
+
+#[test]
 fn records_that_nobody_kept_are_missed_by_who_lacks_them() {
     let missed = |to: u64, acked: u64| {
         let mut pair = Pair::formed();

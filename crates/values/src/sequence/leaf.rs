@@ -75,7 +75,7 @@ impl Leaf {
 
 /// Bytes that mimalloc takes for a request: multiples of 16 up to 128, then four classes between
 /// powers of two, and whole pages above 128 KiB.
-pub(super) fn allocated(bytes: usize) -> usize {
+pub(crate) fn allocated(bytes: usize) -> usize {
     const PAGE_BYTES: usize = 4096;
     let step = match bytes {
         0..=128 => 16,

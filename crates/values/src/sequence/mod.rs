@@ -12,11 +12,12 @@ mod read;
 
 use std::sync::Arc;
 
-use leaf::{Leaf, allocated};
+use leaf::Leaf;
 
 use crate::limits::HEIGHT_MAX;
 use crate::run::take_bytes;
 
+pub(crate) use leaf::allocated;
 pub(crate) use order::{Names, Order};
 pub(crate) use read::{LeafElements, Leaves};
 

@@ -4,6 +4,7 @@
 use super::Id;
 use super::wire::{Fields, take_wide};
 use crate::run::{put_bytes, put_number, take_bytes, take_number};
+use crate::sequence::allocated;
 
 /// Most entries of a block.
 pub const BLOCK_ENTRIES_MAX: usize = 100;
@@ -47,7 +48,7 @@ impl Block {
 
     /// Memory that it uses.
     pub(super) fn bytes(&self) -> usize {
-        BLOCK_OVERHEAD + self.names.capacity() + self.entries.capacity()
+        BLOCK_OVERHEAD + allocated(self.names.capacity()) + allocated(self.entries.capacity())
     }
 
     /// Whether an entry with these fields may be added.
@@ -93,8 +94,12 @@ impl Block {
 
     /// Gives back memory that was reserved for more entries.
     pub(super) fn shrink(&mut self) {
-        self.names.shrink_to_fit();
-        self.entries.shrink_to_fit();
+        // The allocator keeps a buffer that `shrink_to_fit` makes less than half smaller.
+        for buffer in [&mut self.names, &mut self.entries] {
+            if allocated(buffer.len()) < allocated(buffer.capacity()) {
+                *buffer = buffer.as_slice().to_vec();
+            }
+        }
     }
 
     /// The entries in order.

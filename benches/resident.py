@@ -1,0 +1,154 @@
+"""Writes four times the memory limit in mixed types and prints the peak resident memory.
+
+Usage: resident.py BINARY [--mib 128] [--cluster] [--types string,list,set,hash,zset,stream]
+                          [--set KEY=VALUE ...]
+
+The figure is anonymous resident memory above that of the idle process, as a multiple of the limit.
+"""
+
+import argparse
+import random
+import signal
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+MIB = 1 << 20
+BATCH_BYTES = 256 * 1024
+TYPES = "string,list,set,hash,zset,stream"
+FILLER = random.Random(1).randbytes(1 << 16)
+
+
+def command(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
+
+
+def new_key(rng: random.Random, kind: str, key: bytes) -> list[bytes]:
+    """The commands that create a key with 3 to 200 elements of 100 to 600 bytes."""
+    starts = rng.sample(range(60_000), rng.randint(3, 200))
+    elements = [FILLER[start : start + rng.randint(100, 600)] for start in starts]
+    numbered = [word for i, element in enumerate(elements) for word in (b"%d" % i, element)]
+    if kind == "stream":
+        return [command(b"XADD", key, b"*", b"f", element) for element in elements]
+    words = {
+        "string": [b"SET", key, b"".join(elements)],
+        "list": [b"RPUSH", key, *elements],
+        "set": [b"SADD", key, *elements],
+        "hash": [b"HSET", key, *numbered],
+        "zset": [b"ZADD", key, *numbered],
+    }
+    return [command(*words[kind])]
+
+
+def batches(kinds: list[str], total_bytes: int) -> Iterator[list[bytes]]:
+    rng, number = random.Random(2), 0
+    while total_bytes > 0:
+        batch: list[bytes] = []
+        size = 0
+        while size < BATCH_BYTES:
+            number += 1
+            commands = new_key(rng, rng.choice(kinds), b"key:%d" % number)
+            batch += commands
+            size += sum(map(len, commands))
+        total_bytes -= size
+        yield batch
+
+
+def write(port: int, kinds: list[str], total_bytes: int) -> int:
+    """Returns the number of errors."""
+    errors = 0
+    with socket.create_connection(("127.0.0.1", port)) as client:
+        replies = client.makefile("rb")
+        for batch in batches(kinds, total_bytes):
+            client.sendall(b"".join(batch))
+            for _ in batch:
+                line = replies.readline()
+                errors += not line or line.startswith(b"-")
+                if line.startswith(b"$"):
+                    replies.readline()
+    return errors
+
+
+def resident(pid: int) -> int:
+    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon:"))
+
+
+def wait_for_writes(port: int) -> None:
+    for _ in range(300):
+        try:
+            with socket.create_connection(("127.0.0.1", port)) as client:
+                client.sendall(command(b"DEL", b"key"))
+                if client.recv(1) == b":":
+                    return
+        except ConnectionError:
+            pass
+        time.sleep(0.1)
+    raise RuntimeError("the node did not start")
+
+
+def start(args: argparse.Namespace, directory: str) -> tuple["subprocess.Popen[bytes]", int]:
+    """Returns the process and the port of a node that accepts all keys."""
+    if args.cluster:
+        options = ["demo", "--dir", directory, "--memory", f"{args.mib}MiB"]
+        options += ["--port-base", str(args.port)]
+    else:
+        settings = [f"server.port={args.port}", "http.port=0", f"data.dir={directory}"]
+        settings += [f"memory.max_memory={args.mib}MiB", "wal.policy=async", *args.set]
+        options = ["server", *(word for setting in settings for word in ("--set", setting))]
+    quiet = subprocess.DEVNULL
+    process = subprocess.Popen([args.binary, *options], stdout=quiet, stderr=quiet)
+    return process, args.port + (201 if args.cluster else 0)
+
+
+def measure(args: argparse.Namespace, pids: list[int], port: int) -> None:
+    idle = [resident(pid) for pid in pids]
+    peaks, done = idle.copy(), threading.Event()
+
+    def sample() -> None:
+        while not done.wait(0.01):
+            peaks[:] = [max(peak, resident(pid)) for peak, pid in zip(peaks, pids, strict=True)]
+
+    threading.Thread(target=sample, daemon=True).start()
+    limit, began = args.mib * MIB, time.monotonic()
+    # With two copies on three nodes, each node receives two thirds of the data.
+    errors = write(port, args.types.split(","), limit * (6 if args.cluster else 4))
+    print(f"{errors} errors in {time.monotonic() - began:.0f} s")
+    time.sleep(3)
+    done.set()
+    for pid, before, peak in zip(pids, idle, peaks, strict=True):
+        after = resident(pid)
+        print(
+            f"idle {before // MIB} MiB, peak {peak // MIB} MiB ({(peak - before) / limit:.2f}), "
+            f"afterwards {after // MIB} MiB ({(after - before) / limit:.2f})"
+        )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("--mib", type=int, default=128)
+    parser.add_argument("--cluster", action="store_true", help="three nodes of `crabcache demo`")
+    parser.add_argument("--types", default=TYPES)
+    parser.add_argument("--port", type=int, default=17000)
+    parser.add_argument("--set", action="append", default=[], help="a setting of a single node")
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        process, port = start(args, directory)
+        try:
+            wait_for_writes(port)
+            time.sleep(3)
+            tasks = Path(f"/proc/{process.pid}/task").iterdir()
+            nodes = [int(pid) for task in tasks for pid in (task / "children").read_text().split()]
+            measure(args, nodes or [process.pid], port)
+        finally:
+            process.send_signal(signal.SIGTERM)
+            process.wait()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,112 @@
+//! Estimates the memory beside the data that must count against the memory limit: allocator slack
+//! of large collections, script runtimes and connection buffers. Pure.
+
+use crate::limits::{
+    OVERHEAD_ALLOWANCE_BYTES_MIN, OVERHEAD_ALLOWANCE_PART, OVERHEAD_EARLY_PART, OVERHEAD_SAMPLES,
+};
+
+/// Slack counts up to this part of the large collections. Other data has almost none.
+const SLACK_PART: u64 = 2;
+/// A node is full when less than this part of its limit is free.
+const FULL_FREE_PART: u64 = 32;
+/// Resident memory has fallen when it is this part of the limit below its peak.
+const FALLEN_PART: u64 = 64;
+
+/// The memory of a node at one moment, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemorySample {
+    /// The memory limit.
+    pub limit: u64,
+    /// Anonymous resident memory beyond that of the idle process.
+    pub resident: u64,
+    /// What the engine counts.
+    pub data: u64,
+    /// The part of it in large collections, which live in the general allocator.
+    pub large_collections: u64,
+    /// Script runtimes and connection buffers.
+    pub known: u64,
+    /// Whether the policy may evict any key.
+    pub evicts: bool,
+}
+
+/// The estimate and the samples that it needs.
+#[derive(Debug, Default)]
+pub struct Overhead {
+    /// The latest measurements. The smallest one counts, so that a short peak evicts nothing.
+    recent: [u64; OVERHEAD_SAMPLES],
+    peak_resident: u64,
+    bytes: u64,
+}
+
+impl Overhead {
+    /// Adds a sample and returns the overhead.
+    pub fn update(&mut self, sample: &MemorySample) -> u64 {
+        let MemorySample { limit, resident, data, large_collections, known, evicts } = *sample;
+        let allowance = (limit / OVERHEAD_ALLOWANCE_PART).max(OVERHEAD_ALLOWANCE_BYTES_MIN);
+        let excess = resident.saturating_sub(data).saturating_sub(allowance);
+        // Evicted collections leave holes that later ones fill. Counting those would evict more and
+        // more, so the measurement rises only while the process grows.
+        let is_growing = resident > self.peak_resident;
+        let previous = self.recent[OVERHEAD_SAMPLES - 1];
+        self.recent.rotate_left(1);
+        self.recent[OVERHEAD_SAMPLES - 1] = if is_growing { excess } else { excess.min(previous) };
+        self.peak_resident = self.peak_resident.clamp(resident, resident + limit / FALLEN_PART);
+
+        let sustained = self.recent.iter().copied().min().unwrap_or(0);
+        // A node that has evicted nothing yet, or cannot, keeps most of its limit for data.
+        let is_full = evicts && data + self.bytes >= limit - limit / FULL_FREE_PART;
+        let most = if is_full { limit } else { self.bytes.max(limit / OVERHEAD_EARLY_PART) };
+        self.bytes = sustained.min(known + large_collections / SLACK_PART).min(most);
+        self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MemorySample, OVERHEAD_SAMPLES, Overhead};
+
+    const MIB: u64 = 1 << 20;
+
+    /// A node of 1,200 MiB, of which 75 are not counted, with only large collections.
+    fn sample(resident_mib: u64, data_mib: u64) -> MemorySample {
+        let (limit, resident, data) = (1200 * MIB, resident_mib * MIB, data_mib * MIB);
+        MemorySample { limit, resident, data, large_collections: data, known: 0, evicts: true }
+    }
+
+    fn settle(overhead: &mut Overhead, sample: MemorySample) -> u64 {
+        (0..OVERHEAD_SAMPLES).for_each(|_| _ = overhead.update(&sample));
+        overhead.update(&sample) / MIB
+    }
+
+    #[test]
+    fn slack_counts_and_the_holes_left_by_its_evictions_do_not() {
+        let mut overhead = Overhead::default();
+        assert_eq!(settle(&mut overhead, sample(1260, 1200)), 0);
+        assert_eq!(settle(&mut overhead, sample(1425, 1200)), 150);
+        assert_eq!(settle(&mut overhead, sample(1425, 1050)), 150);
+        assert_eq!(settle(&mut overhead, sample(1175, 1050)), 50);
+    }
+
+    #[test]
+    fn a_short_peak_does_not_count_and_does_not_hide_later_growth() {
+        let mut overhead = Overhead::default();
+        assert_eq!(overhead.update(&sample(1800, 1200)), 0);
+        assert_eq!(settle(&mut overhead, sample(1250, 1200)), 0);
+        assert_eq!(settle(&mut overhead, sample(1325, 1200)), 50);
+    }
+
+    #[test]
+    fn a_node_that_is_not_full_or_cannot_evict_keeps_nine_tenths() {
+        assert_eq!(settle(&mut Overhead::default(), sample(1400, 1000)), 75);
+        let refusing = MemorySample { evicts: false, ..sample(1500, 1200) };
+        assert_eq!(settle(&mut Overhead::default(), refusing), 75);
+    }
+
+    #[test]
+    fn without_large_collections_only_scripts_and_buffers_count() {
+        let strings = MemorySample { large_collections: 0, ..sample(1500, 1200) };
+        assert_eq!(settle(&mut Overhead::default(), strings), 0);
+        let scripts = MemorySample { known: 64 * MIB, ..strings };
+        assert_eq!(settle(&mut Overhead::default(), scripts), 64);
+    }
+}
