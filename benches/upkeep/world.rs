@@ -84,7 +84,7 @@ pub(crate) struct World {
     pub(crate) writes: Steps,
     /// Time of each step of upkeep.
     pub(crate) upkeep: Steps,
-    /// Time of each division of the bound between shards.
+    /// Time of each round of work on the whole node.
     pub(crate) rebalance: Steps,
     /// Writes that found no room.
     pub(crate) refused: u64,
