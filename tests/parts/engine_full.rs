@@ -1,13 +1,13 @@
 //! An engine at its memory limit: all shards draw on one pool, and eviction spares keys in use
 //! wherever they are and however large they are.
 
-use crate::engine_ops::{run, words};
+use crate::engine_ops::{run, run_by, words};
 use cluster::record::Epoch;
 use cluster::slot::{Group, Slot};
 use crabcache::cli::bench::Random;
 use crabcache::command::reply::Reply;
 use crabcache::command::{Time, Value};
-use crabcache::engine::{Engine, EngineOptions, Policy};
+use crabcache::engine::{Access, Duty, Engine, EngineOptions, Policy, Reach, When};
 
 const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;
@@ -214,6 +214,56 @@ fn a_promotion_needs_no_second_copy() {
         assert_eq!(evictions(&engine), 0, "{tag} {mib}");
         assert!(engine.replica_bytes() < before * 55 / 100, "{tag} {mib}");
     }
+}
+
+#[test]
+fn a_large_mset_takes_only_what_it_stores() {
+    let engine = engine(Policy::NoEviction, 256, 16);
+    let pairs = (0..16_000).flat_map(|i| [i.to_string().into_bytes(), vec![b'v'; 1000]]);
+    let mset: Vec<_> = std::iter::once(b"mset".to_vec()).chain(pairs).collect();
+    assert_eq!(run(&engine, &mset, NOW), Reply::ok());
+}
+
+#[test]
+fn a_long_transaction_evicts_cold_keys_of_other_shards_and_not_its_own() {
+    for policy in RECENCY_POLICIES {
+        let engine = engine(policy, 128, 8);
+        flood(&engine, "cold", 140);
+        let when = When { now: NOW, access: Access::Counted, duty: Duty::Any };
+        let push = [b"rpush".to_vec(), b"list".to_vec(), vec![b'v'; 1000]];
+        let done = engine.transact(Reach::Keys(&[b"list"]), when, |transaction| {
+            for len in 1..=30_000 {
+                let reply =
+                    run_by(&push, NOW, |push, out| transaction.run(push, out).expect("locked"));
+                assert_eq!(reply, Reply::Integer(len), "{policy:?}");
+            }
+        });
+        assert!(done.is_ok() && exists(&engine, "list") && engine.used_bytes() <= 129 * MIB);
+    }
+}
+
+#[test]
+fn a_node_without_a_limit_keeps_to_the_memory_of_its_replicas() {
+    let engine = Engine::new(&EngineOptions { shards: 4, ..Default::default() });
+    engine.set_ceiling(Some(32 * MIB / 1024));
+    engine.rebalance();
+    flood(&engine, "a", 64);
+    assert!(engine.used_bytes() < 34 * MIB, "{}", engine.used_bytes());
+    engine.set_ceiling(None);
+    engine.rebalance();
+    flood(&engine, "b", 32);
+    assert!(engine.used_bytes() > 60 * MIB, "{}", engine.used_bytes());
+}
+
+#[test]
+fn idle_shards_of_a_small_node_return_their_spare_blocks() {
+    let engine = engine(Policy::NoEviction, 4096, 16);
+    flood(&engine, "a", 1);
+    engine.set_limits(Some(64 * MIB), None);
+    maintain(&engine);
+    let is_stored = |i: &u32| write(&engine, &format!("set {{t}}{i}"), 1000) == Reply::ok();
+    assert!((0..100_000).take_while(is_stored).count() < 100_000);
+    assert!(engine.used_bytes() > 62 * MIB, "{}", engine.used_bytes());
 }
 
 #[test]

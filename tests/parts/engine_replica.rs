@@ -349,7 +349,8 @@ fn a_node_that_becomes_primary_of_its_copies_may_evict_them() {
     while (0..4).any(|shard| pair.replica.lock(shard).store().upkeep(Time(pair.now))) {}
     assert_eq!(pair.replica.replica_bytes(), 0, "all of it moved or went");
     for i in 0..300_000 {
-        set(&pair.replica, &format!("newer:{i}"), None, pair.now);
+        // A key that is used only once displaces nothing.
+        (0..2).for_each(|_| set(&pair.replica, &format!("newer:{i}"), None, pair.now));
     }
     let used: u64 = (0..4).map(|s| pair.replica.lock(s).store().used_bytes()).sum();
     assert!(used <= BOUND + BOUND / 20, "{used}");

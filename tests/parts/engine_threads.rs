@@ -163,7 +163,10 @@ fn nobody_reads_what_is_stale_wrong_or_dead() {
         let used: u64 = stats.iter().map(|s| s.used_bytes).sum();
         // Shards are so small here that a block is more than the few percent they may exceed it by.
         assert!(used <= BOUND + 2 * 64 * 1024, "{policy:?}: {used}");
-        assert!(stats.iter().all(|s| s.evictions > 1000 && s.expiries > 1000), "{stats:?}");
+        // Most keys with a TTL expire before they can be evicted.
+        let evictions_min = if policy.evicts_all() { 1000 } else { 10 };
+        assert!(stats.iter().map(|s| s.evictions).sum::<u64>() > evictions_min, "{stats:?}");
+        assert!(stats.iter().all(|s| s.expiries > 1000), "{stats:?}");
         assert!(found > STEPS / 20, "{policy:?}: {found}");
     }
 }

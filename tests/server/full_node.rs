@@ -170,7 +170,9 @@ fn a_transaction_that_implies_a_large_value_is_refused_as_a_whole() {
     let mut client = Client::of(&node);
     assert_eq!(client.number(&["SETRANGE", "big", "12000000", "x"]), 12_000_001);
     assert_eq!(client.number(&["SETRANGE", "other", "14000000", "x"]), 14_000_001);
-    let large: [&[&str]; 3] = [
+    let large: [&[&str]; 5] = [
+        &["BITOP", "NOT", "new", "big"],
+        &["BITFIELD", "new", "GET", "u8", "0", "SET", "u8", "#15000000", "1"],
         &["COPY", "big", "new"],
         &["SETRANGE", "new", "15000000", "x"],
         &["SETBIT", "new", "120000000", "1"],

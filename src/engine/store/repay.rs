@@ -82,7 +82,10 @@ impl Store {
 
     /// Works towards a surplus of `wanted` bytes, and returns whether there was anything to do.
     fn free_surplus(&mut self, wanted: u64, source: Source, now: Time) -> bool {
-        let mut has_worked = self.compact_step();
+        if self.compact_step() {
+            return true;
+        }
+        let mut has_worked = false;
         for _ in 0..SHRINK_STEPS {
             if self.surplus_bytes() >= wanted || self.segments.work().is_enough() {
                 break;

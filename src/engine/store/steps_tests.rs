@@ -56,7 +56,7 @@ fn a_write_at_the_bound_does_one_step_and_stays_near_the_bound() {
                 // What is overdrawn, a block for items that are moved, and what the index takes beside
                 // its blocks.
                 let most = BOUND + BOUND / 128 + 2 * store.arena.block_bytes() as u64;
-                assert!(store.used_bytes() <= most, "{policy:?} {i}: {}", store.used_bytes());
+                assert!(store.used_bytes() <= most, "{policy:?} {i}: {:?}", store.stats());
             }
             assert_eq!(store.long_writes(), 0, "{policy:?} {value_max}");
         }
