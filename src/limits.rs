@@ -529,7 +529,7 @@ pub const CLOCK_MS_MIN: u64 = 1_577_836_800_000;
 pub const REPLAY_LATE_MS: u64 = 1000;
 /// Payloads from this length on are shared with the log instead of copied into it.
 pub const LOG_SPLICE_BYTES_MIN: usize = 64 * 1024;
-/// Items of a group that are dropped while a lock is held.
+/// Items of a flushed group that one step frees, rounded up to whole index leaves.
 pub const CLEAR_ITEMS_PER_LOCK: usize = 256;
 /// Items of a group that a digest covers while a lock is held.
 pub const DIGEST_ITEMS_PER_LOCK: usize = 512;

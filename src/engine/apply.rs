@@ -135,6 +135,8 @@ impl Engine {
                     refused.extend(self.apply_again(shard, group, effect, key, now).err());
                     guard = self.lock(shard);
                 }
+                // No maintenance runs while a log is loaded.
+                while matches!(effect, Effect::Flush) && guard.store().free_unused_step() {}
                 guard.store().free_removed();
                 if guard.is_overextended() {
                     drop(guard);
@@ -174,9 +176,20 @@ impl Engine {
         })
     }
 
-    /// Removes all items of a group without recording it.
+    /// Removes all items of a group without recording it. Their memory is freed before this
+    /// returns, in steps between which others can use the shard.
     pub fn clear_group(&self, group: Group) {
-        self.lock(self.shard_of_group(group)).store().clear_group(group);
+        let shard = self.shard_of_group(group);
+        self.lock(shard).store().clear_group(group);
+        while self.lock(shard).store().free_unused_step() {}
+    }
+
+    /// Frees the memory of flushed groups now instead of leaving it to maintenance, in steps. Skips
+    /// shards that a long command holds.
+    pub fn free_flushed(&self) {
+        for shard in 0..self.shard_count() {
+            while self.try_lock(shard).is_some_and(|mut guard| guard.store().free_unused_step()) {}
+        }
     }
 }
 

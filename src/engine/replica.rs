@@ -8,7 +8,7 @@ use super::{ApplyError, Engine, Full, ItemValue, Key, Role, ShardGuard, Store};
 use crate::command::Time;
 use crate::command::effect::Effect;
 use crate::limits::{
-    CLEAR_ITEMS_PER_LOCK, DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS, SHARED_VALUE_BYTES_MIN,
+    DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS, SHARED_VALUE_BYTES_MIN,
 };
 use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
@@ -109,11 +109,12 @@ impl Engine {
         }
     }
 
-    /// Drops a group. Its items are removed in maintenance steps.
+    /// Drops a group. Maintenance frees the memory of its items.
     pub fn drop_group(&self, group: Group) {
         let mut guard = self.lock(self.shard_of_group(group));
         let store = guard.store();
         store.set_role(group, Role::Absent);
+        store.clear_group(group);
         if let Some(journal) = store.journal() {
             forget(journal, group);
         }
@@ -165,23 +166,17 @@ impl Engine {
         done.map(|()| Followed::Applied)
     }
 
-    /// Begins to receive a copy of a group. Its present items are removed, in steps between which
-    /// others can use the shard.
+    /// Begins to receive a copy of a group. Its present items are removed, and maintenance frees
+    /// their memory.
     pub fn begin_copy(&self, group: Group) {
-        let shard = self.shard_of_group(group);
-        let mut guard = self.lock(shard);
+        let mut guard = self.lock(self.shard_of_group(group));
         let store = guard.store();
         store.set_role(group, Role::Replica);
         store.set_copying(group, true);
+        store.clear_group(group);
         if let Some(journal) = store.journal() {
             forget(journal, group);
         }
-        drop(guard);
-        while self.clear_some(shard, group) {}
-    }
-
-    fn clear_some(&self, shard: usize, group: Group) -> bool {
-        self.lock(shard).store().clear_some(group, CLEAR_ITEMS_PER_LOCK)
     }
 
     /// Receives a part of a copy, on a machine that does not know the time: see

@@ -24,7 +24,7 @@ struct Pair {
     now: u64,
 }
 
-fn engine(shards: usize, options: &EngineOptions) -> Engine {
+pub(crate) fn engine(shards: usize, options: &EngineOptions) -> Engine {
     let engine = Engine::new(&EngineOptions { shards, ..options.clone() });
     engine.open_log();
     engine.start_log();
@@ -32,7 +32,7 @@ fn engine(shards: usize, options: &EngineOptions) -> Engine {
 }
 
 /// What an engine has recorded since the last call.
-fn taken(engine: &Engine) -> Vec<(Header, Bytes)> {
+pub(crate) fn taken(engine: &Engine) -> Vec<(Header, Bytes)> {
     let salt = Salt::new(7).expect("not 0");
     let (mut pieces, mut records) = (Vec::<LogPiece>::new(), Vec::new());
     engine.take_log(&mut Vec::new(), &mut pieces);
@@ -403,9 +403,9 @@ fn a_group_that_is_given_up_goes_in_steps() {
     for i in 0..20_000 {
         set(&engine, &format!("key:{i}"), None, START_MS);
     }
-    Group::all().filter(|g| g.number() % 2 == 0).for_each(|group| engine.drop_group(group));
-    let left = || (0..4).map(|s| engine.lock(s).store().len()).sum::<u64>();
+    let left = || (0..4).map(|s| engine.lock(s).store().stats().live_bytes).sum::<u64>();
     let before = left();
+    Group::all().filter(|g| g.number() % 2 == 0).for_each(|group| engine.drop_group(group));
     let mut steps = 0;
     while (0..4).any(|shard| engine.lock(shard).store().upkeep(Time(START_MS))) {
         steps += 1;

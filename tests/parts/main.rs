@@ -8,6 +8,7 @@ mod config;
 mod data_commands;
 mod engine_clocks;
 mod engine_full;
+mod engine_flush;
 mod engine_large;
 mod engine_log;
 mod engine_model;

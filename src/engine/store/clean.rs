@@ -104,8 +104,11 @@ impl Store {
     }
 
     /// Removes some items of a segment in which all items are past their deadline, and returns
-    /// whether there was one.
+    /// whether there was one. Items of flushed groups come first.
     pub(super) fn expire_step(&mut self, now: Time) -> bool {
+        if self.free_flushed_step() {
+            return true;
+        }
         let Some(id) = self.segments.expired(now) else { return false };
         let segment = self.segments.remember(id);
         if self.cleaning.expiring != Some(segment) {
@@ -155,6 +158,9 @@ impl Store {
     /// Moves some live items out of the emptiest segment, if more than `above` percent of the bytes
     /// in all segments are unused. Returns whether anything was done.
     pub(super) fn clean_step(&mut self, now: Time, above: u64) -> bool {
+        if self.has_flushed() {
+            return false;
+        }
         let Some(segment) = self.cleaning.segment.filter(|&s| self.segments.is_used(s)) else {
             return self.choose_segment(now, above);
         };

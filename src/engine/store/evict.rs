@@ -85,6 +85,9 @@ impl Store {
 
     /// Evicts an item, or moves one that may stay. Returns whether there was one.
     pub(super) fn evict_one(&mut self, now: Time) -> bool {
+        if self.has_flushed() {
+            return self.free_flushed_step();
+        }
         match self.policy {
             Policy::NoEviction => false,
             Policy::TinyLfu | Policy::AllKeysLfu => self.evict_by_duel(now),
@@ -338,6 +341,9 @@ impl Store {
     /// The oldest live item of a region. Skips dead items and removes expired ones. Also returns
     /// `None` when this was enough work for one step.
     fn under_hand(&mut self, region: Region, now: Time) -> Option<Found> {
+        if self.has_flushed() {
+            return None;
+        }
         loop {
             let head = self.segments.head(region)?;
             let segment = self.segments.remember(head);

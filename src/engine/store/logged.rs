@@ -139,9 +139,4 @@ impl Store {
         }
         self.clear_group(group);
     }
-
-    /// Empties a group item by item, without recording it.
-    pub(in crate::engine) fn clear_group(&mut self, group: Group) {
-        while self.clear_step(self.local(group), usize::MAX) {}
-    }
 }

@@ -9,6 +9,7 @@ mod deadline;
 mod elements;
 mod evict;
 mod fields;
+mod flushed;
 mod garbage;
 mod grant;
 mod hand;

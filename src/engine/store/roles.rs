@@ -413,9 +413,4 @@ impl Store {
         let index = (self.index.blocks() * self.arena.block_bytes()) as u64;
         held + among * mean + index * kept.max(copies.items) / all.max(1)
     }
-
-    /// Like [`Store::clear_step`], for a group given by its number.
-    pub(in crate::engine) fn clear_some(&mut self, group: Group, items: usize) -> bool {
-        self.clear_step(self.local(group), items)
-    }
 }

@@ -63,7 +63,7 @@ pub(super) struct Counters {
 impl Store {
     /// Number of items, including expired ones that were not removed.
     pub fn len(&self) -> u64 {
-        self.segments.live_items()
+        self.segments.live_items() - self.index.detached_items()
     }
 
     /// Whether there are no items.

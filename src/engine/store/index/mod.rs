@@ -3,6 +3,7 @@
 
 mod bucket;
 mod chunks;
+mod detached;
 mod leaf;
 
 pub(super) use bucket::{OFFSET_MAX, REFERENCES_MAX, Word};
@@ -36,6 +37,9 @@ const CHUNKS_SPARE: usize = 64;
 #[derive(Debug)]
 pub(super) struct Index {
     tables: Vec<Table>,
+    /// Former tables of flushed groups, whose leaves are freed in steps.
+    detached: Vec<Table>,
+    detached_items: u64,
     leaves: Vec<Leaf>,
     free_leaves: Vec<u32>,
     chunks: Chunks,
@@ -70,6 +74,8 @@ impl Index {
     pub(super) fn new(arena: Arc<Arena>, groups: usize) -> Index {
         Index {
             tables: (0..groups).map(|_| Table::default()).collect(),
+            detached: Vec::new(),
+            detached_items: 0,
             leaves: Vec::new(),
             free_leaves: Vec::new(),
             chunks: Chunks::new(arena),
