@@ -19,6 +19,7 @@ mod names;
 mod peek;
 mod policy;
 mod pool;
+mod prebuilt;
 mod published;
 mod reclaim;
 mod repeats;

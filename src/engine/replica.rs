@@ -4,17 +4,16 @@
 
 use super::apply::apply_one;
 use super::journal::Journal;
+use super::prebuilt::prebuild;
 use super::{ApplyError, Engine, Full, ItemValue, Key, Role, ShardGuard, Store};
 use crate::command::Time;
 use crate::command::effect::Effect;
-use crate::limits::{
-    DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS, SHARED_VALUE_BYTES_MIN,
-};
+use crate::limits::{DIGEST_ITEMS_PER_LOCK, REPLAY_LATE_MS, SHARED_VALUE_BYTES_MIN};
 use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::{Digest, Digester};
 use cluster::slot::Group;
-use values::{Large, View};
+use values::{Collection, Large, View};
 
 /// Result of applying a record from another node's primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +145,8 @@ impl Engine {
         now: Time,
     ) -> Result<Followed, FollowError> {
         let group = header.group;
-        let effects = self.read(group, payload)?;
+        let mut effects = self.read(group, payload)?;
+        self.prebuild_collections(group, &mut effects);
         let mut guard = self.lock(self.shard_of_group(group));
         if guard.store().role(group) != Role::Replica || !guard.store().is_whole(group) {
             return Ok(Followed::NotReplica);
@@ -158,7 +158,7 @@ impl Engine {
         if header.seq != seq.next() || header.epoch < epoch {
             return Ok(Followed::Gap(epoch, seq));
         }
-        let done = Engine::replay(guard.store(), group, &effects, now);
+        let done = Engine::replay(guard.store(), group, &mut effects, now);
         guard.store().set_clock(group, replay_now(header.time));
         if let Some(journal) = guard.store().journal() {
             journal.append(header, payload);
@@ -193,10 +193,10 @@ impl Engine {
     /// # Errors
     /// Why it was not.
     pub fn copy_at(&self, group: Group, payload: &Bytes, now: Time) -> Result<(), FollowError> {
-        let effects = self.read(group, payload)?;
+        let mut effects = self.read(group, payload)?;
         // A part of a large collection is enough work for one lock.
         let is_part = |ready: &Ready<'_>| matches!(ready.effect, Effect::Change { .. });
-        effects.split_inclusive(is_part).try_for_each(|effects| {
+        effects.split_inclusive_mut(is_part).try_for_each(|effects| {
             Engine::replay(self.lock(self.shard_of_group(group)).store(), group, effects, now)
         })
     }
@@ -291,24 +291,44 @@ impl Engine {
                 | Effect::ExpireUpTo { .. }
                 | Effect::Flush => None,
             };
-            effects.push(Ready { effect, key, large });
+            effects.push(Ready { effect, key, large, built: None });
         }
         Ok(effects)
+    }
+
+    /// Replaces the parts of each large collection with one effect that has the whole of it.
+    fn prebuild_collections(&self, group: Group, effects: &mut Vec<Ready<'_>>) {
+        let seed = || self.lock(self.shard_of_group(group)).store().elements_seed();
+        let (mut next, mut kept) = (0, 0);
+        while next < effects.len() {
+            let built = prebuild(effects[next..].iter().map(|ready| &ready.effect), seed);
+            let (built, changes) = built.unzip();
+            effects.swap(kept, next);
+            effects[kept].built = built;
+            (next, kept) = (next + 1 + changes.unwrap_or(0), kept + 1);
+        }
+        effects.truncate(kept);
     }
 
     /// Applies effects without recording them.
     fn replay(
         store: &mut Store,
         group: Group,
-        effects: &[Ready<'_>],
+        effects: &mut [Ready<'_>],
         now: Time,
     ) -> Result<(), FollowError> {
         if let Some(journal) = store.journal() {
             journal.set_replaying(true);
         }
         let mut done = Ok(());
-        for Ready { effect, key, large } in effects {
-            if let Err(Full) = apply_one(store, group, effect, key.as_ref(), large.as_ref(), now) {
+        for Ready { effect, key, large, built } in effects {
+            let applied = match (*effect, key.as_ref(), built.take()) {
+                (Effect::Put { deadline, .. }, Some(key), Some(built)) => {
+                    store.replaying(|store| store.put_collection(key, built, deadline, now))
+                }
+                (_, key, _) => apply_one(store, group, effect, key, large.as_ref(), now),
+            };
+            if let Err(Full) = applied {
                 done = Err(FollowError::Memory);
             }
             if let Effect::ExpireUpTo { up_to } = *effect
@@ -352,6 +372,8 @@ struct Ready<'p> {
     effect: Effect<'p>,
     key: Option<Key<'p>>,
     large: Option<Bytes>,
+    /// For a Put, the collection with the changes that followed it.
+    built: Option<Collection>,
 }
 
 /// What time it was for the command of a record: its own may have been a little behind.

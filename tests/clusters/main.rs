@@ -20,6 +20,7 @@ mod forward_scripts;
 mod forward_transactions;
 mod functions;
 mod held_shards;
+mod large_groups;
 mod messages;
 mod one_node;
 mod one_node_clients;

@@ -18,6 +18,7 @@ mod engine_replica;
 mod engine_room;
 mod engine_scripts;
 mod engine_threads;
+mod engine_whole_collections;
 #[path = "../support/folders.rs"]
 mod folders;
 mod peer_links;

@@ -39,7 +39,8 @@ impl Journal {
                 self.record(local, &copy, Scope::Log);
             }
             None if self.mode == Mode::Count => drop(self.next_header(local, Kind::Effects)),
-            // A replica would apply all of one record under its lock.
+            // In a cluster, the data thread may be the one that collects the log, and must not
+            // spend its time on encoding.
             None if self.apart || !fits => self.record_parts(local, export, Scope::Log),
             None => self.in_one_frame(|journal| {
                 let mut record = Deferred::new(journal.next_header(local, Kind::Effects), 0);
@@ -50,16 +51,24 @@ impl Journal {
         }
     }
 
-    /// Records all parts of a collection now.
+    /// Records all parts of a collection now. Replicas apply records one by one, so in a cluster
+    /// the parts become one record: no read and no failover finds the collection half built.
     pub(in crate::engine) fn record_parts(
         &mut self,
         local: usize,
         mut export: Export,
         scope: Scope<'_>,
     ) {
-        self.in_one_frame(
-            |journal| while export.step(|effect| journal.record(local, effect, scope)) {},
-        );
+        let mut record = |journal: &mut Journal| {
+            while export.step(|effect| journal.record(local, effect, scope)) {}
+        };
+        if self.apart && self.deferred.is_none() && self.mode == Mode::Record {
+            self.defer_together();
+            record(self);
+            self.write_deferred();
+        } else {
+            self.in_one_frame(record);
+        }
     }
 
     /// Makes the records of `record` share a frame, so that they count together.
