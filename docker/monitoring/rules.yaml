@@ -53,6 +53,11 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} is at risk of an OOM kill", playbook: "memory_pressure"}
+      - alert: CrabReplicasDoNotFit
+        expr: max by (instance) (crabcache_finding{code="replicas_do_not_fit"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} has no memory for more replicas", playbook: "replicas_do_not_fit"}
       - alert: CrabDiskSlow
         expr: max by (instance) (crabcache_finding{code="disk_slow"}) > 0
         for: 5m

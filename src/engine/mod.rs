@@ -3,6 +3,7 @@
 
 mod apply;
 mod budget;
+mod capacity;
 mod ceiling;
 mod execute;
 mod export;

@@ -4,6 +4,7 @@
 //! A reader refreshes the statistics itself if it gets the lock, so they are exact unless a command
 //! holds the shard. Maintenance publishes them too, which keeps the fallback recent.
 
+use super::capacity::Unevictable;
 use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
 use cluster::record::{Epoch, Seq};
@@ -17,6 +18,8 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(super) struct Published {
     stats: Mutex<StoreStats>,
+    /// Data that the policy cannot evict; see [`Engine::capacity`].
+    pub(super) unevictable: Mutex<Unevictable>,
     /// The last log record of each group that is stored completely.
     positions: Mutex<Vec<(Group, Seq)>>,
     large_collection_bytes: AtomicU64,
@@ -105,7 +108,8 @@ impl Engine {
         self.refresh(Store::publish)
     }
 
-    fn refresh(&self, publish: impl Fn(&mut Store)) -> bool {
+    /// Calls `publish` for each shard that is free, and returns whether all were.
+    pub(super) fn refresh(&self, publish: impl Fn(&mut Store)) -> bool {
         let mut all_free = true;
         for shard in 0..self.shard_count() {
             match self.try_lock(shard) {

@@ -28,6 +28,8 @@ pub const ADMIN_NEWS_LOOK_MS: u64 = 10;
 const _: () = assert!(super::CONTROL_PROPOSAL_MS_MAX < ADMIN_CALL_MS_MAX);
 /// Time without a reply from any node after which a waiting command fails.
 pub const ADMIN_SILENT_MS_MAX: u64 = 5000;
+/// Time without progress for lack of memory after which a waiting command fails.
+pub const ADMIN_BLOCKED_MS_MAX: u64 = 5000;
 /// Interval of progress lines that are not overwritten.
 pub const ADMIN_LINE_MS: u64 = 1000;
 

@@ -90,3 +90,7 @@ pub const HANDOVER_MS_MAX: u64 = 1000;
 const _: () = assert!(HANDOVER_MS_MAX < super::FORWARD_WAIT_MS_MAX);
 /// How long a stopping node waits for the result of its last handovers, in milliseconds.
 pub const HANDOVER_DECIDED_MS_MAX: u64 = 60;
+/// Interval at which a node checks whether it has memory for more replicas, in milliseconds.
+pub const CAPACITY_CHECK_MS: u64 = 250;
+// A node that has restored its replicas above its limit can still load them after a restart.
+const _: () = assert!(cluster::replication::RESTORE_OVERDRAFT_PART > super::RECOVERY_SPARE_PART);

@@ -458,9 +458,9 @@ impl Glue {
     }
 
     /// Reports whether the node can store replicas, which is impossible while the log cannot be
-    /// written.
+    /// written or memory is full.
     fn report_refusal(&self) {
-        let refuses = self.shared.status.flags().is_refusing();
+        let refuses = self.shared.status.flags().is_refusing() || self.copies.followers.is_full();
         if (refuses || self.pressed.get()) && self.control.set_refuses_replicas(refuses).is_ok() {
             self.pressed.set(refuses);
         }

@@ -23,7 +23,7 @@ use cluster::control::{ControlCommand, GroupConfig};
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
-use cluster::replication::Lag;
+use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -170,6 +170,10 @@ impl Copies for Known {
         self.leaving.store(false, Ordering::Release);
         self.leave.stay();
         self.tell_end(false);
+    }
+
+    fn shortage(&self) -> Option<Shortage> {
+        self.followers.shortage()
     }
 
     fn is_settled(&self) -> bool {

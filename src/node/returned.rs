@@ -50,12 +50,14 @@ impl Returned {
     }
 }
 
-/// Whether the node has complete replicas of all groups that it should hold.
+/// Whether the node has complete replicas of all groups that it should hold. A group that is moving
+/// here does not count while it has all its replicas elsewhere: the move may wait for memory.
 fn is_complete(state: &ControlState, node: NodeId) -> bool {
     let has = |group: Group| {
         let config = state.group(group);
         let copy = || config.in_sync(node).is_some_and(|member| state.is_current(member));
-        !config.target.contains(&node) || copy()
+        let replicas = config.in_sync.iter().filter(|member| state.is_current(**member));
+        !config.target.contains(&node) || copy() || replicas.count() >= config.target.len()
     };
     Group::all().all(has)
 }

@@ -19,7 +19,7 @@ use cluster::control::Position;
 use cluster::message::{Message, ResyncEnd};
 use cluster::node::NodeId;
 use cluster::record::select::Selection;
-use cluster::replication::{Digester, Input, Output, Replication, TICK_MS};
+use cluster::replication::{Digester, Input, Intake, Output, Replication, TICK_MS};
 use cluster::slot::Group;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -71,6 +71,8 @@ impl Drive {
             save_copy: options.save_copy,
             on_copied: options.on_copied,
             staging: Staging::new(options.backlog_bytes),
+            intake: Intake::default(),
+            measured: None,
             damaged: options.damaged,
             followers: options.followers,
             delay,
@@ -105,6 +107,7 @@ impl Drive {
         let peers: Vec<_> = others.map(|(id, node)| (*id, node.addresses.data.clone())).collect();
         inner.endpoint.set_peers(peers);
         let state = world.state.clone();
+        inner.intake.applied(&state, world.me);
         let before = inner.world.replace(world).map(|world| world.state);
         inner.handle(Input::Applied(&state));
         inner.apply_roles();
@@ -146,6 +149,7 @@ impl Drive {
         inner.core.as_mut().into_iter().for_each(|core| core.set_ending(ending.clone()));
         inner.handle(Input::Tick);
         inner.look_at_lags();
+        inner.check_memory();
         let now = now();
         if inner.copied.is_some_and(|at| now.since(at) >= limits::RESYNC_SNAPSHOT_MS) {
             inner.copied = None;

@@ -1,16 +1,16 @@
-//! Tracks how far the replicas of this node's groups are. The data thread writes it; anyone can
-//! read it. Decides nothing.
+//! Tracks how far the replicas of this node's groups are, and whether this node can take more
+//! replicas itself. The data thread writes it; anyone can read it. Decides nothing.
 
 use crate::clock;
 use cluster::control::ControlState;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
-use cluster::replication::Lag;
+use cluster::replication::{Lag, Shortage};
 use cluster::slot::{GROUPS, Group};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// What all other nodes have acknowledged.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ pub struct Followers {
     taken: Mutex<BTreeMap<Group, u64>>,
     /// Nodes that end, by what they said themselves.
     ending: Mutex<BTreeSet<NodeId>>,
+    is_full: AtomicBool,
+    shortage: Mutex<Option<Shortage>>,
 }
 
 /// The replication lag of the groups that this node leads.
@@ -75,6 +77,21 @@ impl Followers {
     /// How far they are behind, as of a moment ago.
     pub fn lags(&self) -> Lags {
         self.lags.lock().clone()
+    }
+
+    /// Whether this node has no memory for further replicas.
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    /// The replicas that wait for memory on this node.
+    pub fn shortage(&self) -> Option<Shortage> {
+        *self.shortage.lock()
+    }
+
+    pub(super) fn set_memory(&self, is_full: bool, shortage: Option<Shortage>) {
+        self.is_full.store(is_full, Ordering::Relaxed);
+        *self.shortage.lock() = shortage;
     }
 
     pub(super) fn set_lags(&self, lags: Lags) {

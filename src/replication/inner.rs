@@ -18,7 +18,7 @@ use cluster::group_set::GroupSet;
 use cluster::message::{Hello, Message, Plane, ResyncEnd};
 use cluster::node::{ClusterId, NodeId};
 use cluster::record::select::Selection;
-use cluster::replication::{Digester, Input, Output, Replication};
+use cluster::replication::{Digester, Input, Intake, Output, Replication};
 use cluster::slot::Group;
 use cluster::time::Millis;
 use std::collections::BTreeMap;
@@ -51,6 +51,10 @@ pub(super) struct Inner {
     pub(super) on_copied: Box<dyn Fn() + Send>,
     /// Copies being received.
     pub(super) staging: Staging,
+    /// Decides whether they fit into memory.
+    pub(super) intake: Intake,
+    /// When that was last checked and published.
+    pub(super) measured: Option<Millis>,
     /// Groups that were damaged on disk and have not been resynced yet.
     pub(super) damaged: GroupSet,
     pub(super) followers: Arc<Followers>,
@@ -258,9 +262,14 @@ impl Inner {
         self.engine.begin_copy(group);
         self.source.forget(group);
         self.set_role(group, Role::Replica);
+        self.intake.measured(self.engine.capacity());
+        self.intake.begin(group);
     }
 
-    fn copy(&self, group: Group, payload: &Bytes) -> Result<(), ()> {
+    fn copy(&mut self, group: Group, payload: &Bytes) -> Result<(), ()> {
+        if !self.admit(group, payload.len() as u64) {
+            return Err(());
+        }
         self.engine.copy_at(group, payload, clock::now()).map_err(|error| {
             tracing::warn!(group = group.number(), ?error, "invalid data in a full sync");
         })
@@ -387,6 +396,7 @@ impl Inner {
         }
         self.damaged.remove(end.group);
         if whole {
+            self.intake.complete(end.group);
             self.engine.end_copy(end.group, epoch, seq, end.time);
             self.core.as_mut().into_iter().for_each(|core| core.placed(end));
         }
@@ -399,7 +409,7 @@ impl Inner {
         if !self.core.as_ref().is_some_and(|core| core.awaits(end.group, end.id)) {
             return;
         }
-        if !matches {
+        if !matches && !self.intake.has_refused(end.group) {
             tracing::error!(
                 group = end.group.number(),
                 "a replica does not match its primary after a full sync"

@@ -7,6 +7,7 @@ mod drive;
 mod feed;
 mod followers;
 mod inner;
+mod memory;
 mod pace;
 mod resync;
 mod source;

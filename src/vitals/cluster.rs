@@ -1,9 +1,10 @@
 //! Findings about a cluster, from its state as one node sees it.
 
-use super::Finding;
+use super::{Finding, REPLICAS_DO_NOT_FIT};
 use crate::limits::CLOCKS_APART_MS_MAX;
 use crate::limits::board::COPIES_BEHIND_MS_MAX;
 use crate::metrics::Groups;
+use cluster::replication::Shortage;
 use std::collections::BTreeMap;
 
 /// A cluster as seen by one node.
@@ -115,6 +116,18 @@ pub fn policies_differ(policies: &BTreeMap<u64, String>) -> Option<Finding> {
         Finding::new("policies_differ", None, "nodes have different eviction policies".into())
             .detail(each.collect::<Vec<_>>().join(", "))
     })
+}
+
+/// The finding for a node that has no memory for the replicas that it should receive.
+pub fn replicas_do_not_fit(node: u64, shortage: Shortage) -> Finding {
+    let Shortage { groups, capacity } = shortage;
+    let replicas = if groups == 1 { "replica" } else { "replicas" };
+    let title = format!("node {node} has no memory for {groups} more {replicas}");
+    let (used, limit) = (capacity.used_bytes >> 20, capacity.limit_bytes >> 20);
+    Finding::new(REPLICAS_DO_NOT_FIT, Some(node), title).detail(format!(
+        "{used} of {limit} MiB hold data that memory.policy cannot evict; raise memory.max_memory \
+         or add a node"
+    ))
 }
 
 impl Member {

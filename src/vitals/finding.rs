@@ -28,8 +28,11 @@ impl Level {
     }
 }
 
+/// The code of a node that has no memory for the replicas that it should receive.
+pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
+
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 23] = [
+pub const CODES: [(&str, Level); 24] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("groups_unserved", Level::Bad),
@@ -42,6 +45,7 @@ pub const CODES: [(&str, Level); 23] = [
     ("writes_refused", Level::Bad),
     ("disk_full", Level::Attention),
     ("memory_pressure", Level::Attention),
+    (REPLICAS_DO_NOT_FIT, Level::Attention),
     ("disk_slow", Level::Attention),
     ("snapshot_failed", Level::Attention),
     ("clients_nearly_full", Level::Attention),

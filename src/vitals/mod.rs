@@ -11,9 +11,9 @@ mod question;
 mod signs;
 
 pub use crate::metrics::Groups;
-pub use cluster::{ClusterFacts, Member, policies_differ};
+pub use cluster::{ClusterFacts, Member, policies_differ, replicas_do_not_fit};
 pub use data_limit::DataLimit;
-pub use finding::{CODES, Finding, Level, Since, headline};
+pub use finding::{CODES, Finding, Level, REPLICAS_DO_NOT_FIT, Since, headline};
 pub use history::{History, Pulse, Series, Totals};
 pub use node::{Lines, Overview, Row, Vitals, overview};
 pub use overhead::{MemorySample, Overhead};

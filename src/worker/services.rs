@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
-use cluster::replication::Lag;
+use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
 use futures_util::Stream;
 use std::collections::BTreeMap;
@@ -78,6 +78,11 @@ pub trait Copies: Send + Sync {
 
     /// The node does not end after all.
     fn stay(&self);
+
+    /// The replicas that this node should receive but has no memory for.
+    fn shortage(&self) -> Option<Shortage> {
+        None
+    }
 
     /// Whether this node has had complete replicas of all its groups since it started.
     fn is_settled(&self) -> bool {

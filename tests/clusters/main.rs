@@ -18,6 +18,7 @@ mod forward;
 mod forward_replies;
 mod forward_scripts;
 mod forward_transactions;
+mod full_nodes;
 mod functions;
 mod held_shards;
 mod large_groups;

@@ -6,6 +6,7 @@ mod bench_trace;
 mod command_costs;
 mod config;
 mod data_commands;
+mod engine_capacity;
 mod engine_clocks;
 mod engine_full;
 mod engine_flush;

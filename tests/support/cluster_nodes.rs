@@ -238,7 +238,8 @@ impl Nodes {
         self.spawn(number, program, &[]);
     }
 
-    fn start_with_more(&mut self, number: u16, more: &[String]) {
+    /// Starts a node with further settings.
+    pub fn start_with_more(&mut self, number: u16, more: &[String]) {
         self.spawn(number, Path::new(PROGRAM), more);
     }
 
@@ -360,6 +361,12 @@ impl Nodes {
 
     /// `crabcache cluster` with these words, asking a node.
     pub fn operate(&self, asked: u16, words: &[&str]) {
+        let done = self.try_operate(asked, words);
+        assert!(done.status.success(), "{words:?}: {done:?}");
+    }
+
+    /// The same for a command that may fail.
+    pub fn try_operate(&self, asked: u16, words: &[&str]) -> Output {
         let address = format!("127.0.0.1:{}", self.port(asked));
         let words = [&["cluster"], words, &["--address", &address]].concat();
         let mut done = None;
@@ -367,7 +374,7 @@ impl Nodes {
             let output = crabcache(&words).output().expect("it runs");
             !may_try_again(done.insert(output))
         });
-        assert!(done.as_ref().is_some_and(|done| done.status.success()), "{words:?}: {done:?}");
+        done.expect("it ran")
     }
 
     /// Three nodes without further settings.

@@ -44,11 +44,16 @@ pub(super) fn next_targets(
     if free == 0 || candidates.is_empty() {
         return Vec::new();
     }
-    let current: Vec<Vec<NodeId>> =
-        state.groups().map(|(_, config)| config.target.clone()).collect();
-    let wanted = place(&current, &candidates, &state.settings);
-    let differ = Group::all().zip(current).zip(wanted).filter(|((_, now), then)| now != then);
-    let mut differ: Vec<_> = differ.map(|((group, now), then)| (group, now, then)).collect();
+    let kept: Vec<Vec<NodeId>> =
+        state.groups().map(|(_, config)| kept_target(config, &candidates, health)).collect();
+    let wanted = place(&kept, &candidates, &state.settings);
+    let differ = state.groups().zip(wanted).filter(|((_, config), then)| config.target != *then);
+    let mut differ: Vec<_> =
+        differ.map(|((group, config), then)| (group, &config.target, then)).collect();
+    let factor = usize::from(state.settings.factor).min(candidates.len());
+    differ.retain(|(_, now, then)| {
+        then.len() >= factor || !gives_up_replica(now, then, &candidates, health)
+    });
     // Groups that lack a primary or a replica take priority over balancing.
     differ.sort_by_key(|(_, now, then)| {
         let kept = now.iter().filter(|node| candidates.iter().any(|one| one.id == **node));
@@ -61,6 +66,29 @@ pub(super) fn next_targets(
         (group, [vec![Change::Target(then)], copies].concat())
     };
     differ.into_iter().map(begin).collect()
+}
+
+/// The part of the group's target from which placement starts. If the group must leave a node and
+/// its new node refuses the replica, another node may take it instead.
+fn kept_target(config: &GroupConfig, candidates: &[Candidate], health: &Health) -> Vec<NodeId> {
+    let refuses =
+        |node: &NodeId| health.refuses_replicas.contains(node) && config.in_sync(*node).is_none();
+    let must_leave = || config.nodes().any(|node| candidates.iter().all(|one| one.id != node));
+    config.target.iter().copied().filter(|node| !(refuses(node) && must_leave())).collect()
+}
+
+/// Whether a target that is too short would drop a live node only because other nodes refuse
+/// replicas. The group then stays where it is until they have space.
+fn gives_up_replica(
+    now: &[NodeId],
+    then: &[NodeId],
+    candidates: &[Candidate],
+    health: &Health,
+) -> bool {
+    let refuses =
+        |one: &Candidate| health.refuses_replicas.contains(&one.id) && !then.contains(&one.id);
+    candidates.iter().any(refuses)
+        && now.iter().any(|node| !then.contains(node) && health.is_up(*node))
 }
 
 /// The nodes that may hold groups: active and not lost.

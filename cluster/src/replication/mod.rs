@@ -16,6 +16,7 @@
 
 mod backlog;
 mod digest;
+mod intake;
 mod led;
 mod planned;
 mod pressure;
@@ -24,6 +25,7 @@ mod replica;
 
 pub use backlog::{Backlog, Mark, Piece};
 pub use digest::{Digest, Digester};
+pub use intake::{Capacity, Intake, REFUSAL_MS, RESTORE_OVERDRAFT_PART, Shortage};
 pub use pressure::Pressure;
 
 use crate::control::{ControlState, GroupChange, Position};

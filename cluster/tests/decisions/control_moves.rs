@@ -2,7 +2,8 @@
 //! a way takes. Primaries do at once what they should.
 
 use cluster::control::{
-    Change, ControlCommand, ControlState, Credential, GroupChange, Health, Outcome, Settings, plan,
+    Change, ControlCommand, ControlState, Credential, GroupChange, GroupConfig, Health, Outcome,
+    Settings, plan,
 };
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Registration};
 use cluster::slot::Group;
@@ -148,4 +149,73 @@ fn a_node_gets_its_share_with_few_decisions() {
     println!("{decisions} decisions of the leader, {rounds} rounds of the primaries");
     // 16 groups at a time: 32 times at least.
     assert!(decisions <= 70 && rounds <= 70, "{decisions} decisions, {rounds} rounds");
+}
+
+/// Follows the planner until it proposes nothing more. Replicas on `full` never become complete.
+fn settle(state: &mut ControlState, full: Option<NodeId>) {
+    for _ in 0..1000 {
+        let lists = planned_without(state, full);
+        let is_idle = lists.is_empty();
+        lists.into_iter().for_each(|list| apply(state, list));
+        let act = |(group, config): (Group, &GroupConfig)| {
+            let (by, clear) = (config.primary?, true);
+            let learner = config.learners.iter().find(|learner| Some(**learner) != full);
+            let change = match learner {
+                Some(learner) => Change::Expand { by, add: member(learner.number()), clear },
+                None => {
+                    let to = config.in_sync(*config.target.first()?).filter(|to| *to != by)?;
+                    Change::Handover { by, to, clear }
+                }
+            };
+            Some(GroupChange { group, version: config.version, change })
+        };
+        let acts: Vec<GroupChange> = state.groups().filter_map(act).collect();
+        if is_idle && acts.is_empty() {
+            return;
+        }
+        apply(state, acts);
+    }
+    panic!("the planner never comes to rest");
+}
+
+fn set_phase(state: &mut ControlState, number: u64, phase: Phase) {
+    state.apply(&ControlCommand::SetPhase { node: node(number), phase, at: None });
+}
+
+fn held_by(state: &ControlState, number: u64) -> usize {
+    state.groups().filter(|(_, config)| config.is_holder(node(number))).count()
+}
+
+#[test]
+fn drained_node_keeps_the_replicas_that_no_other_node_can_take() {
+    let mut state = formed(3);
+    let without_1 = 1024 - held_by(&state, 1);
+    set_phase(&mut state, 3, Phase::Draining);
+    // Node 1 becomes full while the first groups are on their way.
+    planned(&state).into_iter().for_each(|list| apply(&mut state, list));
+    settle(&mut state, Some(node(1)));
+    assert_eq!(held_by(&state, 3), without_1);
+    assert!(state.groups().all(|(_, config)| config.in_sync.len() == 2));
+
+    let mut cancelled = state.clone();
+    set_phase(&mut cancelled, 3, Phase::Active);
+    settle(&mut cancelled, Some(node(1)));
+    assert!(cancelled.groups().all(|(_, config)| config.in_sync.len() == 2));
+
+    settle(&mut state, None);
+    assert_eq!([1, 2, 3].map(|number| held_by(&state, number)), [1024, 1024, 0]);
+}
+
+#[test]
+fn drain_continues_on_other_nodes_when_one_becomes_full() {
+    let mut state = formed(4);
+    set_phase(&mut state, 4, Phase::Draining);
+    let before = state.clone();
+    planned(&state).into_iter().for_each(|list| apply(&mut state, list));
+    let receiver = state.groups().find_map(|(_, config)| config.learners.first().copied());
+    let full = receiver.expect("a group that is being copied");
+    settle(&mut state, Some(full));
+    assert_eq!(held_by(&state, full.number()), held_by(&before, full.number()));
+    assert_eq!(held_by(&state, 4), 0);
+    assert!(state.groups().all(|(_, config)| config.in_sync.len() == 2));
 }

@@ -4,6 +4,7 @@ mod append;
 mod control_apply;
 mod control_moves;
 mod control_plan;
+mod intake;
 mod leaving;
 mod message_properties;
 mod message_versions;

@@ -1,6 +1,7 @@
 //! Commands that change a cluster. A node accepts or refuses each change, then the command waits
 //! until it is done. All can be repeated and interrupted: accepted changes continue by themselves.
 
+use super::blocked::Blocked;
 use super::document::{Plan, Settings, Status, Wished, read};
 use super::show;
 use super::wait::{Progress, Watch, pause};
@@ -173,30 +174,36 @@ pub(super) fn drain(options: &Node) -> CallResult {
 
 /// Waits until a node stores nothing.
 fn empty(watch: &mut Watch<'_>, id: u64) -> Result<Status, CallError> {
-    let mut most = 0;
-    watch.until(|status| {
+    let (mut most, mut blocked) = (0, Blocked::default());
+    watch.until_asked(|_, status| {
         let left = status.node(id).map_or(0, |node| node.keeps());
         most = most.max(left);
         if left == 0 {
-            return Progress::Done;
+            return Ok(Progress::Done);
         }
+        blocked.check(status, &undrain_hint(id))?;
         let percent = (most - left) * 100 / most.max(1);
         let waits = show::waits(status);
-        Progress::At(format!(
+        Ok(Progress::At(format!(
             "node {id} has {left} of {most} replicas left, {percent} % moved{waits}"
-        ))
+        )))
     })
+}
+
+fn undrain_hint(id: u64) -> String {
+    format!("; `crabcache cluster undrain {id}` cancels it")
 }
 
 /// Waits until a node stores nothing, or, if it is down, until its data is on other nodes.
 fn abandon(watch: &mut Watch<'_>, id: u64) -> Result<Status, CallError> {
-    let number = id.to_string();
+    let (number, mut blocked) = (id.to_string(), Blocked::default());
     watch.until_asked(|watch, status| {
         let Some(node) = status.node(id).filter(|node| node.keeps() > 0) else {
             return Ok(Progress::Done);
         };
         let left = node.keeps();
         if node.up {
+            blocked.check(status, &undrain_hint(id))?;
             let waits = show::waits(status);
             return Ok(Progress::At(format!("node {id} has {left} replicas left{waits}")));
         }
@@ -224,18 +231,21 @@ pub(super) fn wait_if_asked(target: &Target, waiting: &Waiting) -> CallResult {
 
 /// Waits until no group is left to move and returns the cluster's status.
 pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<Status, CallError> {
+    let mut blocked = Blocked::default();
     let status = watch.until_asked(|watch, status| {
         let groups = |count: u32| plural(count.into(), "group", "groups");
         if status.groups.moving > 0 {
+            blocked.check(status, "")?;
             let (moving, waits) = (groups(status.groups.moving), show::waits(status));
             return Ok(Progress::At(format!("{moving} migrating{waits}")));
         }
         // Even if nothing moves, the leader may not have planned yet.
         let plan: Plan = read(&watch.ask(&["PLAN"])?)?;
-        Ok(match plan.groups {
-            0 => Progress::Done,
-            count => Progress::At(format!("{} still to move", groups(count))),
-        })
+        if plan.groups == 0 {
+            return Ok(Progress::Done);
+        }
+        blocked.check(status, "")?;
+        Ok(Progress::At(format!("{} still to move", groups(plan.groups))))
     })?;
     say(target, "the cluster is balanced");
     Ok(status)

@@ -2,6 +2,7 @@
 //! file below implements one group of them.
 
 pub(super) mod add;
+mod blocked;
 mod ca;
 mod change;
 pub(super) mod document;

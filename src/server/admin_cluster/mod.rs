@@ -4,6 +4,7 @@
 
 mod asked;
 mod changes;
+pub(super) mod memory;
 mod plan;
 mod settings;
 pub(super) mod status;
@@ -52,30 +53,33 @@ impl Server {
                 return None;
             }
         };
-        match self.do_asked(admin.as_ref(), &asked) {
-            Ok(Completed::Now(text)) => out.bulk(text.as_bytes()),
-            Ok(Completed::Later(text)) => {
-                let version = session.version;
-                session.answer_later(async move {
-                    let text = text.await;
-                    encoded(version, |out| out.bulk(text.as_bytes()))
-                });
-                return Some(Pause::Reply);
+        let completed = match self.do_asked(admin.as_ref(), &asked) {
+            Ok(completed) => completed,
+            Err(error) => {
+                out.error(&error);
+                return None;
             }
-            Ok(Completed::Ordered(order)) => {
-                let (shared, version) = (self.shared.clone(), session.version);
-                session.answer_later(async move {
-                    let answer = order.carried_out(&shared, &asked).await;
-                    encoded(version, |out| match answer {
-                        Ok(text) => out.bulk(text.as_bytes()),
-                        Err(error) => out.error(&error),
-                    })
-                });
-                return Some(Pause::Reply);
+        };
+        let shared = self.shared.clone();
+        let answer: Later<Result<String, String>> = match completed {
+            Completed::Now(text) => {
+                out.bulk(text.as_bytes());
+                return None;
             }
-            Err(error) => out.error(&error),
-        }
-        None
+            Completed::Later(answer) => answer,
+            Completed::Ordered(order) => {
+                Box::pin(async move { order.carried_out(&shared, &asked).await })
+            }
+        };
+        let version = session.version;
+        session.answer_later(async move {
+            let answer = answer.await;
+            encoded(version, |out| match answer {
+                Ok(text) => out.bulk(text.as_bytes()),
+                Err(error) => out.error(&error),
+            })
+        });
+        Some(Pause::Reply)
     }
 
     fn do_asked(&self, admin: &dyn ClusterAdmin, asked: &Asked) -> Result<Completed, String> {
@@ -107,13 +111,38 @@ impl Server {
             | Asked::Token { .. }
             | Asked::Form { .. } => {}
         }
-        Order::of(admin, asked, &published.state, up)
+        let Some(node) = memory::emptied_node(asked, &published.state) else {
+            return Order::of(admin, asked, &published.state, up);
+        };
+        // Other objections come first, and need no reply from other nodes.
+        changes::change(asked, &published.state, up)?;
+        Ok(Completed::Later(Box::pin(self.empty_if_it_fits(asked.clone(), node, seen))))
+    }
+
+    /// Drains or removes a node, unless the other nodes lack the memory for its data.
+    fn empty_if_it_fits(
+        &self,
+        asked: Asked,
+        node: NodeId,
+        Seen { published, up, .. }: Seen,
+    ) -> impl Future<Output = Result<String, String>> + Send + use<> {
+        let sizes = self.cluster_memory(published.me.map(|me| me.node));
+        let shared = self.shared.clone();
+        async move {
+            memory::check_fit(&published.state, node, &sizes.await)?;
+            let admin = shared.others.admin.get().ok_or(NO_CLUSTER)?;
+            match Order::of(admin.as_ref(), &asked, &published.state, &up)? {
+                Completed::Now(text) => Ok(text),
+                Completed::Later(answer) => answer.await,
+                Completed::Ordered(order) => order.carried_out(&shared, &asked).await,
+            }
+        }
     }
 
     /// The status with the findings of all nodes, for which it waits a little.
-    fn status(&self, seen: Seen) -> impl Future<Output = String> + Send + use<> {
+    fn status(&self, seen: Seen) -> impl Future<Output = Result<String, String>> + Send + use<> {
         let findings = self.findings(Some(&seen));
-        async move { status::json(&seen, &findings.await) }
+        async move { Ok(status::json(&seen, &findings.await)) }
     }
 
     /// The cluster as this node sees it.
@@ -143,7 +172,7 @@ enum Completed {
     /// A reply that is available now.
     Now(String),
     /// A reply that waits for other nodes.
-    Later(Later<String>),
+    Later(Later<Result<String, String>>),
     /// A change that was proposed.
     Ordered(Order),
 }
@@ -189,7 +218,7 @@ impl Order {
             let published = newer(admin.as_ref(), self.revision).await;
             match Order::of(admin.as_ref(), asked, &published.state, &up(shared, &published))? {
                 Completed::Now(text) => return Ok(text),
-                Completed::Later(text) => return Ok(text.await),
+                Completed::Later(answer) => return answer.await,
                 Completed::Ordered(order) => self = order,
             }
         }

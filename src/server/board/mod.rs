@@ -17,7 +17,10 @@ use super::peers::PeerQuery;
 use crate::clock;
 use crate::limits::board::NAME_CHARS_MAX;
 use crate::metrics::{Groups, SeenCluster};
-use crate::vitals::{DataLimit, Finding, History, Lines, Since, Vitals, headline, policies_differ};
+use crate::vitals::{
+    DataLimit, Finding, History, Lines, Since, Vitals, headline, policies_differ,
+    replicas_do_not_fit,
+};
 use parking_lot::Mutex;
 use pulse::Counted;
 use std::collections::VecDeque;
@@ -94,6 +97,12 @@ impl Server {
         let mut policies = self.peers().ask_all(&PeerQuery::EvictionPolicy).await;
         policies.push((me, self.eviction_policy().to_owned()));
         self.board.inner.lock().policies = policies_differ(&policies.into_iter().collect());
+    }
+
+    /// The finding of this node if replicas wait for its memory.
+    fn shortage_finding(&self) -> Option<Finding> {
+        let shortage = self.shared.others.copies.get()?.shortage()?;
+        Some(replicas_do_not_fit(self.number()?, shortage))
     }
 
     pub(super) fn eviction_policy(&self) -> &'static str {

@@ -149,7 +149,8 @@ impl Server {
             cgroup,
             lowered_bytes,
         };
-        let own = signs.findings();
+        let mut own = signs.findings();
+        own.extend(self.shortage_finding());
         let syncs = facts.log.sync_latency.clone();
         let (items, traffic) = (sum(|shard| shard.items), counted);
         inner.counted = Some(Counted { totals, traffic, syncs, around, looks, items });

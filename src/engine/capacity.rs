@@ -1,0 +1,56 @@
+//! Measures how much of the node's limits is taken by data that its policy cannot evict.
+
+use super::{Engine, Store};
+use cluster::replication::Capacity;
+use std::sync::atomic::Ordering;
+
+/// Data of a shard that its policy cannot evict.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Unevictable {
+    /// Whether the policy may evict any item.
+    is_evicting: bool,
+    bytes: u64,
+    items: u64,
+}
+
+impl Store {
+    /// Replicas count even with a deadline: only their primaries evict them. Dead bytes do not,
+    /// since cleaning frees them when space is short.
+    fn unevictable(&self) -> Unevictable {
+        let (policy, stats) = (self.policy(), self.stats());
+        let (bytes, items) = if policy.only_volatile() { self.volatile_size() } else { (0, 0) };
+        Unevictable {
+            is_evicting: policy.evicts_all(),
+            bytes: stats.used_bytes.saturating_sub(stats.dead_bytes + bytes),
+            items: stats.items.saturating_sub(items),
+        }
+    }
+}
+
+impl Engine {
+    /// The memory limit and the data that cannot be evicted; `None` if the node can always make
+    /// space. A limit on items counts as the memory of that many average items. Never blocks: a
+    /// shard that a long command holds counts as it was last measured.
+    pub fn capacity(&self) -> Option<Capacity> {
+        let max_items = Some(self.max_items.load(Ordering::Relaxed)).filter(|n| *n != u64::MAX);
+        if self.max_memory().is_none() && max_items.is_none() {
+            return None;
+        }
+        self.refresh(|store| *store.published.unevictable.lock() = store.unevictable());
+        let (mut used_bytes, mut items) = (0, 0);
+        for shard in &self.published {
+            let shard = *shard.unevictable.lock();
+            if shard.is_evicting {
+                return None;
+            }
+            used_bytes += shard.bytes;
+            items += shard.items;
+        }
+        let by_items = max_items.and_then(|max| {
+            let bytes = (u128::from(used_bytes) * u128::from(max)).checked_div(items.into())?;
+            u64::try_from(bytes).ok()
+        });
+        let limit_bytes = self.max_memory().into_iter().chain(by_items).min().unwrap_or(u64::MAX);
+        Some(Capacity { limit_bytes, used_bytes })
+    }
+}

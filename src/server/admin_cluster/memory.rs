@@ -1,0 +1,80 @@
+//! Refuses to drain or remove a node whose data cannot fit on the other nodes. This is an estimate
+//! that spares the cluster a move that would stop halfway. The receiving nodes enforce their own
+//! limits.
+
+use super::asked::{Asked, Verb};
+use crate::engine::StoreStats;
+use crate::server::Server;
+use crate::server::peers::PeerQuery;
+use cluster::control::ControlState;
+use cluster::node::{NodeId, Phase};
+use cluster::replication::Capacity;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A node's reply to [`PeerQuery::Memory`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(in crate::server) struct NodeMemory {
+    /// Approximate size of the items that other nodes would have to keep.
+    data_bytes: u64,
+    /// Memory for new replicas; `None` if the node can always make space.
+    free_bytes: Option<u64>,
+}
+
+impl NodeMemory {
+    pub(in crate::server) fn of(server: &Server) -> NodeMemory {
+        let (capacity, shards) = (server.shared.engine.capacity(), server.shard_stats.shards());
+        let sum = |number: fn(&StoreStats) -> u64| shards.iter().map(number).sum::<u64>();
+        // Under a volatile policy, keys with a TTL are evicted to make the rest fit.
+        let is_volatile = server.config.lock().memory.policy_in_force().only_volatile();
+        let (items, bytes) = (sum(|shard| shard.items), sum(|shard| shard.live_bytes));
+        let evictable = if is_volatile { sum(|shard| shard.items_with_deadline) } else { 0 };
+        let kept = u128::from(bytes) * u128::from(items.saturating_sub(evictable));
+        let data_bytes = u64::try_from(kept / u128::from(items.max(1))).unwrap_or(bytes);
+        NodeMemory { data_bytes, free_bytes: capacity.map(Capacity::free_bytes) }
+    }
+}
+
+/// The active node that a request would empty.
+pub(super) fn emptied_node(asked: &Asked, state: &ControlState) -> Option<NodeId> {
+    let Asked::Node { node, verb: Verb::Drain | Verb::Remove, .. } = asked else { return None };
+    state.nodes.get(node).filter(|known| known.phase == Phase::Active).map(|_| *node)
+}
+
+impl Server {
+    /// The memory of this node and of the others that reply in time, by node number.
+    pub(super) fn cluster_memory(
+        &self,
+        me: Option<NodeId>,
+    ) -> impl Future<Output = BTreeMap<u64, NodeMemory>> + Send + use<> {
+        let own = me.map(|me| (me.number(), NodeMemory::of(self)));
+        let peers = self.peers();
+        async move { peers.ask_all(&PeerQuery::Memory).await.into_iter().chain(own).collect() }
+    }
+}
+
+/// Checks that the other nodes have memory for the replicas of `node`. Unknown sizes pass.
+pub(super) fn check_fit(
+    state: &ControlState,
+    node: NodeId,
+    memory: &BTreeMap<u64, NodeMemory>,
+) -> Result<(), String> {
+    let others = state.nodes.iter().filter(|(id, known)| **id != node && known.takes_copies());
+    let free: Option<Vec<u64>> =
+        others.map(|(id, _)| memory.get(&id.number())?.free_bytes).collect();
+    let (Some(free), Some(source)) = (free, memory.get(&node.number())) else { return Ok(()) };
+    // With fewer nodes than the replication factor, each of them already has every group.
+    let is_copied = free.len() >= usize::from(state.settings.factor);
+    let free_bytes = free.into_iter().fold(0, u64::saturating_add);
+    if !is_copied || source.data_bytes <= free_bytes {
+        return Ok(());
+    }
+    Err(format!(
+        "ERR not enough memory: node {} holds {} MiB, but the other nodes have {} MiB free for \
+         replicas and memory.policy does not let them evict; raise their memory.max_memory, add a \
+         node, or lower replication_factor",
+        node.number(),
+        source.data_bytes.div_ceil(1 << 20),
+        free_bytes >> 20
+    ))
+}
