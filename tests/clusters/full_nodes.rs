@@ -131,8 +131,19 @@ fn group_that_is_too_large_for_a_node_stays_where_it_is() {
     within("the end of the partial replica", || used_bytes(&nodes, 3) < 4 * MIB);
     check_keys(&nodes, 5000);
 
-    nodes.operate(1, &["move", &slot, "--to", "1", "--no-wait"]);
-    within("no move to node 3", || nodes.is_well(1) && !lacks_memory(&nodes, 3));
+    // Moving the slots to the node that was to give them up cancels the move, also where the full
+    // node is only to be a replica.
+    let status = nodes.status(1).expect("a status");
+    let holders = &status["moves"][0]["holders"];
+    let source = usize::from(status["moves"][0]["target"][1] == holders[0]);
+    for to in [&holders[1 - source], &holders[source]] {
+        nodes.operate(1, &["move", &slot, "--to", &to.to_string(), "--no-wait"]);
+    }
+    within("the end of the move", || {
+        let now = nodes.status(1).expect("a status");
+        let moves = now["moves"].as_array().expect("moves");
+        moves.iter().all(|one| one["group"] != status["moves"][0]["group"])
+    });
     check_keys(&nodes, 5000);
 }
 

@@ -8,7 +8,8 @@ use super::status::live_copies;
 use crate::clock;
 use crate::config::plural;
 use cluster::control::{
-    Change as OfGroup, ControlCommand, ControlState, GroupChange, Rejection, Token, TokenHash,
+    Change as OfGroup, ControlCommand, ControlState, GroupChange, GroupConfig, Rejection, Token,
+    TokenHash,
 };
 use cluster::node::{Member, Node, NodeId, Phase};
 use cluster::slot::{Group, SLOTS_PER_GROUP};
@@ -187,7 +188,7 @@ impl Wish<'_> {
         if self.up.contains(&self.id) && node.phase == Phase::Active {
             return Err(format!("ERR node {id} is up and could receive groups: remove it instead"));
         }
-        let holds = |config: &cluster::control::GroupConfig| config.in_sync(self.id).is_some();
+        let holds = |config: &GroupConfig| config.in_sync(self.id).is_some();
         let only = groups().filter(|c| holds(c) && live_copies(self.state, c, self.up) == 0);
         let only = only.count();
         if only > 0 && !force {
@@ -279,7 +280,10 @@ impl Wish<'_> {
             self.state.groups().map(|(_, config)| config.target.clone()).collect();
         let at = |group: &Group| usize::from(group.number());
         let mut then = before.clone();
-        moving.iter().for_each(|group| put_first(&mut then[at(group)], self.id));
+        for group in moving {
+            cancel_move_from(self.state.group(*group), &mut then[at(group)], self.id);
+            put_first(&mut then[at(group)], self.id);
+        }
         if then == before {
             return Ok(Change::Nothing(format!("these slots are already assigned to node {id}")));
         }
@@ -348,6 +352,17 @@ fn groups_text(count: usize) -> String {
 
 /// Most groups that move in total for each group that an operator moves.
 const MOVED_WITH: usize = 3;
+
+/// If the group is moving away from `node`, puts it in the place of the node that has yet to
+/// receive the replica, which may have no memory for it.
+fn cancel_move_from(config: &GroupConfig, target: &mut [NodeId], node: NodeId) {
+    if config.in_sync(node).is_some()
+        && !target.contains(&node)
+        && let Some(receiver) = target.iter_mut().find(|other| config.in_sync(**other).is_none())
+    {
+        *receiver = node;
+    }
+}
 
 /// Puts `node` first in the list. The former first node is replaced, or changes places with it.
 fn put_first(target: &mut Vec<NodeId>, node: NodeId) {
