@@ -89,6 +89,31 @@ fn memory_freed_in_one_shard_is_available_to_others_at_once() {
 }
 
 #[test]
+fn memory_of_a_dropped_group_is_available_at_once_also_during_a_promotion() {
+    for policy in [Policy::NoEviction, Policy::TinyLfu] {
+        let engine = engine(policy, 64, 4);
+        let group = |tag: &str| Slot::of(tag.as_bytes()).group();
+        let dropped = group("a");
+        let is_neighbour =
+            |tag: &String| group(tag) != dropped && group(tag).number() % 4 == dropped.number() % 4;
+        let promoted = (0..).map(|i| i.to_string()).find(is_neighbour).expect("a tag");
+        [dropped, group(&promoted)].into_iter().for_each(|group| engine.become_replica(group));
+        for i in 0..100_000 {
+            let name = format!("{{{}}}{i}", if i % 10 == 0 { &promoted } else { "a" });
+            let key = engine.key(name.as_bytes());
+            let mut shard = engine.lock(engine.shard_of(&key));
+            assert_eq!(shard.store().set(&key, Value::Slice(&[0; 500]), None, NOW), Ok(()));
+        }
+        engine.become_primary(group(&promoted), Epoch(2), NOW);
+        engine.drop_group(dropped);
+        engine.lock(engine.shard_of_group(dropped)).store().upkeep(NOW);
+        flood(&engine, "{b}", 45);
+        maintain(&engine);
+        assert_eq!((evictions(&engine), engine.replica_bytes()), (0, 0), "{policy:?}");
+    }
+}
+
+#[test]
 fn large_keys_in_use_outlive_keys_that_nobody_reads() {
     let kinds = [
         ("xadd # * a", 300, 100, "xlen #"),

@@ -98,7 +98,7 @@ impl Store {
             self.start_tracking();
         }
         more |= self.repay_debt_step(now);
-        more |= self.roles_step(now);
+        more |= self.promote_step(now);
         self.segments.work().assert_bounded();
         more
     }

@@ -16,6 +16,13 @@ impl Store {
         // Most groups are small enough to be freed at once.
         self.segments.begin_step();
         self.free_flushed_step();
+        self.is_unsettled = true;
+    }
+
+    /// Approximate memory of the items of flushed groups.
+    pub(super) fn flushed_bytes(&self) -> u64 {
+        let all = self.segments.live_bytes() + self.bigs.bytes() + self.larges.bytes();
+        all / self.segments.live_items().max(1) * self.index.detached_items()
     }
 
     /// Whether items of flushed groups still take memory.

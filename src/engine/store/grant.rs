@@ -340,7 +340,7 @@ impl Store {
 
     /// Memory that is about to be freed, or that cleaning frees before anything is evicted.
     fn unused_bytes(&self) -> u64 {
-        let flushed = self.graveyard.len() as u64 * self.block_bytes();
+        let flushed = self.graveyard.len() as u64 * self.block_bytes() + self.flushed_bytes();
         // Open segments are not cleaned.
         let open = (self.segments.open_count() as u64).max(SPARE_BLOCKS) * self.block_bytes();
         let dead = self.excess_dead_bytes().saturating_sub(open);

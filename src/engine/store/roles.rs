@@ -34,8 +34,6 @@ pub(super) struct Roles {
     groups: Box<[GroupRole]>,
     /// Number of replicas.
     replicas: usize,
-    /// Groups that are being emptied.
-    dropping: Vec<usize>,
     /// Groups whose items may be in the wrong region.
     retags: Vec<Retag>,
     /// The next item to move out of the replicas' region.
@@ -70,7 +68,6 @@ impl Roles {
         Roles {
             groups: vec![primary; groups].into(),
             replicas: 0,
-            dropping: Vec::new(),
             retags: Vec::new(),
             evacuating: Hand::default(),
             changed: None,
@@ -189,7 +186,7 @@ impl Store {
         self.roles.groups[local].fenced
     }
 
-    /// Changes the node's role for the group. Its items are moved or removed in maintenance steps.
+    /// Changes the node's role for the group. Its items are moved in maintenance steps.
     pub(in crate::engine) fn set_role(&mut self, group: Group, role: Role) {
         let local = self.local(group);
         let old = self.roles.groups[local].role;
@@ -209,13 +206,9 @@ impl Store {
         }
         self.roles.replicas = self.roles.replicas + usize::from(role == Role::Replica)
             - usize::from(old == Role::Replica);
-        match role {
-            Role::Primary if self.index.count(local) > 0 => {
-                self.roles.retags.retain(|retag| retag.local != local);
-                self.roles.retags.push(Retag { local, at: 0 });
-            }
-            Role::Absent => self.roles.dropping.push(local),
-            Role::Primary | Role::Replica => {}
+        if role == Role::Primary && self.index.count(local) > 0 {
+            self.roles.retags.retain(|retag| retag.local != local);
+            self.roles.retags.push(Retag { local, at: 0 });
         }
     }
 
@@ -274,40 +267,13 @@ impl Store {
         Ok(true)
     }
 
-    /// Performs a step of the work caused by changed roles, and returns whether there is more.
-    pub(super) fn roles_step(&mut self, now: Time) -> bool {
-        self.drop_step() || self.retag_step(now)
-    }
-
-    /// Removes some items of groups that are no longer stored, and returns whether there were such
-    /// groups.
-    pub(super) fn drop_step(&mut self) -> bool {
-        let Some(&local) = self.roles.dropping.last() else { return false };
-        let absent = self.roles.groups[local].role == Role::Absent;
-        if !absent || !self.clear_step(local, ROLE_ITEMS_MAX) {
-            self.roles.dropping.pop();
-        }
-        true
-    }
-
-    /// Removes some items of a group, and returns whether there are more.
-    pub(super) fn clear_step(&mut self, local: usize, items: usize) -> bool {
-        let (mut words, mut next) = (Vec::new(), Some(0));
-        while let Some(at) = next.filter(|_| words.len() < items) {
-            let after = self.index.leaf_at(local, at, &mut words);
-            next = after.and_then(|n| u32::try_from(n).ok());
-        }
-        for word in words {
-            let found = self.locate(word.offset());
-            self.drop_item(found.group, &found.at);
-        }
-        self.index.count(local) > 0
-    }
-
     /// Moves some items of a group that this node now leads out of the replicas' region, so that
     /// they can be evicted. Returns whether it made progress.
-    fn retag_step(&mut self, now: Time) -> bool {
+    pub(super) fn promote_step(&mut self, now: Time) -> bool {
         let Some(&Retag { local, at }) = self.roles.retags.last() else { return false };
+        if self.has_flushed() {
+            return self.segments.work().is_enough() || self.free_flushed_step();
+        }
         let leads = self.roles.groups[local].role == Role::Primary;
         let mut words = Vec::new();
         let next = leads.then(|| self.index.leaf_at(local, at, &mut words)).flatten();

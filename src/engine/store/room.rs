@@ -324,7 +324,7 @@ impl Store {
             self.segments.count(|work| work.items += LARGE_PARTS_PER_STEP.min(left));
             return true;
         }
-        if self.expire_step(now) || self.drop_step() {
+        if self.expire_step(now) {
             return true;
         }
         let is_cleaning = self.excess_dead_bytes() > 0 && self.clean_step(now, 1);
@@ -335,7 +335,7 @@ impl Store {
     /// Performs a step of the expensive work that is left when nothing can be evicted.
     pub(super) fn free_remains(&mut self, now: Time) -> bool {
         self.evicting.debt -= CLEAN_DEBT;
-        self.roles_step(now)
+        self.promote_step(now)
             || self.clean_step(now, 0)
             || self.segments.close_empty()
             || self.compact_step()

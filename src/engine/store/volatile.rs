@@ -9,7 +9,7 @@ use crate::limits::SECOND_CHANCES_MAX;
 impl Store {
     /// Bytes and number of the items that these policies may evict.
     pub(in crate::engine) fn volatile_size(&self) -> (u64, u64) {
-        (self.segments.mortal_bytes(), self.segments.with_deadline[0])
+        (self.segments.volatile_bytes, self.segments.with_deadline[0])
     }
 
     /// Evicts the oldest item of the segment that will be completely expired first.

@@ -140,10 +140,4 @@ impl Segments {
         let next = self.mortal.range((Bound::Excluded(id), Bound::Unbounded)).next();
         next.or_else(|| self.mortal.first()).copied()
     }
-
-    /// Size of the live items in all such segments, with their large values.
-    pub(in crate::engine::store) fn mortal_bytes(&self) -> u64 {
-        let segments = self.mortal.iter().map(|id| self.get(*id));
-        segments.map(|segment| u64::from(segment.live_bytes) + segment.big_bytes).sum()
-    }
 }
