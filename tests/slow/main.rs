@@ -7,6 +7,7 @@ mod clients;
 mod cluster_nodes;
 #[path = "../support/common.rs"]
 mod common;
+mod connection;
 mod control_bad_days;
 mod control_cluster;
 mod control_quic;
@@ -19,10 +20,12 @@ mod demo_world;
 mod examples;
 #[path = "../support/folders.rs"]
 mod folders;
+mod full_cluster;
 mod half_sent;
 mod jepsen;
 #[cfg(feature = "scripts")]
 mod long_scripts;
+mod memory_model;
 #[path = "../support/mount.rs"]
 mod mount;
 #[path = "../support/ports.rs"]

@@ -238,7 +238,7 @@ impl Nodes {
         self.spawn(number, program, &[]);
     }
 
-    /// Starts a node with further settings.
+    /// Starts a node with settings that override the common ones.
     pub fn start_with_more(&mut self, number: u16, more: &[String]) {
         self.spawn(number, Path::new(PROGRAM), more);
     }
@@ -291,6 +291,12 @@ impl Nodes {
         let port = format!("http.port={}", self.base + 90 + number);
         let asked = crabcache(&["healthcheck", flag, "--set", &port]).output();
         asked.expect("it runs").status.success()
+    }
+
+    /// Whether the process of a node was started and has not exited.
+    pub fn is_running(&mut self, number: u16) -> bool {
+        let child = self.running[usize::from(number) - 1].as_mut();
+        child.is_some_and(|child| child.try_wait().expect("a child").is_none())
     }
 
     /// Ends a node without a word.

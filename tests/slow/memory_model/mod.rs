@@ -1,0 +1,199 @@
+//! A seeded model test of nodes at their memory limit. It writes all types, in sizes up to a third
+//! of a node, with commands, transactions and scripts, under every policy, with restarts, failovers
+//! and moves. It asserts that
+//!
+//! - no unit is half applied,
+//! - nothing is evicted or refused below 90 % of the limit,
+//! - no unit is refused if eviction could make space for it, and
+//! - primaries and replicas have exactly the model's data, except for what the policy may evict.
+//!
+//! `CRABCACHE_SEED` selects the units, the order of the policies and the faults. Timing and the
+//! cluster's hash seed differ between runs, so a failure may take several runs to repeat.
+
+mod checker;
+mod data;
+mod servers;
+mod unit;
+mod workload;
+
+use crate::cluster_nodes::within;
+use crate::common::seed;
+use checker::{Checker, Outcome};
+use crabcache::cli::bench::Random;
+use crabcache::clock::monotonic_nanos;
+use crabcache::command::reply::Reply;
+use servers::{Port, Servers};
+use unit::Unit;
+use workload::Workload;
+
+const LIMIT: u64 = 32 << 20;
+const POLICIES: [&str; 9] = [
+    "allkeys-tinylfu",
+    "allkeys-lru",
+    "allkeys-lfu",
+    "allkeys-random",
+    "noeviction",
+    "volatile-lru",
+    "volatile-lfu",
+    "volatile-random",
+    "volatile-ttl",
+];
+const UNITS_PER_POLICY: usize = 500;
+const UNITS_PER_FAULT: usize = 50;
+/// The most filler units that bring a node back to its limit.
+const FILLERS_MAX: usize = 2000;
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    /// SIGTERM, and a start from disk.
+    Restart,
+    /// SIGKILL while a unit is in flight, and a start from disk.
+    Crash,
+    /// Like a crash, but the node stays down until its replicas have taken over.
+    Failover,
+    /// `cluster move`.
+    Move,
+}
+
+struct Run {
+    checker: Checker,
+    workload: Workload,
+    random: Random,
+    count: u16,
+}
+
+impl Run {
+    fn shuffled<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
+        for last in 1..items.len() {
+            items.swap(last, self.random.below(last as u64 + 1) as usize);
+        }
+        items
+    }
+
+    fn run_units(&mut self, count: usize) {
+        for _ in 0..count {
+            let unit = self.workload.next(&self.checker.data);
+            let nodes = self.checker.servers.connected();
+            let node = nodes[self.random.below(nodes.len() as u64) as usize];
+            let port = match self.random.below(2) == 0 || self.checker.is_disrupted {
+                true => Port::Forwarding(node),
+                false => Port::Direct(self.checker.servers.holders(unit.keys()[0])[0]),
+            };
+            self.checker.run(&unit, port);
+        }
+    }
+
+    /// Adds small keys until a node evicts or refuses.
+    fn fill(&mut self) {
+        let pressure = |checker: &Checker| checker.counts.evictions + checker.counts.refused;
+        let before = pressure(&self.checker);
+        let is_full = (0..FILLERS_MAX).any(|_| {
+            let unit = self.workload.filler();
+            let primary = self.checker.servers.holders(unit.keys()[0])[0];
+            self.checker.run(&unit, Port::Direct(primary));
+            pressure(&self.checker) > before
+        });
+        assert!(is_full, "no node reaches its limit");
+    }
+
+    fn inject(&mut self, fault: Fault) {
+        let node = 1 + self.random.below(self.count.into()) as u16;
+        println!("{fault:?}");
+        self.checker.is_disrupted = true;
+        match fault {
+            Fault::Restart => {
+                self.checker.forget_node(node);
+                self.checker.servers.nodes.signal(node, "TERM");
+                if self.count > 1 {
+                    self.run_units(UNITS_PER_FAULT);
+                }
+                self.checker.servers.nodes.ended(node);
+                self.start(node);
+            }
+            Fault::Crash => {
+                let (node, unit) = self.kill_during_unit();
+                self.start(node);
+                self.checker.check_effect(&unit, Outcome::Unknown, Port::Forwarding(node));
+            }
+            Fault::Failover => {
+                let (node, unit) = self.kill_during_unit();
+                self.checker.servers.await_failover(node);
+                self.checker.check_effect(&unit, Outcome::Unknown, self.checker.servers.any_port());
+                self.run_units(UNITS_PER_FAULT);
+                self.start(node);
+            }
+            Fault::Move => {
+                let first = 1024 * self.random.below(16);
+                let (slots, to) = (format!("{first}-{}", first + 1023), node.to_string());
+                self.checker.servers.nodes.operate(1, &["move", &slots, "--to", &to, "--no-wait"]);
+            }
+        }
+        self.run_units(UNITS_PER_FAULT);
+        self.checker.servers.nodes.until_well();
+        self.checker.audit();
+        self.checker.is_disrupted = false;
+    }
+
+    /// Sends a script or transaction to its primary and kills that node. All earlier writes are
+    /// replicated or on disk.
+    fn kill_during_unit(&mut self) -> (u16, Unit) {
+        let servers = &mut self.checker.servers;
+        if self.count == 1 {
+            let synced = servers.at(Port::Direct(1)).run(&["WAITAOF", "1", "0", "60000"]);
+            assert_eq!(synced, Reply::Array(vec![Reply::Integer(1), Reply::Integer(0)]));
+        }
+        let mut units = std::iter::repeat_with(|| self.workload.next(&self.checker.data));
+        let unit = units.find(|unit| unit.ops.len() > 1).expect("an endless sequence");
+        let node = servers.holders(unit.keys()[0])[0];
+        servers.at(Port::Direct(node)).send(&unit.commands());
+        servers.nodes.kill(node);
+        self.checker.forget_node(node);
+        (node, unit)
+    }
+
+    fn start(&mut self, node: u16) {
+        let servers = &mut self.checker.servers;
+        servers.nodes.start_with_more(node, &[format!("memory.policy={}", self.checker.policy)]);
+        within("a node that is ready", || {
+            assert!(servers.nodes.is_running(node), "node {node} has ended");
+            servers.nodes.is(node, "--ready")
+        });
+        servers.connect(node);
+    }
+}
+
+/// Runs each policy on `count` nodes, with one of `faults` in turn.
+fn check(count: u16, faults: &[Fault]) {
+    println!("CRABCACHE_SEED={}", seed());
+    let checker = Checker::new(Servers::start(count));
+    let (workload, random) = (Workload::new(seed()), Random::new(!seed()));
+    let mut run = Run { checker, workload, random, count };
+    let policies = run.shuffled(POLICIES.to_vec());
+    let faults = run.shuffled(faults.iter().copied().cycle().take(policies.len()).collect());
+    // Collections get their share of the memory before any policy refuses them.
+    run.run_units(UNITS_PER_POLICY);
+    let begun = monotonic_nanos();
+    for (policy, fault) in policies.into_iter().zip(faults) {
+        let t = || (monotonic_nanos() - begun) / 1_000_000;
+        println!("{policy} {}", t());
+        run.checker.set_policy(policy);
+        run.fill();
+        run.run_units(UNITS_PER_POLICY);
+        run.fill();
+        println!("ran {} most {}", t(), run.checker.most_used());
+        run.inject(fault);
+        println!("{:?}, {} keys", run.checker.counts, run.checker.data.len());
+    }
+    let counts = run.checker.counts;
+    assert!(counts.evictions > 0 && counts.refused > 0 && counts.applied > counts.refused);
+}
+
+#[test]
+fn one_full_node_matches_the_model() {
+    check(1, &[Fault::Restart, Fault::Crash]);
+}
+
+#[test]
+fn a_full_cluster_matches_the_model() {
+    check(3, &[Fault::Restart, Fault::Move, Fault::Failover, Fault::Crash]);
+}

@@ -1,0 +1,134 @@
+//! The nodes under test, with connections to them and their current slot assignment.
+
+use super::LIMIT;
+use super::data::{Depth, Key, Observed};
+use crate::cluster_nodes::{Nodes, within};
+use crate::connection::{Connection, Usage, Words, is_retryable};
+use crabcache::command::reply::Reply;
+use std::collections::BTreeMap;
+
+/// Keys that are read in one pipeline.
+const READ_BATCH: usize = 200;
+
+/// Where a client connects.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Port {
+    /// The regular port of a node. The connection may read from replicas.
+    Direct(u16),
+    Forwarding(u16),
+}
+
+impl Port {
+    pub(super) fn node(self) -> u16 {
+        let (Port::Direct(node) | Port::Forwarding(node)) = self;
+        node
+    }
+}
+
+pub(super) struct Servers {
+    pub(super) nodes: Nodes,
+    /// Number of nodes that store each key.
+    pub(super) factor: usize,
+    /// The direct and the forwarding connection to each node that is up.
+    connections: BTreeMap<u16, [Connection; 2]>,
+    /// The nodes of each slot, beginning with its primary.
+    holders: Vec<Vec<u16>>,
+}
+
+impl Servers {
+    pub(super) fn start(count: u16) -> Servers {
+        let factor = usize::from(count.min(2));
+        let limit = format!("memory.max_memory={LIMIT}");
+        let copies = format!("cluster.replication_factor={factor}");
+        let settings = [&limit, &copies, "wal.policy=async", "cluster.announce_replicas=true"];
+        let nodes = Nodes::start(count, &settings);
+        nodes.hurry();
+        nodes.operate(1, &["config", "set", "linger=0s"]);
+        let holders = vec![Vec::new(); 16384];
+        let mut servers = Servers { nodes, factor, connections: BTreeMap::new(), holders };
+        (1..=count).for_each(|node| servers.connect(node));
+        servers.refresh_slots();
+        servers
+    }
+
+    pub(super) fn connect(&mut self, node: u16) {
+        let mut direct = Connection::new(self.nodes.client(node));
+        assert_eq!(direct.run(&["READONLY"]), Reply::Simple("OK".into()));
+        self.connections.insert(node, [direct, Connection::new(self.nodes.plain(node))]);
+    }
+
+    pub(super) fn disconnect(&mut self, node: u16) {
+        self.connections.remove(&node);
+    }
+
+    /// The nodes that are up.
+    pub(super) fn connected(&self) -> Vec<u16> {
+        self.connections.keys().copied().collect()
+    }
+
+    pub(super) fn at(&mut self, port: Port) -> &mut Connection {
+        let pair = self.connections.get_mut(&port.node()).expect("a node that is up");
+        &mut pair[usize::from(matches!(port, Port::Forwarding(_)))]
+    }
+
+    pub(super) fn any_port(&self) -> Port {
+        Port::Forwarding(self.connected()[0])
+    }
+
+    pub(super) fn usage(&mut self) -> BTreeMap<u16, Usage> {
+        self.connections.iter_mut().map(|(node, [direct, _])| (*node, direct.usage())).collect()
+    }
+
+    pub(super) fn holders(&self, key: Key) -> &[u16] {
+        &self.holders[key.slot()]
+    }
+
+    pub(super) fn refresh_slots(&mut self) {
+        let port = Port::Direct(self.connected()[0]);
+        let base = usize::from(self.nodes.port(0));
+        for range in items(&self.at(port).run(&["CLUSTER", "SLOTS"])) {
+            let range = items(range);
+            let node = |address: &Reply| (number(&items(address)[1]) - base) as u16;
+            let nodes: Vec<u16> = range[2..].iter().map(node).collect();
+            self.holders[number(&range[0])..=number(&range[1])].fill(nodes);
+        }
+    }
+
+    /// Waits until other nodes lead all slots of a node that is down.
+    pub(super) fn await_failover(&mut self, node: u16) {
+        within("a failover", || {
+            self.refresh_slots();
+            self.holders.iter().all(|holders| holders[0] != node)
+        });
+    }
+
+    /// Runs commands that may be repeated, until their slots are served.
+    pub(super) fn run_reads(&mut self, port: Port, commands: &[Words]) -> Vec<Reply> {
+        let mut replies = Vec::new();
+        within("slots that are served", || {
+            replies = self.at(port).run_all(commands);
+            !replies.iter().any(is_retryable)
+        });
+        replies
+    }
+
+    pub(super) fn read(&mut self, port: Port, keys: &[Key], depth: Depth) -> Vec<Option<Observed>> {
+        let mut observed = Vec::new();
+        for batch in keys.chunks(READ_BATCH) {
+            let commands: Vec<Words> = batch.iter().flat_map(|key| key.reads(depth)).collect();
+            let replies = self.run_reads(port, &commands);
+            observed.extend(batch.iter().zip(replies.chunks(2)).map(|(key, r)| key.observe(r)));
+        }
+        observed
+    }
+}
+
+fn items(reply: &Reply) -> &[Reply] {
+    let Reply::Array(items) = reply else { panic!("not an array: {reply:?}") };
+    items
+}
+
+fn number(reply: &Reply) -> usize {
+    let Reply::Integer(number) = reply else { panic!("not a number: {reply:?}") };
+    *number as usize
+}
