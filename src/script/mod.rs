@@ -93,6 +93,8 @@ pub struct ScriptRun<'t, 'e> {
     pub allows_oom: bool,
     /// Size of its arguments, which it may store.
     pub arg_bytes: u64,
+    /// Its arguments besides the keys.
+    args: &'t [&'t [u8]],
     /// Its source, or that of its library.
     source: &'t [u8],
     /// Whether a command has needed a shard that is not locked.
@@ -109,14 +111,15 @@ impl ScriptRun<'_, '_> {
         self.transaction.admit();
     }
 
-    /// Whether the script names no command that adds data, like one that releases a lock. It may
-    /// then run on a node that refuses all others.
+    /// Whether neither the script nor an argument names a command that adds data, as with a script
+    /// that releases a lock. It may then run on a node that refuses all others.
     #[cold]
     pub fn only_removes(&self) -> bool {
         let adds = |word: &[u8]| {
             !word.is_empty() && lookup(word).is_some_and(|spec| spec.flags.contains(Flag::DenyOom))
         };
-        !self.source.split(|byte| !byte.is_ascii_alphabetic()).any(adds)
+        let words = self.source.split(|byte| !byte.is_ascii_alphabetic());
+        !words.chain(self.args.iter().copied()).any(adds)
     }
 
     /// Whether the script has written.

@@ -298,6 +298,7 @@ impl Started<'_> {
             is_read_only: self.call.op.is_read_only() || flags.contains(Flags::NO_WRITES),
             allows_oom: flags.contains(Flags::ALLOW_OOM),
             arg_bytes,
+            args: self.rest,
             source: self.program.source(),
             needs_other_shards: false,
             wrote: run.wrote(),

@@ -123,6 +123,10 @@ fn the_overdraft_is_bounded_and_survives_a_restart() {
     let unlock = "if redis.call('get', KEYS[1]) then return redis.call('del', KEYS[1]) end";
     assert_eq!(client.number(&["EVAL", unlock, "1", "lock"]), 1);
     assert_eq!(client.number(&["EXPIRE", "fill:0", "9999"]), 1);
+    let generic = "redis.call('DEL', KEYS[1]) return redis.call(ARGV[1], KEYS[1], ARGV[2])";
+    let large = "v".repeat(3 << 20);
+    assert!(is_oom(&client.run(&["EVAL", generic, "1", "fill:1", "RPUSH", &large])));
+    assert_eq!(client.number(&["EXISTS", "fill:1"]), 1);
 
     (0..1000).for_each(|i| drop(client.run(&["DEL", &i.to_string()])));
     let endless =
