@@ -9,7 +9,9 @@ use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION, OUT_OF_MEMORY};
 use crate::command::session::SessionOp;
 use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::engine::{Access, Growth, Requirements, Transaction, Watch, When, padded_len};
+use crate::engine::{
+    Access, Growth, Requirements, Transaction, Watch, When, duplicated_len, padded_len,
+};
 use crate::limits::FORWARD_REPLY_BYTES_MAX;
 use crate::messages::Cause;
 use crate::script::Call;
@@ -109,7 +111,7 @@ impl Dispatch<'_> {
         let mut writes = false;
         for (spec, _, op) in commands.clone() {
             writes |= spec.is_write();
-            bytes = bytes.saturating_add(padded_len(op));
+            bytes = bytes.saturating_add(padded_len(op) + duplicated_len(op));
         }
         let groups = commands.map(|(_, group, _)| group);
         let (node, when) = (self.node, self.when(writes));

@@ -52,7 +52,9 @@ pub use room::{Reservation, Room};
 pub use served::{Duty, Unserved};
 pub(crate) use store::prefetch;
 pub use store::{Full, Garbage, Item, ItemValue, Role, Store, StoreStats};
-pub use transaction::{Growth, Outside, Reach, Requirements, Transaction, padded_len};
+pub use transaction::{
+    Growth, Outside, Reach, Requirements, Transaction, duplicated_len, padded_len,
+};
 pub use types::{Rows, Waits};
 pub use walks::{WalkChunk, WalkId, WalkStep};
 pub use watch::Watch;

@@ -3,7 +3,7 @@
 
 mod admission;
 
-pub use admission::{Growth, padded_len};
+pub use admission::{Growth, duplicated_len, padded_len};
 
 use admission::stored_combination;
 
@@ -62,6 +62,8 @@ pub struct Requirements<'c> {
     combined: Vec<(Combine, Vec<&'c [u8]>)>,
     /// Keys whose strings may grow, and up to which length.
     extended: Vec<(&'c [u8], u64)>,
+    /// Size of the arguments that may be stored twice.
+    duplicated_bytes: u64,
 }
 
 impl<'c> Requirements<'c> {
@@ -73,6 +75,7 @@ impl<'c> Requirements<'c> {
                 if let Stores::Value(value) = op.stores() {
                     self.add_value(name, value);
                 }
+                self.duplicated_bytes += duplicated_len(op);
                 if let len @ 1.. = padded_len(op) {
                     self.extended.push((name, len));
                 }

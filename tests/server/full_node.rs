@@ -191,6 +191,19 @@ fn a_transaction_that_implies_a_large_value_is_refused_as_a_whole() {
 }
 
 #[test]
+fn a_transaction_needs_memory_for_both_copies_of_sorted_set_members() {
+    let node = Node::start(&NO_EVICTION);
+    let mut client = Client::of(&node);
+    assert_eq!(client.number(&["SETRANGE", "big", "19000000", "x"]), 19_000_001);
+    let member = "m".repeat(6_500_000);
+    for command in [["ZADD", "new", "1", &member], ["ZINCRBY", "new", "1", &member]] {
+        let reply = client.run_all(&[&["MULTI"], &["INCR", "n"], &command, &["EXEC"]]);
+        assert!(is_oom(&reply), "{}", command[0]);
+        assert_eq!(client.number(&["EXISTS", "n", "new"]), 0);
+    }
+}
+
+#[test]
 fn consumers_and_ttls_work_on_a_full_node() {
     let node = Node::start(&NO_EVICTION);
     let mut client = Client::of(&node);

@@ -66,7 +66,8 @@ impl Writer {
         let keys: Vec<usize> = (0..self.versions.len()).collect();
         let mut lost = 0;
         for batch in keys.chunks(500) {
-            let gets: Vec<_> = batch.iter().map(|key| words(&["GET", &format!("key:{key}")])).collect();
+            let gets: Vec<_> =
+                batch.iter().map(|key| words(&["GET", &format!("key:{key}")])).collect();
             let replies = batch.iter().zip(self.client.run_all(&gets));
             let expected = |key: usize| Reply::bulk(value(key, self.versions[key]));
             lost += replies.filter(|(key, reply)| *reply != expected(**key)).count();

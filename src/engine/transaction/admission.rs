@@ -3,7 +3,8 @@
 
 use super::{Requirements, Transaction};
 use crate::command::types::{
-    BitsOp, Combine, FieldOp, SeveralOp, SeveralSets, SeveralSorted, TypedOp, field_op,
+    BitsOp, Combine, FieldOp, GeoOp, SeveralOp, SeveralSets, SeveralSorted, SortedOp, TypedOp,
+    field_op,
 };
 use crate::command::{Args, KeyOp};
 use crate::engine::pool::signed;
@@ -94,7 +95,8 @@ impl Transaction<'_> {
     }
 
     /// Memory that commands need beyond their arguments: for copies of keys, for strings that grow
-    /// to an offset, and for stored combinations as far as the overdraft might not cover them.
+    /// to an offset, for members that are stored twice, and for stored combinations as far as the
+    /// overdraft might not cover them.
     pub fn implied_bytes(&mut self, needs: &Requirements<'_>) -> u64 {
         // Several commands may extend the same string.
         let mut lens = BTreeMap::new();
@@ -107,8 +109,8 @@ impl Transaction<'_> {
             needs.combined.iter().map(|(how, names)| self.combined_bytes_max(*how, names)).sum();
         let overdraft =
             self.guards.iter_mut().next().map_or(0, |shard| shard.store().overdraft_max());
-        let copied = copied + combined.saturating_sub(overdraft / 2);
-        lens.into_iter().fold(copied, |sum, (name, len)| {
+        let others = copied + needs.duplicated_bytes + combined.saturating_sub(overdraft / 2);
+        lens.into_iter().fold(others, |sum, (name, len)| {
             sum.saturating_add(len.saturating_sub(self.item_bytes(name)))
         })
     }
@@ -161,5 +163,19 @@ pub(super) fn stored_combination(op: &SeveralOp<'_>) -> Option<Combine> {
         | SeveralOp::Sorted(SeveralSorted::Combine { how, is_stored: true, .. }) => Some(how),
         SeveralOp::Bits(_) => Some(Combine::Union),
         _ => None,
+    }
+}
+
+/// The size of the arguments that an operation may store twice: a large sorted set has each member
+/// by score and by name.
+#[inline]
+pub fn duplicated_len(op: &KeyOp<'_>) -> u64 {
+    match *op {
+        KeyOp::Typed(
+            TypedOp::Sorted(SortedOp::Add { pairs: args, .. })
+            | TypedOp::Geo(GeoOp::Add { places: args, .. }),
+        ) => args.iter().map(|arg| arg.len() as u64).sum(),
+        KeyOp::Typed(TypedOp::Sorted(SortedOp::IncrBy(_, member))) => member.len() as u64,
+        _ => 0,
     }
 }

@@ -171,7 +171,13 @@ impl Checker {
         }
     }
 
-    fn allows(&self, key: Key, value: Option<&Value>, found: &Option<Observed>, depth: Depth) -> bool {
+    fn allows(
+        &self,
+        key: Key,
+        value: Option<&Value>,
+        found: &Option<Observed>,
+        depth: Depth,
+    ) -> bool {
         match (value, found) {
             (None, found) => found.is_none(),
             (Some(value), None) => self.is_evictable(value),

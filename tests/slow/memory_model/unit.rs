@@ -20,16 +20,31 @@ const TTL_SECONDS: &str = "100000";
 #[derive(Clone, Debug)]
 pub(super) enum Op {
     /// SET or MSET, or with `has_ttl` MSETEX.
-    Set { pairs: Vec<(Key, Element)>, has_ttl: bool },
+    Set {
+        pairs: Vec<(Key, Element)>,
+        has_ttl: bool,
+    },
     /// Strings, bitmaps and streams take one element at a time.
     Add(Key, Vec<Element>),
     Remove(Key, Element),
     Delete(Key),
     Expire(Key),
-    Copy { from: Key, to: Key },
-    Rename { from: Key, to: Key },
-    ListMove { from: Key, to: Key },
-    SetUnion { from: Key, to: Key },
+    Copy {
+        from: Key,
+        to: Key,
+    },
+    Rename {
+        from: Key,
+        to: Key,
+    },
+    ListMove {
+        from: Key,
+        to: Key,
+    },
+    SetUnion {
+        from: Key,
+        to: Key,
+    },
 }
 
 /// How commands are made atomic.
