@@ -347,7 +347,7 @@ impl Journal {
         if let Some(open) = &mut self.open {
             open.skip(value.len());
         }
-        self.piece.splices.push((at, value));
+        self.piece.splices.push((at, self.shared.hold(value)));
     }
 
     /// Ends the current frame.

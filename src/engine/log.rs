@@ -52,6 +52,8 @@ pub(super) struct LogShared {
     /// Size of the complete frames that were not collected yet.
     bytes: AtomicU64,
     frames: AtomicU64,
+    /// Size of the large values that frames refer to, whether or not they were collected.
+    held_bytes: AtomicU64,
     /// Number of frames that concern several shards, so far.
     joints: AtomicU64,
     dirty: Box<[AtomicBool]>,
@@ -74,11 +76,27 @@ impl fmt::Debug for Nudge {
     }
 }
 
+/// A large value that counts as held by the log until this is dropped.
+struct HeldValue(Bytes, Arc<LogShared>);
+
+impl AsRef<[u8]> for HeldValue {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for HeldValue {
+    fn drop(&mut self) {
+        self.1.held_bytes.fetch_sub(self.0.len() as u64, Ordering::Relaxed);
+    }
+}
+
 impl LogShared {
     pub(super) fn new(shards: usize) -> LogShared {
         LogShared {
             bytes: AtomicU64::new(0),
             frames: AtomicU64::new(0),
+            held_bytes: AtomicU64::new(0),
             joints: AtomicU64::new(0),
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             restarts: Group::all().map(|_| AtomicU32::new(0)).collect(),
@@ -86,6 +104,17 @@ impl LogShared {
             whole_values: AtomicBool::new(false),
             nudge: OnceLock::new(),
         }
+    }
+
+    /// Counts a value in [`LogShared::held_bytes`] for as long as the result or a clone exists.
+    pub(super) fn hold(self: &Arc<Self>, value: Bytes) -> Bytes {
+        self.held_bytes.fetch_add(value.len() as u64, Ordering::Relaxed);
+        Bytes::from_owner(HeldValue(value, Arc::clone(self)))
+    }
+
+    /// Size of the large values that are still to be written to disk or sent to replicas.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.held_bytes.load(Ordering::Relaxed)
     }
 
     /// A group's log restarts, so its sequence numbers may go back.

@@ -55,6 +55,9 @@ impl Engine {
     /// returns whether there is enough. The caller's command has `own` such bytes in all.
     fn make_loose_room(&self, own: u64, added: u64, now: Time) -> bool {
         let (pool, loose) = (&self.pool, self.extents.staying_bytes());
+        // Deleted and evicted values stay until the log has written them. The log has its own
+        // bounds, so they are no reason to refuse a value.
+        let loose = loose.saturating_sub(self.log.held_bytes()).max(self.incoming_bytes());
         if loose > pool.bound() || loose > own && loose > pool.loose_max(own) {
             return false;
         }

@@ -221,6 +221,20 @@ fn replicas_in_one_shard_do_not_make_it_refuse_writes() {
 }
 
 #[test]
+fn deleted_values_that_wait_for_the_log_do_not_cause_refusals() {
+    let engine = engine(Policy::TinyLfu, 32, 4);
+    engine.open_log();
+    engine.start_log();
+    succeed(write(&engine, "set large", 11 << 20));
+    succeed(command(&engine, "del large"));
+    assert!(engine.loose_bytes() >= 11 * MIB);
+    let mut buffers = [(); 3].map(|()| engine.buffer(7 << 20).expect("memory"));
+    let claims = buffers.each_mut().map(|buffer| engine.claim(buffer, 7 << 20, 0, NOW));
+    // Values that are being received still share half of the limit.
+    assert_eq!(claims, [true, true, false]);
+}
+
+#[test]
 fn a_promotion_needs_no_second_copy() {
     for (tag, mib) in [("", 61), ("{t}", 61), ("{t}", 30)] {
         let engine = engine(Policy::TinyLfu, 64, 4);
