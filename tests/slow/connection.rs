@@ -27,6 +27,8 @@ pub(crate) fn is_retryable(reply: &Reply) -> bool {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
     pub(crate) bytes: u64,
+    /// Large values that are being received, or that only replies and log records still use.
+    pub(crate) loose_bytes: u64,
     pub(crate) evictions: u64,
 }
 
@@ -60,9 +62,13 @@ impl Connection {
     }
 
     pub(crate) fn usage(&mut self) -> Usage {
-        let info = self.info(&["INFO", "memory", "stats"]);
+        let info = self.info(&["INFO", "memory", "stats", "crabcache"]);
         let field = |name| number_after(&info, name).expect(name);
-        Usage { bytes: field("used_memory:"), evictions: field("evicted_keys:") }
+        Usage {
+            bytes: field("used_memory:"),
+            loose_bytes: field("loose_bytes:"),
+            evictions: field("evicted_keys:"),
+        }
     }
 
     /// Number of keys on the node, including replicas. Not for a forwarding port.

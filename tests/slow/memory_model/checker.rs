@@ -77,11 +77,6 @@ impl Checker {
         }
     }
 
-    /// The memory in use on the fullest node.
-    pub(super) fn most_used(&self) -> u64 {
-        self.usage.values().map(|usage| usage.bytes).max().unwrap_or(0)
-    }
-
     /// Stops using a node, whose counters will start from zero.
     pub(super) fn forget_node(&mut self, node: u16) {
         self.servers.disconnect(node);
@@ -186,16 +181,25 @@ impl Checker {
     }
 
     /// Asserts that each node that has evicted since the last call was at least 90 % full, counting
-    /// `working_bytes` for the unit that ran.
+    /// `working_bytes` for the unit that ran, and deleted values that the log has yet to write.
     fn check_evictions(&mut self, mut working_bytes: u64, cause: &dyn std::fmt::Debug) {
         if self.is_disrupted {
             // Any value may have arrived on a node, or been evicted there, between two samples.
-            working_bytes += self.data.values().map(Value::bytes).max().unwrap_or(0);
+            working_bytes += self
+                .data
+                .iter()
+                .map(|(key, value)| value.bytes() * key.kind.copies())
+                .max()
+                .unwrap_or(0);
         }
         for (node, now) in self.servers.usage() {
             let before = self.usage.insert(node, now).unwrap_or_default();
             let demand = self.demand.entry(node).or_default();
-            demand.push_front(before.bytes.max(now.bytes) + working_bytes);
+            demand.push_front(
+                before.bytes.max(now.bytes)
+                    + before.loose_bytes.max(now.loose_bytes)
+                    + working_bytes,
+            );
             demand.truncate(RECENT_SAMPLES);
             let evictions = now.evictions - before.evictions;
             self.counts.evictions += evictions;
@@ -234,7 +238,7 @@ impl Checker {
         let others = evictable.map(|(key, _)| *key).filter(|key| !used.contains(key));
         let keys: Vec<Key> = others.filter(|key| self.servers.holders(*key)[0] == node).collect();
         self.check_keys(self.servers.any_port(), &keys, Depth::Length);
-        keys.iter().filter_map(|key| self.data.get(key)).map(Value::bytes).sum()
+        keys.iter().filter_map(|key| Some(self.data.get(key)?.bytes() * key.kind.copies())).sum()
     }
 
     /// Compares keys on their primary with the model, and removes those that were evicted.

@@ -62,6 +62,13 @@ impl std::fmt::Debug for Observed {
     }
 }
 
+impl Kind {
+    /// How often each element is stored: a sorted set has its members by score and by name.
+    pub(super) fn copies(self) -> u64 {
+        if self == Kind::SortedSet { 2 } else { 1 }
+    }
+}
+
 impl Element {
     pub(super) fn text(self) -> String {
         let id = format!("{}:", self.id);

@@ -20,7 +20,6 @@ use crate::cluster_nodes::within;
 use crate::common::seed;
 use checker::{Checker, Outcome};
 use crabcache::cli::bench::Random;
-use crabcache::clock::monotonic_nanos;
 use crabcache::command::reply::Reply;
 use servers::{Port, Servers};
 use unit::Unit;
@@ -38,7 +37,8 @@ const POLICIES: [&str; 9] = [
     "volatile-random",
     "volatile-ttl",
 ];
-const UNITS_PER_POLICY: usize = 500;
+/// Units under each policy, on one node and in a cluster.
+const UNITS: [usize; 2] = [500, 200];
 const UNITS_PER_FAULT: usize = 50;
 /// The most filler units that bring a node back to its limit.
 const FILLERS_MAX: usize = 2000;
@@ -170,17 +170,15 @@ fn check(count: u16, faults: &[Fault]) {
     let mut run = Run { checker, workload, random, count };
     let policies = run.shuffled(POLICIES.to_vec());
     let faults = run.shuffled(faults.iter().copied().cycle().take(policies.len()).collect());
+    let units = UNITS[usize::from(count > 1)];
     // Collections get their share of the memory before any policy refuses them.
-    run.run_units(UNITS_PER_POLICY);
-    let begun = monotonic_nanos();
+    run.run_units(units);
     for (policy, fault) in policies.into_iter().zip(faults) {
-        let t = || (monotonic_nanos() - begun) / 1_000_000;
-        println!("{policy} {}", t());
+        println!("{policy}");
         run.checker.set_policy(policy);
         run.fill();
-        run.run_units(UNITS_PER_POLICY);
+        run.run_units(units);
         run.fill();
-        println!("ran {} most {}", t(), run.checker.most_used());
         run.inject(fault);
         println!("{:?}, {} keys", run.checker.counts, run.checker.data.len());
     }

@@ -144,14 +144,14 @@ impl Op {
 
     /// The most memory that the command needs in addition to what is stored before it.
     pub(super) fn working_bytes(&self, data: &Keyspace) -> u64 {
-        let stored = |key: &Key| data.get(key).map_or(0, Value::bytes);
+        let stored = |key: &Key| data.get(key).map_or(0, Value::bytes) * key.kind.copies();
         let sum = |elements: &[Element]| elements.iter().map(|element| element.len).sum::<u64>();
         match self {
             Op::Set { pairs, .. } => pairs.iter().map(|(_, element)| element.len).sum(),
             // A string that grows may be copied.
             Op::Add(key, new) if key.kind == Kind::String => stored(key) + 2 * sum(new),
             // The argument and the stored element exist at the same time.
-            Op::Add(_, new) => 2 * sum(new),
+            Op::Add(key, new) => (1 + key.kind.copies()) * sum(new),
             Op::Remove(_, element) => element.len,
             Op::Delete(_) | Op::Expire(_) | Op::Rename { .. } => 0,
             Op::Copy { from, .. } => stored(from),

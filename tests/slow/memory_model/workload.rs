@@ -14,8 +14,8 @@ const KINDS: [Kind; 7] =
 const VALUE_BYTES_MAX: u64 = LIMIT / 3;
 /// The most that a transaction writes. Its queue must fit into half of the client buffers.
 const QUEUED_BYTES_MAX: u64 = LIMIT / 5;
-/// The most that a command in a script or transaction copies from other keys. Admission cannot
-/// foresee that, so all of it must fit into the overdraft of an eighth of the limit.
+/// The most that a command in a script or transaction stores beyond its arguments. Admission cannot
+/// always foresee that, so all of it must fit into the overdraft of an eighth of the limit.
 const COPIED_BYTES_MAX: u64 = LIMIT / 128;
 const SCRIPT_HEADERS: [&str; 3] = ["", "", "#!lua\n"];
 
@@ -72,7 +72,8 @@ impl Workload {
         let (kind, index) = (self.pick(&KINDS), self.random.below(KEYS_PER_KIND));
         let key = Key { tag, kind, index };
         let to = Key { index: (index + 1) % KEYS_PER_KIND, ..key };
-        let [stored, stored_to] = [key, to].map(|key| data.get(&key).map_or(0, Value::bytes));
+        let [stored, stored_to] =
+            [key, to].map(|key| data.get(&key).map_or(0, Value::bytes) * kind.copies());
         let copied_max = if form == Form::Command { VALUE_BYTES_MAX } else { COPIED_BYTES_MAX };
         let may_copy = stored > 0 && stored + stored_to <= copied_max;
         match (self.random.below(100), kind) {
@@ -98,7 +99,10 @@ impl Workload {
             }
             _ => {
                 let count = if self.chance(60) { 1 } else { self.between(2, 200) };
-                Op::Add(key, self.elements(count, VALUE_BYTES_MAX - stored))
+                let is_unforeseen = kind.copies() > 1 && matches!(form, Form::Script(_));
+                let bytes_max = (VALUE_BYTES_MAX - stored) / kind.copies();
+                let bytes_max = bytes_max.min(if is_unforeseen { COPIED_BYTES_MAX } else { LIMIT });
+                Op::Add(key, self.elements(count, bytes_max))
             }
         }
     }
