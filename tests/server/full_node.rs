@@ -141,6 +141,20 @@ fn the_overdraft_is_bounded_and_survives_a_restart() {
     assert_eq!(Client::of(&start_loaded(&settings)).number(&["DBSIZE"]), keys);
 }
 
+#[cfg(feature = "scripts")]
+#[test]
+fn a_script_may_overdraw_beyond_what_can_be_evicted() {
+    let node = Node::start(&[NO_EVICTION[0], NO_EVICTION[2], "memory.policy=volatile-lru"]);
+    let mut client = Client::of(&node);
+    assert_eq!(client.number(&["SETRANGE", "persistent", "22000000", "x"]), 22_000_001);
+    assert_eq!(client.number(&["SETRANGE", "volatile", "10000000", "x"]), 10_000_001);
+    assert_eq!(client.number(&["EXPIRE", "volatile", "9999"]), 1);
+    let script = "redis.call('INCR', KEYS[1]) \
+                  return redis.call('SET', KEYS[2], string.rep('x', 12500000))";
+    assert_eq!(client.run(&["EVAL", script, "2", "n", "new"]), Reply::ok());
+    assert_eq!(client.number(&["EXISTS", "persistent", "n", "new"]), 3);
+}
+
 #[test]
 fn a_transaction_is_applied_completely_or_refused() {
     let node = Node::start(&NO_EVICTION);

@@ -150,7 +150,8 @@ impl Store {
         let may_stay = owed == 0
             || self.unlimited
             || self.roles.is_replica(local)
-            || self.unit == Unit::Admitted && self.is_within_overdraft(0)
+            || self.unit == Unit::Admitted
+                && (self.is_within_overdraft(0) || self.memory_max() > 0)
             || self.policy.evicts_all() && bytes <= self.part_of_limit(RESERVE_PART)
             || self.obtainable_bytes() >= 0;
         self.granted_bytes -= owed;
@@ -226,7 +227,9 @@ impl Store {
         if self.is_covered(bytes) {
             return Ok(());
         }
-        let is_admitted = self.unit == Unit::Admitted && self.is_within_overdraft(bytes);
+        // The overdraft comes on top of what can be evicted, with which the unit was admitted.
+        let is_admitted = self.unit == Unit::Admitted
+            && (self.is_within_overdraft(bytes) || bytes <= self.memory_max());
         if !is_admitted && !self.is_repayable(bytes) {
             return Err(Full);
         }
