@@ -14,6 +14,8 @@ const KINDS: [Kind; 7] =
 const VALUE_BYTES_MAX: u64 = LIMIT / 3;
 /// The most that a transaction writes. Its queue must fit into half of the client buffers.
 const QUEUED_BYTES_MAX: u64 = LIMIT / 5;
+/// The size of a queued command with many elements, which takes client buffers while it arrives.
+const QUEUED_BATCH_BYTES_MAX: u64 = LIMIT / 32;
 /// The most that a command in a script or transaction stores beyond its arguments. Admission cannot
 /// always foresee that, so all of it must fit into the overdraft of an eighth of the limit.
 const COPIED_BYTES_MAX: u64 = LIMIT / 128;
@@ -99,10 +101,13 @@ impl Workload {
             }
             _ => {
                 let count = if self.chance(60) { 1 } else { self.between(2, 200) };
-                let is_unforeseen = kind.copies() > 1 && matches!(form, Form::Script(_));
+                let form_max = match form {
+                    Form::Script(_) if kind.copies() > 1 => COPIED_BYTES_MAX,
+                    Form::Transaction if count > 1 => QUEUED_BATCH_BYTES_MAX,
+                    _ => VALUE_BYTES_MAX,
+                };
                 let bytes_max = (VALUE_BYTES_MAX - stored) / kind.copies();
-                let bytes_max = bytes_max.min(if is_unforeseen { COPIED_BYTES_MAX } else { LIMIT });
-                Op::Add(key, self.elements(count, bytes_max))
+                Op::Add(key, self.elements(count, bytes_max.min(form_max)))
             }
         }
     }
