@@ -146,8 +146,8 @@ impl Engine {
         }
     }
 
-    /// Applies an effect again after other shards have freed what they can. If that is not enough, the item
-    /// is removed, because an outdated value or deadline would be wrong.
+    /// Applies an effect again after other shards have freed what they can. If that is not enough,
+    /// the item is removed, because an outdated value or deadline would be wrong.
     #[cold]
     fn apply_again(
         &self,

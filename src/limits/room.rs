@@ -12,8 +12,8 @@ pub const CHANGE_AHEAD_BYTES_MIN: usize = 256 * 1024;
 /// A large string and its copy must leave this part of the limit to other keys.
 pub const COPY_LEAVES_PART: u64 = 8;
 /// Where nothing can be evicted, scripts and transactions that have begun to write, and changes of
-/// TTLs, may exceed the limit by this part of it. Scripts that first remove data begin until half of
-/// that is used.
+/// TTLs, may exceed the limit by this part of it. Scripts that first remove data begin until half
+/// of that is used.
 pub const OVERDRAFT_PART: u64 = 8;
 /// Scripts and transactions evict nothing until they have exceeded the limit by this part of it.
 pub const DEFERRED_EVICTION_PART: u64 = 16;

@@ -246,7 +246,7 @@ fn a_promotion_needs_no_second_copy() {
             assert_eq!(shard.store().set(&key, Value::Slice(&[0; 1000]), None, NOW), Ok(()));
         }
         let before = engine.used_bytes();
-        let promoted = |group: &Group| !tag.is_empty() || group.number() / 4 % 2 == 0;
+        let promoted = |group: &Group| !tag.is_empty() || (group.number() / 4).is_multiple_of(2);
         Group::all().filter(promoted).for_each(|g| engine.become_primary(g, Epoch(2), NOW));
         let peak = maintain(&engine);
         assert!(peak < before + MIB, "{tag} {mib}: {before} grew to {peak}");

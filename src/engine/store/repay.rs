@@ -59,8 +59,8 @@ impl Store {
         self.counters.evictions == evictions && self.roles.has_fenced()
     }
 
-    /// Frees about `bytes` by cleaning, in at most `steps` steps, keeps them, and returns how many it
-    /// has freed.
+    /// Frees about `bytes` by cleaning, in at most `steps` steps, keeps them, and returns how many
+    /// it has freed.
     pub(in crate::engine) fn free_without_eviction(
         &mut self,
         bytes: u64,

@@ -53,8 +53,8 @@ fn a_write_at_the_bound_does_one_step_and_stays_near_the_bound() {
                     let name = rng.below(i + 1).to_le_bytes();
                     store.get(&Key::new(&name, &HashSeed::new(7)), now);
                 }
-                // What is overdrawn, blocks for items of several TTL classes that are moved, and what
-                // the index takes beside its blocks.
+                // What is overdrawn, blocks for items of several TTL classes that are moved, and
+                // what the index takes beside its blocks.
                 let most = BOUND + BOUND / 128 + 4 * store.arena.block_bytes() as u64;
                 assert!(store.used_bytes() <= most, "{policy:?} {i}: {:?}", store.stats());
             }
