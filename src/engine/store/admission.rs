@@ -40,6 +40,15 @@ pub(super) struct Contender {
     pub(super) is_collection: bool,
 }
 
+impl Contender {
+    /// Whether it is used so regularly that its size must not count against it. Frequencies
+    /// saturate, so otherwise no amount of use could save a large key.
+    fn outlives(self, victim: Contender) -> bool {
+        let needed = if self.is_collection { 1 } else { REGULAR_REFERENCES };
+        self.size > victim.size && victim.references == 0 && self.references >= needed
+    }
+}
+
 /// The statistics of the policy.
 #[derive(Debug)]
 pub(super) struct Admission {
@@ -146,8 +155,8 @@ impl Admission {
             u128::from(2 * u64::from(self.sketch.estimate(contender.hash)) + 1)
                 * u128::from(size(other))
         };
-        let admit = worth(candidate, victim) > worth(victim, candidate)
-            || self.is_in_use(candidate, victim);
+        let admit =
+            worth(candidate, victim) > worth(victim, candidate) || candidate.outlives(victim);
         if admit {
             self.admitted += 1;
         } else {
@@ -157,17 +166,6 @@ impl Admission {
             }
         }
         admit
-    }
-
-    /// Whether a candidate is used so regularly that its size must not count against it.
-    /// Frequencies saturate, so otherwise no amount of use could save a large key.
-    fn is_in_use(&self, candidate: Contender, victim: Contender) -> bool {
-        if candidate.size <= victim.size || victim.references > 0 {
-            return false;
-        }
-        candidate.references >= REGULAR_REFERENCES
-            || candidate.references > 0
-                && (candidate.is_collection || self.sketch.estimate(victim.hash) <= 1)
     }
 
     /// Number of rounds of the hand that an item of `size` survives in the main region without

@@ -194,8 +194,9 @@ impl Store {
             return self.evict_main(now, true);
         };
         let (candidate, is_large) = (self.contender(&candidate), self.is_large(&candidate));
-        if is_large && main > 0 && window.saturating_sub(candidate.size) < target {
-            // It fills the window alone, and has had less time than others to be requested.
+        let fills_window = is_large && candidate.size > target / 2;
+        if fills_window && main > 0 && window.saturating_sub(candidate.size) < target {
+            // It has had much less time than others to be requested.
             return self.evict_main(now, true);
         }
         let victim = match self.main_victim(true, now) {
