@@ -75,6 +75,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Begins or ends the loading of a log. Meanwhile its largest values may exceed the memory
+    /// limit, because the records of different groups are applied in any order.
+    pub fn set_loading(&self, is_loading: bool) {
+        self.pool.set_loading(is_loading);
+    }
+
     /// Decodes all effects of a payload, or none.
     fn take_steps<'a>(
         &self,

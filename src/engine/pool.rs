@@ -2,9 +2,9 @@
 //! return to it. Only atomics, so a shard uses it under its own lock. See decision 0017.
 
 use super::extents::Extents;
-use crate::limits::{LOOSE_PART, OVERHEAD_PART};
+use crate::limits::{LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// The value of a limit that is not set.
 pub(super) const NO_LIMIT: u64 = u64::MAX;
@@ -23,6 +23,10 @@ pub(super) struct Pool {
     /// Size of the values of one command that is being received, if they exceed the share of the
     /// limit that all values outside of shards may use together.
     largest_request: AtomicU64,
+    /// Whether a log is being loaded, …
+    is_loading: AtomicBool,
+    /// … and the debt that is no reason to evict or refuse meanwhile.
+    tolerated_debt: AtomicU64,
     extents: Arc<Extents>,
     offers: Box<[PublishedOffer]>,
 }
@@ -58,6 +62,8 @@ impl Pool {
             charged: AtomicU64::new(0),
             overhead: AtomicU64::new(0),
             largest_request: AtomicU64::new(0),
+            is_loading: AtomicBool::new(false),
+            tolerated_debt: AtomicU64::new(0),
             extents,
             offers: (0..shards).map(|_| PublishedOffer::default()).collect(),
         }
@@ -132,6 +138,27 @@ impl Pool {
         }
     }
 
+    /// Begins or ends the loading of a log.
+    pub(super) fn set_loading(&self, is_loading: bool) {
+        self.is_loading.store(is_loading, Relaxed);
+        self.tolerated_debt.store(0, Relaxed);
+    }
+
+    /// Notes the size of a large value that a log record writes. Groups are loaded independently,
+    /// so it may arrive before the eviction that made space for it, or before its old version goes.
+    pub(super) fn note_replayed(&self, bytes: u64) {
+        if self.is_loading.load(Relaxed) {
+            let bytes = bytes.min(self.limit() / 3).saturating_mul(LOADING_LARGE_VALUES);
+            self.tolerated_debt.fetch_max(bytes, Relaxed);
+        }
+    }
+
+    /// Whether the node is loading a log and has not used up the debt that it tolerates for that.
+    pub(super) fn is_tolerating_debt(&self) -> bool {
+        let tolerated = self.tolerated_debt.load(Relaxed);
+        tolerated > 0 && self.debt() < tolerated
+    }
+
     /// The part of the limit that shards may use. Unsent replies can keep any amount of deleted
     /// values alive, so they count only up to [`Pool::loose_max`].
     #[inline]
@@ -200,10 +227,10 @@ impl Pool {
         self.offers.iter().map(read).enumerate()
     }
 
-    /// Bytes that would be free after all shards had returned what they offer.
+    /// Bytes that would be free after all shards had returned what they offer, plus tolerated debt.
     pub(super) fn obtainable(&self) -> i64 {
         let offered = self.offers().map(|(_, offer)| offer.unused_bytes + offer.evictable_bytes);
-        self.free() + signed(offered.sum())
+        self.free() + signed(offered.sum()) + signed(self.tolerated_debt.load(Relaxed))
     }
 }
 

@@ -31,6 +31,9 @@ pub const OVERHEAD_ALLOWANCE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 pub const OVERHEAD_SAMPLE_MS: u64 = 50;
 /// Number of consecutive measurements in which it must appear.
 pub const OVERHEAD_SAMPLES: usize = 4;
+/// While a log is loaded, this many times its largest value may exceed the limit before anything is
+/// evicted or refused. A value counts as at most a third of the limit.
+pub const LOADING_LARGE_VALUES: u64 = 2;
 /// Accesses are counted for eviction once less than this part of the limit is free.
 pub const TRACKING_FREE_PART: u64 = 5;
 /// For this long after a group's role has changed, a shard cleans more before it evicts.

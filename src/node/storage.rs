@@ -226,16 +226,19 @@ impl Storage {
         let overdraft = if policy.evicts_all() { 0 } else { engine.overdraft_bytes() };
         let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART + overdraft);
         engine.set_limits(Some(wide), items);
+        engine.set_loading(true);
         let recovered = self.recover(shared, clustered);
+        engine.set_loading(false);
         // Unless the limit was changed meanwhile.
         if engine.max_memory() == Some(wide) {
             engine.set_limits(Some(bound), items);
         }
         let (found, damaged, refused) = recovered?;
-        if refused > 0 && !policy.evicts_all() {
+        let used = engine.used_bytes();
+        // Loading may have exceeded even the wider limit, for the sake of large values.
+        let is_too_large = refused > 0 || used > wide.saturating_add(overdraft);
+        if is_too_large && !policy.evicts_all() {
             let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-            // Memory of the items that fit, and of those that did not.
-            let used = engine.used_bytes();
             return Err(format!(
                 "the data does not fit into memory.max_memory ({} MiB), and memory.policy ({}) \
                  does not allow eviction. Nothing was changed. About {} MiB are needed",

@@ -5,9 +5,10 @@ use crate::engine_ops::{run, run_by, words};
 use cluster::record::Epoch;
 use cluster::slot::{Group, Slot};
 use crabcache::cli::bench::Random;
+use crabcache::command::effect::Effect;
 use crabcache::command::reply::Reply;
 use crabcache::command::{Time, Value};
-use crabcache::engine::{Access, Duty, Engine, EngineOptions, Policy, Reach, When};
+use crabcache::engine::{Access, Duty, Engine, EngineOptions, Payload, Policy, Reach, When};
 
 const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;
@@ -303,6 +304,28 @@ fn idle_shards_of_a_small_node_return_their_spare_blocks() {
     let is_stored = |i: &u32| write(&engine, &format!("set {{t}}{i}"), 1000) == Reply::ok();
     assert!((0..100_000).take_while(is_stored).count() < 100_000);
     assert!(engine.used_bytes() > 62 * MIB, "{}", engine.used_bytes());
+}
+
+#[test]
+fn loading_evicts_nothing_for_a_large_value_that_arrives_before_the_deletion_of_another() {
+    for policy in [Policy::TinyLfu, Policy::NoEviction] {
+        let engine = engine(policy, 32, 4);
+        flood(&engine, "small", 18);
+        engine.set_loading(true);
+        let value = vec![0; 10 << 20];
+        let set = |key| Effect::Set { key, value: &value, deadline: None };
+        let delete = |key| Effect::Delete { key };
+        for effect in [set(b"a"), set(b"b"), set(b"c"), delete(b"a"), delete(b"b")] {
+            let (mut bytes, mut refused) = (Vec::new(), Vec::new());
+            effect.encode(&mut bytes);
+            let group = Slot::of(effect.key().expect("a key")).group();
+            let done = engine.apply(&[Payload { group, bytes: &bytes, now: NOW }], &mut refused);
+            assert!(done.is_ok() && refused.is_empty(), "{policy:?}");
+        }
+        engine.set_loading(false);
+        maintain(&engine);
+        assert!(evictions(&engine) == 0 && exists(&engine, "c"), "{policy:?}");
+    }
 }
 
 #[test]

@@ -102,6 +102,7 @@ impl Store {
     ) -> Result<(), Full> {
         let grown = if self.has_memory_limit() { added_bytes(kind, edits) } else { 0 };
         if grown > 0 {
+            self.account.pool.note_replayed(self.larges.get(id).bytes() as u64);
             self.make_room_to_grow(key, grown, now)?;
             if self.find(key).is_none() {
                 // A log is replayed, and making room has removed the item, which had expired.

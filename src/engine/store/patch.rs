@@ -120,6 +120,7 @@ impl Store {
             {
                 return Err(Full);
             }
+            self.account.pool.note_replayed(after);
             self.make_room_to_grow(key, after - before, now)?;
             let stub = item::stub(id, after);
             let draft = Draft {

@@ -297,7 +297,7 @@ impl Store {
         }
         let is_due = match eviction {
             Eviction::Never => false,
-            Eviction::InTurn => self.may_advance_hand(),
+            Eviction::InTurn => self.may_advance_hand() && !self.account.pool.is_tolerating_debt(),
             Eviction::Forced => true,
         };
         if is_due {
@@ -385,6 +385,7 @@ impl Store {
         if !self.has_memory_limit() {
             return Ok(());
         }
+        self.account.pool.note_replayed(bytes);
         let is_replica = self.roles.is_replica(local);
         if is_replica {
             self.account.pool.raise_ceiling(bytes);
