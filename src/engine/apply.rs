@@ -75,10 +75,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Begins or ends the loading of a log. Meanwhile its largest values may exceed the memory
-    /// limit, because the records of different groups are applied in any order.
-    pub fn set_loading(&self, is_loading: bool) {
-        self.pool.set_loading(is_loading);
+    /// Begins to load a log. Its largest values may exceed the memory limit by up to `extra_bytes`,
+    /// because the records of different groups are applied in any order.
+    pub fn begin_loading(&self, extra_bytes: u64) {
+        self.pool.set_loading_extra(extra_bytes);
+    }
+
+    /// Ends what [`Engine::begin_loading`] began.
+    pub fn end_loading(&self) {
+        self.pool.set_loading_extra(0);
     }
 
     /// Decodes all effects of a payload, or none.

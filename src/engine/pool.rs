@@ -4,7 +4,7 @@
 use super::extents::Extents;
 use crate::limits::{LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The value of a limit that is not set.
 pub(super) const NO_LIMIT: u64 = u64::MAX;
@@ -23,9 +23,9 @@ pub(super) struct Pool {
     /// Size of the values of one command that is being received, if they exceed the share of the
     /// limit that all values outside of shards may use together.
     largest_request: AtomicU64,
-    /// Whether a log is being loaded, …
-    is_loading: AtomicBool,
-    /// … and the debt that is no reason to evict or refuse meanwhile.
+    /// The upper bound of `tolerated_debt`; 0 unless a log is being loaded.
+    loading_extra: AtomicU64,
+    /// Debt that is no reason to evict or refuse.
     tolerated_debt: AtomicU64,
     extents: Arc<Extents>,
     offers: Box<[PublishedOffer]>,
@@ -62,7 +62,7 @@ impl Pool {
             charged: AtomicU64::new(0),
             overhead: AtomicU64::new(0),
             largest_request: AtomicU64::new(0),
-            is_loading: AtomicBool::new(false),
+            loading_extra: AtomicU64::new(0),
             tolerated_debt: AtomicU64::new(0),
             extents,
             offers: (0..shards).map(|_| PublishedOffer::default()).collect(),
@@ -138,18 +138,18 @@ impl Pool {
         }
     }
 
-    /// Begins or ends the loading of a log.
-    pub(super) fn set_loading(&self, is_loading: bool) {
-        self.is_loading.store(is_loading, Relaxed);
+    /// Sets the most debt that loading a log may tolerate.
+    pub(super) fn set_loading_extra(&self, bytes: u64) {
+        self.loading_extra.store(bytes, Relaxed);
         self.tolerated_debt.store(0, Relaxed);
     }
 
     /// Notes the size of a large value that a log record writes. Groups are loaded independently,
     /// so it may arrive before the eviction that made space for it, or before its old version goes.
     pub(super) fn note_replayed(&self, bytes: u64) {
-        if self.is_loading.load(Relaxed) {
+        if let extra @ 1.. = self.loading_extra.load(Relaxed) {
             let bytes = bytes.min(self.limit() / 3).saturating_mul(LOADING_LARGE_VALUES);
-            self.tolerated_debt.fetch_max(bytes, Relaxed);
+            self.tolerated_debt.fetch_max(bytes.min(extra), Relaxed);
         }
     }
 

@@ -12,7 +12,7 @@ pub const RECOVERY_WAITING_FRAMES_MAX: usize = 256 * 1024;
 pub const WAL_NUMBER_MS_MAX: u64 = 1000;
 /// Most missing log files that are listed by name.
 pub const RECOVERY_MISSING_FILES_MAX: usize = 1024;
-/// Unless it is configured, the log's buffer takes at most this part of the memory limit, …
+/// At its default size, the log's buffer takes at most this part of the memory limit, …
 pub const WAL_BUFFER_PART: u64 = 64;
 /// … or this much if that is more.
 pub const WAL_BUFFER_BYTES_LEAST: u64 = 2 * 1024 * 1024;

@@ -92,5 +92,9 @@ const _: () = assert!(HANDOVER_MS_MAX < super::FORWARD_WAIT_MS_MAX);
 pub const HANDOVER_DECIDED_MS_MAX: u64 = 60;
 /// Interval at which a node checks whether it has memory for more replicas, in milliseconds.
 pub const CAPACITY_CHECK_MS: u64 = 250;
-// A node that has restored its replicas above its limit can still load them after a restart.
-const _: () = assert!(cluster::replication::RESTORE_OVERDRAFT_PART > super::RECOVERY_SPARE_PART);
+// A node gets an overdraft back from other nodes, and can load what it has got back.
+const _: () = assert!(cluster::replication::RESTORE_OVERDRAFT_PART < super::OVERDRAFT_PART);
+const _: () = assert!(
+    1024 / cluster::replication::RESTORE_OVERDRAFT_PART
+        < 1024 / super::RECOVERY_SPARE_PART + 1024 / super::OVERDRAFT_PART
+);

@@ -5,7 +5,7 @@ use super::NodeError;
 use super::{incomplete, last_save};
 use crate::clock;
 use crate::command::Time;
-use crate::config::{Config, OnError, WalPolicy};
+use crate::config::{Config, OnError, WalPolicy, machine};
 use crate::engine::{self, Engine};
 use crate::limits;
 use crate::metrics::{LoadFacts, RecoveryFacts};
@@ -226,9 +226,11 @@ impl Storage {
         let overdraft = if policy.evicts_all() { 0 } else { engine.overdraft_bytes() };
         let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART + overdraft);
         engine.set_limits(Some(wide), items);
-        engine.set_loading(true);
+        let usable =
+            machine::memory_bytes().map_or(u64::MAX, |all| all - all / limits::RECOVERY_SPARE_PART);
+        engine.begin_loading(usable.saturating_sub(wide));
         let recovered = self.recover(shared, clustered);
-        engine.set_loading(false);
+        engine.end_loading();
         // Unless the limit was changed meanwhile.
         if engine.max_memory() == Some(wide) {
             engine.set_limits(Some(bound), items);
@@ -236,7 +238,10 @@ impl Storage {
         let (found, damaged, refused) = recovered?;
         let used = engine.used_bytes();
         // Loading may have exceeded even the wider limit, for the sake of large values.
-        let is_too_large = refused > 0 || used > wide.saturating_add(overdraft);
+        let is_too_large = refused > 0
+            || engine
+                .capacity()
+                .is_some_and(|kept| kept.used_bytes > wide.saturating_add(overdraft));
         if is_too_large && !policy.evicts_all() {
             let mib = |bytes: u64| bytes.div_ceil(1 << 20);
             return Err(format!(

@@ -311,7 +311,7 @@ fn loading_evicts_nothing_for_a_large_value_that_arrives_before_the_deletion_of_
     for policy in [Policy::TinyLfu, Policy::NoEviction] {
         let engine = engine(policy, 32, 4);
         flood(&engine, "small", 18);
-        engine.set_loading(true);
+        engine.begin_loading(u64::MAX);
         let value = vec![0; 10 << 20];
         let set = |key| Effect::Set { key, value: &value, deadline: None };
         let delete = |key| Effect::Delete { key };
@@ -322,7 +322,7 @@ fn loading_evicts_nothing_for_a_large_value_that_arrives_before_the_deletion_of_
             let done = engine.apply(&[Payload { group, bytes: &bytes, now: NOW }], &mut refused);
             assert!(done.is_ok() && refused.is_empty(), "{policy:?}");
         }
-        engine.set_loading(false);
+        engine.end_loading();
         maintain(&engine);
         assert!(evictions(&engine) == 0 && exists(&engine, "c"), "{policy:?}");
     }

@@ -19,10 +19,10 @@ impl Store {
         self.is_unsettled = true;
     }
 
-    /// Approximate memory of the items of flushed groups.
+    /// Approximate memory of the items of flushed groups. Large values are left out, since one that
+    /// stays would inflate the mean.
     pub(super) fn flushed_bytes(&self) -> u64 {
-        let all = self.segments.live_bytes() + self.bigs.bytes() + self.larges.bytes();
-        all / self.segments.live_items().max(1) * self.index.detached_items()
+        self.segments.live_bytes() / self.segments.live_items().max(1) * self.index.detached_items()
     }
 
     /// Whether items of flushed groups still take memory.

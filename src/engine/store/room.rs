@@ -118,6 +118,10 @@ impl Store {
             if self.len() < self.limit_items || room && (enough || step >= STEPS_MAX) {
                 return Ok(true);
             }
+            if enough && self.has_flushed() {
+                // Nothing can be evicted before those items are freed; maintenance does both.
+                return Ok(true);
+            }
             let expiries = self.counters.expiries;
             let gone = !enough && self.expire_step(now) || self.evict_led(now);
             if !gone && self.counters.expiries == expiries {

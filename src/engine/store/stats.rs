@@ -84,7 +84,7 @@ impl Store {
     /// Like [`Store::item_use`], without items that may be evicted because they have a TTL.
     pub(in crate::engine) fn unevictable_item_use(&self) -> Use {
         let volatile = if self.policy.only_volatile() { self.segments.with_deadline[0] } else { 0 };
-        Use { held: self.len() - volatile, limit: self.limit_items }
+        Use { held: self.len().saturating_sub(volatile), limit: self.limit_items }
     }
 
     /// Memory use in bytes.
@@ -112,10 +112,20 @@ impl Store {
         let admission = self.admission.as_ref().map(Admission::counts).unwrap_or_default();
         let index_bytes = self.index.blocks() * self.arena.block_bytes() + self.index.heap_bytes();
         let pool = &self.account.pool;
+        // The segments count the items of flushed groups until they are freed.
+        let in_segments: u64 = self.segments.with_deadline.iter().sum();
+        let items_with_deadline = in_segments.min(self.len());
+        let deadline_sum_ms = match items_with_deadline < in_segments {
+            true => {
+                self.segments.deadline_sum_ms / u128::from(in_segments)
+                    * u128::from(items_with_deadline)
+            }
+            false => self.segments.deadline_sum_ms,
+        };
         StoreStats {
             items: self.len(),
-            items_with_deadline: self.segments.with_deadline.iter().sum(),
-            deadline_sum_ms: self.segments.deadline_sum_ms,
+            items_with_deadline,
+            deadline_sum_ms,
             hits: self.counters.hits,
             misses: self.counters.misses,
             evictions: self.counters.evictions,
