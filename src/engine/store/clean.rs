@@ -15,6 +15,8 @@ const CLEAN_ABOVE: u64 = 8;
 const CLEAN_ABOVE_REWRITING: u64 = 20;
 /// The node is short of memory when less than this part of its limit is free.
 const SHORT_FREE_PART: u64 = 16;
+/// The index is compacted when less than this part of the node's limit is free.
+const COMPACT_FREE_PART: u64 = 4;
 /// Milliseconds after the last such change for which this holds.
 const REWRITING_MS: u64 = 1000;
 /// Percentage of dead and expired bytes above which cleaning a segment is worthwhile.
@@ -98,6 +100,9 @@ impl Store {
             self.start_tracking();
         }
         more |= self.repay_debt_step(now);
+        if self.segments.work().leaves == 0 && self.account.pool.has_less_than(COMPACT_FREE_PART) {
+            more |= self.compact_step();
+        }
         more |= self.promote_step(now);
         self.segments.work().assert_bounded();
         more

@@ -233,7 +233,7 @@ fn a_bound_far_below_what_the_index_took_leaves_a_cache_that_works() {
             store.set(&Key::new(&name, &HashSeed::new(7)), Value::Slice(b"v"), None, Time(1))
         };
         (0..1_500_000).for_each(|i| put(&mut store, i).expect("room"));
-        store.set_limits(Some(3 * 1024 * 1024), None);
+        store.set_limits(Some(2 * 1024 * 1024), None);
         for i in 0..200_000 {
             if i % 100 == 0 {
                 store.upkeep(Time(1));
@@ -242,8 +242,8 @@ fn a_bound_far_below_what_the_index_took_leaves_a_cache_that_works() {
         }
         while store.upkeep(Time(1)) {}
         let stats = store.stats();
-        assert!(stats.used_bytes <= 3 * 1024 * 1024 * 101 / 100, "{policy:?} {stats:?}");
-        assert!(stats.items > 50_000, "{policy:?} {stats:?}");
+        assert!(stats.used_bytes <= 2 * 1024 * 1024 * 101 / 100, "{policy:?} {stats:?}");
+        assert!(stats.items > 20_000, "{policy:?} {stats:?}");
     }
 }
 
