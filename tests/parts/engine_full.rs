@@ -161,6 +161,21 @@ fn a_key_of_half_the_node_stays_while_it_is_read_and_not_longer() {
 }
 
 #[test]
+fn a_key_that_is_alone_in_the_main_region_stays_while_it_is_read() {
+    for policy in RECENCY_POLICIES {
+        for elements in [45_000, 55_000] {
+            let engine = engine(policy, 64, 4);
+            (0..elements).for_each(|_| succeed(write(&engine, "rpush list", 1000)));
+            for i in 0..300 {
+                (0..500).for_each(|j| succeed(write(&engine, &format!("set {i}:{j}"), 1000)));
+                let len = command(&engine, "llen list");
+                assert_eq!(len, Reply::Integer(elements), "{policy:?} in round {i}");
+            }
+        }
+    }
+}
+
+#[test]
 fn hot_keys_of_one_slot_take_memory_from_cold_keys_in_other_shards() {
     for policy in [Policy::TinyLfu, Policy::AllKeysLru] {
         let engine = engine(policy, 64, 4);

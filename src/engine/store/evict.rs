@@ -20,6 +20,10 @@ const EXPECTED_GROWTH: u64 = 4;
 const EXPECTED_ITEMS_MIN: u64 = 4096;
 /// An item counts as large from this many times the mean size.
 const LARGE_FACTOR: u64 = 4;
+/// The window's share of the items may exceed its share of the bytes by this much, …
+const WINDOW_ITEMS_EXCESS_MAX: f64 = 0.4;
+/// … up to this share.
+const WINDOW_ITEMS_SHARE_MAX: f64 = 0.85;
 
 /// A position in a segment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -186,7 +190,14 @@ impl Store {
         let items = self.len();
         let Some(admission) = &mut self.admission else { return self.evict_main(now, true) };
         admission.adapt(items, window, main);
-        let target = (admission.window() * (window + main) as f64) as u64;
+        let share = admission.window();
+        let target = (share * (window + main) as f64) as u64;
+        if self.is_main_too_short(share)
+            && let Some(found) = self.under_hand(Region::Window, now)
+        {
+            let references = self.index.get(&found.at).references();
+            return self.move_to_main(&found, references, now) || self.evict(&found, now);
+        }
         if window == 0 || (window <= target && main > 0) {
             return self.evict_main(now, true);
         }
@@ -223,6 +234,17 @@ impl Store {
         self.move_to_main(&candidate, chances, now)
             || victim.is_some()
             || self.evict(&candidate, now)
+    }
+
+    /// Whether the main region has far fewer items than its share of the bytes suggests, because a
+    /// few are very large. Its hand would then come back to them before they can be used again.
+    fn is_main_too_short(&self, window_share: f64) -> bool {
+        let [window, main] =
+            [Region::Window, Region::Main].map(|region| self.segments.sums(region));
+        let most = (window_share + WINDOW_ITEMS_EXCESS_MAX).min(WINDOW_ITEMS_SHARE_MAX);
+        self.limit_items == u64::MAX
+            && main.big_bytes > window.bytes + window.big_bytes
+            && window.items as f64 > most * (window.items + main.items) as f64
     }
 
     /// Whether an item is several times as large as the mean of the main region.
