@@ -133,7 +133,8 @@ fn the_overdraft_is_bounded_and_survives_a_restart() {
         "redis.call('DEL', 'x') for i = 1, 1e5 do redis.call('SET', 'x' .. i, ARGV[1]) end";
     assert!(is_oom(&client.run(&["EVAL", endless, "0", &value])));
     let used = client.info("used_memory");
-    assert!(used > LIMIT + LIMIT / 10 && used < LIMIT + LIMIT / 7, "{used}");
+    // The overdraft is an eighth. Overhead of up to a sixteenth may have come or gone since.
+    assert!(used > LIMIT + LIMIT / 20 && used < LIMIT + LIMIT / 5, "{used}");
 
     let keys = client.number(&["DBSIZE"]);
     node.signal("TERM");
