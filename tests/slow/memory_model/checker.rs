@@ -69,6 +69,12 @@ impl Checker {
         self.policy = policy;
     }
 
+    /// Lets the nodes evict, so that a move continues which has stopped for lack of memory.
+    pub(super) fn allow_eviction(&mut self) {
+        self.policy = "allkeys-lru";
+        self.configure(self.policy);
+    }
+
     fn configure(&mut self, policy: &str) {
         for node in self.servers.connected() {
             let command = ["CONFIG", "SET", "maxmemory-policy", policy];

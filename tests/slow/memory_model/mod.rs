@@ -131,9 +131,23 @@ impl Run {
             }
         }
         self.run_units(UNITS_PER_FAULT);
+        if matches!(fault, Fault::Move) {
+            within("a move that has ended or stopped", || {
+                if self.lacks_memory_for_replicas() {
+                    self.checker.allow_eviction();
+                }
+                (1..=self.count).all(|node| self.checker.servers.nodes.is_well(node))
+            });
+        }
         self.checker.servers.nodes.until_well();
         self.checker.audit();
         self.checker.is_disrupted = false;
+    }
+
+    fn lacks_memory_for_replicas(&self) -> bool {
+        let status = self.checker.servers.nodes.status(1).unwrap_or_default();
+        let mut findings = status["findings"].as_array().into_iter().flatten();
+        findings.any(|finding| finding["code"] == "replicas_do_not_fit")
     }
 
     /// Sends a script or transaction to its primary and kills that node. All earlier writes are
