@@ -282,6 +282,7 @@ impl Engine {
     pub fn rebalance(&self) {
         self.rest_watches();
         self.pool.expire_request();
+        self.pool.excused_debt();
         // A script may hold a shard for seconds.
         if !self.publish_all() {
             return;

@@ -2,7 +2,7 @@
 //! return to it. Only atomics, so a shard uses it under its own lock. See decision 0017.
 
 use super::extents::Extents;
-use crate::limits::{LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART};
+use crate::limits::{EXCUSED_DEBT_PART, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -23,6 +23,8 @@ pub(super) struct Pool {
     /// Size of the values of one command that is being received, if they exceed the share of the
     /// limit that all values outside of shards may use together.
     largest_request: AtomicU64,
+    /// The part of the debt that scripts and transactions have caused.
+    unit_debt: AtomicU64,
     /// The upper bound of `tolerated_debt`; 0 unless a log is being loaded.
     loading_extra: AtomicU64,
     /// Debt that is no reason to evict or refuse.
@@ -62,6 +64,7 @@ impl Pool {
             charged: AtomicU64::new(0),
             overhead: AtomicU64::new(0),
             largest_request: AtomicU64::new(0),
+            unit_debt: AtomicU64::new(0),
             loading_extra: AtomicU64::new(0),
             tolerated_debt: AtomicU64::new(0),
             extents,
@@ -181,6 +184,19 @@ impl Pool {
         self.free().min(0).unsigned_abs()
     }
 
+    /// Notes an overdraft of a script or transaction.
+    pub(super) fn add_unit_debt(&self, bytes: u64) {
+        self.unit_debt.fetch_add(bytes, Relaxed);
+    }
+
+    /// Debt that does not count against the overdraft of scripts and transactions, because replicas
+    /// or overhead have caused it. Call this regularly, so that repaid overdrafts are forgotten.
+    pub(super) fn excused_debt(&self) -> u64 {
+        let debt = self.debt();
+        let of_units = self.unit_debt.fetch_min(debt, Relaxed);
+        debt.saturating_sub(of_units).min(self.bound() / EXCUSED_DEBT_PART)
+    }
+
     /// Whether less than one in `part` bytes of the limit is free.
     pub(super) fn has_less_than(&self, part: u64) -> bool {
         let bound = self.bound();
@@ -268,6 +284,18 @@ mod tests {
         assert!(pool.debt() == 200 && !pool.take(0));
         pool.adjust(1200, 900);
         assert!(!pool.take(101) && pool.take(100));
+    }
+
+    #[test]
+    fn only_debt_that_units_did_not_cause_is_excused() {
+        let pool = pool(1600);
+        pool.adjust(0, 1680);
+        pool.add_unit_debt(30);
+        assert_eq!(pool.excused_debt(), 50);
+        pool.adjust(1680, 1600);
+        assert_eq!(pool.excused_debt(), 0);
+        pool.adjust(1600, 2000);
+        assert_eq!(pool.excused_debt(), 100);
     }
 
     #[test]

@@ -15,6 +15,9 @@ pub const COPY_LEAVES_PART: u64 = 8;
 /// TTLs, may exceed the limit by this part of it. Scripts that first remove data begin until half
 /// of that is used.
 pub const OVERDRAFT_PART: u64 = 8;
+/// Debt that replicas or overhead cause does not reduce that overdraft, up to this part of the
+/// limit.
+pub const EXCUSED_DEBT_PART: u64 = 16;
 /// Scripts and transactions evict nothing until they have exceeded the limit by this part of it.
 pub const DEFERRED_EVICTION_PART: u64 = 16;
 /// If replicas fill a node, this part of the limit beyond it is for the groups that the node leads.

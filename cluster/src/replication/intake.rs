@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 /// New replicas leave this part of the memory limit free, so that the node still accepts writes.
 const HEADROOM_PART: u64 = 16;
 /// Replicas that a node had before may exceed its limit by this part. Scripts and transactions can
-/// take a node an eighth above its limit, and it must get the same data back after a restart.
-pub const RESTORE_OVERDRAFT_PART: u64 = 6;
+/// take a node nearly that far above its limit, and it must get the same data back after a restart.
+pub const RESTORE_OVERDRAFT_PART: u64 = 5;
 /// A refused group is accepted again once this part of the limit more is free than at the refusal …
 const RETRY_GAIN_PART: u64 = 64;
 /// … or after this many milliseconds, because the group may have shrunk.

@@ -99,8 +99,8 @@ fn restarted_node_restores_its_replicas_but_takes_no_new_ones() {
     state.apply(&ControlCommand::Register(Registration::new(node(1), 2)));
     let is_own = |group: &Group| *group != moving && state.group(*group).is_holder(node(1));
     let own = Group::all().find(is_own).expect("a group of node 1");
-    assert_eq!(admitted_mib(&mut intake(&state, 62), own, NOW), 12);
-    assert_eq!(admitted_mib(&mut intake(&state, 72), own, NOW), 2, "with a full overdraft");
+    assert_eq!(admitted_mib(&mut intake(&state, 62), own, NOW), 14);
+    assert_eq!(admitted_mib(&mut intake(&state, 72), own, NOW), 4, "with a full overdraft");
     assert_eq!(admitted_mib(&mut intake(&state, 62), moving, NOW), 0);
 }
 

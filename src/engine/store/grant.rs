@@ -175,7 +175,11 @@ impl Store {
 
     /// The largest value that a command may build for this shard.
     pub(in crate::engine) fn memory_max(&mut self) -> u64 {
-        let overdraft = if self.unit == Unit::Admitted { self.overdraft_max() } else { 0 };
+        let overdraft = if self.unit == Unit::Admitted {
+            self.overdraft_max() + self.account.pool.excused_debt()
+        } else {
+            0
+        };
         overdraft.saturating_add_signed(self.obtainable_bytes())
     }
 
@@ -194,7 +198,8 @@ impl Store {
     /// Whether `bytes` more stay within the overdraft of operations that must not fail halfway.
     pub(super) fn is_within_overdraft(&self, bytes: u64) -> bool {
         let pool = &self.account.pool;
-        signed(self.missing_for(bytes)) <= pool.free() + signed(self.overdraft_max())
+        signed(self.missing_for(bytes))
+            <= pool.free() + signed(pool.excused_debt() + self.overdraft_max())
     }
 
     /// How far the node may exceed its limit for operations that must not fail halfway.
@@ -235,6 +240,9 @@ impl Store {
         }
         let missing = self.missing_for(bytes);
         self.account.pool.adjust(0, missing);
+        if is_admitted {
+            self.account.pool.add_unit_debt(missing);
+        }
         self.account.overdrawn_bytes += missing;
         self.account.largest_write = self.account.largest_write.max(bytes);
         self.is_unsettled = true;

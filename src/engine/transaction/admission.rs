@@ -79,8 +79,8 @@ impl Transaction<'_> {
         }
         let overdraft = match growth {
             Growth::Adds(_) => 0,
-            Growth::Moves(_) => first.overdraft_max() / 2,
-            Growth::Declared(_) => first.overdraft_max() / 4 * 3,
+            Growth::Moves(_) => pool.excused_debt() + first.overdraft_max() / 2,
+            Growth::Declared(_) => pool.excused_debt() + first.overdraft_max() / 4 * 3,
         };
         let slack: i64 = self.guards.iter_mut().map(|shard| shard.store().slack_bytes()).sum();
         let mut missing = signed(bytes) - signed(overdraft) - pool.obtainable() - slack;
