@@ -1,9 +1,9 @@
 //! A set of groups, such as those that a node holds or that a request covers. Knows nothing of
 //! their holders.
 
-use crate::slot::{GROUPS, Group};
+use crate::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 
-const WORDS: usize = GROUPS as usize / 64;
+const WORDS: usize = (GROUPS_WITH_PINNED as usize).div_ceil(64);
 
 /// A set of groups, with one bit per group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +12,9 @@ pub struct GroupSet([u64; WORDS]);
 impl GroupSet {
     /// Number of 64-bit words in a set.
     pub const WORDS: usize = WORDS;
+
+    /// Number of words that hold the slot groups. Those of pinned databases follow them.
+    pub const SLOT_WORDS: usize = GROUPS as usize / 64;
 
     /// The set as words. The lowest bit of the first is group 0.
     pub fn words(&self) -> &[u64; WORDS] {
@@ -58,9 +61,9 @@ impl GroupSet {
         self.0.iter().all(|word| *word == 0)
     }
 
-    /// Whether the set contains every group.
+    /// Whether the set contains every slot group.
     pub fn is_full(&self) -> bool {
-        self.0.iter().all(|word| *word == u64::MAX)
+        self.0[..GroupSet::SLOT_WORDS].iter().all(|word| *word == u64::MAX)
     }
 
     /// The groups in ascending order.
@@ -76,7 +79,7 @@ impl GroupSet {
             }
             let bit = left.trailing_zeros();
             left &= left - 1;
-            Group::new((word * 64 + bit) as u16)
+            Group::from_number((word * 64 + bit) as u16)
         })
     }
 }

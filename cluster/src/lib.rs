@@ -2,6 +2,7 @@
 //! no sockets, clocks, threads or randomness.
 
 pub mod control;
+pub mod database;
 pub mod group_set;
 pub mod liveness;
 pub mod message;

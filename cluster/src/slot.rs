@@ -1,22 +1,26 @@
 //! Where a key belongs: CRC16 with hash tags to one of 16384 slots, 16 slots to a group.
 //! Knows nothing of who keeps a group; that is `topology`.
 
+use crate::database::{Database, PINNED_DATABASES};
 use serde::{Deserialize, Serialize};
 
 /// Number of hash slots, as in the Redis Cluster specification ("Key distribution model").
 pub const SLOTS: u16 = 16384;
 /// Slots in a group.
 pub const SLOTS_PER_GROUP: u16 = 16;
-/// Number of groups: the unit of placement, replication and migration.
+/// Number of slot groups, which make up database 0. A group is the unit of placement, replication
+/// and migration.
 pub const GROUPS: u16 = SLOTS / SLOTS_PER_GROUP;
+/// Number of slot groups plus one for each pinned database.
+pub const GROUPS_WITH_PINNED: u16 = GROUPS + PINNED_DATABASES as u16;
 
 const _: () = assert!(SLOTS.is_power_of_two() && SLOTS_PER_GROUP.is_power_of_two());
 
-/// One of [`SLOTS`] hash slots.
+/// One of [`SLOTS`] hash slots, or the single slot of a pinned database, which lies beyond them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(u16);
 
-/// One of [`GROUPS`] groups of consecutive slots.
+/// One of [`GROUPS`] groups of consecutive slots, or the group of a pinned database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u16", into = "u16")]
 pub struct Group(u16);
@@ -33,7 +37,13 @@ impl Slot {
         (number < SLOTS).then_some(Slot(number))
     }
 
-    /// Its number, below [`SLOTS`].
+    /// The slot of all keys of a pinned database.
+    #[inline]
+    pub(crate) fn pinned(database: Database) -> Slot {
+        Slot((GROUPS - 1 + u16::from(database.number())) * SLOTS_PER_GROUP)
+    }
+
+    /// Its number; below [`SLOTS`] for a hash slot.
     #[inline]
     pub fn number(self) -> u16 {
         self.0
@@ -47,20 +57,42 @@ impl Slot {
 }
 
 impl Group {
-    /// The group with this number, or `None` at [`GROUPS`] and above.
+    /// The slot group with this number, or `None` at [`GROUPS`] and above.
     pub fn new(number: u16) -> Option<Group> {
         (number < GROUPS).then_some(Group(number))
     }
 
-    /// Its number, below [`GROUPS`].
+    /// The group of any database with this number, or `None` at [`GROUPS_WITH_PINNED`] and above.
+    pub fn from_number(number: u16) -> Option<Group> {
+        (number < GROUPS_WITH_PINNED).then_some(Group(number))
+    }
+
+    /// The database that it belongs to.
+    #[inline]
+    pub fn database(self) -> Database {
+        Database::of(self)
+    }
+
+    /// Whether it is a whole database, and so has no hash slots.
+    #[inline]
+    pub fn is_pinned(self) -> bool {
+        self.0 >= GROUPS
+    }
+
+    /// Its number, below [`GROUPS_WITH_PINNED`].
     #[inline]
     pub fn number(self) -> u16 {
         self.0
     }
 
-    /// All groups in order.
+    /// All slot groups in order, without those of pinned databases.
     pub fn all() -> impl Iterator<Item = Group> {
         (0..GROUPS).map(Group)
+    }
+
+    /// The groups of all databases in order.
+    pub fn with_pinned() -> impl Iterator<Item = Group> + Clone {
+        (0..GROUPS_WITH_PINNED).map(Group)
     }
 }
 
@@ -68,7 +100,7 @@ impl TryFrom<u16> for Group {
     type Error = &'static str;
 
     fn try_from(number: u16) -> Result<Group, &'static str> {
-        Group::new(number).ok_or("no such group")
+        Group::from_number(number).ok_or("no such group")
     }
 }
 

@@ -3,7 +3,7 @@
 
 pub use crate::node::NodeId;
 use crate::record::Epoch;
-use crate::slot::{GROUPS, Group, SLOTS, Slot};
+use crate::slot::{GROUPS, GROUPS_WITH_PINNED, Group, SLOTS, Slot};
 
 /// The nodes that keep a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,19 +49,19 @@ impl Topology {
     /// One node that is primary of everything: version 1, epoch 1 everywhere.
     pub fn single(node: NodeId) -> Topology {
         let all = Holders { epoch: Epoch(1), primary: Some(node), replicas: Vec::new() };
-        Topology::of(1, vec![all; usize::from(GROUPS)])
+        Topology::of(1, vec![all; usize::from(GROUPS_WITH_PINNED)])
     }
 
-    /// The holders of every group, in the order of the groups. A later topology has a larger
-    /// version.
+    /// The holders of every group, in the order of the groups. Those of the pinned databases may be
+    /// left out, and then have no holders. A later topology has a larger version.
     ///
     /// # Errors
     /// When there is not exactly one entry per group, or a node appears twice in an entry.
     pub fn new(version: u64, holders: Vec<Holders>) -> Result<Topology, TopologyError> {
-        if holders.len() != usize::from(GROUPS) {
+        if ![GROUPS, GROUPS_WITH_PINNED].map(usize::from).contains(&holders.len()) {
             return Err(TopologyError::Groups(holders.len()));
         }
-        for (group, of_group) in Group::all().zip(&holders) {
+        for (group, of_group) in Group::with_pinned().zip(&holders) {
             let mut nodes: Vec<NodeId> = of_group.nodes().collect();
             nodes.sort_unstable();
             if let Some(pair) = nodes.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -71,7 +71,8 @@ impl Topology {
         Ok(Topology::of(version, holders))
     }
 
-    pub(crate) fn of(version: u64, holders: Vec<Holders>) -> Topology {
+    pub(crate) fn of(version: u64, mut holders: Vec<Holders>) -> Topology {
+        holders.resize(usize::from(GROUPS_WITH_PINNED), Holders::default());
         let primaries = holders.iter().map(|of_group| of_group.primary).collect();
         Topology { version, primaries, holders: holders.into_boxed_slice() }
     }

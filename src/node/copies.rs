@@ -386,9 +386,12 @@ impl Known {
         if self.shared.views.get().is_some_and(|view| view.me() == node) {
             return wait(&self.shared, &self.followers, groups, wanted, ms).await;
         }
-        let mut body: Vec<u8> = groups.words().iter().flat_map(|word| word.to_le_bytes()).collect();
+        let (slots, pinned) = groups.words().split_at(GroupSet::SLOT_WORDS);
+        let mut body: Vec<u8> = slots.iter().flat_map(|word| word.to_le_bytes()).collect();
         body.extend_from_slice(&wanted.to_le_bytes());
         body.extend_from_slice(&u32::try_from(ms).unwrap_or(u32::MAX).to_le_bytes());
+        // Last, because nodes without databases read no further.
+        body.extend(pinned.iter().flat_map(|word| word.to_le_bytes()));
         let longest = Duration::from_millis(ms + WAIT_ASK_MS_MAX);
         match self.endpoint.call(node, COPIES_CALL, body.into(), longest).await {
             Ok(mut answer) => answer.try_get_u32_le().unwrap_or(0),
@@ -401,10 +404,11 @@ impl Known {
 pub(super) fn answer(shared: Arc<Shared>, followers: Arc<Followers>, mut body: Bytes) -> Answer {
     Box::pin(async move {
         let mut words = [0; GroupSet::WORDS];
-        for word in &mut words {
+        for word in &mut words[..GroupSet::SLOT_WORDS] {
             *word = body.try_get_u64_le().ok()?;
         }
         let (wanted, ms) = (body.try_get_u32_le().ok()?, body.try_get_u32_le().ok()?);
+        words[GroupSet::SLOT_WORDS] = body.try_get_u64_le().unwrap_or(0);
         let ms = u64::from(ms).min(WAIT_ASK_MS_MAX);
         let groups = GroupSet::from_words(words);
         let copies = wait(&shared, &followers, &groups, wanted, ms).await;

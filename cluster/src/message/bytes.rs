@@ -111,7 +111,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn group(&mut self) -> Result<Group, MessageError> {
-        Group::new(self.u16()?).ok_or(MessageError::Field)
+        Group::from_number(self.u16()?).ok_or(MessageError::Field)
     }
 
     pub(super) fn node(&mut self) -> Result<NodeId, MessageError> {

@@ -14,7 +14,8 @@ pub struct Forward<'a> {
     pub readonly: bool,
     /// More about the client; only the default for nodes that do not speak protocol 5.
     pub caller: ForwardedCaller<'a>,
-    /// The groups that a command on all keys is about; `None` with commands on keys.
+    /// The slot groups that a command on all keys is about, which are none in a pinned database;
+    /// `None` with commands on keys.
     pub groups: Option<GroupSet>,
     /// Whether the commands are one transaction, for nodes that speak protocol 2.
     pub transaction: bool,
@@ -78,7 +79,7 @@ impl<'a> Forward<'a> {
         ];
         to.u8(flags.into_iter().map(|(is_set, flag)| u8::from(is_set) * flag).sum());
         if let Some(groups) = &self.groups {
-            groups.words().iter().for_each(|word| to.u64(*word));
+            groups.words()[..GroupSet::SLOT_WORDS].iter().for_each(|word| to.u64(*word));
         }
         if has_caller {
             to.flag(self.caller.no_touch);
@@ -96,7 +97,7 @@ impl<'a> Forward<'a> {
         let (resp3, readonly) = (flags & RESP3 != 0, flags & READONLY != 0);
         let groups = if flags & GROUPS != 0 {
             let mut words = [0; GroupSet::WORDS];
-            for word in &mut words {
+            for word in &mut words[..GroupSet::SLOT_WORDS] {
                 *word = from.u64()?;
             }
             Some(GroupSet::from_words(words))

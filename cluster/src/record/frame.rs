@@ -358,7 +358,8 @@ pub(super) fn take_header(bytes: &mut &[u8], expected: &Fields) -> Result<Header
         }
     }
     let [group, epoch, seq, time] = fields;
-    let group = u16::try_from(group).ok().and_then(Group::new).ok_or(FrameError::Malformed)?;
+    let group = u16::try_from(group).ok().and_then(Group::from_number);
+    let group = group.ok_or(FrameError::Malformed)?;
     Ok(Header { kind, group, epoch: Epoch(epoch), seq: Seq(seq), time: GroupTime(time) })
 }
 

@@ -1,0 +1,114 @@
+//! Numbered databases. Database 0 is spread over the cluster by hash slot; each of the others is
+//! pinned to one group of its own. See decision 0024.
+
+use crate::slot::{GROUPS, Group, Slot};
+use std::fmt;
+
+/// Number of pinned databases, which are numbered from 1.
+pub const PINNED_DATABASES: u8 = 16;
+/// Number of databases, including database 0.
+pub const DATABASES: usize = PINNED_DATABASES as usize + 1;
+
+/// One of [`DATABASES`] databases, by its real number. A listener may show it under another one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Database(u8);
+
+impl Database {
+    /// Database 0, which is spread over the cluster.
+    pub const SPREAD: Database = Database(0);
+    /// Database 16, which the standalone port serves as database 0.
+    pub const STANDALONE: Database = Database(PINNED_DATABASES);
+
+    /// The database with this number, or `None` above [`PINNED_DATABASES`].
+    pub const fn new(number: u8) -> Option<Database> {
+        if number <= PINNED_DATABASES { Some(Database(number)) } else { None }
+    }
+
+    /// The database that contains a group.
+    #[inline]
+    pub(crate) fn of(group: Group) -> Database {
+        Database(group.number().saturating_sub(GROUPS - 1) as u8)
+    }
+
+    /// Its number.
+    #[inline]
+    pub fn number(self) -> u8 {
+        self.0
+    }
+
+    /// Its number, as an index into a table of [`DATABASES`] entries.
+    #[inline]
+    pub fn index(self) -> usize {
+        usize::from(self.0)
+    }
+
+    /// Whether all its keys are in one group.
+    #[inline]
+    pub fn is_pinned(self) -> bool {
+        self.0 != 0
+    }
+
+    /// All databases in order.
+    pub fn all() -> impl Iterator<Item = Database> + Clone {
+        (0..=PINNED_DATABASES).map(Database)
+    }
+
+    /// Databases 1 to 16.
+    pub fn pinned() -> impl Iterator<Item = Database> + Clone {
+        Database::all().skip(1)
+    }
+
+    /// The only group of a pinned database; `None` for database 0.
+    #[inline]
+    pub fn group(self) -> Option<Group> {
+        self.is_pinned().then(|| Slot::pinned(self).group())
+    }
+
+    /// Its groups in order.
+    pub fn groups(self) -> impl Iterator<Item = Group> + Clone {
+        let numbers = self.group().map_or(0..GROUPS, |group| group.number()..group.number() + 1);
+        numbers.filter_map(Group::from_number)
+    }
+
+    /// The slot of a key in this database. All keys of a pinned database have the same one, which
+    /// lies beyond the hash slots and must not be shown to clients.
+    #[inline]
+    pub fn slot_of(self, key: &[u8]) -> Slot {
+        if self.is_pinned() { Slot::pinned(self) } else { Slot::of(key) }
+    }
+
+    /// The group of a key in this database.
+    #[inline]
+    pub fn group_of(self, key: &[u8]) -> Group {
+        self.slot_of(key).group()
+    }
+}
+
+impl fmt::Display for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Database;
+    use crate::slot::{Group, Slot};
+
+    #[test]
+    fn every_group_belongs_to_one_database() {
+        let by_database = Database::all().flat_map(|db| db.groups().map(move |group| (group, db)));
+        assert!(by_database.eq(Group::with_pinned().map(|group| (group, group.database()))));
+        assert_eq!(Database::STANDALONE.group().map(Group::number), Some(1039));
+        assert_eq!(Database::new(17), None);
+    }
+
+    #[test]
+    fn only_database_0_hashes_its_keys() {
+        assert_eq!(Database::SPREAD.slot_of(b"foo"), Slot::of(b"foo"));
+        for database in Database::pinned() {
+            assert_eq!(database.slot_of(b"foo"), database.slot_of(b"bar"));
+            assert_eq!(Some(database.group_of(b"foo")), database.group());
+        }
+    }
+}
