@@ -8,6 +8,8 @@ use std::fmt;
 pub const PINNED_DATABASES: u8 = 16;
 /// Number of databases, including database 0.
 pub const DATABASES: usize = PINNED_DATABASES as usize + 1;
+/// The first protocol between nodes that has pinned databases.
+pub const DATABASES_PROTOCOL: u16 = 6;
 
 /// One of [`DATABASES`] databases, by its real number. A listener may show it under another one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,9 +92,40 @@ impl fmt::Display for Database {
     }
 }
 
+/// The numbers under which a listener shows databases. One database is shown as 0, and only as 0;
+/// the others keep their numbers. If that is a pinned one, the spread database is hidden.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Numbering {
+    /// The database that is shown as 0, in which connections begin.
+    pub zero: Database,
+}
+
+impl Numbering {
+    /// The database that a client means by this number, if any.
+    pub fn real(self, shown: u8) -> Option<Database> {
+        match shown {
+            0 => Some(self.zero),
+            _ => Database::new(shown).filter(|database| *database != self.zero),
+        }
+    }
+
+    /// The number under which clients see a database; `None` if it is hidden.
+    pub fn shown(self, database: Database) -> Option<u8> {
+        match database == self.zero {
+            true => Some(0),
+            false => database.is_pinned().then_some(database.number()),
+        }
+    }
+
+    /// The databases that clients can select, in the order of their shown numbers.
+    pub fn databases(self) -> impl Iterator<Item = Database> + Clone {
+        (0..=PINNED_DATABASES).filter_map(move |shown| self.real(shown))
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Database;
+    use super::{Database, Numbering};
     use crate::slot::{Group, Slot};
 
     #[test]
@@ -101,6 +134,20 @@ mod tests {
         assert!(by_database.eq(Group::with_pinned().map(|group| (group, group.database()))));
         assert_eq!(Database::STANDALONE.group().map(Group::number), Some(1039));
         assert_eq!(Database::new(17), None);
+    }
+
+    #[test]
+    fn a_listener_shows_each_database_under_at_most_one_number() {
+        let standalone = Numbering { zero: Database::STANDALONE };
+        assert_eq!((standalone.real(0), standalone.real(16)), (Some(Database::STANDALONE), None));
+        assert_eq!(standalone.shown(Database::SPREAD), None);
+        assert!(Numbering::default().databases().eq(Database::all()));
+        for numbering in Database::all().map(|zero| Numbering { zero }) {
+            for database in numbering.databases() {
+                let shown = numbering.shown(database);
+                assert_eq!(shown.and_then(|shown| numbering.real(shown)), Some(database));
+            }
+        }
     }
 
     #[test]
