@@ -3,7 +3,6 @@
 
 use super::Time;
 use crate::limits::VALUE_BYTES_MAX_RELAXED;
-use cluster::slot::Slot;
 use values::{Kind, Packed, decode};
 
 /// A deterministic change of one group, applied to exactly the state before it.
@@ -297,7 +296,7 @@ impl<'a> Effect<'a> {
             }
             MOVE | COPY => {
                 let (key, from) = (take_bytes(bytes)?, take_bytes(bytes)?);
-                if key == from || Slot::of(key).group() != Slot::of(from).group() {
+                if key == from {
                     return Err(EffectError::Collection);
                 }
                 Effect::Copy { key, from, is_move: kind == MOVE }
@@ -400,7 +399,6 @@ mod tests {
         for effect in [
             Effect::Patch { key: b"k", patches },
             Effect::Patch { key: b"k", patches: Patches(&[3, 2, b'x']) },
-            Effect::Copy { key: b"a", from: b"b", is_move: false },
             Effect::Copy { key: b"a", from: b"a", is_move: true },
         ] {
             let mut bytes = Vec::new();

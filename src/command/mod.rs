@@ -392,6 +392,8 @@ pub enum KeysOp<'a> {
         /// REPLACE.
         replace: bool,
     },
+    /// MOVE, or COPY with DB.
+    Transfer(TransferOp<'a>),
     /// LCS.
     Lcs(LcsOp<'a>),
     /// A command on several collections.
@@ -421,6 +423,7 @@ impl<'a> KeysOp<'a> {
             KeysOp::Rename { from, to, .. } | KeysOp::Copy { from, to, .. } => {
                 Keys::Two([from, to].into_iter())
             }
+            KeysOp::Transfer(op) => Keys::Two([op.from, op.to].into_iter()),
             KeysOp::Lcs(op) => Keys::Two([op.a, op.b].into_iter()),
             KeysOp::Typed(names, _) => Keys::Behind(names),
         }
@@ -464,6 +467,21 @@ impl<'a> Iterator for Keys<'a> {
     }
 }
 
+/// MOVE, or COPY with DB.
+#[derive(Clone, Copy, Debug)]
+pub struct TransferOp<'a> {
+    /// Source key.
+    pub from: &'a [u8],
+    /// Destination key.
+    pub to: &'a [u8],
+    /// Database of the destination.
+    pub database: cluster::database::Database,
+    /// REPLACE.
+    pub replace: bool,
+    /// Whether the source is removed.
+    pub is_move: bool,
+}
+
 /// LCS with all its options.
 #[derive(Clone, Copy, Debug)]
 pub struct LcsOp<'a> {
@@ -498,8 +516,13 @@ pub enum SpaceOp<'a> {
         /// A random number.
         chance: u64,
     },
-    /// FLUSHALL, FLUSHDB.
+    /// FLUSHDB.
     Flush,
+    /// FLUSHALL.
+    FlushAll {
+        /// Whether it also empties database 0, and not only the pinned ones.
+        with_spread: bool,
+    },
 }
 
 /// SCAN with its options.

@@ -298,6 +298,8 @@ pub mod errors {
     pub const OVERFLOW: &str = "ERR increment or decrement would overflow";
     /// A sum that is infinite or not a number.
     pub const NAN: &str = "ERR increment would produce NaN or Infinity";
+    /// The number of a database that does not exist, or that the listener hides.
+    pub const NO_DATABASE: &str = "ERR DB index is out of range";
     /// RENAME or OBJECT of a missing key.
     pub const NO_SUCH_KEY: &str = "ERR no such key";
     /// A negative offset.

@@ -277,7 +277,7 @@ impl<'a> Dispatch<'a> {
 
     /// After FLUSHALL, one message tells each tracking client to empty its cache.
     fn invalidate_if_flush(&self, command: &Command<'_>) {
-        if let Command::Space(SpaceOp::Flush) = command {
+        if let Command::Space(SpaceOp::Flush | SpaceOp::FlushAll { .. }) = command {
             self.node.tracking.forget_all();
         }
     }
@@ -289,7 +289,9 @@ pub(crate) fn is_slow(command: &Command<'_>) -> bool {
         Command::Key(..) => false,
         Command::Keys(KeysOp::Lcs(_)) => true,
         Command::Keys(op) => op.keys().count() > SLOW_KEYS_MIN,
-        Command::Space(SpaceOp::Keys { .. } | SpaceOp::Scan(_) | SpaceOp::Flush) => true,
+        Command::Space(
+            SpaceOp::Keys { .. } | SpaceOp::Scan(_) | SpaceOp::Flush | SpaceOp::FlushAll { .. },
+        ) => true,
         Command::Space(SpaceOp::DbSize | SpaceOp::RandomKey { .. }) => false,
     }
 }

@@ -200,6 +200,7 @@ fn spans_slots(op: &KeysOp<'_>) -> bool {
         | KeysOp::MSetEx { .. }
         | KeysOp::Rename { .. }
         | KeysOp::Copy { .. }
+        | KeysOp::Transfer(_)
         | KeysOp::Lcs(_)
         | KeysOp::Typed(..) => false,
     }

@@ -96,11 +96,8 @@ impl Engine {
         let (mut rest, before) = (payload.bytes, steps.len());
         while !rest.is_empty() {
             let step = Effect::decode(&mut rest).map_err(ApplyError::Effect).and_then(|effect| {
-                let key = effect.key().map(|key| self.key(key));
-                match key {
-                    Some(key) if key.group() != payload.group => Err(ApplyError::Group),
-                    key => Ok(Step { payload: number, effect, key }),
-                }
+                let key = self.key_of_effect(&effect, payload.group)?;
+                Ok(Step { payload: number, effect, key })
             });
             match step {
                 Ok(step) => steps.push(step),
@@ -111,6 +108,20 @@ impl Engine {
             }
         }
         Ok(())
+    }
+
+    /// Hashes the key of an effect, if it has one. All keys that it names must be in `group`.
+    #[inline]
+    pub(super) fn key_of_effect<'a>(
+        &self,
+        effect: &Effect<'a>,
+        group: Group,
+    ) -> Result<Option<Key<'a>>, ApplyError> {
+        let database = group.database();
+        let key = effect.key().map(|key| self.key_in(database, key));
+        let is_foreign = key.is_some_and(|key| key.group() != group)
+            || matches!(effect, Effect::Copy { from, .. } if database.group_of(from) != group);
+        if is_foreign { Err(ApplyError::Group) } else { Ok(key) }
     }
 
     /// Applies the steps of payloads; the first payload has this number.
@@ -198,7 +209,7 @@ impl Engine {
     /// Frees the memory of flushed groups now instead of leaving it to maintenance, in steps. Skips
     /// shards that a long command holds.
     pub fn free_flushed(&self) {
-        for shard in 0..self.shard_count() {
+        for shard in self.all_shards() {
             while self.try_lock(shard).is_some_and(|mut guard| guard.store().free_unused_step()) {}
         }
     }

@@ -32,13 +32,14 @@ impl Engine {
     /// space. A limit on items counts as the memory of that many average items. Never blocks: a
     /// shard that a long command holds counts as it was last measured.
     pub fn capacity(&self) -> Option<Capacity> {
-        let max_items = Some(self.max_items.load(Ordering::Relaxed)).filter(|n| *n != u64::MAX);
+        let max_items =
+            Some(self.limits.max_items.load(Ordering::Relaxed)).filter(|n| *n != u64::MAX);
         if self.max_memory().is_none() && max_items.is_none() {
             return None;
         }
         self.refresh(|store| *store.published.unevictable.lock() = store.unevictable());
         let (mut used_bytes, mut items) = (0, 0);
-        for shard in &self.published {
+        for shard in self.published.iter() {
             let shard = *shard.unevictable.lock();
             if shard.is_evicting {
                 return None;

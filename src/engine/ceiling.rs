@@ -11,18 +11,18 @@ impl Engine {
     /// the next [`Engine::rebalance`] on, because other nodes have no space for larger replicas. It
     /// applies to the groups and replicas that are here by then.
     pub fn set_ceiling(&self, bytes_each: Option<u64>) {
-        self.ceiling.store(bytes_each.unwrap_or(NO_LIMIT), Ordering::Relaxed);
+        self.limits.ceiling.store(bytes_each.unwrap_or(NO_LIMIT), Ordering::Relaxed);
     }
 
     /// Computes the effect of the ceiling again, since groups and replicas may have come or gone.
     pub(super) fn update_ceiling(&self) {
         let was_limited = self.pool.bound() != NO_LIMIT;
-        self.pool.update_ceiling(|| match self.ceiling.load(Ordering::Relaxed) {
+        self.pool.update_ceiling(|| match self.limits.ceiling.load(Ordering::Relaxed) {
             NO_LIMIT => NO_LIMIT,
             bytes_each => self.limit_under_ceiling(bytes_each),
         });
         if was_limited != (self.pool.bound() != NO_LIMIT) {
-            (0..self.shard_count()).for_each(|shard| self.lock(shard).store().follow_pool_limit());
+            self.all_shards().for_each(|shard| self.lock(shard).store().follow_pool_limit());
         }
     }
 

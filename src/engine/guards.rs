@@ -1,9 +1,11 @@
 //! The locks of several shards, taken in ascending order. Knows no command.
 
+use super::layout::ALL_SHARDS_MAX;
 use super::store::Debt;
-use super::{Duty, Engine, SHARDS_MAX, ShardGuard, Unserved};
+use super::{Duty, Engine, ShardGuard, Unserved};
 use cluster::slot::Group;
 use smallvec::SmallVec;
+use std::ops::Range;
 
 /// So many shards are locked without an allocation.
 const INLINE: usize = 4;
@@ -13,15 +15,15 @@ const INLINE: usize = 4;
 pub(super) struct Guards<'e>(SmallVec<[(usize, ShardGuard<'e>); INLINE]>);
 
 impl<'e> Guards<'e> {
-    /// Locks all shards.
+    /// Locks all shards of the engine's database.
     pub(super) fn all(engine: &'e Engine) -> Guards<'e> {
-        Guards((0..engine.shard_count()).map(|shard| (shard, engine.lock(shard))).collect())
+        Guards(engine.own_shards().map(|shard| (shard, engine.lock(shard))).collect())
     }
 
     /// Locks the shards of these groups, each of them once.
     #[inline]
     pub(super) fn of(engine: &'e Engine, groups: impl Iterator<Item = Group>) -> Guards<'e> {
-        let mut wanted = [0u64; SHARDS_MAX / 64];
+        let mut wanted = [0u64; ALL_SHARDS_MAX.div_ceil(64)];
         for shard in groups.map(|group| engine.shard_of_group(group)) {
             wanted[shard / 64] |= 1 << (shard % 64);
         }
@@ -79,6 +81,12 @@ impl<'e> Guards<'e> {
     #[inline]
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ShardGuard<'e>> {
         self.0.iter_mut().map(|(_, guard)| guard)
+    }
+
+    /// The locked shards among these, in ascending order.
+    pub(super) fn within(&mut self, shards: Range<usize>) -> Vec<&mut ShardGuard<'e>> {
+        let inside = self.0.iter_mut().filter(|(shard, _)| shards.contains(shard));
+        inside.map(|(_, guard)| guard).collect()
     }
 
     #[inline]

@@ -6,6 +6,7 @@ mod large;
 mod together;
 
 use super::export::Export;
+use super::layout::ShardGroups;
 use super::log::{LogPiece, LogShared};
 use super::store::prefetch_to_write;
 use super::walks::Walk;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(in crate::engine) struct Journal {
     shard: usize,
-    shard_bits: u32,
+    layout: ShardGroups,
     groups: Box<[GroupLog]>,
     mode: Mode,
     /// Whether a record of another node's primary is being carried out: changes of its group are
@@ -105,7 +106,7 @@ pub(super) enum Scope<'a> {
 
 impl Journal {
     /// Creates a log without records, in [`Mode::Off`].
-    pub(super) fn new(shard: usize, shard_bits: u32, shared: Arc<LogShared>) -> Journal {
+    pub(super) fn new(shard: usize, layout: ShardGroups, shared: Arc<LogShared>) -> Journal {
         let fresh = GroupLog {
             epoch: Epoch(1),
             seq: Seq(0),
@@ -117,11 +118,10 @@ impl Journal {
             followed: false,
             is_incomplete: false,
         };
-        let groups = usize::from(cluster::slot::GROUPS) >> shard_bits;
         Journal {
             shard,
-            shard_bits,
-            groups: vec![fresh; groups].into(),
+            layout,
+            groups: vec![fresh; layout.len()].into(),
             mode: Mode::Off,
             replaying: false,
             piece: LogPiece::default(),
@@ -191,11 +191,11 @@ impl Journal {
 
     #[inline]
     fn local(&self, group: Group) -> usize {
-        usize::from(group.number()) >> self.shard_bits
+        self.layout.local(group)
     }
 
     fn group(&self, local: usize) -> Group {
-        group_of(local, self.shard, self.shard_bits)
+        self.layout.group(local)
     }
 
     /// Begins a command: sets the time of its records, and ends the frame if that is long enough.
@@ -261,7 +261,7 @@ impl Journal {
         log.time = log.time.max(self.time);
         let header = Header {
             kind,
-            group: group_of(local, self.shard, self.shard_bits),
+            group: self.layout.group(local),
             epoch: log.epoch,
             seq: log.seq,
             time: log.time,
@@ -368,20 +368,12 @@ impl Journal {
         for local in self.touched.drain(..) {
             let log = &mut self.groups[usize::from(local)];
             log.touched = false;
-            let group = (usize::from(local) << self.shard_bits | self.shard) as u16;
+            let group = self.layout.group(usize::from(local));
             let (first, last) = (log.first, log.seq);
-            self.piece.marks.extend(Group::new(group).map(|group| Mark { group, first, last }));
+            self.piece.marks.push(Mark { group, first, last });
         }
         piece.clear();
         std::mem::swap(&mut self.piece, piece);
-    }
-}
-
-#[inline]
-fn group_of(local: usize, shard: usize, shard_bits: u32) -> Group {
-    match Group::new((local << shard_bits | shard) as u16) {
-        Some(group) => group,
-        None => unreachable!("a shard has its share of the groups"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! A key with its hash and slot, computed once per command. Does not know where items are stored.
 
+use cluster::database::Database;
 use cluster::slot::{Group, Slot};
 use std::fmt;
 
@@ -10,15 +11,21 @@ pub struct Key<'a> {
     pub bytes: &'a [u8],
     /// 64-bit hash with the cluster's seed.
     pub hash: u64,
-    /// Slot of the key.
+    /// Slot of the key, which also identifies its database.
     pub slot: Slot,
 }
 
 impl<'a> Key<'a> {
-    /// Hashes `bytes`.
+    /// Hashes a key of database 0.
     #[inline]
     pub fn new(bytes: &'a [u8], seed: &HashSeed) -> Key<'a> {
-        Key { bytes, hash: hash(bytes, seed), slot: Slot::of(bytes) }
+        Key::in_database(Database::SPREAD, bytes, seed)
+    }
+
+    /// Hashes a key of any database.
+    #[inline]
+    pub fn in_database(database: Database, bytes: &'a [u8], seed: &HashSeed) -> Key<'a> {
+        Key { bytes, hash: hash(bytes, seed), slot: database.slot_of(bytes) }
     }
 
     /// Position of a key in the hash order of its group.

@@ -3,6 +3,7 @@
 
 mod lcs;
 pub(super) mod mset;
+mod transfer;
 
 use mset::MsetMode;
 
@@ -42,8 +43,18 @@ pub(super) fn execute<W: ReplyWriter>(
             execute_locked(&mut Locked::new(engine, op.keys(), when)?, op, out);
         }
         KeysOp::Copy { from, to, replace } => {
-            let room = engine.make_room_for_copy(from, to, replace, when.now);
+            let room = engine.make_room_for_copy(
+                [from, to].map(|name| engine.key(name)),
+                replace,
+                when.now,
+            );
             copy(&mut Locked::new(engine, [from, to].into_iter(), when)?, replace, out);
+            drop(room);
+        }
+        KeysOp::Transfer(ref op) => {
+            let keys = transfer::keys(engine, op);
+            let room = (!op.is_move).then(|| engine.make_room_for_copy(keys, op.replace, when.now));
+            transfer::execute(&mut Locked::of_keys(engine, keys.into(), when)?, op, out);
             drop(room);
         }
         KeysOp::Lcs(ref op) => lcs::lcs(engine, op, when, out)?,
@@ -88,10 +99,21 @@ pub(super) fn execute_locked<W: ReplyWriter>(
         KeysOp::Delete(_) => out.integer(locked.count(|mut at| at.remove())),
         KeysOp::Exists(_) => out.integer(locked.count(|at| at.peek().is_some())),
         KeysOp::Touch(_) => out.integer(locked.count(|mut at| at.touch())),
-        KeysOp::Rename { if_absent, .. } => rename(locked, if_absent, out),
+        KeysOp::Rename { if_absent, .. } => {
+            rename_key(locked, if_absent, ["rename_from", "rename_to"], out)
+        }
         KeysOp::Copy { replace, .. } => copy(locked, replace, out),
+        KeysOp::Transfer(ref op) => transfer::execute(locked, op, out),
         KeysOp::Lcs(ref op) => lcs::lcs_locked(locked, op, out),
         KeysOp::Typed(_, ref several) => types::execute_several(locked, several, out),
+    }
+}
+
+/// Hashes the keys of a command, in their order.
+pub(super) fn hashed_keys<'k>(engine: &Engine, op: &KeysOp<'k>) -> Vec<Key<'k>> {
+    match op {
+        KeysOp::Transfer(op) => transfer::keys(engine, op).into(),
+        _ => op.keys().map(|name| engine.key(name)).collect(),
     }
 }
 
@@ -123,7 +145,10 @@ impl<'e, 'k> Locked<'e, 'k> {
         names: impl Iterator<Item = &'k [u8]>,
         when: When,
     ) -> Result<Self, Unserved> {
-        let keys: Vec<Key<'k>> = names.map(|name| engine.key(name)).collect();
+        Locked::of_keys(engine, names.map(|name| engine.key(name)).collect(), when)
+    }
+
+    fn of_keys(engine: &'e Engine, keys: Vec<Key<'k>>, when: When) -> Result<Self, Unserved> {
         let guards = Guards::of(engine, keys.iter().map(Key::group));
         Locked::begin(engine, keys, guards, when)
     }
@@ -152,11 +177,10 @@ impl<'e, 'k> Locked<'e, 'k> {
     /// Keys of shards that are already locked, until [`Locked::give_back`].
     pub(super) fn lent(
         engine: &'e Engine,
-        names: impl Iterator<Item = &'k [u8]>,
+        keys: Vec<Key<'k>>,
         guards: Guards<'e>,
         when: When,
     ) -> Self {
-        let keys = names.map(|name| engine.key(name)).collect();
         Locked { engine, guards, keys, when, waits: None }
     }
 
@@ -175,9 +199,9 @@ impl<'e, 'k> Locked<'e, 'k> {
         self.keys.len()
     }
 
-    /// The role that the node needs for the keys.
-    pub(super) fn duty(&self) -> Duty {
-        self.when.duty
+    /// Whether other keys of the database may be on other nodes.
+    pub(super) fn is_distributed(&self) -> bool {
+        self.when.duty != Duty::Any && !self.engine.database.is_pinned()
     }
 
     /// The string of a key that is not among those of the command, or of a field of its hash;
@@ -208,7 +232,7 @@ impl<'e, 'k> Locked<'e, 'k> {
 
     /// Whether two keys are the same.
     pub(super) fn are_same(&self, i: usize, j: usize) -> bool {
-        self.keys[i].bytes == self.keys[j].bytes
+        self.keys[i].bytes == self.keys[j].bytes && self.keys[i].slot == self.keys[j].slot
     }
 
     /// What decides the order of large sets and hashes.
@@ -259,9 +283,14 @@ impl Drop for Locked<'_, '_> {
     }
 }
 
-/// RENAME, RENAMENX of the first key to the second. The deadline goes along.
-fn rename<W: ReplyWriter>(locked: &mut Locked<'_, '_>, if_absent: bool, out: &mut W) {
-    let same = locked.keys[0].bytes == locked.keys[1].bytes;
+/// RENAME, RENAMENX of the first key to the second, with these events. The deadline goes along.
+fn rename_key<W: ReplyWriter>(
+    locked: &mut Locked<'_, '_>,
+    if_absent: bool,
+    events: [&'static str; 2],
+    out: &mut W,
+) {
+    let same = locked.are_same(0, 1);
     let free = locked.at(1).peek().is_none();
     let Some(item) = locked.at(0).peek().map(|item| (Held::of(item.value), item.deadline)) else {
         return out.error(errors::NO_SUCH_KEY);
@@ -283,15 +312,15 @@ fn rename<W: ReplyWriter>(locked: &mut Locked<'_, '_>, if_absent: bool, out: &mu
         }
         let Target { store, key, now, .. } = locked.at(0);
         store.remove_moved(key, now);
-        locked.announce(0, "rename_from");
-        locked.announce(1, "rename_to");
+        locked.announce(0, events[0]);
+        locked.announce(1, events[1]);
     }
     if if_absent { out.integer(1) } else { out.simple("OK") }
 }
 
 /// COPY of the first key to the second, including the deadline: 1 if it was copied.
 fn copy<W: ReplyWriter>(locked: &mut Locked<'_, '_>, replace: bool, out: &mut W) {
-    if locked.keys[0].bytes == locked.keys[1].bytes {
+    if locked.are_same(0, 1) {
         return out.error(SAME_OBJECT);
     }
     let taken = locked.at(1).peek().is_some();

@@ -3,7 +3,8 @@
 
 use super::{Engine, Role, Store};
 use arc_swap::ArcSwap;
-use cluster::slot::{Group, Slot};
+use cluster::database::Database;
+use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
@@ -55,8 +56,14 @@ impl Change {
 
 /// Receives changes while their shard is locked: it must be fast and must not call the engine.
 pub trait Listener: fmt::Debug + Send + Sync {
-    /// A key has changed.
+    /// A key of database 0 has changed.
     fn changed(&self, key: &[u8], change: Change);
+    /// A key of any database has changed. By default, those of pinned databases are ignored.
+    fn changed_in(&self, database: Database, key: &[u8], change: Change) {
+        if !database.is_pinned() {
+            self.changed(key, change);
+        }
+    }
     /// All keys of a group were deleted, or dropped because the group is served elsewhere.
     fn emptied(&self, group: Group);
 }
@@ -120,9 +127,9 @@ impl Store {
     fn tell_all(&self, key: &[u8], change: Change) {
         let names =
             if matches!(change, Change::Value | Change::Deleted) { self.naming } else { &[] };
-        let listeners = self.listeners.all.load();
+        let (listeners, database) = (self.listeners.all.load(), self.database());
         for change in names.iter().map(|name| Change::Named(name)).chain([change]) {
-            listeners.iter().for_each(|listener| listener.changed(key, change));
+            listeners.iter().for_each(|listener| listener.changed_in(database, key, change));
         }
     }
 
@@ -144,7 +151,7 @@ impl Store {
     pub(in crate::engine) fn tell_at(&self, offset: u64, change: Change) {
         if self.listeners.any() {
             let key = self.name_at(offset);
-            let is_copy = self.role(Slot::of(key).group()) == Role::Replica;
+            let is_copy = self.role(self.database().group_of(key)) == Role::Replica;
             self.tell_all(key, if is_copy { Change::Dropped } else { change });
         }
     }

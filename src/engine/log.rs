@@ -99,8 +99,8 @@ impl LogShared {
             held_bytes: AtomicU64::new(0),
             joints: AtomicU64::new(0),
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
-            restarts: Group::all().map(|_| AtomicU32::new(0)).collect(),
-            has_restarted: Group::all().map(|_| AtomicBool::new(false)).collect(),
+            restarts: Group::with_pinned().map(|_| AtomicU32::new(0)).collect(),
+            has_restarted: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
             whole_values: AtomicBool::new(false),
             nudge: OnceLock::new(),
         }
@@ -270,9 +270,8 @@ impl Engine {
     /// [`Engine::count_only`].
     pub fn open_log(&self) {
         let shared = &self.log;
-        let bits = self.shard_count().trailing_zeros();
-        for shard in 0..self.shard_count() {
-            let journal = Journal::new(shard, bits, Arc::clone(shared));
+        for shard in self.all_shards() {
+            let journal = Journal::new(shard, self.layout.groups(shard), Arc::clone(shared));
             self.lock(shard).store().set_journal(Some(Box::new(journal)));
         }
     }
@@ -284,7 +283,7 @@ impl Engine {
 
     /// Removes the logs of all shards, and ends all walks.
     pub fn close_log(&self) {
-        for shard in 0..self.shard_count() {
+        for shard in self.all_shards() {
             self.lock(shard).store().set_journal(None);
         }
     }
@@ -303,7 +302,7 @@ impl Engine {
 
     /// Reports the last record of every group, one shard after another.
     pub fn each_log_position(&self, mut tell: impl FnMut(Group, Seq)) {
-        for shard in 0..self.shard_count() {
+        for shard in self.all_shards() {
             if let Some(journal) = self.lock(shard).store().journal() {
                 journal.each_position(&mut tell);
             }
@@ -329,7 +328,7 @@ impl Engine {
     }
 
     fn each_journal(&self, act: impl Fn(&mut Journal)) {
-        for shard in 0..self.shard_count() {
+        for shard in self.all_shards() {
             if let Some(journal) = self.lock(shard).store().journal() {
                 act(journal);
             }
@@ -419,13 +418,13 @@ impl Engine {
     pub fn take_log(&self, spare: &mut Vec<LogPiece>, pieces: &mut Vec<LogPiece>) {
         let from = pieces.len();
         let joints = self.log.joints.load(Ordering::Acquire);
-        for shard in 0..self.shard_count() {
+        for shard in self.all_shards() {
             if self.log.dirty[shard].load(Ordering::Acquire) {
                 self.take_piece(shard, &mut self.lock(shard), spare, pieces);
             }
         }
         if self.log.joints.load(Ordering::Acquire) != joints {
-            let mut guards: Vec<_> = (0..self.shard_count()).map(|s| self.lock(s)).collect();
+            let mut guards: Vec<_> = self.all_shards().map(|s| self.lock(s)).collect();
             for (shard, guard) in guards.iter_mut().enumerate() {
                 self.take_piece(shard, guard, spare, pieces);
             }

@@ -5,6 +5,7 @@ mod apply;
 mod budget;
 mod capacity;
 mod ceiling;
+mod databases;
 mod execute;
 mod export;
 mod extents;
@@ -13,6 +14,7 @@ mod guards;
 mod journal;
 mod key;
 mod keys;
+mod layout;
 mod listen;
 mod log;
 mod long;
@@ -62,9 +64,11 @@ pub use watch::Watch;
 use crate::command::reply::ReplyWriter;
 use crate::command::{Command, KeyOp, Time};
 use crate::{limits, nonblocking};
+use cluster::database::Database;
 use cluster::record::Seq;
 use cluster::slot::{Group, Slot};
 use extents::Extents;
+use layout::Layout;
 use log::LogShared;
 use parking_lot::{Mutex, MutexGuard};
 use pool::{NO_LIMIT, Pool};
@@ -77,7 +81,7 @@ use store::{Arena, Debt, SharedParts};
 /// Settings of an engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
-    /// Number of shards, a power of two of at most 256.
+    /// Number of shards of database 0, a power of two of at most 256.
     pub shards: usize,
     /// Seed of the key hash; the same on all nodes of a cluster.
     pub hash_seed: u64,
@@ -101,7 +105,7 @@ impl Default for EngineOptions {
     }
 }
 
-/// Largest number of shards.
+/// Largest number of shards of database 0.
 pub const SHARDS_MAX: usize = 256;
 const BLOCK_BYTES_MIN: u64 = 64 * 1024;
 const BLOCK_BYTES_MAX: u64 = 256 * 1024;
@@ -133,19 +137,18 @@ pub fn suitable_shards(wanted: usize, max_memory: Option<u64>, max_items: Option
     if wanted <= most { wanted } else { 1 << most.ilog2() }
 }
 
-/// All data of a node.
+/// All data of a node. Its commands use database 0; see [`Engine::database`] for the others.
 pub struct Engine {
-    shards: Box<[ShardCell]>,
+    /// The database that commands use.
+    database: Database,
+    /// The handles of the pinned databases; empty in those handles.
+    pinned: Box<[Engine]>,
+    layout: Layout,
+    shards: Arc<[ShardCell]>,
     /// What each shard has published for readers that cannot wait for its lock.
-    published: Box<[Arc<published::Published>]>,
+    published: Arc<[Arc<published::Published>]>,
     seed: HashSeed,
-    /// Whether the policy may evict any key.
-    evicts_all: AtomicBool,
-    max_items: AtomicU64,
-    /// Temporary limit on the average size of the groups that this node leads.
-    ceiling: AtomicU64,
-    /// Locked while limits change or the limit on items is divided, before any shard is locked.
-    dividing: Mutex<()>,
+    limits: Arc<Limits>,
     pool: Arc<Pool>,
     arena: Arc<Arena>,
     extents: Arc<Extents>,
@@ -154,11 +157,23 @@ pub struct Engine {
     listeners: Arc<listen::Listeners>,
 }
 
+/// The node's limits, other than those of the pool.
+struct Limits {
+    /// Whether the policy may evict any key.
+    evicts_all: AtomicBool,
+    max_items: AtomicU64,
+    /// Temporary limit on the average size of the groups that this node leads.
+    ceiling: AtomicU64,
+    /// Locked while limits change or the limit on items is divided, before any shard is locked.
+    dividing: Mutex<()>,
+}
+
 /// A shard with its lock and its most used counters, on cache lines of its own.
 #[repr(align(128))]
 struct ShardCell(Mutex<Shard>);
 
-/// A part of the node's memory: all groups with the same `group mod shards`.
+/// A part of the node's memory: all slot groups with the same `group mod shards`, or a pinned
+/// database.
 pub struct Shard {
     store: Store,
 }
@@ -171,7 +186,9 @@ impl Engine {
         options.shards = options.shards.clamp(1, SHARDS_MAX).next_power_of_two();
         let shared = SharedParts::new(options.shards, block_bytes);
         let mut published = Vec::new();
-        let shards = (0..options.shards)
+        let layout = Layout::new(options.shards);
+        let shards = layout
+            .all()
             .map(|shard| {
                 let store = Store::new(&options, shard, shared.clone());
                 published.push(store.published.clone());
@@ -179,46 +196,29 @@ impl Engine {
             })
             .collect();
         let SharedParts { arena, extents, listeners, pool } = shared;
-        let engine = Engine {
+        let mut engine = Engine {
+            database: Database::SPREAD,
+            pinned: Box::default(),
+            layout,
             shards,
             published: published.into(),
             seed: HashSeed::new(options.hash_seed),
-            evicts_all: AtomicBool::new(options.policy.evicts_all()),
-            max_items: AtomicU64::new(u64::MAX),
-            ceiling: AtomicU64::new(u64::MAX),
-            dividing: Mutex::new(()),
+            limits: Arc::new(Limits {
+                evicts_all: AtomicBool::new(options.policy.evicts_all()),
+                max_items: AtomicU64::new(u64::MAX),
+                ceiling: AtomicU64::new(u64::MAX),
+                dividing: Mutex::new(()),
+            }),
             pool,
             arena,
             extents,
-            log: Arc::new(LogShared::new(options.shards)),
+            log: Arc::new(LogShared::new(layout.all().len())),
             watches: Arc::new(watch::Watches::new(HashSeed::new(options.hash_seed))),
             listeners,
         };
+        engine.pinned = engine.pinned_handles();
         engine.set_limits(options.max_memory, options.max_items);
         engine
-    }
-
-    /// Hashes a key, once for all operations on it.
-    #[inline]
-    pub fn key<'a>(&self, bytes: &'a [u8]) -> Key<'a> {
-        Key::new(bytes, &self.seed)
-    }
-
-    /// Index of the key's shard.
-    #[inline]
-    pub fn shard_of(&self, key: &Key<'_>) -> usize {
-        usize::from(key.group().number()) & (self.shards.len() - 1)
-    }
-
-    /// Index of the group's shard.
-    #[inline]
-    pub fn shard_of_group(&self, group: Group) -> usize {
-        usize::from(group.number()) & (self.shards.len() - 1)
-    }
-
-    /// Number of shards.
-    pub fn shard_count(&self) -> usize {
-        self.shards.len()
     }
 
     /// Allocates a buffer for a value longer than `limits::SHARED_VALUE_BYTES_MIN`, to be filled
@@ -264,15 +264,15 @@ impl Engine {
         let _dividing = self.dividing();
         let (memory, items) = (max_memory.unwrap_or(NO_LIMIT), max_items.unwrap_or(u64::MAX));
         let old_memory = self.pool.set_limit(memory);
-        let old_items = self.max_items.swap(items, Ordering::Relaxed);
+        let old_items = self.limits.max_items.swap(items, Ordering::Relaxed);
         if (old_memory, old_items) == (memory, items) {
             return;
         }
         let ahead = usize::try_from(memory / limits::ARENA_AHEAD_PART).unwrap_or(usize::MAX);
         self.arena.set_ahead_bytes(ahead);
         let items = self.divide_items();
-        for shard in 0..self.shards.len() {
-            let items = items.as_ref().map(|parts| parts[shard]);
+        for shard in self.all_shards() {
+            let items = items.as_ref().and_then(|parts| parts.get(shard).copied());
             self.lock(shard).store().follow_limits(old_memory, items);
         }
     }
@@ -296,14 +296,15 @@ impl Engine {
 
     /// Each shard's part of the limit on items, if there is one.
     fn divide_items(&self) -> Option<Vec<u64>> {
-        let max = Some(self.max_items.load(Ordering::Relaxed)).filter(|max| *max != u64::MAX)?;
-        let uses = (0..self.shards.len()).map(|shard| self.lock(shard).store().item_use());
+        let max =
+            Some(self.limits.max_items.load(Ordering::Relaxed)).filter(|max| *max != u64::MAX)?;
+        let uses = (0..self.shard_count()).map(|shard| self.lock(shard).store().item_use());
         Some(budget::divide(max, uses))
     }
 
     fn dividing(&self) -> MutexGuard<'_, ()> {
         nonblocking::assert_may_block();
-        self.dividing.lock()
+        self.limits.dividing.lock()
     }
 
     /// How far scripts and transactions may exceed the memory limit if nothing can be evicted.
@@ -318,38 +319,38 @@ impl Engine {
 
     #[inline]
     fn has_item_limit(&self) -> bool {
-        self.max_items.load(Ordering::Relaxed) != u64::MAX
+        self.limits.max_items.load(Ordering::Relaxed) != u64::MAX
     }
 
     /// Whether the policy may evict any key.
     pub fn evicts_all(&self) -> bool {
-        self.evicts_all.load(Ordering::Relaxed)
+        self.limits.evicts_all.load(Ordering::Relaxed)
     }
 
     /// Smallest possible memory limit of this engine: each shard needs a few blocks.
     pub fn max_memory_min(&self) -> u64 {
-        (self.shards.len() * BLOCKS_PER_SHARD_LEAST * self.arena.block_bytes()) as u64
+        (self.shard_count() * BLOCKS_PER_SHARD_LEAST * self.arena.block_bytes()) as u64
     }
 
     /// Changes the eviction policy.
     pub fn set_policy(&self, policy: Policy) {
-        self.evicts_all.store(policy.evicts_all(), Ordering::Relaxed);
-        (0..self.shards.len()).for_each(|shard| self.lock(shard).store().set_policy(policy));
+        self.limits.evicts_all.store(policy.evicts_all(), Ordering::Relaxed);
+        self.all_shards().for_each(|shard| self.lock(shard).store().set_policy(policy));
     }
 
     /// Changes the longest value that APPEND and SETRANGE may create.
     pub fn set_value_bytes_max(&self, bytes: usize) {
-        (0..self.shards.len()).for_each(|s| self.lock(s).store().set_value_bytes_max(bytes));
+        self.all_shards().for_each(|s| self.lock(s).store().set_value_bytes_max(bytes));
     }
 
     /// Changes how many entries of a stream are stored together.
     pub fn set_stream_block_entries(&self, count: usize) {
-        (0..self.shards.len()).for_each(|s| self.lock(s).store().stream_block_entries = count);
+        self.all_shards().for_each(|s| self.lock(s).store().stream_block_entries = count);
     }
 
     /// Memory held by the shards.
     pub fn used_bytes(&self) -> u64 {
-        (0..self.shard_count()).map(|shard| self.lock(shard).store().used_bytes()).sum()
+        self.all_shards().map(|shard| self.lock(shard).store().used_bytes()).sum()
     }
 
     /// The memory limit, if there is one.

@@ -2,6 +2,7 @@
 //! return to it. Only atomics, so a shard uses it under its own lock. See decision 0017.
 
 use super::extents::Extents;
+use super::layout::Layout;
 use crate::limits::{EXCUSED_DEBT_PART, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -30,6 +31,8 @@ pub(super) struct Pool {
     /// Debt that is no reason to evict or refuse.
     tolerated_debt: AtomicU64,
     extents: Arc<Extents>,
+    /// Number of shards of database 0.
+    spread_shards: usize,
     offers: Box<[PublishedOffer]>,
 }
 
@@ -56,7 +59,7 @@ struct PublishedOffer {
 }
 
 impl Pool {
-    /// Creates a pool without a limit.
+    /// Creates a pool without a limit, for this many shards of database 0 and the pinned ones.
     pub(super) fn new(shards: usize, extents: Arc<Extents>) -> Pool {
         Pool {
             limit: AtomicU64::new(NO_LIMIT),
@@ -68,7 +71,8 @@ impl Pool {
             loading_extra: AtomicU64::new(0),
             tolerated_debt: AtomicU64::new(0),
             extents,
-            offers: (0..shards).map(|_| PublishedOffer::default()).collect(),
+            spread_shards: shards,
+            offers: Layout::new(shards).all().map(|_| PublishedOffer::default()).collect(),
         }
     }
 
@@ -89,9 +93,9 @@ impl Pool {
         self.limit().min(self.ceiling.load(Relaxed))
     }
 
-    /// Number of shards that share the pool.
+    /// Number of shards of database 0.
     pub(super) fn shard_count(&self) -> usize {
-        self.offers.len()
+        self.spread_shards
     }
 
     /// Sets the ceiling to the result of `compute`, plus what replicas have added meanwhile.

@@ -7,6 +7,7 @@
 use super::capacity::Unevictable;
 use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
+use cluster::database::Database;
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
 use parking_lot::Mutex;
@@ -111,13 +112,13 @@ impl Engine {
     /// Calls `publish` for each shard that is free, and returns whether all were.
     pub(super) fn refresh(&self, publish: impl Fn(&mut Store)) -> bool {
         let mut all_free = true;
-        for shard in 0..self.shard_count() {
+        for shard in self.all_shards() {
             match self.try_lock(shard) {
                 Some(mut guard) => publish(guard.store()),
                 None => {
                     all_free = false;
-                    // A script may hold every shard: wait for one of them at most.
-                    let others = &self.published[shard..];
+                    // A script may hold every shard of a database: wait for one of them at most.
+                    let others = &self.published[shard..self.shard_count().max(shard + 1)];
                     others.iter().for_each(|other| other.is_held.store(true, Ordering::Relaxed));
                 }
             }
@@ -148,15 +149,22 @@ impl StatsReader {
         StatsReader(engine)
     }
 
-    /// The statistics of each shard.
+    /// The statistics of each shard of database 0.
     pub fn shards(&self) -> Vec<StoreStats> {
+        let mut all = self.all_shards();
+        all.truncate(self.0.shard_count());
+        all
+    }
+
+    /// The statistics of each shard of database 0, followed by those of each pinned database.
+    pub fn all_shards(&self) -> Vec<StoreStats> {
         self.0.refresh(|store| store.publish_stats());
         self.0.published.iter().map(|shard| *shard.stats.lock()).collect()
     }
 
     /// Memory held by the shards.
     pub fn used_bytes(&self) -> u64 {
-        self.shards().iter().map(|shard| shard.used_bytes).sum()
+        self.all_shards().iter().map(|shard| shard.used_bytes).sum()
     }
 
     /// The last log record of each group that is stored completely; empty without a log.
@@ -165,10 +173,18 @@ impl StatsReader {
         self.0.published.iter().flat_map(|shard| shard.positions.lock().clone()).collect()
     }
 
-    /// Number of items in the groups that this node is the primary of.
-    pub fn primary_items(&self) -> u64 {
+    /// Number of items in the groups of a database that this node is the primary of.
+    pub fn primary_items_in(&self, database: Database) -> u64 {
         self.0.publish_all();
-        self.0.published.iter().map(|shard| shard.primary_items.load(Ordering::Relaxed)).sum()
+        self.0.published[self.0.shards_of(database)]
+            .iter()
+            .map(|shard| shard.primary_items.load(Ordering::Relaxed))
+            .sum()
+    }
+
+    /// Like [`StatsReader::primary_items_in`], for database 0.
+    pub fn primary_items(&self) -> u64 {
+        self.primary_items_in(Database::SPREAD)
     }
 
     /// Number of hash fields that were removed after their deadline.

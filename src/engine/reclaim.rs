@@ -2,9 +2,10 @@
 //! bounded step. The thread that has overdrawn does this, so writers cannot outrun eviction.
 
 use super::guards::Guards;
+use super::layout::ALL_SHARDS_MAX;
 use super::pool::Offer;
 use super::store::{Debt, Source};
-use super::{Engine, SHARDS_MAX, ShardGuard};
+use super::{Engine, ShardGuard};
 use crate::command::Time;
 use crate::limits::ROOM_STEPS_MAX;
 
@@ -55,7 +56,7 @@ impl Engine {
         now: Time,
     ) {
         // For each shard, the number of sources that it has exhausted.
-        let mut exhausted = [0; SHARDS_MAX];
+        let mut exhausted = [0; ALL_SHARDS_MAX];
         for _ in 0..ROOM_STEPS_MAX {
             let wanted = goal.saturating_add_signed(-self.pool.free()).min(bytes_max);
             if wanted == 0 {

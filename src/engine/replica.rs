@@ -100,7 +100,7 @@ impl Engine {
     /// Turns all groups into replicas until their roles are known. The node then records nothing of
     /// its own, not even an expiry, which could conflict with a record of another primary.
     pub fn follow_all(&self) {
-        for group in Group::all() {
+        for group in Group::with_pinned() {
             match self.log_seq(group) {
                 Seq(0) => self.drop_group(group),
                 Seq(_) => self.become_replica(group),
@@ -261,7 +261,7 @@ impl Engine {
 
     /// Approximate size of the replicas of other nodes' groups.
     pub fn replica_bytes(&self) -> u64 {
-        (0..self.shard_count()).map(|shard| self.lock(shard).store().replica_bytes()).sum()
+        self.all_shards().map(|shard| self.lock(shard).store().replica_bytes()).sum()
     }
 
     /// Decodes a payload and copies its large values to buffers, without a lock.
@@ -270,10 +270,7 @@ impl Engine {
         while !rest.is_empty() {
             let bad = |error| FollowError::Payload(ApplyError::Effect(error));
             let effect = Effect::decode(&mut rest).map_err(bad)?;
-            let key = effect.key().map(|key| self.key(key));
-            if key.is_some_and(|key| key.group() != group) {
-                return Err(FollowError::Payload(ApplyError::Group));
-            }
+            let key = self.key_of_effect(&effect, group).map_err(FollowError::Payload)?;
             let large = match effect {
                 Effect::Set { value, .. } if value.len() >= SHARED_VALUE_BYTES_MIN => {
                     let mut buffer = self.buffer(value.len()).ok_or(FollowError::Memory)?;

@@ -1,7 +1,8 @@
-//! Commands on all keys, one shard and group after another. Except for FLUSHALL, a lock is held for
-//! one step only, so that other commands run in between. Names are copied under the lock and
-//! matched against patterns without it.
+//! Commands on all keys of a database, one shard and group after another. Except for a flush, a
+//! lock is held for one step only, so that other commands run in between. Names are copied under
+//! the lock and matched against patterns without it.
 
+pub(super) mod flush;
 mod locked;
 mod parts;
 
@@ -11,10 +12,11 @@ use super::execute::type_name;
 use super::glob::{Glob, TooCostly};
 use super::long::Rest;
 use super::names::{Found, Names};
-use super::{Duty, Engine, Item, Shard, Unserved, log};
+use super::{Engine, Item, Shard, Unserved};
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{ScanOp, SpaceOp, Time};
 use crate::limits::WALK_ITEMS_PER_LOCK;
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::{Group, Slot};
 
@@ -30,23 +32,30 @@ pub(super) fn execute<W: ReplyWriter>(
     now: Time,
     out: &mut W,
 ) -> Result<Option<Rest>, Unserved> {
+    if let Some((group, groups)) = engine.database.group().zip(within)
+        && !groups.contains(group)
+    {
+        return Err(Unserved(group));
+    }
     match (op, within) {
         (SpaceOp::DbSize, None) => out.integer(len(engine) as i64),
         (SpaceOp::DbSize, Some(groups)) => out.integer(parts::len(engine, groups)? as i64),
         (SpaceOp::Keys { pattern }, _) => return keys(engine, pattern, within, now, out),
-        (SpaceOp::Scan(op), _) => scan(op, within, out, |at, want, seen, found| {
-            at.step(engine, within, want, now, seen, |name, item| found.add(op, name, item))
-        })?,
+        (SpaceOp::Scan(op), _) => {
+            scan(engine.database, op, within, out, |at, want, seen, found| {
+                at.step(engine, within, want, now, seen, |name, item| found.add(op, name, item))
+            })?
+        }
         (SpaceOp::RandomKey { chance }, None) => random_key(engine, *chance, now, out),
         (SpaceOp::RandomKey { chance }, Some(groups)) => {
             parts::random_key(engine, groups, *chance, now, out)?;
         }
-        (SpaceOp::Flush, within) => {
-            match within {
-                Some(groups) if !groups.is_full() => parts::flush(engine, groups, now)?,
-                Some(_) => flush(engine, Duty::Primary, now)?,
-                None => flush(engine, Duty::Any, now)?,
-            }
+        (SpaceOp::Flush, _) => {
+            flush::database(engine, engine.database, within, now)?;
+            out.simple("OK");
+        }
+        (SpaceOp::FlushAll { with_spread }, _) => {
+            flush::all(engine, *with_spread, within, now)?;
             out.simple("OK");
         }
     }
@@ -64,28 +73,16 @@ pub(super) fn keys_in_slot(
     let mut cursor = Some(Cursor { group, position: 0 });
     while let Some(at) = cursor.filter(|at| more && at.group == group) {
         cursor = at.step_anyway(engine, WALK_ITEMS_PER_LOCK, now, |name, _| {
-            if more && Slot::of(name) == slot {
+            if more && group.database().slot_of(name) == slot {
                 more = visit(name);
             }
         });
     }
 }
 
-/// Number of items in all shards, including expired ones that were not removed, as in Redis.
+/// Number of items in the database, including expired ones that were not removed, as in Redis.
 fn len(engine: &Engine) -> u64 {
-    (0..engine.shard_count()).map(|shard| engine.lock(shard).store().len()).sum()
-}
-
-/// Removes all items. All shards are locked before the first one is emptied.
-fn flush(engine: &Engine, duty: Duty, now: Time) -> Result<(), Unserved> {
-    let mut guards: Vec<_> = (0..engine.shard_count()).map(|shard| engine.lock(shard)).collect();
-    for group in Group::all().filter(|_| duty != Duty::Any) {
-        duty.check(&guards[engine.shard_of_group(group)], group)?;
-    }
-    log::defer(guards.iter_mut(), now);
-    guards.iter_mut().for_each(|guard| guard.store().clear());
-    log::join_deferred(guards.iter_mut());
-    Ok(())
+    engine.own_shards().map(|shard| engine.lock(shard).store().len()).sum()
 }
 
 /// KEYS: returns every key that exists all the time, and none more than once.
@@ -98,7 +95,7 @@ fn keys<W: ReplyWriter>(
 ) -> Result<Option<Rest>, Unserved> {
     let (mut found, mut seen) = (Found::default(), Names::default());
     let (own_max, mut glob) = (out.room(), Glob::new(Some(pattern)));
-    let mut cursor = Cursor::from_number(0);
+    let mut cursor = Cursor::from_number(engine.database, 0);
     while let Some(at) = cursor.and_then(|at| at.skip_to(within)) {
         let visit = |name: &[u8], _: &Item<'_>| seen.push(name);
         cursor = at.step(engine, within, WALK_ITEMS_PER_LOCK, now, &mut 0, visit)?;
@@ -120,6 +117,7 @@ fn keys<W: ReplyWriter>(
 /// but not removed counts as looked at, too: there may be very many of it. A step whose names take
 /// what room there is ends early, whatever COUNT it has. `step` is [`Cursor::step`].
 fn scan<W: ReplyWriter>(
+    database: Database,
     op: &ScanOp<'_>,
     within: Within<'_>,
     out: &mut W,
@@ -128,7 +126,7 @@ fn scan<W: ReplyWriter>(
     let (mut names, mut found) = (Names::default(), Names::default());
     let mut glob = Glob::new(op.pattern);
     let mut left = usize::try_from(op.count).unwrap_or(usize::MAX).max(1);
-    let mut cursor = Cursor::from_number(op.cursor).and_then(|at| at.skip_to(within));
+    let mut cursor = Cursor::from_number(database, op.cursor).and_then(|at| at.skip_to(within));
     while let Some(at) = cursor {
         let mut seen = 0;
         let want = left.min(WALK_ITEMS_PER_LOCK);
@@ -152,18 +150,18 @@ fn scan<W: ReplyWriter>(
 
 /// RANDOMKEY: chooses a shard according to its number of items, then one of its items.
 fn random_key<W: ReplyWriter>(engine: &Engine, chance: u64, now: Time, out: &mut W) {
-    let shards = engine.shard_count();
+    let shards = engine.own_shards();
     let mut target = chance % len(engine).max(1);
-    let first = (0..shards).find(|&shard| {
+    let first = shards.clone().find(|&shard| {
         let len = engine.lock(shard).store().len();
         let here = target < len;
         target = target.saturating_sub(len);
         here
     });
-    let first = first.unwrap_or(0);
+    let first = first.unwrap_or(shards.start);
     // The choice within the shard must be independent of the choice of the shard.
     let chance = chance.rotate_left(32) ^ chance;
-    for shard in (first..shards).chain(0..first) {
+    for shard in (first..shards.end).chain(shards.start..first) {
         if engine.lock(shard).store().random(chance, now, |name| out.bulk(name)) {
             return;
         }
@@ -190,7 +188,7 @@ impl Names {
     }
 }
 
-/// A position in the walk of all groups: a group, and a position in its hash order.
+/// A position in the walk of a database: a group, and a position in its hash order.
 #[derive(Clone, Copy)]
 struct Cursor {
     group: Group,
@@ -200,14 +198,18 @@ struct Cursor {
 impl Cursor {
     /// Parses a client's cursor. 0 is the start, which a continued walk never returns to. `None` if
     /// it is after the last group.
-    fn from_number(number: u64) -> Option<Cursor> {
-        let group = Group::new(u16::try_from(number >> 32).ok()?)?;
+    fn from_number(database: Database, number: u64) -> Option<Cursor> {
+        let group = match database.group() {
+            Some(group) => (number >> 32 == 0).then_some(group)?,
+            None => Group::new(u16::try_from(number >> 32).ok()?)?,
+        };
         Some(Cursor { group, position: number as u32 })
     }
 
     /// The cursor as clients see it.
     fn number(self) -> u64 {
-        u64::from(self.group.number()) << 32 | u64::from(self.position)
+        let group = if self.group.is_pinned() { 0 } else { self.group.number() };
+        u64::from(group) << 32 | u64::from(self.position)
     }
 
     /// This position, or the start of the next group that is covered.

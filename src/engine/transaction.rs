@@ -8,7 +8,7 @@ pub use admission::{Growth, duplicated_len, padded_len};
 use admission::stored_combination;
 
 use super::guards::Guards;
-use super::keys::{Locked, When, execute_locked, mset};
+use super::keys::{Locked, When, execute_locked, hashed_keys, mset};
 use super::store::Unit;
 use super::{
     Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
@@ -20,8 +20,9 @@ use crate::limits::{
     SHARED_VALUE_BYTES_MIN, TRANSACTION_LOG_BYTES_MAX, TRANSACTION_LOG_BYTES_MIN,
     TRANSACTION_LOG_PART,
 };
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
-use cluster::slot::{Group, Slot};
+use cluster::slot::Group;
 
 const TOO_MUCH: &str = "OOM the transaction's writes exceed the maximum size of a log record";
 
@@ -33,7 +34,7 @@ pub enum Reach<'n> {
     Keys(&'n [&'n [u8]]),
     /// All keys of these groups, and others as above.
     Groups(&'n GroupSet),
-    /// All keys of the node, which no other client can use meanwhile.
+    /// All keys of the database, which no other client can use meanwhile.
     All,
 }
 
@@ -49,6 +50,7 @@ pub enum Outside {
 /// What the commands of a transaction need, collected before it begins.
 #[derive(Debug, Default)]
 pub struct Requirements<'c> {
+    database: Database,
     groups: GroupSet,
     /// Whether a command is on all keys, …
     is_on_all: bool,
@@ -67,6 +69,11 @@ pub struct Requirements<'c> {
 }
 
 impl<'c> Requirements<'c> {
+    /// Creates empty requirements for commands in this database; the default is database 0.
+    pub fn in_database(database: Database) -> Requirements<'c> {
+        Requirements { database, ..Requirements::default() }
+    }
+
     /// Adds those of a command.
     pub fn add(&mut self, command: &Command<'c>) {
         match command {
@@ -79,6 +86,11 @@ impl<'c> Requirements<'c> {
                 if let len @ 1.. = padded_len(op) {
                     self.extended.push((name, len));
                 }
+            }
+            Command::Keys(KeysOp::Transfer(op)) => {
+                self.add_key(op.from);
+                self.groups.insert(op.database.group_of(op.to));
+                self.copied.extend((!op.is_move).then_some(op.from));
             }
             Command::Keys(op) => {
                 op.keys().for_each(|name| self.add_key(name));
@@ -121,7 +133,7 @@ impl<'c> Requirements<'c> {
     }
 
     fn add_key(&mut self, name: &[u8]) {
-        self.groups.insert(Slot::of(name).group());
+        self.groups.insert(self.database.group_of(name));
     }
 
     fn add_value(&mut self, name: &'c [u8], value: Value<'c>) {
@@ -137,6 +149,9 @@ pub struct Transaction<'e> {
     guards: Guards<'e>,
     when: When,
     unit: Unit,
+    /// Set by FLUSHALL, which empties the other databases afterwards: whether they include
+    /// database 0.
+    flushes_others: Option<bool>,
 }
 
 impl Engine {
@@ -153,10 +168,13 @@ impl Engine {
     ) -> Result<T, Unserved> {
         match reach {
             Reach::Keys(names) => {
-                self.transact_on(names.iter().map(|name| Slot::of(name).group()), when, act)
+                self.transact_on(names.iter().map(|name| self.database.group_of(name)), when, act)
             }
             Reach::Groups(groups) => self.transact_on(groups.iter(), when, act),
-            Reach::All => Ok(self.transact_locked(Guards::all(self), when, act)),
+            Reach::All => match self.database.group() {
+                Some(group) => self.transact_on(std::iter::once(group), when, act),
+                None => Ok(self.transact_locked(Guards::all(self), when, act)),
+            },
         }
     }
 
@@ -183,10 +201,15 @@ impl Engine {
         when: When,
         act: impl FnOnce(&mut Transaction<'_>) -> T,
     ) -> T {
-        let mut transaction = Transaction { engine: self, guards, when, unit: Unit::Open };
+        let mut transaction =
+            Transaction { engine: self, guards, when, unit: Unit::Open, flushes_others: None };
         log::begin_together(transaction.guards.iter_mut(), when.now);
         let done = act(&mut transaction);
         log::end_together(transaction.guards.iter_mut());
+        if let Some(with_spread) = transaction.flushes_others {
+            drop(transaction);
+            space::flush::others(self, with_spread, when.duty, when.now);
+        }
         done
     }
 
@@ -214,18 +237,19 @@ impl Engine {
         act: impl FnOnce(&mut Transaction<'_>) -> T,
     ) -> Result<Option<T>, Unserved> {
         let groups = needs.groups.union(&watches.iter().flat_map(Watch::groups).collect());
-        let reach = match needs.is_on_all || needs.uses_others {
-            true => Reach::All,
-            false => Reach::Groups(&groups),
-        };
-        let room = self.make_room_for_several(needs.large.iter().copied(), when.now);
-        let done = self.transact(reach, when, |transaction| {
-            transaction.guards.check(self, needs.groups.iter(), when.duty)?;
+        let run = |transaction: &mut Transaction<'_>| {
             let changed = watches.iter().any(|watch| transaction.has_changed(watch));
-            Ok((!changed).then(|| act(transaction)))
-        });
-        drop(room);
-        done?
+            (!changed).then(|| act(transaction))
+        };
+        let _room = self.make_room_for_several(needs.large.iter().copied(), when.now);
+        if !needs.is_on_all && !needs.uses_others {
+            return self.transact_on(groups.iter(), when, run);
+        }
+        // Watches and MOVE may need shards of other databases as well.
+        let first_groups = self.own_shards().map(|shard| self.layout.groups(shard).group(0));
+        let guards = Guards::of(self, first_groups.chain(groups.iter()));
+        guards.check(self, needs.groups.iter().chain(self.database.group()), when.duty)?;
+        Ok(self.transact_locked(guards, when, run))
     }
 }
 
@@ -261,25 +285,29 @@ impl<'e> Transaction<'e> {
         self.guards.len() > 0
     }
 
-    /// Executes a command on all keys, for which all shards must be locked. In a cluster, the node
-    /// must have the required role for all groups.
+    /// Executes a command on all keys, for which all shards of the database must be locked. In a
+    /// cluster, the node must have the required role for all its groups.
     fn run_on_all<W: ReplyWriter>(&mut self, op: &SpaceOp<'_>, out: &mut W) -> Result<(), Outside> {
-        let mut shards: Vec<_> = self.guards.iter_mut().collect();
-        if shards.len() < self.engine.shard_count() {
+        let (database, own) = (self.engine.database, self.engine.own_shards());
+        let mut shards = self.guards.within(own.clone());
+        if shards.len() < own.len() {
             return Err(Outside::Unlocked);
         }
-        for group in Group::all().filter(|_| self.when.duty != Duty::Any) {
-            let shard = &shards[self.engine.shard_of_group(group)];
+        for group in database.groups().filter(|_| self.when.duty != Duty::Any) {
+            let shard = &shards[self.engine.shard_of_group(group) - own.start];
             self.when.duty.check(shard, group).map_err(Outside::Unserved)?;
         }
-        space::execute_locked(&mut shards, op, self.when.now, out);
+        if let SpaceOp::FlushAll { with_spread } = *op {
+            self.flushes_others = Some(with_spread);
+        }
+        space::execute_locked(database, &mut shards, op, self.when.now, out);
         shards.into_iter().for_each(|shard| end_command(shard, out));
         Ok(())
     }
 
     /// Whether a key exists. It must be within reach.
-    pub(super) fn has(&mut self, name: &[u8]) -> bool {
-        let key = self.engine.key(name);
+    pub(super) fn has(&mut self, database: Database, name: &[u8]) -> bool {
+        let key = self.engine.key_in(database, name);
         let guard = self.guards.get_mut(self.engine.shard_of(&key));
         guard.is_some_and(|shard| shard.store().peek(&key, self.when.now).is_some())
     }
@@ -315,7 +343,8 @@ impl<'e> Transaction<'e> {
     }
 
     fn run_on_keys<W: ReplyWriter>(&mut self, op: &KeysOp<'_>, out: &mut W) -> Result<(), Outside> {
-        op.keys().try_for_each(|name| self.check(&self.engine.key(name)))?;
+        let keys = hashed_keys(self.engine, op);
+        keys.iter().try_for_each(|key| self.check(key))?;
         if self.has_logged_too_much() {
             out.error(TOO_MUCH);
             return Ok(());
@@ -325,7 +354,7 @@ impl<'e> Transaction<'e> {
             self.engine.repay_within(&mut guards, self.when.now);
         }
         guards.iter_mut().for_each(|shard| shard.store().unit = self.unit);
-        let mut locked = Locked::lent(self.engine, op.keys(), guards, self.when);
+        let mut locked = Locked::lent(self.engine, keys, guards, self.when);
         execute_locked(&mut locked, op, out);
         if locked.waits.take().is_some() {
             match op {

@@ -264,7 +264,7 @@ impl Engine {
     /// Number of walks.
     pub fn walks(&self) -> usize {
         let of = |shard| self.lock(shard).store().journal().map_or(0, |j| j.walks());
-        (0..self.shard_count()).map(of).sum()
+        self.all_shards().map(of).sum()
     }
 
     /// Cancels a walk.

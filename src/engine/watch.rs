@@ -2,7 +2,8 @@
 //! notice nothing of it while no key is watched. Knows no client.
 
 use super::{Change, Duty, Engine, HashSeed, Key, Listener, Reach, Transaction, Unserved, When};
-use cluster::slot::{Group, Slot};
+use cluster::database::Database;
+use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 #[derive(Debug)]
 pub struct Watch {
     watches: Arc<Watches>,
+    database: Database,
     is_touched: Arc<AtomicBool>,
     keys: Vec<Watched>,
 }
@@ -63,10 +65,10 @@ impl Engine {
         when: When,
     ) -> Result<Watch, Unserved> {
         let mut watch = self.begin_watch();
-        let groups = names.clone().map(|name| Slot::of(name).group()).collect();
+        let groups = names.clone().map(|name| self.database.group_of(name)).collect();
         self.transact(Reach::Groups(&groups), when, |transaction| {
             for name in names {
-                let lived = transaction.has(name);
+                let lived = transaction.has(self.database, name);
                 watch.add(name, lived, lived || when.duty != Duty::Any);
             }
         })?;
@@ -84,7 +86,7 @@ impl Engine {
             *listener = Some(new);
         }
         drop(listener);
-        Watch { watches, is_touched: Arc::default(), keys: Vec::new() }
+        Watch { watches, database: self.database, is_touched: Arc::default(), keys: Vec::new() }
     }
 
     /// Ends the reports of changes if nobody watches. Not done with the last watch, since the next
@@ -112,7 +114,7 @@ impl Watch {
 
     /// The groups of its keys, repeated ones too.
     pub fn groups(&self) -> impl Iterator<Item = Group> {
-        self.keys.iter().map(|key| Slot::of(&key.name).group())
+        self.keys.iter().map(|key| self.database.group_of(&key.name))
     }
 
     /// Adds a key whose shard is locked.
@@ -121,7 +123,7 @@ impl Watch {
         watches.count_of(name).fetch_add(1, Ordering::Relaxed);
         let mark = Mark { is_touched: self.is_touched.clone(), lived, ends_with_group };
         let mut groups = watches.groups.lock();
-        let group = groups.entry(Slot::of(name).group()).or_default();
+        let group = groups.entry(self.database.group_of(name)).or_default();
         group.entry(name.into()).or_default().push(mark);
         self.keys.push(Watched { name: name.into(), lived });
     }
@@ -132,7 +134,7 @@ impl Drop for Watch {
         let mut groups = self.watches.groups.lock();
         for Watched { name, .. } in &self.keys {
             self.watches.count_of(name).fetch_sub(1, Ordering::Relaxed);
-            let group = Slot::of(name).group();
+            let group = self.database.group_of(name);
             let Some(keys) = groups.get_mut(&group) else { continue };
             if let Some(marks) = keys.get_mut(name) {
                 marks.retain(|mark| !Arc::ptr_eq(&mark.is_touched, &self.is_touched));
@@ -155,7 +157,7 @@ impl Transaction<'_> {
     pub fn has_changed(&mut self, watch: &Watch) -> bool {
         // An item past its deadline is removed later.
         watch.is_touched.load(Ordering::Relaxed)
-            || watch.keys.iter().any(|key| key.lived && !self.has(&key.name))
+            || watch.keys.iter().any(|key| key.lived && !self.has(watch.database, &key.name))
     }
 }
 
@@ -177,12 +179,16 @@ impl Watches {
 
 impl Listener for Watches {
     fn changed(&self, key: &[u8], change: Change) {
+        self.changed_in(Database::SPREAD, key, change);
+    }
+
+    fn changed_in(&self, database: Database, key: &[u8], change: Change) {
         // Keys are added under the lock of their shard, which the caller has now.
         if self.count_of(key).load(Ordering::Relaxed) == 0 || !change.is_of_value() {
             return;
         }
         let groups = self.groups.lock();
-        let marks = groups.get(&Slot::of(key).group()).and_then(|keys| keys.get(key));
+        let marks = groups.get(&database.group_of(key)).and_then(|keys| keys.get(key));
         for mark in marks.into_iter().flatten() {
             // What was dead when the watch began is only removed now.
             if mark.lived || change != Change::Expired {

@@ -2,7 +2,7 @@
 
 use super::{Action, Call, Parsed, number};
 use crate::command::reply::errors;
-use crate::command::{Args, Command, KeyOp, KeysOp};
+use crate::command::{Args, Command, KeyOp, KeysOp, TransferOp};
 
 /// Parses one key as an operation on one key, several as an operation on several.
 fn one_or_more<'a>(call: Call<'a>, one: KeyOp<'a>, more: fn(Args<'a>) -> KeysOp<'a>) -> Parsed<'a> {
@@ -44,22 +44,32 @@ fn renamed(call: Call<'_>, if_absent: bool) -> Parsed<'_> {
 pub(in crate::command) fn copy(call: Call<'_>) -> Parsed<'_> {
     let args = call.args;
     let (from, to, mut replace) = (args.get(1), args.get(2), false);
-    let mut i = 3;
+    let (mut database, mut i) = (None, 3);
     while i < args.len() {
         if args.get(i).eq_ignore_ascii_case(b"replace") {
             replace = true;
         } else if args.get(i).eq_ignore_ascii_case(b"db") && i + 1 < args.len() {
             i += 1;
-            number::database(args.get(i))?;
+            database = Some(number::any_database(args.get(i))?);
         } else {
             return Err(errors::SYNTAX.into());
         }
         i += 1;
     }
+    if let Some(database) = database {
+        let op = TransferOp { from, to, database, replace, is_move: false };
+        return Ok(Action::Data(Command::Keys(KeysOp::Transfer(op))));
+    }
     if from == to {
         return Err("ERR source and destination objects are the same".into());
     }
     Ok(Action::Data(Command::Keys(KeysOp::Copy { from, to, replace })))
+}
+
+pub(in crate::command) fn move_key(call: Call<'_>) -> Parsed<'_> {
+    let (name, database) = (call.args.get(1), number::any_database(call.args.get(2))?);
+    let op = TransferOp { from: name, to: name, database, replace: false, is_move: true };
+    Ok(Action::Data(Command::Keys(KeysOp::Transfer(op))))
 }
 
 /// Parses a subcommand whose first argument is a key.

@@ -2,6 +2,7 @@
 
 use crate::command::LongDouble;
 use crate::command::reply::errors;
+use cluster::database::Database;
 
 /// Parses an integer: digits without leading zeros, optionally after a minus sign; `-0` is refused.
 #[inline]
@@ -37,9 +38,19 @@ pub fn integer(text: &[u8]) -> Option<i64> {
 /// # Errors
 /// What Redis answers to anything else.
 pub fn database(text: &[u8]) -> Result<(), &'static str> {
+    let is_default = any_database(text)? == Database::SPREAD;
+    is_default.then_some(()).ok_or(errors::NO_DATABASE)
+}
+
+/// Parses the number of a database.
+///
+/// # Errors
+/// What Redis answers to anything else.
+pub fn any_database(text: &[u8]) -> Result<Database, &'static str> {
     match integer(text).map(i32::try_from) {
-        Some(Ok(0)) => Ok(()),
-        Some(Ok(_)) => Err("ERR DB index is out of range"),
+        Some(Ok(number)) => {
+            u8::try_from(number).ok().and_then(Database::new).ok_or(errors::NO_DATABASE)
+        }
         Some(Err(_)) => {
             Err("ERR value is out of range, value must between -2147483648 and 2147483647")
         }

@@ -21,13 +21,21 @@ pub(in crate::command) fn randomkey(call: Call<'_>) -> Parsed<'_> {
     on_space(SpaceOp::RandomKey { chance: call.chance })
 }
 
+pub(in crate::command) fn flush_database(call: Call<'_>) -> Parsed<'_> {
+    flush(call, SpaceOp::Flush)
+}
+
+pub(in crate::command) fn flush_all(call: Call<'_>) -> Parsed<'_> {
+    flush(call, SpaceOp::FlushAll { with_spread: true })
+}
+
 /// Accepts ASYNC and SYNC, which make no difference: memory is always released in steps.
-pub(in crate::command) fn flush(call: Call<'_>) -> Parsed<'_> {
+fn flush<'a>(call: Call<'a>, op: SpaceOp<'a>) -> Parsed<'a> {
     let word = call.args.get(1);
     match call.args.len() {
-        1 => on_space(SpaceOp::Flush),
+        1 => on_space(op),
         2 if word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync") => {
-            on_space(SpaceOp::Flush)
+            on_space(op)
         }
         _ => Err(errors::SYNTAX.into()),
     }
@@ -68,12 +76,7 @@ fn type_name(given: &[u8]) -> &[u8] {
     names.into_iter().find(|name| name.eq_ignore_ascii_case(given)).unwrap_or(given)
 }
 
-/// MOVE, which needs a second database.
-pub(in crate::command) fn move_key(_: Call<'_>) -> Parsed<'_> {
-    Err("ERR MOVE is not allowed in cluster mode".into())
-}
-
-/// SWAPDB, which needs a second database.
+/// SWAPDB, which would have to exchange two replication groups.
 pub(in crate::command) fn swap_databases(_: Call<'_>) -> Parsed<'_> {
-    Err("ERR SWAPDB is not allowed in cluster mode".into())
+    Err("ERR SWAPDB is not supported".into())
 }

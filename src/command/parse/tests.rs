@@ -195,7 +195,10 @@ fn keys_are_read() {
     reads!("rename a b", Command::Keys(KeysOp::Rename { from: b"a", to: b"b", if_absent: false }));
     reads!("renamenx a b", Command::Keys(KeysOp::Rename { from: b"a", to: b"b", if_absent: true }));
     reads!("copy a b", Command::Keys(KeysOp::Copy { from: b"a", to: b"b", replace: false }));
-    reads!("copy a b DB 0 REPLACE", Command::Keys(KeysOp::Copy { replace: true, .. }));
+    reads!(
+        "copy a b DB 0 REPLACE",
+        Command::Keys(KeysOp::Transfer(crate::command::TransferOp { replace: true, .. }))
+    );
     reads!("object encoding k", Command::Key(b"k", KeyOp::ObjectEncoding));
     reads!("OBJECT FREQ k", Command::Key(b"k", KeyOp::ObjectFreq));
     reads!("object idletime k", Command::Key(b"k", KeyOp::ObjectIdleTime));
@@ -242,7 +245,10 @@ fn the_keyspace_is_read() {
     reads!("dbsize", Command::Space(SpaceOp::DbSize));
     reads!("keys a*", Command::Space(SpaceOp::Keys { pattern: b"a*" }));
     reads!("randomkey", Command::Space(SpaceOp::RandomKey { chance: CHANCE }));
-    for line in ["flushall", "flushdb", "flushall async", "flushall SYNC", "flushdb ASYNC"] {
+    for line in ["flushall", "flushall async", "flushall SYNC"] {
+        reads!(line, Command::Space(SpaceOp::FlushAll { with_spread: true }));
+    }
+    for line in ["flushdb", "flushdb ASYNC"] {
         reads!(line, Command::Space(SpaceOp::Flush));
     }
     reads!(
@@ -368,7 +374,7 @@ fn refused_options() {
         "memory usage k foo 1",
     ];
     syntax.into_iter().for_each(|line| refuses(line, "ERR syntax error"));
-    refuses("copy a b db 1", "ERR DB index is out of range");
+    refuses("copy a b db 17", "ERR DB index is out of range");
     refuses("copy a a", "ERR source and destination objects are the same");
     refuses("scan x", "ERR invalid cursor");
     refuses("scan", "ERR wrong number of arguments for 'scan' command");
@@ -440,6 +446,7 @@ fn keys_of<'a>(command: &Command<'a>) -> Vec<&'a [u8]> {
                 list.iter().step_by(2).collect()
             }
             KeysOp::Rename { from, to, .. } | KeysOp::Copy { from, to, .. } => vec![from, to],
+            KeysOp::Transfer(op) => vec![op.from, op.to],
             KeysOp::Lcs(op) => vec![op.a, op.b],
             KeysOp::Typed(names, _) => names.first.into_iter().chain(names.words.iter()).collect(),
         },
@@ -526,7 +533,7 @@ fn sample(spec: &spec::Spec) -> String {
 fn declared_keys_are_the_keys_touched() {
     // A command that only holds subcommands cannot be asked for by itself.
     let alone = |s: &&spec::Spec| s.subcommands().is_empty() || s.takes(1);
-    // These are refused whatever their arguments are.
+    // SWAPDB is always refused, and MOVE uses its one key in two databases.
     let parses = |s: &&spec::Spec| !matches!(s.name, "move" | "swapdb");
     for spec in spec::all().iter().filter(alone).filter(parses) {
         let line = sample(spec);

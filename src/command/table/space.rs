@@ -1,6 +1,6 @@
 //! Rows of the command table: commands on the whole keyspace.
 
-use crate::command::parse::space;
+use crate::command::parse::{keys, space};
 use crate::command::spec::Flag::{Fast, ReadOnly, Write};
 use crate::command::spec::{Argument, Category, Docs, Family, KeyFlag, KeySpec, Spec};
 
@@ -54,12 +54,12 @@ pub(super) const ROWS: &[Spec] = &[
             &Docs::new("Returns the number of keys in the database.", "1.0.0", "server")
                 .complexity("O(1)"),
         ),
-    Spec::new("move", 3, Family::Key, space::move_key)
+    Spec::new("move", 3, Family::Key, keys::move_key)
         .flags(&[Write, Fast])
         .categories(&[Category::Keyspace])
         .keys(&[KeySpec::at(1, &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update])])
         .docs(
-            &Docs::new("Not supported, because there is only one database.", "1.0.0", "generic")
+            &Docs::new("Moves a key to another database.", "1.0.0", "generic")
                 .complexity("O(1)")
                 .arguments(&[Argument::key("key", 0), Argument::integer("db")]),
         ),
@@ -67,11 +67,15 @@ pub(super) const ROWS: &[Spec] = &[
         .flags(&[Write, Fast])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .docs(
-            &Docs::new("Not supported, because there is only one database.", "4.0.0", "server")
-                .complexity("O(1)")
-                .arguments(&[Argument::integer("index1"), Argument::integer("index2")]),
+            &Docs::new(
+                "Not supported, because databases may be on different nodes.",
+                "4.0.0",
+                "server",
+            )
+            .complexity("O(1)")
+            .arguments(&[Argument::integer("index1"), Argument::integer("index2")]),
         ),
-    Spec::new("flushall", -1, Family::Server, space::flush)
+    Spec::new("flushall", -1, Family::Server, space::flush_all)
         .flags(&[Write])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
@@ -91,7 +95,7 @@ pub(super) const ROWS: &[Spec] = &[
                 )
                 .optional()]),
         ),
-    Spec::new("flushdb", -1, Family::Server, space::flush)
+    Spec::new("flushdb", -1, Family::Server, space::flush_database)
         .flags(&[Write])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])

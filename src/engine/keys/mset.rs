@@ -73,7 +73,7 @@ pub(in crate::engine) fn make_room<'e, 'v>(
     if engine.max_memory().is_none() || total(pairs.clone()) < SHARED_VALUE_BYTES_MIN as u64 {
         return Vec::new();
     }
-    let mut needs = vec![(0, 0); engine.shard_count()];
+    let mut needs = vec![(0, 0); engine.own_shards().end];
     for (name, value) in pairs {
         let (all, here) = &mut needs[engine.shard_of(&engine.key(name))];
         let bytes = bytes_of(engine, name, value);
@@ -94,7 +94,7 @@ fn set_all(locked: &mut Locked<'_, '_>, pairs: Args<'_>, expiry: SetExpiry) -> R
         locked.guards.iter_mut().for_each(|guard| guard.store().begin_all());
         Ok(())
     } else {
-        (0..locked.engine.shard_count()).try_for_each(|shard| make_sure(locked, shard, pairs))
+        locked.engine.own_shards().try_for_each(|shard| make_sure(locked, shard, pairs))
     };
     // From here on, only a lack of system memory could interrupt this.
     let mut put = |i| {

@@ -71,13 +71,11 @@ impl Engine {
     /// locked. Without `replace`, an existing key receives nothing.
     pub(in crate::engine) fn make_room_for_copy(
         &self,
-        from: &[u8],
-        to: &[u8],
+        [from, to]: [Key<'_>; 2],
         replace: bool,
         now: Time,
     ) -> Option<Room<'_>> {
-        self.max_memory().filter(|_| from != to)?;
-        let (from, to) = (self.key(from), self.key(to));
+        self.max_memory().filter(|_| (from.bytes, from.slot) != (to.bytes, to.slot))?;
         let shard = self.shard_of(&from);
         let mut locked = self.lock(shard);
         let ItemValue::Shared(value) = locked.store().peek(&from, now)?.value else { return None };

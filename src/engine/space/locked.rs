@@ -8,9 +8,11 @@ use crate::engine::glob::Glob;
 use crate::engine::names::Names;
 use crate::engine::{Shard, ShardGuard};
 use crate::limits::{TRANSACTION_NAMES_BYTES_MAX, WALK_ITEMS_PER_LOCK};
+use cluster::database::Database;
 
-/// Executes `op` on all shards and writes its whole reply.
+/// Executes `op` on the shards of a database and writes its whole reply.
 pub(in crate::engine) fn execute_locked<W: ReplyWriter>(
+    database: Database,
     shards: &mut [&mut ShardGuard<'_>],
     op: &SpaceOp<'_>,
     now: Time,
@@ -18,9 +20,9 @@ pub(in crate::engine) fn execute_locked<W: ReplyWriter>(
 ) {
     match op {
         SpaceOp::DbSize => out.integer(len(shards) as i64),
-        SpaceOp::Keys { pattern } => keys(shards, pattern, now, out),
+        SpaceOp::Keys { pattern } => keys(database, shards, pattern, now, out),
         SpaceOp::Scan(op) => {
-            let done = scan(op, None, out, |at, want, seen, found| {
+            let done = scan(database, op, None, out, |at, want, seen, found| {
                 Ok(at.walk(shard_of(shards, at), want, now, seen, |name, item| {
                     found.add(op, name, item)
                 }))
@@ -28,7 +30,7 @@ pub(in crate::engine) fn execute_locked<W: ReplyWriter>(
             debug_assert_eq!(done, Ok(()), "no role is required");
         }
         SpaceOp::RandomKey { chance } => random_key(shards, *chance, now, out),
-        SpaceOp::Flush => {
+        SpaceOp::Flush | SpaceOp::FlushAll { .. } => {
             shards.iter_mut().for_each(|shard| shard.store().clear());
             out.simple("OK");
         }
@@ -46,12 +48,13 @@ fn len(shards: &mut [&mut ShardGuard<'_>]) -> u64 {
 
 /// KEYS. No space can be taken from the data for the names, since that locks shards.
 fn keys<W: ReplyWriter>(
+    database: Database,
     shards: &mut [&mut ShardGuard<'_>],
     pattern: &[u8],
     now: Time,
     out: &mut W,
 ) {
-    let (mut found, mut cursor) = (Names::default(), Cursor::from_number(0));
+    let (mut found, mut cursor) = (Names::default(), Cursor::from_number(database, 0));
     let (mut seen, mut glob) = (Names::default(), Glob::new(Some(pattern)));
     while let Some(at) = cursor {
         let shard = shard_of(shards, at);

@@ -4,6 +4,7 @@
 use super::super::{Duty, Engine, Role, Shard, Unserved, log};
 use crate::command::Time;
 use crate::command::reply::ReplyWriter;
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 
@@ -15,7 +16,7 @@ pub(super) fn check(shard: &mut Shard, group: Group) -> Result<(), Unserved> {
 
 /// Number of items in the groups, including expired ones that were not removed.
 pub(super) fn len(engine: &Engine, groups: &GroupSet) -> Result<u64, Unserved> {
-    (0..engine.shard_count()).map(|shard| shard_len(engine, shard, groups)).sum()
+    engine.own_shards().map(|shard| shard_len(engine, shard, groups)).sum()
 }
 
 fn shard_len(engine: &Engine, shard: usize, groups: &GroupSet) -> Result<u64, Unserved> {
@@ -30,14 +31,21 @@ fn shard_len(engine: &Engine, shard: usize, groups: &GroupSet) -> Result<u64, Un
 
 /// The groups of a shard.
 fn of_shard(engine: &Engine, shard: usize) -> impl Iterator<Item = Group> {
-    let step = engine.shard_count();
-    (shard..).step_by(step).map_while(|n| u16::try_from(n).ok().and_then(Group::new))
+    engine.layout.groups(shard).iter()
 }
 
 /// Empties the groups, one shard after another; a shard is emptied as a whole if it contains
 /// nothing else.
-pub(super) fn flush(engine: &Engine, groups: &GroupSet, now: Time) -> Result<(), Unserved> {
-    for shard in 0..engine.shard_count() {
+pub(super) fn flush(
+    engine: &Engine,
+    database: Database,
+    groups: &GroupSet,
+    now: Time,
+) -> Result<(), Unserved> {
+    for shard in engine.shards_of(database) {
+        if !of_shard(engine, shard).any(|group| groups.contains(group)) {
+            continue;
+        }
         let mut guard = engine.lock(shard);
         for group in of_shard(engine, shard).filter(|group| groups.contains(*group)) {
             Duty::Primary.check(&guard, group)?;
@@ -69,7 +77,8 @@ pub(super) fn random_key<W: ReplyWriter>(
     now: Time,
     out: &mut W,
 ) -> Result<(), Unserved> {
-    let list: Vec<Group> = groups.iter().collect();
+    let list: Vec<Group> =
+        groups.iter().filter(|group| group.database() == engine.database).collect();
     let count = |group: Group| engine.lock(engine.shard_of_group(group)).store().count(group);
     let mut target = chance % len(engine, groups)?.max(1);
     let first = list.iter().position(|group| {

@@ -82,10 +82,7 @@ impl Store {
             // The clock stepped back.
             self.segments.look_again(now);
         }
-        for _ in 0..UPKEEP_BLOCKS_MAX {
-            let Some(block) = self.graveyard.pop() else { break };
-            self.arena.give(block);
-        }
+        self.free_graveyard_step();
         let mut more = !self.graveyard.is_empty();
         more |= self.larges.free_step() || self.larges.free_returned_step();
         more |= self.fields_step(now);
@@ -280,7 +277,21 @@ impl Store {
     /// Removes all items. Memory is returned in later maintenance steps.
     pub fn clear(&mut self) {
         self.log_flush();
-        let groups = usize::from(cluster::slot::GROUPS) >> self.shard_bits;
+        self.drop_all();
+    }
+
+    /// Returns some blocks that [`Store::clear`] has left, and whether there were any.
+    pub(super) fn free_graveyard_step(&mut self) -> bool {
+        let kept = self.graveyard.len().saturating_sub(UPKEEP_BLOCKS_MAX);
+        let has_blocks = kept < self.graveyard.len();
+        self.graveyard.drain(kept..).for_each(|block| self.arena.give(block));
+        self.is_unsettled |= has_blocks;
+        has_blocks
+    }
+
+    /// Like [`Store::clear`], without recording it.
+    pub(super) fn drop_all(&mut self) {
+        let groups = self.groups.len();
         let arena = self.arena.clone();
         let mut segments =
             std::mem::replace(&mut self.segments, super::Segments::new(arena.clone()));

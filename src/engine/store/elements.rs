@@ -255,7 +255,7 @@ impl Store {
         is_move: bool,
         now: Time,
     ) -> Result<(), Full> {
-        let from = Key::new(from, &self.seed);
+        let from = self.key(from);
         let item = self.find_live(&from, now).map(|(_, word)| self.view(word.offset()));
         let found =
             item.and_then(|item| Some((Collection::of(item.value.elements()?), item.deadline)));

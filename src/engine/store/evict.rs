@@ -8,7 +8,7 @@ use super::admission::{Admission, Contender};
 use super::index::SlotRef;
 use super::room::SPARE_BLOCKS;
 use super::segments::{Region, SegmentRef};
-use super::{Change, Key, Policy, Store};
+use super::{Change, Policy, Store};
 use crate::command::Time;
 use crate::limits::{PINNED_PASSES_MAX, SECOND_CHANCES_MAX};
 
@@ -423,7 +423,7 @@ impl Store {
     /// The index slot of a live item in a segment.
     pub(super) fn locate(&self, offset: u64) -> Found {
         let raw = self.segments.item(offset);
-        let key = Key::new(raw.key, &self.seed);
+        let key = self.key(raw.key);
         let (group, hash) = (self.local(key.group()), key.hash);
         let big = raw.big_bytes();
         let bytes = raw.len + big as usize;

@@ -161,7 +161,7 @@ impl Store {
 
     /// Removes some expired fields of a hash, and returns their number.
     fn remove_expired_fields(&mut self, name: &[u8], now: Time) -> usize {
-        let key = Key::new(name, &self.seed);
+        let key = self.key(name);
         if self.roles.is_replica(self.local(key.group())) {
             // Its primary removes them.
             self.fields.add(name, Time(now.0 + REPLICA_EXPIRY_MS));

@@ -5,13 +5,16 @@
 //! through segments, therefore wait while [`Store::has_flushed`] holds, and free flushed items
 //! instead.
 
-use super::{Key, Store, prefetch};
+use super::{Store, prefetch};
 use crate::limits::CLEAR_ITEMS_PER_LOCK;
 use cluster::slot::Group;
 
 impl Store {
     /// Empties a group without recording it.
     pub(in crate::engine) fn clear_group(&mut self, group: Group) {
+        if group.is_pinned() {
+            return self.drop_all();
+        }
         self.index.detach(self.local(group));
         // Most groups are small enough to be freed at once.
         self.segments.begin_step();
@@ -53,7 +56,7 @@ impl Store {
     /// any.
     pub(in crate::engine) fn free_unused_step(&mut self) -> bool {
         self.segments.begin_step();
-        self.free_flushed_step() || self.larges.free_step()
+        self.free_flushed_step() || self.larges.free_step() || self.free_graveyard_step()
     }
 
     fn free_flushed_item(&mut self, offset: u64) {
@@ -61,7 +64,7 @@ impl Store {
         let outside = item.outside();
         // The timer of a hash or stream may belong to a newer key with the same name.
         let may_have_timer = item.kind().is_some() && self.fields.bytes() > 0;
-        if may_have_timer && self.find(&Key::new(item.key, &self.seed)).is_none() {
+        if may_have_timer && self.find(&self.key(item.key)).is_none() {
             self.fields.forget(item.key);
         }
         self.drop_outside(outside);

@@ -111,14 +111,13 @@ impl Store {
 
     /// All groups are about to be emptied.
     pub(super) fn log_flush(&mut self) {
-        let groups = usize::from(cluster::slot::GROUPS) >> self.shard_bits;
         if self.listeners.any() {
-            // Also reports some groups of other shards, which are emptied by the same command.
-            let groups = Group::all().filter(|&group| self.index.count(self.local(group)) > 0);
+            let groups =
+                self.groups.iter().filter(|&group| self.index.count(self.local(group)) > 0);
             groups.for_each(|group| self.tell_emptied(group));
         }
         let Some(journal) = &mut self.journal else { return };
-        for group in (0..groups).filter(|&group| self.index.count(group) > 0) {
+        for group in (0..self.groups.len()).filter(|&group| self.index.count(group) > 0) {
             journal.record(group, &Effect::Flush, Scope::Group);
         }
     }

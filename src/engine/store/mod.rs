@@ -50,6 +50,7 @@ pub(super) use several::{Needs, SeveralRoom};
 
 use super::extents::{BigBuffer, Extents};
 use super::journal::Journal;
+use super::layout::{Layout, ShardGroups};
 use super::listen::{Listeners, Names};
 use super::pool::{NO_LIMIT, Pool};
 use super::published::Published;
@@ -101,7 +102,7 @@ impl SharedParts {
 #[repr(C)]
 pub struct Store {
     counters: Counters,
-    shard_bits: u32,
+    pub(in crate::engine) groups: ShardGroups,
     /// Whether accesses are counted, because a limit is near.
     tracking: bool,
     /// The bound is not asked now: room was made for all that is written, or what is written goes
@@ -152,19 +153,18 @@ pub struct Store {
 }
 
 impl Store {
-    /// Creates an empty store without limits: number `shard` of `options.shards`.
+    /// Creates an empty store without limits: the shard with this index.
     pub(super) fn new(options: &EngineOptions, shard: usize, shared: SharedParts) -> Store {
         let SharedParts { arena, extents, listeners, pool } = shared;
-        let shard_bits = options.shards.trailing_zeros();
-        let groups = usize::from(cluster::slot::GROUPS) >> shard_bits;
+        let groups = Layout::new(options.shards).groups(shard);
         Store {
-            index: Index::new(arena.clone(), groups),
+            index: Index::new(arena.clone(), groups.len()),
             segments: Segments::new(arena.clone()),
             bigs: Bigs::new(extents.clone()),
             larges: Larges::new(options.hash_seed),
             arena,
             extents,
-            shard_bits,
+            groups,
             seed: HashSeed::new(options.hash_seed),
             policy: options.policy,
             granted_bytes: NO_LIMIT,
@@ -178,7 +178,7 @@ impl Store {
             tracking: false,
             admission: None,
             evicting: evict::Hands::default(),
-            roles: Roles::new(groups),
+            roles: Roles::new(groups.len()),
             cleaning: Cleaning::default(),
             counters: Counters::default(),
             garbage: Vec::new(),
@@ -263,7 +263,7 @@ impl Store {
 
     #[inline]
     fn local(&self, group: Group) -> usize {
-        usize::from(group.number()) >> self.shard_bits
+        self.groups.local(group)
     }
 
     #[inline]

@@ -122,6 +122,8 @@ impl Store {
             }
             false => self.segments.deadline_sum_ms,
         };
+        // The overhead belongs to no database, and is shown with database 0.
+        let overhead = if self.database().is_pinned() { 0 } else { pool.overhead() };
         StoreStats {
             items: self.len(),
             items_with_deadline,
@@ -132,7 +134,7 @@ impl Store {
             admissions: admission.0,
             rejections: admission.1,
             expiries: self.counters.expiries,
-            used_bytes: self.used_bytes() + pool.overhead() / pool.shard_count() as u64,
+            used_bytes: self.used_bytes() + overhead / pool.shard_count() as u64,
             live_bytes: self.segments.live_bytes() + self.bigs.bytes() + self.larges.bytes(),
             index_bytes: index_bytes as u64,
             big_bytes: self.bigs.bytes(),

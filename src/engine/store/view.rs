@@ -6,6 +6,7 @@ use super::padding::run_of;
 use super::{Key, Store};
 use crate::command::Time;
 use bytes::Bytes;
+use cluster::database::Database;
 use values::View;
 
 /// An item under the lock. Dead and expired ones are never returned.
@@ -56,6 +57,18 @@ impl<'a> ItemValue<'a> {
 }
 
 impl Store {
+    /// The database that the shard belongs to.
+    #[inline]
+    pub fn database(&self) -> Database {
+        self.groups.database()
+    }
+
+    /// Hashes a key of this shard's database.
+    #[inline]
+    pub(in crate::engine) fn key<'k>(&self, name: &'k [u8]) -> Key<'k> {
+        Key::in_database(self.database(), name, &self.seed)
+    }
+
     /// Prefetches the index leaf of a key, before the first stage.
     #[inline]
     pub fn prefetch_leaf(&self, key: &Key<'_>) {

@@ -2,7 +2,7 @@
 
 use super::{Item, Key, Store, index, prefetch};
 use crate::command::Time;
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::Group;
 
 /// Groups that `random` tries before it examines all of them.
 const RANDOM_TRIES: u64 = 64;
@@ -142,7 +142,7 @@ impl Store {
     /// Selects a live item by `chance`, approximately evenly, and passes its key to `visit`.
     /// Returns `false` if there is none.
     pub fn random(&self, chance: u64, now: Time, mut visit: impl FnMut(&[u8])) -> bool {
-        let groups = usize::from(GROUPS) >> self.shard_bits;
+        let groups = self.groups.len();
         let mut words = Vec::new();
         for i in 0..RANDOM_TRIES + groups as u64 {
             let dice = Key::new(&(chance.wrapping_add(i)).to_le_bytes(), &self.seed).hash;

@@ -4,7 +4,6 @@ use super::{Done, Refusal};
 use crate::command::parse::number::float;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::SortOp;
-use crate::engine::Duty;
 use crate::engine::keys::Locked;
 use crate::engine::repeats::Repeats;
 use crate::limits::commands::REPEATED_BYTES_STORED_MAX;
@@ -25,7 +24,7 @@ pub(super) fn sort(
     op: &SortOp<'_>,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    if op.reads_others() && locked.duty() != Duty::Any {
+    if op.reads_others() && locked.is_distributed() {
         let is_by = op.by.is_some_and(|by| by.contains(&b'*'));
         return Err(Refusal::Other(match is_by {
             true => "ERR BY option of SORT denied in cluster mode",

@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(crate) async fn upkeep(worker: Rc<Worker>) {
     let engine = worker.shared.engine.clone();
     let workers = worker.shared.metrics.worker_count();
-    let home: Vec<usize> = (worker.index..engine.shard_count()).step_by(workers).collect();
+    let home: Vec<usize> = engine.all_shards().skip(worker.index).step_by(workers).collect();
     let mut pace_ms = limits::UPKEEP_MS_MIN;
     let mut batches_before = 0;
     let (mut rest_ms, mut was_busy) = (0, true);
