@@ -2,7 +2,7 @@
 
 use crate::limits::SNAPSHOT_LOG_BYTES_MIN;
 use cluster::record::Seq;
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 use std::collections::BTreeMap;
 
 /// The full segments, and what snapshots cover of them.
@@ -32,7 +32,7 @@ pub(super) struct Marks(Box<[Seq]>);
 
 impl Default for Marks {
     fn default() -> Marks {
-        Marks(vec![Seq(0); usize::from(GROUPS)].into())
+        Marks(vec![Seq(0); usize::from(GROUPS_WITH_PINNED)].into())
     }
 }
 
@@ -47,7 +47,11 @@ impl Marks {
     }
 
     pub(super) fn list(&self) -> Vec<(Group, Seq)> {
-        Group::all().zip(&*self.0).filter(|(_, seq)| seq.0 > 0).map(|(g, seq)| (g, *seq)).collect()
+        Group::with_pinned()
+            .zip(&*self.0)
+            .filter(|(_, seq)| seq.0 > 0)
+            .map(|(g, seq)| (g, *seq))
+            .collect()
     }
 }
 
@@ -77,7 +81,7 @@ pub struct Ages {
 
 impl Default for Collector {
     fn default() -> Collector {
-        let covered = vec![Seq(0); usize::from(GROUPS)].into();
+        let covered = vec![Seq(0); usize::from(GROUPS_WITH_PINNED)].into();
         let (closed, needed_from) = (BTreeMap::new(), 0);
         Collector { closed, covered, needed_from, changed_ms: None, snapshot_ms: None }
     }

@@ -95,7 +95,7 @@ impl Log {
             gating: AtomicBool::new(options.policy == WalPolicy::Sync),
             engine,
             options,
-            durable: Group::all().map(|_| AtomicU64::new(0)).collect(),
+            durable: Group::with_pinned().map(|_| AtomicU64::new(0)).collect(),
             state: Mutex::new(LogState::Well),
             failing: AtomicBool::new(false),
             on_state: OnceLock::new(),

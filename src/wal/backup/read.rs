@@ -7,7 +7,7 @@ use crate::limits::RECOVERY_PROGRESS_BYTES;
 use crate::wal::recovery::stream::{End, FrameStream};
 use crate::wal::segment::{FileKind, HEADER_BYTES, Header, HeaderError};
 use cluster::record::{Meaning, Record};
-use cluster::slot::{GROUPS, Group, Slot};
+use cluster::slot::{GROUPS, Group};
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::fs::File;
@@ -141,7 +141,7 @@ impl Content {
         while !payload.is_empty() {
             let effect = Effect::decode(&mut payload).map_err(|_| "a key cannot be decoded")?;
             let key = effect.key();
-            if key.is_some_and(|key| Slot::of(key).group() != group) {
+            if key.is_some_and(|key| group.database().group_of(key) != group) {
                 return Err("a key is stored in the wrong group");
             }
             let hash = key.map_or(0, |key| self.hashes.hash_one(key));

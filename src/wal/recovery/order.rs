@@ -8,7 +8,7 @@
 //! contains only half of a frame, that half stays.
 
 use cluster::record::{Epoch, GroupTime, Header, Kind, Meaning, Seq};
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How far a group has been recovered.
@@ -97,7 +97,7 @@ impl<P: Copy> Order<P> {
     pub fn new(start: impl Fn(Group) -> Recovered, waiting_max: usize) -> Order<P> {
         let begin = |group| State { standing: start(group), broken: None, confirmed: 0 };
         Order {
-            groups: Group::all().map(begin).collect(),
+            groups: Group::with_pinned().map(begin).collect(),
             waiting: BTreeMap::new(),
             ahead: BTreeSet::new(),
             ready: BTreeSet::new(),
@@ -183,7 +183,7 @@ impl<P: Copy> Order<P> {
             let (why, place) = self.groups[usize::from(group.number())].broken?;
             Some(Broken { group, why, place })
         };
-        Group::all().filter_map(broken).collect()
+        Group::with_pinned().filter_map(broken).collect()
     }
 
     /// Accepts the whole frame, or changes nothing.
@@ -320,4 +320,4 @@ fn key(header: &Header, id: u64) -> (Group, Seq, u64) {
 }
 
 /// Groups are numbered without gaps, so a state for each takes little memory.
-const _: () = assert!(GROUPS <= 4096);
+const _: () = assert!(GROUPS_WITH_PINNED <= 4096);

@@ -105,7 +105,7 @@ impl Outcome {
             out.judge_broken(plan, first, broken, &mut corrupt);
         }
         out.suspect(plan, first, &mut corrupt);
-        for group in Group::all() {
+        for group in Group::with_pinned() {
             let bad = corrupt.get(&group).and_then(|(_, standing)| *standing);
             let standing = bad.unwrap_or_else(|| first.order.standing(group));
             if standing != Recovered::default() {

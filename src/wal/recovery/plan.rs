@@ -4,7 +4,7 @@
 use super::order::Recovered;
 use super::survey::{FileSurvey, Spot};
 use cluster::record::{Header, Kind};
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 
 /// The examined files, and what follows from them.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ struct Start {
 
 impl Plan {
     pub(super) fn new(log: Vec<FileSurvey>, snapshots: Vec<FileSurvey>) -> Plan {
-        let groups = usize::from(GROUPS);
+        let groups = usize::from(GROUPS_WITH_PINNED);
         let (starts, unsaved) = (vec![None; groups], vec![false; groups]);
         let controls = vec![Vec::new(); groups];
         let mut plan = Plan { log, snapshots, starts, controls, unsaved };
@@ -39,7 +39,7 @@ impl Plan {
             }
         }
         let begun: Vec<Option<(RecordPosition, Header)>> =
-            Group::all().map(|g| plan.begun(g)).collect();
+            Group::with_pinned().map(|g| plan.begun(g)).collect();
         for (file, survey) in plan.snapshots.iter().enumerate().filter(|(_, s)| s.is_whole()) {
             for (_, base) in survey.controls.iter().filter(|(_, h)| h.kind == Kind::Base) {
                 let at = number(base.group);
@@ -71,7 +71,7 @@ impl Plan {
     /// Groups that were received as copies but are in no snapshot, so that this node has nothing of
     /// them.
     pub(super) fn unsaved(&self) -> impl Iterator<Item = Group> {
-        Group::all().filter(|group| self.unsaved[number(*group)])
+        Group::with_pinned().filter(|group| self.unsaved[number(*group)])
     }
 
     /// How far the snapshot of `group` reaches.

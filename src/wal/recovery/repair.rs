@@ -9,7 +9,7 @@ use crate::clock;
 use crate::command::effect::Effect;
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Meaning, Salt, Seq};
-use cluster::slot::{Group, Slot};
+use cluster::slot::Group;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -186,7 +186,7 @@ impl Target for Checker {
     fn apply(&self, group: Group, mut payload: &[u8], _: GroupTime) -> Result<(), BadPayload> {
         while !payload.is_empty() {
             let effect = Effect::decode(&mut payload).map_err(|_| BadPayload)?;
-            if effect.key().is_some_and(|key| Slot::of(key).group() != group) {
+            if effect.key().is_some_and(|key| group.database().group_of(key) != group) {
                 return Err(BadPayload);
             }
         }

@@ -9,7 +9,7 @@ use super::{Payload, RecoveryError, Target};
 use crate::limits::{RECOVERY_PROGRESS_BYTES, RECOVERY_WAITING_FRAMES_MAX};
 use cluster::record::frame::Frame;
 use cluster::record::{Header, Kind, Meaning, Record, Seq};
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 use std::fs::File;
 
 /// Position of a frame in the log.
@@ -73,7 +73,8 @@ pub(super) fn replay(
     seen: &dyn Fn(u64),
 ) -> Result<Replayed, RecoveryError> {
     let order = Order::new(|group| plan.start(group), RECOVERY_WAITING_FRAMES_MAX);
-    let (bad, offered, marks) = (vec![None; usize::from(GROUPS)], Vec::new(), Vec::new());
+    let (bad, offered, marks) =
+        (vec![None; usize::from(GROUPS_WITH_PINNED)], Vec::new(), Vec::new());
     let (applied, skipped, again) = (0, 0, None);
     let mut replay =
         Replay { plan, share, target, order, bad, offered, marks, again, applied, skipped };
@@ -89,7 +90,7 @@ pub(super) fn replay(
     let broken = replay.order.finish();
     replay.report_positions();
     let mine = replay.bad.iter().enumerate();
-    let bad = mine.filter_map(|(i, bad)| Some((Group::new(i as u16)?, (*bad)?))).collect();
+    let bad = mine.filter_map(|(i, bad)| Some((Group::from_number(i as u16)?, (*bad)?))).collect();
     let Replay { order, applied, skipped, .. } = replay;
     Ok(Replayed { order, broken, bad, applied, skipped })
 }
@@ -223,7 +224,7 @@ impl Replay<'_> {
 
     /// Reports the final state of its groups to the target.
     fn report_positions(&self) {
-        for group in Group::all().filter(|group| self.share.holds(*group)) {
+        for group in Group::with_pinned().filter(|group| self.share.holds(*group)) {
             let standing = match self.bad[usize::from(group.number())] {
                 Some(bad) => bad.standing,
                 None => self.order.standing(group),

@@ -6,7 +6,7 @@ use super::stream::{End, FrameStream};
 use super::{Cut, RecoveryError};
 use crate::limits::RECOVERY_MISSING_FILES_MAX;
 use cluster::record::{Header, Meaning, Salt, Seq};
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -160,7 +160,7 @@ fn runs(stream: &mut FrameStream, bytes: u64) -> std::io::Result<Vec<Run>> {
 
 fn run(stream: &mut FrameStream) -> std::io::Result<Run> {
     let from = stream.offset();
-    let last = vec![Seq(0); usize::from(GROUPS)];
+    let last = vec![Seq(0); usize::from(GROUPS_WITH_PINNED)];
     let (controls, end) = (Vec::new(), End::Clean);
     let (to, frames, synced, closed, log_from) = (from, 0, 0, false, 0);
     let mut run = Run { from, to, end, frames, controls, last, synced, closed, log_from };
@@ -204,7 +204,7 @@ impl Run {
 
 /// Decides which sections count, and what is between them.
 fn judge(out: &mut FileSurvey, runs: &[Run], last: bool) -> Result<(), RecoveryError> {
-    let mut table = vec![Seq(0); usize::from(GROUPS)];
+    let mut table = vec![Seq(0); usize::from(GROUPS_WITH_PINNED)];
     let mut counted = 0;
     for (i, run) in runs.iter().enumerate() {
         counted = i + 1;
@@ -234,7 +234,7 @@ fn judge(out: &mut FileSurvey, runs: &[Run], last: bool) -> Result<(), RecoveryE
     }
     out.closed = runs[counted - 1].closed && counted == runs.len();
     out.log_from = runs[counted - 1].log_from;
-    let group = |(i, seq)| Group::new(i as u16).map(|group| (group, seq));
+    let group = |(i, seq)| Group::from_number(i as u16).map(|group| (group, seq));
     out.last = table.into_iter().enumerate().filter(|(_, s)| s.0 > 0).filter_map(group).collect();
     Ok(())
 }
