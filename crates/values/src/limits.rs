@@ -8,11 +8,19 @@ pub const PACKED_ELEMENTS_MAX: usize = 512;
 /// Spare bytes of a temporary buffer, so that a usual change needs no second allocation.
 pub(crate) const SPARE_BYTES: usize = 128;
 
-/// Most bytes of packed elements in one leaf, unless a single element is longer. With its header, a
-/// full leaf takes 1 KiB.
+/// Most bytes of short elements in one leaf. With its header, a full leaf takes 1 KiB.
 pub(crate) const LEAF_BYTES_MAX: usize = if cfg!(test) { 64 } else { 1006 };
 /// Most bytes in a leaf whose elements are searched one by one: 512 with its header.
 pub(crate) const SEARCHED_LEAF_BYTES_MAX: usize = if cfg!(test) { 64 } else { 494 };
+/// Average size from which elements are long. The allocator rounds sizes up by as much as a quarter,
+/// so long elements share larger leaves, which they can fill up to a size class.
+pub(crate) const LONG_ELEMENT_BYTES: usize = if cfg!(test) { 12 } else { 128 };
+/// Most elements in such a leaf. A full leaf wastes less than one of them.
+pub(crate) const LONG_LEAF_ELEMENTS_MAX: usize = 16;
+/// Most memory of such a leaf, unless it has a single element. A change may copy all of it.
+pub(crate) const LONG_LEAF_BYTES_MAX: usize = if cfg!(test) { 512 } else { 64 * 1024 };
+/// The same where elements are searched, and changes mostly hit leaves that are not in the cache.
+pub(crate) const SEARCHED_LONG_LEAF_BYTES_MAX: usize = if cfg!(test) { 256 } else { 8 * 1024 };
 /// Most leaves in a chunk, and most chunks in one of the next level.
 pub(crate) const CHUNK_ENTRIES_MAX: usize = if cfg!(test) { 4 } else { 128 };
 /// A subtree that clones share counts as one more freed part for each so many of its bytes.
@@ -23,6 +31,6 @@ pub(crate) const HEIGHT_MAX: usize = 32;
 
 const _: () = assert!(PACKED_ELEMENTS_MAX <= PACKED_BYTES_MAX);
 const _: () = assert!(LEAF_BYTES_MAX <= PACKED_BYTES_MAX, "a packed run becomes at least one leaf");
-const _: () = assert!(LEAF_BYTES_MAX <= u16::MAX as usize, "spare bytes are counted in 16 bits");
+const _: () = assert!(LONG_LEAF_BYTES_MAX / 4 <= u16::MAX as usize, "spare bytes have 16 bits");
 const _: () = assert!(CHUNK_ENTRIES_MAX >= 4, "halves of a chunk have at least two entries");
 const _: () = assert!(CHUNK_ENTRIES_MAX <= u8::MAX as usize, "steps of a path are bytes");

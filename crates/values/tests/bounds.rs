@@ -102,3 +102,48 @@ fn a_set_of_a_million_is_exported_in_parts_and_rebuilt_without_gaps() {
     assert!(copy.bytes() < set.bytes(), "parts in order fill the leaves");
     assert!(copy.bytes() < 19 * MILLION, "{} bytes", copy.bytes());
 }
+
+/// Memory beyond the bytes of the elements, in percent of them.
+fn overhead(large: &Large) -> usize {
+    large.bytes() * 100 / large.view().iter().map(<[u8]>::len).sum::<usize>() - 100
+}
+
+/// Sizes at and just above the allocator's size classes, and some between them.
+const LONG_SIZES: [usize; 10] = [200, 256, 340, 512, 700, 1024, 1500, 2048, 3000, 4096];
+
+#[test]
+fn lists_of_long_elements_waste_little_memory() {
+    let bytes = [7; 8192];
+    for size in LONG_SIZES {
+        for (at, batch, spread) in [(u64::MAX, 1, 1), (0, 1, 1), (u64::MAX, 100, 1), (0, 1, size)] {
+            let (mut list, mut edits) = (empty(Kind::List), Edits::new());
+            for i in 0..1000 / batch {
+                let element = &bytes[..size + i * 7_919 % spread];
+                edits.splice(at >> 1, 0, std::iter::repeat_n(element, batch));
+            }
+            apply(&mut list, &edits);
+            let overhead = overhead(&list);
+            assert!(overhead < 10, "{overhead} % for {size}+{spread} bytes, {batch} at {at}");
+        }
+    }
+}
+
+#[test]
+fn sets_of_long_members_share_leaves() {
+    for size in LONG_SIZES.into_iter().filter(|size| *size <= 1500) {
+        let mut set = empty(Kind::Set);
+        (0..2000).for_each(|i| set.apply(&Edit::Put(format!("{i:size$}").as_bytes())));
+        assert!(overhead(&set) < 22, "{} % for {size} bytes", overhead(&set));
+    }
+}
+
+#[test]
+fn a_huge_element_is_replaced_by_a_slightly_shorter_one() {
+    let (old, new) = (vec![1; MILLION], vec![2; 900_000]);
+    let (mut list, mut edits) = (empty(Kind::List), Edits::new());
+    edits.add(&old);
+    edits.splice(0, 1, [new.as_slice()].into_iter());
+    edits.add(b"last");
+    apply(&mut list, &edits);
+    assert!(list.view().iter().eq([new.as_slice(), b"last"]));
+}

@@ -242,9 +242,8 @@ impl Gardener<'_> {
         *self.bytes -= leaf.size();
         let old = leaf.elements();
         let added = patch.new[0].len() + patch.new[1].len();
-        let is_small = old.len() - (patch.to - patch.from) + added <= self.order.leaf_bytes_max();
         let mut more = Vec::new();
-        if is_small || len <= 1 {
+        if self.order.fits_leaf(old.len() - (patch.to - patch.from) + added, len as usize) {
             leaf.splice(patch.from, patch.to, patch.new);
         } else {
             let growth = match ends {

@@ -1,7 +1,9 @@
 //! Checks for tests that a sequence is in order.
 
 use super::{Below, Chunk, Entry, Order, Sequence, chunk_size};
-use crate::limits::{CHUNK_ENTRIES_MAX, LEAF_BYTES_MAX};
+use crate::limits::{
+    CHUNK_ENTRIES_MAX, LEAF_BYTES_MAX, LONG_LEAF_BYTES_MAX, LONG_LEAF_ELEMENTS_MAX,
+};
 use crate::run::spans;
 
 impl Sequence {
@@ -48,7 +50,10 @@ impl Sequence {
         let elements: Vec<&[u8]> = spans(leaf.elements()).map(|span| span.element).collect();
         let is_alone =
             elements.iter().all(|one| self.order.mark(one) == self.order.mark(elements[0]));
-        assert!(leaf.elements().len() <= LEAF_BYTES_MAX || elements.len() == 1 || is_alone);
+        let is_alone = elements.len() == 1 || (is_alone && self.order.is_hash());
+        let is_long =
+            elements.len() <= LONG_LEAF_ELEMENTS_MAX && leaf.size() <= LONG_LEAF_BYTES_MAX;
+        assert!(leaf.elements().len() <= LEAF_BYTES_MAX || is_long || is_alone);
         for element in &elements {
             let mark = self.order.mark(element);
             match self.order {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::limits::LEAF_BYTES_MAX;
+use crate::limits::{LEAF_BYTES_MAX, LONG_LEAF_BYTES_MAX};
 use crate::run::splice;
 
 /// Reference counts in front of the bytes of an `Arc`.
@@ -18,7 +18,7 @@ impl Leaf {
     /// A leaf with these bytes behind each other.
     pub(super) fn new(parts: &[&[u8]]) -> Leaf {
         let used = HEAD_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
-        let spare = match used <= HEAD_BYTES + LEAF_BYTES_MAX {
+        let spare = match used <= LONG_LEAF_BYTES_MAX {
             true => allocated(COUNTS_BYTES + used) - COUNTS_BYTES - used,
             false => 0,
         };
@@ -30,6 +30,12 @@ impl Leaf {
             at += part.len();
         }
         Leaf(leaf)
+    }
+
+    /// Bytes of elements that fill the largest size class of at most `memory`, which is over 128.
+    pub(super) fn capacity_within(memory: usize) -> usize {
+        let step = 1 << (memory.ilog2() - 2);
+        memory / step * step - COUNTS_BYTES - HEAD_BYTES
     }
 
     /// The packed elements.
@@ -59,7 +65,8 @@ impl Leaf {
         let added = new[0].len() + new[1].len();
         let after = HEAD_BYTES + used - (to - from) + added;
         let room = self.0.len();
-        let fits = after <= room && room - after <= room / 4 + COUNTS_BYTES;
+        let spare_max = (room / 4 + COUNTS_BYTES).min(usize::from(u16::MAX));
+        let fits = after <= room && room - after <= spare_max;
         match Arc::get_mut(&mut self.0) {
             Some(bytes) if fits => {
                 bytes[..HEAD_BYTES].copy_from_slice(&((room - after) as u16).to_le_bytes());

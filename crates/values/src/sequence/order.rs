@@ -2,7 +2,11 @@
 
 use rapidhash::v3::{RapidSecrets, rapidhash_v3_seeded};
 
-use crate::limits::{LEAF_BYTES_MAX, SEARCHED_LEAF_BYTES_MAX};
+use super::leaf::Leaf;
+use crate::limits::{
+    LEAF_BYTES_MAX, LONG_ELEMENT_BYTES, LONG_LEAF_BYTES_MAX, LONG_LEAF_ELEMENTS_MAX,
+    SEARCHED_LEAF_BYTES_MAX, SEARCHED_LONG_LEAF_BYTES_MAX,
+};
 use crate::{Kind, element};
 
 /// What a sequence is ordered by.
@@ -53,12 +57,30 @@ impl Order {
         }
     }
 
-    /// Most bytes of packed elements in one leaf, unless a single element is longer.
+    /// Most bytes of short elements in one leaf.
     pub(super) fn leaf_bytes_max(&self) -> usize {
         match self {
             Order::Place => LEAF_BYTES_MAX,
             Order::Bytes | Order::Hash(_) => SEARCHED_LEAF_BYTES_MAX,
         }
+    }
+
+    /// Most bytes in one leaf for elements like these, of which `count` take `bytes`.
+    pub(super) fn leaf_bytes_for(&self, bytes: usize, count: usize) -> usize {
+        if bytes < count.max(1) * LONG_ELEMENT_BYTES {
+            return self.leaf_bytes_max();
+        }
+        let memory_max = match self {
+            Order::Place => LONG_LEAF_BYTES_MAX,
+            Order::Bytes | Order::Hash(_) => SEARCHED_LONG_LEAF_BYTES_MAX,
+        };
+        Leaf::capacity_within((bytes / count.max(1) * LONG_LEAF_ELEMENTS_MAX).min(memory_max))
+    }
+
+    /// Whether `count` elements that take `bytes` may be in one leaf.
+    #[inline]
+    pub(super) fn fits_leaf(&self, bytes: usize, count: usize) -> bool {
+        bytes <= self.leaf_bytes_max() || count <= 1 || bytes <= self.leaf_bytes_for(bytes, count)
     }
 
     /// Whether elements with the same mark must be in the same leaf.

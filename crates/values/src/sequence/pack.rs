@@ -57,7 +57,8 @@ pub(super) fn into_leaves(
             growth = Growth::Inside;
         }
     }
-    let (mut aim, others) = growth.sizes(bytes.len(), order.leaf_bytes_max());
+    let max = order.leaf_bytes_for(bytes.len(), items.len());
+    let (mut aim, others) = growth.sizes(bytes.len(), max);
     let mut rest = items.as_slice();
     let mut leaves = Vec::new();
     while let Some(first) = rest.first() {
@@ -76,7 +77,7 @@ fn count_for_leaf(order: &Order, items: &[Item<'_>], aim: usize) -> usize {
     let mut size = 0;
     let mut before = None;
     for (i, item) in items.iter().enumerate() {
-        let is_full = size >= aim || size + item.packed.len() > order.leaf_bytes_max();
+        let is_full = size >= aim || !order.fits_leaf(size + item.packed.len(), i + 1);
         let must_join = order.is_hash() && before == Some(item.mark);
         if i > 0 && is_full && !must_join {
             return i;
