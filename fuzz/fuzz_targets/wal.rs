@@ -12,8 +12,8 @@ use crabcache::command::Time;
 use crabcache::command::effect::Effect;
 use crabcache::wal::backup;
 use crabcache::wal::recovery::header::{FileHeader, HEADER_BYTES, Sort};
-use crabcache::wal::recovery::repair::{Repair, check, repair};
 use crabcache::wal::recovery::recover;
+use crabcache::wal::recovery::repair::{Repair, check, repair};
 use crabcache::wal::recovery::{BadPayload, Target};
 use libfuzzer_sys::fuzz_target;
 use std::fs;
@@ -73,7 +73,13 @@ impl Built {
         let seq = &mut self.seqs[usize::from(group)];
         *seq += u64::from(kind == Kind::Effects);
         let (seq, time) = (Seq(*seq), GroupTime(1_000_000));
-        Header { kind, group: Group::new(group).expect("a group"), epoch: Epoch(1), seq, time }
+        Header {
+            kind,
+            group: Group::from_number(group).expect("a group"),
+            epoch: Epoch(1),
+            seq,
+            time,
+        }
     }
 
     fn synced(&mut self, at: u64) {
@@ -102,7 +108,8 @@ fn effect(group: u16, how: u8, size: u8) -> Vec<u8> {
 /// A file of this kind, made as `script` says: three bytes an effect.
 fn build(sort: Sort, salt: Salt, script: &[u8]) -> Vec<u8> {
     let bytes = FileHeader { salt, number: 1, created_ms: 0 }.bytes(sort);
-    let mut built = Built { bytes, salt, seqs: vec![0; usize::from(cluster::slot::GROUPS)] };
+    let mut built =
+        Built { bytes, salt, seqs: vec![0; usize::from(cluster::slot::GROUPS_WITH_PINNED)] };
     let mut steps: Vec<(u16, u8, u8)> =
         script.chunks_exact(3).map(|s| (u16::from(s[0]) * 4 % 1024, s[1], s[2])).collect();
     if sort == Sort::Segment {
@@ -122,7 +129,7 @@ fn build(sort: Sort, salt: Salt, script: &[u8]) -> Vec<u8> {
     }
     steps.sort_by_key(|step| step.0);
     let mut steps = steps.into_iter().peekable();
-    for group in 0..cluster::slot::GROUPS {
+    for group in 0..cluster::slot::GROUPS_WITH_PINNED {
         while let Some((_, how, size)) = steps.next_if(|step| step.0 == group) {
             let header = Header { seq: Seq(0), ..built.header(Kind::Effects, group) };
             built.frame(&[(header, effect(group, how, size))]);

@@ -5,7 +5,7 @@ use super::WRONG_USE;
 use crate::node::CONTROL_FOLDER;
 use crate::wal::recovery::inspect::inspect;
 use crate::wal::recovery::repair::{self, Action, Repair, repair};
-use crate::wal::recovery::{Outcome, RecoveryError};
+use crate::wal::recovery::{Outcome, RecoveryError, group_name};
 use crate::wal::{lock, segment};
 use clap::{Args, Subcommand};
 use std::fmt;
@@ -139,9 +139,9 @@ fn say(found: &Found) {
         tell(format_args!("DAMAGE: {} at offset {}", damage.path.display(), damage.offset));
     }
     for corrupt in &outcome.corrupt {
-        let (group, why) = (corrupt.group.number(), corrupt.why.name());
+        let (group, why) = (group_name(corrupt.group), corrupt.why.name());
         tell(format_args!(
-            "group {group}: {why}, {} at offset {}",
+            "{group}: {why}, {} at offset {}",
             corrupt.path.display(),
             corrupt.offset
         ));
@@ -178,6 +178,7 @@ fn json(found: &Found) -> serde_json::Value {
     });
     let corrupt = outcome.corrupt.iter().map(|corrupt| {
         serde_json::json!({ "group": corrupt.group.number(), "why": corrupt.why.name(),
+            "database": corrupt.group.database().number(),
             "file": corrupt.path, "offset": corrupt.offset })
     });
     serde_json::json!({

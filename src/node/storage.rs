@@ -25,7 +25,7 @@ use crate::worker::Shared;
 use cluster::group_set::GroupSet;
 use cluster::record::frame::{FrameWriter, stamp};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
-use cluster::slot::Group;
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -296,7 +296,7 @@ impl Storage {
         let how = Repair { dry_run: false, force: true };
         let done = repair(&self.folder.join(segment::FOLDER), how);
         done.map_err(|error| error.to_string())?;
-        for group in Group::all() {
+        for group in Group::with_pinned() {
             shared.engine.clear_group(group);
             shared.engine.set_log(group, Epoch(0), Seq(0), GroupTime(0));
         }
@@ -426,11 +426,12 @@ fn told_damage(folder: &Path, found: &Outcome) -> String {
     if places.is_empty() {
         // All existing files can be read; what is missing shows only in single groups.
         let corrupt = found.corrupt.iter().map(|bad| {
-            let (group, why) = (bad.group.number(), bad.why.name());
-            format!("group {group}: {why}, {}", at(&bad.path, bad.offset))
+            let (group, why) = (recovery::group_name(bad.group), bad.why.name());
+            format!("{group}: {why}, {}", at(&bad.path, bad.offset))
         });
         let unsaved = found.unsaved.iter();
-        let unsaved = unsaved.map(|group| format!("group {}: snapshot missing", group.number()));
+        let unsaved =
+            unsaved.map(|group| format!("{}: snapshot missing", recovery::group_name(*group)));
         places = corrupt.chain(unsaved).collect();
     }
     let corrupt = found.corrupt.len() + found.unsaved.len();
@@ -439,9 +440,10 @@ fn told_damage(folder: &Path, found: &Outcome) -> String {
     let more = if more > 0 { format!(" and {more} more locations") } else { String::new() };
     let folder = folder.display();
     format!(
-        "it is damaged ({}{more}; {corrupt} of 1024 groups may have lost data). Nothing was \
-         changed. To continue: back up the directory, review the output of `crabcache wal verify \
-         --data-dir {folder}` and `crabcache wal repair --data-dir {folder} --force --dry-run`, \
+        "it is damaged ({}{more}; {corrupt} of {GROUPS_WITH_PINNED} groups may have lost data). \
+         Nothing was changed. To continue: back up the directory, review the output of \
+         `crabcache wal verify --data-dir {folder}` and \
+         `crabcache wal repair --data-dir {folder} --force --dry-run`, \
          then run `crabcache wal repair --data-dir {folder} --force`. The repair keeps each \
          group's data up to the damage and drops the rest, so that the node can start. \
          Alternatively, `crabcache restore` restores a backup to an empty directory",

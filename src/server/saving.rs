@@ -68,7 +68,7 @@ async fn save_last(
     shared: Arc<Shared>,
     snapshots: &Snapshotter,
 ) -> (Option<HeldWrites>, Result<(), String>) {
-    let leads = Group::all().any(|group| shared.engine.try_serves(group) != Some(false));
+    let leads = Group::with_pinned().any(|group| shared.engine.try_serves(group) != Some(false));
     let held = if leads { Some(HeldWrites::hold(shared).await) } else { None };
     let saved = snapshots.written(snapshots.begin_last(Purpose::Save)).await;
     (held, saved)

@@ -14,8 +14,10 @@ use cluster::record::Salt;
 pub const FOLDER: &str = "wal";
 /// Offset of the first frame.
 pub const HEADER_BYTES: usize = WAL_BLOCK_BYTES;
-/// Format version that is written, and the only one that is read.
-pub const VERSION: u32 = 3;
+/// Format version that is written.
+pub const VERSION: u32 = 4;
+/// The first version that may contain the groups of pinned databases.
+pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.
 pub const VERSION_MIN: u32 = 1;
 
@@ -153,6 +155,11 @@ impl Header {
         let salt = Salt::new(u32_at(12)).ok_or(HeaderError::Checksum)?;
         Ok(Header { salt, number: u64_at(16), created_ms: u64_at(24) })
     }
+}
+
+/// The format version in a header that [`Header::decode_as`] has accepted.
+pub fn version_of(header: &[u8]) -> u32 {
+    u32::from_le_bytes(array(header, 8))
 }
 
 fn array<const N: usize>(block: &[u8], at: usize) -> [u8; N] {

@@ -385,7 +385,7 @@ impl Clerk {
     fn save(&self) -> Result<SnapshotDone, SnapshotError> {
         let options = &*self.options;
         let mut pacer = Pacer { desk: &self.desk, options, due_nanos: 0 };
-        let done = write(&self.desk, options, Group::all(), &mut pacer)?;
+        let done = write(&self.desk, options, Group::with_pinned(), &mut pacer)?;
         if self.remove_before(done.number) {
             (options.on_saved)(&done);
         }

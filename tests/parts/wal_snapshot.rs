@@ -338,7 +338,7 @@ fn a_backup_is_whole_though_groups_are_given_up_meanwhile() {
     let facts = verify(file.path(), &mut |_| ()).expect("a whole backup");
     let is_left = |key: &&Vec<u8>| engine.is_whole(Slot::of(key).group());
     let left = items(&engine, Time(START_MS)).keys().filter(is_left).count() as u64;
-    assert!(facts.groups == 1024 && (left..5000).contains(&facts.items), "{left}, {facts:?}");
+    assert!(facts.groups == 1040 && (left..5000).contains(&facts.items), "{left}, {facts:?}");
     assert!(no_walk_is_left(&engine));
 }
 
@@ -459,7 +459,7 @@ fn one_at_a_time_and_only_the_newest_stays() {
     go.send(()).expect("it waits");
     go.send(()).expect("it waits");
     snapshotter.wait().expect("saved");
-    assert_eq!(*saved.lock(), [1024, 1024]);
+    assert_eq!(*saved.lock(), [1040, 1040]);
     assert_eq!(names(&folder), [snapshot::file_name(43), "notes".into()]);
     let status = snapshotter.status();
     assert_eq!((status.saves, status.in_progress, status.scheduled), (2, None, None));
@@ -489,7 +489,7 @@ fn the_last_snapshot_does_not_wait_for_the_one_at_hand() {
     snapshotter.begin(Purpose::Rewrite).expect("idle");
     assert_eq!(snapshotter.begin_last(Purpose::Save), 1, "it takes the place of the first");
     snapshotter.wait().expect("saved");
-    assert_eq!(*saved.lock(), [1024], "the first was given up");
+    assert_eq!(*saved.lock(), [1040], "the first was given up");
     assert_eq!(names(dir.path()), [snapshot::file_name(2)]);
     let status = snapshotter.status();
     assert_eq!((status.saves, status.in_progress, status.scheduled), (1, None, None));

@@ -113,7 +113,7 @@ fn a_node_that_is_written_to_comes_back_from_its_backup() {
         writer.stop.store(true, Ordering::Relaxed);
         writer.thread.join().expect("it ends");
         assert!(before.iter().sum::<u64>() < after.iter().sum::<u64>(), "written to meanwhile");
-        assert!(told.contains("1024 groups"), "{told}");
+        assert!(told.contains("1040 groups"), "{told}");
         client.send_command(&["BACKUP", "STATUS"]);
         assert_eq!((client.line(), client.line()), ("*2".into(), "$11".into()));
         assert_eq!((client.line(), client.line()), ("in_progress".into(), ":0".into()));
@@ -165,7 +165,7 @@ fn any_damage_is_refused_with_file_and_place() {
     good(&backup(&node, &file, &["--quiet"]));
     let whole = std::fs::read(&file).expect("a file");
     let facts = verify(&file, &mut |_| ()).expect("whole");
-    assert_eq!((facts.items, facts.groups, facts.bytes), (300, 1024, whole.len() as u64));
+    assert_eq!((facts.items, facts.groups, facts.bytes), (300, 1040, whole.len() as u64));
     let bad = folder.path().join("bad");
     let refused = |bytes: &[u8]| {
         std::fs::write(&bad, bytes).expect("written");

@@ -15,7 +15,7 @@ use crate::limits::{WAIT_REASK_MS, WAIT_STEP_MS};
 use crate::wal::log::LogState;
 use crate::worker::{Pause, Session, Shared};
 use cluster::record::Seq;
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::Group;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -90,17 +90,18 @@ async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
     loop {
         // A new primary may never get the last records of a failed one.
         let current = shared.views.get().map(|view| view.topology().version());
+        let groups = existing_groups(shared);
         if std::mem::replace(&mut topology, current) != current {
             records.clear();
         }
-        if records.len() < usize::from(GROUPS) {
+        if records.len() < groups.len() {
             let others = peers.ask_all::<Vec<LastRecord>>(&PeerQuery::LastRecords).await;
             let found = others.into_iter().flat_map(|(_, found)| found).chain(last_records(shared));
-            for record in found.filter(|record| record.0 < GROUPS) {
+            for record in found.filter(|record| groups.contains(&record.0)) {
                 records.entry(record.0).or_insert(record);
             }
         }
-        if records.len() == usize::from(GROUPS) {
+        if records.len() == groups.len() {
             *synced = count_synced(peers, records.values().copied().collect()).await;
         }
         if synced.primaries >= wanted.primaries && synced.replicas >= replicas {
@@ -108,6 +109,14 @@ async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
         }
         sleep(Duration::from_millis(pause_ms)).await;
         pause_ms = (2 * pause_ms).min(WAIT_REASK_MS);
+    }
+}
+
+/// The numbers of all groups. A cluster lacks those of pinned databases until it is upgraded.
+fn existing_groups(shared: &Shared) -> BTreeSet<u16> {
+    match shared.views.get() {
+        Some(view) => view.state().groups().map(|(group, _)| group.number()).collect(),
+        None => Group::with_pinned().map(Group::number).collect(),
     }
 }
 
@@ -145,7 +154,7 @@ pub(in crate::server) fn last_records(shared: &Shared) -> Vec<LastRecord> {
         let serves = shared.engine.try_serves(group)?;
         serves.then_some(LastRecord(group.number(), epoch.0, seq.0))
     };
-    Group::all().filter_map(record).collect()
+    Group::with_pinned().filter_map(record).collect()
 }
 
 /// The groups whose records this node has on disk. Requests a sync if any is missing.
@@ -155,7 +164,7 @@ pub(in crate::server) fn synced_groups(shared: &Shared, records: &[LastRecord]) 
     };
     let (mut synced, mut needs_sync) = (BTreeSet::new(), false);
     for &LastRecord(number, epoch, seq) in records {
-        let Some(group) = Group::new(number) else { continue };
+        let Some(group) = Group::from_number(number) else { continue };
         // The log of an earlier epoch may have other records under the same numbers.
         let position = shared.engine.try_log_position(group);
         if position.is_none_or(|(at_epoch, at_seq)| at_epoch.0 < epoch || at_seq.0 < seq) {

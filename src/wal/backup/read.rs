@@ -5,9 +5,9 @@ use crate::command::Time;
 use crate::command::effect::Effect;
 use crate::limits::RECOVERY_PROGRESS_BYTES;
 use crate::wal::recovery::stream::{End, FrameStream};
-use crate::wal::segment::{FileKind, HEADER_BYTES, Header, HeaderError};
+use crate::wal::segment::{self, FileKind, HEADER_BYTES, Header, HeaderError};
 use cluster::record::{Meaning, Record};
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::fs::File;
@@ -22,7 +22,7 @@ pub struct BackupFacts {
     pub header: Header,
     /// Size in bytes.
     pub bytes: u64,
-    /// Number of groups, which is always all of them.
+    /// Number of groups, which is always all that its format has.
     pub groups: u16,
     /// Number of items, including those that have expired since.
     pub items: u64,
@@ -39,13 +39,15 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
     };
     let mut file = File::open(path).map_err(BackupError::io(path))?;
     let bytes = file.metadata().map_err(BackupError::io(path))?.len();
-    let header = match read_header(&mut file).map_err(BackupError::io(path))? {
-        Ok(header) => header,
+    let (header, version) = match read_header(&mut file).map_err(BackupError::io(path))? {
+        Ok(found) => found,
         Err(HeaderError::Magic) => return Err(damaged(0, "not a CrabCache backup")),
         Err(error) => return Err(damaged(0, &error.to_string())),
     };
     let mut stream = FrameStream::new(file, header.salt, HEADER_BYTES as u64, bytes);
-    let mut content = Content::default();
+    let groups_total =
+        if version < segment::VERSION_DATABASES { GROUPS } else { GROUPS_WITH_PINNED };
+    let mut content = Content { groups_total, ..Content::default() };
     let mut told = 0;
     while !content.closed {
         let at = stream.offset();
@@ -76,7 +78,8 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
     Ok(BackupFacts { header, bytes, groups, items })
 }
 
-fn read_header(file: &mut File) -> io::Result<Result<Header, HeaderError>> {
+/// Reads the header and its format version.
+fn read_header(file: &mut File) -> io::Result<Result<(Header, u32), HeaderError>> {
     let mut block = vec![0; HEADER_BYTES];
     let mut filled = 0;
     while filled < block.len() {
@@ -87,12 +90,15 @@ fn read_header(file: &mut File) -> io::Result<Result<Header, HeaderError>> {
             Err(error) => return Err(error),
         }
     }
-    Ok(Header::decode_as(FileKind::Backup, &block[..filled]))
+    let header = Header::decode_as(FileKind::Backup, &block[..filled]);
+    Ok(header.map(|header| (header, segment::version_of(&block))))
 }
 
 /// Content of the frames read so far. Groups must be in order.
 #[derive(Default)]
 struct Content {
+    /// Number of groups in a backup of this format.
+    groups_total: u16,
     groups: u16,
     items: u64,
     closed: bool,
@@ -109,13 +115,13 @@ impl Content {
         }
         if header.kind.meaning() == Meaning::Note {
             let says = record.payload.try_into().map(u64::from_le_bytes).ok();
-            if self.groups != GROUPS || !self.living.is_empty() || says != Some(at) {
+            if self.groups != self.groups_total || !self.living.is_empty() || says != Some(at) {
                 return Err("the end marker comes before the last group");
             }
             self.closed = true;
             return Ok(());
         }
-        if header.group.number() != self.groups {
+        if header.group.number() != self.groups || self.groups == self.groups_total {
             return Err("the groups are out of order");
         }
         if !header.kind.is_in_snapshots() {

@@ -9,7 +9,7 @@ use crate::wal::snapshot::chunk;
 use bytes::Bytes;
 use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::Group;
 use std::fmt;
 use std::sync::Arc;
 
@@ -112,7 +112,7 @@ impl BackupStream {
             && (steps < limits::BACKUP_STEPS_MAX || self.out.bytes == 0)
         {
             steps += 1;
-            match Group::new(self.group).filter(|group| group.number() < GROUPS) {
+            match Group::from_number(self.group) {
                 Some(group) => self.step(group, now)?,
                 None => self.close(),
             }

@@ -58,7 +58,7 @@ fn inspect_io(path: &Path, out: &mut dyn Write) -> io::Result<()> {
 
 fn print(record: &Record<'_>, out: &mut dyn Write) -> io::Result<()> {
     let Record { header, payload } = record;
-    let (kind, group, epoch) = (header.kind, header.group.number(), header.epoch.0);
+    let (kind, group, epoch) = (header.kind, super::group_name(header.group), header.epoch.0);
     let (seq, time, bytes) = (header.seq.0, header.time.0, payload.len());
-    writeln!(out, "  {kind:?} group {group} epoch {epoch} seq {seq} time {time} bytes {bytes}")
+    writeln!(out, "  {kind:?} {group} epoch {epoch} seq {seq} time {time} bytes {bytes}")
 }

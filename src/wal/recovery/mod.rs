@@ -85,6 +85,14 @@ pub struct Progress {
     pub bytes_total: u64,
 }
 
+/// Names a group for operators: `group 7`, or `group 1026 (database 3)`.
+pub fn group_name(group: Group) -> String {
+    match group.is_pinned() {
+        true => format!("group {} (database {})", group.number(), group.database()),
+        false => format!("group {}", group.number()),
+    }
+}
+
 /// Applies the log in `dir` and its snapshots to `target`. All threads call `progress`.
 ///
 /// # Errors

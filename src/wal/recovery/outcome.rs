@@ -151,7 +151,7 @@ impl Outcome {
         let logged: Vec<Group> =
             plan.log.iter().flat_map(|file| file.last.iter().map(|(group, _)| *group)).collect();
         let logged: std::collections::BTreeSet<Group> = logged.into_iter().collect();
-        for group in Group::all() {
+        for group in Group::with_pinned() {
             let standing = first.order.standing(group);
             if let Some(damage) = log.get(first.order.confirmed(group) as usize) {
                 let at = (Why::Unknown, damage.path.clone(), damage.offset);
