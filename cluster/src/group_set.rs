@@ -32,6 +32,17 @@ impl GroupSet {
         GroupSet(std::array::from_fn(|i| self.0[i] | other.0[i]))
     }
 
+    /// The groups that are in both sets.
+    #[must_use]
+    pub fn intersection(&self, other: &GroupSet) -> GroupSet {
+        GroupSet(std::array::from_fn(|i| self.0[i] & other.0[i]))
+    }
+
+    /// Whether `other` contains all groups of this set.
+    pub fn is_subset(&self, other: &GroupSet) -> bool {
+        self.intersection(other) == *self
+    }
+
     /// Whether the set contains the group.
     #[inline]
     pub fn contains(&self, group: Group) -> bool {

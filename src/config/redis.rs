@@ -69,7 +69,7 @@ static NAMES: &[(&str, Meaning)] = &[
     ("appendonly", Derived(append_only)),
     ("cluster-enabled", Derived(|config| yes_no(config.cluster.enabled).into())),
     ("daemonize", Fixed("no")),
-    ("databases", Fixed("1")),
+    ("databases", Fixed("16")),
     ("dbfilename", Fixed("")),
     ("dir", Derived(|config| config.data.dir.display().to_string())),
     ("hz", Fixed("10")),
@@ -376,7 +376,7 @@ mod tests {
         for (name, value) in [
             ("save", ""),
             ("appendonly", "no"),
-            ("databases", "1"),
+            ("databases", "16"),
             ("hash-max-listpack-entries", "512"),
             ("zset-max-ziplist-value", "64"),
             ("port", "7001"),

@@ -8,6 +8,7 @@ use crate::command::{Args, Time};
 use crate::engine::Access;
 use crate::messages::Tracked;
 use crate::resp::Version;
+use cluster::database::{Database, Numbering};
 use cluster::slot::Group;
 use std::net::SocketAddr;
 
@@ -49,10 +50,14 @@ pub struct Caller {
     pub forwards: bool,
     /// The index of its listener, which selects the addresses in redirections.
     pub entrance: u8,
+    /// The database that it has selected.
+    pub database: Database,
+    /// The numbers under which it sees the databases.
+    pub numbering: Numbering,
 }
 
 impl Caller {
-    /// The caller of a forwarded request. The client's own node has authenticated it.
+    /// The caller of a forwarded request in database 0. The client's own node has authenticated it.
     pub const fn remote(
         origin: Origin,
         version: Version,
@@ -70,6 +75,8 @@ impl Caller {
             in_transaction: false,
             forwards: true,
             entrance: 0,
+            database: Database::SPREAD,
+            numbering: Numbering { zero: Database::SPREAD },
         }
     }
 

@@ -158,11 +158,11 @@ impl Dispatch<'_> {
                 if let Err(text) = self.check_key(name, KeyUse::Data) {
                     return refused(Some(spec), text);
                 }
-                let engine = &*self.node.engine;
+                let engine = self.engine;
                 let key = engine.key(name);
                 Plan::Key { spec, shard: engine.shard_of(&key), key, op, _checked }
             }
-            Action::Data(command) => match self.check_keys(&command) {
+            Action::Data(mut command) => match self.check_command(&mut command) {
                 Ok(()) => Plan::Data { spec, command, _checked },
                 Err(text) => refused(Some(spec), text),
             },
@@ -182,7 +182,8 @@ impl Dispatch<'_> {
         Ok(())
     }
 
-    fn check_keys(&self, command: &Command<'_>) -> Result<(), Cow<'static, str>> {
+    fn check_command(&self, command: &mut Command<'_>) -> Result<(), Cow<'static, str>> {
+        self.resolve_databases(command)?;
         match command {
             Command::Key(key, _) => self.check_key(key, KeyUse::Data),
             Command::Keys(op) => op.keys().try_for_each(|key| self.check_key(key, KeyUse::Data)),

@@ -1,6 +1,6 @@
 //! Executes checked commands on the engine, under the shard locks they need.
 
-use super::{Answer, ClientSession, Dispatch, Elsewhere, Plan, has_woken_clients};
+use super::{Answer, ClientSession, Dispatch, Elsewhere, NOT_IN_CLUSTER, Plan, has_woken_clients};
 use crate::clock;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::ReplyWriter;
@@ -11,7 +11,6 @@ use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 use crate::engine::{Duty, Key, Outside, Rest, ShardGuard, Transaction, Unserved, When};
 use crate::messages::{Cause, InForce};
 use cluster::group_set::GroupSet;
-use cluster::slot::{Group, Slot};
 
 /// A command on more keys than this is timed on its own.
 const SLOW_KEYS_MIN: usize = 64;
@@ -136,7 +135,7 @@ impl<'a> Dispatch<'a> {
         out: &mut Answer<'_>,
     ) -> Result<Option<Rest>, Retry> {
         let (node, group) = (self.node, key.group());
-        let room = op.may_need_room().then(|| node.engine.make_room_for(shard, key, op, self.now));
+        let room = op.may_need_room().then(|| self.engine.make_room_for(shard, key, op, self.now));
         let mut locked = node.lock(shard).ok_or(Retry::Paused)?;
         if !self.duty(spec.is_write()).allows(&locked, group) {
             return Err(Retry::Unserved);
@@ -160,7 +159,7 @@ impl<'a> Dispatch<'a> {
     ) -> Result<Option<Rest>, Retry> {
         let slow_since = is_slow(command).then(clock::monotonic_nanos);
         let command = &if self.is_unblocking { unblocked(command) } else { *command };
-        let engine = &*self.node.engine;
+        let engine = self.engine;
         let When { now, access, duty } = self.when(spec.is_write());
         let done = match (command, self.all_keys_scope()) {
             (Command::Space(op), Some(groups)) => engine.begin_within(op, groups, now, out),
@@ -188,6 +187,12 @@ impl<'a> Dispatch<'a> {
         let _cause = self.node.engine.has_listeners().then(|| self.cause(plan));
         match plan {
             Plan::Key { key, op, .. } => transaction.run_on_key(key, op, out),
+            Plan::Data { command: Command::Space(op @ SpaceOp::FlushAll { .. }), .. }
+                if !self.leads_all(op) =>
+            {
+                out.error(NOT_IN_CLUSTER);
+                Ok(())
+            }
             Plan::Data { command, .. } => {
                 transaction.run(command, out)?;
                 self.invalidate_if_flush(command);
@@ -215,7 +220,7 @@ impl<'a> Dispatch<'a> {
             return Err(Retry::Unserved);
         }
         let When { now, access, duty } = self.when(spec.is_write());
-        let more = self.node.engine.go_on(&command, rest, duty, now, access, out)?;
+        let more = self.engine.go_on(&command, rest, duty, now, access, out)?;
         self.touch_command(&command, false, client);
         Ok(more)
     }
@@ -243,23 +248,29 @@ impl<'a> Dispatch<'a> {
         Some(Cause::new(self.caller.id, plan.spec()?, op).begin())
     }
 
-    /// The groups that a command on all keys covers; `None` without a cluster.
+    /// The groups, of any database, that commands on all keys may cover; `None` without a cluster.
     fn all_keys_scope(&self) -> Option<&'a GroupSet> {
         self.scope.or(self.view.map(|view| view.primary_of()))
     }
 
     /// Adds the groups that a command uses to `groups`.
     pub(super) fn add_groups(&self, command: &Command<'_>, groups: &mut GroupSet) {
+        let database = self.caller.database;
         match command {
-            Command::Key(name, _) => groups.insert(Slot::of(name).group()),
-            Command::Keys(op) => op.keys().for_each(|name| groups.insert(Slot::of(name).group())),
-            Command::Space(_) => *groups = groups.union(&self.all_groups()),
+            Command::Key(name, _) => groups.insert(database.group_of(name)),
+            Command::Keys(KeysOp::Transfer(op)) => {
+                groups.insert(database.group_of(op.from));
+                groups.insert(op.database.group_of(op.to));
+            }
+            Command::Keys(op) => op.keys().for_each(|name| groups.insert(database.group_of(name))),
+            Command::Space(op) => *groups = groups.union(&self.local_groups(op)),
         }
     }
 
-    /// The groups that a command on all keys covers.
-    pub(super) fn all_groups(&self) -> GroupSet {
-        self.all_keys_scope().cloned().unwrap_or_else(|| Group::all().collect())
+    /// The groups that a command on all keys covers on this node.
+    pub(super) fn local_groups(&self, op: &SpaceOp<'_>) -> GroupSet {
+        let covered = self.covered_groups(op);
+        self.all_keys_scope().map_or_else(|| covered.clone(), |scope| scope.intersection(&covered))
     }
 
     fn touch_command(

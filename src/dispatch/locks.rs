@@ -2,11 +2,12 @@
 //! shard is retried later, so that its thread can serve other clients and SCRIPT KILL.
 
 use super::{Dispatch, NodeContext, Plan, Queue};
-use crate::command::Command;
 use crate::command::session::{ClusterOp, ConfigOp, SessionOp, TransactionOp};
+use crate::command::{Command, KeysOp, SpaceOp};
 use crate::engine::{ShardGuard, Watch};
 use crate::limits::SCRIPT_LOCK_US;
 use crate::nonblocking;
+use std::ops::Range;
 use std::time::Duration;
 
 impl Dispatch<'_> {
@@ -40,23 +41,35 @@ impl Dispatch<'_> {
     #[cold]
     fn needs_held_shard(&self, plan: &Plan<'_>) -> bool {
         let node = self.node;
-        let is_held = |name| node.script_holds(node.engine.shard_of(&node.engine.key(name)));
+        let engine = self.engine;
+        let is_held = |name| node.script_holds(engine.shard_of(&engine.key(name)));
         match plan {
             Plan::Key { shard, .. } => node.script_holds(*shard),
             Plan::Data { command: Command::Key(name, _), .. } => is_held(name),
+            Plan::Data { command: Command::Keys(KeysOp::Transfer(op)), .. } => {
+                is_held(op.from) || node.script_holds_any(engine.shards_of(op.database))
+            }
             Plan::Data { command: Command::Keys(op), .. } => op.keys().any(is_held),
-            Plan::Data { command: Command::Space(_), .. } => node.script_holds_any(),
+            Plan::Data { command: Command::Space(SpaceOp::FlushAll { .. }), .. } => {
+                node.script_holds_any(engine.all_shards())
+            }
+            Plan::Data { command: Command::Space(_), .. } => {
+                node.script_holds_any(engine.own_shards())
+            }
             Plan::Session { spec, op, args, .. } => {
                 let uses_only_named_keys = match (op, self.worker) {
                     (SessionOp::Run(op), Some(worker)) => {
                         worker.scripts.is_modest(&node.scripting, *op, *args)
                     }
                     (SessionOp::Transaction(TransactionOp::Watch), _) => true,
-                    _ => return self.locks_shards(*op) && node.script_holds_any(),
+                    _ => {
+                        return self.locks_shards(*op)
+                            && node.script_holds_any(engine.all_shards());
+                    }
                 };
                 match uses_only_named_keys {
                     true => spec.key_positions(*args).any(|at| is_held(args.get(at))),
-                    false => node.script_holds_any(),
+                    false => node.script_holds_any(engine.own_shards()),
                 }
             }
             Plan::Elsewhere { .. } | Plan::Refused(_) => false,
@@ -65,9 +78,9 @@ impl Dispatch<'_> {
 }
 
 impl NodeContext {
-    /// Whether a long script holds any shard.
-    fn script_holds_any(&self) -> bool {
-        (0..self.engine.shard_count()).any(|shard| self.script_holds(shard))
+    /// Whether a long script holds any of these shards.
+    fn script_holds_any(&self, mut shards: Range<usize>) -> bool {
+        shards.any(|shard| self.script_holds(shard))
     }
 
     /// Whether a long script holds a shard. Waits for a script that has just begun, until it ends

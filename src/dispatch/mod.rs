@@ -18,6 +18,7 @@ mod caller;
 mod check;
 mod commit;
 mod context;
+mod databases;
 mod execute;
 mod locks;
 mod long_transaction;
@@ -44,6 +45,7 @@ pub(crate) use check::{KeyRule, Plan, Rules};
 pub use commit::ReplyCondition;
 pub(crate) use commit::ReplyState;
 pub use context::NodeContext;
+pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
 pub(crate) use execute::{Retry, is_slow};
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings};
 pub use pressure::WriteDelay;
@@ -51,7 +53,7 @@ pub(crate) use queue::Queue;
 pub use remote::RemoteReplies;
 pub(crate) use remote::{RemoteRequest, needs_worker};
 pub use route::{CALLER_PROTOCOL, COLLECTIONS_PROTOCOL};
-pub(crate) use route::{CROSS_SLOT, Elsewhere, NOT_IN_CLUSTER};
+pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
 pub(crate) use stats::{Tally, command_index};
 pub(crate) use transaction::{EXEC, NotExecuted, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
@@ -62,6 +64,7 @@ pub use watch_tickets::WatchTickets;
 
 use crate::clock;
 use crate::command::Time;
+use crate::engine::Engine;
 use crate::metrics::WorkerMetrics;
 use crate::script::Runner;
 use crate::wal::log::Log;
@@ -77,6 +80,8 @@ pub(crate) struct WorkerParts<'a> {
 /// A batch of one caller's commands, from the first check to the commit.
 pub(crate) struct Dispatch<'a> {
     node: &'a NodeContext,
+    /// The engine's handle for the caller's database.
+    pub(crate) engine: &'a Engine,
     worker: Option<WorkerParts<'a>>,
     pub(crate) caller: Caller,
     rules: Rules,
@@ -113,6 +118,7 @@ impl<'a> Dispatch<'a> {
     ) -> Dispatch<'a> {
         Dispatch {
             node,
+            engine: node.engine.database(caller.database),
             worker,
             caller,
             rules,

@@ -4,7 +4,7 @@ use super::Dispatch;
 use crate::command::Args;
 use crate::command::session::{ConnectionOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
-use crate::messages::{Kind, Message};
+use crate::messages::{Audience, Kind, Message};
 use std::fmt::Display;
 
 impl Dispatch<'_> {
@@ -35,9 +35,11 @@ impl Dispatch<'_> {
 
     fn send_to_monitors(&self, source: &dyn Display, args: Args<'_>, has_secret: bool) {
         let (seconds, micros) = (self.now.0 / 1000, self.now.0 % 1000 * 1000);
-        let mut line = format!("{seconds}.{micros:06} [0 {source}]").into_bytes();
-        quote_all(args, has_secret, &mut line);
-        self.node.channels.send(Kind::Monitor, b"", &Message::line(&line));
+        for (number, to) in Audience::ALL.by_number_of(self.caller.database) {
+            let mut line = format!("{seconds}.{micros:06} [{number} {source}]").into_bytes();
+            quote_all(args, has_secret, &mut line);
+            self.node.channels.send(to, Kind::Monitor, b"", &Message::line(&line));
+        }
     }
 }
 

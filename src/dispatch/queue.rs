@@ -5,6 +5,7 @@ use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args, Time, Value};
 use crate::limits::{TRANSACTION_COMMANDS_MAX, TRANSACTION_QUEUE_BYTES_MAX};
+use cluster::database::Database;
 use cluster::slot::Slot;
 
 /// Copies of the commands between MULTI and EXEC, and what they require.
@@ -118,7 +119,13 @@ impl Queue {
     }
 
     /// Notes the slots of a command's keys, and returns whether they are in one slot.
-    pub(crate) fn note_slots(&mut self, spec: &Spec, args: Args<'_>) -> bool {
+    pub(crate) fn note_slots(&mut self, database: Database, spec: &Spec, args: Args<'_>) -> bool {
+        if database.is_pinned() {
+            // Even a command without keys runs where the database is.
+            let is_on_data = matches!(spec.session_op(), None | Some(SessionOp::Run(_)));
+            self.slot = self.slot.or(is_on_data.then(|| database.slot_of(b"")));
+            return true;
+        }
         let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
         let Some(first) = slots.next() else { return true };
         let is_one = slots.all(|slot| slot == first);
@@ -137,14 +144,17 @@ impl Queue {
 
     /// Queues commands that another node has sent; `None` if they are too long, or if one can run
     /// only on the client's node.
-    pub(super) fn of_remote<'c>(commands: impl Iterator<Item = Args<'c>>) -> Option<Queue> {
+    pub(super) fn of_remote<'c>(
+        database: Database,
+        commands: impl Iterator<Item = Args<'c>>,
+    ) -> Option<Queue> {
         let mut queue = Queue::new();
         for args in commands {
             if !queue.push(args, usize::MAX) {
                 return None;
             }
             if let Ok(Request { spec, .. }) = parse::parse(args, Time(0), 0) {
-                queue.note_slots(spec, args);
+                queue.note_slots(database, spec, args);
                 queue.note(spec);
             }
         }

@@ -27,7 +27,6 @@ use crate::resp::{DecodeLimits, Decoder, Output, Step, split_command};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
-use cluster::slot::Slot;
 
 /// Commands on one group each, one command on all keys of some groups, or a transaction.
 #[derive(Clone, Copy, Debug)]
@@ -145,7 +144,10 @@ impl Dispatch<'_> {
         let (plan, names) = (self.check_rules(args, 0), args.from(1));
         if let Plan::Refused(refusal) = &plan {
             self.reject(refusal.spec, &refusal.text, out);
-        } else if names.iter().any(|name| self.route_slot(true, Slot::of(name)).is_some()) {
+        } else if names
+            .iter()
+            .any(|name| self.route_slot(true, self.caller.database.slot_of(name)).is_some())
+        {
             return Err(Retry::Unserved);
         } else if self.is_locked_out(&plan) {
             return Err(Retry::Paused);
@@ -162,7 +164,7 @@ impl Dispatch<'_> {
         client: &mut dyn ClientSession,
         out: &mut Answer<'_>,
     ) -> Result<(), Retry> {
-        let Some(queue) = Queue::of_remote(commands) else {
+        let Some(queue) = Queue::of_remote(self.caller.database, commands) else {
             out.error(NOT_FORWARDED);
             return Ok(());
         };

@@ -1,12 +1,12 @@
 //! Decides where a command runs in a cluster: here, on another node to which the client is
 //! redirected or the command forwarded, or nowhere for now.
 
-use super::{ClusterView, Dispatch, ExecutedAt, Origin, Plan, Queue};
+use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::types::{SeveralOp, Take};
-use crate::command::{Args, Command, KeyOp, KeysOp};
+use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 use crate::resp::Scope;
 use cluster::slot::Slot;
 
@@ -15,7 +15,9 @@ pub const COLLECTIONS_PROTOCOL: u16 = 2;
 /// The first protocol between nodes in which forwarded requests describe their caller.
 pub const CALLER_PROTOCOL: u16 = 5;
 
-pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+const CROSS_SLOT_FORWARDING: &str = "CROSSSLOT Keys in request don't hash to the same slot; use \
+    the standalone port or a database from 1 to 15";
 pub(crate) const NOT_IN_CLUSTER: &str =
     "ERR Commands on the whole keyspace are not allowed inside a transaction in cluster mode";
 const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
@@ -68,16 +70,21 @@ impl Dispatch<'_> {
             }
             Plan::Key { key, .. } => self.route_slot(writes, key.slot),
             Plan::Data { command: Command::Key(key, _), .. } => {
-                self.route_slot(writes, Slot::of(key))
+                self.route_slot(writes, self.caller.database.slot_of(key))
             }
             Plan::Data { command: Command::Keys(op), .. } => self.route_keys(view, writes, op),
-            Plan::Data { command: Command::Space(_), .. } => self.route_all_keys(view, writes),
+            Plan::Data { command: Command::Space(op), .. } => self.route_all_keys(view, writes, op),
             Plan::Session { op: SessionOp::Run(_), .. } => self.route_script(view, spec, args),
             Plan::Session { .. } | Plan::Refused(_) | Plan::Elsewhere { .. } => None,
         };
         if let Some(elsewhere) = elsewhere {
             *plan = Plan::Elsewhere { spec, args, elsewhere };
         }
+    }
+
+    /// The error for a command whose keys are in several slots.
+    pub(crate) fn cross_slot_error(&self) -> &'static str {
+        if self.caller.forwards { CROSS_SLOT_FORWARDING } else { CROSS_SLOT }
     }
 
     /// What happens to a command on one slot; `None` if it runs here.
@@ -90,6 +97,9 @@ impl Dispatch<'_> {
             || self.caller.readonly && !writes && view.keeps().contains(group)
         {
             return None;
+        }
+        if group.is_pinned() && !view.has_databases() {
+            return refused(NOT_UPGRADED);
         }
         if view.handovers().contains(group) {
             return Some(Elsewhere::NoPrimary(HANDED_OVER));
@@ -111,7 +121,11 @@ impl Dispatch<'_> {
     /// What happens to a transaction that watches keys of this slot; `None` if it runs here.
     pub(crate) fn route_queue(&self, queue: &Queue, watched: Option<Slot>) -> Option<Elsewhere> {
         let view = self.view?;
-        if queue.is_on_all && !view.primary_of().is_full() {
+        let database = self.caller.database;
+        // Watches in other databases count as changed unless the same node has them.
+        let watched =
+            watched.filter(|slot| queue.slot.is_none() || slot.group().database() == database);
+        if queue.is_on_all && !database.is_pinned() && !view.primary_of().is_full() {
             return refused(NOT_IN_CLUSTER);
         }
         let Some(slot) = queue.slot.or(watched) else {
@@ -119,13 +133,13 @@ impl Dispatch<'_> {
             return (needs_lease && !self.is_leased).then(|| unleased(view));
         };
         if queue.crosses_slots || watched.is_some_and(|watched| watched != slot) {
-            return refused(CROSS_SLOT);
+            return refused(self.cross_slot_error());
         }
-        self.route_slot(queue.writes, slot)
+        self.route_slot(queue.writes || queue.is_on_all, slot)
     }
 
     fn route_keys(&self, view: &ClusterView, writes: bool, op: &KeysOp<'_>) -> Option<Elsewhere> {
-        let mut slots = op.keys().map(Slot::of);
+        let mut slots = op.keys().map(|key| self.caller.database.slot_of(key));
         let first = slots.next()?;
         let mut here = self.route_slot(writes, first).is_none();
         let mut many = false;
@@ -135,7 +149,7 @@ impl Dispatch<'_> {
         }
         match (many, self.caller.forwards && spans_slots(op)) {
             (false, _) => self.route_slot(writes, first),
-            (true, false) => refused(CROSS_SLOT),
+            (true, false) => refused(self.cross_slot_error()),
             (true, true) if !self.is_leased => Some(unleased(view)),
             (true, true) => (!here).then_some(Elsewhere::Forward(Scope::Keys)),
         }
@@ -143,23 +157,40 @@ impl Dispatch<'_> {
 
     /// What happens to a script, whose keys must be in one slot; `None` if it runs here.
     fn route_script(&self, view: &ClusterView, spec: &Spec, args: Args<'_>) -> Option<Elsewhere> {
+        if self.caller.database.is_pinned() {
+            return self.route_slot(spec.is_write(), self.caller.database.slot_of(b""));
+        }
         let mut slots = spec.key_positions(args).map(|at| Slot::of(args.get(at)));
         let Some(first) = slots.next() else {
             return (!self.is_leased).then(|| unleased(view));
         };
         if slots.any(|slot| slot != first) {
-            return refused(CROSS_SLOT);
+            return refused(self.cross_slot_error());
         }
         self.route_slot(spec.is_write(), first)
     }
 
     /// What happens to a command on all keys; `None` if it covers only groups of this node.
-    fn route_all_keys(&self, view: &ClusterView, writes: bool) -> Option<Elsewhere> {
+    fn route_all_keys(
+        &self,
+        view: &ClusterView,
+        writes: bool,
+        op: &SpaceOp<'_>,
+    ) -> Option<Elsewhere> {
+        let database = self.caller.database;
+        if database.is_pinned() {
+            match self.route_slot(true, database.slot_of(b"")) {
+                // A transaction travels as a whole.
+                elsewhere if self.caller.in_transaction => return elsewhere,
+                None | Some(Elsewhere::Forward(_)) => {}
+                elsewhere => return elsewhere,
+            }
+        }
         let forwards = self.caller.forwards && self.caller.origin == Origin::Client;
         if !self.is_leased && (forwards || writes) {
             return Some(unleased(view));
         }
-        (forwards && !view.primary_of().is_full()).then_some(Elsewhere::Forward(Scope::Everywhere))
+        (forwards && !self.leads_all(op)).then_some(Elsewhere::Forward(Scope::Everywhere))
     }
 }
 

@@ -32,15 +32,16 @@ impl Dispatch<'_> {
         {
             self.show_script(&address, args);
         }
+        let (engine, database) = (self.engine, self.caller.database);
         let (metrics, used) = (worker.metrics, GroupSet::default());
         let mut calls = ScriptCalls { dispatch: self, client, metrics, used };
         if let Some(Running { transaction, when, since, used }) = within {
-            let call = (Call { op, args, when: *when }, *since);
+            let call = (Call { op, args, when: *when, database }, *since);
             worker.scripts.run_within(&node.scripting, transaction, call, &mut calls, out);
             *used = used.union(&calls.used);
         } else {
-            let call = Call { op, args, when: self.when(spec.is_write()) };
-            let wrote = worker.scripts.run(&node.scripting, &node.engine, call, &mut calls, out)?;
+            let call = Call { op, args, when: self.when(spec.is_write()), database };
+            let wrote = worker.scripts.run(&node.scripting, engine, call, &mut calls, out)?;
             let used = calls.used;
             self.touch_groups(used.iter(), wrote, client);
         }

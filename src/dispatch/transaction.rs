@@ -3,12 +3,12 @@
 use super::long_transaction::has_long_replies;
 use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, SessionCommand};
 use crate::clock;
-use crate::command::Args;
 use crate::command::parse::{Action, Request, parse};
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION, OUT_OF_MEMORY};
 use crate::command::session::SessionOp;
 use crate::command::spec::{self, CommandId, Flag, Spec};
+use crate::command::{Args, SpaceOp};
 use crate::engine::{
     Access, Growth, Requirements, Transaction, Watch, When, duplicated_len, padded_len,
 };
@@ -85,7 +85,7 @@ impl Dispatch<'_> {
     /// Watches keys of this node.
     pub(crate) fn watch(&self, names: Args<'_>) -> Result<Watch, Retry> {
         let when = When { access: Access::Untouched, ..self.when(true) };
-        Ok(self.node.engine.watch(names.iter(), when)?)
+        Ok(self.engine.watch(names.iter(), when)?)
     }
 
     /// Executes a transaction that arrived in one batch and has only commands on one key each, with
@@ -116,7 +116,7 @@ impl Dispatch<'_> {
         let groups = commands.map(|(_, group, _)| group);
         let (node, when) = (self.node, self.when(writes));
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
-        let done = node.engine.transact_on(groups.clone(), when, |transaction| {
+        let done = self.engine.transact_on(groups.clone(), when, |transaction| {
             if writes && !transaction.has_room(Growth::Adds(bytes)) {
                 return false;
             }
@@ -155,7 +155,7 @@ impl Dispatch<'_> {
             false => FORWARD_REPLY_BYTES_MAX,
         };
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
-        let used = node.engine.transact_planned(&needs, watches, when, |transaction| {
+        let used = self.engine.transact_planned(&needs, watches, when, |transaction| {
             if !admit(transaction, queue, &needs, added_bytes) {
                 return None;
             }
@@ -182,7 +182,11 @@ impl Dispatch<'_> {
         let Some(used) = used else { return Ok(Some(NotExecuted::WatchedKeyChanged)) };
         let Some(used) = used else { return Ok(Some(NotExecuted::OutOfMemory)) };
         if self.is_recording(queue.writes) {
-            let groups = needs.groups().map_or_else(|| self.all_groups(), |own| own.union(&used));
+            let groups = match needs.groups() {
+                Some(own) => own.union(&used),
+                // FLUSHALL covers the most.
+                None => self.local_groups(&SpaceOp::FlushAll { with_spread: true }),
+            };
             self.touch_groups(groups.iter(), queue.writes, client);
         }
         Ok(None)
@@ -191,13 +195,18 @@ impl Dispatch<'_> {
     /// The shards and memory that the commands of a queue need, and the size of the arguments of
     /// those that add data, if there are any.
     fn requirements<'q>(&self, queue: &'q Queue, when: When) -> (Requirements<'q>, Option<u64>) {
-        let (mut needs, mut added_bytes) = (Requirements::default(), None);
+        let database = self.caller.database;
+        let (mut needs, mut added_bytes) = (Requirements::in_database(database), None);
         for args in queue.commands() {
             let Ok(Request { spec, action }) = parse(args, self.now, 0) else { continue };
             match (action, self.worker) {
-                (Action::Data(command), _) => needs.add(&command),
+                (Action::Data(mut command), _) => {
+                    if self.resolve_databases(&mut command).is_ok() {
+                        needs.add(&command);
+                    }
+                }
                 (Action::Session(SessionOp::Run(op)), Some(worker)) => {
-                    let call = Call { op, args, when };
+                    let call = Call { op, args, when, database };
                     worker.scripts.require(&self.node.scripting, call, &mut needs);
                 }
                 (Action::Session(_), _) => {}
@@ -297,7 +306,8 @@ impl Dispatch<'_> {
             && let Some(tracked) = client.tracked()
             && tracked.registers(tracked.caching)
         {
-            spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
+            spec.key_positions(args)
+                .for_each(|at| tracked.remember(self.caller.database, args.get(at)));
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::resp::Version;
 use arc_swap::{ArcSwapOption, Guard};
 use bytes::Bytes;
 use cluster::control::ControlState;
+use cluster::database::Numbering;
 use cluster::group_set::GroupSet;
 use cluster::node::{Node, NodeId};
 use cluster::published::Published;
@@ -25,6 +26,8 @@ pub struct Entrance {
     pub name: String,
     /// Whether its connections always forward.
     pub forwards: bool,
+    /// The numbers under which its connections see the databases.
+    pub numbering: Numbering,
 }
 
 /// Address of a node for clients of one listener.

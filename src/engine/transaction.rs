@@ -242,13 +242,17 @@ impl Engine {
             (!changed).then(|| act(transaction))
         };
         let _room = self.make_room_for_several(needs.large.iter().copied(), when.now);
-        if !needs.is_on_all && !needs.uses_others {
-            return self.transact_on(groups.iter(), when, run);
-        }
         // Watches and MOVE may need shards of other databases as well.
-        let first_groups = self.own_shards().map(|shard| self.layout.groups(shard).group(0));
-        let guards = Guards::of(self, first_groups.chain(groups.iter()));
-        guards.check(self, needs.groups.iter().chain(self.database.group()), when.duty)?;
+        let whole = if needs.is_on_all || needs.uses_others { self.own_shards() } else { 0..0 };
+        let whole = whole.map(|shard| self.layout.groups(shard).group(0));
+        let guards = Guards::of(self, groups.iter().chain(whole));
+        // A watch in another database that has moved counts as changed.
+        let own = groups.iter().filter(|group| group.database() == self.database);
+        guards.check(
+            self,
+            own.chain(needs.groups.iter()).chain(self.database.group()),
+            when.duty,
+        )?;
         Ok(self.transact_locked(guards, when, run))
     }
 }

@@ -161,7 +161,12 @@ impl Exchange {
         let forward = Forward {
             resp3: unit.caller.version == Version::Resp3,
             readonly: unit.caller.readonly,
-            caller: ForwardedCaller { no_touch, ..ForwardedCaller::default() },
+            caller: ForwardedCaller {
+                no_touch,
+                database: unit.caller.database.number(),
+                shown_as_zero: unit.caller.numbering.zero.number(),
+                user: &[],
+            },
             groups: unit.on_all_keys.then(|| unit.groups.clone()),
             transaction: unit.is_transaction,
             request: &unit.request,

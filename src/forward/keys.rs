@@ -11,7 +11,8 @@ use crate::limits::{
 };
 use crate::resp::{Forwarding, Scope, number, split_command, value_end};
 use bytes::Bytes;
-use cluster::slot::{Group, Slot};
+use cluster::database::Database;
+use cluster::slot::Group;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// How the replies of the parts are combined.
@@ -35,7 +36,7 @@ impl Exchange {
             _ => (Together::Sum, 1),
         };
         let Some((name, keys)) = words.split_first() else { return error(NONSENSE) };
-        let parts = parts(keys, step);
+        let parts = parts(whole.caller.database, keys, step);
         let mut taken_apart = whole.blank();
         for (group, places) in &parts {
             let of_key = |place: &usize| &keys[place * step..(place + 1) * step];
@@ -50,10 +51,10 @@ impl Exchange {
 }
 
 /// For each group, the positions of its keys in the command.
-fn parts(keys: &[&[u8]], step: usize) -> BTreeMap<Group, Vec<usize>> {
+fn parts(database: Database, keys: &[&[u8]], step: usize) -> BTreeMap<Group, Vec<usize>> {
     let mut parts: BTreeMap<Group, Vec<usize>> = BTreeMap::new();
     for (place, key) in keys.iter().step_by(step).enumerate() {
-        parts.entry(Slot::of(key).group()).or_default().push(place);
+        parts.entry(database.group_of(key)).or_default().push(place);
     }
     parts
 }
@@ -236,7 +237,7 @@ mod tests {
     #[test]
     fn answers_come_in_the_order_of_the_keys() {
         let keys: [&[u8]; 4] = [b"foo", b"bar", b"{foo}2", b"nobody"];
-        let parts = parts(&keys, 1);
+        let parts = parts(cluster::database::Database::SPREAD, &keys, 1);
         assert_eq!(parts.len(), 3);
         let places: Vec<&Vec<usize>> = parts.values().collect();
         let answer = |places: &&Vec<usize>| {

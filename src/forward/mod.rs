@@ -104,7 +104,9 @@ impl Request {
 
     /// The caller as the executing node sees it, if it is this node.
     fn loopback_caller(&self) -> Caller {
-        Caller::remote(Origin::Loopback, self.version, self.readonly, self.caller.no_touch)
+        let Caller { no_touch, database, numbering, .. } = self.caller;
+        let caller = Caller::remote(Origin::Loopback, self.version, self.readonly, no_touch);
+        Caller { database, numbering, ..caller }
     }
 }
 

@@ -17,6 +17,7 @@ use crate::limits::{
 use crate::resp::{Version, outcomes, value_end};
 use crate::{clock, peer};
 use bytes::{Buf, Bytes};
+use cluster::database::{Database, Numbering};
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,12 +61,10 @@ impl ForwardServer {
             let executed = match decode(&bytes)? {
                 _ if !log_has_space => Err(Undone::Full),
                 _ if out.len() >= FORWARD_REPLY_BYTES_MAX => Err(Undone::Refused),
-                // This node has only the default user and database 0.
-                Forward { caller, .. } if caller.database != 0 || !caller.user.is_empty() => {
-                    Err(Undone::Refused)
-                }
+                // This node has only the default user.
+                Forward { caller, .. } if !caller.user.is_empty() => Err(Undone::Refused),
                 Forward { groups: Some(_), .. } => self.execute_on_all_keys(bytes.clone()).await?,
-                forward => self.execute(request(&forward), &mut budget).await,
+                forward => self.execute(request(&forward)?, &mut budget).await,
             };
             match executed {
                 Ok(RemoteReplies { mut replies, condition: its_condition, .. }) => {
@@ -125,7 +124,7 @@ impl ForwardServer {
         let _permit = self.all_keys.acquire().await.ok()?;
         let server = self.clone();
         let execute =
-            move || Some(request(&decode(&message)?).execute(server.node(), None, &mut NoSession));
+            move || Some(request(&decode(&message)?)?.execute(server.node(), None, &mut NoSession));
         tokio::task::spawn_blocking(execute).await.ok()?
     }
 
@@ -153,14 +152,20 @@ fn decode(message: &[u8]) -> Option<Forward<'_>> {
     }
 }
 
-fn request<'a>(forward: &'a Forward<'a>) -> RemoteRequest<'a> {
+/// The request in a message; `None` if it names a database that does not exist.
+fn request<'a>(forward: &'a Forward<'a>) -> Option<RemoteRequest<'a>> {
     let version = if forward.resp3 { Version::Resp3 } else { Version::Resp2 };
-    RemoteRequest {
-        caller: Caller::remote(Origin::Peer, version, forward.readonly, forward.caller.no_touch),
+    let caller = Caller {
+        database: Database::new(forward.caller.database)?,
+        numbering: Numbering { zero: Database::new(forward.caller.shown_as_zero)? },
+        ..Caller::remote(Origin::Peer, version, forward.readonly, forward.caller.no_touch)
+    };
+    Some(RemoteRequest {
+        caller,
         commands: forward.request,
         groups: forward.groups.as_ref(),
         is_transaction: forward.transaction,
-    }
+    })
 }
 
 /// Appends a message to a call or its reply.

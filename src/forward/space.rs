@@ -1,4 +1,4 @@
-//! Commands on all keys of the cluster. Each group is covered once, by its primary; SCAN walks the
+//! Commands on all keys of a database. Each group is covered once, by its primary; SCAN walks the
 //! groups in order, wherever they are. KEYS collects the names in steps, as SCAN does, because its
 //! reply begins with their number.
 
@@ -9,7 +9,7 @@ use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
 use crate::command::spec::Spec;
-use crate::dispatch::{Caller, ClusterView};
+use crate::dispatch::{Caller, ClusterView, Origin};
 use crate::engine::Found;
 use crate::limits::{FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_VALUES_BYTES};
 use crate::resp::{Encoder, Output, number, split_command, write_command};
@@ -25,19 +25,32 @@ impl Exchange {
     pub(super) async fn on_all_keys(&self, spec: &Spec, command: &Request) -> Bytes {
         let put_together = match spec.name {
             "scan" => return self.scan(command).await,
+            "randomkey" if command.caller.database.is_pinned() => {
+                return self.on_pinned(command).await;
+            }
             "randomkey" => return self.random_key(command).await,
             "dbsize" => sum,
             _ => |_: &[Bytes]| Some(Bytes::from_static(b"+OK\r\n")),
         };
-        match self.everywhere(command).await {
+        let Caller { database, numbering, .. } = command.caller;
+        let replies = match self.look().filter(|_| spec.name == "flushall") {
+            Some(view) => {
+                // The groups say which databases are meant; a node need not have the selected one.
+                let caller = Caller::remote(Origin::Client, command.version, false, false);
+                let command = Request { caller, forwarding: command.forwarding.clone() };
+                self.everywhere(&command, view.groups_seen_by(numbering)).await
+            }
+            None => self.everywhere(command, database.groups().collect()).await,
+        };
+        match replies {
             Ok(replies) => put_together(&replies).unwrap_or_else(|| error(NONSENSE)),
             Err(error) => error,
         }
     }
 
-    /// Replies of all primaries, each for its own groups, or an error if there is one.
-    async fn everywhere(&self, command: &Request) -> Result<Vec<Bytes>, Bytes> {
-        let (mut left, mut replies) = (Group::all().collect::<GroupSet>(), Vec::new());
+    /// Replies of all primaries, each for its part of these groups, or an error if there is one.
+    async fn everywhere(&self, command: &Request, mut left: GroupSet) -> Result<Vec<Bytes>, Bytes> {
+        let mut replies = Vec::new();
         let mut patience = RetryDeadline::new();
         loop {
             let owned = self.look().map(|view| by_owner(&view, &left)).unwrap_or_default();
@@ -63,9 +76,17 @@ impl Exchange {
         }
     }
 
+    /// Sends a command to the primary of the caller's pinned database.
+    async fn on_pinned(&self, command: &Request) -> Bytes {
+        self.forward_until_done(unit(command, command.caller.database.groups().collect())).await
+    }
+
     /// Sends SCAN to the primary of the cursor's group. If that finds nothing in its run of
     /// consecutive groups, continues with the primary of the next group, and so on.
     pub(super) async fn scan(&self, command: &Request) -> Bytes {
+        if command.caller.database.is_pinned() {
+            return self.on_pinned(command).await;
+        }
         let words = split_command(&command.requests).unwrap_or_default();
         let text = words.get(1).and_then(|word| std::str::from_utf8(word).ok());
         let mut cursor: u64 = text.and_then(|text| text.parse().ok()).unwrap_or(0);

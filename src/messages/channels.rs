@@ -6,6 +6,7 @@ use crate::command::Value;
 use crate::engine::glob_match;
 use crate::limits::SUBSCRIPTION_BYTES;
 use bytes::Bytes;
+use cluster::database::Database;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -30,11 +31,29 @@ impl Kind {
 
 /// Which subscribers receive a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
-    /// All.
-    All,
+pub struct Audience {
+    /// Only those that forward commands.
+    only_forwarding: bool,
+    /// Only those that see this database under this number.
+    database: Option<(Database, u8)>,
+}
+
+impl Audience {
+    /// All subscribers.
+    pub const ALL: Audience = Audience { only_forwarding: false, database: None };
     /// Those that forward commands.
-    Forwarding,
+    pub const FORWARDING: Audience = Audience { only_forwarding: true, database: None };
+
+    /// Divides the subscribers by the number under which they see a database.
+    pub fn by_number_of(self, database: Database) -> impl Iterator<Item = (u8, Audience)> {
+        let numbers = database.is_pinned().then_some(database.number()).into_iter().chain([0]);
+        numbers.map(move |number| (number, Audience { database: Some((database, number)), ..self }))
+    }
+
+    fn includes(self, inbox: &dyn Inbox) -> bool {
+        let sees = |(database, number)| inbox.numbering().shown(database) == Some(number);
+        (!self.only_forwarding || inbox.forwards()) && self.database.is_none_or(sees)
+    }
 }
 
 /// All subscriptions of a node.
@@ -71,7 +90,7 @@ impl Channels {
     /// Sends a message to all subscribers of a channel and returns their number. `kind` is that of
     /// the channel.
     pub fn publish(&self, kind: Kind, channel: &[u8], value: Value<'_>) -> usize {
-        self.publish_to(Audience::All, kind, channel, value)
+        self.publish_to(Audience::ALL, kind, channel, value)
     }
 
     /// Like [`Channels::publish`], for some of the subscribers.
@@ -95,10 +114,10 @@ impl Channels {
         count
     }
 
-    /// Sends a message to all subscribers of a name.
-    pub fn send(&self, kind: Kind, name: &[u8], message: &Message) {
+    /// Sends a message to subscribers of a name.
+    pub fn send(&self, to: Audience, kind: Kind, name: &[u8], message: &Message) {
         if let Some(inboxes) = self.table.read().of(kind).get(name) {
-            send(Audience::All, inboxes, message);
+            send(to, inboxes, message);
         }
     }
 
@@ -138,7 +157,7 @@ impl Channels {
 }
 
 fn send(to: Audience, inboxes: &Inboxes, message: &Message) -> usize {
-    let chosen = inboxes.values().filter(|inbox| to == Audience::All || inbox.forwards());
+    let chosen = inboxes.values().filter(|inbox| to.includes(inbox.as_ref()));
     chosen.inspect(|inbox| inbox.push(message)).count()
 }
 

@@ -6,6 +6,7 @@ use super::cause::Cause;
 use super::{Audience, Channels, Kind};
 use crate::command::Value;
 use crate::engine::{Change, Engine, Listener};
+use cluster::database::Database;
 use cluster::slot::Group;
 use parking_lot::{Mutex, RwLock};
 use std::fmt;
@@ -35,7 +36,7 @@ type Event = (u8, &'static str);
 /// Takes events to another node.
 pub trait Relay: Send + Sync {
     /// An event with this class and name has happened to a key.
-    fn happened(&self, class: u8, name: &str, key: &[u8]);
+    fn happened(&self, database: Database, class: u8, name: &str, key: &[u8]);
 }
 
 /// Events are relayed until this is dropped.
@@ -84,8 +85,8 @@ impl Events {
     }
 
     /// Publishes an event of another node to the clients that see the whole cluster.
-    pub fn happened_elsewhere(&self, class: u8, name: &[u8], key: &[u8]) {
-        self.publish((class, name), key, Audience::Forwarding);
+    pub fn happened_elsewhere(&self, database: Database, class: u8, name: &[u8], key: &[u8]) {
+        self.publish((class, name), (database, key), Audience::FORWARDING);
     }
 
     /// Whether a subscription may match the channel of an event.
@@ -111,18 +112,26 @@ impl Events {
         }
     }
 
-    fn publish(&self, (class, name): (u8, &[u8]), key: &[u8], to: Audience) {
+    fn publish(
+        &self,
+        (class, name): (u8, &[u8]),
+        (database, key): (Database, &[u8]),
+        to: Audience,
+    ) {
         let enabled = self.enabled.load(Ordering::Relaxed);
         if enabled & bits(class) == 0 {
             return;
         }
-        let publish = |letter, channel: &[u8], value| {
-            if enabled & bits(letter) != 0 {
-                self.channels.publish_to(to, Kind::Channel, channel, Value::Slice(value));
+        let kinds = [(b'K', b"__keyspace@", key, name), (b'E', b"__keyevent@", name, key)];
+        let kinds = kinds.iter().filter(|(letter, ..)| enabled & bits(*letter) != 0);
+        for (number, to) in to.by_number_of(database) {
+            let mut digits = itoa::Buffer::new();
+            let number = digits.format(number).as_bytes();
+            for (_, prefix, subject, value) in kinds.clone() {
+                let channel = [&prefix[..], number, b"__:", subject].concat();
+                self.channels.publish_to(to, Kind::Channel, &channel, Value::Slice(value));
             }
-        };
-        publish(b'K', &[&b"__keyspace@0__:"[..], key].concat(), name);
-        publish(b'E', &[&b"__keyevent@0__:"[..], name].concat(), key);
+        }
     }
 }
 
@@ -134,11 +143,15 @@ impl fmt::Debug for Events {
 
 impl Listener for Events {
     fn changed(&self, key: &[u8], change: Change) {
+        self.changed_in(Database::SPREAD, key, change);
+    }
+
+    fn changed_in(&self, database: Database, key: &[u8], change: Change) {
         for (class, name) in events(change, Cause::current()).into_iter().flatten() {
-            self.publish((class, name.as_bytes()), key, Audience::All);
+            self.publish((class, name.as_bytes()), (database, key), Audience::ALL);
             let relays = self.relays.read();
             let wanted = relays.iter().filter(|(classes, _)| classes & bits(class) != 0);
-            wanted.for_each(|(_, to)| to.happened(class, name, key));
+            wanted.for_each(|(_, to)| to.happened(database, class, name, key));
         }
     }
 
@@ -176,7 +189,9 @@ fn events(change: Change, cause: Cause) -> [Option<Event>; 2] {
         // The whole item was written, because replicas may lack it.
         Change::Value if is_about_deadlines(cause.command) => [Some(deadline), None],
         Change::Value | Change::Groups => [own, Some(deadline).filter(|_| cause.sets_deadline)],
-        Change::Deleted if cause.command.starts_with("rename") => [None, None],
+        Change::Deleted if cause.command.starts_with("rename") || cause.command == "move" => {
+            [None, None]
+        }
         // The result is empty.
         Change::Deleted if own.is_some_and(|(_, name)| name.ends_with("store")) => {
             [Some(DELETED), None]

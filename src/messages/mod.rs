@@ -16,6 +16,7 @@ pub use message::{Message, Parts};
 pub use survey::{Selection, Subscribers, Survey, put, take};
 pub use tracking::{Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who};
 
+use cluster::database::Numbering;
 use std::fmt::Debug;
 
 /// Receives messages.
@@ -26,6 +27,11 @@ pub trait Inbox: Debug + Send + Sync {
     /// Whether anyone still receives them.
     fn is_open(&self) -> bool {
         true
+    }
+
+    /// The numbers under which its client sees the databases.
+    fn numbering(&self) -> Numbering {
+        Numbering::default()
     }
 
     /// Whether its client forwards commands, and so sees the cluster as one node.

@@ -1,7 +1,6 @@
 //! Invalidations for clients in BCAST mode: the keys that a command, transaction or batch changes
 //! are one message for each prefix, as in Redis.
 
-use super::Message;
 use super::tracking::Tracker;
 use crate::limits::BROADCAST_KEYS_MAX;
 use std::cell::{Cell, RefCell};
@@ -49,6 +48,6 @@ impl Waiting {
     #[cold]
     fn send(self) {
         let keys: Vec<&[u8]> = self.keys.iter().map(|key| &**key).collect();
-        self.tracker.forget(&keys, &Message::invalidation(Some(&keys)));
+        self.tracker.forget_names(&keys);
     }
 }

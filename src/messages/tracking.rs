@@ -9,8 +9,9 @@ use super::cause::Cause;
 use super::{Inbox, Message, together};
 use crate::engine::{Change, Engine, Listener};
 use bytes::Bytes;
+use cluster::database::Database;
 use cluster::node::NodeId;
-use cluster::slot::{GROUPS, Group, Slot};
+use cluster::slot::Group;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -48,8 +49,8 @@ pub struct TrackingOptions {
 
 /// Receives the keys that other nodes have registered.
 pub trait Remote: fmt::Debug + Send + Sync {
-    /// These keys have changed.
-    fn forget(&self, keys: &[&[u8]]);
+    /// These keys of a database have changed.
+    fn forget(&self, database: Database, keys: &[&[u8]]);
     /// All keys may have changed.
     fn forget_all(&self);
 }
@@ -114,8 +115,8 @@ impl Tracked {
     }
 
     /// Whether a key is registered for it.
-    pub fn has(&self, key: &[u8]) -> bool {
-        let keys = self.tracking.keys_of(Slot::of(key).group()).lock();
+    pub fn has(&self, database: Database, key: &[u8]) -> bool {
+        let keys = self.tracking.keys_of(database.group_of(key)).lock();
         keys.get(key).is_some_and(|all| all.contains(&self.tracker.who))
     }
 
@@ -134,13 +135,13 @@ impl Tracked {
         let tracker = self.tracker.clone();
         move || {
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-            tracker.forget(&keys, &Message::invalidation(Some(&keys)));
+            tracker.forget_names(&keys);
         }
     }
 
     /// Registers a key that is about to be read.
-    pub fn remember(&self, key: &[u8]) {
-        self.tracking.remember(self.tracker.who, key);
+    pub fn remember(&self, database: Database, key: &[u8]) {
+        self.tracking.remember(self.tracker.who, database, key);
     }
 }
 
@@ -193,12 +194,8 @@ impl Tracking {
     /// Sets the largest number of registered keys; 0: no limit. Those above it are forgotten.
     pub fn set_keys_max(&self, keys_max: usize) {
         self.keys_max.store(keys_max, Ordering::Relaxed);
-        for keys in self.groups.get().into_iter().flat_map(|table| table.iter()) {
-            while keys_max > 0 && self.keys() > keys_max {
-                let key = keys.lock().keys().next().cloned();
-                let Some(key) = key else { break };
-                self.invalidate(&key, 0);
-            }
+        for group in Group::with_pinned() {
+            while keys_max > 0 && self.keys() > keys_max && self.evict_from(group) {}
         }
     }
 
@@ -270,8 +267,8 @@ impl Tracking {
     }
 
     /// Registers a key that someone is about to read.
-    fn remember(&self, who: Who, key: &[u8]) {
-        let mut keys = self.keys_of(Slot::of(key).group()).lock();
+    fn remember(&self, who: Who, database: Database, key: &[u8]) {
+        let mut keys = self.keys_of(database.group_of(key)).lock();
         match keys.get_mut(key) {
             Some(all) if all.contains(&who) => return,
             Some(all) => {
@@ -285,20 +282,20 @@ impl Tracking {
         let count = self.keys.fetch_add(1, Ordering::Relaxed) + 1;
         let most = self.keys_max.load(Ordering::Relaxed);
         if most > 0 && count > most {
-            self.evict(Slot::of(key).group());
+            self.evict(database.group_of(key));
         }
     }
 
     /// Forgets any key, and tells those who have registered it.
     fn evict(&self, from: Group) {
-        let table = self.table();
-        let (before, behind) = table.split_at(usize::from(from.number()));
-        for keys in behind.iter().chain(before) {
-            let key = keys.lock().keys().next().cloned();
-            if let Some(key) = key {
-                return self.invalidate(&key, 0);
-            }
-        }
+        let behind = (from.number()..).map_while(Group::from_number);
+        behind.chain(Group::with_pinned()).any(|group| self.evict_from(group));
+    }
+
+    /// Forgets a key of a group, and returns whether there was one.
+    fn evict_from(&self, group: Group) -> bool {
+        let key = self.keys_of(group).lock().keys().next().cloned();
+        key.inspect(|key| self.invalidate(group.database(), key, 0)).is_some()
     }
 
     fn keys_of(&self, group: Group) -> &Mutex<Keys> {
@@ -306,14 +303,14 @@ impl Tracking {
     }
 
     fn table(&self) -> &[Mutex<Keys>] {
-        self.groups.get_or_init(|| (0..GROUPS).map(|_| Mutex::default()).collect())
+        self.groups.get_or_init(|| Group::with_pinned().map(|_| Mutex::default()).collect())
     }
 
     /// Reports a change to those who have registered the key. `client` has changed it.
-    fn invalidate(&self, key: &[u8], client: u64) {
+    fn invalidate(&self, database: Database, key: &[u8], client: u64) {
         let changer = Who::Client(client);
         let is_told = !self.trackers.read().all.get(&changer).is_some_and(|t| t.options.no_loop);
-        let mut keys = self.keys_of(Slot::of(key).group()).lock();
+        let mut keys = self.keys_of(database.group_of(key)).lock();
         let who = keys.remove(key);
         // It may have sent a read of the key behind this change, so it stays registered.
         let stays = !is_told && who.as_ref().is_some_and(|who| who.contains(&changer));
@@ -324,10 +321,10 @@ impl Tracking {
         }
         drop(keys);
         self.count_taken(who.iter());
-        self.tell(&who.unwrap_or_default(), key, client);
+        self.tell(&who.unwrap_or_default(), database, key, client);
     }
 
-    fn tell(&self, who: &[Who], key: &[u8], client: u64) {
+    fn tell(&self, who: &[Who], database: Database, key: &[u8], client: u64) {
         let trackers = self.trackers.read();
         if who.is_empty() && trackers.broadcast.is_empty() {
             return;
@@ -338,19 +335,21 @@ impl Tracking {
         let hears = |tracker: &&Arc<Tracker>| {
             !tracker.options.no_loop || tracker.who != Who::Client(client)
         };
-        registered.filter(hears).for_each(|tracker| tracker.forget(&[key], &message));
+        registered
+            .filter(hears)
+            .for_each(|tracker| tracker.target.forget(database, &[key], &message));
         for tracker in trackers.broadcast.iter().filter(hears) {
             match tracker.prefix_of(key) {
                 Some(prefix) if Cause::is_known() => together::add(tracker, prefix, key),
-                Some(_) => tracker.forget(&[key], &message),
+                Some(_) => tracker.target.forget(database, &[key], &message),
                 None => {}
             }
         }
     }
 
     /// Reports that a key of another node has changed.
-    pub fn changed_elsewhere(&self, key: &[u8]) {
-        self.invalidate(key, 0);
+    pub fn changed_elsewhere(&self, database: Database, key: &[u8]) {
+        self.invalidate(database, key, 0);
     }
 
     /// The prefixes for which clients in BCAST mode need the changes of other nodes.
@@ -404,17 +403,19 @@ impl Tracking {
         let taken = groups.map(|group| {
             let keys = std::mem::take(&mut *table[usize::from(group.number())].lock());
             self.count_taken(keys.values());
-            keys
+            (group.database(), keys)
         });
-        let taken: Vec<Keys> = taken.collect();
-        let mut by_who: BTreeMap<Who, Vec<&[u8]>> = BTreeMap::new();
-        for (key, who) in taken.iter().flatten() {
-            who.iter().for_each(|who| by_who.entry(*who).or_default().push(key));
+        let taken: Vec<(Database, Keys)> = taken.collect();
+        let mut by_who: BTreeMap<(Who, Database), Vec<&[u8]>> = BTreeMap::new();
+        for (database, keys) in &taken {
+            for (key, who) in keys {
+                who.iter().for_each(|who| by_who.entry((*who, *database)).or_default().push(key));
+            }
         }
         let trackers = self.trackers.read();
-        for (who, keys) in by_who {
+        for ((who, database), keys) in by_who {
             if let Some(tracker) = trackers.all.get(&who) {
-                tracker.target.forget(&keys, &Message::invalidation(Some(&keys)));
+                tracker.target.forget(database, &keys, &Message::invalidation(Some(&keys)));
             }
         }
         trackers.broadcast.iter().for_each(|tracker| tracker.target.forget_all());
@@ -446,8 +447,12 @@ impl fmt::Debug for Tracking {
 
 impl Listener for Tracking {
     fn changed(&self, key: &[u8], change: Change) {
+        self.changed_in(Database::SPREAD, key, change);
+    }
+
+    fn changed_in(&self, database: Database, key: &[u8], change: Change) {
         if change.is_of_value() {
-            self.invalidate(key, Cause::current().client);
+            self.invalidate(database, key, Cause::current().client);
         }
     }
 
@@ -485,17 +490,18 @@ impl Tracker {
         self.options.broadcast.as_deref()?.iter().position(|prefix| key.starts_with(prefix))
     }
 
-    /// Reports that these keys have changed. The message says the same.
-    pub(super) fn forget(&self, keys: &[&[u8]], message: &Message) {
-        self.target.forget(keys, message);
+    /// Reports that keys with these names have changed, to a client or in BCAST mode. Neither is
+    /// told the database.
+    pub(super) fn forget_names(&self, keys: &[&[u8]]) {
+        self.target.forget(Database::SPREAD, keys, &Message::invalidation(Some(keys)));
     }
 }
 
 impl Target {
-    fn forget(&self, keys: &[&[u8]], message: &Message) {
+    fn forget(&self, database: Database, keys: &[&[u8]], message: &Message) {
         match self {
             Target::Client(_) | Target::Redirected { .. } => self.send(message),
-            Target::Node(node) => node.forget(keys),
+            Target::Node(node) => node.forget(database, keys),
         }
     }
 
@@ -520,59 +526,4 @@ impl Target {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Remote, Target, Tracking, TrackingOptions, Who};
-    use crate::engine::{Engine, EngineOptions};
-    use crate::messages::{Inbox, Message};
-    use cluster::node::NodeId;
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    /// Counts what it is told.
-    #[derive(Debug, Default)]
-    struct Told(AtomicUsize);
-
-    impl Remote for Told {
-        fn forget(&self, keys: &[&[u8]]) {
-            self.0.fetch_add(keys.len(), Ordering::Relaxed);
-        }
-        fn forget_all(&self) {
-            self.0.fetch_add(1000, Ordering::Relaxed);
-        }
-    }
-
-    impl Inbox for Told {
-        fn push(&self, _message: &Message) {
-            self.0.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    #[test]
-    fn what_a_node_tells_of_all_keys_goes_no_further() {
-        let engine = Arc::new(Engine::new(&EngineOptions::default()));
-        let tracking = Arc::new(Tracking::new(engine, 0));
-        let (client, node) = (Arc::new(Told::default()), Arc::new(Told::default()));
-        let number = NodeId::new(2).expect("not 0");
-        let own = tracking.begin(
-            Who::Client(1),
-            TrackingOptions::default(),
-            Target::Client(client.clone()),
-        );
-        let other = tracking.begin(
-            Who::Node(number),
-            TrackingOptions::default(),
-            Target::Node(node.clone()),
-        );
-        own.remember(b"a");
-        own.remember(b"b");
-        other.remember(b"b");
-        tracking.all_changed_elsewhere();
-        let told = || [&client, &node].map(|told| told.0.load(Ordering::Relaxed));
-        assert_eq!((told(), tracking.keys(), tracking.items()), ([1, 0], 1, 1));
-        // What the other node has registered still counts.
-        tracking.changed_elsewhere(b"b");
-        assert_eq!((told(), tracking.keys(), tracking.items()), ([1, 1], 0, 0));
-        tracking.forget_all();
-        assert_eq!(told(), [2, 1001]);
-    }
-}
+mod tests;

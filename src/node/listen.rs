@@ -31,7 +31,11 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
     for listener in &listeners {
         addresses.push(open_one(listener, config.server.tcp_backlog, &mut by_worker)?);
     }
-    let entrance = |l: &Listener| Entrance { name: l.name.clone(), forwards: l.forward };
+    let entrance = |l: &Listener| Entrance {
+        name: l.name.clone(),
+        forwards: l.forward,
+        numbering: Default::default(),
+    };
     let entrances = listeners.iter().map(entrance).collect();
     let announce = |(listener, at): (&Listener, &SocketAddr)| {
         let (host, port) = listener.reached_at(at.port());

@@ -11,8 +11,10 @@
 //!   BCAST, a key     18 u8 | key as word                          these three only to nodes that
 //!   BCAST, any key   19 u8                                        asked for them; see `relay`
 //!   event            20 u8 | class u8 | name as word | key as word
+//!   in a database    21 u8 | database u8 | key changed, or event  only for pinned databases
 //! SUBSCRIBERS_CALL   see `crate::messages::Survey`
 //! TRACK_CALL         keys as words, with an empty answer once they are registered
+//!                    those of a pinned database follow 0xFFFFFFFF u32 | database u8
 //! ```
 
 use super::relay::{self, Relays};
@@ -30,8 +32,8 @@ use crate::messages::{
 use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::{Messenger, Shared};
 use bytes::{Buf, Bytes};
+use cluster::database::Database;
 use cluster::node::NodeId;
-use cluster::slot::Slot;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -59,6 +61,10 @@ const BROADCAST: u8 = 18;
 const ALL_BROADCAST: &[u8] = &[19];
 /// The first byte of an event.
 const EVENT: u8 = 20;
+/// The prefix of a message about a key of a pinned database.
+const IN_DATABASE: u8 = 21;
+/// The prefix of keys of a pinned database that are registered: a length that no key has.
+const TRACK_IN_DATABASE: &[u8] = &[0xFF; 4];
 
 /// Exchanges messages with other nodes.
 pub(super) struct Post {
@@ -141,9 +147,13 @@ impl Post {
 
     fn deliver(&self, body: &mut Bytes) -> Option<()> {
         let NodeContext { channels, tracking, events, engine, .. } = &self.shared.node;
-        let first = body.try_get_u8().ok()?;
+        let (mut first, mut database) = (body.try_get_u8().ok()?, Database::SPREAD);
+        if first == IN_DATABASE {
+            database = Database::new(body.try_get_u8().ok()?)?;
+            first = body.try_get_u8().ok()?;
+        }
         if first == CHANGED {
-            tracking.changed_elsewhere(&take(body)?);
+            tracking.changed_elsewhere(database, &take(body)?);
         } else if first == ALL_CHANGED[0] {
             tracking.all_changed_elsewhere();
         } else if first == BROADCAST {
@@ -151,7 +161,12 @@ impl Post {
         } else if first == ALL_BROADCAST[0] {
             tracking.broadcast_elsewhere(None);
         } else if first == EVENT {
-            events.happened_elsewhere(body.try_get_u8().ok()?, &take(body)?, &take(body)?);
+            events.happened_elsewhere(
+                database,
+                body.try_get_u8().ok()?,
+                &take(body)?,
+                &take(body)?,
+            );
         } else {
             let (kind, channel, value) = (Kind::decode(first)?, take(body)?, take(body)?);
             let is_large = value.len() > SHARED_VALUE_BYTES_MIN;
@@ -164,7 +179,10 @@ impl Post {
 
     /// Registers keys for another node.
     pub(super) fn track(&self, node: NodeId, mut keys: Bytes) -> Answer {
-        let Some(line) = self.line(node, false) else { return Box::pin(async { None }) };
+        let (Some(line), Some(database)) = (self.line(node, false), take_database(&mut keys))
+        else {
+            return Box::pin(async { None });
+        };
         let mut tracked = self.tracked.lock();
         let tracked = tracked.entry(node).or_insert_with(|| {
             self.shared.tracking.begin(
@@ -174,7 +192,7 @@ impl Post {
             )
         });
         while let Some(key) = take(&mut keys) {
-            tracked.remember(&key);
+            tracked.remember(database, &key);
         }
         Box::pin(async { Some(Bytes::new()) })
     }
@@ -201,6 +219,31 @@ impl Post {
         let new = || Arc::new(Queue { node, endpoint, runtime, waiting: Mutex::default() });
         Some(self.queues.lock().entry(node).or_insert_with(new).clone())
     }
+}
+
+/// The start of a [`TRACK_CALL`] for keys of this database.
+fn track_call_head(database: Database) -> Vec<u8> {
+    match database.is_pinned() {
+        true => [TRACK_IN_DATABASE, &[database.number()]].concat(),
+        false => Vec::new(),
+    }
+}
+
+/// Reads what [`track_call_head`] has written.
+fn take_database(body: &mut Bytes) -> Option<Database> {
+    if !body.starts_with(TRACK_IN_DATABASE) {
+        return Some(Database::SPREAD);
+    }
+    body.advance(TRACK_IN_DATABASE.len());
+    Database::new(body.try_get_u8().ok()?)
+}
+
+/// Begins a message of this kind about a key of a database.
+fn put_kind(kind: u8, database: Database, message: &mut Vec<u8>) {
+    if database.is_pinned() {
+        message.extend([IN_DATABASE, database.number()]);
+    }
+    message.push(kind);
 }
 
 /// Returns when a node is down.
@@ -235,16 +278,20 @@ impl Messenger for Outgoing {
         queues.for_each(|queue| queue.add(message.clone()));
     }
 
-    fn track(&self, keys: Vec<Bytes>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    fn track(
+        &self,
+        database: Database,
+        keys: Vec<Bytes>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let (Some(view), Some((endpoint, _))) = (self.0.shared.views.get(), self.0.line.get())
         else {
             return Box::pin(async {});
         };
         let mut by_node: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();
         for key in keys {
-            let owner = view.topology().owner(Slot::of(&key).group());
+            let owner = view.topology().owner(database.group_of(&key));
             if let Some(owner) = owner.filter(|owner| *owner != view.me()) {
-                put(&key, by_node.entry(owner).or_default());
+                put(&key, by_node.entry(owner).or_insert_with(|| track_call_head(database)));
             }
         }
         let longest = Duration::from_millis(MESSAGES_CALL_MS_MAX);
@@ -265,8 +312,9 @@ impl Messenger for Outgoing {
         Box::pin(async move {
             // The messages follow the reply, after which no copy may remain.
             for mut keys in calls.await.into_iter().flatten() {
+                take_database(&mut keys);
                 while let Some(key) = take(&mut keys) {
-                    tracking.changed_elsewhere(&key);
+                    tracking.changed_elsewhere(database, &key);
                 }
             }
         })
@@ -304,10 +352,10 @@ impl fmt::Debug for Line {
 }
 
 impl Remote for Line {
-    fn forget(&self, keys: &[&[u8]]) {
+    fn forget(&self, database: Database, keys: &[&[u8]]) {
         let mut message = Vec::new();
         for key in keys {
-            message.push(if self.is_broadcast { BROADCAST } else { CHANGED });
+            put_kind(if self.is_broadcast { BROADCAST } else { CHANGED }, database, &mut message);
             put(key, &mut message);
         }
         self.queue.add(message.into());
@@ -320,8 +368,10 @@ impl Remote for Line {
 }
 
 impl Relay for Line {
-    fn happened(&self, class: u8, name: &str, key: &[u8]) {
-        let mut message = vec![EVENT, class];
+    fn happened(&self, database: Database, class: u8, name: &str, key: &[u8]) {
+        let mut message = Vec::new();
+        put_kind(EVENT, database, &mut message);
+        message.push(class);
         put(name.as_bytes(), &mut message);
         put(key, &mut message);
         self.queue.add(message.into());

@@ -46,6 +46,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::session::RunOp;
 use crate::command::spec::{Flag, lookup};
 use crate::engine::{Transaction, When};
+use cluster::database::Database;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// EVAL, FCALL or one of their kin, as a client sent it.
@@ -57,6 +58,8 @@ pub struct Call<'a> {
     pub args: Args<'a>,
     /// When and how it uses keys.
     pub when: When,
+    /// The database of its keys.
+    pub database: Database,
 }
 
 /// The memory of a node's scripts and functions, in bytes.

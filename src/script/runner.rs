@@ -355,7 +355,8 @@ fn allowed(program: Program, call: Call<'_>) -> Result<Program, String> {
     if call.op.is_read_only() && flags.is_some() && !refuses(Flags::NO_WRITES) {
         return Err(MAY_WRITE.into());
     }
-    if call.when.duty != Duty::Any && refuses(Flags::NO_CLUSTER) {
+    let is_distributed = call.when.duty != Duty::Any && !call.database.is_pinned();
+    if is_distributed && refuses(Flags::NO_CLUSTER) {
         return Err(NO_CLUSTER.into());
     }
     Ok(program)

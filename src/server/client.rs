@@ -241,7 +241,7 @@ fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
     // Writing to a String cannot fail.
     let _ = writeln!(
         line,
-        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db=0 sub={sub} \
+        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db={} sub={sub} \
          psub={psub} ssub={ssub} multi=-1 watch=0 qbuf={query} qbuf-free=0 argv-mem=0 \
          multi-mem=0 rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={} events={} cmd={} \
          user=default redir={redirect} resp={} lib-name={} lib-ver={} io-thread={}",
@@ -252,6 +252,7 @@ fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
         text(&names.name),
         seconds(client.opened_nanos),
         seconds(client.heard_nanos.get()),
+        client.database(),
         u8::from(output > 0),
         query + output + size_of::<Client>() as u64,
         if output > 0 { "rw" } else { "r" },
@@ -267,13 +268,13 @@ fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
 /// CLIENT ROUTING: how the connection handles commands for other nodes.
 fn routing(word: &[u8], session: &mut Session, out: &mut Answer<'_>) {
     if word.eq_ignore_ascii_case(b"forward") {
-        session.forwards = true;
+        session.prefer_forwarding(true);
     } else if !word.eq_ignore_ascii_case(b"redirect") {
         return out.error(errors::SYNTAX);
     } else if session.always_forwards {
         return out.error("ERR routing cannot be changed on a forwarding port");
     } else {
-        session.forwards = false;
+        session.prefer_forwarding(false);
     }
     out.simple("OK");
 }

@@ -6,7 +6,7 @@ use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ConnectionOp;
-use crate::dispatch::Answer;
+use crate::dispatch::{Answer, DATABASE_IS_FIXED, NOT_UPGRADED};
 use crate::limits;
 use crate::resp::Version;
 use crate::worker::{Call, Pause, Replies, Session};
@@ -19,7 +19,6 @@ const NO_PASSWORD: &str = "ERR AUTH <password> called without any password confi
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const TOO_MANY_ATTEMPTS: &str = "ERR too many failed AUTH attempts from this address: closing \
                                  this connection";
-const NO_SELECT: &str = "ERR SELECT is not allowed in cluster mode";
 const HELLO_FIRST: &str = "NOAUTH HELLO must be called with the client already authenticated, \
                            otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
                            authenticate the client and select the RESP protocol version at the \
@@ -115,10 +114,10 @@ impl Server {
                 return self.auth(call, args.get(1), args.get(2), session, out);
             }
             (ConnectionOp::Auth, _) => out.error(errors::SYNTAX),
-            (ConnectionOp::Select, _) => {
-                let clustered = self.seen_by(session).is_some();
-                select(args.get(1), clustered, out);
-            }
+            (ConnectionOp::Select, _) => match self.select(call, session) {
+                Ok(()) => out.simple("OK"),
+                Err(text) => out.error(text),
+            },
             (ConnectionOp::Reset, _) => {
                 self.reset(session);
                 out.set_version(session.version);
@@ -130,6 +129,23 @@ impl Server {
             }
         }
         None
+    }
+
+    /// SELECT. The error is the text of the reply.
+    fn select(&self, call: &Call<'_>, session: &mut Session) -> Result<(), &'static str> {
+        let shown = number::any_database(call.args.get(1))?.number();
+        let database = session.numbering.real(shown).ok_or(errors::NO_DATABASE)?;
+        if database == session.database {
+            return Ok(());
+        }
+        if !call.may_wait {
+            return Err(DATABASE_IS_FIXED);
+        }
+        if self.shared.views.get().is_some_and(|view| !view.has_databases()) {
+            return Err(NOT_UPGRADED);
+        }
+        session.select(database);
+        Ok(())
     }
 
     fn auth(
@@ -227,7 +243,7 @@ impl Server {
 
     /// Restores the initial state of the connection.
     fn reset(&self, session: &mut Session) {
-        let client = &session.client;
+        let client = session.client.clone();
         client.names.lock().name.clear();
         client.set_no_evict(false);
         client.set_no_touch(false);
@@ -239,7 +255,9 @@ impl Server {
         drop(client.subscriber.lock().take());
         client.set_subscriber(false);
         session.readonly = false;
-        session.forwards = session.always_forwards || self.shared.status.settings().forwards;
+        session.select(session.numbering.zero);
+        session
+            .prefer_forwarding(session.always_forwards || self.shared.status.settings().forwards);
         session.authenticated = self.tokens.is_empty();
         client.set_authenticated(session.authenticated);
     }
@@ -293,14 +311,6 @@ pub(super) fn name_error(what: &str, name: &[u8]) -> Option<String> {
 
 /// Name of this field in errors.
 pub(super) const CLIENT_NAMES: &str = "Client names";
-
-fn select(index: &[u8], clustered: bool, out: &mut Answer<'_>) {
-    match number::database(index) {
-        Ok(()) => out.simple("OK"),
-        Err(_) if clustered && number::integer(index).is_some() => out.error(NO_SELECT),
-        Err(text) => out.error(text),
-    }
-}
 
 #[cfg(test)]
 mod tests {

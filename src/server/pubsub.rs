@@ -39,6 +39,7 @@ impl Server {
             MessageOp::SUnsubscribe => unsubscribe(Kind::Shard, args.from(1), session, out),
             MessageOp::Monitor => {
                 let client = session.client.clone();
+                client.mail(&self.shared).follow(session);
                 let added = self.subscriber(&client).add(Kind::Monitor, b"");
                 self.shared.observe();
                 match added {
@@ -165,7 +166,7 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        session.client.mail(&self.shared).set_forwards(session.forwards);
+        session.client.mail(&self.shared).follow(session);
         let confirmed = out.capture(|out| self.add_subscriptions(kind, names, session, out));
         if session.forwards && names.iter().any(|name| Events::may_match(kind, name)) {
             return self.answer_when_relayed(confirmed, session, out);

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// A connection as seen by others. Only its own worker writes, and anyone can read.
@@ -41,6 +41,8 @@ pub struct Client {
     no_evict: AtomicBool,
     subscribed: AtomicBool,
     no_touch: AtomicBool,
+    /// The selected database, under the number that the client knows.
+    database: AtomicU8,
     bell: Mutex<Option<Bell>>,
     /// What it receives without a request.
     pub(super) mail: Mutex<Option<Arc<Mail>>>,
@@ -158,6 +160,7 @@ impl Client {
             no_evict: AtomicBool::new(false),
             subscribed: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            database: AtomicU8::new(0),
             bell: Mutex::default(),
             mail: Mutex::default(),
             subscriber: Mutex::default(),
@@ -190,6 +193,15 @@ impl Client {
     flag!(is_subscriber, set_subscriber, subscribed, "it has subscribed to anything");
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
+
+    /// The selected database, under the number that the client knows.
+    pub fn database(&self) -> u8 {
+        self.database.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_database(&self, number: u8) {
+        self.database.store(number, Ordering::Relaxed);
+    }
 
     /// The worker that serves the connection.
     pub fn worker(&self) -> usize {

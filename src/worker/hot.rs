@@ -8,7 +8,7 @@ use crate::limits::board::{
     HOT_PART_MAX, HOT_SAMPLES_MIN,
 };
 use crate::resp::Scope;
-use cluster::slot::{GROUPS, Slot};
+use cluster::slot::{GROUPS, Group};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -79,15 +79,17 @@ impl HotKeys {
         let mut at = skip;
         while let Some(plan) = plans.get(at) {
             match plan {
-                Plan::Key { key, .. } => self.counts.lock().add(key.bytes, key.slot),
+                Plan::Key { key, .. } => self.counts.lock().add(key.bytes, key.group()),
                 // Counted where clients send them.
                 Plan::Elsewhere {
-                    spec, elsewhere: Elsewhere::Forward(Scope::Group(_)), ..
+                    spec,
+                    elsewhere: Elsewhere::Forward(Scope::Group(group)),
+                    ..
                 } => {
                     let args = args(at);
                     let first = spec.key_specs.first().map(|keys| usize::from(keys.first));
                     if let Some(first) = first.filter(|first| *first < args.len()) {
-                        self.counts.lock().add(args.get(first), Slot::of(args.get(first)));
+                        self.counts.lock().add(args.get(first), *group);
                     }
                 }
                 Plan::Data { .. }
@@ -108,10 +110,13 @@ impl Counts {
         self.keys.iter().filter(move |one| one.own >= least).map(|one| (&*one.key, one.own))
     }
 
-    fn add(&mut self, key: &[u8], slot: Slot) {
+    fn add(&mut self, key: &[u8], group: Group) {
         self.total += 1;
         self.groups.resize(usize::from(GROUPS), 0);
-        self.groups[usize::from(slot.group().number())] += 1;
+        // Pinned databases have no place on the map of slots.
+        if let Some(count) = self.groups.get_mut(usize::from(group.number())) {
+            *count += 1;
+        }
         let key = &key[..key.len().min(HOT_KEY_BYTES_MAX)];
         if let Some(known) = self.keys.iter_mut().find(|one| *one.key == *key) {
             known.count += 1;
@@ -146,7 +151,7 @@ mod tests {
     use cluster::slot::Slot;
 
     fn add(counts: &mut Counts, key: &str) {
-        counts.add(key.as_bytes(), Slot::of(key.as_bytes()));
+        counts.add(key.as_bytes(), Slot::of(key.as_bytes()).group());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::dispatch::Caller;
 use crate::messages::{Kind, Subscribers, Survey};
 use crate::resp::Forwarding;
 use bytes::Bytes;
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
@@ -37,7 +38,11 @@ pub trait Messenger: Send + Sync {
     fn publish(&self, kind: Kind, channel: &[u8], value: &[u8]);
 
     /// Registers keys at their nodes, whose values a client is about to read and keep.
-    fn track(&self, keys: Vec<Bytes>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    fn track(
+        &self,
+        database: Database,
+        keys: Vec<Bytes>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
     /// Has the other nodes relay the events and changes that clients of this one need now, within a
     /// limited time. `None` if they do so already.
@@ -109,9 +114,13 @@ impl Others {
     /// Registers keys that a tracking client reads at their nodes; `None` if nothing is to be done.
     pub(super) fn track(
         &self,
+        database: Database,
         keys: Vec<Bytes>,
     ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        self.messenger.get().filter(|_| !keys.is_empty()).map(|messenger| messenger.track(keys))
+        self.messenger
+            .get()
+            .filter(|_| !keys.is_empty())
+            .map(|messenger| messenger.track(database, keys))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::messages::Tracked;
 use crate::metrics::{CommandIndex, WorkerMetrics};
 use crate::resp::{HangUp, Version, outcomes};
 use bytes::Bytes;
+use cluster::database::{Database, Numbering};
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use futures_util::{StreamExt, stream};
@@ -44,8 +45,14 @@ pub struct Session {
     pub entrance: u8,
     /// Whether this listener always forwards.
     pub always_forwards: bool,
+    /// Whether it forwards while database 0 is selected.
+    prefers_forwarding: bool,
     /// Whether commands for other nodes are forwarded.
     pub forwards: bool,
+    /// The selected database.
+    pub database: Database,
+    /// The numbers under which its listener shows the databases.
+    pub numbering: Numbering,
     /// Whether replicas may answer reads.
     pub readonly: bool,
 }
@@ -110,8 +117,10 @@ impl Session {
     /// Creates the session of a new connection.
     pub(super) fn new(client: Arc<Client>, entrance: u8, shared: &Shared) -> Session {
         let authenticated = client.is_authenticated();
-        let always = shared.entrances.get(usize::from(entrance)).is_some_and(|e| e.forwards);
-        Session {
+        let listener = shared.entrances.get(usize::from(entrance));
+        let always = listener.is_some_and(|listener| listener.forwards);
+        let numbering = listener.map(|listener| listener.numbering).unwrap_or_default();
+        let mut session = Session {
             client,
             version: Version::Resp2,
             authenticated,
@@ -120,9 +129,27 @@ impl Session {
             tracked: None,
             entrance,
             always_forwards: always,
-            forwards: always || shared.status.settings().forwards,
+            prefers_forwarding: always || shared.status.settings().forwards,
+            forwards: false,
+            database: numbering.zero,
+            numbering,
             readonly: false,
-        }
+        };
+        session.select(numbering.zero);
+        session
+    }
+
+    /// Selects a database. A connection forwards while a pinned one is selected.
+    pub fn select(&mut self, database: Database) {
+        self.database = database;
+        self.forwards = self.prefers_forwarding || database.is_pinned();
+        self.client.set_database(self.numbering.shown(database).unwrap_or(0));
+    }
+
+    /// Sets whether commands for other nodes are forwarded in database 0.
+    pub fn prefer_forwarding(&mut self, forwards: bool) {
+        self.prefers_forwarding = forwards;
+        self.select(self.database);
     }
 
     /// The connection as the sender of its next commands.
@@ -139,6 +166,8 @@ impl Session {
             in_transaction: self.is_queueing(),
             forwards: self.forwards,
             entrance: self.entrance,
+            database: self.database,
+            numbering: self.numbering,
         }
     }
 

@@ -7,7 +7,8 @@ use crate::forward::{HIGH, LOW, linked};
 use std::sync::Arc;
 use std::thread;
 
-const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
+const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot; use the \
+        standalone port or a database from 1 to 15\r\n";
 const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
 const QUEUED: &str = "+QUEUED\r\n";
 

@@ -152,7 +152,7 @@ fn errors_of_administration_are_those_of_redis() {
         ("SLOWLOG GET -2", "-ERR count should be greater than or equal to -1\r\n"),
         ("SLOWLOG GET x", "-ERR count should be greater than or equal to -1\r\n"),
         ("SLOWLOG GET 1 1", &usage("GET", "SLOWLOG")),
-        ("SELECT 1", "-ERR DB index is out of range\r\n"),
+        ("SELECT 17", "-ERR DB index is out of range\r\n"),
         (
             "SELECT 9999999999999",
             "-ERR value is out of range, value must between -2147483648 and 2147483647\r\n",

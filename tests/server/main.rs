@@ -13,6 +13,9 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod compatibility;
+#[path = "../support/database_scenarios.rs"]
+mod database_scenarios;
+mod databases;
 mod elastic;
 mod events;
 mod faults;

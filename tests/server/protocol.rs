@@ -139,7 +139,7 @@ fn one_database() {
     let node = Node::start(&[]);
     let mut client = node.connect();
     client.check(&["SELECT", "0"], "+OK\r\n");
-    client.check(&["SELECT", "1"], "-ERR DB index is out of range\r\n");
+    client.check(&["SELECT", "17"], "-ERR DB index is out of range\r\n");
     client.check(&["SELECT", "x"], "-ERR value is not an integer or out of range\r\n");
     client.check(&["PING", "hi"], "$2\r\nhi\r\n");
     client.check(&["ROLE"], "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n");

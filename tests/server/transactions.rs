@@ -424,8 +424,7 @@ fn commands_for_a_second_database_are_refused_as_in_a_cluster() {
     let node = Node::start(&[]);
     let mut client = node.connect();
     client.check(&["SET", "a", "1"], "+OK\r\n");
-    client.check(&["MOVE", "a", "1"], "-ERR MOVE is not allowed in cluster mode\r\n");
-    client.check(&["SWAPDB", "0", "1"], "-ERR SWAPDB is not allowed in cluster mode\r\n");
+    client.check(&["SWAPDB", "0", "1"], "-ERR SWAPDB is not supported\r\n");
     client.check(&["GET", "a"], "$1\r\n1\r\n");
 }
 

@@ -3,6 +3,7 @@
 
 use super::MessageError;
 use super::bytes::{Reader, Writer};
+use crate::database::PINNED_DATABASES;
 use crate::group_set::GroupSet;
 
 /// Commands forwarded to a node that holds their group.
@@ -14,8 +15,8 @@ pub struct Forward<'a> {
     pub readonly: bool,
     /// More about the client; only the default for nodes that do not speak protocol 5.
     pub caller: ForwardedCaller<'a>,
-    /// The slot groups that a command on all keys is about, which are none in a pinned database;
-    /// `None` with commands on keys.
+    /// The groups that a command on all keys is about; `None` with commands on keys. Pinned ones
+    /// only for nodes that speak protocol 6.
     pub groups: Option<GroupSet>,
     /// Whether the commands are one transaction, for nodes that speak protocol 2.
     pub transaction: bool,
@@ -30,6 +31,8 @@ pub struct ForwardedCaller<'a> {
     pub no_touch: bool,
     /// Its database.
     pub database: u8,
+    /// The database that its listener shows as 0; only 0 for nodes that do not speak protocol 6.
+    pub shown_as_zero: u8,
     /// The name of its user, of at most 65,535 bytes; empty for the default user.
     pub user: &'a [u8],
 }
@@ -61,6 +64,8 @@ const READONLY: u8 = 2;
 const GROUPS: u8 = 4;
 const TRANSACTION: u8 = 8;
 const CALLER: u8 = 16;
+const PINNED_GROUPS: u8 = 32;
+const NUMBERING: u8 = 64;
 const REPLY: u8 = 0;
 const ELSEWHERE: u8 = 1;
 const REFUSED: u8 = 2;
@@ -69,29 +74,40 @@ const PAUSED: u8 = 4;
 
 impl<'a> Forward<'a> {
     pub(super) fn put(&self, to: &mut Writer<'_>) {
-        let has_caller = self.caller != ForwardedCaller::default();
+        let shown_as_zero = self.caller.shown_as_zero;
+        let has_caller = self.caller != ForwardedCaller { shown_as_zero, ..Default::default() };
+        let pinned = self.groups.as_ref().map_or(0, |groups| groups.words()[GroupSet::SLOT_WORDS]);
         let flags = [
             (self.resp3, RESP3),
             (self.readonly, READONLY),
             (self.groups.is_some(), GROUPS),
             (self.transaction, TRANSACTION),
             (has_caller, CALLER),
+            (pinned != 0, PINNED_GROUPS),
+            (shown_as_zero != 0, NUMBERING),
         ];
         to.u8(flags.into_iter().map(|(is_set, flag)| u8::from(is_set) * flag).sum());
         if let Some(groups) = &self.groups {
             groups.words()[..GroupSet::SLOT_WORDS].iter().for_each(|word| to.u64(*word));
+        }
+        if pinned != 0 {
+            to.u64(pinned);
         }
         if has_caller {
             to.flag(self.caller.no_touch);
             to.u8(self.caller.database);
             to.bytes(self.caller.user);
         }
+        if shown_as_zero != 0 {
+            to.u8(shown_as_zero);
+        }
         to.rest(self.request);
     }
 
     pub(super) fn take(from: &mut Reader<'a>) -> Result<Forward<'a>, MessageError> {
         let flags = from.u8()?;
-        if flags & !(RESP3 | READONLY | GROUPS | TRANSACTION | CALLER) != 0 {
+        let known = RESP3 | READONLY | GROUPS | TRANSACTION | CALLER | PINNED_GROUPS | NUMBERING;
+        if flags & !known != 0 || flags & (GROUPS | PINNED_GROUPS) == PINNED_GROUPS {
             return Err(MessageError::Field);
         }
         let (resp3, readonly) = (flags & RESP3 != 0, flags & READONLY != 0);
@@ -100,6 +116,11 @@ impl<'a> Forward<'a> {
             for word in &mut words[..GroupSet::SLOT_WORDS] {
                 *word = from.u64()?;
             }
+            if flags & PINNED_GROUPS != 0 {
+                let is_valid = |word: &u64| (1..1 << PINNED_DATABASES).contains(word);
+                words[GroupSet::SLOT_WORDS] =
+                    Some(from.u64()?).filter(is_valid).ok_or(MessageError::Field)?;
+            }
             Some(GroupSet::from_words(words))
         } else {
             None
@@ -107,11 +128,15 @@ impl<'a> Forward<'a> {
         let mut caller = ForwardedCaller::default();
         if flags & CALLER != 0 {
             let (no_touch, database, user) = (from.flag()?, from.u8()?, from.bytes()?);
-            caller = ForwardedCaller { no_touch, database, user };
+            caller = ForwardedCaller { no_touch, database, shown_as_zero: 0, user };
             // A message has exactly one encoding.
             if caller == ForwardedCaller::default() {
                 return Err(MessageError::Field);
             }
+        }
+        if flags & NUMBERING != 0 {
+            caller.shown_as_zero =
+                Some(from.u8()?).filter(|n| *n != 0).ok_or(MessageError::Field)?;
         }
         let transaction = flags & TRANSACTION != 0;
         Ok(Forward { resp3, readonly, caller, groups, transaction, request: from.rest() })

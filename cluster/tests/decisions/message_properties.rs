@@ -99,11 +99,12 @@ impl<'a> Deal<'a> {
                 true => ForwardedCaller {
                     no_touch: self.flag(),
                     database: self.number() as u8,
+                    shown_as_zero: self.number() as u8,
                     user: self.bytes,
                 },
                 false => ForwardedCaller::default(),
             },
-            groups: self.flag().then(|| Group::all().filter(|_| self.flag()).collect()),
+            groups: self.flag().then(|| Group::with_pinned().filter(|_| self.flag()).collect()),
             transaction: self.flag(),
             request: self.bytes,
         }

@@ -1,20 +1,24 @@
 //! Forwarded requests as each version of the protocol encodes them.
 
+use cluster::database::Database;
 use cluster::message::{Forward, ForwardedCaller, Message};
 
 #[test]
 fn forwarded_requests_keep_their_encoding() {
-    let caller = ForwardedCaller { no_touch: true, database: 2, user: b"bob" };
-    let versions: [(&[u8], _); 2] = [
-        (include_bytes!("../data/forward-4.bin"), ForwardedCaller::default()),
-        (include_bytes!("../data/forward-5.bin"), caller),
+    let caller = ForwardedCaller { no_touch: true, database: 2, shown_as_zero: 0, user: b"bob" };
+    let standalone = ForwardedCaller { database: 16, shown_as_zero: 16, ..Default::default() };
+    let pinned = Some(Database::STANDALONE.groups().collect());
+    let versions: [(&[u8], _, _); 3] = [
+        (include_bytes!("../data/forward-4.bin"), ForwardedCaller::default(), None),
+        (include_bytes!("../data/forward-5.bin"), caller, None),
+        (include_bytes!("../data/forward-6.bin"), standalone, pinned),
     ];
-    for (bytes, caller) in versions {
+    for (bytes, caller, groups) in versions {
         let message = Message::Forward(Forward {
             resp3: true,
             readonly: false,
             caller,
-            groups: None,
+            groups,
             transaction: false,
             request: b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",
         });

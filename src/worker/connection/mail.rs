@@ -7,13 +7,15 @@ use crate::limits::MESSAGES_PIECE_BYTES;
 use crate::messages::{Inbox, Message, Parts};
 use crate::resp::{Output, Version};
 use crate::worker::pipeline::pause::Pause;
+use crate::worker::session::Session;
 use crate::worker::{Client, Desk, Shared, Worker};
 use bytes::Bytes;
+use cluster::database::Numbering;
 use parking_lot::Mutex;
 use std::fmt;
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The messages for one client. Exists from its first subscription until it disconnects.
 pub struct Mail {
@@ -22,6 +24,8 @@ pub struct Mail {
     waiting: Mutex<Waiting>,
     /// Whether the client forwarded commands when it last subscribed.
     forwards: AtomicBool,
+    /// The numbers under which the client sees the databases; set when it subscribes.
+    numbering: OnceLock<Numbering>,
 }
 
 /// Messages that the connection has not taken yet.
@@ -43,8 +47,9 @@ enum Piece {
 impl Client {
     /// What receives messages for this client.
     pub fn mail(self: &Arc<Client>, shared: &Arc<Shared>) -> Arc<Mail> {
-        let (waiting, forwards) = Default::default();
-        let new = || Mail { client: self.clone(), shared: shared.clone(), waiting, forwards };
+        let (waiting, forwards, numbering) = Default::default();
+        let new =
+            || Mail { client: self.clone(), shared: shared.clone(), waiting, forwards, numbering };
         self.mail.lock().get_or_insert_with(|| Arc::new(new())).clone()
     }
 }
@@ -78,15 +83,20 @@ impl Inbox for Mail {
         !self.waiting.lock().is_over
     }
 
+    fn numbering(&self) -> Numbering {
+        self.numbering.get().copied().unwrap_or_default()
+    }
+
     fn forwards(&self) -> bool {
         self.forwards.load(Ordering::Relaxed)
     }
 }
 
 impl Mail {
-    /// Notes whether the client forwards commands.
-    pub fn set_forwards(&self, forwards: bool) {
-        self.forwards.store(forwards, Ordering::Relaxed);
+    /// Notes what decides which keyspace notifications and MONITOR lines the client receives.
+    pub fn follow(&self, session: &Session) {
+        self.forwards.store(session.forwards, Ordering::Relaxed);
+        self.numbering.get_or_init(|| session.numbering);
     }
 
     /// Drops all messages, later ones too.

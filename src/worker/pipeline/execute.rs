@@ -106,7 +106,7 @@ impl Batch<'_> {
             }
         }
         if plan.is_script() && !std::mem::replace(&mut self.last.has_scripts, true) {
-            prefetch::scripts(&self.worker.shared.engine, plans);
+            prefetch::scripts(self.dispatch.engine, plans);
         }
         match self.execute_one(session, plan) {
             Some(pause) => ControlFlow::Break((usize::from(!pause.retries()), Some(pause))),

@@ -15,7 +15,8 @@ use crate::messages::Tracked;
 use crate::resp::{Forwarding, HangUp, Routed, Scope, split_command};
 use crate::worker::session::Session;
 use bytes::Bytes;
-use cluster::slot::{Group, Slot};
+use cluster::database::Database;
+use cluster::slot::Group;
 use futures_util::FutureExt;
 
 /// Longest request to another node: a message contains more than its commands.
@@ -52,7 +53,7 @@ impl Batch<'_> {
                 forwarding.add(spec, *scope, args.iter());
                 if self.forward(session, forwarding) {
                     if spec.is_write() {
-                        session.note_writes(concerned(*scope, spec, args));
+                        session.note_writes(concerned(session.database, *scope, spec, args));
                     }
                     return Some(Pause::Reply);
                 }
@@ -79,7 +80,7 @@ impl Batch<'_> {
         let answer = tracked::unkept(session, spec, args, answer);
         self.count(spec);
         if spec.is_write() {
-            session.note_writes(concerned(scope, spec, args));
+            session.note_writes(concerned(session.database, scope, spec, args));
         }
         session.answer_taker(command_index(spec), answer, hang_up);
         true
@@ -128,7 +129,10 @@ impl Batch<'_> {
 
     /// Forwards the commands, and returns whether the node can.
     pub(crate) fn forward(&mut self, session: &mut Session, forwarding: Forwarding) -> bool {
-        let read = session.tracked.as_deref().map(|tracked| registered(tracked, &forwarding));
+        let read = session
+            .tracked
+            .as_deref()
+            .map(|tracked| registered(tracked, session.database, &forwarding));
         self.forward_reading(session, forwarding, read.unwrap_or_default())
     }
 
@@ -144,7 +148,7 @@ impl Batch<'_> {
         self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
         let index = |command: &Routed| command_index(command.spec);
         let commands = forwarding.commands.iter().map(index).collect();
-        let tracked = self.worker.shared.others.track(read);
+        let tracked = self.worker.shared.others.track(session.database, read);
         let answer = forwarder.forward(self.dispatch.caller, forwarding);
         session.answer_in_parts(
             commands,
@@ -158,7 +162,7 @@ impl Batch<'_> {
 }
 
 /// The keys that these commands read and that are registered here for their client.
-fn registered(tracked: &Tracked, forwarding: &Forwarding) -> Vec<Bytes> {
+fn registered(tracked: &Tracked, database: Database, forwarding: &Forwarding) -> Vec<Bytes> {
     let (mut keys, mut at) = (Vec::new(), 0);
     for command in &forwarding.commands {
         let request = &forwarding.requests[std::mem::replace(&mut at, command.end)..command.end];
@@ -168,7 +172,7 @@ fn registered(tracked: &Tracked, forwarding: &Forwarding) -> Vec<Bytes> {
                 words.iter().map(|word| Arg::Shared(Bytes::copy_from_slice(word))).collect();
             let positions = command.spec.key_positions(Args::new(&[], &list));
             let known = positions.filter_map(|at| words.get(at)).copied();
-            keys.extend(known.filter(|key| tracked.has(key)).map(Bytes::copy_from_slice));
+            keys.extend(known.filter(|key| tracked.has(database, key)).map(Bytes::copy_from_slice));
         }
     }
     keys
@@ -176,16 +180,17 @@ fn registered(tracked: &Tracked, forwarding: &Forwarding) -> Vec<Bytes> {
 
 /// The groups that a forwarded command concerns.
 pub(crate) fn concerned<'a>(
+    database: Database,
     scope: Scope,
     spec: &Spec,
     args: Args<'a>,
 ) -> Box<dyn Iterator<Item = Group> + 'a> {
     match scope {
         Scope::Group(group) => Box::new(std::iter::once(group)),
-        Scope::Everywhere => Box::new(Group::all()),
+        Scope::Everywhere => Box::new(database.groups()),
         Scope::Keys => {
             let keys = spec.key_positions(args).map(move |at| args.get(at));
-            Box::new(keys.map(|key| Slot::of(key).group()).collect::<Vec<_>>().into_iter())
+            Box::new(keys.map(|key| database.group_of(key)).collect::<Vec<_>>().into_iter())
         }
     }
 }

@@ -54,6 +54,7 @@ impl ForwardedScript {
         // Scripts may call commands about the connection, such as PUBLISH and TIME.
         let mut session = Session::new(Client::of_other_node(worker.index), 0, &worker.shared);
         (session.readonly, session.version) = (caller.readonly, caller.version);
+        (session.database, session.numbering) = (caller.database, caller.numbering);
         let request = RemoteRequest { caller, commands, groups: None, is_transaction: true };
         request.execute(&worker.shared, Some(worker.parts()), &mut worker.client(&mut session))
     }

@@ -53,11 +53,13 @@ impl Batch<'_> {
         Some(Pause::Reply)
     }
 
-    /// Notes what a script on a key of this group may write: any key of the same node.
+    /// Notes what a script on a key of this group may write: any key of its database on the
+    /// same node.
     pub(crate) fn note_writes_of_script(&self, session: &mut Session, group: Group) {
         let Some(topology) = self.dispatch.view.map(|view| view.topology()) else { return };
         let owner = topology.owner(group);
-        session.note_writes(Group::all().filter(|group| topology.owner(*group) == owner));
+        session
+            .note_writes(group.database().groups().filter(|group| topology.owner(*group) == owner));
     }
 }
 

@@ -47,7 +47,8 @@ pub(crate) fn begin(session: &mut Session, plans: &[Plan<'_>], commands: Command
             let read = read.filter(|spec| !runs_script(spec));
             if let Some(spec) = read.filter(|_| tracked.registers(caching)) {
                 let args = commands.args(i);
-                spec.key_positions(args).for_each(|at| tracked.remember(args.get(at)));
+                spec.key_positions(args)
+                    .for_each(|at| tracked.remember(session.database, args.get(at)));
             }
         }
     }
@@ -83,7 +84,9 @@ pub(crate) fn note_forwarded(
         return Vec::new();
     }
     let keys = spec.key_positions(args).map(|at| args.get(at));
-    keys.inspect(|key| tracked.remember(key)).map(Bytes::copy_from_slice).collect()
+    keys.inspect(|key| tracked.remember(session.database, key))
+        .map(Bytes::copy_from_slice)
+        .collect()
 }
 
 /// The reply to a command that waits for keys of another node, followed by their invalidation if

@@ -115,7 +115,7 @@ impl Batch<'_> {
         let mut read = Vec::new();
         let (steps, commands): (Vec<_>, Vec<_>) =
             queue.commands().map(|args| self.step(session, args, &mut read)).unzip();
-        let registered = shared.others.track(read);
+        let registered = shared.others.track(session.database, read);
         self.worker.metrics().commands_forwarded.add(commands.len() as u64);
         self.answer.array(commands.len());
         let blank = Forwarding::new(session.version, session.readonly);
@@ -186,7 +186,7 @@ impl Batch<'_> {
         let scope = if is_on_all { Scope::Everywhere } else { scope(spec, args) };
         read.extend(tracked::note_forwarded(self.worker, session, spec, args, false));
         if spec.is_write() {
-            session.note_writes(concerned(scope, spec, args));
+            session.note_writes(concerned(session.database, scope, spec, args));
         }
         (Step::Forwarded(spec, scope), index)
     }

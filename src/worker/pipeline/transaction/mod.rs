@@ -11,12 +11,14 @@ pub(crate) use whole::Piece;
 
 use super::execute::Batch;
 use super::pause::Pause;
-use crate::command::parse::{self, Refusal};
+use crate::command::parse::{self, Refusal, number};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp, TransactionOp};
 use crate::command::spec::{self, Flag, Spec};
 use crate::command::{Args, Command};
-use crate::dispatch::{CROSS_SLOT, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, exec_aborted};
+use crate::dispatch::{
+    DATABASE_IS_FIXED, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, exec_aborted,
+};
 use crate::engine::Watch;
 use crate::limits::{BATCH_COMMANDS_MAX, WATCHED_KEYS_MAX};
 use crate::resp::Scope;
@@ -127,6 +129,8 @@ impl Batch<'_> {
         plan: &Plan<'_>,
         args: Args<'_>,
     ) -> Option<Pause> {
+        let (database, numbering) = (session.database, session.numbering);
+        let selected = || numbering.real(number::any_database(args.get(1)).ok()?.number());
         let transaction = session.transaction.get_or_insert_default();
         // Otherwise the commands may be executed one after the other.
         let one_slot = !session.forwards || transaction.is_watching();
@@ -139,13 +143,20 @@ impl Batch<'_> {
                 return self.execute_one(session, plan);
             }
             Plan::Session { spec, op, .. } if !may_be_queued(spec, *op) => Some(NO_MULTI),
-            Plan::Data { command: Command::Space(_), .. } if !self.has_all_groups() => {
+            Plan::Session { op: SessionOp::Connection(ConnectionOp::Select), .. }
+                if selected().is_some_and(|selected| selected != database) =>
+            {
+                Some(DATABASE_IS_FIXED)
+            }
+            Plan::Data { command: Command::Space(op), .. } if !self.dispatch.leads_all(op) => {
                 Some(NOT_IN_CLUSTER)
             }
             Plan::Elsewhere { elsewhere, .. } => match elsewhere {
                 Elsewhere::Paused => return Some(Pause::Resume),
                 Elsewhere::Refused(text) => Some(&text[..]),
-                Elsewhere::Forward(Scope::Keys) if one_slot => Some(CROSS_SLOT),
+                Elsewhere::Forward(Scope::Keys) if one_slot => {
+                    Some(self.dispatch.cross_slot_error())
+                }
                 Elsewhere::Forward(Scope::Everywhere) if one_slot => Some(NOT_IN_CLUSTER),
                 Elsewhere::Forward(_) | Elsewhere::NoPrimary(_) => None,
             },
@@ -154,8 +165,11 @@ impl Batch<'_> {
         let spec = plan.spec()?;
         let bytes_max = self.worker.shared.buffers_left().for_queue();
         let refusal = match refusal {
-            None if self.dispatch.view.is_some() && !queue.note_slots(spec, args) && one_slot => {
-                Some(CROSS_SLOT)
+            None if self.dispatch.view.is_some()
+                && !queue.note_slots(database, spec, args)
+                && one_slot =>
+            {
+                Some(self.dispatch.cross_slot_error())
             }
             None if !queue.push(args, bytes_max) => Some(TOO_LONG),
             refusal => refusal,
@@ -187,11 +201,6 @@ impl Batch<'_> {
     pub(crate) fn refuse_exec(&mut self, session: &mut Session, text: &str) {
         session.end_transaction();
         self.refuse(spec::by_id(EXEC), &exec_aborted(text));
-    }
-
-    /// Whether this node serves all keys, alone or in its cluster.
-    fn has_all_groups(&self) -> bool {
-        self.dispatch.view.is_none_or(|view| view.primary_of().is_full())
     }
 
     /// Whether a command was refused by its own parser, and not because it is unknown, has too few
@@ -279,7 +288,9 @@ impl Batch<'_> {
             Elsewhere::NoPrimary(_) if self.patient => return Err(Some(Pause::Primary)),
             Elsewhere::NoPrimary(text) => self.refuse(spec, text),
             Elsewhere::Refused(text) => self.refuse(spec, &text),
-            Elsewhere::Forward(Scope::Keys | Scope::Everywhere) => self.refuse(spec, CROSS_SLOT),
+            Elsewhere::Forward(Scope::Keys | Scope::Everywhere) => {
+                self.refuse(spec, self.dispatch.cross_slot_error())
+            }
         }
         Err(None)
     }
@@ -287,13 +298,14 @@ impl Batch<'_> {
     /// What happens to a WATCH that is not executed here.
     fn watched_elsewhere(&self, session: &mut Session, names: Args<'_>) -> Option<Elsewhere> {
         self.dispatch.view?;
-        let slot = Slot::of(names.get(0));
-        let forwards = session.forwards;
+        let (database, forwards) = (session.database, session.forwards);
+        let slot = database.slot_of(names.get(0));
+        let is_other = |other: Slot| other != slot && other.group().database() == database;
         let watched = &mut session.transaction.get_or_insert_default().watched;
-        if names.iter().any(|name| Slot::of(name) != slot)
-            || forwards && watched.is_some_and(|watched| watched != slot)
+        if names.iter().any(|name| database.slot_of(name) != slot)
+            || forwards && watched.is_some_and(is_other)
         {
-            return Some(Elsewhere::Refused(CROSS_SLOT.into()));
+            return Some(Elsewhere::Refused(self.dispatch.cross_slot_error().into()));
         }
         *watched = forwards.then_some(slot);
         self.dispatch.route_slot(true, slot)

@@ -142,7 +142,7 @@ impl Batch<'_> {
         let row = spec::by_id(if writes { SET } else { GET });
         let forwarding = Forwarding::new(session.version, session.readonly);
         let forwarding = forwarding.of_transaction(row, Scope::Group(group), request);
-        let registered = self.worker.shared.others.track(read);
+        let registered = self.worker.shared.others.track(session.database, read);
         let (reply, asked) =
             (Arc::new(OnceLock::new()), forwarder.forward(self.dispatch.caller, forwarding));
         let kept = reply.clone();

@@ -1,0 +1,78 @@
+//! Rules for the few commands that see more than the selected database: MOVE, COPY with DB, and
+//! FLUSHALL.
+
+use super::{ClusterView, Dispatch};
+use crate::command::reply::errors::NO_DATABASE;
+use crate::command::{Command, KeysOp, SpaceOp};
+use cluster::database::{DATABASES_PROTOCOL, Database, Numbering};
+use cluster::group_set::GroupSet;
+
+/// The error for a pinned database while the cluster has a node that does not know them.
+pub const NOT_UPGRADED: &str =
+    "ERR databases other than 0 are available once all nodes are upgraded";
+/// The error for SELECT of another database inside a transaction or script.
+pub const DATABASE_IS_FIXED: &str = "ERR a transaction or script cannot change the database";
+const NOT_TOGETHER: &str = "ERR source and destination databases must be pinned to the same node";
+
+impl Dispatch<'_> {
+    /// Replaces the numbers under which the client sees databases by their real ones, and checks
+    /// that a command can use them. The error is the text of the reply.
+    #[inline]
+    pub(super) fn resolve_databases(&self, command: &mut Command<'_>) -> Result<(), &'static str> {
+        let numbering = self.caller.numbering;
+        match command {
+            Command::Keys(KeysOp::Transfer(op)) => {
+                op.database = numbering.real(op.database.number()).ok_or(NO_DATABASE)?;
+                self.check_together(op.database)
+            }
+            Command::Space(SpaceOp::FlushAll { with_spread }) => {
+                *with_spread = numbering.shown(Database::SPREAD).is_some();
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that one node has both the selected database and this one.
+    fn check_together(&self, other: Database) -> Result<(), &'static str> {
+        let own = self.caller.database;
+        let Some(view) = self.view.filter(|_| own != other) else { return Ok(()) };
+        let (Some(own), Some(other)) = (own.group(), other.group()) else {
+            return Err(NOT_TOGETHER);
+        };
+        // Without a primary, the command waits for one like any other.
+        match (view.topology().owner(own), view.topology().owner(other)) {
+            (Some(a), Some(b)) if a != b => Err(NOT_TOGETHER),
+            _ => Ok(()),
+        }
+    }
+
+    /// The groups that a command on all keys is about, wherever they are.
+    pub(super) fn covered_groups(&self, op: &SpaceOp<'_>) -> GroupSet {
+        match (op, self.view) {
+            (SpaceOp::FlushAll { .. }, Some(view)) => view.groups_seen_by(self.caller.numbering),
+            (SpaceOp::FlushAll { .. }, None) => {
+                self.caller.numbering.databases().flat_map(Database::groups).collect()
+            }
+            _ => self.caller.database.groups().collect(),
+        }
+    }
+
+    /// Whether this node is the primary of all groups that a command on all keys is about.
+    pub(crate) fn leads_all(&self, op: &SpaceOp<'_>) -> bool {
+        self.view.is_none_or(|view| self.covered_groups(op).is_subset(view.primary_of()))
+    }
+}
+
+impl ClusterView {
+    /// Whether the cluster has pinned databases.
+    pub fn has_databases(&self) -> bool {
+        self.protocol() >= DATABASES_PROTOCOL
+    }
+
+    /// The groups of all existing databases that the clients of a listener can select.
+    pub fn groups_seen_by(&self, numbering: Numbering) -> GroupSet {
+        let exists = |database: &Database| !database.is_pinned() || self.has_databases();
+        numbering.databases().filter(exists).flat_map(Database::groups).collect()
+    }
+}
