@@ -3,6 +3,7 @@
 
 use super::Config;
 use super::cluster::{Hosts, Name};
+use super::databases::ByDatabase;
 use super::listeners::{Endpoint, Listeners};
 use super::value::{
     Address, Expected, Flag, Folder, Kind, Letters, Number, Raw, Secrets, Setting, Size, Time, Word,
@@ -145,6 +146,8 @@ pub static KEYS: &[Key] = &[
     key!(memory.policy, Live, Word, ()),
     key!(memory.shards, AtStart, Number, 0..=limits::SHARDS_MAX as u64),
     key!(memory.stream_block_entries, Live, Number, 1..=BLOCK_ENTRIES_MAX as u64),
+    key!(databases.policy, Live, ByDatabase, ()),
+    key!(databases.max_memory, Live, ByDatabase, ()),
     key!(data.dir, AtStart, Folder, ()),
     key!(wal.policy, AtStart, Word, ()),
     key!(wal.interval, AtStart, Time, ()),

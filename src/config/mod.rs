@@ -2,6 +2,7 @@
 //! changed by CONFIG SET. Knows which values are allowed, not what they do.
 
 mod cluster;
+mod databases;
 mod error;
 mod keys;
 mod layers;
@@ -16,6 +17,7 @@ mod wal;
 
 pub use ::cluster::control::{Join, Replication};
 pub use cluster::{Cluster, host_and_port, without_brackets};
+pub use databases::Databases;
 pub use error::{ConfigError, Place};
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
@@ -46,6 +48,8 @@ pub struct Config {
     pub http: Http,
     /// Section `memory`: memory limit and eviction.
     pub memory: Memory,
+    /// Section `databases`: policies and quotas of the pinned databases.
+    pub databases: Databases,
     /// Section `data`: where data is stored on disk.
     pub data: Data,
     /// Section `wal`: the write-ahead log and the snapshots.
@@ -266,7 +270,7 @@ impl Memory {
         (self.max_items > 0).then_some(self.max_items)
     }
 
-    /// The effective policy.
+    /// The effective policy of database 0.
     pub fn policy_in_force(&self) -> Policy {
         self.policy.unwrap_or(Policy::TinyLfu)
     }

@@ -115,6 +115,8 @@ const _: () = assert!(3 * BLOCK_BYTES_MAX as usize <= limits::STEP_DEAD_BYTES_MA
 const BLOCKS_PER_SHARD_MIN: u64 = 256;
 /// Smallest number of blocks with which a shard works.
 const BLOCKS_PER_SHARD_LEAST: usize = 16;
+/// Smallest memory quota of a pinned database.
+pub const QUOTA_BYTES_MIN: u64 = BLOCKS_PER_SHARD_LEAST as u64 * BLOCK_BYTES_MAX;
 /// Smallest memory limit per shard if the node chooses their number.
 const SHARD_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// Smallest limit on items per shard, since hit ratios depend on how evenly keys are distributed.

@@ -1,0 +1,146 @@
+//! Section `databases`: the eviction policy and the memory quota of each pinned database.
+
+use super::value::{Expected, Kind, Raw, Setting, format_size, parse_size};
+use super::{Config, Memory};
+use crate::engine::{Policy, QUOTA_BYTES_MIN};
+use ::cluster::database::{Database, PINNED_DATABASES};
+use std::collections::BTreeMap;
+
+/// Settings of the pinned databases, by their real numbers.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Databases {
+    /// The policies of databases that do not use `memory.policy`.
+    pub policy: BTreeMap<Database, Policy>,
+    /// The quotas in bytes of databases that have one.
+    pub max_memory: BTreeMap<Database, u64>,
+}
+
+impl Databases {
+    /// Describes the first quota that exceeds the node's memory limit, if any does.
+    pub fn oversized_quota(&self, memory: &Memory) -> Option<String> {
+        let limit = memory.max_bytes()?;
+        let (database, quota) = self.max_memory.iter().find(|(_, quota)| **quota > limit)?;
+        Some(format!(
+            "databases.max_memory gives database {database} {}, but memory.max_memory is only {} \
+             MiB",
+            format_size(*quota),
+            limit >> 20
+        ))
+    }
+}
+
+impl Config {
+    /// The effective policy of a database. For a pinned one `auto` means `volatile-lru`, which
+    /// evicts cache entries with a TTL but no queued jobs.
+    pub fn policy_of(&self, database: Database) -> Policy {
+        if !database.is_pinned() {
+            return self.memory.policy_in_force();
+        }
+        let own = self.databases.policy.get(&database).copied();
+        own.or(self.memory.policy).unwrap_or(Policy::VolatileLru)
+    }
+}
+
+/// A list of entries of the form `database=value`.
+pub(super) struct ByDatabase;
+
+impl Kind<BTreeMap<Database, Policy>> for ByDatabase {
+    type Bound = ();
+
+    fn read(raw: &Raw, (): ()) -> Result<BTreeMap<Database, Policy>, Expected> {
+        entries(raw, |name| name.parse().ok()).ok_or_else(|| {
+            let names = Policy::NAMES.map(|(name, _)| name).join(", ");
+            expected("1=noeviction", &format!("one of the policies {names}"))
+        })
+    }
+
+    fn show(policies: &BTreeMap<Database, Policy>) -> Setting {
+        let entry = |(database, policy): (_, &Policy)| format!("{database}={}", policy.name());
+        Setting::List(policies.iter().map(entry).collect())
+    }
+}
+
+impl Kind<BTreeMap<Database, u64>> for ByDatabase {
+    type Bound = ();
+
+    fn read(raw: &Raw, (): ()) -> Result<BTreeMap<Database, u64>, Expected> {
+        entries(raw, |size| parse_size(size).filter(|bytes| *bytes >= QUOTA_BYTES_MIN)).ok_or_else(
+            || expected("1=2GiB", &format!("a size of at least {}", format_size(QUOTA_BYTES_MIN))),
+        )
+    }
+
+    fn show(quotas: &BTreeMap<Database, u64>) -> Setting {
+        let entry = |(database, bytes): (_, &u64)| format!("{database}={}", format_size(*bytes));
+        Setting::List(quotas.iter().map(entry).collect())
+    }
+}
+
+/// Parses a list; `None` if an entry is invalid or repeats a database.
+fn entries<T>(raw: &Raw, parse: impl Fn(&str) -> Option<T>) -> Option<BTreeMap<Database, T>> {
+    let mut entries = BTreeMap::new();
+    for entry in raw.list()? {
+        let (number, value) = entry.split_once('=')?;
+        let database = Database::new(number.trim().parse().ok()?).filter(|db| db.is_pinned())?;
+        if entries.insert(database, parse(value.trim())?).is_some() {
+            return None;
+        }
+    }
+    Some(entries)
+}
+
+fn expected(example: &str, value: &str) -> Expected {
+    format!(
+        "a list of entries such as \"{example}\", each with a different database from 1 to \
+         {PINNED_DATABASES} and {value}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Config, Key};
+    use crate::engine::Policy;
+    use ::cluster::database::Database;
+
+    fn load(sets: &[&str]) -> Result<Config, String> {
+        let sets: Vec<String> = sets.iter().map(|set| (*set).to_owned()).collect();
+        Config::load(None, std::iter::empty(), &sets).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_database_uses_its_entry_or_else_the_policy_of_the_node() {
+        let policies = |sets: &[&str]| {
+            let config = load(sets).expect("valid");
+            Database::all().take(3).map(|database| config.policy_of(database)).collect::<Vec<_>>()
+        };
+        let entry = "databases.policy=16=allkeys-lfu, 1=noeviction";
+        assert_eq!(policies(&[entry]), [Policy::TinyLfu, Policy::NoEviction, Policy::VolatileLru]);
+        assert_eq!(
+            policies(&[entry, "memory.policy=allkeys-lru"]),
+            [Policy::AllKeysLru, Policy::NoEviction, Policy::AllKeysLru]
+        );
+    }
+
+    #[test]
+    fn invalid_entries_name_the_setting() {
+        let policies = ["0=noeviction", "17=noeviction", "1=lru", "1", "1=noeviction,1=noeviction"];
+        let quotas = ["x=1GiB", "1=1kb", "1=much"];
+        for (key, values) in
+            [("databases.policy", &policies[..]), ("databases.max_memory", &quotas)]
+        {
+            for value in values {
+                let error = load(&[&format!("{key}={value}")]).expect_err(value);
+                assert!(error.contains(key) && error.contains("from 1 to 16"), "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_quota_above_the_limit_is_reported() {
+        let quota = "databases.max_memory=[\"2=2GiB\", \"1=64MiB\"]";
+        let config = load(&[quota, "memory.max_memory=1GiB"]).expect("valid");
+        let shown = Key::find("databases.max_memory").expect("a key").get(&config);
+        assert_eq!(shown.toml(), "[\"1=64MiB\", \"2=2GiB\"]");
+        let text = config.databases.oversized_quota(&config.memory).expect("too large");
+        assert!(text.contains("database 2 2GiB"), "{text}");
+    }
+}
