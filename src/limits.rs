@@ -7,6 +7,7 @@ pub mod commands;
 mod control;
 pub mod files;
 mod forward;
+mod listeners;
 pub mod log;
 mod messages;
 pub mod operators;
@@ -44,6 +45,10 @@ pub use forward::{
     FORWARD_VALUES_KEYS_TOGETHER, FORWARD_WAIT_MS_MAX, FORWARD_WATCH_MS_MAX,
     FORWARD_WATCHED_KEYS_MAX, HOST_BYTES_MAX, WAIT_ASK_MS_MAX, WAIT_MS_MAX, WAIT_REASK_MS,
     WAIT_STEP_MS,
+};
+pub use listeners::{
+    LISTENER_NAME_BYTES_MAX, LISTENERS_MAX, SENTINEL_CONFIRM_MS_MAX, SENTINEL_LOOK_MS,
+    SENTINEL_MASTERS_MAX, SENTINEL_NAME_BYTES_MAX, SENTINEL_SUBSCRIPTIONS_BYTES_MAX,
 };
 pub use log::{
     LOG_FRAMES_MAX, RECOVERY_MISSING_FILES_MAX, RECOVERY_WAITING_FRAMES_MAX,
@@ -571,13 +576,6 @@ pub const RECOVERY_THREADS_MAX: usize = 256;
 /// Bytes read between two progress reports.
 pub const RECOVERY_PROGRESS_BYTES: u64 = 16 * 1024 * 1024;
 // A cluster as seen by clients.
-
-/// Most listeners in addition to `server.port` and `server.forward_port`.
-pub const LISTENERS_MAX: usize = 16;
-/// Longest name of a listener.
-pub const LISTENER_NAME_BYTES_MAX: usize = 32;
-
-const _: () = assert!(LISTENERS_MAX + 2 <= u8::MAX as usize);
 
 /// Most copies of an item, the primary's included.
 pub const REPLICATION_FACTOR_MAX: u64 = cluster::control::FACTOR_MAX as u64;

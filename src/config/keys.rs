@@ -5,6 +5,7 @@ use super::Config;
 use super::cluster::{Hosts, Name};
 use super::databases::ByDatabase;
 use super::listeners::{Endpoint, Listeners};
+use super::sentinel::Masters;
 use super::value::{
     Address, Expected, Flag, Folder, Kind, Letters, Number, Raw, Secrets, Setting, Size, Time, Word,
 };
@@ -120,6 +121,10 @@ pub static KEYS: &[Key] = &[
     key!(server.advertise, AtStart, Endpoint, ()),
     key!(server.forward_port, AtStart, Number, 0..=65535),
     key!(server.forward_advertise, AtStart, Endpoint, ()),
+    key!(server.standalone_port, AtStart, Number, 0..=65535),
+    key!(server.standalone_advertise, AtStart, Endpoint, ()),
+    key!(server.sentinel_port, AtStart, Number, 0..=65535),
+    key!(server.sentinel_advertise, AtStart, Endpoint, ()),
     key!(server.listeners, AtStart, Listeners, ()),
     key!(server.workers, AtStart, Number, 0..=limits::WORKERS_MAX as u64),
     key!(server.elastic, AtStart, Flag, ()),
@@ -139,6 +144,8 @@ pub static KEYS: &[Key] = &[
     key!(server.script_time, Live, Time, ()),
     key!(server.tcp_backlog, AtStart, Number, 1..=65535),
     key!(server.tcp_keepalive, Live, Time, ()),
+    key!(sentinel.masters, AtStart, Masters, ()),
+    key!(sentinel.require_auth, AtStart, Flag, ()),
     key!(http.bind, AtStart, Address, ()),
     key!(http.port, AtStart, Number, 0..=65535),
     key!(memory.max_memory, Live, Size, limits::MAX_MEMORY_BYTES_MIN..=u64::MAX),

@@ -2,9 +2,12 @@
 //! container's inner and outer networks differ. Knows no socket.
 
 use super::cluster::{host_and_port, without_brackets};
+use super::sentinel::pinned_database;
 use super::value::{Expected, Kind, Raw, Setting, Words};
-use super::{Config, ConfigError, machine};
+use super::{Config, ConfigError, Server, machine};
 use crate::limits;
+use ::cluster::database::{Database, Numbering};
+use ::cluster::node::ClientAddress;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -29,6 +32,42 @@ pub struct Listener {
     pub advertise: Advertised,
     /// Whether its connections always forward commands for other nodes.
     pub forward: bool,
+    /// What it offers.
+    pub service: Service,
+    /// The setting that says where it listens.
+    setting: &'static str,
+}
+
+/// What a listener offers its clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Service {
+    /// All databases under their own numbers.
+    #[default]
+    Cluster,
+    /// What looks like a single Redis, with this pinned database as database 0.
+    Standalone(Database),
+    /// The commands of a Redis Sentinel, and no data.
+    Sentinel,
+}
+
+impl Service {
+    /// The service of a listener that a node has registered; see [`Listener::registered`].
+    pub fn of(address: &ClientAddress) -> Service {
+        match address.listener.split_once(SERVICE_MARK) {
+            None => Service::Cluster,
+            Some((_, suffix)) => {
+                pinned_database(suffix).map_or(Service::Sentinel, Service::Standalone)
+            }
+        }
+    }
+
+    /// The numbers under which clients see the databases.
+    pub fn numbering(self) -> Numbering {
+        match self {
+            Service::Standalone(zero) => Numbering { zero },
+            Service::Cluster | Service::Sentinel => Numbering::default(),
+        }
+    }
 }
 
 /// How a connection handles a command for another node.
@@ -54,15 +93,34 @@ pub struct Clients {
 const MAIN: &str = "";
 /// Name of the listener on `server.forward_port`.
 const FORWARD: &str = "forward";
+/// The setting of the standalone port.
+const STANDALONE_PORT: &str = "server.standalone_port";
+/// Separates name and service in a registered name. No configured name contains it.
+const SERVICE_MARK: char = '@';
 
 impl Listener {
     /// The setting that says where it listens.
     pub fn setting(&self) -> &'static str {
-        match self.name.as_str() {
-            MAIN => "server.port",
-            FORWARD => "server.forward_port",
-            _ => "server.listeners",
+        self.setting
+    }
+
+    /// The name by which nodes match their listeners. It includes the service, so that a listener
+    /// never matches one with the same name that offers something else.
+    pub fn registered_name(&self) -> String {
+        match self.service {
+            Service::Cluster => self.name.clone(),
+            Service::Standalone(database) => format!("{}{SERVICE_MARK}{database}", self.name),
+            Service::Sentinel => format!("{}{SERVICE_MARK}sentinel", self.name),
         }
+    }
+
+    /// What other nodes learn about the listener when it is bound to `port`.
+    pub fn registered(&self, port: u16) -> ClientAddress {
+        let (host, port) = self.reached_at(port);
+        // A node that finds no listener of the same name takes the first one with the same flag.
+        // Without the flag that is never this one, since the listener of `server.port` comes first.
+        let forward = self.forward && self.service == Service::Cluster;
+        ClientAddress { listener: self.registered_name(), host, port, forward }
     }
 
     /// The address advertised to clients when the listener is bound to `port`.
@@ -77,34 +135,70 @@ impl Listener {
 }
 
 impl Config {
-    /// All listeners, beginning with that of `server.port`. That of `server.forward_port` exists
-    /// only in a cluster.
+    /// All listeners, beginning with that of `server.port`. The forwarding, Sentinel and standalone
+    /// ports exist only in a cluster. The standalone port is last, so that it takes no other
+    /// listener's port.
     pub fn listeners(&self, clustered: bool) -> Vec<Listener> {
         let server = &self.server;
-        let at = |name: &str, port, advertise: &Advertised, forward| Listener {
+        let at = |name: &str, setting, port, advertise, service| Listener {
             name: name.into(),
             address: SocketAddr::new(server.bind, port),
-            advertise: advertise.clone(),
-            forward,
+            advertise,
+            forward: name != MAIN,
+            service,
+            setting,
         };
-        let mut all = vec![at(MAIN, server.port, &server.advertise, false)];
-        if clustered && server.forward_port != 0 {
-            all.push(at(FORWARD, server.forward_port, &server.forward_advertise, true));
+        let is_on = |port| clustered && port != 0;
+        let or_main_host = |own: &Advertised| match own.host.is_empty() {
+            true => Advertised { host: server.advertise.host.clone(), port: None },
+            false => own.clone(),
+        };
+        let advertise = server.advertise.clone();
+        let mut all = vec![at(MAIN, "server.port", server.port, advertise, Service::Cluster)];
+        if is_on(server.forward_port) {
+            let (port, advertise) = (server.forward_port, server.forward_advertise.clone());
+            all.push(at(FORWARD, "server.forward_port", port, advertise, Service::Cluster));
         }
         all.extend(server.listeners.iter().cloned());
+        if is_on(server.sentinel_port) {
+            let (port, advertise) =
+                (server.sentinel_port, or_main_host(&server.sentinel_advertise));
+            all.push(at("sentinel", "server.sentinel_port", port, advertise, Service::Sentinel));
+        }
+        if is_on(server.standalone_port) {
+            let advertise = or_main_host(&server.standalone_advertise);
+            let service = Service::Standalone(Database::STANDALONE);
+            all.push(at("standalone", STANDALONE_PORT, server.standalone_port, advertise, service));
+        }
         all
+    }
+
+    /// Whether the node starts without this listener if its port is in use: nobody chose the port.
+    pub fn is_optional(&self, listener: &Listener) -> bool {
+        listener.setting == STANDALONE_PORT
+            && !self.given.has(STANDALONE_PORT)
+            && self.server.standalone_port == Server::default().standalone_port
     }
 
     /// Checks that the listeners are consistent.
     pub(super) fn check_listeners(&self) -> Result<(), ConfigError> {
-        let all = &self.server.listeners;
+        let together = |reason| Err(ConfigError::Together { reason });
         let mut names = vec![MAIN, FORWARD];
-        for listener in all {
-            if names.contains(&listener.name.as_str()) {
-                let reason = format!("duplicate listener name \"{}\"", listener.name);
-                return Err(ConfigError::Together { reason });
+        for Listener { name, .. } in &self.server.listeners {
+            if names.contains(&name.as_str()) {
+                return together(format!("duplicate listener name \"{name}\""));
             }
-            names.push(&listener.name);
+            names.push(name);
+        }
+        let all = self.listeners(self.cluster.enabled);
+        for (at, listener) in all.iter().enumerate() {
+            let name = listener.registered_name();
+            if all[..at].iter().any(|other| other.registered_name() == name) {
+                return together(format!(
+                    "duplicate listener name \"{}\": rename it in server.listeners, or set {} to 0",
+                    listener.name, listener.setting
+                ));
+            }
         }
         Ok(())
     }
@@ -117,7 +211,8 @@ pub(super) struct Listeners;
 
 const ENDPOINT: &str = "a host, or host:port, such as \"cache1.example\" or \"127.0.0.1:7001\"";
 const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
-    address and port; optionally advertise and host:port; optionally forward)";
+    address and port; optionally advertise and host:port; optionally one of forward, sentinel, \
+    or database and a number from 1 to 16)";
 
 /// Whether the text can be announced as a host name or address.
 fn is_host(text: &str) -> bool {
@@ -164,14 +259,22 @@ impl Listener {
             address: words.next()?.parse().ok()?,
             advertise: Advertised::default(),
             forward: false,
+            service: Service::Cluster,
+            setting: "server.listeners",
         };
         while let Some(word) = words.next() {
+            let is_plain = listener.service == Service::Cluster;
             match word {
+                "database" if is_plain => {
+                    listener.service = Service::Standalone(pinned_database(words.next()?)?);
+                }
+                "sentinel" if is_plain => listener.service = Service::Sentinel,
                 "advertise" => listener.advertise = Advertised::parse(words.next()?)?,
                 "forward" => listener.forward = true,
                 _ => return None,
             }
         }
+        listener.forward |= listener.service != Service::Cluster;
         Some(listener)
     }
 }
@@ -182,7 +285,11 @@ impl fmt::Display for Listener {
         if self.advertise != Advertised::default() {
             write!(f, " advertise {}", self.advertise)?;
         }
-        f.write_str(if self.forward { " forward" } else { "" })
+        match self.service {
+            Service::Cluster => f.write_str(if self.forward { " forward" } else { "" }),
+            Service::Standalone(database) => write!(f, " database {database}"),
+            Service::Sentinel => f.write_str(" sentinel"),
+        }
     }
 }
 
@@ -223,7 +330,7 @@ impl Words for Routing {
 
 #[cfg(test)]
 mod tests {
-    use super::{Advertised, Listener};
+    use super::{Advertised, Listener, Service};
     use crate::config::Config;
 
     fn shown(text: &str) -> Option<String> {
@@ -237,11 +344,16 @@ mod tests {
             "outer [::]:0 advertise localhost:17001",
             "plain 127.0.0.1:7201 advertise 10.0.0.1 forward",
             "six [::1]:7201 advertise [fe80::1]:80",
+            "billing 0.0.0.0:6380 database 3",
+            "watch 0.0.0.0:26379 advertise localhost sentinel",
         ] {
             assert_eq!(shown(text).as_deref(), Some(text));
         }
         for text in ["", "outer", "outer 7001", "out;er 1.2.3.4:1", "a 1.2.3.4:1 advertise"] {
             assert_eq!(shown(text), None, "{text}");
+        }
+        for options in ["database", "database 0", "database 17", "database 1 sentinel"] {
+            assert_eq!(shown(&format!("a 1.2.3.4:1 {options}")), None, "{options}");
         }
         for text in ["fd00::4", "[fd00::4]"] {
             assert_eq!(Advertised::parse(text).unwrap().to_string(), "fd00::4");
@@ -267,6 +379,30 @@ mod tests {
             vec![Listener::parse("outer 0.0.0.0:0 advertise localhost:17001").unwrap()];
         assert_eq!(told(&config, 0, 7001), " crab1 7001 false");
         assert_eq!(told(&config, 2, 4711), "outer localhost 17001 false");
+    }
+
+    #[test]
+    fn registered_names_tell_services_apart() {
+        let mut config = Config::default();
+        (config.cluster.enabled, config.server.sentinel_port) = (true, 26379);
+        config.server.advertise = Advertised::parse("crab1:17001").unwrap();
+        let custom = ["standalone 10.0.0.1:1", "billing 10.0.0.1:2 database 3"];
+        config.server.listeners = custom.map(|text| Listener::parse(text).unwrap()).into();
+        assert!(config.check_listeners().is_ok());
+        let shown = |listener: &Listener| {
+            let address = listener.registered(listener.address.port());
+            assert_eq!(Service::of(&address), listener.service);
+            format!("{} {}:{}", address.listener, address.host, address.port)
+        };
+        assert!(config.listeners(true)[2..].iter().map(shown).eq([
+            "standalone 10.0.0.1:1",
+            "billing@3 10.0.0.1:2",
+            "sentinel@sentinel crab1:26379",
+            "standalone@16 crab1:7401",
+        ]));
+        config.server.listeners = vec![Listener::parse("standalone [::]:1 database 16").unwrap()];
+        let error = config.check_listeners().unwrap_err().to_string();
+        assert!(error.contains("server.standalone_port"), "{error}");
     }
 
     #[test]

@@ -11,6 +11,7 @@ pub mod machine;
 pub mod redis;
 mod rewrite;
 mod secret;
+mod sentinel;
 mod text;
 mod value;
 mod wal;
@@ -21,9 +22,10 @@ pub use databases::Databases;
 pub use error::{ConfigError, Place};
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
-pub use listeners::{Advertised, Clients, Listener, Routing};
+pub use listeners::{Advertised, Clients, Listener, Routing, Service};
 pub use rewrite::rewrite;
 pub use secret::Secret;
+pub use sentinel::{Master, Sentinel};
 pub use text::{Text, TextError};
 pub use value::{Setting, format_duration, format_size, parse_duration, parse_size, plural};
 pub use wal::{Data, OnError, Wal, WalPolicy};
@@ -44,6 +46,8 @@ pub struct Config {
     pub server: Server,
     /// Part of section `cluster`: how clients see the cluster.
     pub clients: Clients,
+    /// Section `sentinel`: what the Sentinel port offers.
+    pub sentinel: Sentinel,
     /// Section `http`: metrics and health.
     pub http: Http,
     /// Section `memory`: memory limit and eviction.
@@ -95,6 +99,14 @@ pub struct Server {
     pub forward_port: u16,
     /// Address under which clients reach that port.
     pub forward_advertise: Advertised,
+    /// Port that looks like a single Redis, in a cluster; 0: none.
+    pub standalone_port: u16,
+    /// Address under which clients reach that port.
+    pub standalone_advertise: Advertised,
+    /// Port that answers like a Redis Sentinel, in a cluster; 0: none.
+    pub sentinel_port: u16,
+    /// Address under which clients reach that port.
+    pub sentinel_advertise: Advertised,
     /// More listeners.
     pub listeners: Vec<Listener>,
     /// Worker threads; 0: one per core.
@@ -150,6 +162,10 @@ impl Default for Server {
             advertise: Advertised::default(),
             forward_port: 7201,
             forward_advertise: Advertised::default(),
+            standalone_port: 7401,
+            standalone_advertise: Advertised::default(),
+            sentinel_port: 0,
+            sentinel_advertise: Advertised::default(),
             listeners: Vec::new(),
             workers: 0,
             tokens: Vec::new(),

@@ -28,6 +28,10 @@ pub struct Entrance {
     pub forwards: bool,
     /// The numbers under which its connections see the databases.
     pub numbering: Numbering,
+    /// Whether it answers like a Redis Sentinel, and offers no data.
+    pub is_sentinel: bool,
+    /// Whether its clients need no token. Only a Sentinel listener can be open.
+    pub is_open: bool,
 }
 
 /// Address of a node for clients of one listener.

@@ -1,7 +1,7 @@
 //! Opens the node's listeners, one of each for every worker. Knows no connection.
 
 use super::NodeError;
-use crate::config::{Config, Listener};
+use crate::config::{Config, Listener, Service};
 use crate::dispatch::Entrance;
 use crate::security;
 use crate::worker;
@@ -25,24 +25,43 @@ pub(super) struct Doors {
 /// Opens all configured listeners for all workers.
 pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<Doors, NodeError> {
     security::check_listeners(config, clustered).map_err(NodeError::Bind)?;
-    let listeners = config.listeners(clustered);
     let mut by_worker: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
-    let mut addresses = Vec::with_capacity(listeners.len());
-    for listener in &listeners {
-        addresses.push(open_one(listener, config.server.tcp_backlog, &mut by_worker)?);
+    let (mut addresses, mut entrances, mut announced) = (Vec::new(), Vec::new(), Vec::new());
+    for listener in config.listeners(clustered) {
+        let is_sentinel = listener.service == Service::Sentinel;
+        if is_sentinel && !clustered {
+            return Err(NodeError::Bind(format!(
+                "server.listeners: the option sentinel of \"{}\" requires cluster.enabled",
+                listener.name
+            )));
+        }
+        if config.is_optional(&listener) && is_taken(listener.address, config) {
+            tracing::warn!(
+                "{} is in use, so this node has no standalone port: set {} to a free port, or to 0",
+                listener.address,
+                listener.setting()
+            );
+            continue;
+        }
+        let address = open_one(&listener, config.server.tcp_backlog, &mut by_worker)?;
+        addresses.push(address);
+        announced.push(listener.registered(address.port()));
+        entrances.push(Entrance {
+            name: listener.registered_name(),
+            forwards: listener.forward,
+            numbering: listener.service.numbering(),
+            is_sentinel,
+            is_open: is_sentinel && !config.sentinel.require_auth,
+        });
     }
-    let entrance = |l: &Listener| Entrance {
-        name: l.name.clone(),
-        forwards: l.forward,
-        numbering: Default::default(),
-    };
-    let entrances = listeners.iter().map(entrance).collect();
-    let announce = |(listener, at): (&Listener, &SocketAddr)| {
-        let (host, port) = listener.reached_at(at.port());
-        ClientAddress { listener: listener.name.clone(), host, port, forward: listener.forward }
-    };
-    let announced = listeners.iter().zip(&addresses).map(announce).collect();
+    let entrances = entrances.into();
     Ok(Doors { by_worker, addresses, entrances, announced })
+}
+
+/// Whether a listener has this address, or the one for HTTP is going to.
+fn is_taken(address: SocketAddr, config: &Config) -> bool {
+    address.port() == config.http.port
+        || worker::check_free(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
 /// Opens a listener for each worker, all at the same address.

@@ -6,7 +6,7 @@ use crate::common::Client;
 use crate::replies::read_reply;
 use cluster::control::ControlState;
 use cluster::group_set::GroupSet;
-use cluster::node::{Addresses, ClientAddress, Incarnation, Node, NodeId, Phase, Protocols};
+use cluster::node::{Addresses, Incarnation, Node, NodeId, Phase, Protocols};
 use cluster::published::Published;
 use cluster::record::Epoch;
 use cluster::slot::{GROUPS, Group};
@@ -26,6 +26,7 @@ use std::thread::{self, JoinHandle};
 const SETS: &[&str] = &[
     "server.port=0",
     "server.forward_port=0",
+    "server.standalone_port=0",
     "http.port=0",
     "server.workers=1",
     "memory.max_memory=64MiB",
@@ -146,9 +147,7 @@ impl Local {
     fn member(&self) -> Node {
         let listeners = self.config.listeners(true);
         let address = |(listener, bound): (&crabcache::config::Listener, &SocketAddr)| {
-            let (host, port) = listener.reached_at(bound.port());
-            let (listener, forward) = (listener.name.clone(), listener.forward);
-            ClientAddress { listener, host, port, forward }
+            listener.registered(bound.port())
         };
         Node {
             incarnation: Incarnation(1),
@@ -171,6 +170,9 @@ impl Drop for Local {
     fn drop(&mut self) {
         if let Ok(stream) = TcpStream::connect(self.addresses[0]) {
             let mut client = Client::new(stream);
+            if let Some(token) = self.config.server.tokens.first() {
+                client.send_command(&["AUTH", token.expose()]);
+            }
             client.send_command(&["SHUTDOWN", "NOSAVE"]);
             client.rest();
         }

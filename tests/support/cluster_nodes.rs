@@ -96,7 +96,7 @@ pub fn may_try_again(done: &Output) -> bool {
 
 /// Reserves the ports of `count` nodes, and those of [`Nodes::run_second`].
 fn free_base(count: u16) -> u16 {
-    let of_nodes = (1..=count).flat_map(|i| [0, 20, 40, 60, 90].map(|offset| offset + i));
+    let of_nodes = (1..=count).flat_map(|i| [0, 10, 20, 30, 40, 60, 90].map(|offset| offset + i));
     ports::reserve(&of_nodes.chain(81..=84).collect::<Vec<_>>())
 }
 
@@ -213,6 +213,8 @@ impl Nodes {
         let mut sets = vec![
             format!("server.port={}", self.base + number),
             format!("server.forward_port={}", self.base + 20 + number),
+            format!("server.standalone_port={}", self.standalone_port(number)),
+            format!("server.sentinel_port={}", self.sentinel_port(number)),
             format!("http.port={}", self.base + 90 + number),
             "server.workers=1".into(),
             "memory.max_memory=64MiB".into(),
@@ -244,7 +246,12 @@ impl Nodes {
     }
 
     fn spawn(&mut self, number: u16, program: &Path, more: &[String]) {
-        let sets = [&self.settings(number), more].concat();
+        let mut sets = [&self.settings(number), more].concat();
+        if program != Path::new(PROGRAM) {
+            // The previous release does not know these settings.
+            let newer = ["server.standalone_port=", "server.sentinel_port="];
+            sets.retain(|set| !newer.iter().any(|name| set.starts_with(name)));
+        }
         let log = File::options().create(true).append(true).open(self.log(number)).expect("a file");
         let mut command = command(program, &["server"]);
         sets.iter().for_each(|set| {
@@ -260,6 +267,8 @@ impl Nodes {
         let sets = [
             format!("server.port={}", self.base + 81),
             format!("server.forward_port={}", self.base + 82),
+            "server.standalone_port=0".into(),
+            "server.sentinel_port=0".into(),
             "http.port=0".into(),
             format!("cluster.port={}", self.base + 83),
             format!("cluster.data_port={}", self.base + 84),
@@ -363,6 +372,16 @@ impl Nodes {
     /// Where plain clients reach a node.
     pub fn forward_port(&self, number: u16) -> u16 {
         self.base + 20 + number
+    }
+
+    /// The port of a node that looks like a single Redis.
+    pub fn standalone_port(&self, number: u16) -> u16 {
+        self.base + 10 + number
+    }
+
+    /// Where Sentinel clients reach a node.
+    pub fn sentinel_port(&self, number: u16) -> u16 {
+        self.base + 30 + number
     }
 
     /// `crabcache cluster` with these words, asking a node.

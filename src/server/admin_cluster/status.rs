@@ -1,7 +1,7 @@
 //! CRABCACHE STATUS: nodes, groups and moves as JSON. Pure.
 
 use crate::clock;
-use crate::config::host_and_port;
+use crate::config::{Service, host_and_port};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
 use crate::metrics::Groups;
 use crate::vitals::{ClusterFacts, Finding, Member, Row};
@@ -179,7 +179,7 @@ fn node(
         json!({
             "listener": address.listener,
             "address": host_and_port(&address.host, address.port),
-            "forward": address.forward,
+            "forward": address.forward || matches!(Service::of(address), Service::Standalone(_)),
         })
     };
     json!({
