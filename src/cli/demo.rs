@@ -8,6 +8,7 @@ mod told;
 use super::client::CallError;
 use super::cluster::node_file::{NODE_FILE, NewNode, Ports, failed};
 use super::cluster::print;
+use crate::config::Sentinel;
 use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
 use crate::security::Authority;
 use ::cluster::node::NodeId;
@@ -58,8 +59,9 @@ struct DemoSite {
     /// removed on exit].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Base port. Node i uses PORT+i for clients, PORT+200+i for forwarding, PORT+100+i and
-    /// PORT+300+i (UDP) for cluster traffic, and PORT+2089+i for HTTP.
+    /// Base port. Node i uses PORT+i for clients, PORT+200+i for forwarding, PORT+400+i as
+    /// standalone port, PORT+500+i for Sentinel, PORT+100+i and PORT+300+i (UDP) for cluster
+    /// traffic, and PORT+2089+i for HTTP.
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     port_base: u16,
 }
@@ -112,7 +114,7 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
     ids.extend(added.iter().map(|(number, ports, _)| (*number, *ports)));
     let paths = made.iter().map(|(_, path)| path).chain(added.iter().map(|(.., path)| path));
     for ((number, ports), path) in ids.iter().zip(paths) {
-        running.start(*number, path, ports.http)?;
+        running.start(*number, path, *ports)?;
     }
     let asked: Vec<(u64, u16)> =
         ids.iter().map(|(number, ports)| (*number, ports.clients)).collect();
@@ -276,6 +278,7 @@ fn make(
             protected: true,
             // All of them, also those that another program has today.
             ports: options.place.ports(*number)?,
+            sentinel: Sentinel::default(),
             seeds: seeds.clone(),
             zone: String::new(),
             max_memory: Some(options.memory.clone().unwrap_or_else(|| "256MiB".into())),

@@ -3,13 +3,13 @@
 
 use super::change::{say, until_balanced};
 use super::document::{Node, Status};
-use super::node_file::{NODE_FILE, NewNode, certified};
+use super::node_file::{NODE_FILE, NewNode, Ports, certified};
 use super::ports::{NodePorts, host};
 use super::wait::{Progress, Watch};
 use super::{CallResult, Waiting, print};
 use crate::cli::Settings;
 use crate::cli::client::{CallError, Target};
-use crate::config::host_and_port;
+use crate::config::{Config, host_and_port};
 use crate::security::{Authority, JoinToken, check_listeners};
 use ::cluster::node::NodeId;
 use clap::Args;
@@ -211,8 +211,18 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
     let wrong = || CallError::Other("node IDs start at 1".into());
     let id = NodeId::new(number).ok_or_else(wrong)?;
     let place = NodePorts::of(options.host.as_deref(), &options.target, status, number)?;
-    let NodePorts { host, bind, ports } = place;
+    let NodePorts { host, bind, mut ports } = place;
     // The nodes of a cluster should be alike.
+    let theirs = listener_settings(&options.target)?;
+    let is_usual = ports == Ports::USUAL;
+    for (port, of_target) in [
+        (&mut ports.standalone, theirs.server.standalone_port),
+        (&mut ports.sentinel, theirs.server.sentinel_port),
+    ] {
+        if is_usual || of_target == 0 {
+            *port = of_target;
+        }
+    }
     let max_memory = options.target.setting("memory.max_memory")?;
     let policy = options.target.setting("wal.policy")?;
     let protected = options.target.setting("server.protected")?;
@@ -223,6 +233,7 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
         ports,
         clients_token: options.target.token()?,
         protected: protected.as_deref() != Some("false"),
+        sentinel: theirs.sentinel,
         seeds: status.nodes.iter().map(|node| node.control.clone()).collect(),
         zone: options.zone.clone(),
         max_memory,
@@ -230,6 +241,21 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
         policy: policy.filter(|policy| policy != "none"),
         token: None,
     })
+}
+
+/// The target's settings of the standalone and Sentinel ports. Those that it does not know, and all
+/// others, have their defaults.
+fn listener_settings(target: &Target) -> Result<Config, CallError> {
+    let mut sets = Vec::new();
+    for name in [
+        "server.standalone_port",
+        "server.sentinel_port",
+        "sentinel.masters",
+        "sentinel.require_auth",
+    ] {
+        sets.extend(target.setting(name)?.map(|value| format!("{name}={value}")));
+    }
+    Config::load(None, std::iter::empty(), &sets).map_err(|e| CallError::Other(e.to_string()))
 }
 
 /// Why a node could not start here with these settings, if so.

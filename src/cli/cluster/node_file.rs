@@ -1,7 +1,7 @@
 //! Writes the settings and the certificate of a new node. Knows no running node.
 
 use crate::cli::client::CallError;
-use crate::config::{Config, Secret};
+use crate::config::{Config, Secret, Sentinel};
 use crate::security::{
     Authority, CA_CERT, Identity, JOIN_TOKEN, JoinToken, NODE_CERT, NODE_KEY, NodeName, is_written,
 };
@@ -30,6 +30,8 @@ pub(in crate::cli) struct NewNode {
     /// Whether it refuses to listen on other addresses than loopback without tokens
     /// (`server.protected`).
     pub(in crate::cli) protected: bool,
+    /// The names that its Sentinel port knows, and whether that port needs a token.
+    pub(in crate::cli) sentinel: Sentinel,
     pub(in crate::cli) seeds: Vec<String>,
     pub(in crate::cli) zone: String,
     /// Memory limit; `None`: chosen by the node.
@@ -46,6 +48,10 @@ pub(in crate::cli) struct NewNode {
 pub(in crate::cli) struct Ports {
     pub(in crate::cli) clients: u16,
     pub(in crate::cli) forward: u16,
+    /// 0: none.
+    pub(in crate::cli) standalone: u16,
+    /// 0: none.
+    pub(in crate::cli) sentinel: u16,
     pub(in crate::cli) control: u16,
     pub(in crate::cli) data: u16,
     pub(in crate::cli) http: u16,
@@ -53,8 +59,15 @@ pub(in crate::cli) struct Ports {
 
 impl Ports {
     /// The default ports, for a node on a machine of its own.
-    pub(in crate::cli) const USUAL: Ports =
-        Ports { clients: 7001, forward: 7201, control: 7101, data: 7301, http: 9090 };
+    pub(in crate::cli) const USUAL: Ports = Ports {
+        clients: 7001,
+        forward: 7201,
+        standalone: 7401,
+        sentinel: 26379,
+        control: 7101,
+        data: 7301,
+        http: 9090,
+    };
 
     /// Ports of node `i` of several on one machine; `None` if they would exceed 65535.
     pub(in crate::cli) fn of(base: u16, i: u64) -> Option<Ports> {
@@ -65,20 +78,21 @@ impl Ports {
         Some(Ports {
             clients: port(0)?,
             forward: port(200)?,
+            standalone: port(400)?,
+            sentinel: port(500)?,
             control: port(100)?,
             data: port(300)?,
             http: port(2089)?,
         })
     }
 
-    /// All ports with their purpose, and whether they use UDP.
-    pub(in crate::cli) fn all(self) -> [(&'static str, u16, bool); 5] {
+    /// The ports that a node cannot do without, with their purpose, and whether they use UDP.
+    pub(in crate::cli) fn required(self) -> [(&'static str, u16, bool); 4] {
         [
             ("clients", self.clients, false),
             ("forwarding", self.forward, false),
             ("control", self.control, true),
             ("data", self.data, true),
-            ("http", self.http, false),
         ]
     }
 }
@@ -161,11 +175,19 @@ impl NewNode {
         let mut text = format!("# Node {} of a cluster.\n\n[server]\n", self.id.number());
         let _ = writeln!(text, "bind = {bind}\nport = {}\nadvertise = {host}", ports.clients);
         let _ = writeln!(text, "forward_port = {}\nforward_advertise = {host}", ports.forward);
+        let _ = writeln!(text, "standalone_port = {}", ports.standalone);
+        let _ = writeln!(text, "sentinel_port = {}", ports.sentinel);
         if let Some(token) = &self.clients_token {
             let _ = writeln!(text, "tokens = [{}]", quoted(token.expose()));
         }
         if !self.protected {
             let _ = writeln!(text, "protected = false");
+        }
+        if self.sentinel != Sentinel::default() {
+            let Sentinel { masters, require_auth } = &self.sentinel;
+            let masters: Vec<String> = masters.iter().map(|one| quoted(&one.to_string())).collect();
+            let _ = writeln!(text, "\n[sentinel]\nmasters = [{}]", masters.join(", "));
+            let _ = writeln!(text, "require_auth = {require_auth}");
         }
         let _ = writeln!(text, "\n[http]\nport = {}", ports.http);
         if let Some(most) = &self.max_memory {
@@ -213,7 +235,7 @@ pub(in crate::cli) fn failed(path: &Path, error: &io::Error) -> CallError {
 #[cfg(test)]
 mod tests {
     use super::{NewNode, Ports};
-    use crate::config::{Config, Secret};
+    use crate::config::{Config, Secret, Sentinel};
     use crate::security::JoinToken;
     use ::cluster::node::NodeId;
     use std::net::Ipv4Addr;
@@ -228,6 +250,7 @@ mod tests {
             clients_token: Some(Secret::new("a \"b\"")),
             protected: false,
             ports: Ports::of(7000, 4).unwrap(),
+            sentinel: Sentinel { require_auth: false, ..Sentinel::default() },
             seeds: vec!["127.0.0.1:7101".into(), "127.0.0.1:7102".into()],
             zone: "a".into(),
             max_memory: Some("256MiB".into()),
@@ -249,6 +272,8 @@ mod tests {
         assert_eq!(config.cluster.join_token, Path::new("/a b/join.token"));
         assert_eq!((config.server.port, config.cluster.port), (7004, 7104));
         assert_eq!(config.cluster.data_port, 7304);
+        assert_eq!((config.server.standalone_port, config.server.sentinel_port), (7404, 7504));
+        assert_eq!(config.sentinel, node.sentinel);
         assert_eq!((config.http.port, config.memory.max_bytes()), (9093, Some(256 << 20)));
     }
 

@@ -7,6 +7,7 @@ use crate::cli::cluster::add::token;
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::{NODE_FILE, NewNode};
 use crate::cli::cluster::print;
+use crate::config::Sentinel;
 use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
 use crate::security::Authority;
 use ::cluster::node::NodeId;
@@ -42,6 +43,7 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
         clients_token: None,
         protected: true,
         ports,
+        sentinel: Sentinel::default(),
         seeds: status.nodes.iter().map(|node| node.control.clone()).collect(),
         zone: String::new(),
         max_memory,
@@ -52,7 +54,7 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
     let path = node.write(&authority, &dir.join(format!("node-{number}")))?;
     let ending = Ending::new()?;
     let mut running = Nodes::default();
-    running.start(number, &path, free.http)?;
+    running.start(number, &path, free)?;
     let joined = || outside(number, ports.clients);
     let Some(ms) = running.wait(&ending, DEMO_START_MS_MAX, joined)? else { return Ok(()) };
     print(&format!(

@@ -70,23 +70,24 @@ fn ignores_hangup() -> bool {
     mask.is_some_and(|mask| mask & (1 << (libc::SIGHUP - 1)) != 0)
 }
 
-/// The ports of a node; fails when another program has one of them. Of http it may: 9090 is the
-/// usual port of Prometheus too, so the node does without, and the port is 0.
+/// The ports of a node; fails when another program has a required one. The others become 0 if they
+/// are in use, and the node does without them: 9090 is the usual port of Prometheus too.
 pub(super) fn check_ports(number: u64, mut ports: Ports) -> Result<Ports, CallError> {
-    for (what, port, udp) in ports.all() {
+    for (what, port, udp) in ports.required() {
         let at = (Ipv4Addr::LOCALHOST, port);
         let bound =
             if udp { UdpSocket::bind(at).map(drop) } else { TcpListener::bind(at).map(drop) };
         if let Err(error) = bound {
-            if port == ports.http {
-                ports.http = 0;
-                continue;
-            }
             let kind = if udp { "UDP" } else { "TCP" };
             return Err(CallError::Other(format!(
                 "node {number} needs {kind} port {port} for {what}: {error}. If another demo is \
                  running, choose other ports with --port-base PORT"
             )));
+        }
+    }
+    for port in [&mut ports.standalone, &mut ports.sentinel, &mut ports.http] {
+        if TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err() {
+            *port = 0;
         }
     }
     Ok(ports)
@@ -105,18 +106,26 @@ struct Running {
 }
 
 impl Nodes {
-    /// Starts a node from its settings, without a listener for http if that has no port; it ends
+    /// Starts a node from its settings, without the listeners that have no port; it ends
     /// when this process does.
-    pub(super) fn start(&mut self, number: u64, path: &Path, http: u16) -> Result<(), CallError> {
+    pub(super) fn start(
+        &mut self,
+        number: u64,
+        path: &Path,
+        ports: Ports,
+    ) -> Result<(), CallError> {
         let log = path.with_file_name("log");
         let file = File::options().create(true).append(true).open(&log);
         let file = file.map_err(|error| failed(&log, &error))?;
         let program = std::env::current_exe().map_err(|e| CallError::Other(e.to_string()))?;
         let mut command = Command::new(&program);
         command.arg("server").arg("--config").arg(path).stdin(Stdio::null());
-        if http == 0 {
+        if ports.http == 0 {
             command.args(["--set", "http.port=0"]);
         }
+        // The settings of a kept demo may lack these.
+        command.args(["--set", &format!("server.standalone_port={}", ports.standalone)]);
+        command.args(["--set", &format!("server.sentinel_port={}", ports.sentinel)]);
         let of_output = file.try_clone().map_err(|error| failed(&log, &error))?;
         command.stdout(of_output).stderr(file);
         // Ctrl-C is for this process, which ends the nodes.

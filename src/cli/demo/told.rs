@@ -20,17 +20,23 @@ pub(super) fn ready(
     if let Some((_, ports)) = ids.iter().find(|(_, ports)| ports.http != 0) {
         let _ = writeln!(text, "  dashboard  http://127.0.0.1:{}/\n", ports.http);
     }
-    let _ = writeln!(text, "  node  clients         forwarding      metrics");
+    text.push_str(
+        "  node  clients         forwarding      standalone      sentinel        metrics\n",
+    );
+    let address = |port: u16| match port {
+        0 => "port in use".to_owned(),
+        port => format!("127.0.0.1:{port}"),
+    };
     for (id, ports) in ids {
         let metrics = match ports.http {
             0 => "disabled: the port is in use".into(),
             port => format!("http://127.0.0.1:{port}/metrics"),
         };
-        let _ = writeln!(
-            text,
-            "  {id:>4}  127.0.0.1:{:<5} 127.0.0.1:{:<5} {metrics}",
-            ports.clients, ports.forward
-        );
+        let _ = write!(text, "  {id:>4}  ");
+        for port in [ports.clients, ports.forward, ports.standalone, ports.sentinel] {
+            let _ = write!(text, "{:<16}", address(port));
+        }
+        let _ = writeln!(text, "{metrics}");
     }
     let Some((_, first)) = ids.first() else { return text };
     let last = ids.last().map_or(1, |(id, _)| *id);
@@ -51,6 +57,10 @@ pub(super) fn ready(
         (format!("crabcache cluster status{at}"), "nodes, slots and replicas"),
         (add, "add a node, from another terminal"),
     ];
+    if first.standalone != 0 {
+        let push = format!("redis-cli -p {} rpush jobs one", first.standalone);
+        rows.insert(2, (push, "an application written for one Redis"));
+    }
     // Each item has two replicas, as long as there are two nodes.
     if ids.len() > 2 {
         let remove = format!("crabcache cluster remove {last}{at}");
