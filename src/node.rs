@@ -146,6 +146,7 @@ pub fn run_with(
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
     runtime.spawn(note_numbers(server.clone()));
+    runtime.spawn(server.clone().announce_masters());
     let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;

@@ -21,6 +21,8 @@ pub enum SessionOp {
     Cluster(ClusterOp),
     /// WAIT and WAITAOF.
     Wait,
+    /// SENTINEL, whose first argument selects what it does.
+    Sentinel,
     /// CRABCACHE.
     Crabcache(CrabcacheOp),
     /// INFO, TIME and others that report on the node.

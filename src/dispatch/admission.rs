@@ -3,7 +3,7 @@
 
 use super::{Caller, Origin, PausedCommands};
 use crate::command::reply::errors;
-use crate::command::session::{ConnectionOp, SessionOp};
+use crate::command::session::{ClientOp, ConnectionOp, MessageOp, NodeOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
 use std::borrow::Cow;
 
@@ -92,6 +92,10 @@ pub(super) fn admission(
     if !caller.authenticated && !spec.flags.contains(Flag::NoAuth) {
         return Admission::Refuse("NOAUTH Authentication required.".into());
     }
+    if caller.is_sentinel {
+        // The node's state does not matter, since these commands use no data.
+        return admission_on_sentinel_port(spec);
+    }
     let waits = match place {
         ExecutedAt::Nowhere => false,
         ExecutedAt::Forwarded => is_paused(node.paused, spec),
@@ -103,6 +107,26 @@ pub(super) fn admission(
         }
     };
     if waits { Admission::Wait } else { Admission::Run }
+}
+
+/// The Sentinel port may be open to clients without a token, so its commands neither use data nor
+/// show or affect other clients.
+fn admission_on_sentinel_port(spec: &Spec) -> Admission {
+    use ClientOp::{GetName, Id, Info, SetInfo, SetName};
+    use ConnectionOp::{Auth, Hello, Ping, Quit};
+    use MessageOp::{PSubscribe, PUnsubscribe, Subscribe, Unsubscribe};
+    match spec.session_op() {
+        Some(
+            SessionOp::Sentinel
+            | SessionOp::Connection(Auth | Hello | Ping | Quit)
+            | SessionOp::Client(GetName | Id | Info | SetInfo | SetName)
+            | SessionOp::Message(PSubscribe | PUnsubscribe | Subscribe | Unsubscribe)
+            | SessionOp::Node(NodeOp::Info | NodeOp::Role),
+        ) => Admission::Run,
+        _ => Admission::Refuse(
+            format!("ERR unknown command '{}' on the Sentinel port", spec.name).into(),
+        ),
+    }
 }
 
 /// Whether a client that receives messages in RESP2 may send this command.

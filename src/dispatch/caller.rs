@@ -44,6 +44,8 @@ pub struct Caller {
     pub no_touch: bool,
     /// Whether it is a RESP2 subscriber, which may only change its subscriptions.
     pub only_subscribes: bool,
+    /// Whether it uses the Sentinel port, which has only a few commands.
+    pub is_sentinel: bool,
     /// Whether it has sent MULTI.
     pub in_transaction: bool,
     /// Whether commands for other nodes are forwarded instead of redirected.
@@ -72,6 +74,7 @@ impl Caller {
             readonly,
             no_touch,
             only_subscribes: false,
+            is_sentinel: false,
             in_transaction: false,
             forwards: true,
             entrance: 0,
@@ -83,7 +86,7 @@ impl Caller {
     /// Whether it may run only some commands.
     #[inline]
     pub(super) fn is_restricted(&self) -> bool {
-        !self.authenticated || self.only_subscribes
+        !self.authenticated || self.only_subscribes || self.is_sentinel
     }
 
     /// Whether its accesses count for eviction.

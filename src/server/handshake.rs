@@ -202,7 +202,7 @@ impl Server {
         {
             return denied.answer(out);
         }
-        if !session.authenticated {
+        if !session.client.is_authenticated() {
             out.error(HELLO_FIRST);
             return None;
         }
@@ -233,7 +233,8 @@ impl Server {
         out.bulk(b"id");
         out.integer(i64::try_from(session.client.id).unwrap_or(i64::MAX));
         let clustered = self.seen_by(session).is_some();
-        text(out, "mode", if clustered { "cluster" } else { "standalone" });
+        let mode = if clustered { "cluster" } else { "standalone" };
+        text(out, "mode", if session.is_sentinel { "sentinel" } else { mode });
         text(out, "role", "master");
         out.bulk(b"modules");
         out.array(0);

@@ -20,6 +20,7 @@ mod peers;
 mod pubsub;
 mod reports;
 mod saving;
+mod sentinel;
 mod settings;
 pub mod stats;
 mod tracking;
@@ -57,6 +58,7 @@ pub struct Server {
     /// serialises changes of the settings, which may wait for shards or the disk.
     changed_settings: Mutex<Vec<&'static Key>>,
     tokens: Tokens,
+    sentinels: sentinel::Sentinels,
     attempts: Attempts,
     ending: Ending,
     /// `None` if data is kept in memory only.
@@ -99,6 +101,7 @@ impl Server {
             statistics: Statistics::new(shard_stats.clone(), shared.metrics.clone()),
             shard_stats,
             tokens: Tokens::new(&config.server.tokens),
+            sentinels: sentinel::Sentinels::new(&config, &shared.entrances),
             config: Mutex::new(config),
             changed_settings: Mutex::default(),
             attempts: Attempts::default(),
@@ -149,6 +152,7 @@ impl Sessions for Server {
                 return self.wait_aof(args, session, out);
             }
             SessionOp::Wait => return self.wait(args, session, out),
+            SessionOp::Sentinel => return self.sentinel(args, session, out),
             SessionOp::Crabcache(op) => return self.admin_cluster(op, args, session, out),
             SessionOp::Node(op) => return self.node(op, call, session, out),
             SessionOp::Save(op) => return self.saving(op, args.from(1), session, out),

@@ -16,6 +16,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum PeerQuery {
+    /// Nothing: the reply shows that the node is up.
+    Ping,
     /// Its key counts.
     Keyspace,
     /// The name of its eviction policy.
@@ -43,6 +45,7 @@ impl Server {
     /// Replies to another node. Never blocks on a shard.
     pub(super) fn answer_peer(&self, query: &PeerQuery) -> Option<Bytes> {
         let reply = match query {
+            PeerQuery::Ping => serde_json::to_vec(&()),
             PeerQuery::Keyspace => serde_json::to_vec(&keyspace::KeyCounts::of(&self.shard_stats)),
             PeerQuery::EvictionPolicy => serde_json::to_vec(self.eviction_policy()),
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
@@ -62,6 +65,11 @@ impl Peers {
         let members = view.state().nodes.iter().filter(|(_, node)| node.is_member());
         let up = members.map(|(id, _)| *id).filter(|id| *id != view.me() && view.is_up(*id));
         up.map(|id| id.number()).collect()
+    }
+
+    /// Whether a node replies in time.
+    pub(super) async fn replies(&self, node: u64) -> bool {
+        self.channel.ask_one(node, &PeerQuery::Ping).await.is_some()
     }
 
     /// Queries all other nodes that are up, and returns the replies that arrive in time.

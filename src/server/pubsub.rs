@@ -6,11 +6,10 @@ use crate::command::session::MessageOp;
 use crate::command::{Args, parse};
 use crate::dispatch::{Answer, encoded};
 use crate::messages::{Events, Kind, Selection, Subscriber, Subscribers, Survey};
-use crate::worker::{Call, Client, Pause, Session};
+use crate::worker::{Call, Pause, Session};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::{MappedMutexGuard, MutexGuard};
-use std::sync::Arc;
 
 const FULL: &str = "ERR Too many subscriptions: not enough memory for another one";
 
@@ -38,9 +37,8 @@ impl Server {
             MessageOp::PUnsubscribe => unsubscribe(Kind::Pattern, args.from(1), session, out),
             MessageOp::SUnsubscribe => unsubscribe(Kind::Shard, args.from(1), session, out),
             MessageOp::Monitor => {
-                let client = session.client.clone();
-                client.mail(&self.shared).follow(session);
-                let added = self.subscriber(&client).add(Kind::Monitor, b"");
+                session.client.mail(&self.shared).follow(session);
+                let added = self.subscriber(session).add(Kind::Monitor, b"");
                 self.shared.observe();
                 match added {
                     Ok(()) => out.simple("OK"),
@@ -134,11 +132,13 @@ impl Server {
     }
 
     /// The subscriptions of a client, perhaps none yet.
-    fn subscriber<'a>(&self, client: &'a Arc<Client>) -> MappedMutexGuard<'a, Subscriber> {
+    fn subscriber<'a>(&self, session: &'a Session) -> MappedMutexGuard<'a, Subscriber> {
+        let client = &session.client;
+        let channels = self.sentinels.channels(session.entrance).unwrap_or(&self.shared.channels);
         MutexGuard::map(client.subscriber.lock(), |subscriber| {
             &mut **subscriber.get_or_insert_with(|| {
                 let inbox = client.mail(&self.shared);
-                Box::new(Subscriber::new(self.shared.channels.clone(), client.id, inbox))
+                Box::new(Subscriber::new(channels.clone(), client.id, inbox))
             })
         })
     }
@@ -168,7 +168,10 @@ impl Server {
     ) -> Option<Pause> {
         session.client.mail(&self.shared).follow(session);
         let confirmed = out.capture(|out| self.add_subscriptions(kind, names, session, out));
-        if session.forwards && names.iter().any(|name| Events::may_match(kind, name)) {
+        if session.forwards
+            && !session.is_sentinel
+            && names.iter().any(|name| Events::may_match(kind, name))
+        {
             return self.answer_when_relayed(confirmed, session, out);
         }
         out.raw(&confirmed);
@@ -182,8 +185,7 @@ impl Server {
         session: &Session,
         out: &mut Answer<'_>,
     ) {
-        let client = session.client.clone();
-        let mut subscriber = self.subscriber(&client);
+        let mut subscriber = self.subscriber(session);
         let subscriber = &mut *subscriber;
         for name in names.iter() {
             match subscriber.add(kind, name) {
@@ -191,7 +193,7 @@ impl Server {
                 Err(_) => out.error(FULL),
             }
         }
-        client.set_subscriber(is_subscribed(subscriber));
+        session.client.set_subscriber(is_subscribed(subscriber));
     }
 }
 

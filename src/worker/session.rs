@@ -43,6 +43,8 @@ pub struct Session {
     pub tracked: Option<Box<Tracked>>,
     /// Index of its listener.
     pub entrance: u8,
+    /// Whether this listener is a Sentinel port.
+    pub is_sentinel: bool,
     /// Whether this listener always forwards.
     pub always_forwards: bool,
     /// Whether it forwards while database 0 is selected.
@@ -120,6 +122,8 @@ impl Session {
         let listener = shared.entrances.get(usize::from(entrance));
         let always = listener.is_some_and(|listener| listener.forwards);
         let numbering = listener.map(|listener| listener.numbering).unwrap_or_default();
+        // The session keeps the small limits of a client without a token.
+        client.set_authenticated(authenticated || listener.is_some_and(|e| e.is_open));
         let mut session = Session {
             client,
             version: Version::Resp2,
@@ -128,6 +132,7 @@ impl Session {
             transaction: None,
             tracked: None,
             entrance,
+            is_sentinel: listener.is_some_and(|e| e.is_sentinel),
             always_forwards: always,
             prefers_forwarding: always || shared.status.settings().forwards,
             forwards: false,
@@ -159,10 +164,11 @@ impl Session {
             id: self.client.id,
             origin: Origin::Client,
             version: self.version,
-            authenticated: self.authenticated,
+            authenticated: self.authenticated || self.is_sentinel && self.client.is_authenticated(),
             readonly: self.readonly,
             no_touch: self.client.is_no_touch(),
             only_subscribes: self.only_subscribes(),
+            is_sentinel: self.is_sentinel,
             in_transaction: self.is_queueing(),
             forwards: self.forwards,
             entrance: self.entrance,

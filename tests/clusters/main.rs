@@ -31,5 +31,6 @@ mod parts;
 mod ports;
 #[path = "../support/replies.rs"]
 mod replies;
+mod sentinel;
 mod versions;
 mod whole_cluster;

@@ -165,7 +165,8 @@ pub fn wrong_subcommand(args: Args<'_>) -> String {
 /// Most bytes of a name, or of all arguments, that an error quotes.
 const PREVIEW_BYTES_MAX: usize = 128;
 
-fn unknown_command(args: Args<'_>) -> String {
+/// The error for a command that does not exist.
+pub(crate) fn unknown_command(args: Args<'_>) -> String {
     let name = preview(args.get(0), PREVIEW_BYTES_MAX);
     let mut text = format!("ERR unknown command '{name}', with args beginning with: ");
     let mut shown = 0;

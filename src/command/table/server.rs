@@ -109,6 +109,12 @@ pub(super) const ROWS: &[Spec] = &[
                 .complexity("Depends on subcommand.")
                 .system(),
         ),
+    Spec::session("sentinel", -1, Family::Server, SessionOp::Sentinel)
+        .flags(&[Admin, NoScript, Loading, Stale, NoMulti])
+        .docs(
+            &Docs::new("A container for the commands of the Sentinel port.", "2.8.4", "server")
+                .complexity("Depends on subcommand."),
+        ),
     Spec::session("shutdown", -1, Family::Server, SessionOp::Shutdown)
         .flags(&[Admin, NoScript, Loading, Stale, NoMulti, AllowBusy])
         .docs(

@@ -100,6 +100,7 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         SessionOp::Message(op) => !op.subscribes() && op != MessageOp::Monitor,
         SessionOp::Transaction(op) => op == TransactionOp::Unwatch,
         SessionOp::Wait
+        | SessionOp::Sentinel
         | SessionOp::Crabcache(_)
         | SessionOp::Save(_)
         | SessionOp::Shutdown

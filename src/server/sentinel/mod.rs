@@ -1,0 +1,179 @@
+//! The Sentinel port: tells clients which node to connect to, from this node's view of the cluster.
+//! Decides no failover. `dispatch` keeps all other commands away from this port.
+
+mod directory;
+mod replies;
+
+use super::Server;
+use super::facts::{REDIS_VERSION, VERSION};
+use super::peers::Peers;
+use crate::command::reply::ReplyWriter;
+use crate::command::{Args, Value, parse};
+use crate::config::{Config, Master};
+use crate::dispatch::{Answer, ClusterView, Entrance, encoded};
+use crate::limits::{SENTINEL_CONFIRM_MS_MAX, SENTINEL_LOOK_MS, SENTINEL_SUBSCRIPTIONS_BYTES_MAX};
+use crate::messages::{Channels, Kind};
+use crate::worker::{Pause, Session, Shared};
+use cluster::database::Database;
+use cluster::node::NodeId;
+use directory::Directory;
+use futures_util::future::join_all;
+use replies::Query;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// redis-py tries the next Sentinel after LOADING, but after no other error.
+const NO_LEASE: &str = "LOADING This node has no lease from a majority: ask another Sentinel";
+
+/// What the Sentinel listeners of a node share.
+pub(super) struct Sentinels {
+    masters: Vec<Master>,
+    /// The subscriptions of each Sentinel listener, by its index. They are apart from the node's
+    /// channels and from each other, because each listener reports addresses of its own.
+    channels: BTreeMap<u8, Arc<Channels>>,
+}
+
+impl Sentinels {
+    pub(super) fn new(config: &Config, entrances: &[Entrance]) -> Sentinels {
+        let listeners = (0..).zip(entrances).filter(|(_, entrance)| entrance.is_sentinel);
+        let new = || Arc::new(Channels::new(SENTINEL_SUBSCRIPTIONS_BYTES_MAX));
+        let channels = listeners.map(|(index, _)| (index, new())).collect();
+        Sentinels { masters: config.sentinel.masters.clone(), channels }
+    }
+
+    /// The channels of a listener, if it is a Sentinel listener.
+    pub(super) fn channels(&self, entrance: u8) -> Option<&Arc<Channels>> {
+        self.channels.get(&entrance)
+    }
+
+    /// Writes the reply to ROLE.
+    pub(super) fn role(&self, out: &mut Answer<'_>) {
+        out.array(2);
+        out.bulk(b"sentinel");
+        out.array(self.masters.len());
+        self.masters.iter().for_each(|master| out.bulk(master.name.as_bytes()));
+    }
+}
+
+impl Server {
+    /// Executes SENTINEL, which exists only on the Sentinel port.
+    pub(super) fn sentinel(
+        &self,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let query = match session.is_sentinel {
+            true => Query::parse(args.from(1), &self.sentinels.masters),
+            false => Err(parse::unknown_command(args)),
+        };
+        let query = query.inspect_err(|text| out.error(text)).ok()?;
+        let (peers, entrance, version) = (self.peers(), session.entrance, session.version);
+        session.answer_later(async move {
+            let databases: BTreeSet<_> = query.masters().iter().map(|one| one.database).collect();
+            let confirmed = join_all(databases.iter().map(|one| confirm_primary(&peers, *one)));
+            let _ = timeout(Duration::from_millis(SENTINEL_CONFIRM_MS_MAX), confirmed).await;
+            let shared = &peers.shared;
+            encoded(version, |out| match leased_view(shared) {
+                Some(view) => query.reply(&directory(shared, &view, entrance), view.me(), out),
+                None => out.error(NO_LEASE),
+            })
+        });
+        Some(Pause::Reply)
+    }
+
+    /// The reply to INFO on the Sentinel port, which has the sections `server` and `sentinel`.
+    pub(super) fn sentinel_info(&self, sections: Args<'_>, session: &Session) -> String {
+        let is_wanted = |section: &str| {
+            let names = [section, "default", "all", "everything"].map(str::as_bytes);
+            let is_named = |word: &[u8]| names.iter().any(|name| word.eq_ignore_ascii_case(name));
+            sections.is_empty() || sections.iter().any(is_named)
+        };
+        let server = format!(
+            "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n\
+             server_name:crabcache\r\ncrabcache_version:{VERSION}\r\ntcp_port:{}\r\n",
+            session.client.local.port()
+        );
+        let masters = &self.sentinels.masters;
+        let mut sentinel = format!("# Sentinel\r\nsentinel_masters:{}\r\n", masters.len());
+        if let Some(view) = leased_view(&self.shared) {
+            let directory = directory(&self.shared, &view, session.entrance);
+            let sentinels = 1 + directory.other_sentinels().len();
+            for (i, Master { name, database }) in masters.iter().enumerate() {
+                let Some((_, at)) = directory.master(*database) else { continue };
+                let _ = write!(
+                    sentinel,
+                    "master{i}:name={name},status=ok,address={}:{},slaves=0,\
+                     sentinels={sentinels}\r\n",
+                    at.host, at.port
+                );
+            }
+        }
+        let all = [("server", server), ("sentinel", sentinel)];
+        let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
+        wanted.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n")
+    }
+
+    /// Publishes `+switch-master` whenever the address of a master changes. Never blocks.
+    pub async fn announce_masters(self: Arc<Server>) {
+        let Server { shared, sentinels, .. } = &*self;
+        let mut announced: BTreeMap<(u8, &str), String> = BTreeMap::new();
+        while !sentinels.channels.is_empty() {
+            // A node without a lease may be out of date. It reports the difference afterwards.
+            let view = leased_view(shared);
+            for (view, (entrance, channels)) in view.iter().cycle().zip(&sentinels.channels) {
+                let directory = directory(shared, view, *entrance);
+                for Master { name, database } in &sentinels.masters {
+                    let Some((_, at)) = directory.master(*database) else { continue };
+                    let new = format!("{} {}", at.host, at.port);
+                    let old = announced.insert((*entrance, name), new.clone());
+                    if let Some(old) = old.filter(|old| *old != new) {
+                        let text = format!("{name} {old} {new}");
+                        let message = Value::Slice(text.as_bytes());
+                        channels.publish(Kind::Channel, b"+switch-master", message);
+                    }
+                }
+            }
+            view_changed(shared).await;
+        }
+    }
+}
+
+fn leased_view(shared: &Shared) -> Option<Arc<ClusterView>> {
+    shared.views.get().filter(|view| view.is_leased())
+}
+
+fn directory<'a>(shared: &'a Shared, view: &'a ClusterView, entrance: u8) -> Directory<'a> {
+    Directory::new(view, &shared.entrances[usize::from(entrance)].name)
+}
+
+async fn view_changed(shared: &Shared) {
+    let _ = timeout(Duration::from_millis(SENTINEL_LOOK_MS), shared.views.changed()).await;
+}
+
+/// Waits until a database's primary has replied to this node, or is known to be down.
+///
+/// Clients ask as soon as they lose their connection, which is before the cluster notices that the
+/// primary has died. If they got its address, they would fail to connect and back off: Celery for
+/// two seconds, several times as long as the failover takes.
+async fn confirm_primary(peers: &Peers, database: Database) {
+    let unconfirmed = || -> Option<NodeId> {
+        let view = leased_view(&peers.shared)?;
+        let primary = view.topology().owner(database.group()?)?;
+        (primary != view.me() && view.is_up(primary)).then_some(primary)
+    };
+    while let Some(primary) = unconfirmed() {
+        let replaced = async {
+            while unconfirmed() == Some(primary) {
+                view_changed(&peers.shared).await;
+            }
+        };
+        tokio::select! {
+            true = peers.replies(primary.number()) => return,
+            () = replaced => {}
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Parses the subcommands of SENTINEL, and writes their replies with Redis's field names. Pure.
+
+use super::directory::{Directory, Located};
+use crate::command::Args;
+use crate::command::reply::ReplyWriter;
+use crate::config::Master;
+use cluster::node::NodeId;
+
+const NO_SUCH_MASTER: &str = "ERR No such master with that name";
+const NO_LISTENER: &str = "ERR no node that is up has a listener for this master: see \
+    server.standalone_port";
+const HELP: &[&str] = &[
+    "SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "CKQUORUM <master-name>",
+    "    Check that this node is in contact with a majority of the cluster.",
+    "GET-MASTER-ADDR-BY-NAME <master-name>",
+    "    Return the host and port of the master with that name.",
+    "MASTER <master-name>",
+    "    Show the state of the specified master.",
+    "MASTERS",
+    "    Show the state of all masters in sentinel.masters.",
+    "MYID",
+    "    Return the ID of this node.",
+    "REPLICAS <master-name>",
+    "    Return an empty list: clients read from the master.",
+    "SENTINELS <master-name>",
+    "    Show the Sentinel ports of the other nodes.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// A subcommand of SENTINEL.
+#[derive(Clone, Debug)]
+pub(super) enum Query {
+    /// GET-MASTER-ADDR-BY-NAME; `None` if the name is unknown.
+    Address(Option<Master>),
+    Masters(Vec<Master>),
+    Master(Master),
+    Sentinels,
+    Replicas,
+    Quorum,
+    MyId,
+    Help,
+}
+
+impl Query {
+    /// Parses the arguments after SENTINEL. The error is the text of the reply.
+    pub(super) fn parse(args: Args<'_>, masters: &[Master]) -> Result<Query, String> {
+        let word = args.get(0);
+        let name = String::from_utf8_lossy(word.get(..32).unwrap_or(word)).to_ascii_lowercase();
+        let named = masters.iter().find(|master| master.name.as_bytes() == args.get(1)).cloned();
+        let (len, query) = match name.as_str() {
+            _ if args.is_empty() => {
+                return Err("ERR wrong number of arguments for 'sentinel' command".into());
+            }
+            "get-master-addr-by-name" => (2, Some(Query::Address(named))),
+            "masters" => (1, Some(Query::Masters(masters.to_vec()))),
+            "master" => (2, named.map(Query::Master)),
+            "sentinels" => (2, named.map(|_| Query::Sentinels)),
+            "replicas" | "slaves" => (2, named.map(|_| Query::Replicas)),
+            "ckquorum" => (2, named.map(|_| Query::Quorum)),
+            "myid" => (1, Some(Query::MyId)),
+            "help" => (1, Some(Query::Help)),
+            "failover" => return Err(unsupported(&name, "use `crabcache cluster move --db`")),
+            "monitor" | "remove" | "set" | "reset" | "config" | "flushconfig" => {
+                return Err(unsupported(&name, "the setting sentinel.masters lists the masters"));
+            }
+            _ => {
+                let name = name.escape_debug();
+                return Err(format!("ERR unknown subcommand '{name}'. Try SENTINEL HELP."));
+            }
+        };
+        if args.len() != len {
+            return Err(format!("ERR wrong number of arguments for 'sentinel|{name}' command"));
+        }
+        query.ok_or_else(|| NO_SUCH_MASTER.into())
+    }
+
+    /// The masters whose addresses are in the reply.
+    pub(super) fn masters(&self) -> &[Master] {
+        match self {
+            Query::Address(master) => master.as_slice(),
+            Query::Masters(masters) => masters,
+            Query::Master(master) => std::slice::from_ref(master),
+            Query::Sentinels | Query::Replicas | Query::Quorum | Query::MyId | Query::Help => &[],
+        }
+    }
+
+    /// Writes the reply of node `me`, which has a lease.
+    pub(super) fn reply(&self, directory: &Directory<'_>, me: NodeId, out: &mut dyn ReplyWriter) {
+        let locate = |master: &Master| directory.master(master.database);
+        match self {
+            Query::Address(None) => out.null_array(),
+            Query::Address(Some(master)) => {
+                let Some((_, address)) = locate(master) else { return out.error(NO_LISTENER) };
+                out.array(2);
+                out.bulk(address.host.as_bytes());
+                out.bulk(address.port.to_string().as_bytes());
+            }
+            Query::Masters(masters) => {
+                let found: Vec<_> = masters.iter().filter_map(|m| Some((m, locate(m)?))).collect();
+                out.array(found.len());
+                found.into_iter().for_each(|(master, at)| describe(directory, master, at, out));
+            }
+            Query::Master(master) => match locate(master) {
+                Some(at) => describe(directory, master, at, out),
+                None => out.error(NO_LISTENER),
+            },
+            Query::Sentinels => {
+                let others = directory.other_sentinels();
+                out.array(others.len());
+                for at @ (node, _) in others {
+                    let flags = if directory.is_up(node) { "sentinel" } else { "s_down,sentinel" };
+                    instance(&node.to_string(), at, flags, &[], out);
+                }
+            }
+            Query::Replicas => out.array(0),
+            Query::Quorum => {
+                let others = directory.other_sentinels();
+                let usable = 1 + others.iter().filter(|(node, _)| directory.is_up(*node)).count();
+                out.simple(&format!(
+                    "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
+                ));
+            }
+            Query::MyId => out.bulk(me.to_string().as_bytes()),
+            Query::Help => {
+                out.array(HELP.len());
+                HELP.iter().for_each(|line| out.simple(line));
+            }
+        }
+    }
+}
+
+fn unsupported(name: &str, instead: &str) -> String {
+    format!("ERR SENTINEL {} is not supported: {instead}", name.to_ascii_uppercase())
+}
+
+fn describe(
+    directory: &Directory<'_>,
+    master: &Master,
+    at: Located<'_>,
+    out: &mut dyn ReplyWriter,
+) {
+    let others = directory.other_sentinels().len();
+    let more = [
+        ("role-reported", "master".to_owned()),
+        ("config-epoch", directory.epoch(master.database).to_string()),
+        ("num-slaves", "0".to_owned()),
+        ("num-other-sentinels", others.to_string()),
+        ("quorum", (others.div_ceil(2) + 1).to_string()),
+    ];
+    instance(&master.name, at, "master", &more, out);
+}
+
+/// Writes the fields of a master or Sentinel. All values are strings, as in Redis.
+fn instance(
+    name: &str,
+    (node, address): Located<'_>,
+    flags: &str,
+    more: &[(&str, String)],
+    out: &mut dyn ReplyWriter,
+) {
+    let common = [
+        ("name", name.to_owned()),
+        ("ip", address.host.clone()),
+        ("port", address.port.to_string()),
+        ("runid", node.to_string()),
+        ("flags", flags.to_owned()),
+    ];
+    out.map(common.len() + more.len());
+    for (field, value) in common.iter().chain(more) {
+        out.bulk(field.as_bytes());
+        out.bulk(value.as_bytes());
+    }
+}
