@@ -11,6 +11,8 @@ pub(super) const FORMAT: u8 = 3;
 /// Format version of what contains libraries of functions, which older versions do not know. The
 /// rest has not changed.
 pub(super) const FORMAT_FUNCTIONS: u8 = 4;
+/// Format version of what mentions pinned databases.
+pub(super) const FORMAT_DATABASES: u8 = 5;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +21,7 @@ pub(super) enum CodecError {
     #[error("empty input")]
     Empty,
     /// They have this format, which another version wrote.
-    #[error("unsupported format {0}: this version reads up to {FORMAT_FUNCTIONS}")]
+    #[error("unsupported format {0}: this version reads up to {FORMAT_DATABASES}")]
     Format(u8),
     /// They exceed the limit.
     #[error("{0} bytes exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")]
@@ -59,7 +61,7 @@ pub(super) fn encode_as<T: Serialize>(format: u8, thing: &T) -> Result<Vec<u8>, 
 /// When they are of another format, too many, not such a thing, or more than one.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (&format, body) = bytes.split_first().ok_or(CodecError::Empty)?;
-    if format != FORMAT && format != FORMAT_FUNCTIONS {
+    if !(FORMAT..=FORMAT_DATABASES).contains(&format) {
         return Err(CodecError::Format(format));
     }
     if bytes.len() > CONTROL_MESSAGE_BYTES_MAX {

@@ -295,13 +295,16 @@ impl Core {
 fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) -> bool {
     match command {
         ControlCommand::Register(registration) => speaks_for_itself(from, registration),
-        ControlCommand::Form { .. } | ControlCommand::Join { .. } => false,
+        ControlCommand::Form { .. }
+        | ControlCommand::Join { .. }
+        | ControlCommand::CreateDatabases(_) => false,
         ControlCommand::SetPhase { .. }
         | ControlCommand::Change(_)
         | ControlCommand::Settings { .. }
         | ControlCommand::AddToken { .. }
         | ControlCommand::RemoveToken(_)
         | ControlCommand::Voters(_)
+        | ControlCommand::PlaceDatabase { .. }
         | ControlCommand::Functions { .. } => is_member(state, from),
     }
 }

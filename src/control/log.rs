@@ -257,6 +257,7 @@ fn functions_bytes(entry: &Entry) -> usize {
 fn format_of(entry: &Entry) -> u8 {
     match &entry.payload {
         EntryPayload::Normal(ControlCommand::Functions { .. }) => codec::FORMAT_FUNCTIONS,
+        EntryPayload::Normal(command) if command.mentions_databases() => codec::FORMAT_DATABASES,
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {
             codec::FORMAT
         }

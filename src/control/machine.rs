@@ -181,19 +181,28 @@ impl RaftSnapshotBuilder<Group> for Builder {
     }
 }
 
-/// Encodes a state, with the libraries of functions behind it if there have been any.
+/// Encodes a state in the oldest format that can hold it. Function libraries and pinned databases
+/// follow the rest.
 pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
-    match &*state.functions {
-        Functions { version: 0, .. } => codec::encode(state),
-        functions => codec::encode_as(codec::FORMAT_FUNCTIONS, &(state, functions)),
+    match (&*state.functions, state.pinned_state()) {
+        (Functions { version: 0, .. }, None) => codec::encode(state),
+        (functions, None) => codec::encode_as(codec::FORMAT_FUNCTIONS, &(state, functions)),
+        (functions, Some(pinned)) => {
+            codec::encode_as(codec::FORMAT_DATABASES, &(state, functions, pinned))
+        }
     }
 }
 
 pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
-    if bytes.first() != Some(&codec::FORMAT_FUNCTIONS) {
-        return codec::decode(bytes);
-    }
-    let (mut state, functions) = codec::decode::<(ControlState, Functions)>(bytes)?;
+    let (mut state, functions): (ControlState, Functions) = match bytes.first() {
+        Some(&codec::FORMAT_FUNCTIONS) => codec::decode(bytes)?,
+        Some(&codec::FORMAT_DATABASES) => {
+            let (mut state, functions, pinned) = codec::decode::<(ControlState, _, _)>(bytes)?;
+            state.restore_pinned(pinned);
+            (state, functions)
+        }
+        _ => return codec::decode(bytes),
+    };
     state.functions = Arc::new(functions);
     Ok(state)
 }

@@ -81,6 +81,10 @@ impl Core {
                 "{waiting} changes are waiting for the leader's disk"
             ));
         }
+        // An older node could not read the entry.
+        if command.mentions_databases() && !self.state().has_databases() {
+            return Proposed::Refused("not all nodes support databases yet".into());
+        }
         let is_of_functions = matches!(command, ControlCommand::Functions { .. });
         if is_of_functions && self.log.functions_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
             return Proposed::Refused("function libraries are being changed too often".into());

@@ -194,8 +194,8 @@ impl ClusterView {
         let is_primary = |group: &Group| topology.owner(*group) == Some(parts.me);
         let answers = parts.entrances.len() * ANSWERS_PER_ENTRANCE;
         ClusterView {
-            primary_of: Group::all().filter(is_primary).collect(),
-            keeps: Group::all().filter(|group| holds(*group)).collect(),
+            primary_of: Group::with_pinned().filter(is_primary).collect(),
+            keeps: Group::with_pinned().filter(|group| holds(*group)).collect(),
             reached: reached(&parts),
             answers: (0..answers).map(|_| OnceLock::new()).collect(),
             parts,

@@ -10,7 +10,7 @@ use super::handovers::{self, Handovers, VIEW_CALL};
 use super::messages::{MESSAGES_CALL, Post, SUBSCRIBERS_CALL, TRACK_CALL};
 use super::neighbours::{self, BOARD_CALL, Neighbourhood};
 use super::relay::RELAY_CALL;
-use super::returned::Returned;
+use super::returned::{self, Returned};
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
@@ -28,6 +28,7 @@ use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::control::{ControlCommand, GroupChange, Position, Settings, TokenHash};
+use cluster::database::DATABASES_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
@@ -45,7 +46,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// Versions of the protocol between nodes that this program supports.
-pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: 5 };
+pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: DATABASES_PROTOCOL };
 /// The first protocol in which replicas know the effects Patch and Copy.
 const PATCHES_PROTOCOL: u16 = 4;
 /// Purpose of the secret from which the hash seed is derived.
@@ -294,7 +295,7 @@ fn restored(shared: &Shared) -> Vec<(Group, Position)> {
         let (epoch, seq, _) = shared.engine.log_position(group);
         (seq.0 > 0).then_some((group, Position { epoch, seq }))
     };
-    Group::all().filter_map(position).collect()
+    Group::with_pinned().filter_map(position).collect()
 }
 
 fn data_endpoint(config: &Config) -> peer::EndpointOptions {
@@ -506,8 +507,7 @@ impl Glue {
     /// Publishes the state to the workers.
     fn publish(&self, published: &Arc<Published>) {
         self.shared.engine.log_whole_values(published.state.protocol < PATCHES_PROTOCOL);
-        let served = Group::all().all(|group| published.topology.owner(group).is_some());
-        self.served.set(published.me.is_some() && served);
+        self.served.set(published.me.is_some() && returned::is_served(published));
         let entrances: Arc<[Entrance]> = self.shared.entrances.clone();
         self.shared.views.publish(Some(Arc::new(ClusterView::new(ViewParts {
             me: self.me,
@@ -565,7 +565,7 @@ fn moved(before: &Topology, after: &Topology) -> Vec<Group> {
         let holders = topology.holders(group);
         (holders.primary, holders.epoch)
     };
-    Group::all().filter(|group| led(before, *group) != led(after, *group)).collect()
+    Group::with_pinned().filter(|group| led(before, *group) != led(after, *group)).collect()
 }
 
 /// When to look at a lease again: long before it ends, and soon where there is none.

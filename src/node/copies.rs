@@ -2,7 +2,7 @@
 //! other nodes lead. Knows no client.
 //!
 //! ```text
-//! call     groups (16 × u64) | copies wanted u32 | longest wait in ms u32
+//! call     groups (16 × u64) | copies wanted u32 | longest wait in ms u32 | pinned groups u64
 //! answer   copies u32, of the group that has the fewest
 //! ```
 
@@ -20,6 +20,7 @@ use crate::replication::{Followers, Leave, Replicator};
 use crate::worker::{Copies, Shared};
 use bytes::{Buf, Bytes};
 use cluster::control::{ControlCommand, GroupConfig};
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
@@ -298,12 +299,19 @@ impl Known {
         }
     }
 
-    /// Memory per group on this node; everything if there is no limit.
+    /// Memory per slot group on this node, beside its pinned databases; everything if there is no
+    /// limit.
     fn room(&self) -> u64 {
-        let Some(view) = self.shared.views.get() else { return u64::MAX };
+        let engine = &self.shared.engine;
+        let (Some(view), Some(max)) = (self.shared.views.get(), engine.max_memory()) else {
+            return u64::MAX;
+        };
         let keeps = |config: &GroupConfig| config.nodes().any(|node| node == view.me());
         let count = view.state().groups().filter(|(_, config)| keeps(config)).count() as u64;
-        self.shared.engine.max_memory().map_or(u64::MAX, |bytes| bytes / count.max(1))
+        let shards = StatsReader::new(engine.clone()).all_shards();
+        let pinned = shards[engine.shards_of(Database::SPREAD).end..].iter();
+        let pinned = pinned.filter(|shard| shard.items > 0).map(|shard| shard.used_bytes).sum();
+        max.saturating_sub(pinned).max(engine.max_memory_min().min(max)) / count.max(1)
     }
 
     /// The value of `room` that is reported to other nodes.
@@ -313,12 +321,12 @@ impl Known {
         engine.max_memory().map_or(u64::MAX, |max| told(self.room(), max, used()))
     }
 
-    /// Limits the groups that this node leads to the memory of the nodes with their replicas.
+    /// Limits the slot groups that this node leads to the memory of the nodes with their replicas.
     fn keep_to_room(&self) {
         let (Some(view), rooms) = (self.shared.views.get(), self.heard.rooms()) else { return };
         let own = self.room();
         let (mut most, mut led, mut lacks) = (0_u64, 0_u64, false);
-        for group in view.primary_of().iter() {
+        for group in view.primary_of().iter().filter(|group| !group.is_pinned()) {
             let others = view.topology().holders(group).nodes().filter_map(|n| rooms.get(&n));
             let room = others.copied().min().unwrap_or(own).min(own);
             lacks |= room < own;

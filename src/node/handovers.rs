@@ -36,7 +36,8 @@ impl Handovers {
         (before, after): (&Topology, &Topology),
         was_taken: impl Fn(Group) -> bool,
     ) -> BTreeSet<NodeId> {
-        let changed = Group::all().filter(|group| before.owner(*group) != after.owner(*group));
+        let changed =
+            Group::with_pinned().filter(|group| before.owner(*group) != after.owner(*group));
         let mut asked = BTreeSet::new();
         for group in changed {
             // The first new node may be gone; clients then wait for the current one.

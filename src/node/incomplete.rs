@@ -36,10 +36,10 @@ pub(super) fn keep(folder: &Path, engine: &Engine) -> io::Result<()> {
         }
         Err(error) => {
             tracing::warn!(%error, "cannot read the list of incomplete groups");
-            Group::all().for_each(|group| engine.set_incomplete(group));
+            Group::with_pinned().for_each(|group| engine.set_incomplete(group));
         }
     }
-    let incomplete = Group::all().filter(|group| engine.is_incomplete(*group));
+    let incomplete = Group::with_pinned().filter(|group| engine.is_incomplete(*group));
     write(folder, &incomplete.map(stands).collect::<Vec<_>>())
 }
 
@@ -55,7 +55,7 @@ fn read(folder: &Path) -> io::Result<Vec<Entry>> {
     let entry = |line: &str| {
         let mut numbers = line.split(' ').map(str::parse::<u64>);
         let mut next = || numbers.next()?.ok();
-        let group = u16::try_from(next()?).ok().and_then(Group::new)?;
+        let group = u16::try_from(next()?).ok().and_then(Group::from_number)?;
         Some((group, Epoch(next()?), Seq(next()?)))
     };
     let entries: Option<Vec<Entry>> = text.lines().map(entry).collect();
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!(read(folder.path()).expect("read"), entries);
         write(folder.path(), &[]).expect("written");
         assert_eq!(read(folder.path()).expect("read"), []);
-        for bad in ["1024 1 1", "1 1", "1 1 x", "\0", "5 1 1\n\n"] {
+        for bad in ["1040 1 1", "1 1", "1 1 x", "\0", "5 1 1\n\n"] {
             std::fs::write(folder.path().join(FILE), bad).expect("written");
             assert!(read(folder.path()).is_err(), "{bad:?}");
         }

@@ -3,7 +3,7 @@
 
 use crate::control::Published;
 use crate::limits::{ALONE_MS, SETTLE_MS_MAX};
-use cluster::control::ControlState;
+use cluster::control::{ControlState, GroupConfig};
 use cluster::node::NodeId;
 use cluster::slot::Group;
 
@@ -39,9 +39,9 @@ impl Returned {
         }
         let state = &published.state;
         let is_there = |node: &NodeId| *node != me && !published.down.contains(node);
-        let has_copies = |node: &NodeId| keeps_any(state, *node) && is_complete(state, *node);
+        let has_copies = |node: &NodeId| keeps_any(state, *node) && is_complete(published, *node);
         let is_late = now_ms.saturating_sub(self.started_ms) >= SETTLE_MS_MAX;
-        let is_settled = is_complete(state, me) && votes(published, me) || is_late;
+        let is_settled = is_complete(published, me) && votes(published, me) || is_late;
         let is_alone = leased && !state.nodes.keys().filter(|node| is_there(node)).any(has_copies);
         let alone_ms = self.alone_ms.or(Some(now_ms)).filter(|_| is_alone);
         let is_needed = alone_ms.is_some_and(|since| now_ms.saturating_sub(since) >= ALONE_MS);
@@ -50,16 +50,32 @@ impl Returned {
     }
 }
 
+/// Whether all slots and pinned databases have a primary. A database that waits for a node that is
+/// down does not count: it may wait for ever, and must not take the others out of service.
+pub(super) fn is_served(published: &Published) -> bool {
+    let is_settled =
+        |config: &GroupConfig| config.primary.is_some() || is_stranded(published, config);
+    Group::all().all(|group| published.topology.owner(group).is_some())
+        && published.state.pinned_groups().all(|(_, config)| is_settled(config))
+}
+
+/// Whether a group has no live primary, and one of its nodes is down.
+fn is_stranded(published: &Published, config: &GroupConfig) -> bool {
+    let is_down = |node: NodeId| published.down.contains(&node);
+    config.primary.is_none_or(|primary| is_down(primary.node)) && config.nodes().any(is_down)
+}
+
 /// Whether the node has complete replicas of all groups that it should hold. A group that is moving
 /// here does not count while it has all its replicas elsewhere: the move may wait for memory.
-fn is_complete(state: &ControlState, node: NodeId) -> bool {
-    let has = |group: Group| {
-        let config = state.group(group);
+fn is_complete(published: &Published, node: NodeId) -> bool {
+    let state = &published.state;
+    let has = |config: &GroupConfig| {
         let copy = || config.in_sync(node).is_some_and(|member| state.is_current(member));
         let replicas = config.in_sync.iter().filter(|member| state.is_current(**member));
         !config.target.contains(&node) || copy() || replicas.count() >= config.target.len()
     };
-    Group::all().all(has)
+    state.groups().all(|(_, config)| has(config))
+        && state.pinned_groups().all(|(_, config)| has(config) || is_stranded(published, config))
 }
 
 /// Whether the node is to keep any group.

@@ -46,7 +46,7 @@ impl Drive {
     ) -> Drive {
         let Watched { feed, delay } = watched;
         let engine = options.engine;
-        let mut roles: Box<[Role]> = Group::all().map(|_| Role::Absent).collect();
+        let mut roles: Box<[Role]> = Group::with_pinned().map(|_| Role::Absent).collect();
         for &(group, _) in &options.restored {
             roles[usize::from(group.number())] = Role::Replica;
         }
@@ -113,7 +113,7 @@ impl Drive {
         inner.apply_roles();
         match before {
             Some(before) => state.changed_since(&before).for_each(|group| inner.note_acked(group)),
-            None => Group::all().for_each(|group| inner.note_acked(group)),
+            None => Group::with_pinned().for_each(|group| inner.note_acked(group)),
         }
         drop(inner);
         self.open_streams();
@@ -448,10 +448,10 @@ impl Drive {
     }
 
     /// Waits until another part of a copy may be sent, and checks the limit now and then.
-    pub(super) async fn resync_turn(&self) {
+    pub(super) async fn resync_turn(&self, resync: ResyncId) {
         let most = Duration::from_millis(limits::RESYNC_LOOK_MS);
         loop {
-            let wait_ns = self.0.borrow().resync_wait_ns(clock::monotonic_nanos());
+            let wait_ns = self.0.borrow().resync_wait_ns(resync, clock::monotonic_nanos());
             if wait_ns == 0 {
                 return;
             }
@@ -460,9 +460,10 @@ impl Drive {
     }
 
     /// Records the time and size of a part that was sent.
-    pub(super) fn resync_spent(&self, took_ns: u64, bytes: usize) {
+    pub(super) fn resync_spent(&self, resync: ResyncId, took_ns: u64, bytes: usize) {
         let mut inner = self.0.borrow_mut();
         let rate = inner.resync_rate();
+        let took_ns = if inner.is_urgent(resync) { 0 } else { took_ns };
         inner.pace.spent(clock::monotonic_nanos(), took_ns, bytes, rate);
     }
 }

@@ -7,7 +7,7 @@ use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::{Lag, Shortage};
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -106,7 +106,7 @@ impl Followers {
             return;
         }
         if word > 0 {
-            let of = Acknowledged((0..GROUPS).map(|_| AtomicU64::new(0)).collect());
+            let of = Acknowledged((0..GROUPS_WITH_PINNED).map(|_| AtomicU64::new(0)).collect());
             of.0[index(group)].store(word, Ordering::Release);
             self.nodes.write().insert(node, of);
         }

@@ -202,8 +202,20 @@ impl Inner {
 
     /// How long to wait before producing the next part of a resync. A node that is shutting down
     /// does not wait, since data that it has not sent in time may be lost.
-    pub(super) fn resync_wait_ns(&self, now_ns: u64) -> u64 {
-        if self.leaving { 0 } else { self.pace.wait_ns(now_ns, self.resync_rate()) }
+    pub(super) fn resync_wait_ns(&self, resync: ResyncId, now_ns: u64) -> u64 {
+        match (self.leaving, self.is_urgent(resync)) {
+            (true, _) => 0,
+            (false, true) => self.pace.urgent_wait_ns(now_ns, self.resync_rate()),
+            (false, false) => self.pace.wait_ns(now_ns, self.resync_rate()),
+        }
+    }
+
+    /// Whether a resync is of a pinned database that has no other replica. Its share of the CPU is
+    /// not limited, since the whole database is lost if this node fails first.
+    pub(super) fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
+        let Some(world) = self.world.as_ref().filter(|_| group.is_pinned()) else { return false };
+        let mut in_sync = world.state.group(group).in_sync.iter();
+        in_sync.all(|member| *member == world.me || member.node == to)
     }
 
     /// Publishes the write delay caused by lagging replicas, if it has changed.
@@ -432,7 +444,7 @@ impl Inner {
 
     /// Turns groups into replicas that this node no longer leads, or that were loaded from disk.
     pub(super) fn apply_roles(&mut self) {
-        Group::all().for_each(|group| self.apply_role(group));
+        Group::with_pinned().for_each(|group| self.apply_role(group));
     }
 
     pub(super) fn apply_role(&mut self, group: Group) {

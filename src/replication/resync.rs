@@ -65,18 +65,15 @@ impl From<PeerError> for Failed {
     }
 }
 
-async fn walk(
-    drive: &Drive,
-    (to, group, id): ResyncId,
-    epoch: Epoch,
-) -> Result<(Position, Sender), Failed> {
+async fn walk(drive: &Drive, resync: ResyncId, epoch: Epoch) -> Result<(Position, Sender), Failed> {
+    let (to, group, id) = resync;
     let (endpoint, engine) = (drive.endpoint(), drive.engine());
     let time = Duration::from_millis(limits::REPLICATION_OPEN_MS_MAX);
     let sender = endpoint.open(to, RESYNC, time).await?;
     say(&sender, &Message::ResyncBegin(ResyncBegin { group, epoch, id })).await?;
     let walk = Walk { id: engine.begin_walk(group), engine: engine.clone() };
     let (mut chunk, mut took_ns) = (WalkChunk::default(), 0);
-    drive.resync_turn().await;
+    drive.resync_turn(resync).await;
     loop {
         // This excludes time in which other threads have the CPU.
         let begun = clock::thread_nanos();
@@ -87,11 +84,11 @@ async fn walk(
         }
         let is_end = matches!(step, WalkStep::End { .. });
         if is_end || chunk.len() >= limits::RESYNC_CHUNK_BYTES {
-            drive.resync_spent(std::mem::take(&mut took_ns), chunk.bytes.len());
-            send_chunk(drive, &sender, group, id, &chunk).await?;
+            drive.resync_spent(resync, std::mem::take(&mut took_ns), chunk.bytes.len());
+            send_chunk(drive, &sender, resync, &chunk).await?;
             chunk.clear();
             if !is_end {
-                drive.resync_turn().await;
+                drive.resync_turn(resync).await;
             }
         }
         if let WalkStep::End { epoch, seq, time } = step {
@@ -142,10 +139,10 @@ pub(super) async fn counted(
 async fn send_chunk(
     drive: &Drive,
     sender: &Sender,
-    group: Group,
-    id: u64,
+    resync: ResyncId,
     walked: &WalkChunk,
 ) -> Result<(), PeerError> {
+    let (_, group, id) = resync;
     let mut values = walked.values.iter().map(|(_, value)| value);
     for payload in chunk::split(walked, limits::RESYNC_CHUNK_BYTES) {
         let mut parts =
@@ -160,8 +157,8 @@ async fn send_chunk(
             continue;
         }
         let turn = async |bytes| {
-            drive.resync_turn().await;
-            drive.resync_spent(0, bytes);
+            drive.resync_turn(resync).await;
+            drive.resync_spent(resync, 0, bytes);
         };
         sender.send_in_turns(&parts, limits::RESYNC_PIECE_BYTES, turn).await?;
     }

@@ -8,7 +8,7 @@ use crate::limits;
 use crate::wal::log::{Log, LogState};
 use cluster::control::Position;
 use cluster::record::Seq;
-use cluster::slot::{GROUPS, Group};
+use cluster::slot::{GROUPS_WITH_PINNED, Group};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -31,7 +31,7 @@ impl Source {
         feed: Arc<Feed>,
         grown: &Arc<Notify>,
     ) -> Source {
-        let given = vec![Seq(0); usize::from(GROUPS)].into();
+        let given = vec![Seq(0); usize::from(GROUPS_WITH_PINNED)].into();
         let grown = grown.clone();
         let Some(log) = log else {
             engine.on_log(move || grown.notify_one());

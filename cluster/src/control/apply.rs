@@ -3,11 +3,13 @@
 
 use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, TokenHash};
 use super::functions::{FUNCTIONS_PROTOCOL, FunctionsChange};
+use super::pinned_moves::first_target;
 use super::placement::{Candidate, place};
 use super::settings::{Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
+use crate::database::DATABASES_PROTOCOL;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId, Phase, Protocols, Registration};
 use crate::record::Epoch;
 use crate::slot::GROUPS;
@@ -57,6 +59,12 @@ impl ControlState {
             }
             ControlCommand::Voters(nodes) => self.set_voters(nodes),
             ControlCommand::Functions { at, change } => self.set_functions(*at, change),
+            ControlCommand::CreateDatabases(target) => {
+                self.create_databases(target).and_then(|changed| self.touch(changed))
+            }
+            ControlCommand::PlaceDatabase { group, primary } => {
+                self.place_database(*group, *primary).and_then(|changed| self.touch(changed))
+            }
         };
         done.unwrap_or_else(Outcome::Rejected)
     }
@@ -104,27 +112,33 @@ impl ControlState {
         for node in wanted_voters(&formed, &all_up(distinct), Millis(0)) {
             formed.nodes.entry(node).and_modify(|node| node.voter = true);
         }
-        formed.groups = formed.first_groups().into_iter().map(Arc::new).collect();
+        formed.create_groups()?;
         *self = formed;
         self.touch(true)
     }
 
-    /// Places all groups of a new cluster. They are empty, so every replica starts in sync.
-    fn first_groups(&self) -> Vec<GroupConfig> {
+    /// Places all groups of a new cluster.
+    fn create_groups(&mut self) -> Result<(), Rejection> {
         let up =
             |(&id, node): (&NodeId, &Node)| Candidate { id, zone: node.zone.clone(), gains: true };
         let candidates: Vec<Candidate> = self.nodes.iter().map(up).collect();
         let nothing = vec![Vec::new(); usize::from(GROUPS)];
         let placed = place(&nothing, &candidates, &self.settings);
-        let begin = |target: Vec<NodeId>| {
-            let in_sync: Vec<Member> =
-                target.iter().filter_map(|&node| self.member(node)).collect();
-            let primary = in_sync.first().copied();
-            let (version, epoch, emptied) = (1, Epoch(1), Epoch(1));
-            let rest = GroupConfig::default();
-            GroupConfig { version, epoch, primary, in_sync, target, emptied, ..rest }
-        };
-        placed.into_iter().map(begin).collect()
+        for (index, target) in placed.into_iter().enumerate() {
+            self.groups[index] = Arc::new(self.new_group(target));
+        }
+        if self.protocol >= DATABASES_PROTOCOL {
+            self.create_databases(&first_target(self, &candidates))?;
+        }
+        Ok(())
+    }
+
+    /// The configuration of a new group. It is empty, so every replica starts in sync.
+    pub(super) fn new_group(&self, target: Vec<NodeId>) -> GroupConfig {
+        let in_sync: Vec<Member> = target.iter().filter_map(|&node| self.member(node)).collect();
+        let primary = in_sync.first().copied();
+        let (version, epoch, emptied) = (1, Epoch(1), Epoch(1));
+        GroupConfig { version, epoch, primary, in_sync, target, emptied, ..GroupConfig::default() }
     }
 
     fn register(&mut self, registration: &Registration) -> Decision {

@@ -11,10 +11,14 @@ impl ControlState {
     /// Changes one group, or returns the rejection and changes nothing.
     pub(super) fn change(&mut self, one: &GroupChange) -> Result<(), Rejection> {
         let at = usize::from(one.group.number());
-        if self.groups[at].version != one.version {
+        // A group of version 0 has not been created yet.
+        if self.groups[at].version != one.version || one.version == 0 {
             return Err(Rejection::Version);
         }
         let mut config = self.changed(&self.groups[at], &one.change)?;
+        if one.group.is_pinned() && config.epoch != self.groups[at].epoch {
+            config.prefer_primary();
+        }
         config.version += 1;
         self.groups[at] = Arc::new(config);
         self.groups_lost += u64::from(matches!(one.change, Change::Recreate { .. }));
@@ -97,7 +101,7 @@ impl ControlState {
         self.is_current(by).then_some(()).ok_or(Rejection::Incarnation)
     }
 
-    fn check_active(&self, node: NodeId) -> Result<(), Rejection> {
+    pub(super) fn check_active(&self, node: NodeId) -> Result<(), Rejection> {
         let known = self.nodes.get(&node).ok_or(Rejection::UnknownNode)?;
         known.takes_copies().then_some(()).ok_or(Rejection::NotActive)
     }
@@ -198,7 +202,7 @@ impl ControlState {
         config.in_sync = vec![to];
     }
 
-    fn check_target(&self, target: &[NodeId]) -> Result<Vec<NodeId>, Rejection> {
+    pub(super) fn check_target(&self, target: &[NodeId]) -> Result<Vec<NodeId>, Rejection> {
         let twice = (1..target.len()).any(|i| target[..i].contains(&target[i]));
         if target.is_empty() || twice || target.len() > usize::from(FACTOR_MAX) {
             return Err(Rejection::Target);

@@ -67,6 +67,29 @@ pub enum ControlCommand {
         /// The libraries to add, replace or remove.
         change: FunctionsChange,
     },
+    /// Creates the groups of the pinned databases on these nodes, the primary first. Only a cluster
+    /// that was formed before all its nodes supported them needs this.
+    CreateDatabases(Vec<NodeId>),
+    /// Places a pinned database. Database 16 takes along the databases that follow it.
+    PlaceDatabase {
+        /// The database's group.
+        group: Group,
+        /// Its desired primary; `None` lets it follow database 16 again.
+        primary: Option<NodeId>,
+    },
+}
+
+impl ControlCommand {
+    /// Whether only nodes that support pinned databases can decode it.
+    pub fn mentions_databases(&self) -> bool {
+        match self {
+            ControlCommand::Change(changes) => changes.iter().any(|one| one.group.is_pinned()),
+            other => matches!(
+                other,
+                ControlCommand::CreateDatabases(_) | ControlCommand::PlaceDatabase { .. }
+            ),
+        }
+    }
 }
 
 /// Why a node may join.

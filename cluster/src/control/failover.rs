@@ -5,6 +5,7 @@ use super::command::Change;
 use super::health::{Health, Position};
 use super::settings::Replication;
 use super::state::{ControlState, GroupConfig};
+use crate::database::Database;
 use crate::node::{Member, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 /// nodes that answered.
 pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeId, Vec<Group>> {
     let mut wanted: BTreeMap<NodeId, Vec<Group>> = BTreeMap::new();
-    for (group, config) in state.groups() {
+    for (group, config) in state.groups_with_pinned() {
         if !state.has_dead_primary(config, health) {
             continue;
         }
@@ -53,19 +54,36 @@ pub(super) fn fail_over(
     if !in_sync && config.in_sync.iter().any(|&member| state.may_return(member, health, now)) {
         return None;
     }
-    match most_complete(config, &copies) {
+    let preferred = state.follows_standalone(group).then(|| standalone_primary(state, health, now));
+    match most_complete(config, &copies, preferred.flatten()) {
         Some(to) => Some(Change::Failover { from, to }),
+        // A pinned database may hold jobs, so only an operator gives up on its replicas.
+        None if group.is_pinned() && state.has_absent_holder(config, health) => None,
         None => begin_anew(state, health, now, config),
     }
 }
 
-/// The most up-to-date replica. Ties go to an in-sync member, then follow the target's order.
-fn most_complete(config: &GroupConfig, copies: &[(Member, Position)]) -> Option<Member> {
+/// The node that leads database 16, or is about to.
+fn standalone_primary(state: &ControlState, health: &Health, now: Millis) -> Option<Member> {
+    let group = Database::STANDALONE.group()?;
+    match fail_over(state, health, now, group) {
+        Some(Change::Failover { to, .. }) => Some(to),
+        _ => state.group(group).primary,
+    }
+}
+
+/// The most up-to-date replica. Ties go to an in-sync member, then to the preferred one, then
+/// follow the target's order.
+fn most_complete(
+    config: &GroupConfig,
+    copies: &[(Member, Position)],
+    preferred: Option<Member>,
+) -> Option<Member> {
     let wish = |node| config.target.iter().position(|&wanted| wanted == node);
     let best = copies.iter().max_by_key(|(member, position)| {
         let in_sync = config.in_sync.contains(member);
         let wish = wish(member.node).unwrap_or(usize::MAX);
-        (*position, in_sync, Reverse((wish, member.node)))
+        (*position, in_sync, Some(*member) == preferred, Reverse((wish, member.node)))
     });
     best.map(|(member, _)| *member)
 }
@@ -107,6 +125,13 @@ impl ControlState {
         let learners = config.learners.iter().filter(|_| self.is_async());
         let learners = learners.filter_map(|node| self.member(*node));
         in_sync.chain(learners).filter(|member| health.is_up(member.node))
+    }
+
+    /// Whether a node that may have a replica is not up.
+    fn has_absent_holder(&self, config: &GroupConfig, health: &Health) -> bool {
+        let in_sync = config.in_sync.iter().copied().filter(|member| self.is_current(*member));
+        let learners = config.learners.iter().filter_map(|node| self.member(*node));
+        in_sync.chain(learners).any(|member| !health.is_up(member.node))
     }
 
     /// Whether this member's replica may still return: it is not known to be lost.

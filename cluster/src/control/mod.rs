@@ -9,6 +9,8 @@ mod failover;
 mod functions;
 mod health;
 mod moves;
+mod pinned;
+mod pinned_moves;
 mod placement;
 mod plan;
 mod settings;
@@ -24,6 +26,7 @@ pub use functions::{
     FunctionsChange, Source, change_bytes,
 };
 pub use health::{Health, Position};
+pub use pinned::PinnedState;
 pub use placement::{Candidate, place};
 pub use plan::plan;
 pub use settings::{
@@ -39,6 +42,6 @@ pub const NODES_MAX: usize = 1024;
 pub const TOKENS_MAX: usize = 256;
 /// Most changes of groups in one command that the planner proposes: those of all groups at once,
 /// because a command takes two syncs.
-pub const CHANGES_MAX: usize = 1024;
+pub const CHANGES_MAX: usize = crate::slot::GROUPS_WITH_PINNED as usize;
 /// Most voters.
 pub const VOTERS_MAX: usize = 5;

@@ -21,7 +21,7 @@ pub(super) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
 }
 
 /// Adds as learners the nodes of `target` that have no replica and can take one now.
-fn new_copies(
+pub(super) fn new_copies(
     state: &ControlState,
     health: &Health,
     config: &GroupConfig,
@@ -31,7 +31,7 @@ fn new_copies(
     missing.filter(|node| state.has_room(*node, health)).map(Change::AddLearner).collect()
 }
 
-/// New targets that improve the balance, each with its first steps, up to the limit on concurrent
+/// New targets of slot groups that improve the balance, each with its first steps, up to the limit on concurrent
 /// moves.
 pub(super) fn next_targets(
     state: &ControlState,
@@ -79,7 +79,7 @@ fn kept_target(config: &GroupConfig, candidates: &[Candidate], health: &Health) 
 
 /// Whether a target that is too short would drop a live node only because other nodes refuse
 /// replicas. The group then stays where it is until they have space.
-fn gives_up_replica(
+pub(super) fn gives_up_replica(
     now: &[NodeId],
     then: &[NodeId],
     candidates: &[Candidate],
@@ -92,7 +92,7 @@ fn gives_up_replica(
 }
 
 /// The nodes that may hold groups: active and not lost.
-fn candidates(state: &ControlState, health: &Health, now: Millis) -> Vec<Candidate> {
+pub(super) fn candidates(state: &ControlState, health: &Health, now: Millis) -> Vec<Candidate> {
     let lost = |id| health.is_down_for(id, state.settings.down_to_lost_ms, now);
     let able = state.nodes.iter().filter(|(id, node)| node.takes_copies() && !lost(**id));
     let candidate = |(&id, node): (&NodeId, &Node)| Candidate {

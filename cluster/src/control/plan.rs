@@ -6,6 +6,7 @@ use super::command::{Change, ControlCommand, GroupChange};
 use super::failover::fail_over;
 use super::health::Health;
 use super::moves::{next_steps, next_targets};
+use super::pinned_moves;
 use super::state::ControlState;
 use super::voters::wanted_voters;
 use crate::slot::Group;
@@ -20,11 +21,12 @@ pub fn plan(state: &ControlState, health: &Health, now: Millis) -> Vec<ControlCo
     if !state.is_formed() {
         return Vec::new();
     }
-    let urgent: Changes = Group::all()
+    let groups = || state.groups_with_pinned().map(|(group, _)| group);
+    let urgent: Changes = groups()
         .filter_map(|group| Some((group, vec![fail_over(state, health, now, group)?])))
         .collect();
     let alive = |group: &Group| !state.has_dead_primary(state.group(*group), health);
-    let mut steps: Changes = Group::all()
+    let mut steps: Changes = groups()
         .filter(alive)
         .map(|group| (group, next_steps(state, health, group)))
         .filter(|(_, steps)| !steps.is_empty())
@@ -34,7 +36,10 @@ pub fn plan(state: &ControlState, health: &Health, now: Millis) -> Vec<ControlCo
             steps.entry(group).or_insert(begin);
         }
     }
+    // Steps towards a target that is being replaced would be wasted.
+    steps.extend(pinned_moves::next_targets(state, health, now));
     let mut commands = batched(state, urgent);
+    commands.extend(pinned_moves::creation(state, health, now));
     commands.extend(batched(state, steps));
     let voters = wanted_voters(state, health, now);
     if !voters.is_empty() && !state.voters().eq(voters.iter().copied()) {

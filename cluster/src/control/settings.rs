@@ -43,7 +43,7 @@ pub struct Settings {
     /// A node down for this long is lost: its replicas are rebuilt elsewhere.
     pub down_to_lost_ms: u64,
     /// A group is recreated empty once all its replicas, in sync or lagging, have been down for
-    /// this long.
+    /// this long. Does not apply to pinned databases.
     pub lost_group_after_ms: u64,
     /// How long a removed node serves as a proxy for the clients it still has.
     pub linger_ms: u64,

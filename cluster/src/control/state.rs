@@ -6,10 +6,10 @@ use super::functions::Functions;
 use super::settings::Settings;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId};
 use crate::record::Epoch;
-use crate::slot::{GROUPS, Group};
+use crate::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 use crate::topology::{Holders, Topology};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The state derived from the control log. [`ControlState::apply`] is its only writer.
@@ -37,13 +37,17 @@ pub struct ControlState {
     #[serde(skip)]
     pub functions: Arc<Functions>,
     /// One for each group, in order; shared with the states before and after, since most entries
-    /// change few of them.
+    /// change few of them. Those of pinned databases have version 0 until they are created, and are
+    /// encoded apart from the state.
     #[serde(serialize_with = "each_group", deserialize_with = "all_groups")]
     pub(super) groups: Vec<Arc<GroupConfig>>,
+    /// The pinned groups that an operator has placed separately from database 16.
+    #[serde(skip)]
+    pub(super) separate: BTreeSet<Group>,
 }
 
 /// The holders of a group and their roles. Invariants: no node appears twice across `in_sync` and
-/// `learners`; the primary is in `in_sync`; `in_sync` is empty only before the cluster is formed.
+/// `learners`; the primary is in `in_sync`; `in_sync` is empty only before the group is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupConfig {
     /// Incremented by every change. Each change names the version that it expects.
@@ -71,17 +75,18 @@ pub struct GroupConfig {
 }
 
 fn each_group<S: Serializer>(groups: &[Arc<GroupConfig>], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_seq(groups.iter().map(|config| &**config))
+    to.collect_seq(groups[..usize::from(GROUPS)].iter().map(|config| &**config))
 }
 
 fn all_groups<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<Arc<GroupConfig>>, D::Error> {
-    let groups = Vec::<GroupConfig>::deserialize(deserializer)?;
+    let mut groups = Vec::<GroupConfig>::deserialize(deserializer)?;
     if groups.len() != usize::from(GROUPS) {
         let found = groups.len();
         return Err(serde::de::Error::invalid_length(found, &"one for each group"));
     }
+    groups.resize(usize::from(GROUPS_WITH_PINNED), GroupConfig::default());
     Ok(groups.into_iter().map(Arc::new).collect())
 }
 
@@ -104,7 +109,8 @@ impl ControlState {
             protocol: 0,
             groups_lost: 0,
             functions: Arc::default(),
-            groups: vec![Arc::default(); usize::from(GROUPS)],
+            groups: vec![Arc::default(); usize::from(GROUPS_WITH_PINNED)],
+            separate: BTreeSet::new(),
         }
     }
 
@@ -118,7 +124,7 @@ impl ControlState {
         &self.groups[usize::from(group.number())]
     }
 
-    /// All groups with their configurations, in order.
+    /// All slot groups with their configurations, in order.
     pub fn groups(&self) -> impl Iterator<Item = (Group, &GroupConfig)> {
         Group::all().zip(self.groups.iter().map(|config| &**config))
     }
@@ -126,7 +132,8 @@ impl ControlState {
     /// The groups that have changed since `before`. May include unchanged ones.
     pub fn changed_since(&self, before: &ControlState) -> impl Iterator<Item = Group> {
         let both = self.groups.iter().zip(&before.groups);
-        let changed = Group::all().zip(both).filter(|(_, (now, then))| !Arc::ptr_eq(now, then));
+        let changed =
+            Group::with_pinned().zip(both).filter(|(_, (now, then))| !Arc::ptr_eq(now, then));
         changed.map(|(group, _)| group)
     }
 

@@ -29,7 +29,7 @@ pub const HEAD_BYTES: usize = 2;
 /// Most nodes a message lists: all that a cluster may have.
 pub const NODES_MAX: usize = crate::control::NODES_MAX;
 /// Most groups a message lists: all there are.
-pub const GROUPS_MAX: usize = crate::slot::GROUPS as usize;
+pub const GROUPS_MAX: usize = crate::slot::GROUPS_WITH_PINNED as usize;
 /// The salt of frames between nodes: a stream belongs to one sender and carries nothing older.
 pub const STREAM_SALT: Salt = match Salt::new(0xCC_5A_17_01) {
     Some(salt) => salt,

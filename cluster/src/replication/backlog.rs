@@ -4,7 +4,7 @@
 
 use crate::record::Seq;
 use crate::record::select::FrameParts;
-use crate::slot::{GROUPS, Group};
+use crate::slot::{GROUPS_WITH_PINNED, Group};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -85,7 +85,7 @@ impl<P: Piece> Backlog<P> {
             bytes_pushed: 0,
             bytes_dropped: 0,
             bytes_max,
-            places: (0..GROUPS).map(|_| VecDeque::new()).collect(),
+            places: (0..GROUPS_WITH_PINNED).map(|_| VecDeque::new()).collect(),
         }
     }
 

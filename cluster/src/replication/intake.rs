@@ -91,7 +91,7 @@ impl Intake {
                     && config.nodes().all(|node| config.target.contains(&node))
             }
         };
-        let held = state.groups().filter(|(_, config)| config.is_holder(me.node));
+        let held = state.groups_with_pinned().filter(|(_, config)| config.is_holder(me.node));
         let own =
             held.filter(|(group, config)| config.in_sync.contains(&me) || had(*group, config));
         self.restorable = Some(own.map(|(group, _)| group).collect());
@@ -177,7 +177,8 @@ impl Intake {
         };
         let assigned = state.groups().filter(|(_, config)| config.target.contains(&me)).count();
         let below_share = (usize::from(GROUPS) * factor / nodes).saturating_sub(assigned);
-        let groups = state.groups().filter(waits).count().max(below_share);
+        let groups = state.groups().filter(waits).count().max(below_share)
+            + state.pinned_groups().filter(waits).count();
         (groups > 0).then_some(Shortage { groups, capacity })
     }
 

@@ -5,7 +5,7 @@ use super::{RESYNC_RETRY_MS_MAX, RESYNC_RETRY_MS_MIN};
 use crate::control::Position;
 use crate::node::{Member, NodeId};
 use crate::record::{Epoch, Seq};
-use crate::slot::{GROUPS, Group};
+use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
 
 /// The groups that this node leads, indexed by number: sending a record costs one lookup.
@@ -63,7 +63,7 @@ pub(super) enum LinkState {
 
 impl Leads {
     pub(super) fn new() -> Leads {
-        Leads((0..GROUPS).map(|_| None).collect())
+        Leads((0..GROUPS_WITH_PINNED).map(|_| None).collect())
     }
 
     pub(super) fn get(&self, group: Group) -> Option<&Led> {

@@ -33,7 +33,7 @@ use crate::group_set::GroupSet;
 use crate::message::{Acked, Have, Message, ResyncDone, ResyncEnd};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::record::{Epoch, Seq};
-use crate::slot::{GROUPS, Group};
+use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
 use led::{Leads, Link, LinkState};
 use replica::ReplicaState;
@@ -228,7 +228,7 @@ impl<P: Piece> Replication<P> {
         backlog_bytes_max: u64,
     ) -> Replication<P> {
         let mut groups: Box<[ReplicaState]> =
-            (0..GROUPS).map(|_| ReplicaState::default()).collect();
+            (0..GROUPS_WITH_PINNED).map(|_| ReplicaState::default()).collect();
         for (group, position) in restored {
             groups[usize::from(group.number())].position = Some(position);
         }
@@ -267,7 +267,7 @@ impl<P: Piece> Replication<P> {
     pub fn set_ending(&mut self, nodes: BTreeSet<NodeId>) {
         if self.ending != nodes {
             self.ending = nodes;
-            self.restless = Group::all().collect();
+            self.restless = Group::with_pinned().collect();
         }
     }
 
@@ -289,9 +289,9 @@ impl<P: Piece> Replication<P> {
             Input::Saved(group, id, written) => self.saved(group, id, written),
             Input::Leave(ends) => {
                 self.leaving = ends;
-                self.restless = Group::all().collect();
+                self.restless = Group::with_pinned().collect();
                 if !ends {
-                    Group::all().for_each(|group| self.ask(group));
+                    Group::with_pinned().for_each(|group| self.ask(group));
                 }
             }
         }
@@ -327,7 +327,7 @@ impl<P: Piece> Replication<P> {
     /// How far `node` lags in the groups that this node leads.
     pub fn lag_of(&self, node: NodeId, now: Millis) -> Lag {
         let mut lag = Lag::default();
-        for group in Group::all() {
+        for group in Group::with_pinned() {
             let led = self.led.get(group).filter(|led| led.keeps(node));
             let Some((led, acked)) = led.zip(self.acked_by(node, group)) else { continue };
             lag.groups += 1;
@@ -348,7 +348,7 @@ impl<P: Piece> Replication<P> {
 
     /// Total records ever logged in the groups that this node leads.
     pub fn records(&self) -> u64 {
-        Group::all().filter_map(|group| Some(self.led.get(group)?.last.0)).sum()
+        Group::with_pinned().filter_map(|group| Some(self.led.get(group)?.last.0)).sum()
     }
 
     fn held(&self, group: Group) -> &ReplicaState {
@@ -395,7 +395,7 @@ impl<P: Piece> Replication<P> {
         let waiting = peer.links.iter_mut().filter(|link| matches!(link.state, LinkState::Waiting));
         waiting.for_each(|link| link.well = now);
         let of_peer = |group: &Group| self.groups[usize::from(group.number())].follows(member.node);
-        peer.asks = Group::all().filter(of_peer).collect();
+        peer.asks = Group::with_pinned().filter(of_peer).collect();
     }
 
     /// The next pending positions or acknowledgements for a peer, all groups in one message.
@@ -427,7 +427,8 @@ impl<P: Piece> Replication<P> {
         self.incarnations = state.nodes.keys().filter_map(current).collect();
         let refuses = |node: &&NodeId| state.nodes.get(node).is_some_and(|n| !n.takes_copies());
         self.refusing = state.nodes.keys().filter(refuses).copied().collect();
-        for (group, config) in state.groups() {
+        // This includes pinned groups that do not exist yet. Data restored for them is dropped.
+        for (group, config) in Group::with_pinned().map(|group| (group, state.group(group))) {
             // Skip stale versions: the newest counts, in whatever order they arrive.
             let known = self.held(group).version;
             if config.version < known || config.version == known && known > 0 {
@@ -446,7 +447,7 @@ impl<P: Piece> Replication<P> {
                 let primary = config.primary.map(|member| member.node);
                 let primary = primary.filter(|&node| node != self.me.node);
                 let keeps = config.is_holder(self.me.node);
-                // In a newly formed cluster, an empty replica is complete.
+                // In a newly created group, an empty replica is complete.
                 let held = self.held_mut(group);
                 if config.version == 1 && keeps && held.position.is_none() {
                     held.position = Some(Position::default());

@@ -188,6 +188,10 @@ impl<P: Piece> Replication<P> {
         });
         let lag = |member: &&Member| self.lag(group, led, member.node).unwrap_or(u64::MAX);
         match self.leaving {
+            // Pinned databases stay together.
+            true if group.is_pinned() => {
+                able.min_by_key(|member| (Some(member.node) != led.wanted, member.node)).copied()
+            }
             true => able.min_by_key(lag).copied(),
             false => able.copied().find(|member| Some(member.node) == led.wanted),
         }
@@ -201,7 +205,7 @@ impl<P: Piece> Replication<P> {
             link.is_some_and(|link| !link.is_mute(LEAVE_SILENCE_MS_MAX, now))
         };
         let heir = |group| self.heir(group, self.led.get(group)?);
-        Group::all().any(|group| heir(group).is_some_and(|to| answers(group, to.node)))
+        Group::with_pinned().any(|group| heir(group).is_some_and(|to| answers(group, to.node)))
     }
 
     /// How many groups have their only complete replica on this leaving node, while another node
@@ -215,7 +219,7 @@ impl<P: Piece> Replication<P> {
             Some(led) => self.heir(*group, led).is_none() && led.holders().any(may_take),
             None => false,
         };
-        Group::all().filter(is_unshared).count()
+        Group::with_pinned().filter(is_unshared).count()
     }
 
     /// Whether all other connected nodes are shutting down too.
@@ -239,8 +243,8 @@ impl<P: Piece> Replication<P> {
         }
         let others = self.peers.keys().copied().filter(|node| self.is_able(*node));
         let others: Vec<NodeId> = others.collect();
-        // Spread the groups evenly over the candidates.
-        let next = index(group).checked_rem(others.len())?;
+        // Spread the slot groups evenly over the candidates, and keep pinned databases together.
+        let next = if group.is_pinned() { 0 } else { index(group).checked_rem(others.len())? };
         others.get(next).copied().map(Change::AddLearner)
     }
 

@@ -11,7 +11,7 @@ use crate::message::{APPEND_HEAD, Acked, Have, STREAM_SALT};
 use crate::node::NodeId;
 use crate::record::select::Selection;
 use crate::record::{Header, Seq};
-use crate::slot::{GROUPS, Group};
+use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
 
 /// Backpressure is updated whenever `1 / LOOK_PART` of the backlog's capacity has been logged.
@@ -217,7 +217,7 @@ impl<P: Piece> Replication<P> {
     }
 
     pub(super) fn peer_down(&mut self, node: NodeId, now: Millis) {
-        for group in Group::all() {
+        for group in Group::with_pinned() {
             self.unlink(node, group, now);
             self.forget_resync(node, group);
         }
@@ -282,7 +282,10 @@ impl<P: Piece> Replication<P> {
         for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
             // A node with a slow disk does not block resyncs to other nodes.
             let mut its_own = self.resyncs.iter().filter(|(to, _)| *to == node).count();
-            for group in peer.queued.clone().iter() {
+            let queued = peer.queued.clone();
+            // Pinned databases come first: all of a database is at risk until it has a replica.
+            let pinned = queued.iter().filter(|group| group.is_pinned());
+            for group in pinned.chain(queued.iter().filter(|group| !group.is_pinned())) {
                 if sending.max(its_own) >= RESYNCS_MAX {
                     break;
                 }
@@ -458,7 +461,8 @@ impl super::PeerState {
     /// Creates a link for each group, if there are none yet, and starts reading at piece `end`.
     fn open_links(&mut self, end: u64, now: Millis) {
         if self.links.is_empty() {
-            self.links = vec![Link { well: now, ..Link::default() }; usize::from(GROUPS)];
+            self.links =
+                vec![Link { well: now, ..Link::default() }; usize::from(GROUPS_WITH_PINNED)];
             self.cursor = end;
         }
     }

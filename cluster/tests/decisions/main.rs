@@ -9,6 +9,7 @@ mod leaving;
 mod message_properties;
 mod message_versions;
 mod no_records;
+mod pinned;
 mod placement;
 mod record_properties;
 mod replication;

@@ -212,7 +212,7 @@ fn every_error_by_its_name() {
     assert_eq!(Message::decode(&[]), Err(MessageError::Length));
     assert_eq!(Message::decode(&[2, 7]), Err(MessageError::Format(2)));
     assert_eq!(Message::decode(&[1, 99]), Err(MessageError::Kind(99)));
-    assert_eq!(Message::decode(&[1, 7, 1, 0, 0, 4]), Err(MessageError::Field), "no such group");
+    assert_eq!(Message::decode(&[1, 7, 1, 0, 16, 4]), Err(MessageError::Field), "no such group");
     let count = (GROUPS_MAX as u16 + 1).to_le_bytes();
     assert_eq!(Message::decode(&[1, 7, count[0], count[1]]), Err(MessageError::Field));
     assert_eq!(Message::decode(&[1, 7, 1, 0]), Err(MessageError::Length));

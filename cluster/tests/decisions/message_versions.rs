@@ -1,7 +1,17 @@
-//! Forwarded requests as each version of the protocol encodes them.
+//! Messages as each version of the protocol encodes them.
 
 use cluster::database::Database;
-use cluster::message::{Forward, ForwardedCaller, Message};
+use cluster::message::{Acked, Forward, ForwardedCaller, Message};
+use cluster::record::{Epoch, Seq};
+
+#[test]
+fn acknowledgements_of_pinned_groups_keep_their_encoding() {
+    let group = Database::STANDALONE.group().expect("a pinned database");
+    let message = Message::Ack(vec![Acked { group, epoch: Epoch(2), seq: Seq(7) }]);
+    let bytes = include_bytes!("../data/ack-6.bin");
+    assert_eq!(message.to_bytes(), bytes);
+    assert_eq!(Message::decode(bytes), Ok(message));
+}
 
 #[test]
 fn forwarded_requests_keep_their_encoding() {

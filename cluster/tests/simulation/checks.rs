@@ -3,6 +3,7 @@
 use super::process::Process;
 use super::world::World;
 use cluster::control::{Change, ControlCommand, ControlState, GroupConfig, Health, Position};
+use cluster::database::Database;
 use cluster::node::{Incarnation, Member, NodeId};
 use cluster::record::Epoch;
 use cluster::replication::Digest;
@@ -212,7 +213,11 @@ impl World {
         if !self.all_started() {
             return "a node has not started".into();
         }
-        for (group, config) in state.groups() {
+        let standalone = Database::STANDALONE.group().map(|group| state.group(group)).unwrap();
+        for (group, config) in state.groups_with_pinned() {
+            if state.follows_standalone(group) && config.primary != standalone.primary {
+                return format!("{group:?} is not with database 16: {config:?}, {standalone:?}");
+            }
             let Some(primary) = config.primary.filter(|member| state.is_current(*member)) else {
                 return format!("nobody leads {group:?}: {config:?}");
             };

@@ -2,7 +2,7 @@
 
 use super::engine::Engine;
 use super::process::Process;
-use super::world::{FAULTS_MS, World, id, registration};
+use super::world::{DATABASES_USED, FAULTS_MS, World, id, pinned_group, registration};
 use cluster::control::{Change, ControlCommand, Credential, Outcome};
 use cluster::node::{Member, NodeId, Phase};
 use cluster::time::Millis;
@@ -29,7 +29,7 @@ impl World {
         let other = ids[self.below(ids.len() as u64) as usize];
         let for_ms = 50 + self.below(3_000);
         let until = self.now.after(for_ms);
-        match self.below(9) {
+        match self.below(10) {
             0 | 1 => self.kill(node, for_ms),
             2 if self.runs(node) => {
                 self.happens(&[node], until);
@@ -49,6 +49,11 @@ impl World {
             6 => self.ask_phase(node, Phase::Draining),
             7 => self.ask_phase(node, Phase::Active),
             8 => self.ask_phase(node, Phase::Leaving),
+            9 => {
+                let database = DATABASES_USED[self.below(DATABASES_USED.len() as u64) as usize];
+                let (group, primary) = (pinned_group(database), self.chance(80).then_some(other));
+                self.propose(node, ControlCommand::PlaceDatabase { group, primary });
+            }
             _ => {}
         }
     }

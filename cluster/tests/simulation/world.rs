@@ -4,7 +4,9 @@ use super::checks::Checks;
 use super::process::{Process, Sent};
 use super::raft::Raft;
 use cluster::control::{ControlCommand, Settings};
+use cluster::database::{DATABASES_PROTOCOL, Database};
 use cluster::message::{Message, MessageError};
+use cluster::node::Protocols;
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Registration};
 use cluster::replication::{Input, TICK_MS};
 use cluster::slot::{GROUPS, Group};
@@ -21,6 +23,8 @@ pub(crate) const FAULTS_MS: u64 = 12_000;
 const HEAL_MS_MAX: u64 = 20_000;
 /// Groups that clients write to.
 const GROUPS_USED: u64 = 10;
+/// The pinned databases among them.
+pub(crate) const DATABASES_USED: [u8; 3] = [1, 2, 16];
 
 /// An ordered stream: what is on its way, of which connection.
 type Lane = VecDeque<(Millis, u64, Vec<u8>)>;
@@ -59,6 +63,10 @@ pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
+pub(crate) fn pinned_group(database: u8) -> Group {
+    Database::new(database).and_then(Database::group).unwrap()
+}
+
 /// The next number of a source of chance.
 pub(crate) fn mixed(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -69,7 +77,8 @@ pub(crate) fn mixed(state: &mut u64) -> u64 {
 }
 
 pub(crate) fn registration(node: NodeId, start: u64, restored: bool) -> Registration {
-    Registration { restored, ..Registration::new(node, start) }
+    let protocol = Protocols { min: 1, max: DATABASES_PROTOCOL };
+    Registration { restored, protocol, ..Registration::new(node, start) }
 }
 
 impl World {
@@ -94,7 +103,8 @@ impl World {
             checks: Checks::default(),
             faults: super::faults::Faults::default(),
         };
-        for _ in 0..GROUPS_USED {
+        world.groups.extend(DATABASES_USED.map(pinned_group));
+        for _ in DATABASES_USED.len() as u64..GROUPS_USED {
             let group = Group::new(world.below(u64::from(GROUPS)) as u16).unwrap();
             world.groups.push(group);
         }

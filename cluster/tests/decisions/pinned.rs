@@ -1,0 +1,253 @@
+//! The groups of pinned databases: when they are created, where they are placed, and how they fail
+//! over. Primaries do at once what they should.
+
+use cluster::control::{
+    Change, ControlCommand, ControlState, Credential, GroupChange, GroupConfig, Health, Outcome,
+    Position, Rejection, Settings, plan, positions_wanted,
+};
+use cluster::database::{DATABASES_PROTOCOL, Database};
+use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
+use cluster::record::{Epoch, Seq};
+use cluster::slot::{GROUPS, Group};
+use cluster::time::Millis;
+use std::collections::{BTreeMap, BTreeSet};
+
+struct World {
+    state: ControlState,
+    health: Health,
+    now: Millis,
+    /// Nodes that have restarted without their data.
+    empty: BTreeSet<NodeId>,
+    /// Replicas that have more records than the others.
+    ahead: BTreeSet<(NodeId, Group)>,
+}
+
+fn node(number: u64) -> NodeId {
+    NodeId::new(number).expect("not 0")
+}
+
+fn group(database: u8) -> Group {
+    Database::new(database).and_then(Database::group).expect("a pinned database")
+}
+
+fn registration(number: u64, start: u64, max: u16) -> Registration {
+    Registration { protocol: Protocols { min: 1, max }, ..Registration::new(node(number), start) }
+}
+
+impl World {
+    fn form(count: u64, factor: u8, protocol: u16) -> World {
+        let mut state = ControlState::blank();
+        let nodes = (1..=count).map(|number| registration(number, 1, protocol)).collect();
+        let settings = Settings { factor, moves_max: GROUPS, ..Settings::default() };
+        state.apply(&ControlCommand::Form { cluster: ClusterId(7), settings, nodes });
+        let health = Health { up: (1..=count).map(node).collect(), ..Health::default() };
+        World { state, health, now: Millis(0), empty: BTreeSet::new(), ahead: BTreeSet::new() }
+    }
+
+    fn planned(&self) -> Vec<ControlCommand> {
+        let mut health = self.health.clone();
+        for (node, groups) in positions_wanted(&self.state, &self.health) {
+            health.answered.insert(node);
+            for group in groups.into_iter().filter(|_| !self.empty.contains(&node)) {
+                let seq = Seq(1 + u64::from(self.ahead.contains(&(node, group))));
+                health.positions.insert((node, group), Position { epoch: Epoch(1), seq });
+            }
+        }
+        plan(&self.state, &health, self.now)
+    }
+
+    fn lead(&mut self) {
+        self.planned().iter().for_each(|command| drop(self.state.apply(command)));
+    }
+
+    fn primary_step(&self, config: &GroupConfig) -> Option<Change> {
+        let (by, clear) = (config.primary.filter(|by| self.health.is_up(by.node))?, true);
+        if let Some(silent) = config.in_sync.iter().find(|one| !self.health.is_up(one.node)) {
+            return Some(Change::Shrink { by, remove: silent.node, clear });
+        }
+        let receives =
+            |id: &&NodeId| self.health.is_up(**id) && !self.health.refuses_replicas.contains(id);
+        if let Some(learner) = config.learners.iter().find(receives) {
+            return Some(Change::Expand { by, add: self.state.member(*learner)?, clear });
+        }
+        let to = config.in_sync(*config.target.first()?).filter(|to| *to != by)?;
+        Some(Change::Handover { by, to, clear })
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..50 {
+            let before = self.state.version;
+            self.lead();
+            let step = |(group, config): (Group, &GroupConfig)| {
+                Some(GroupChange {
+                    group,
+                    version: config.version,
+                    change: self.primary_step(config)?,
+                })
+            };
+            let changes = self.state.groups_with_pinned().filter_map(step).collect();
+            self.state.apply(&ControlCommand::Change(changes));
+            if self.state.version == before {
+                return;
+            }
+        }
+        panic!("the cluster does not settle: {:?}", self.planned());
+    }
+
+    fn order(&mut self, command: &ControlCommand) {
+        assert!(!matches!(self.state.apply(command), Outcome::Rejected(_)), "{command:?}");
+        self.settle();
+    }
+
+    fn kill(&mut self, number: u64) {
+        self.health.up.remove(&node(number));
+        self.health.down_since.insert(node(number), self.now);
+    }
+
+    fn restart(&mut self, number: u64, restored: bool) {
+        self.health.up.insert(node(number));
+        self.empty.extend((!restored).then_some(node(number)));
+        let new = registration(number, self.state.version + 1, DATABASES_PROTOCOL);
+        self.order(&ControlCommand::Register(Registration { restored, ..new }));
+    }
+
+    fn set_phase(&mut self, number: u64, phase: Phase) {
+        self.order(&ControlCommand::SetPhase { node: node(number), phase, at: None });
+    }
+
+    fn place(&mut self, database: u8, primary: Option<u64>) {
+        let (group, primary) = (group(database), primary.map(node));
+        self.order(&ControlCommand::PlaceDatabase { group, primary });
+    }
+
+    /// Checks how many databases have each list of holders, the primary first.
+    #[track_caller]
+    fn check(&self, expected: &[(&[u64], usize)]) {
+        let (topology, mut found) = (self.state.topology(), BTreeMap::new());
+        for (group, _) in self.state.pinned_groups() {
+            let holders: Vec<u64> = topology.holders(group).nodes().map(NodeId::number).collect();
+            *found.entry(holders).or_insert(0) += 1;
+        }
+        assert_eq!(found, expected.iter().map(|(nodes, count)| (nodes.to_vec(), *count)).collect());
+    }
+}
+
+#[test]
+fn a_new_cluster_has_its_databases_at_once_and_the_same_slots_as_without() {
+    let (new, old) = (World::form(3, 2, DATABASES_PROTOCOL), World::form(3, 2, 5));
+    new.check(&[(&[1, 2], 16)]);
+    assert!(new.state.groups().eq(old.state.groups()));
+    assert_eq!(new.planned(), []);
+}
+
+#[test]
+fn databases_are_created_once_the_last_node_is_upgraded() {
+    let mut world = World::form(3, 2, 5);
+    for number in 1..=3 {
+        assert!(!world.planned().iter().any(ControlCommand::mentions_databases));
+        let create = ControlCommand::CreateDatabases(vec![node(1)]);
+        assert_eq!(world.state.apply(&create), Outcome::Rejected(Rejection::Protocol));
+        let change =
+            GroupChange { group: group(1), version: 0, change: Change::AddLearner(node(1)) };
+        let outcome = world.state.apply(&ControlCommand::Change(vec![change]));
+        assert_eq!(outcome, Outcome::Changed(vec![Err(Rejection::Version)]));
+        world.check(&[]);
+        world.restart(number, true);
+    }
+    world.check(&[(&[1, 2], 16)]);
+    world.order(&ControlCommand::CreateDatabases(vec![node(3)]));
+    world.check(&[(&[1, 2], 16)]);
+}
+
+#[test]
+fn databases_fail_over_together_where_data_allows_and_do_not_fail_back() {
+    let mut world = World::form(3, 3, DATABASES_PROTOCOL);
+    world.ahead = BTreeSet::from([(node(3), group(16)), (node(2), group(5))]);
+    world.kill(1);
+    world.lead();
+    world.check(&[(&[3, 2], 15), (&[2, 3], 1)]);
+    world.settle();
+    world.check(&[(&[3, 2], 16)]);
+    world.restart(1, true);
+    world.check(&[(&[3, 2, 1], 16)]);
+}
+
+#[test]
+fn databases_wait_for_their_nodes_until_one_returns() {
+    let mut world = World::form(5, 2, DATABASES_PROTOCOL);
+    world.kill(1);
+    world.kill(2);
+    world.now = Millis(3_600_000);
+    world.settle();
+    assert!(world.state.pinned_groups().all(|(_, config)| config.epoch == Epoch(1)));
+    world.restart(2, true);
+    world.check(&[(&[2, 3], 16)]);
+    assert!(world.state.pinned_groups().all(|(_, config)| config.emptied == Epoch(1)));
+}
+
+#[test]
+fn databases_restart_empty_once_no_replica_can_return() {
+    for is_forgotten in [false, true] {
+        let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+        world.kill(1);
+        world.kill(2);
+        world.now = Millis(60_000);
+        world.restart(1, false);
+        assert!(world.state.pinned_groups().all(|(_, config)| config.primary.is_none()));
+        match is_forgotten {
+            true => world.set_phase(2, Phase::Gone),
+            false => world.restart(2, false),
+        }
+        world.check(&[(&[1, if is_forgotten { 3 } else { 2 }], 16)]);
+    }
+}
+
+#[test]
+fn databases_leave_a_drained_node_and_follow_the_replication_factor() {
+    let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+    world.set_phase(1, Phase::Draining);
+    world.check(&[(&[2, 3], 16)]);
+    world.set_phase(1, Phase::Active);
+    world.check(&[(&[2, 3], 16)]);
+    for (factor, holders) in [(3, &[2, 3, 1][..]), (1, &[2])] {
+        let settings = Settings { factor, ..world.state.settings.clone() };
+        world.order(&ControlCommand::Settings { settings, at: None });
+        world.check(&[(holders, 16)]);
+    }
+    world.set_phase(2, Phase::Leaving);
+    world.check(&[(&[1], 16)]);
+}
+
+#[test]
+fn a_full_node_is_passed_over_and_costs_no_replica() {
+    let mut world = World::form(4, 2, DATABASES_PROTOCOL);
+    world.health.refuses_replicas = [3, 4].map(node).into();
+    world.set_phase(2, Phase::Draining);
+    world.check(&[(&[1, 2], 16)]);
+    world.health.refuses_replicas.remove(&node(3));
+    world.lead();
+    assert_eq!(world.state.group(group(1)).learners, [node(3)]);
+    world.health.refuses_replicas = [node(3)].into();
+    world.settle();
+    world.check(&[(&[1, 4], 16)]);
+}
+
+#[test]
+fn a_replica_moves_to_a_new_zone() {
+    let mut world = World::form(2, 2, DATABASES_PROTOCOL);
+    let registration = Registration { zone: "b".into(), ..registration(3, 1, DATABASES_PROTOCOL) };
+    world.health.up.insert(node(3));
+    world.order(&ControlCommand::Join { registration, credential: Credential::Seed });
+    world.check(&[(&[1, 3], 16)]);
+}
+
+#[test]
+fn an_operator_places_a_database_separately_and_undoes_it() {
+    let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+    world.place(4, Some(3));
+    world.check(&[(&[1, 2], 15), (&[3, 1], 1)]);
+    world.place(16, Some(2));
+    world.check(&[(&[2, 1], 15), (&[3, 1], 1)]);
+    world.place(4, None);
+    world.check(&[(&[2, 1], 16)]);
+}
