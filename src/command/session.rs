@@ -163,6 +163,7 @@ operations! {
         Forget: "CRABCACHE FORGET.",
         Failover: "CRABCACHE FAILOVER.",
         Move: "CRABCACHE MOVE.",
+        MoveDb: "CRABCACHE MOVEDB.",
         Token: "CRABCACHE TOKEN.",
         Form: "CRABCACHE FORM.",
     }

@@ -1,6 +1,7 @@
 //! Queries between nodes for commands that report on the whole cluster. They travel as JSON over
 //! the dashboard's channel; a node of an older version does not reply to them.
 
+use super::admin_cluster::databases::DatabaseSizes;
 use super::admin_cluster::memory::NodeMemory;
 use super::board::Others;
 use super::cluster::wait_aof::{self, LastRecord};
@@ -24,6 +25,8 @@ pub(super) enum PeerQuery {
     EvictionPolicy,
     /// The size of its data, and its memory for new replicas.
     Memory,
+    /// The sizes of the pinned databases that it stores.
+    DatabaseSizes,
     /// The last log record of each group that it serves.
     LastRecords,
     /// The groups of which it has these records on disk.
@@ -49,6 +52,7 @@ impl Server {
             PeerQuery::Keyspace => serde_json::to_vec(&keyspace::KeyCounts::of(&self.shard_stats)),
             PeerQuery::EvictionPolicy => serde_json::to_vec(self.eviction_policy()),
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
+            PeerQuery::DatabaseSizes => serde_json::to_vec(&DatabaseSizes::of(self)),
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),
             PeerQuery::SyncedGroups(records) => {
                 serde_json::to_vec(&wait_aof::synced_groups(&self.shared, records))

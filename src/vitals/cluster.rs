@@ -24,8 +24,10 @@ pub struct ClusterFacts {
     pub factor: u32,
     /// Its nodes.
     pub members: Vec<Member>,
-    /// Its groups.
+    /// Its slot groups.
     pub groups: Groups,
+    /// The groups of its pinned databases; none before all nodes support them.
+    pub pinned_groups: Groups,
 }
 
 /// A node of a cluster.
@@ -68,9 +70,14 @@ impl ClusterFacts {
             found.extend(member.clock());
         }
         // Those of a node that is down wait for it.
-        if groups.moving > 0 && self.members.iter().all(|member| member.up) {
-            let plural = if groups.moving == 1 { "group is" } else { "groups are" };
-            let title = format!("{} {plural} migrating", groups.moving);
+        let title = match (groups.moving, self.pinned_groups.moving) {
+            (0, 0) => None,
+            (0, 1) => Some("1 database is migrating".to_owned()),
+            (0, count) => Some(format!("{count} databases are migrating")),
+            (1, _) => Some("1 group is migrating".to_owned()),
+            (count, _) => Some(format!("{count} groups are migrating")),
+        };
+        if let Some(title) = title.filter(|_| self.members.iter().all(|member| member.up)) {
             found.push(Finding::new("moving", None, title).detail("clients are not affected"));
         }
         found
@@ -78,17 +85,18 @@ impl ClusterFacts {
 
     /// What keeps clients from being served, or data from being safe.
     fn served(&self) -> Vec<Finding> {
-        let groups = &self.groups;
         let mut found = Vec::new();
         let mut add = |code, title| found.push(Finding::new(code, None, title));
-        if groups.without_primary > 0 {
-            let title =
-                format!("{} of {} groups have no primary", groups.without_primary, groups.total);
-            add("groups_unserved", title);
+        let affected = |count: fn(&Groups) -> u32| {
+            let kinds = [(&self.groups, "groups"), (&self.pinned_groups, "pinned databases")];
+            let (groups, name) = kinds.into_iter().find(|(groups, _)| count(groups) > 0)?;
+            Some(format!("{} of {} {name}", count(groups), groups.total))
+        };
+        if let Some(affected) = affected(|groups| groups.without_primary) {
+            add("groups_unserved", format!("{affected} have no primary"));
         }
-        if groups.under_replicated > 0 {
-            let count = groups.under_replicated;
-            add("few_copies", format!("{count} of {} groups are under-replicated", groups.total));
+        if let Some(affected) = affected(|groups| groups.under_replicated) {
+            add("few_copies", format!("{affected} are under-replicated"));
         }
         let down = self.members.iter().filter(|member| !member.up);
         let down: Vec<String> = down.map(|member| member.node.to_string()).collect();
@@ -175,6 +183,19 @@ mod tests {
     #[test]
     fn a_cluster_that_is_well_has_no_findings() {
         assert!(lines(&well()).is_empty());
+    }
+
+    #[test]
+    fn pinned_databases_are_reported_when_the_slots_are_well() {
+        let pinned_groups =
+            Groups { total: 16, without_primary: 2, under_replicated: 3, ..Groups::default() };
+        assert_eq!(
+            lines(&ClusterFacts { pinned_groups, ..well() }),
+            [
+                "groups_unserved 2 of 16 pinned databases have no primary",
+                "few_copies 3 of 16 pinned databases are under-replicated"
+            ]
+        );
     }
 
     #[test]

@@ -12,7 +12,8 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:7001";
 /// The node to contact, and the output format.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Target {
-    /// Client address of any node [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
+    /// Client address of any node, or its port on this machine [default: CRABCACHE_ADDRESS, or
+    /// 127.0.0.1:7001].
     #[arg(long, short, value_name = "HOST:PORT")]
     pub(in crate::cli) address: Option<String>,
     /// File that contains the authentication token [default: CRABCACHE_TOKEN].
@@ -62,7 +63,10 @@ impl Target {
     /// Address of the node to contact first.
     pub(in crate::cli) fn address(&self) -> String {
         let named = self.address.clone().or_else(|| std::env::var("CRABCACHE_ADDRESS").ok());
-        named.unwrap_or_else(|| DEFAULT_ADDRESS.to_owned())
+        match named {
+            Some(port) if port.parse::<u16>().is_ok() => format!("127.0.0.1:{port}"),
+            named => named.unwrap_or_else(|| DEFAULT_ADDRESS.to_owned()),
+        }
     }
 
     /// Sends a command on a new connection and returns the reply as text.

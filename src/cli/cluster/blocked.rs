@@ -40,5 +40,5 @@ fn blocking_finding(status: &Status) -> Option<Finding> {
     let is_full = |node: &u64| full.iter().any(|finding| finding.node == Some(*node));
     let is_copied =
         |one: &Move| one.target.iter().any(|node| !one.holders.contains(node) && !is_full(node));
-    if status.moves.iter().any(is_copied) { None } else { full.into_iter().next() }
+    if status.all_moves().any(is_copied) { None } else { full.into_iter().next() }
 }

@@ -11,6 +11,7 @@ use crate::clock;
 use crate::config::{parse_duration, plural};
 use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_POLL_MS};
 use clap::{Args, Subcommand};
+use cluster::database::PINNED_DATABASES;
 
 /// A node, and how to wait for it.
 #[derive(Args, Clone, Debug)]
@@ -64,10 +65,18 @@ pub(in crate::cli) struct Move {
     /// A slot from 0 to 16383, or a range such as 0-31. Slots move in groups of 16, at most
     /// `moves_max` groups at a time (12 by default): 0-191, then 192-383; or raise it with `config
     /// set moves_max=N`.
-    slots: String,
-    /// Node that receives the slots.
-    #[arg(long, value_name = "NODE")]
-    to: u64,
+    #[arg(required_unless_present_any = ["db", "follow"], conflicts_with = "db")]
+    slots: Option<String>,
+    /// A pinned database from 1 to 16, instead of slots. Database 16 takes along all that have not
+    /// been moved separately.
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    db: Option<String>,
+    /// Node that becomes the primary.
+    #[arg(long, value_name = "NODE", required_unless_present = "follow")]
+    to: Option<u64>,
+    /// Let the database follow database 16 again.
+    #[arg(long, requires = "db", conflicts_with_all = ["to", "slots"])]
+    follow: bool,
     #[command(flatten)]
     waiting: Waiting,
     #[command(flatten)]
@@ -239,6 +248,10 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
             let (moving, waits) = (groups(status.groups.moving), show::waits(status));
             return Ok(Progress::At(format!("{moving} migrating{waits}")));
         }
+        if let Some(progress) = migrating_databases(status) {
+            blocked.check(status, "")?;
+            return Ok(progress);
+        }
         // Even if nothing moves, the leader may not have planned yet.
         let plan: Plan = read(&watch.ask(&["PLAN"])?)?;
         if plan.groups == 0 {
@@ -329,8 +342,59 @@ pub(super) fn rebalance(options: &Rebalance) -> CallResult {
     Ok(())
 }
 
-pub(super) fn move_slots(options: &Move) -> CallResult {
-    let Move { slots, to, waiting, target } = options;
+pub(super) fn move_data(options: &Move) -> CallResult {
+    match (&options.db, &options.slots, &options.to) {
+        (Some(database), ..) => move_database(options, database),
+        (None, Some(slots), Some(to)) => move_slots(options, slots, to),
+        (None, ..) => Err(CallError::Other("expected slots or --db, and --to".into())),
+    }
+}
+
+fn move_database(options: &Move, database: &str) -> CallResult {
+    let Move { to, waiting, target, .. } = options;
+    wish(target, &["MOVEDB", database, &to.map_or("FOLLOW".into(), |to| to.to_string())])?;
+    let Some(number) = database.parse::<u8>().ok().filter(|_| !waiting.no_wait) else {
+        return Ok(());
+    };
+    let mut blocked = Blocked::default();
+    let status = Watch::new(target, waiting).until_asked(|_, status| {
+        blocked.check(status, "")?;
+        // The databases that follow database 16 get their new targets a moment after it.
+        let is_separate = |n: u8| status.databases.iter().any(|d| d.database == n && d.separate);
+        let standalone = primary_of(status, PINNED_DATABASES);
+        let is_placed = |n: u8| is_separate(n) || primary_of(status, n) == standalone;
+        Ok(match migrating_databases(status) {
+            Some(progress) => progress,
+            None if (1..PINNED_DATABASES).all(is_placed) => Progress::Done,
+            None => Progress::At("waiting for the databases that follow database 16".into()),
+        })
+    })?;
+    match primary_of(&status, number) {
+        Some(node) if to.is_none_or(|to| to == node) => {
+            say(target, &format!("node {node} is the primary of database {number}"));
+            Ok(())
+        }
+        _ => Err(CallError::Other(format!(
+            "a failover or another change interrupted the move of database {number}: run the same \
+             command again"
+        ))),
+    }
+}
+
+fn primary_of(status: &Status, database: u8) -> Option<u64> {
+    let node = status.nodes.iter().find(|node| node.primary_of_databases.contains(&database));
+    node.map(|node| node.id)
+}
+
+/// The progress of the pinned databases, if any is moving.
+fn migrating_databases(status: &Status) -> Option<Progress> {
+    let moving = Some(status.pinned_groups.moving).filter(|moving| *moving > 0)?;
+    let moving = plural(moving.into(), "database", "databases");
+    Some(Progress::At(format!("{moving} migrating{}", show::waits(status))))
+}
+
+fn move_slots(options: &Move, slots: &str, to: &u64) -> CallResult {
+    let Move { waiting, target, .. } = options;
     let (first, last) = slots.split_once('-').unwrap_or((slots, slots));
     wish_all(target, &["MOVE", first, last, &to.to_string()])?;
     if waiting.no_wait {

@@ -26,6 +26,13 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) expected: Vec<u64>,
     pub(in crate::cli) groups: Groups,
     pub(in crate::cli) moves: Vec<Move>,
+    /// The groups of pinned databases. Earlier versions report neither this nor the next two.
+    #[serde(default)]
+    pub(in crate::cli) pinned_groups: Groups,
+    #[serde(default)]
+    pub(in crate::cli) databases: Vec<PinnedDatabase>,
+    #[serde(default)]
+    pub(in crate::cli) database_moves: Vec<Move>,
     /// What operators should know; `None` from earlier versions.
     findings: Option<Vec<Finding>>,
 }
@@ -47,11 +54,29 @@ pub(in crate::cli) struct Node {
     pub(in crate::cli) learners: u32,
     /// Ranges of slots (inclusive) whose primary is this node; `None` from earlier versions.
     pub(in crate::cli) slots: Option<Vec<[u16; 2]>>,
+    /// The pinned databases that it stores, and those of which it is the primary.
+    #[serde(default)]
+    pub(in crate::cli) databases: Vec<u8>,
+    #[serde(default)]
+    pub(in crate::cli) primary_of_databases: Vec<u8>,
     /// How far its replicas are behind; `None` if the node is down or of an earlier version.
     pub(in crate::cli) lag: Option<Lag>,
     /// How far the node's clock is ahead of most others; `None` if unknown or from earlier
     /// versions.
     pub(in crate::cli) clock_ahead_ms: Option<i64>,
+}
+
+/// A pinned database that is in use.
+#[derive(Clone, Debug, Deserialize)]
+pub(in crate::cli) struct PinnedDatabase {
+    pub(in crate::cli) database: u8,
+    /// `None`, like `bytes`, if none of its nodes has replied.
+    pub(in crate::cli) keys: Option<u64>,
+    pub(in crate::cli) bytes: Option<u64>,
+    pub(in crate::cli) primary: Option<u64>,
+    pub(in crate::cli) replicas: Vec<u64>,
+    /// Whether an operator has placed it separately from database 16.
+    pub(in crate::cli) separate: bool,
 }
 
 /// How far replicas are behind their primaries.
@@ -138,6 +163,7 @@ impl Status {
             factor: self.replication_factor,
             members: self.nodes.iter().map(member).collect(),
             groups: self.groups,
+            pinned_groups: self.pinned_groups,
         }
     }
 
@@ -148,11 +174,16 @@ impl Status {
 
     /// Whether every group has a primary and all of its replicas.
     pub(in crate::cli) fn is_healthy(&self) -> bool {
-        let groups = &self.groups;
+        let is_well = |groups: &Groups| groups.without_primary == 0 && groups.under_replicated == 0;
         self.cluster.is_some()
             && self.lease
-            && groups.without_primary == 0
-            && groups.under_replicated == 0
+            && is_well(&self.groups)
+            && is_well(&self.pinned_groups)
+    }
+
+    /// The moves of slot groups and of pinned databases.
+    pub(in crate::cli) fn all_moves(&self) -> impl Iterator<Item = &Move> {
+        self.moves.iter().chain(&self.database_moves)
     }
 }
 
@@ -170,9 +201,9 @@ impl Node {
         slots.filter(|slot| !is_own(slot)).count()
     }
 
-    /// Number of groups that the node stores, replicas being copied included.
+    /// Number of groups and pinned databases that the node stores or is receiving.
     pub(in crate::cli) fn keeps(&self) -> u32 {
-        self.copies + self.learners
+        self.copies + self.learners + self.databases.len() as u32
     }
 }
 

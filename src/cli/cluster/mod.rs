@@ -33,7 +33,7 @@ pub(super) enum ClusterCommand {
     Undrain(change::Node),
     /// Wait for automatic rebalancing to finish, or show what it would move.
     Rebalance(change::Rebalance),
-    /// Make a node the primary of a range of slots.
+    /// Make a node the primary of a range of slots or of a pinned database.
     Move(change::Move),
     /// Promote replicas of all groups for which a node is the primary.
     Failover(change::Forced),
@@ -74,7 +74,7 @@ pub(super) fn run(options: &ClusterCommand) -> ExitCode {
         ClusterCommand::Drain(options) => change::drain(options),
         ClusterCommand::Undrain(options) => change::undrain(options),
         ClusterCommand::Rebalance(options) => change::rebalance(options),
-        ClusterCommand::Move(options) => change::move_slots(options),
+        ClusterCommand::Move(options) => change::move_data(options),
         ClusterCommand::Failover(options) => change::forced("FAILOVER", options),
         ClusterCommand::Forget(options) => change::forced("FORGET", options),
         ClusterCommand::Config(options) => change::config(options),

@@ -1,7 +1,7 @@
 //! Formats a cluster's status for people: a summary, a table of nodes, and moves. Pure, except for
 //! the query itself.
 
-use super::document::{Move, Node, Plan, Settings, Status, read};
+use super::document::{Move, Node, PinnedDatabase, Plan, Settings, Status, read};
 use super::print;
 use crate::cli::client::{CallError, Target};
 use crate::config::plural;
@@ -38,8 +38,38 @@ pub(in crate::cli) fn text(status: &Status) -> String {
     text.push('\n');
     let rows: Vec<Vec<String>> = status.nodes.iter().map(|node| row(node, status)).collect();
     table(&HEAD, &rows, &mut text);
+    databases(status, &mut text);
     moves(status, &mut text);
     text
+}
+
+/// Appends a table of the pinned databases that are in use.
+fn databases(status: &Status, text: &mut String) {
+    if status.databases.is_empty() {
+        return;
+    }
+    let row = |one: &PinnedDatabase| {
+        let replicas: Vec<String> = one.replicas.iter().map(u64::to_string).collect();
+        let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
+        vec![
+            one.database.to_string(),
+            one.keys.map_or("?".into(), |keys| keys.to_string()),
+            one.bytes.map_or("?".into(), mib),
+            one.primary.map_or("NONE".into(), |node| node.to_string()),
+            if replicas.is_empty() { "-".into() } else { replicas.join(", ") },
+            if one.separate { "placed separately" } else { "" }.to_owned(),
+        ]
+    };
+    let head = [
+        ("database", Side::Right),
+        ("keys", Side::Right),
+        ("size", Side::Right),
+        ("primary", Side::Right),
+        ("replicas", Side::Left),
+        ("", Side::Left),
+    ];
+    text.push('\n');
+    table(&head, &status.databases.iter().map(row).collect::<Vec<_>>(), text);
 }
 
 const HEAD: [(&str, Side); 8] = [
@@ -139,6 +169,10 @@ fn headline(status: &Status, text: &mut String) {
                 plural(groups.moving.into(), "group", "groups")
             );
         }
+        None if status.pinned_groups.moving > 0 => {
+            let moving = plural(status.pinned_groups.moving.into(), "database", "databases");
+            let _ = writeln!(text, "healthy; {moving} migrating");
+        }
         None if groups.one_copy > 0 && status.replication_factor > 1 => text.push_str(
             "every group is available, but keys have no replicas: no other node can hold them\n",
         ),
@@ -183,7 +217,7 @@ fn clocks(status: &Status, text: &mut String) {
 /// Appends the moves in progress, one line for each pair of nodes.
 fn moves(status: &Status, text: &mut String) {
     let mut ways: BTreeMap<String, u32> = BTreeMap::new();
-    for one in &status.moves {
+    for one in status.all_moves() {
         let waits = waits_for(status, one).map(|node| format!("; waiting for node {node}"));
         *ways.entry(way(one) + &waits.unwrap_or_default()).or_default() += 1;
     }
@@ -212,7 +246,7 @@ fn waits_for(status: &Status, one: &Move) -> Option<u64> {
 /// A note about the node that delays all moves and what to do, to append to a progress line; empty
 /// if there is none.
 pub(super) fn waits(status: &Status) -> String {
-    let Some(node) = status.moves.iter().find_map(|one| waits_for(status, one)) else {
+    let Some(node) = status.all_moves().find_map(|one| waits_for(status, one)) else {
         return String::new();
     };
     format!(

@@ -87,6 +87,17 @@ pub(super) const ROWS: &[Spec] = &[
         ]),
     ),
     row(
+        "crabcache|movedb",
+        4,
+        CrabcacheOp::MoveDb,
+        &Docs::new(
+            "Moves a pinned database to a node, or with FOLLOW back to database 16.",
+            SINCE,
+            "server",
+        )
+        .arguments(&[Argument::integer("database"), Argument::string("node-or-follow")]),
+    ),
+    row(
         "crabcache|token",
         -4,
         CrabcacheOp::Token,

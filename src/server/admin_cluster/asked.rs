@@ -3,8 +3,9 @@
 use crate::command::session::CrabcacheOp;
 use crate::limits::operators::{JOIN_TOKEN_MS, JOIN_TOKEN_MS_MAX};
 use cluster::control::TokenHash;
+use cluster::database::{Database, PINNED_DATABASES};
 use cluster::node::NodeId;
-use cluster::slot::Slot;
+use cluster::slot::{Group, Slot};
 
 /// A parsed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,11 @@ pub(super) enum Asked {
         first: Slot,
         last: Slot,
         to: NodeId,
+    },
+    /// Make the node primary of a pinned database; without one, let it follow database 16.
+    MoveDatabase {
+        group: Group,
+        to: Option<NodeId>,
     },
     /// Let the node join with the token that has this hash.
     Token {
@@ -64,6 +70,12 @@ impl Asked {
                     return Err("ERR the end slot is lower than the start slot".into());
                 }
                 return Ok(Asked::Move { first, last, to: node(args[2])? });
+            }
+            CrabcacheOp::MoveDb => {
+                let group = pinned_group(args[0])?;
+                let follows = args[1].eq_ignore_ascii_case(b"follow");
+                let to = (!follows).then(|| node(args[1])).transpose()?;
+                return Ok(Asked::MoveDatabase { group, to });
             }
             CrabcacheOp::Token => {
                 let (hash, node) = (hash(args[0])?, node(args[1])?);
@@ -125,6 +137,14 @@ fn ttl_ms(word: Option<&[u8]>) -> Result<u64, String> {
     ms.filter(|ms| *ms <= JOIN_TOKEN_MS_MAX).ok_or_else(|| {
         format!("ERR the token lifetime must be 1 to {} seconds", JOIN_TOKEN_MS_MAX / 1000)
     })
+}
+
+fn pinned_group(word: &[u8]) -> Result<Group, String> {
+    let word = text(word);
+    let database = word.parse().ok().and_then(Database::new);
+    let invalid = || format!("ERR invalid database {word:?}: expected 1 to {PINNED_DATABASES}");
+    let spread = || "ERR database 0 is spread over all nodes: move its slots instead".to_owned();
+    database.ok_or_else(invalid)?.group().ok_or_else(spread)
 }
 
 fn slot(word: &[u8]) -> Result<Slot, String> {

@@ -7,10 +7,12 @@ use super::settings;
 use super::status::live_copies;
 use crate::clock;
 use crate::config::plural;
+use crate::dispatch::NOT_UPGRADED;
 use cluster::control::{
     Change as OfGroup, ControlCommand, ControlState, GroupChange, GroupConfig, Rejection, Token,
     TokenHash,
 };
+use cluster::database::Database;
 use cluster::node::{Member, Node, NodeId, Phase};
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use std::borrow::Cow;
@@ -53,11 +55,47 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
             let moving: Vec<Group> = moving.filter_map(Group::new).collect();
             Wish { state, up, id: *to }.take(&moving)
         }
+        Asked::MoveDatabase { group, to } => move_database(state, up, *group, *to),
         Asked::Token { hash, node, ttl_ms } => Wish { state, up, id: *node }.admit(*hash, *ttl_ms),
         Asked::Status | Asked::Plan | Asked::Form { .. } => {
             Ok(Change::Nothing("no change was requested".into()))
         }
     }
+}
+
+/// Makes a node the primary of a pinned database, or lets the database follow database 16.
+fn move_database(
+    state: &ControlState,
+    up: &BTreeSet<NodeId>,
+    group: Group,
+    primary: Option<NodeId>,
+) -> Changed {
+    if !state.has_databases() {
+        return Err(NOT_UPGRADED.into());
+    }
+    let (database, follows) = (group.database(), state.follows_standalone(group));
+    let is_standalone = database == Database::STANDALONE;
+    let told = match primary {
+        None if is_standalone => return Err("ERR database 16 cannot follow itself".into()),
+        None if follows => {
+            return Ok(Change::Nothing(format!("database {database} already follows database 16")));
+        }
+        None => format!("database {database} follows database 16 again"),
+        Some(id) => {
+            Wish { state, up, id }.check_receives()?;
+            let number = id.number();
+            if !follows && state.group(group).target.first() == Some(&id) {
+                let told = format!("database {database} is already assigned to node {number}");
+                return Ok(Change::Nothing(told));
+            }
+            let others = match is_standalone {
+                true => " and of the databases that follow it",
+                false => ", which no longer follows database 16",
+            };
+            format!("node {number} will be the primary of database {database}{others}")
+        }
+    };
+    Ok(Change::Order(Box::new(ControlCommand::PlaceDatabase { group, primary }), told))
 }
 
 /// A request about a node.
@@ -177,25 +215,27 @@ impl Wish<'_> {
         if node.phase == Phase::Gone {
             return Ok(Change::Nothing(format!("node {id} was removed")));
         }
-        let groups = || self.state.groups().map(|(_, config)| config);
-        let keeps = groups().filter(|config| config.is_holder(self.id)).count();
-        if self.up.contains(&self.id) && keeps > 0 {
+        let matching = |matches: &dyn Fn(&GroupConfig) -> bool| -> Vec<Group> {
+            let groups = self.state.groups_with_pinned().filter(|(_, config)| matches(config));
+            groups.map(|(group, _)| group).collect()
+        };
+        let keeps = matching(&|config| config.is_holder(self.id));
+        if self.up.contains(&self.id) && !keeps.is_empty() {
             return Err(format!(
                 "ERR node {id} is up and stores {}: remove it, or stop it first",
-                groups_text(keeps)
+                held_text(&keeps)
             ));
         }
         if self.up.contains(&self.id) && node.phase == Phase::Active {
             return Err(format!("ERR node {id} is up and could receive groups: remove it instead"));
         }
         let holds = |config: &GroupConfig| config.in_sync(self.id).is_some();
-        let only = groups().filter(|c| holds(c) && live_copies(self.state, c, self.up) == 0);
-        let only = only.count();
-        if only > 0 && !force {
+        let only = matching(&|c| holds(c) && live_copies(self.state, c, self.up) == 0);
+        if !only.is_empty() && !force {
             return Err(format!(
                 "ERR node {id} has the only complete replica of {}: restart it, or use FORCE to \
                  discard their keys",
-                groups_text(only)
+                held_text(&only)
             ));
         }
         self.phase(Phase::Gone, format!("node {id} was removed"))
@@ -210,7 +250,7 @@ impl Wish<'_> {
             ));
         }
         let (mut changes, mut alone) = (Vec::new(), 0_usize);
-        for (group, config) in self.state.groups() {
+        for (group, config) in self.state.groups_with_pinned() {
             let Some(from) = config.primary.filter(|primary| primary.node == self.id) else {
                 continue;
             };
@@ -233,7 +273,8 @@ impl Wish<'_> {
         if count == 0 {
             return Ok(Change::Nothing(format!("node {id} is not the primary of any group")));
         }
-        let told = format!("failed over {} from node {id}", groups_text(count));
+        let groups: Vec<Group> = changes.iter().map(|change| change.group).collect();
+        let told = format!("failed over {} from node {id}", held_text(&groups));
         let command = Box::new(ControlCommand::Change(changes));
         Ok(match alone {
             0 => Change::Order(command, told),
@@ -256,16 +297,19 @@ impl Wish<'_> {
         Ok(Change::Order(Box::new(ControlCommand::AddToken { hash, token }), told))
     }
 
+    fn check_receives(&self) -> Result<(), String> {
+        if self.node()?.takes_copies() && self.up.contains(&self.id) {
+            return Ok(());
+        }
+        let id = self.id.number();
+        Err(format!("ERR node {id} cannot receive groups: it is draining, removed or down"))
+    }
+
     /// Makes the node primary of these groups. If it would then have more than its share, it gives
     /// others in return; otherwise the planner would move the same groups back.
     fn take(&self, moving: &[Group]) -> Changed {
         let id = self.id.number();
-        let node = self.node()?;
-        if !node.takes_copies() || !self.up.contains(&self.id) {
-            return Err(format!(
-                "ERR node {id} cannot receive groups: it is draining, removed or down"
-            ));
-        }
+        self.check_receives()?;
         let most = usize::from(self.state.settings.moves_max);
         if moving.len() > most {
             return Err(format!(
@@ -348,6 +392,17 @@ impl Wish<'_> {
 /// Formats a number of groups.
 fn groups_text(count: usize) -> String {
     plural(count as u64, "group", "groups")
+}
+
+/// Formats the numbers of slot groups and pinned databases among these groups.
+fn held_text(groups: &[Group]) -> String {
+    let pinned = groups.iter().filter(|group| group.is_pinned()).count();
+    let databases = plural(pinned as u64, "database", "databases");
+    match (groups.len() - pinned, pinned) {
+        (slots, 0) => groups_text(slots),
+        (0, _) => databases,
+        (slots, _) => format!("{} and {databases}", groups_text(slots)),
+    }
 }
 
 /// Most groups that move in total for each group that an operator moves.

@@ -23,7 +23,7 @@ pub(in crate::server) struct NodeMemory {
 
 impl NodeMemory {
     pub(in crate::server) fn of(server: &Server) -> NodeMemory {
-        let (capacity, shards) = (server.shared.engine.capacity(), server.shard_stats.shards());
+        let (capacity, shards) = (server.shared.engine.capacity(), server.shard_stats.all_shards());
         let sum = |number: fn(&StoreStats) -> u64| shards.iter().map(number).sum::<u64>();
         // Under a volatile policy, keys with a TTL are evicted to make the rest fit.
         let is_volatile = server.config.lock().memory.policy_in_force().only_volatile();

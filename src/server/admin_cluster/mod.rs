@@ -4,6 +4,7 @@
 
 mod asked;
 mod changes;
+pub(super) mod databases;
 pub(super) mod memory;
 mod plan;
 mod settings;
@@ -108,6 +109,7 @@ impl Server {
             Asked::Settings(_)
             | Asked::Node { .. }
             | Asked::Move { .. }
+            | Asked::MoveDatabase { .. }
             | Asked::Token { .. }
             | Asked::Form { .. } => {}
         }
@@ -142,7 +144,11 @@ impl Server {
     /// The status with the findings of all nodes, for which it waits a little.
     fn status(&self, seen: Seen) -> impl Future<Output = Result<String, String>> + Send + use<> {
         let findings = self.findings(Some(&seen));
-        async move { Ok(status::json(&seen, &findings.await)) }
+        let sizes = self.database_sizes(&seen.published);
+        async move {
+            let (findings, sizes) = tokio::join!(findings, sizes);
+            Ok(status::json(&seen, &findings, &sizes))
+        }
     }
 
     /// The cluster as this node sees it.

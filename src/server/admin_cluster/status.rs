@@ -1,5 +1,6 @@
 //! CRABCACHE STATUS: nodes, groups and moves as JSON. Pure.
 
+use super::databases::{self, Reports};
 use crate::clock;
 use crate::config::{Service, host_and_port};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
@@ -9,7 +10,7 @@ use cluster::control::{ControlState, GroupConfig};
 use cluster::node::{ClientAddress, Node, NodeId, Phase};
 use cluster::published::Published;
 use cluster::replication::Lag;
-use cluster::slot::{GROUPS, Group, SLOTS_PER_GROUP};
+use cluster::slot::{Group, SLOTS_PER_GROUP};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -59,7 +60,8 @@ impl Seen {
             trouble: published.trouble.clone(),
             factor: state.settings.factor.into(),
             members: state.nodes.iter().filter(|(_, node)| node.is_member()).map(member).collect(),
-            groups: groups(state, up),
+            groups: slot_groups(state, up),
+            pinned_groups: groups(state, state.pinned_groups(), up),
         }
     }
 
@@ -89,7 +91,7 @@ impl Seen {
 }
 
 /// The whole status.
-pub(super) fn json(seen: &Seen, findings: &[Finding]) -> String {
+pub(super) fn json(seen: &Seen, findings: &[Finding], sizes: &Reports) -> String {
     let Seen { published, up, lags, leased, clocks: seen_clocks } = seen;
     let state = &published.state;
     let (kept, ranges) = (kept(state), state.topology().ranges());
@@ -105,6 +107,9 @@ pub(super) fn json(seen: &Seen, findings: &[Finding]) -> String {
         .map(|(id, known)| {
             let mut told = node(*id, known, published, up, (kept.get(id), lags.get(id)));
             told["slots"] = json!(slots(*id));
+            let leads = |config: &GroupConfig| config.primary.is_some_and(|m| m.node == *id);
+            told["primary_of_databases"] = json!(databases::matching(state, leads));
+            told["databases"] = json!(databases::matching(state, |config| config.is_holder(*id)));
             told["clock_ahead_ms"] = json!(clocks.get(id).filter(|_| up.contains(id)));
             told
         })
@@ -127,8 +132,11 @@ pub(super) fn json(seen: &Seen, findings: &[Finding]) -> String {
         "nodes": nodes,
         "gone": gone,
         "expected": expected,
-        "groups": groups(state, up),
-        "moves": moves(state),
+        "groups": slot_groups(state, up),
+        "pinned_groups": groups(state, state.pinned_groups(), up),
+        "databases": databases::json(state, up, sizes),
+        "moves": moves(state, state.groups()),
+        "database_moves": moves(state, state.pinned_groups()),
         "findings": findings,
     })
     .to_string()
@@ -213,13 +221,21 @@ pub(super) fn phase(phase: Phase) -> &'static str {
     }
 }
 
-/// Numbers of groups by state, given the nodes that seem to be up.
-fn groups(state: &ControlState, up: &BTreeSet<NodeId>) -> Groups {
+fn slot_groups(state: &ControlState, up: &BTreeSet<NodeId>) -> Groups {
+    Groups { lost: state.groups_lost, ..groups(state, state.groups(), up) }
+}
+
+/// Counts these groups by state, given the nodes that seem to be up.
+fn groups<'a>(
+    state: &ControlState,
+    groups: impl Iterator<Item = (Group, &'a GroupConfig)>,
+    up: &BTreeSet<NodeId>,
+) -> Groups {
     let active = state.nodes.values().filter(|node| node.takes_copies()).count();
     let factor = usize::from(state.settings.factor).min(active.max(1));
-    let mut seen =
-        Groups { total: u32::from(GROUPS), lost: state.groups_lost, ..Groups::default() };
-    for (_, config) in state.groups() {
+    let mut seen = Groups::default();
+    for (_, config) in groups {
+        seen.total += 1;
         let primary = config.primary.filter(|m| state.is_current(*m) && up.contains(&m.node));
         let copies = live_copies(state, config, up);
         seen.without_primary += u32::from(primary.is_none());
@@ -250,21 +266,28 @@ fn is_moving(state: &ControlState, config: &GroupConfig) -> bool {
         || !config.nodes().all(wanted)
 }
 
-fn moves(state: &ControlState) -> Vec<Value> {
-    let moving = state.groups().filter(|(_, config)| is_moving(state, config));
+fn moves<'a>(
+    state: &ControlState,
+    groups: impl Iterator<Item = (Group, &'a GroupConfig)>,
+) -> Vec<Value> {
+    let moving = groups.filter(|(_, config)| is_moving(state, config));
     let told = |(group, config): (Group, &GroupConfig)| {
         let mut holders: Vec<u64> =
             config.in_sync.iter().map(|member| member.node.number()).collect();
         if let Some(primary) = config.primary {
             holders.sort_by_key(|holder| *holder != primary.node.number());
         }
-        json!({
+        let mut entry = json!({
             "group": group.number(),
-            "slots": slots(group),
             "holders": holders,
             "copying": numbers(&config.learners),
             "target": numbers(&config.target),
-        })
+        });
+        match group.is_pinned() {
+            true => entry["database"] = json!(group.database().number()),
+            false => entry["slots"] = json!(slots(group)),
+        }
+        entry
     };
     moving.take(ADMIN_MOVES_TOLD_MAX).map(told).collect()
 }
