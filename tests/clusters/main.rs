@@ -11,6 +11,7 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod conformance;
+mod databases;
 mod demo;
 #[path = "../support/demo_world.rs"]
 mod demo_world;
