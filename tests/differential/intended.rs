@@ -51,8 +51,12 @@ fn number(reply: &Reply) -> Option<(f64, usize)> {
 
 /// Arguments are checked before keys, and a syntax error may be worded differently.
 pub(crate) fn is_refused_differently(command: &Command, ours: &Reply, theirs: &Reply) -> bool {
-    const ABOUT_KEYS: [&str; 3] =
-        ["WRONGTYPE", "ERR could not decode requested", "ERR The specified keys must contain"];
+    const ABOUT_KEYS: [&str; 4] = [
+        "WRONGTYPE",
+        "BUSYKEY",
+        "ERR could not decode requested",
+        "ERR The specified keys must contain",
+    ];
     let is_about_key = |text: &str| ABOUT_KEYS.iter().any(|start| text.starts_with(start));
     if !ours.error().is_some_and(|text| text.starts_with("ERR ") && !is_about_key(text)) {
         return false;

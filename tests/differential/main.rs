@@ -17,6 +17,7 @@ mod cluster_nodes;
 #[path = "../support/common.rs"]
 mod common;
 mod compare;
+mod dialogue;
 mod generate;
 mod grammar;
 mod intended;

@@ -17,6 +17,14 @@ pub(crate) fn normalise(command: &Command, ours: &mut Reply, theirs: &mut Reply)
         normalise_order(command, reply);
     }
     match command.name() {
+        // Redis may return an element more than once.
+        "SCAN" | "SSCAN" | "HSCAN" | "ZSCAN" => {
+            if let [_, Reply::List(_, items)] = theirs.items_mut() {
+                let mut entries: Vec<&[Reply]> = items.chunks(scan_width(command)).collect();
+                entries.dedup();
+                *items = entries.concat();
+            }
+        }
         "TTL" | "HTTL" => align(ours, theirs, CLOCK_SLACK_SECONDS, 1..i64::MAX),
         "PTTL" | "HPTTL" => align(ours, theirs, CLOCK_SLACK_MS, 1..i64::MAX),
         "EXPIRETIME" | "HEXPIRETIME" => {
@@ -38,11 +46,13 @@ fn normalise_order(command: &Command, reply: &mut Reply) {
     match command.name() {
         "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "HKEYS" | "HVALS" | "KEYS" => sort(reply, 1),
         "HGETALL" => sort(reply, 2),
-        name @ ("SSCAN" | "HSCAN" | "ZSCAN") => {
+        "SCAN" | "SSCAN" | "HSCAN" | "ZSCAN" => {
             if let [_, page] = reply.items_mut() {
-                sort(page, if name == "SSCAN" || command.has("NOVALUES") { 1 } else { 2 });
+                sort(page, scan_width(command));
             }
         }
+        // The encodings differ. Each server restores the payload of the other.
+        "DUMP" => keep_shape(reply),
         "SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER" if command.has(ALL) => {
             let is_flat = matches!(reply.items(), [Reply::Bulk(_), ..]);
             sort(reply, if is_flat && has_any(&["WITHVALUES", "WITHSCORES"]) { 2 } else { 1 });
@@ -55,6 +65,11 @@ fn normalise_order(command: &Command, reply: &mut Reply) {
         }
         _ => {}
     }
+}
+
+/// How many elements of a scan's reply belong together.
+fn scan_width(command: &Command) -> usize {
+    if matches!(command.name(), "SCAN" | "SSCAN") || command.has("NOVALUES") { 1 } else { 2 }
 }
 
 /// Sorts a list whose entries consist of `width` elements each.

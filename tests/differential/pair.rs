@@ -1,6 +1,7 @@
 //! Runs a test case on both servers, and shrinks one that shows a difference.
 
 use crate::compare::{Difference, Outcome, compare};
+use crate::dialogue::{complete_scan, ends_pipeline, with_payload};
 use crate::servers::Server;
 use crate::wire::{Command, Reply};
 
@@ -77,10 +78,24 @@ impl Pair {
     }
 
     fn exchange(&mut self, commands: &[Command]) -> (Vec<Reply>, Vec<Reply>) {
-        self.ours.send(commands);
-        self.theirs.send(commands);
-        let mut ours = self.ours.receive(commands.len());
-        let mut theirs = self.theirs.receive(commands.len());
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let (mut our_dump, mut their_dump) = (Vec::new(), Vec::new());
+        for pipeline in commands.split_inclusive(ends_pipeline) {
+            self.ours.send(&with_payload(pipeline, &their_dump));
+            self.theirs.send(&with_payload(pipeline, &our_dump));
+            let last = &pipeline[pipeline.len() - 1];
+            for (server, replies, dump) in [
+                (&mut self.ours, &mut ours, &mut our_dump),
+                (&mut self.theirs, &mut theirs, &mut their_dump),
+            ] {
+                replies.extend(server.receive(pipeline.len()));
+                match replies.last_mut() {
+                    Some(Reply::Bulk(payload)) if last.name() == "DUMP" => dump.clone_from(payload),
+                    Some(reply) => complete_scan(server, last, reply),
+                    None => {}
+                }
+            }
+        }
         if !self.is_exact {
             ours.iter_mut().chain(&mut theirs).for_each(keep_error_codes);
         }
