@@ -306,6 +306,8 @@ pub enum ClusterOp {
     CountKeysInSlot,
     /// CLUSTER GETKEYSINSLOT.
     GetKeysInSlot,
+    /// CLUSTER SLOT-STATS.
+    SlotStats,
     /// CLUSTER LINKS.
     Links,
     /// CLUSTER REPLICAS and SLAVES.

@@ -18,7 +18,7 @@ use crate::command::{ScanOp, SpaceOp, Time};
 use crate::limits::WALK_ITEMS_PER_LOCK;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
-use cluster::slot::{Group, Slot};
+use cluster::slot::{Group, SLOTS_PER_GROUP, Slot};
 
 /// Which groups a question is about; `None`: all.
 pub(super) type Within<'a> = Option<&'a GroupSet>;
@@ -77,6 +77,21 @@ pub(super) fn keys_in_slot(
                 more = visit(name);
             }
         });
+    }
+}
+
+impl Engine {
+    /// The number of live keys in each slot of a group. Locks the shard for a limited number of
+    /// items at a time.
+    pub fn keys_per_slot(&self, group: Group, now: Time) -> [u64; SLOTS_PER_GROUP as usize] {
+        let mut counts = [0; SLOTS_PER_GROUP as usize];
+        let mut cursor = Some(Cursor { group, position: 0 });
+        while let Some(at) = cursor.filter(|at| at.group == group) {
+            cursor = at.step_anyway(self, WALK_ITEMS_PER_LOCK, now, |name, _| {
+                counts[usize::from(Slot::of(name).number() % SLOTS_PER_GROUP)] += 1;
+            });
+        }
+        counts
     }
 }
 

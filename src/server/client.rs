@@ -26,6 +26,7 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         let args = call.args.from(2);
+        session.show_transaction();
         match op {
             ClientOp::Help => introspect::help(call.spec, out),
             ClientOp::Id => out.integer(id(&session.client)),
@@ -207,6 +208,7 @@ pub(super) fn flags(client: &Client, tracking: &Tracking) -> String {
     for (is, letter) in [
         (client.subscriptions(Kind::Monitor) > 0, 'O'),
         (client.is_subscriber(), 'P'),
+        (client.queued_commands() >= 0, 'x'),
         (client.is_waiting(), 'b'),
         (tracker.is_some(), 't'),
         (tracker.is_some_and(Tracker::is_broken), 'R'),
@@ -237,12 +239,13 @@ fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
     let redirect =
         tracker.map_or(-1, |t| i64::try_from(t.options.redirect.unwrap_or(0)).unwrap_or(i64::MAX));
     let (query, output) = (client.query_bytes.get(), client.output_bytes.get());
+    let (multi, watch) = (client.queued_commands(), client.watched_keys());
     let mut line = String::with_capacity(320);
     // Writing to a String cannot fail.
     let _ = writeln!(
         line,
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db={} sub={sub} \
-         psub={psub} ssub={ssub} multi=-1 watch=0 qbuf={query} qbuf-free=0 argv-mem=0 \
+         psub={psub} ssub={ssub} multi={multi} watch={watch} qbuf={query} qbuf-free=0 argv-mem=0 \
          multi-mem=0 rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={} events={} cmd={} \
          user=default redir={redirect} resp={} lib-name={} lib-ver={} io-thread={}",
         client.id,

@@ -178,7 +178,14 @@ fn memory(text: &mut Text, reading: &Reading) {
     let (used, dataset) = (reading.sum(|s| s.used_bytes), reading.dataset_bytes());
     let percent =
         |part: u64, whole: u64| format!("{:.2}%", ratio(part as f64 * 100.0, whole as f64));
-    text.fields(reading, "used_memory+ used_memory_rss+ used_memory_peak+");
+    // Tools divide by these, which are never 0 in Redis.
+    let nonzero = |text: &mut Text, name: &str, bytes: u64| {
+        text.field(name, bytes.max(1));
+        text.field(&format!("{name}_human"), human(bytes.max(1)));
+    };
+    nonzero(text, "used_memory", used);
+    text.fields(reading, "used_memory_rss+");
+    nonzero(text, "used_memory_peak", reading.memory_peak_bytes);
     text.field("used_memory_peak_perc", percent(used, reading.memory_peak_bytes));
     text.fields(reading, "used_memory_overhead used_memory_startup:0 used_memory_dataset");
     text.field("used_memory_dataset_perc", percent(dataset, used));

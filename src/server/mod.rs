@@ -64,6 +64,8 @@ pub struct Server {
     /// `None` if data is kept in memory only.
     snapshots: Option<Arc<Snapshotter>>,
     backups: Backups,
+    /// Held while CLUSTER SLOT-STATS counts keys, so that it takes one thread at most.
+    slot_stats_turn: Arc<tokio::sync::Mutex<()>>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
     first_worker: OnceLock<libc::pid_t>,
@@ -110,6 +112,7 @@ impl Server {
             identity,
             snapshots: None,
             backups: Backups::default(),
+            slot_stats_turn: Arc::default(),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
             first_worker: OnceLock::new(),
@@ -147,11 +150,11 @@ impl Sessions for Server {
             SessionOp::Message(op) => return self.message(op, call, session, out),
             SessionOp::Client(op) => return self.client(op, call, session, out),
             SessionOp::Command(op) => introspect::execute(op, args, glob_match, out),
-            SessionOp::Cluster(op) => self.clustered(op, call, session, out),
+            SessionOp::Cluster(op) => return self.clustered(op, call, session, out),
             SessionOp::Wait if call.spec.name == "waitaof" => {
-                return self.wait_aof(args, session, out);
+                return self.wait_aof(call, session, out);
             }
-            SessionOp::Wait => return self.wait(args, session, out),
+            SessionOp::Wait => return self.wait(call, session, out),
             SessionOp::Sentinel => return self.sentinel(args, session, out),
             SessionOp::Crabcache(op) => return self.admin_cluster(op, args, session, out),
             SessionOp::Node(op) => return self.node(op, call, session, out),

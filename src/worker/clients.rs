@@ -3,6 +3,7 @@
 //! numbers in their own connection's entry. Knows no command and no socket.
 
 use super::connection::mail::Mail;
+use super::pipeline::transaction::Transaction;
 use super::scheduler::connections::Bell;
 use super::session::Pending;
 use crate::clock;
@@ -15,7 +16,9 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{
+    AtomicBool, AtomicI32, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+};
 use std::sync::{Arc, OnceLock};
 
 /// A connection as seen by others. Only its own worker writes, and anyone can read.
@@ -43,6 +46,10 @@ pub struct Client {
     no_touch: AtomicBool,
     /// The selected database, under the number that the client knows.
     database: AtomicU8,
+    /// Number of commands queued since MULTI; -1 outside of a transaction.
+    queued: AtomicI32,
+    /// Number of watched keys.
+    watched: AtomicU32,
     bell: Mutex<Option<Bell>>,
     /// What it receives without a request.
     pub(super) mail: Mutex<Option<Arc<Mail>>>,
@@ -84,6 +91,8 @@ pub struct Pulse {
     held: AtomicBool,
     /// Whether messages wait.
     mail: AtomicBool,
+    /// Whether it queues commands or watches keys.
+    has_transaction: AtomicBool,
 }
 
 impl Deref for Client {
@@ -161,6 +170,8 @@ impl Client {
             subscribed: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             database: AtomicU8::new(0),
+            queued: AtomicI32::new(-1),
+            watched: AtomicU32::new(0),
             bell: Mutex::default(),
             mail: Mutex::default(),
             subscriber: Mutex::default(),
@@ -206,6 +217,27 @@ impl Client {
     /// The worker that serves the connection.
     pub fn worker(&self) -> usize {
         self.worker.load(Ordering::Relaxed)
+    }
+
+    /// Number of commands queued since MULTI; -1 outside of a transaction.
+    pub fn queued_commands(&self) -> i32 {
+        self.queued.load(Ordering::Relaxed)
+    }
+
+    /// Number of keys that the connection watches.
+    pub fn watched_keys(&self) -> u32 {
+        self.watched.load(Ordering::Relaxed)
+    }
+
+    /// Publishes what the connection has queued and watches.
+    #[inline]
+    pub(super) fn show_transaction(&self, transaction: Option<&Transaction>) {
+        if transaction.is_some() || self.has_transaction.load(Ordering::Relaxed) {
+            let (queued, watched) = transaction.map_or((None, 0), Transaction::sizes);
+            self.has_transaction.store(transaction.is_some(), Ordering::Relaxed);
+            self.queued.store(queued.map_or(-1, |count| count as i32), Ordering::Relaxed);
+            self.watched.store(watched as u32, Ordering::Relaxed);
+        }
     }
 
     /// The last command.

@@ -183,6 +183,12 @@ impl Session {
         self.forget_caching();
     }
 
+    /// Publishes what the connection has queued and watches, for CLIENT LIST.
+    #[inline]
+    pub fn show_transaction(&self) {
+        self.client.show_transaction(self.transaction.as_deref());
+    }
+
     /// The argument of CLIENT CACHING no longer counts.
     pub(super) fn forget_caching(&mut self) {
         if let Some(tracked) = &mut self.tracked {

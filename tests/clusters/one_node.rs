@@ -357,6 +357,40 @@ fn keys_of_a_slot_are_counted_and_listed() {
 }
 
 #[test]
+fn slot_stats_count_the_keys_of_the_slots_that_a_node_leads() {
+    let world = World::start(2, &[]);
+    world.publish(&|group| vec![usize::from(group.number() < 512)]);
+    let mut client = world.connect(0);
+    client.check(&["MSET", "{foo}1", "v", "{foo}2", "v"], "+OK\r\n");
+    client.check(&["SET", "a", "v"], "+OK\r\n");
+    let row =
+        |(slot, keys): &(u16, u8)| format!("*2\r\n:{slot}\r\n*2\r\n$9\r\nkey-count\r\n:{keys}\r\n");
+    for (query, rows) in [
+        ("SLOTSRANGE 12181 12182", &[(12181, 0), (12182, 2)][..]),
+        ("SLOTSRANGE 0 8192", &[(8192, 0)]),
+        ("ORDERBY key-count LIMIT 3", &[(12182, 2), (15495, 1), (8192, 0)]),
+        ("ORDERBY key-count ASC LIMIT 1", &[(8192, 0)]),
+    ] {
+        let reply = format!("*{}\r\n{}", rows.len(), rows.iter().map(row).collect::<String>());
+        let command = format!("CLUSTER SLOT-STATS {query}\r\n");
+        client.send(format!("{command}MULTI\r\n{command}EXEC\r\n"));
+        client.expect(format!("{reply}+OK\r\n+QUEUED\r\n*1\r\n{reply}"));
+    }
+    for (query, error) in [
+        ("SLOTSRANGE 3 1", "greater than end slot"),
+        ("SLOTSRANGE 0 16384", "out of range slot"),
+        ("SLOTSRANGE 0", "wrong number of arguments"),
+        ("ORDERBY cpu-usec", "Unrecognized sort metric"),
+        ("ORDERBY key-count LIMIT 0", "between 1 and 16384"),
+        ("ORDERBY key-count LIMIT", "syntax error"),
+        ("ORDERBY key-count ASC DESC", "Multiple filters"),
+    ] {
+        client.send(format!("CLUSTER SLOT-STATS {query}\r\n"));
+        assert!(client.line().contains(error), "{query}");
+    }
+}
+
+#[test]
 fn what_changes_a_redis_cluster_names_the_command_to_use() {
     let world = World::start(1, &[]);
     let mut client = world.connect(0);

@@ -81,6 +81,7 @@ fn who_forwards_sees_one_cache() {
     for words in [&["CLUSTER", "SLOTS"][..], &["CLUSTER", "INFO"], &["READONLY"], &["ASKING"]] {
         client.check(words, disabled);
     }
+    client.check(&["CLUSTER", "FAILOVER"], "-ERR use `crabcache cluster failover`\r\n");
     client.check(&["SET", "foo", "there"], "+OK\r\n");
     client.check(&["SET", "bar", "here"], "+OK\r\n");
     world.connect(1).check(&["GET", "foo"], "$5\r\nthere\r\n");

@@ -45,4 +45,14 @@ fn waitaof_counts_primaries_and_replicas(nodes: &Nodes) {
     client.send_command(&["WAITAOF", "1", "2", "200"]);
     client.skip(2);
     assert_ne!(client.line(), ":2");
+    // In a script they wait neither for replicas nor for the shard that the script holds.
+    let script = "redis.call('SET', KEYS[1], 8)
+        return {redis.call('WAIT', 2, 0), redis.call('WAITAOF', 1, 2, 0)}";
+    let nothing = "*2\r\n:0\r\n*2\r\n:0\r\n:0\r\n";
+    nodes.plain(1).check(&["EVAL", script, "1", "a"], nothing);
+    within("WAIT in a script counts the replica", || {
+        let mut client = nodes.plain(1);
+        client.send_command(&["EVAL", "return redis.call('WAIT', 2, 0)", "0"]);
+        client.line() == ":1"
+    });
 }

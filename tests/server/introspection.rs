@@ -105,3 +105,49 @@ fn main_thread_cpu_time_grows_with_the_work_of_the_first_worker() {
         time.expect("the field").parse::<f64>().expect("seconds") > 0.0
     });
 }
+
+#[test]
+fn wait_and_waitaof_return_at_once_in_scripts_and_transactions() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node = Node::start(&[&format!("data.dir={}", directory.path().display())]);
+    node.until("the data is loaded", |client| {
+        client.send_command(&["DBSIZE"]);
+        client.line() == ":0"
+    });
+    let mut client = node.connect();
+    let script = "redis.call('SET', KEYS[1], 1)
+        return {redis.call('WAIT', 1, 0), redis.call('WAITAOF', 1, 1, 0)}";
+    client.check(&["EVAL", script, "1", "a"], "*2\r\n:0\r\n*2\r\n:0\r\n:0\r\n");
+    let transaction = "MULTI\r\nWAIT 1 0\r\nWAITAOF 1 1 0\r\nEXEC\r\n";
+    eventually("the write is on disk", || {
+        client.send(transaction);
+        client.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:0\r\n*2\r\n");
+        [client.line(), client.line()] == [":1", ":0"]
+    });
+}
+
+#[test]
+fn client_list_shows_queued_commands_and_watched_keys() {
+    let node = Node::start(&[]);
+    let (mut client, mut observer) = (node.connect(), node.connect());
+    let mut check = |flags: &str, numbers: &str| {
+        let line = observer.text(&["CLIENT", "LIST", "NAME", "queuer"]);
+        assert!(line.contains(flags) && line.contains(numbers), "{line}");
+    };
+    client.send("CLIENT SETNAME queuer\r\nWATCH a b\r\n");
+    client.skip(2);
+    check(" flags=N ", " multi=-1 watch=2 ");
+    client.send("MULTI\r\nPING\r\n");
+    client.skip(2);
+    check(" flags=x ", " multi=1 watch=2 ");
+    client.check(&["EXEC"], "*1\r\n+PONG\r\n");
+    check(" flags=N ", " multi=-1 watch=0 ");
+}
+
+#[test]
+fn an_empty_node_reports_memory_that_tools_can_divide_by() {
+    let node = Node::start(&[]);
+    let info = node.connect().text(&["INFO", "memory"]);
+    assert!(info.contains("used_memory:") && !info.contains("used_memory:0"), "{info}");
+    assert!(!info.contains("used_memory_peak:0"), "{info}");
+}

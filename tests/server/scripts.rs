@@ -47,7 +47,7 @@ fn commands_that_scripts_may_not_use_are_refused() {
         assert!(line.starts_with(&format!("-{text}")), "{command:?}: {line}");
     };
     let not_allowed = "ERR This Redis command is not allowed from script";
-    for call in ["'EVAL', 'return 1', 0", "'MULTI'", "'SHUTDOWN'", "'WAIT', 1, 1"] {
+    for call in ["'EVAL', 'return 1', 0", "'MULTI'", "'SHUTDOWN'"] {
         refused(&["EVAL", &format!("return redis.call({call})"), "0"], not_allowed);
     }
     let unknown = "ERR Unknown Redis command called from script";

@@ -4,6 +4,22 @@ use crate::command::session::{ClusterChange, ClusterOp, SessionOp};
 use crate::command::spec::Flag::{Admin, Loading, NoScript, Stale};
 use crate::command::spec::{Argument, Docs, Family, Spec};
 
+const SLOTS_RANGE: Argument = Argument::block(
+    "slotsrange",
+    &[Argument::integer("start-slot"), Argument::integer("end-slot")],
+)
+.token("SLOTSRANGE");
+const ORDER_BY: Argument = Argument::block(
+    "orderby",
+    &[
+        Argument::string("metric"),
+        Argument::integer("limit").token("LIMIT").optional(),
+        Argument::one_of("order", &[Argument::flag("asc", "ASC"), Argument::flag("desc", "DESC")])
+            .optional(),
+    ],
+)
+.token("ORDERBY");
+
 /// The rows; subcommands follow their command.
 pub(super) const ROWS: &[Spec] = &[
     Spec::container("cluster", Family::Server).docs(
@@ -77,6 +93,19 @@ pub(super) const ROWS: &[Spec] = &[
         &Docs::new("Returns the key names in a hash slot.", "3.0.0", "cluster")
             .complexity("O(N) where N is the number of requested keys")
             .arguments(&[Argument::integer("slot"), Argument::integer("count")]),
+    ),
+    Spec::session(
+        "cluster|slot-stats",
+        -4,
+        Family::Server,
+        SessionOp::Cluster(ClusterOp::SlotStats),
+    )
+    .flags(&[Stale])
+    .tips(&["nondeterministic_output", "request_policy:all_shards"])
+    .docs(
+        &Docs::new("Returns the number of keys in the slots of a node.", "8.2.0", "cluster")
+            .complexity("O(N) where N is the number of keys in the groups of the slots")
+            .arguments(&[Argument::one_of("filter", &[SLOTS_RANGE, ORDER_BY])]),
     ),
     Spec::session("cluster|myshardid", 2, Family::Server, SessionOp::Cluster(ClusterOp::MyId))
         .flags(&[Stale])

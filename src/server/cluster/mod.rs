@@ -3,6 +3,7 @@
 
 mod nodes;
 mod refused;
+mod slot_stats;
 mod slots;
 mod wait;
 pub(super) mod wait_aof;
@@ -13,7 +14,7 @@ use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ClusterOp;
 use crate::dispatch::{Answer, ClusterView, TopologyAnswer, encoded};
-use crate::worker::{Call, Session};
+use crate::worker::{Call, Pause, Session};
 use cluster::node::NodeId;
 use cluster::slot::Slot;
 use std::sync::Arc;
@@ -42,14 +43,19 @@ impl Server {
         call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
-    ) {
+    ) -> Option<Pause> {
         let args = call.args.from(2);
         let view = self.seen_by(session);
         let Some(view) = view.as_deref() else {
-            return match op == ClusterOp::KeySlot {
-                true => key_slot(args, out),
-                false => out.error(NO_CLUSTER),
-            };
+            match op {
+                ClusterOp::KeySlot => key_slot(args, out),
+                // No client sends these to detect a cluster; operators do, on any port.
+                ClusterOp::Change(change) if self.shared.views.is_on() => {
+                    out.error(refused::instead(change));
+                }
+                _ => out.error(NO_CLUSTER),
+            }
+            return None;
         };
         match op {
             ClusterOp::ReadOnly | ClusterOp::ReadWrite => {
@@ -67,6 +73,7 @@ impl Server {
             ClusterOp::KeySlot => key_slot(args, out),
             ClusterOp::CountKeysInSlot => self.count_keys(args, call, out),
             ClusterOp::GetKeysInSlot => self.list_keys(args, call, out),
+            ClusterOp::SlotStats => return self.slot_stats(view, call, session, out),
             ClusterOp::Replicas => {
                 if known(view, session.entrance, args.get(0), out).is_some() {
                     out.array(0);
@@ -79,6 +86,7 @@ impl Server {
             }
             ClusterOp::Change(change) => out.error(refused::instead(change)),
         }
+        None
     }
 
     fn count_keys(&self, args: Args<'_>, call: &Call<'_>, out: &mut Answer<'_>) {

@@ -3,12 +3,11 @@
 
 use super::super::Server;
 use crate::clock;
-use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, encoded};
 use crate::limits;
-use crate::worker::{Pause, Session, Shared};
+use crate::worker::{Call, Pause, Session, Shared};
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
@@ -46,15 +45,20 @@ pub(super) fn parse_timeout(word: &[u8]) -> Result<u64, &'static str> {
 impl Server {
     pub(in crate::server) fn wait(
         &self,
-        args: Args<'_>,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
+        let args = call.args;
         let Some(wanted) = number::integer(args.get(1)) else {
             out.error(errors::NOT_AN_INTEGER);
             return None;
         };
         let nanos = parse_timeout(args.get(2)).map_err(|text| out.error(text)).ok()? * 1_000_000;
+        if !call.may_wait {
+            out.integer(i64::from(replicas_now(&self.shared, session).unwrap_or(0)));
+            return None;
+        }
         let until_nanos = clock::monotonic_nanos().saturating_add(nanos);
         let wanted = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX);
         let wrote = session.wrote().map(|groups| (groups, session.wrote_nanos()));
@@ -80,6 +84,22 @@ impl Server {
         }
         None
     }
+}
+
+/// The number of replicas that have the connection's writes, for WAIT in a script or transaction.
+/// `None` if finding out means waiting: for another node, or for a shard that the script may hold.
+fn replicas_now(shared: &Shared, session: &Session) -> Option<u32> {
+    let (view, known) = (shared.views.get()?, shared.others.copies.get()?);
+    let wrote = session.wrote();
+    if wrote.as_ref().is_some_and(|groups| known.took(groups, session.wrote_nanos())) {
+        return None;
+    }
+    let replicas = |group| {
+        let (_, seq) = shared.engine.try_log_position(group)?;
+        view.primary_of().contains(group).then(|| known.copies(group, seq))
+    };
+    // `None` is less than any number.
+    wrote.as_ref().unwrap_or(view.primary_of()).iter().map(replicas).min()?
 }
 
 impl Wait {

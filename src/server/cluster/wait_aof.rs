@@ -13,7 +13,7 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, encoded};
 use crate::limits::{WAIT_REASK_MS, WAIT_STEP_MS};
 use crate::wal::log::LogState;
-use crate::worker::{Pause, Session, Shared};
+use crate::worker::{Call, Pause, Session, Shared};
 use cluster::record::Seq;
 use cluster::slot::Group;
 use serde::{Deserialize, Serialize};
@@ -33,18 +33,30 @@ struct Synced {
     replicas: u64,
 }
 
+impl Synced {
+    fn write(self, out: &mut impl ReplyWriter) {
+        out.array(2);
+        out.integer(self.primaries.cast_signed());
+        out.integer(self.replicas.cast_signed());
+    }
+}
+
 impl Server {
     pub(in crate::server) fn wait_aof(
         &self,
-        args: Args<'_>,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let (wanted, longest) = parse(args).map_err(|text| out.error(text)).ok()?;
+        let (wanted, longest) = parse(call.args).map_err(|text| out.error(text)).ok()?;
         if wanted.primaries > 0 && self.shared.log.is_none() {
             out.error(
                 "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
             );
+            return None;
+        }
+        if !call.may_wait {
+            synced_now(&self.shared).write(out);
             return None;
         }
         let (peers, version) = (self.peers(), session.version);
@@ -59,11 +71,7 @@ impl Server {
                 forget_writes();
                 return encoded(version, |out| out.error(TAKEN));
             }
-            encoded(version, |out| {
-                out.array(2);
-                out.integer(synced.primaries.cast_signed());
-                out.integer(synced.replicas.cast_signed());
-            })
+            encoded(version, |out| synced.write(out))
         });
         Some(Pause::Reply)
     }
@@ -78,6 +86,12 @@ fn parse(args: Args<'_>) -> Result<(Synced, Duration), &'static str> {
     let replicas = number::integer(args.get(2)).and_then(|count| u64::try_from(count).ok());
     let replicas = replicas.ok_or("ERR value is out of range, must be positive")?;
     Ok((Synced { primaries, replicas }, Duration::from_millis(parse_timeout(args.get(3))?)))
+}
+
+/// What is known without waiting for other nodes or for locked shards, in a script or transaction.
+fn synced_now(shared: &Shared) -> Synced {
+    let synced = synced_groups(shared, &last_records(shared));
+    Synced { primaries: u64::from(synced.is_superset(&existing_groups(shared))), replicas: 0 }
 }
 
 /// Updates `synced` until it reaches `wanted`.

@@ -219,6 +219,7 @@ impl Connection {
     /// Sends the replies or keeps them, and goes on unless the connection must pause.
     #[inline]
     fn executed(&mut self, desk: &mut Desk, next: Next, worker: &Worker) -> ControlFlow<Pause> {
+        self.state.session.show_transaction();
         if desk.tools.held.is_some()
             && let Some(condition) = desk.tools.held.take()
         {

@@ -69,6 +69,13 @@ impl Transaction {
         !self.is_watching() && self.queue.as_ref().is_some_and(is_plain)
     }
 
+    /// The number of queued commands, after MULTI, and the number of watched keys. A WATCH on
+    /// another node counts as one key.
+    pub(crate) fn sizes(&self) -> (Option<usize>, usize) {
+        let watched = self.watches.iter().map(Watch::len).sum::<usize>() + self.tickets.len();
+        (self.queue.as_ref().map(Queue::len), watched)
+    }
+
     /// Memory that it takes, without large values.
     pub(crate) fn held_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, Queue::held_bytes)
@@ -99,14 +106,14 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         SessionOp::Client(op) => op != ClientOp::Reply,
         SessionOp::Message(op) => !op.subscribes() && op != MessageOp::Monitor,
         SessionOp::Transaction(op) => op == TransactionOp::Unwatch,
-        SessionOp::Wait
-        | SessionOp::Sentinel
+        SessionOp::Sentinel
         | SessionOp::Crabcache(_)
         | SessionOp::Save(_)
         | SessionOp::Shutdown
         | SessionOp::Debug
         | SessionOp::Backup(_) => false,
         SessionOp::Help
+        | SessionOp::Wait
         | SessionOp::Command(_)
         | SessionOp::Cluster(_)
         | SessionOp::Node(_)
