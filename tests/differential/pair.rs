@@ -7,6 +7,8 @@ use crate::wire::{Command, Reply};
 
 /// How often a test case is run again to shrink it.
 const SHRINK_RUNS_MAX: usize = 120;
+/// The databases that the grammar uses.
+const DATABASES: [&[u8]; 3] = [b"0", b"1", b"2"];
 
 /// CrabCache and the reference.
 pub(crate) struct Pair {
@@ -28,7 +30,18 @@ impl Pair {
     /// Compares the replies and then all data. The commands that read the data are added to `case`.
     pub(crate) fn check(&mut self, case: &mut Case) -> Outcome {
         let mut outcome = self.replay(case);
-        let mut commands = vec![Command::new(&[b"KEYS", b"*"])];
+        for database in DATABASES {
+            if matches!(outcome, Outcome::Same) {
+                outcome = self.compare_data(case, database);
+            }
+        }
+        outcome
+    }
+
+    fn compare_data(&mut self, case: &mut Case, database: &[u8]) -> Outcome {
+        let mut outcome = Outcome::Same;
+        let mut commands =
+            vec![Command::new(&[b"SELECT", database]), Command::new(&[b"KEYS", b"*"])];
         while matches!(outcome, Outcome::Same) && !commands.is_empty() {
             let (ours, theirs) = self.exchange(&commands);
             outcome = compare(&commands, &ours, &theirs);
