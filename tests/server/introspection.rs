@@ -109,7 +109,8 @@ fn main_thread_cpu_time_grows_with_the_work_of_the_first_worker() {
 #[test]
 fn wait_and_waitaof_return_at_once_in_scripts_and_transactions() {
     let directory = tempfile::tempdir().expect("a directory");
-    let node = Node::start(&[&format!("data.dir={}", directory.path().display())]);
+    let node =
+        Node::start(&[&format!("data.dir={}", directory.path().display()), "wal.policy=async"]);
     node.until("the data is loaded", |client| {
         client.send_command(&["DBSIZE"]);
         client.line() == ":0"
