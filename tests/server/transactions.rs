@@ -436,3 +436,13 @@ fn unsubscribe_can_be_queued() {
     client.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n");
     client.expect("*3\r\n$11\r\nunsubscribe\r\n$4\r\nnews\r\n:0\r\n+OK\r\n");
 }
+
+#[test]
+fn an_offset_that_needs_no_memory_does_not_abort_a_transaction() {
+    let node = Node::start(&["memory.max_memory=64MiB"]);
+    let mut client = node.connect();
+    client.send("MULTI\r\nSETRANGE a 99999999999 x\r\nSETRANGE a 99999999 \"\"\r\nEXEC\r\n");
+    client.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n");
+    assert!(client.line().starts_with("-ERR string exceeds maximum allowed size"));
+    client.expect(":0\r\n");
+}

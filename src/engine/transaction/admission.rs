@@ -100,7 +100,10 @@ impl Transaction<'_> {
     pub fn implied_bytes(&mut self, needs: &Requirements<'_>) -> u64 {
         // Several commands may extend the same string.
         let mut lens = BTreeMap::new();
-        for (name, len) in &needs.extended {
+        // A command that would exceed the longest value fails by itself, and needs no memory.
+        let len_max =
+            self.guards.iter_mut().next().map_or(0, |shard| shard.store().value_bytes_max());
+        for (name, len) in needs.extended.iter().filter(|(_, len)| *len < len_max as u64) {
             let longest: &mut u64 = lens.entry(*name).or_default();
             *longest = (*len).max(*longest);
         }
@@ -135,7 +138,7 @@ impl Transaction<'_> {
 #[inline]
 pub fn padded_len(op: &KeyOp<'_>) -> u64 {
     match *op {
-        KeyOp::SetRange { offset, .. } => offset,
+        KeyOp::SetRange { offset, value } if !value.is_empty() => offset,
         KeyOp::Typed(TypedOp::Bits(BitsOp::Set(bit, _))) => bit / 8,
         KeyOp::Typed(TypedOp::Bits(BitsOp::Fields(words))) => last_written_bit(words) / 8,
         _ => 0,
