@@ -4,8 +4,16 @@ use crate::command::reply::{Buffering, ReplyWriter};
 use crate::limits::commands::{REPEATED_BYTES_FORWARDED, REPEATED_BYTES_MIN};
 use crate::messages::Message;
 use crate::metrics::WorkerMetrics;
-use crate::resp::{Encoder, Output, Version};
+use crate::resp::{Encoder, Mark, Output, Version};
 use bytes::Bytes;
+
+/// Whether an error means that the cluster cannot serve some keys now. A single Redis has no such
+/// errors. Other uses of TRYAGAIN, for functions and operators, continue in lower case.
+pub(crate) fn is_outage(error: &str) -> bool {
+    ["CLUSTERDOWN ", "UNCERTAIN ", "TRYAGAIN The ", "TRYAGAIN Too many "]
+        .iter()
+        .any(|start| error.starts_with(start))
+}
 
 /// Receives the replies of a batch, and detects errors among them.
 pub struct Answer<'a> {
@@ -14,6 +22,8 @@ pub struct Answer<'a> {
     /// Counts errors by code; `None` if the receiver of the replies counts them.
     metrics: Option<&'a WorkerMetrics>,
     failed: bool,
+    /// Where the first error that reports an outage begins.
+    outage: Option<Mark>,
     buffering: Buffering,
     /// Unsent bytes at which a long reply pauses.
     copied_max: usize,
@@ -34,7 +44,7 @@ impl<'a> Answer<'a> {
     #[inline]
     pub(super) fn uncounted(out: &'a mut Output, version: Version) -> Answer<'a> {
         let (buffering, copied_max) = (Buffering::Copied, usize::MAX);
-        Answer { out, version, metrics: None, failed: false, buffering, copied_max }
+        Answer { out, version, metrics: None, failed: false, outage: None, buffering, copied_max }
     }
 
     /// An answer that writes to the same output, with another limit, and cannot pause.
@@ -93,6 +103,12 @@ impl<'a> Answer<'a> {
         self.out
     }
 
+    /// Where the first error that reports an outage begins; see [`is_outage`].
+    #[inline]
+    pub(crate) fn outage(&self) -> Option<Mark> {
+        self.outage
+    }
+
     /// Whether an error was written since the last call.
     #[inline]
     pub(crate) fn take_failed(&mut self) -> bool {
@@ -120,6 +136,9 @@ impl ReplyWriter for Answer<'_> {
     #[cold]
     fn repeated_error(&mut self, text: &str) {
         self.failed = true;
+        if self.outage.is_none() && is_outage(text) {
+            self.outage = Some(self.out.mark());
+        }
         self.encoder().error(text);
     }
     #[inline]

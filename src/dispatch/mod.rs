@@ -37,6 +37,7 @@ mod wakeup;
 mod watch_tickets;
 
 pub(crate) use admission::{Admission, ExecutedAt};
+pub(crate) use answer::is_outage;
 pub use answer::{Answer, encoded};
 pub use buffers::{Buffers, Left};
 pub use caller::{Caller, Origin};

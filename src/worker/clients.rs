@@ -44,6 +44,7 @@ pub struct Client {
     no_evict: AtomicBool,
     subscribed: AtomicBool,
     no_touch: AtomicBool,
+    closes_in_outage: AtomicBool,
     /// The selected database, under the number that the client knows.
     database: AtomicU8,
     /// Number of commands queued since MULTI; -1 outside of a transaction.
@@ -169,6 +170,7 @@ impl Client {
             no_evict: AtomicBool::new(false),
             subscribed: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            closes_in_outage: AtomicBool::new(false),
             database: AtomicU8::new(0),
             queued: AtomicI32::new(-1),
             watched: AtomicU32::new(0),
@@ -203,6 +205,7 @@ impl Client {
     flag!(is_held, set_held, held, "its answers wait for the disk, not for it");
     flag!(is_subscriber, set_subscriber, subscribed, "it has subscribed to anything");
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
+    flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
 
     /// The selected database, under the number that the client knows.

@@ -124,6 +124,7 @@ impl Session {
         let numbering = listener.map(|listener| listener.numbering).unwrap_or_default();
         // The session keeps the small limits of a client without a token.
         client.set_authenticated(authenticated || listener.is_some_and(|e| e.is_open));
+        client.set_closes_in_outage(numbering.zero.is_pinned());
         let mut session = Session {
             client,
             version: Version::Resp2,

@@ -227,3 +227,32 @@ fn only_sentinel_subscribers_receive_switch_master() {
     assert_eq!(next(&mut plain), "*[pmessage * +switch-master forged]");
     assert_eq!(next(&mut plain), "*[pmessage * news last]");
 }
+
+#[test]
+fn a_standalone_connection_is_closed_instead_of_getting_a_cluster_error() {
+    // These nodes cannot reach each other.
+    let world = start(&[]);
+    let plain = &mut world.connect(1);
+    assert_eq!(ask(plain, "SELECT 16"), "+OK");
+    assert_has(&ask(plain, "GET a"), &["-CLUSTERDOWN"]);
+    let standalone = &mut world.nodes[1].connect(STANDALONE);
+    standalone.send("ECHO first\r\nGET a\r\nECHO last\r\n");
+    assert_eq!(next(standalone), "first");
+    standalone.expect_end();
+}
+
+#[test]
+fn a_node_without_a_lease_closes_the_connections_that_would_wait_for_it() {
+    let world = start(&[]);
+    let node = &world.nodes[0];
+    let [mut idle, mut blocked, mut subscriber] = [STANDALONE; 3].map(|at| node.connect(at));
+    let (mut watcher, mut plain) = (node.connect(SENTINEL), node.connect(0));
+    assert_eq!(ask(&mut idle, "PING"), "+PONG");
+    blocked.send_command(&["BRPOP", "jobs", "0"]);
+    for client in [&mut subscriber, &mut watcher, &mut plain] {
+        assert_eq!(ask(client, "SUBSCRIBE news"), "*[subscribe news :1]");
+    }
+    node.lease.set(0, 0);
+    [idle, blocked, subscriber, watcher].iter_mut().for_each(Client::expect_end);
+    assert_eq!(ask(&mut plain, "PING"), "*[pong ]");
+}

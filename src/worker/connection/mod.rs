@@ -9,6 +9,7 @@ pub(crate) mod incoming_value;
 mod large;
 pub(crate) mod log_limiter;
 pub(crate) mod mail;
+pub(crate) mod outage;
 pub(crate) mod send;
 pub(crate) mod socket;
 pub(crate) mod state;

@@ -1,6 +1,7 @@
 //! The life of a connection between its turns: waiting, and the different ways to end. Cold path.
 
 use super::Connection;
+use super::outage::replies_before_outage;
 use crate::clock;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, encoded};
@@ -225,6 +226,17 @@ impl Connection {
                 return false;
             }
             pending.count_errors(&bytes, last, self.metrics());
+            if pending.is_wanted
+                && self.client().closes_in_outage()
+                && let Some(before) = replies_before_outage(&bytes)
+            {
+                let is_written = self.answer(|out| out.raw(before)).is_ok();
+                pending.end().await;
+                if is_written {
+                    self.goodbye(Linger::WhileWriting).await;
+                }
+                return false;
+            }
             let is_written = !pending.is_wanted || self.answer(|out| out.raw(&bytes)).is_ok();
             // The next part is not requested before the client has received this one.
             if !is_written || self.is_full() && self.flush().await.is_err() {

@@ -292,6 +292,7 @@ fn run_batch(
     tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
     let ended_nanos = clock::monotonic_nanos();
     let (begun, slow) = (&planned[..executed.max(1)], (&state.session, state.slow_nanos));
+    let outage = batch.answer.outage().filter(|_| state.session.client.closes_in_outage());
     let (condition, Progress { rest, may_be_whole, .. }) =
         batch.finish(ended_nanos, slow, begun, commands);
 
@@ -299,6 +300,9 @@ fn run_batch(
         if condition.wrote_without_lease(view, ended_nanos) {
             // Another node may already be primary, so it is unknown whether these are valid.
             out.rollback(mark);
+            pause = Some(Pause::Close);
+        } else if let Some(outage) = outage {
+            out.rollback(outage);
             pause = Some(Pause::Close);
         } else if pause.is_none() && condition.is_throttled(&worker.shared) {
             pause = Some(Pause::Replicas);

@@ -6,6 +6,7 @@ use crate::dispatch::Settings;
 use crate::limits;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
+use crate::worker::connection::outage::LeaseWatch;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::time::Duration;
 pub(crate) async fn sweep(worker: Rc<Worker>) {
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::SWEEP_MS));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut lease = LeaseWatch::default();
     loop {
         ticks.tick().await;
         let settings = worker.shared.status.settings();
@@ -23,6 +25,7 @@ pub(crate) async fn sweep(worker: Rc<Worker>) {
         for (client, reason) in late {
             close(&worker, &client, reason, now);
         }
+        lease.check(&worker);
         worker.scripts.maintain(&worker.shared.scripting);
     }
 }
