@@ -23,7 +23,7 @@ COPY LICENSE NOTICE /
 COPY --from=build --chown=65532:65532 /data /data
 COPY --from=build --chown=65532:65532 /pki /pki
 USER 65532:65532
-EXPOSE 7001 7201 9090 7101/udp 7301/udp
+EXPOSE 7001 7201 7401 26379 9090 7101/udp 7301/udp
 STOPSIGNAL SIGTERM
 # Whether the node is alive, not whether it serves: Swarm replaces what is unhealthy, and a node that
 # loads, or waits for others, must not be replaced.

@@ -3,7 +3,8 @@
 #   docker/build.sh && docker compose -f docker/compose.yaml up -d
 #   redis-cli -c -p 17001      from this machine, by the outer listeners
 #   redis-cli -p 17201         the same for clients that know no cluster
-# Containers of this network use the inner ones: crab1:7001, or crab1:7201.
+#   redis-cli -p 17401         a whole Redis, for job queues; 17501 is its Sentinel port
+# Containers of this network use the inner ones: crab1:7001, 7201, 7401 and 26379.
 
 x-node: &node
   image: ${CRABCACHE_IMAGE:-crabcache:latest}
@@ -23,6 +24,7 @@ x-settings: &settings
   CRABCACHE_SERVER__BIND: 0.0.0.0
   # Only this machine reaches the published ports; take tokens where that is not so.
   CRABCACHE_SERVER__PROTECTED: "false"
+  CRABCACHE_SERVER__SENTINEL_PORT: "26379"
   CRABCACHE_HTTP__BIND: 0.0.0.0
   CRABCACHE_MEMORY__MAX_MEMORY: 192MiB
   CRABCACHE_DATA__DIR: /data
@@ -47,13 +49,22 @@ services:
     <<: *node
     hostname: crab1
     depends_on: {ca: {condition: service_completed_successfully}}
-    ports: ["127.0.0.1:17001:17001", "127.0.0.1:17201:17201", "127.0.0.1:19090:9090"]
+    ports:
+      - "127.0.0.1:17001:17001"
+      - "127.0.0.1:17201:17201"
+      - "127.0.0.1:17401:17401"
+      - "127.0.0.1:17501:17501"
+      - "127.0.0.1:19090:9090"
     volumes: ["pki:/pki:ro", "crab1:/data"]
     environment:
       <<: *settings
       CRABCACHE_SERVER__ADVERTISE: crab1
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab1
-      CRABCACHE_SERVER__LISTENERS: "outer 0.0.0.0:17001 advertise localhost:17001,outer-plain 0.0.0.0:17201 advertise localhost:17201 forward"
+      CRABCACHE_SERVER__LISTENERS: >-
+        outer 0.0.0.0:17001 advertise localhost:17001,
+        outer-plain 0.0.0.0:17201 advertise localhost:17201 forward,
+        outer-standalone 0.0.0.0:17401 advertise localhost:17401 database 16,
+        outer-sentinel 0.0.0.0:17501 advertise localhost:17501 sentinel
       CRABCACHE_CLUSTER__ADVERTISE: crab1
       CRABCACHE_CLUSTER__CA: /pki/node-1/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-1/node.crt
@@ -63,13 +74,22 @@ services:
     <<: *node
     hostname: crab2
     depends_on: {ca: {condition: service_completed_successfully}}
-    ports: ["127.0.0.1:17002:17002", "127.0.0.1:17202:17202", "127.0.0.1:19091:9090"]
+    ports:
+      - "127.0.0.1:17002:17002"
+      - "127.0.0.1:17202:17202"
+      - "127.0.0.1:17402:17402"
+      - "127.0.0.1:17502:17502"
+      - "127.0.0.1:19091:9090"
     volumes: ["pki:/pki:ro", "crab2:/data"]
     environment:
       <<: *settings
       CRABCACHE_SERVER__ADVERTISE: crab2
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab2
-      CRABCACHE_SERVER__LISTENERS: "outer 0.0.0.0:17002 advertise localhost:17002,outer-plain 0.0.0.0:17202 advertise localhost:17202 forward"
+      CRABCACHE_SERVER__LISTENERS: >-
+        outer 0.0.0.0:17002 advertise localhost:17002,
+        outer-plain 0.0.0.0:17202 advertise localhost:17202 forward,
+        outer-standalone 0.0.0.0:17402 advertise localhost:17402 database 16,
+        outer-sentinel 0.0.0.0:17502 advertise localhost:17502 sentinel
       CRABCACHE_CLUSTER__ADVERTISE: crab2
       CRABCACHE_CLUSTER__CA: /pki/node-2/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-2/node.crt
@@ -79,13 +99,22 @@ services:
     <<: *node
     hostname: crab3
     depends_on: {ca: {condition: service_completed_successfully}}
-    ports: ["127.0.0.1:17003:17003", "127.0.0.1:17203:17203", "127.0.0.1:19092:9090"]
+    ports:
+      - "127.0.0.1:17003:17003"
+      - "127.0.0.1:17203:17203"
+      - "127.0.0.1:17403:17403"
+      - "127.0.0.1:17503:17503"
+      - "127.0.0.1:19092:9090"
     volumes: ["pki:/pki:ro", "crab3:/data"]
     environment:
       <<: *settings
       CRABCACHE_SERVER__ADVERTISE: crab3
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab3
-      CRABCACHE_SERVER__LISTENERS: "outer 0.0.0.0:17003 advertise localhost:17003,outer-plain 0.0.0.0:17203 advertise localhost:17203 forward"
+      CRABCACHE_SERVER__LISTENERS: >-
+        outer 0.0.0.0:17003 advertise localhost:17003,
+        outer-plain 0.0.0.0:17203 advertise localhost:17203 forward,
+        outer-standalone 0.0.0.0:17403 advertise localhost:17403 database 16,
+        outer-sentinel 0.0.0.0:17503 advertise localhost:17503 sentinel
       CRABCACHE_CLUSTER__ADVERTISE: crab3
       CRABCACHE_CLUSTER__CA: /pki/node-3/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-3/node.crt
@@ -96,13 +125,22 @@ services:
     profiles: ["more"]
     hostname: crab4
     depends_on: {ca: {condition: service_completed_successfully}}
-    ports: ["127.0.0.1:17004:17004", "127.0.0.1:17204:17204", "127.0.0.1:19093:9090"]
+    ports:
+      - "127.0.0.1:17004:17004"
+      - "127.0.0.1:17204:17204"
+      - "127.0.0.1:17404:17404"
+      - "127.0.0.1:17504:17504"
+      - "127.0.0.1:19093:9090"
     volumes: ["pki:/pki:ro", "crab4:/data"]
     environment:
       <<: *settings
       CRABCACHE_SERVER__ADVERTISE: crab4
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab4
-      CRABCACHE_SERVER__LISTENERS: "outer 0.0.0.0:17004 advertise localhost:17004,outer-plain 0.0.0.0:17204 advertise localhost:17204 forward"
+      CRABCACHE_SERVER__LISTENERS: >-
+        outer 0.0.0.0:17004 advertise localhost:17004,
+        outer-plain 0.0.0.0:17204 advertise localhost:17204 forward,
+        outer-standalone 0.0.0.0:17404 advertise localhost:17404 database 16,
+        outer-sentinel 0.0.0.0:17504 advertise localhost:17504 sentinel
       CRABCACHE_CLUSTER__ADVERTISE: crab4
       CRABCACHE_CLUSTER__CA: /pki/node-4/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-4/node.crt
