@@ -3,7 +3,7 @@
 
 use super::WRONG_USE;
 use super::backup::{Progress, describe, fail, say};
-use crate::wal::backup::{self, Imported};
+use crate::wal::backup::{self, BackupError, DatabaseMap, Imported, Renumbering, describe_sources};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -18,10 +18,13 @@ pub(super) struct RestoreOptions {
     /// appendonlydir. Files may be gzipped.
     #[arg(long, value_name = "PATH", conflicts_with_all = ["from", "verify_only"])]
     rdb: Option<PathBuf>,
-    /// Restore this database of --rdb and ignore the others [default: database 0, with exit code 1
-    /// if others have keys].
+    /// Restore only this database of --rdb, as database 0 [default: all, with their numbers].
     #[arg(long, value_name = "N", requires = "rdb")]
     db: Option<u64>,
+    /// Give a database another number, such as 0=16 for the standalone port. Numbers above 15 need
+    /// this. May be repeated.
+    #[arg(long, value_name = "FROM=TO", requires = "rdb", conflicts_with = "from")]
+    map: Vec<Renumbering>,
     /// Data directory to create. It must be empty or not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "verify_only")]
     data_dir: Option<PathBuf>,
@@ -60,13 +63,20 @@ pub(super) fn run(options: &RestoreOptions) -> ExitCode {
 
 fn import(options: &RestoreOptions, from: &Path, directory: &Path) -> ExitCode {
     let mut progress = Progress::new(options.quiet, "read");
-    let imported = backup::import(from, options.db, directory, &mut |bytes| progress.report(bytes));
-    let Imported { facts, expired, left_behind } = match imported {
+    let map = DatabaseMap::new(options.db, &options.map).map_err(BackupError::Map);
+    let mut seen = |bytes| progress.report(bytes);
+    let imported = map.and_then(|map| backup::import(from, &map, directory, &mut seen));
+    let Imported { facts, databases, expired, left_behind } = match imported {
         Ok(imported) => imported,
+        Err(BackupError::Map(error)) => {
+            eprintln!("crabcache: {error}");
+            return ExitCode::from(WRONG_USE);
+        }
         Err(error) => return fail(&error),
     };
     if !options.quiet {
         say(&format!("restored to {}: {}", directory.display(), describe(&facts)));
+        describe_sources(&databases).iter().for_each(|line| say(line));
         if expired > 0 {
             say(&format!("already expired: {expired} keys"));
         }

@@ -80,8 +80,10 @@ pub const MIGRATE_EXPIRY_MARGIN_MS: u64 = 1000;
 pub const MIGRATE_TRIES_MAX: u32 = 10;
 /// Pause between these tries.
 pub const MIGRATE_PAUSE_MS: u64 = 500;
-/// Values in a row for which the target has no room, after which it ends.
+/// Values in a row for which the target has no room, after which it skips the database.
 pub const MIGRATE_FULL_MAX: u32 = 8;
+/// How long it waits at the end for a replica of the target to have all overwritten keys.
+pub const MIGRATE_REPLICA_WAIT_MS: u64 = 1000;
 /// Keys that it compares at the end.
 pub const MIGRATE_SAMPLE_KEYS: usize = 1000;
 /// Most failed keys that it remembers, so as to report each only once.

@@ -2,11 +2,12 @@
 //! `large`.
 
 use super::budget::Budget;
+use super::inventory::Route;
 use super::large::{Kind, LargeCopy};
 use super::outcome::{Outcome, remaining_ttl};
 use super::report::Report;
 use super::server::Side;
-use super::source::Node;
+use super::source::{Node, Source};
 use super::target::Target;
 use super::verify::Sample;
 use super::{MigrateError, MigrateOptions};
@@ -15,6 +16,9 @@ use crate::cli::client::Reply;
 use crate::cli::cluster::wait::{Line, pause};
 use crate::clock;
 use crate::limits::operators::{MIGRATE_FULL_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
+
+const FULL: &str =
+    "the target is full: raise its memory.max_memory, and run the same command again";
 
 /// A key with its estimated size.
 type SizedKey = (Vec<u8>, u64);
@@ -29,6 +33,13 @@ pub(super) struct Copier<'a> {
     sample: Sample,
     /// Values in a row for which the target had no memory.
     full: u32,
+}
+
+/// What is needed to check the copy of a database.
+pub(super) struct Copied {
+    pub(super) sample: Sample,
+    /// The target's reply, if the copy ended because it was full.
+    pub(super) full: Option<String>,
 }
 
 /// Counts the bytes read, keeps to the rate, and shows the progress.
@@ -62,18 +73,30 @@ impl<'a> Copier<'a> {
         Copier { options, target, meter, sample: Sample::default(), full: 0 }
     }
 
-    /// Ends the progress line, and returns a sample of the copied keys.
-    pub(super) fn finish(mut self) -> Sample {
+    /// Ends the progress line.
+    pub(super) fn finish(mut self) {
         self.meter.line.end();
-        self.sample
     }
 
-    pub(super) fn copy_node(
+    /// Copies a database until it is full on the target. Others may still have memory then.
+    pub(super) fn copy_database(
         &mut self,
-        node: &mut Node,
+        route: Route,
+        source: &mut Source,
         report: &mut Report,
-    ) -> Result<(), MigrateError> {
-        node.scan(self.options.pattern.as_deref(), |node, keys| self.copy_page(node, keys, report))
+    ) -> Result<Copied, MigrateError> {
+        (report.database, self.full) = (route.from, 0);
+        self.target.server.select(route.to)?;
+        let pattern = self.options.pattern.as_deref();
+        let copied = source.for_each_node(report, |node, report| {
+            node.server.select(route.from)?;
+            node.scan(pattern, |node, keys| self.copy_page(node, keys, report))
+        });
+        let full = match copied {
+            Err(MigrateError::Full(text)) => Some(text),
+            other => other.map(|()| None)?,
+        };
+        Ok(Copied { sample: std::mem::take(&mut self.sample), full })
     }
 
     /// Copies these keys, and tries again those for which a server was unavailable.
@@ -234,14 +257,14 @@ impl<'a> Copier<'a> {
             Outcome::Stop(side, text) => {
                 return Err(MigrateError::Fatal(format!("{side} refuses: {text}")));
             }
-            Outcome::Full(text) if self.full >= MIGRATE_FULL_MAX => {
+            Outcome::Full(text) => {
                 report.fail(key, &kind, &text);
-                let message = format!("the target refuses: {text} Raise its memory.max_memory");
-                return Err(MigrateError::Interrupted(Side::Target, message));
+                report.problem(FULL.to_owned());
+                if self.full >= MIGRATE_FULL_MAX {
+                    return Err(MigrateError::Full(text));
+                }
             }
-            Outcome::Failed(reason) | Outcome::Retry(reason) | Outcome::Full(reason) => {
-                report.fail(key, &kind, &reason);
-            }
+            Outcome::Failed(reason) | Outcome::Retry(reason) => report.fail(key, &kind, &reason),
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ pub(super) struct Endpoint {
     pub(super) address: String,
     pub(super) user: Option<Vec<u8>>,
     pub(super) password: Option<Vec<u8>>,
-    /// The database, if one was chosen.
+    /// The database that connections select, if any.
     pub(super) database: Option<u64>,
 }
 
@@ -45,9 +45,6 @@ impl Endpoint {
         let named = client::Target { address: options.to.clone(), token_file: None, json: false };
         let url =
             parse(&named.address(), CRABCACHE_PORT).map_err(|reason| usage("--to", reason))?;
-        if url.database.is_some_and(|database| database != 0) {
-            return Err(usage("--to", "CrabCache supports only database 0"));
-        }
         url.with_password(options.token_file.as_deref(), "CRABCACHE_TOKEN")
     }
 

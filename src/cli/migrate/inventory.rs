@@ -1,53 +1,110 @@
-//! Reports what the source has besides the keys of the copied database: other databases and
-//! function libraries.
+//! Finds the databases to copy and their places on the target, and reports the databases and
+//! function libraries that are left behind.
 
 use super::report::Report;
-use super::server::{Info, Server};
+use super::server::Server;
 use super::source::Source;
 use super::target::Target;
 use super::{MigrateError, MigrateOptions};
 use crate::cli::client::Reply;
 use crate::limits::IMPORT_DATABASES_MAX;
-use crate::wal::backup::quoted;
+use crate::wal::backup::{DatabaseMap, describe_size, describe_sources, quoted};
+use cluster::database::DATABASES;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is left behind makes the migration incomplete, unless the user asked for only a part.
-pub(super) fn check(
+/// A database to copy, by the numbers that SELECT takes on each side.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Route {
+    pub(super) from: u64,
+    pub(super) to: u64,
+}
+
+/// The databases that are copied.
+pub(super) struct Plan {
+    map: DatabaseMap,
+    pub(super) routes: Vec<Route>,
+    /// Databases of the source that have no place on the target, with the reason.
+    refused: BTreeMap<u64, String>,
+}
+
+impl Plan {
+    pub(super) fn new(
+        mut map: DatabaseMap,
+        source: &mut Source,
+        target: &mut Target,
+        report: &mut Report,
+    ) -> Result<Plan, MigrateError> {
+        if source.is_crabcache() {
+            map.keep_standalone();
+        }
+        let with_keys = key_counts(&map, source, report)?;
+        let offer = target.databases()?;
+        let zero = offer.numbering.zero;
+        let mut sources = map.sources(with_keys.keys().copied(), zero)?;
+        let mut refused = BTreeMap::new();
+        sources.retain(|database, from| {
+            let refusal = offer.refusals.get(database);
+            refused.extend(refusal.map(|text| {
+                (*from, format!("{} refuses database {database}: {text}", target.server))
+            }));
+            refusal.is_none()
+        });
+        describe_sources(&sources).into_iter().for_each(|line| report.note(line));
+        // Some servers do not report their keys, so the default database is always scanned.
+        for (database, from) in map.sources([map.chosen().unwrap_or(0)], zero)? {
+            if !offer.refusals.contains_key(&database) {
+                sources.entry(database).or_insert(from);
+            }
+        }
+        let route =
+            |(database, from)| Some(Route { from, to: offer.numbering.shown(database)?.into() });
+        Ok(Plan { routes: sources.into_iter().filter_map(route).collect(), map, refused })
+    }
+
+    /// Reports the databases that have keys now and were not copied.
+    pub(super) fn check_databases(
+        &self,
+        source: &mut Source,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        const LATE: &str = "it was empty when the copy began; run the same command again";
+        let counts = key_counts(&self.map, source, report)?;
+        match (self.map.omission(&counts), self.map.skipped(&counts)) {
+            (Some(omission), _) => report.problem(format!("not copied: {omission}")),
+            (None, Some(names)) => report.note(format!("ignored: {names}")),
+            (None, None) => {}
+        }
+        for (number, keys) in counts {
+            let is_copied = self.routes.iter().any(|route| route.from == number);
+            if !is_copied && self.map.target(number).is_some() {
+                let reason = self.refused.get(&number).map_or(LATE, String::as_str);
+                report.problem(format!("not copied: {}: {reason}", describe_size(number, keys)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Missing libraries make the migration incomplete, unless the user asked for only some keys.
+pub(super) fn check_libraries(
     options: &MigrateOptions,
     source: &mut Source,
     target: &mut Target,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
-    let (mut databases, mut libraries) = (BTreeMap::<u64, u64>::new(), BTreeSet::new());
+    let mut libraries = BTreeSet::new();
     source.for_each_node(report, |node, report| {
-        let info = node.server.info(&[])?;
         match library_names(&mut node.server)? {
             Ok(names) => libraries.extend(names),
-            Err(text) => match info.number("number_of_libraries") {
+            Err(text) => match node.server.info(&[])?.number("number_of_libraries") {
                 Some(count @ 1..) => drop(libraries.insert(format!("({count}, names unknown)"))),
                 None if text.starts_with("NOPERM") => report
                     .note("not checked: function libraries, which needs FUNCTION LIST".to_owned()),
                 _ => {}
             },
         }
-        for (number, keys) in key_counts(&mut node.server, &info, report)? {
-            *databases.entry(number).or_default() += keys;
-        }
         Ok(())
     })?;
-    databases.retain(|_, keys| *keys > 0);
-    let is_empty = databases.remove(&source.database().unwrap_or(0)).is_none();
-    if !databases.is_empty() {
-        let names =
-            databases.iter().map(|(number, keys)| format!("database {number} ({keys} keys)"));
-        let names = names.collect::<Vec<_>>().join(", ");
-        match source.database() {
-            Some(_) if !is_empty => report.note(format!("ignored: {names}")),
-            _ => report.problem(format!(
-                "not copied: {names}: CrabCache has one database; choose one with --db N"
-            )),
-        }
-    }
     let loaded = library_names(&mut target.server)?.unwrap_or_default();
     let names: Vec<_> = libraries.into_iter().filter(|name| !loaded.contains(name)).collect();
     let line = format!("function libraries {}", names.join(", "));
@@ -68,31 +125,60 @@ fn library_names(server: &mut Server) -> Result<Result<Vec<String>, String>, Mig
     })
 }
 
-/// The number of keys in each database. Without INFO this leaves another database selected.
+/// The number of keys in each database of the source that has any.
 fn key_counts(
-    server: &mut Server,
-    info: &Info,
+    map: &DatabaseMap,
+    source: &mut Source,
     report: &mut Report,
-) -> Result<Vec<(u64, u64)>, MigrateError> {
-    if !info.0.is_empty() {
+) -> Result<BTreeMap<u64, u64>, MigrateError> {
+    let (mut counts, is_crabcache) = (BTreeMap::new(), source.is_crabcache());
+    source.for_each_node(report, |node, report| {
+        let info = node.server.info(&[])?;
         let count = |(name, value): (&String, &String)| {
             let keys = value.split(',').find_map(|field| field.strip_prefix("keys="))?;
             Some((name.strip_prefix("db")?.parse().ok()?, keys.parse().ok()?))
         };
-        return Ok(info.0.iter().filter_map(count).collect());
-    }
+        // A CrabCache node's INFO lacks the databases that only other nodes store.
+        let found = match info.0.is_empty() || is_crabcache {
+            true => count_by_selecting(map, &mut node.server, is_crabcache, report)?,
+            false => info.0.iter().filter_map(count).collect(),
+        };
+        for (number, keys) in found.into_iter().filter(|(_, keys)| *keys > 0) {
+            *counts.entry(number).or_default() += keys;
+        }
+        Ok(())
+    })?;
+    Ok(counts)
+}
+
+/// Counts with SELECT and DBSIZE, which leaves another database selected.
+fn count_by_selecting(
+    map: &DatabaseMap,
+    server: &mut Server,
+    is_crabcache: bool,
+    report: &mut Report,
+) -> Result<Vec<(u64, u64)>, MigrateError> {
     let mut counts = Vec::new();
-    for number in 0..IMPORT_DATABASES_MAX as u64 {
-        let keys = match server.call(&[b"SELECT", number.to_string().as_bytes()])? {
-            Reply::Error(text) if text.starts_with("ERR") => break,
-            Reply::Error(_) => None,
-            _ => server.key_count()?,
-        };
-        let Some(keys) = keys else {
-            report.note("not checked: other databases, which needs INFO".to_owned());
-            break;
-        };
-        counts.push((number, keys));
+    for number in 0..if is_crabcache { DATABASES } else { IMPORT_DATABASES_MAX } as u64 {
+        let digits = number.to_string();
+        let commands: [&[&[u8]]; 2] = [&[b"SELECT", digits.as_bytes()], &[b"DBSIZE"]];
+        match server.read(&commands)?.as_slice() {
+            // A listener of CrabCache may leave a gap in the numbers.
+            [Reply::Error(text), _] if text.starts_with("ERR") && is_crabcache => {}
+            [Reply::Error(text), _] if text.starts_with("ERR") => break,
+            [Reply::Error(text), _] | [_, Reply::Error(text)] if server.is_temporary(text) => {
+                if map.target(number).is_some() {
+                    let message = format!("cannot read database {number} of {server}: {text}");
+                    return Err(MigrateError::Interrupted(server.side, message));
+                }
+            }
+            [Reply::Error(_), _] | [_, Reply::Error(_)] => {
+                report.note("not checked: other databases, which needs INFO".to_owned());
+                break;
+            }
+            [_, Reply::Integer(keys)] => counts.push((number, keys.unsigned_abs())),
+            _ => {}
+        }
     }
     Ok(counts)
 }

@@ -1,8 +1,8 @@
 //! `crabcache migrate`: copies the keys of a running server into a running CrabCache, as an
 //! ordinary client of both.
 //!
-//! `source` finds the servers to read, `copy` and `large` move the keys, and `verify` and
-//! `inventory` look for anything that was left behind.
+//! `source` finds the servers to read and `inventory` their databases. `copy` and `large` move the
+//! keys, and `verify` and `inventory` look for anything that was left behind.
 
 mod budget;
 mod copy;
@@ -17,9 +17,11 @@ mod target;
 mod verify;
 
 use super::WRONG_USE;
+use crate::wal::backup::{DatabaseMap, MapError, Renumbering};
 use clap::Args;
 use copy::Copier;
 use endpoint::Endpoint;
+use inventory::{Plan, Route};
 use report::Report;
 use server::Side;
 use source::Source;
@@ -51,10 +53,13 @@ pub(super) struct MigrateOptions {
     /// Copy only keys that match this pattern, such as 'user:*'.
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Copy this database of the source and ignore the others [default: database 0, with exit code
-    /// 1 if others have keys].
+    /// Copy only this database of the source, into database 0 [default: all, with their numbers].
     #[arg(long, value_name = "N")]
     db: Option<u64>,
+    /// Give a database another number, such as 0=16 for the standalone port. Numbers above 15 need
+    /// this. May be repeated.
+    #[arg(long, value_name = "FROM=TO")]
+    map: Vec<Renumbering>,
     /// Add this prefix to every key name.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
@@ -75,6 +80,22 @@ impl MigrateOptions {
         [self.prefix.as_bytes(), key].concat()
     }
 
+    /// Combines `--map` with the databases that were chosen on each side.
+    fn database_map(
+        &self,
+        from: Option<u64>,
+        to: Option<u64>,
+    ) -> Result<DatabaseMap, MigrateError> {
+        let mut renumberings = self.map.clone();
+        if let Some(to) = to.filter(|to| *to != 0) {
+            let usage = |reason: String| MigrateError::Usage(format!("--to: {reason}"));
+            let advice = format!("choose the source's database with --db N, or use --map 0={to}");
+            let from = from.ok_or_else(|| usage(format!("the URL names a database: {advice}")))?;
+            renumberings.push(format!("{from}={to}").parse().map_err(usage)?);
+        }
+        Ok(DatabaseMap::new(from, &renumberings)?)
+    }
+
     fn rate_bytes(&self) -> u64 {
         self.rate.saturating_mul(1 << 20)
     }
@@ -92,6 +113,15 @@ enum MigrateError {
     /// A server failed or is unavailable; another run may get further.
     #[error("{1}")]
     Interrupted(Side, String),
+    /// The target has no memory left for the current database, and sent this reply.
+    #[error("the target refuses: {0}")]
+    Full(String),
+}
+
+impl From<MapError> for MigrateError {
+    fn from(error: MapError) -> MigrateError {
+        MigrateError::Usage(error.to_string())
+    }
 }
 
 /// Migrates. The exit code is 0 if the target then has everything and the source lost nothing.
@@ -116,36 +146,44 @@ pub(super) fn run(options: &MigrateOptions) -> ExitCode {
         MigrateError::Interrupted(..) if report.keys() > 0 => {
             eprintln!("crabcache: run the same command again to continue");
         }
-        MigrateError::Interrupted(..) | MigrateError::Fatal(_) => {}
+        MigrateError::Interrupted(..) | MigrateError::Fatal(_) | MigrateError::Full(_) => {}
     }
     ExitCode::FAILURE
 }
 
 fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateError> {
-    let (from, to) = (Endpoint::of_source(options)?, Endpoint::of_target(options)?);
+    let (from, mut to) = (Endpoint::of_source(options)?, Endpoint::of_target(options)?);
+    let map = options.database_map(from.database, to.database.take())?;
     let mut source = Source::connect(from)?;
     let mut target = Target::connect(to)?;
     if source.run_id.is_some() && source.run_id == target.run_id {
         return Err(MigrateError::Usage("the source and the target are the same server".into()));
     }
+    source.for_each_node(report, |node, _| node.prepare())?;
+    let plan = Plan::new(map, &mut source, &mut target, report)?;
     let mut total = 0;
     source.for_each_node(report, |node, _| {
-        total += node.prepare()?;
+        total += node.note_key_count(&plan.routes)?;
         Ok(())
     })?;
     let mut copier = Copier::new(options, &mut target, total);
-    let copied = source.for_each_node(report, |node, report| copier.copy_node(node, report));
-    let sample = copier.finish();
-    copied?;
+    let copy = |route: &Route| copier.copy_database(*route, &mut source, report);
+    let copied: Result<Vec<_>, _> = plan.routes.iter().map(copy).collect();
+    copier.finish();
+    // Checked only now, because copying one database may evict keys of another.
+    for (route, copied) in plan.routes.iter().zip(copied?) {
+        verify::check_database(options, *route, &copied, &mut source, &mut target, report)?;
+    }
     source.for_each_node(report, |node, report| {
-        verify::compare_sample(options, &sample, node, &mut target, report)?;
-        verify::find_missing_keys(options, node, &mut target, report)?;
         node.check_not_resharding(report)?;
-        node.check_unharmed(report)
+        node.check_unharmed(&plan.routes, report)
     })?;
-    inventory::check(options, &mut source, &mut target, report)?;
+    plan.check_databases(&mut source, report)?;
+    inventory::check_libraries(options, &mut source, &mut target, report)?;
     source.check_slots_unchanged(report)?;
     target.check_no_evictions(report)?;
-    report.target_keys = target.server.key_count()?;
+    if options.replace {
+        target.check_no_lost_writes(report)?;
+    }
     Ok(())
 }

@@ -2,13 +2,15 @@
 
 use crate::limits::operators::MIGRATE_FAILED_KEYS_MAX;
 use crate::wal::backup::Omissions;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The results of a migration.
 #[derive(Debug, Default)]
 pub(super) struct Report {
+    /// The source's database that is being copied or checked.
+    pub(super) database: u64,
     pub(super) copied: u64,
     pub(super) existed: u64,
     pub(super) gone: u64,
@@ -16,33 +18,55 @@ pub(super) struct Report {
     pub(super) bytes: u64,
     /// Keys whose values were compared afterwards, and those that differed.
     pub(super) compared: u64,
-    pub(super) different: Omissions,
+    different: ByDatabase,
     /// Number of keys on each side afterwards.
     pub(super) source_keys: Option<u64>,
     pub(super) target_keys: Option<u64>,
-    failed: Omissions,
+    failed: ByDatabase,
     /// Hashes of the failed keys, so that the final check does not report them again.
     failed_hashes: HashSet<u64>,
     problems: Vec<String>,
     notes: Vec<String>,
 }
 
+/// Keys that are missing or differ, by their database on the source.
+#[derive(Debug, Default)]
+struct ByDatabase(BTreeMap<u64, Omissions>);
+
+impl ByDatabase {
+    fn count(&self) -> u64 {
+        self.0.values().map(Omissions::count).sum()
+    }
+
+    fn lines(&self) -> impl Iterator<Item = String> {
+        self.0.iter().flat_map(|(database, omissions)| omissions.lines(*database))
+    }
+}
+
 impl Report {
     /// Counts a key of this type that was not copied.
     pub(super) fn fail(&mut self, key: &[u8], kind: &str, reason: &str) {
-        self.failed.add(key, kind, reason);
+        self.failed.0.entry(self.database).or_default().add(key, kind, reason);
         if self.failed_hashes.len() < MIGRATE_FAILED_KEYS_MAX {
-            self.failed_hashes.insert(xxh3_64(key));
+            self.failed_hashes.insert(xxh3_64_with_seed(key, self.database));
         }
     }
 
     pub(super) fn has_failed(&self, key: &[u8]) -> bool {
-        self.failed_hashes.contains(&xxh3_64(key))
+        self.failed_hashes.contains(&xxh3_64_with_seed(key, self.database))
+    }
+
+    /// Counts a key of this type whose value differs on the target.
+    pub(super) fn differ(&mut self, key: &[u8], kind: &str) {
+        let different = self.different.0.entry(self.database).or_default();
+        different.add(key, kind, "written to after it was copied");
     }
 
     /// Adds a line that makes the migration incomplete.
     pub(super) fn problem(&mut self, line: String) {
-        self.problems.push(line);
+        if !self.problems.contains(&line) {
+            self.problems.push(line);
+        }
     }
 
     /// Adds a line that does not.

@@ -56,6 +56,22 @@ impl Server {
         self.client = None;
     }
 
+    /// Selects a database, on this connection and on later ones.
+    pub(super) fn select(&mut self, number: u64) -> Result<(), MigrateError> {
+        if self.endpoint.database.replace(number).unwrap_or(0) == number || self.client.is_none() {
+            return Ok(());
+        }
+        match self.read(&[[b"SELECT".as_slice(), number.to_string().as_bytes()]])?.pop() {
+            Some(Reply::Error(text)) => Err(self.refused("SELECT", ClientError::Refused(text))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether an error reply says that the server is unavailable for now.
+    pub(super) fn is_temporary(&self, text: &str) -> bool {
+        matches!(Outcome::of_error(self.side, text), Outcome::Retry(_))
+    }
+
     /// Sends commands and returns their replies, which may be error replies.
     pub(super) fn pipeline<'w, C: AsRef<[&'w [u8]]>>(
         &mut self,
@@ -81,13 +97,10 @@ impl Server {
         &mut self,
         commands: &[C],
     ) -> Result<Vec<Reply>, MigrateError> {
-        let side = self.side;
-        let is_temporary = |reply: &Reply| match reply {
-            Reply::Error(text) => matches!(Outcome::of_error(side, text), Outcome::Retry(_)),
-            _ => false,
-        };
         for _ in 1..MIGRATE_TRIES_MAX {
             let replies = self.pipeline(commands)?;
+            let is_temporary =
+                |reply: &Reply| matches!(reply, Reply::Error(text) if self.is_temporary(text));
             if !replies.iter().any(is_temporary) {
                 return Ok(replies);
             }
@@ -112,7 +125,9 @@ impl Server {
         let text = self.call(&[&[b"INFO".as_slice()], sections].concat())?.into_text();
         let text = text.unwrap_or_default();
         let fields = text.lines().filter_map(|line| line.split_once(':'));
-        Ok(Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
+        let info = Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+        self.is_crabcache |= info.text("crabcache_version").is_some();
+        Ok(info)
     }
 
     /// Number of keys in the database, if the server allows DBSIZE.
@@ -181,9 +196,13 @@ impl Server {
         if let Some(number) = self.endpoint.database.filter(|number| *number != 0)
             && let Some(text) = optional(&[b"SELECT", number.to_string().as_bytes()])?
         {
-            return Err(MigrateError::Usage(format!("{self} refuses database {number}: {text}")));
+            let message = format!("{self} refuses database {number}: {text}");
+            return Err(match self.is_temporary(&text) {
+                true => MigrateError::Interrupted(self.side, message),
+                false => MigrateError::Usage(message),
+            });
         }
-        self.is_crabcache = refusal.is_none();
+        self.is_crabcache |= refusal.is_none();
         Ok(client)
     }
 

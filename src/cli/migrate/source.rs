@@ -2,6 +2,7 @@
 
 use super::MigrateError;
 use super::endpoint::Endpoint;
+use super::inventory::Route;
 use super::report::Report;
 use super::server::{Info, Server, Side};
 use crate::cli::client::{ClientError, Reply};
@@ -27,7 +28,7 @@ pub(super) struct Node {
     pub(super) clock_offset_ms: Option<i64>,
     /// Its evictions before the migration, if known.
     evicted_keys: Option<u64>,
-    /// Its number of keys before the migration, if known.
+    /// Its number of keys in the copied databases before the migration, if known.
     keys: Option<u64>,
     is_in_cluster: bool,
 }
@@ -58,9 +59,8 @@ impl Source {
         Ok(Source { seed, run_id: info.text("run_id").map(str::to_owned), slots, nodes })
     }
 
-    /// The database that the user chose, if any.
-    pub(super) fn database(&self) -> Option<u64> {
-        self.seed.endpoint.database
+    pub(super) fn is_crabcache(&self) -> bool {
+        self.seed.is_crabcache
     }
 
     /// Visits the nodes in turn, each on a new connection. A node that fails is reported and not
@@ -103,16 +103,33 @@ impl Source {
 }
 
 impl Node {
-    /// Checks that the node can be read, notes its state, and returns about how many keys it has.
-    pub(super) fn prepare(&mut self) -> Result<u64, MigrateError> {
+    /// Checks that the node can be read, and notes its state.
+    pub(super) fn prepare(&mut self) -> Result<(), MigrateError> {
         self.evicted_keys = self.check_link()?.number("evicted_keys");
         self.clock_offset_ms = self.server.clock_offset_ms()?;
-        self.keys = self.server.key_count()?;
+        Ok(())
+    }
+
+    /// Notes and returns about how many keys there are to copy.
+    pub(super) fn note_key_count(&mut self, routes: &[Route]) -> Result<u64, MigrateError> {
+        self.keys = self.key_count(routes)?;
         Ok(self.keys.unwrap_or(0))
     }
 
+    fn key_count(&mut self, routes: &[Route]) -> Result<Option<u64>, MigrateError> {
+        let count = |route: &Route| {
+            self.server.select(route.from)?;
+            self.server.key_count()
+        };
+        routes.iter().map(count).sum()
+    }
+
     /// Reports evictions since [`Node::prepare`].
-    pub(super) fn check_unharmed(&mut self, report: &mut Report) -> Result<(), MigrateError> {
+    pub(super) fn check_unharmed(
+        &mut self,
+        routes: &[Route],
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
         match (self.evicted_keys, self.check_link()?.number("evicted_keys")) {
             (Some(before), Some(after)) if after > before => report.problem(format!(
                 "{} evicted {} keys during the copy: raise its maxmemory, or copy from a replica",
@@ -120,7 +137,7 @@ impl Node {
                 after - before
             )),
             (Some(_), Some(_)) => {}
-            _ if report.gone > 0 || self.server.key_count()? < self.keys => report.problem(format!(
+            _ if report.gone > 0 || self.key_count(routes)? < self.keys => report.problem(format!(
                 "{} lost keys during the copy: allow INFO, which shows whether they were evicted",
                 self.server
             )),

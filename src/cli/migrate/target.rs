@@ -5,9 +5,12 @@ use super::endpoint::Endpoint;
 use super::outcome::Outcome;
 use super::report::Report;
 use super::server::{Server, Side};
+use crate::cli::client::Reply;
 use crate::clock;
-use crate::limits::operators::MIGRATE_CLOCK_TOLERANCE_MS;
+use crate::limits::operators::{MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_REPLICA_WAIT_MS};
 use crate::limits::{VALUE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
+use cluster::database::{Database, Numbering};
+use std::collections::BTreeMap;
 
 pub(super) struct Target {
     pub(super) server: Server,
@@ -17,6 +20,13 @@ pub(super) struct Target {
     clock_offset_ms: i64,
     /// Its evictions before the migration.
     evicted_keys: u64,
+}
+
+/// The databases that the target's port offers.
+pub(super) struct Offer {
+    pub(super) numbering: Numbering,
+    /// The replies to SELECT for those that cannot be used.
+    pub(super) refusals: BTreeMap<Database, String>,
 }
 
 impl Target {
@@ -32,6 +42,26 @@ impl Target {
             clock_offset_ms: server.clock_offset_ms()?.unwrap_or(0),
             evicted_keys: info.number("evicted_keys").unwrap_or(0),
             server,
+        })
+    }
+
+    /// Finds out which databases can be selected. If CrabCache lacks exactly one number, as the
+    /// standalone port lacks 16, the port serves that database as 0.
+    pub(super) fn databases(&mut self) -> Result<Offer, MigrateError> {
+        let numbers: Vec<_> = Database::pinned().map(|database| database.to_string()).collect();
+        let selects: Vec<_> = numbers.iter().map(|n| [b"SELECT", n.as_bytes()]).collect();
+        let replies = Database::pinned().zip(self.server.read(&selects)?);
+        self.server.disconnect();
+        let refusal = |(database, reply)| match reply {
+            Reply::Error(text) => Some((database, text)),
+            _ => None,
+        };
+        let refusals: BTreeMap<_, _> = replies.filter_map(refusal).collect();
+        Ok(match refusals.first_key_value().filter(|_| refusals.len() == 1) {
+            Some((&zero, text)) if self.server.is_crabcache && text.contains("out of range") => {
+                Offer { numbering: Numbering { zero }, refusals: BTreeMap::new() }
+            }
+            _ => Offer { numbering: Numbering::default(), refusals },
         })
     }
 
@@ -57,6 +87,22 @@ impl Target {
     pub(super) fn clock_shift_ms(&self, source_offset_ms: Option<i64>) -> i64 {
         let shift = source_offset_ms.map(|source| self.clock_offset_ms.saturating_sub(source));
         shift.filter(|shift| shift.unsigned_abs() > MIGRATE_CLOCK_TOLERANCE_MS).unwrap_or(0)
+    }
+
+    /// Reports a failover or restart. Either can undo an overwrite, and the key still exists then.
+    pub(super) fn check_no_lost_writes(&mut self, report: &mut Report) -> Result<(), MigrateError> {
+        let timeout = MIGRATE_REPLICA_WAIT_MS.to_string();
+        let event = match self.server.call(&[b"WAIT", b"1", timeout.as_bytes()])? {
+            Reply::Error(text) if text.starts_with("UNCERTAIN") => "had a failover",
+            _ if self.server.info(&[])?.text("run_id") != self.run_id.as_deref() => "restarted",
+            _ => return Ok(()),
+        };
+        report.problem(format!(
+            "{} {event} during the copy, so some keys may still have their old values: run the \
+             same command again",
+            self.server
+        ));
+        Ok(())
     }
 
     pub(super) fn check_no_evictions(&mut self, report: &mut Report) -> Result<(), MigrateError> {

@@ -1,10 +1,11 @@
 //! Checks the result: that the target has every key of the source, and that a sample of the values
 //! is equal.
 
-use super::copy::shift_field_expiry;
+use super::copy::{Copied, shift_field_expiry};
+use super::inventory::Route;
 use super::outcome::{Outcome, remaining_ttl};
 use super::report::Report;
-use super::source::Node;
+use super::source::{Node, Source};
 use super::target::Target;
 use super::{MigrateError, MigrateOptions};
 use crate::cli::client::Reply;
@@ -34,8 +35,31 @@ impl Sample {
     }
 }
 
+/// Checks one database on all nodes of the source.
+pub(super) fn check_database(
+    options: &MigrateOptions,
+    route: Route,
+    copied: &Copied,
+    source: &mut Source,
+    target: &mut Target,
+    report: &mut Report,
+) -> Result<(), MigrateError> {
+    const MISSING: &str = "it was created during the copy, or the target has evicted or lost it";
+    report.database = route.from;
+    target.server.select(route.to)?;
+    source.for_each_node(report, |node, report| {
+        node.server.select(route.from)?;
+        compare_sample(options, &copied.sample, node, target, report)?;
+        find_missing_keys(options, copied.full.as_deref().unwrap_or(MISSING), node, target, report)
+    })?;
+    if let Some(keys) = target.server.key_count()? {
+        *report.target_keys.get_or_insert(0) += keys;
+    }
+    Ok(())
+}
+
 /// Compares the values of the node's sampled keys on both sides.
-pub(super) fn compare_sample(
+fn compare_sample(
     options: &MigrateOptions,
     sample: &Sample,
     node: &mut Node,
@@ -52,7 +76,7 @@ pub(super) fn compare_sample(
         report.compared += 1;
         let original = shift_field_expiry(original, shift_ms);
         if !is_same(&original, &copy, target.now_ms() + MIGRATE_EXPIRY_MARGIN_MS) {
-            report.different.add(key, &rdb::kind_of(&original), "written to after it was copied");
+            report.differ(key, &rdb::kind_of(&original));
         }
     }
     Ok(())
@@ -73,13 +97,13 @@ fn is_same(a: &[u8], b: &[u8], horizon_ms: u64) -> bool {
 
 /// Scans the node again and reports each key that the target lacks. This finds keys that were
 /// created or moved during the copy, and those that any node of the target has evicted.
-pub(super) fn find_missing_keys(
+fn find_missing_keys(
     options: &MigrateOptions,
+    reason: &str,
     node: &mut Node,
     target: &mut Target,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
-    const MISSING: &str = "it was created during the copy, or the target has evicted it";
     node.scan(options.pattern.as_deref(), |node, mut keys| {
         keys.retain(|key| !report.has_failed(key));
         let names: Vec<_> = keys.iter().map(|key| options.target_name(key)).collect();
@@ -99,7 +123,7 @@ pub(super) fn find_missing_keys(
         for (key, ttl) in missing.into_iter().zip(ttls) {
             match remaining_ttl(ttl) {
                 Err(Outcome::Gone) | Ok(Some(..=MIGRATE_EXPIRY_MARGIN_MS)) => {}
-                _ => report.fail(key, "key", MISSING),
+                _ => report.fail(key, "key", reason),
             }
         }
         Ok(())

@@ -4,12 +4,14 @@
 //! The format is that of a snapshot with another header: "CRABBAK1" in the first block, then the
 //! frames of all groups. The last frame contains its own offset, and nothing follows it.
 
+mod database_map;
 mod import;
 mod omissions;
 mod read;
 mod restore;
 mod write;
 
+pub use database_map::{DatabaseMap, MapError, Renumbering, describe_size, describe_sources};
 pub use import::{Imported, import};
 pub use omissions::{Omissions, quoted};
 pub use read::{BackupFacts, verify};
@@ -42,6 +44,9 @@ pub enum BackupError {
     /// This file or directory cannot be used, for this reason.
     #[error("{}: {}", .0.display(), .1)]
     Place(PathBuf, String),
+    /// The databases of an import cannot be numbered as requested.
+    #[error(transparent)]
+    Map(#[from] MapError),
 }
 
 impl BackupError {

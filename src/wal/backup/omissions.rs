@@ -35,10 +35,12 @@ impl Omissions {
         self.groups.values().map(|group| group.count).sum()
     }
 
-    /// One line for each group: `2 (list), such as 'a', 'b': reason`.
-    pub fn lines(&self) -> impl Iterator<Item = String> {
-        self.groups.iter().map(|((kind, reason), Group { count, names })| {
-            format!("{count} ({kind}), such as {}: {reason}", names.join(", "))
+    /// One line for each group: `2 (list) in database 1, such as 'a', 'b': reason`. Database 0 is
+    /// not named.
+    pub fn lines(&self, database: u64) -> impl Iterator<Item = String> {
+        let place = if database == 0 { String::new() } else { format!(" in database {database}") };
+        self.groups.iter().map(move |((kind, reason), Group { count, names })| {
+            format!("{count} ({kind}){place}, such as {}: {reason}", names.join(", "))
         })
     }
 }
@@ -59,7 +61,7 @@ mod tests {
         let mut omissions = Omissions::default();
         omissions.add(b"a\x1b", "list", "too\nlong");
         omissions.add(b"b", "list", "too\nlong");
-        let lines: Vec<_> = omissions.lines().collect();
+        let lines: Vec<_> = omissions.lines(0).collect();
         assert_eq!(lines, ["2 (list), such as 'a\\x1b', 'b': too long"]);
     }
 
@@ -69,7 +71,7 @@ mod tests {
         for n in 0..1000 {
             omissions.add(format!("key{n}").as_bytes(), "string", &format!("reason {n}"));
         }
-        assert_eq!((omissions.count(), omissions.lines().count()), (1000, IMPORT_REASONS_MAX + 1));
-        assert!(omissions.lines().all(|line| line.matches("key").count() <= IMPORT_NAMES_MAX));
+        assert_eq!((omissions.count(), omissions.lines(0).count()), (1000, IMPORT_REASONS_MAX + 1));
+        assert!(omissions.lines(0).all(|line| line.matches("key").count() <= IMPORT_NAMES_MAX));
     }
 }

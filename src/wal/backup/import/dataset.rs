@@ -5,7 +5,7 @@ use super::database::{Clocks, Database};
 use crate::command::Time;
 use crate::command::reply::Reply;
 use crate::limits::{IMPORT_DATABASES_MAX, RESTORE_MEMORY_MIN};
-use crate::wal::backup::quoted;
+use crate::wal::backup::{DatabaseMap, quoted};
 use bytes::Bytes;
 use rdb::Item;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const REPLAY_START: Time = Time(1_000_000_000);
 
 /// Which keys of an RDB file are loaded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// The keys of this database that have not expired. Enough unless commands follow.
-    Live(u64),
+    /// The keys that this map copies and that have not expired. Enough unless commands follow.
+    Live(DatabaseMap),
     /// All keys, since commands may move them between databases or extend their TTLs.
     All,
 }
@@ -72,13 +72,14 @@ impl Dataset {
     pub(super) fn add_item(&mut self, item: Item<Vec<u8>>) -> Result<(), TooManyDatabases> {
         let (deadline, Clocks { now, replay }) = (item.deadline_ms.map(Time), self.clocks);
         let has_expired = deadline.is_some_and(|deadline| deadline <= now);
-        if let Scope::Live(wanted) = self.scope
-            && (has_expired || item.database != wanted)
+        if let Scope::Live(map) = &self.scope
+            && let is_wanted = map.target(item.database).is_some()
+            && (has_expired || !is_wanted)
         {
             self.has_skipped_keys = true;
             if !has_expired {
                 *self.unloaded.entry(item.database).or_default() += 1;
-            } else if item.database == wanted {
+            } else if is_wanted {
                 self.expired += 1;
             }
             return Ok(());

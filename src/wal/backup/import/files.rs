@@ -12,6 +12,10 @@ const HEAD_BYTES: u64 = 262;
 
 const UNPACK: &str = "is a compressed file or an archive, and only gzip is read: unpack it first";
 
+/// Text and kind of the error for a gzip file that ends too early.
+pub(super) const GZIP_TRUNCATED: &str = "the gzip file is truncated: copy or compress it again";
+pub(super) const TRUNCATED_KIND: io::ErrorKind = io::ErrorKind::InvalidData;
+
 /// The files to load.
 pub(super) struct Files {
     /// In the order in which they are loaded.
@@ -115,7 +119,8 @@ pub(super) fn open<'a>(
     let (mut head, mut file) =
         peek(Box::new(Counted { file, progress })).map_err(BackupError::io(path))?;
     if head.starts_with(b"\x1f\x8b") {
-        (head, file) = peek(Box::new(MultiGzDecoder::new(file))).map_err(BackupError::io(path))?;
+        (head, file) =
+            peek(Box::new(Gunzip(MultiGzDecoder::new(file)))).map_err(BackupError::io(path))?;
     }
     let starts = |marks: &[&[u8]]| marks.iter().any(|mark| head.starts_with(mark));
     let reason = if head.is_empty() {
@@ -132,6 +137,18 @@ pub(super) fn open<'a>(
         return Ok((Format::Other, file));
     };
     Err(BackupError::Place(path.to_owned(), reason.to_owned()))
+}
+
+/// Distinguishes the end of a truncated gzip file from the end of the data in it.
+struct Gunzip<R>(MultiGzDecoder<R>);
+
+impl<R: Read> Read for Gunzip<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => io::Error::new(TRUNCATED_KIND, GZIP_TRUNCATED),
+            _ => error,
+        })
+    }
 }
 
 /// The first bytes, and a reader that still starts with them.

@@ -1,10 +1,10 @@
 //! Reads RDB files and append-only files into a dataset.
 
 use super::dataset::{Dataset, Scope, TooManyDatabases};
-use super::files::{self, Files, Format, Progress};
+use super::files::{self, Files, Format, GZIP_TRUNCATED, Progress, TRUNCATED_KIND};
 use crate::command::Time;
 use crate::limits::RESTORE_MEMORY_MAX;
-use crate::wal::backup::{BackupError, quoted};
+use crate::wal::backup::{BackupError, DatabaseMap, quoted};
 use bytes::Bytes;
 use rdb::Reader;
 use std::io::{BufRead, BufReader, Read};
@@ -23,7 +23,7 @@ enum Stop {
 /// Loads all files. Also returns what is lost if the commands are truncated or corrupt.
 pub(super) fn load(
     files: &Files,
-    database: u64,
+    map: &DatabaseMap,
     now: Time,
     progress: &mut Progress<'_>,
 ) -> Result<(Dataset, Option<String>), BackupError> {
@@ -32,7 +32,7 @@ pub(super) fn load(
         path.is_file() && !path.file_name().unwrap_or_default().to_string_lossy().contains(".aof")
     };
     let is_dump = !files.has_manifest && files.paths.iter().all(|path| may_skip(path));
-    let mut scope = if is_dump { Scope::Live(database) } else { Scope::All };
+    let mut scope = if is_dump { Scope::Live(map.clone()) } else { Scope::All };
     loop {
         let mut dataset = Dataset::new(scope, now);
         let load_one = |path| load_file(path, files.has_manifest, &mut dataset, progress);
@@ -65,7 +65,14 @@ fn load_file(
     let mut replayed = 0;
     match replay(path, &mut commands, dataset, &mut replayed)? {
         None => Ok(()),
-        Some(defect) if replayed == 0 && format == Format::Other && !may_be_empty => {
+        Some(defect) if replayed == 0 && format == Format::Rdb => Err(Stop::Incomplete(format!(
+            "any commands that follow the RDB data of {}: {defect}",
+            path.display()
+        ))),
+        Some(defect) if replayed == 0 && !may_be_empty && defect == GZIP_TRUNCATED => {
+            Err(failed(path, defect))
+        }
+        Some(defect) if replayed == 0 && !may_be_empty => {
             Err(failed(path, format!("neither an RDB file nor an append-only file: {defect}")))
         }
         Some(defect) => Err(Stop::Incomplete(format!(
@@ -109,7 +116,9 @@ fn replay(
                 return Ok(Some("the file ends in the middle of a transaction".to_owned()));
             }
             Ok(None) => return Ok(None),
-            Err(error @ rdb::Error::Io(_)) => return Err(failed(path, error)),
+            Err(rdb::Error::Io(error)) if error.kind() != TRUNCATED_KIND => {
+                return Err(failed(path, error));
+            }
             Err(error) => return Ok(Some(error.to_string())),
         };
         if !dataset.can_replay() {

@@ -1,5 +1,6 @@
-//! Creates a data directory from the files of Redis or Valkey. An engine takes in their keys and
-//! commands, and writes a snapshot as it does for a backup. All data is in memory meanwhile.
+//! Creates a data directory from the files of Redis or Valkey. An engine for each database takes in
+//! their keys and commands, and a snapshot is written like a backup.
+//! All data is in memory meanwhile.
 
 mod database;
 mod dataset;
@@ -7,15 +8,16 @@ mod files;
 mod load;
 
 use super::restore::{NUMBER, check_place, fill};
-use super::{BackupError, BackupFacts, BackupStream, verify};
+use super::{BackupError, BackupFacts, BackupStream, DatabaseMap, verify};
 use crate::clock;
 use crate::command::Time;
 use crate::engine::Engine;
 use crate::wal::segment::{FileKind, HEADER_BYTES, Header};
+use cluster::database::Database;
 use cluster::record::Salt;
-use database::Database;
 use dataset::Dataset;
 use files::Progress;
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Seek, Write};
 use std::path::Path;
@@ -26,6 +28,8 @@ use std::sync::Arc;
 pub struct Imported {
     /// The directory's contents after the import.
     pub facts: BackupFacts,
+    /// For each database with keys, its number in the source.
+    pub databases: BTreeMap<Database, u64>,
     /// Keys that had expired.
     pub expired: u64,
     /// What the source has and the directory lacks, one line each.
@@ -33,65 +37,63 @@ pub struct Imported {
 }
 
 /// Restores an RDB file, an append-only file or an append-only directory to the directory `to`,
-/// which must be empty or missing. Without `database`, it restores database 0, and the others count
-/// as left behind. `seen` receives the number of bytes read from time to time.
+/// which must be empty or missing. `seen` receives the number of bytes read from time to time.
 ///
 /// # Errors
-/// When RDB data cannot be read to its end, or only other databases have keys: then nothing was
-/// created. Otherwise as for a backup.
+/// When RDB data cannot be read to its end, or `map` merges databases or copies none of those with
+/// keys: then nothing was created. Otherwise as for a backup.
 pub fn import(
     from: &Path,
-    database: Option<u64>,
+    map: &DatabaseMap,
     to: &Path,
     seen: &mut dyn FnMut(u64),
 ) -> Result<Imported, BackupError> {
     check_place(to)?;
-    let (files, number, now) = (files::find(from)?, database.unwrap_or(0), clock::now());
-    let (mut dataset, loss) = load::load(&files, number, now, &mut Progress::new(seen))?;
-    let chosen = dataset.databases.remove(&number).unwrap_or_else(Database::new);
-    let loaded = chosen.len();
-    chosen.clean_up(now);
-    let mut left_behind: Vec<_> = chosen.omissions.lines().chain(loss).collect();
-    if let Some(others) = databases_with_keys(&dataset) {
-        if chosen.len() + chosen.omissions.count() == 0 {
-            let reason = format!(
-                "database {number} is empty, but there are keys in {others}: choose one with --db N"
-            );
-            return Err(BackupError::Place(from.to_owned(), reason));
+    let (files, now) = (files::find(from)?, clock::now());
+    let (dataset, loss) = load::load(&files, map, now, &mut Progress::new(seen))?;
+    let copied = || dataset.databases.iter().filter(|(number, _)| map.target(**number).is_some());
+    let loaded: u64 = copied().map(|(_, database)| database.len()).sum();
+    let counts = key_counts(&dataset);
+    let databases = map.sources(counts.keys().copied(), Database::SPREAD)?;
+    let omitted = copied().flat_map(|(number, database)| database.omissions.lines(*number));
+    let mut left_behind: Vec<_> = omitted.chain(loss).collect();
+    match map.omission(&counts) {
+        Some(reason) if databases.is_empty() => {
+            return Err(BackupError::Place(from.to_owned(), format!("not restored: {reason}")));
         }
-        if database.is_none() {
-            left_behind
-                .push(format!("{others}: CrabCache has one database; choose one with --db N"));
-        }
+        Some(reason) => left_behind.push(format!("{reason}; restore again to an empty directory")),
+        None => {}
     }
     if !dataset.libraries.is_empty() {
-        let names = Vec::from_iter(dataset.libraries).join(", ");
+        let names = Vec::from_iter(dataset.libraries.iter().map(String::as_str)).join(", ");
         left_behind.push(format!("function libraries {names}: load them with FUNCTION LOAD"));
     }
     if !files.unread.is_empty() {
         let names = files.unread.join(", ");
         left_behind.push(format!("{names}: name the directory to restore all of its files"));
     }
-    let facts = fill(to, |unfinished| write(&chosen.engine, now, unfinished, seen))?;
+    let engines = databases.iter().filter_map(|(database, number)| {
+        Some((*database, dataset.databases.get(number)?.engine.clone()))
+    });
+    let facts = fill(to, |unfinished| write(engines.collect(), now, unfinished, seen))?;
     let expired = dataset.expired + loaded.saturating_sub(facts.items);
-    Ok(Imported { facts, expired, left_behind })
+    Ok(Imported { facts, databases, expired, left_behind })
 }
 
-/// Lists the databases that have keys: `database 1 (5 keys), database 3 (2 keys)`.
-fn databases_with_keys(dataset: &Dataset) -> Option<String> {
+/// Removes expired keys, and counts the others for each database that has any.
+fn key_counts(dataset: &Dataset) -> BTreeMap<u64, u64> {
     let mut counts = dataset.unloaded.clone();
     for (number, database) in &dataset.databases {
         database.clean_up(dataset.clocks.now);
         counts.insert(*number, database.len() + database.omissions.count());
     }
     counts.retain(|_, keys| *keys > 0);
-    let names = counts.iter().map(|(number, keys)| format!("database {number} ({keys} keys)"));
-    (!counts.is_empty()).then(|| names.collect::<Vec<_>>().join(", "))
+    counts
 }
 
 /// Writes a backup, checks it, and makes it a snapshot.
 fn write(
-    engine: &Arc<Engine>,
+    engines: BTreeMap<Database, Arc<Engine>>,
     now: Time,
     to: &Path,
     seen: &mut dyn FnMut(u64),
@@ -100,7 +102,7 @@ fn write(
     let Some(salt) = salt else { unreachable!("the number is not 0") };
     let file = File::create_new(to).map_err(BackupError::io(to))?;
     let mut file = BufWriter::new(file);
-    let mut stream = BackupStream::begin(engine.clone(), salt, now);
+    let mut stream = BackupStream::of_import(engines, salt, now);
     while !stream.is_finished() {
         let parts = stream.read(now).map_err(|_| {
             BackupError::Place(to.to_owned(), "the data changed while it was written".to_owned())
