@@ -132,6 +132,10 @@ impl Storage {
         let items = (0..engine.shard_count()).map(|i| engine.lock(i).store().stats().items).sum();
         let millis = (clock::monotonic_nanos() - began) / 1_000_000;
         server.set_recovery(RecoveryFacts { millis, records: found.applied, items });
+        let evicted = evictions(engine);
+        if evicted > 0 {
+            tracing::warn!(evicted, "evicted keys while loading: memory.max_memory is too small");
+        }
         if let Some(file) = found.snapshots.last() {
             snapshots.begin_with(file.bytes, &file.last);
             last_save::warn_if_slow(config, &file.path, file.bytes);

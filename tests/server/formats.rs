@@ -142,3 +142,25 @@ fn what_version_3_stored_opens_whole() {
         }
     });
 }
+
+/// Its snapshot and its log both have pinned databases, with equal key names.
+#[test]
+fn what_version_4_stored_opens_whole() {
+    each(4, |client| {
+        for (database, keys) in [("0", 2), ("1", 5), ("2", 0), ("15", 1), ("16", 2)] {
+            client.check(&["SELECT", database], "+OK\r\n");
+            client.check(&["DBSIZE"], &format!(":{keys}\r\n"));
+            assert!(keys == 0 || client.text(&["GET", "name"]) == database);
+        }
+        for (command, answer) in [
+            ("HMGET renamed field later", "*2\r\n$5\r\nvalue\r\n$1\r\n1\r\n"),
+            ("SELECT 1", "+OK\r\n"),
+            ("LRANGE queue 0 -1", "*2\r\n$1\r\nb\r\n$1\r\nc\r\n"),
+            ("LRANGE working 0 -1", "*1\r\n$1\r\na\r\n"),
+            ("GET copied", "$1\r\n1\r\n"),
+            ("PEXPIRETIME far", ":4102444800000\r\n"),
+        ] {
+            client.check(&command.split(' ').collect::<Vec<_>>(), answer);
+        }
+    });
+}

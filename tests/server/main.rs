@@ -48,6 +48,7 @@ mod script_transactions;
 #[cfg(feature = "scripts")]
 mod scripts;
 mod signals;
+mod stored_databases;
 mod streams;
 mod surroundings;
 mod tracking;

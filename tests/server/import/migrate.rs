@@ -76,29 +76,21 @@ fn read_only_user_copies_a_server_but_not_one_node_of_a_cluster() {
     single.connect().run(keys("key", 3));
     migrate(&url(&single), &to, &[]).expect(0, &["copied: 3 keys", "not checked: evictions"]);
     single.connect().run(["SELECT 2", "SET other value"]);
-    migrate(&url(&single), &to, &[]).expect(1, &["database 2 (1 keys)"]);
+    migrate(&url(&single), &to, &[]).expect(0, &["databases: 0, 2"]);
 }
 
 #[test]
-fn other_databases_and_functions_are_named() {
+fn function_libraries_are_named() {
     let Some(redis) = Redis::start("") else { return };
     let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
     let from = &redis.address;
     migrate(from, &to, &[]).expect(0, &["no keys to copy"]);
-    source.run(["SELECT 1", "SET one value", "SELECT 0"]);
-    migrate(from, &to, &[]).expect(1, &["database 1 (1 keys)", "--db N"]).expect_no("no keys");
-    migrate(from, &to, &["--db", "3"]).expect(1, &["database 1 (1 keys)"]);
-    source.run(["SET zero value"]);
-    migrate(from, &to, &[]).expect(1, &["copied: 1 keys", "not copied: database 1"]);
-    migrate(&format!("redis://{from}/1"), &to, &[]).expect(0, &["ignored: database 0"]);
-    assert_eq!(target.get::<u64>("EXISTS zero one"), 2);
-
     let code = b"#!lua name=tools\nredis.register_function('one', function() return 1 end)";
     source.get_with::<()>("FUNCTION LOAD", &[code]);
-    migrate(from, &to, &["--db", "0"]).expect(1, &["not copied: function libraries 'tools'"]);
+    migrate(from, &to, &[]).expect(1, &["not copied: function libraries 'tools'"]);
     if cfg!(feature = "scripts") {
         target.get_with::<()>("FUNCTION LOAD", &[code]);
-        migrate(from, &to, &["--db", "0"]).expect(0, &[]);
+        migrate(from, &to, &[]).expect(0, &[]);
     }
 }
 
@@ -245,7 +237,7 @@ fn urls_carry_credentials_that_are_never_printed() {
         (&good, &wrong, 1, "cannot log in to the target"),
         (&good.replace("redis:", "rediss:"), &to, 2, "TLS is not supported"),
         (&format!("{good}/one"), &to, 2, "not a number"),
-        (&good, &format!("redis://:s3cret@{to}/1"), 2, "only database 0"),
+        (&good, &format!("redis://:s3cret@{to}/1"), 2, "--map 0=1"),
     ] {
         migrate(from, to, &[]).expect(code, &[text]).expect_no("s3cret").expect_no("again");
     }

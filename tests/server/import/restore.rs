@@ -1,6 +1,6 @@
 //! `restore --rdb` with dumps, append-only files and append-only directories.
 
-use super::support::{Connection, Redis, Run, start_node};
+use super::support::{Connection, Redis, Run, noise, start_node};
 use crate::common::{Node, eventually, resp};
 use ::rdb::{Crc64, Entry, Stream, StreamId, Value, Writer};
 use flate2::write::GzEncoder;
@@ -181,7 +181,7 @@ fn what_cannot_be_replayed_is_named() {
         (whole[..whole.len() - 3].to_vec(), "middle of a command"),
         ([b"rubbish\r\n".as_slice(), &whole].concat(), "after the first 1 commands"),
         (resp(&["FUNCTION", "LOAD", "#!lua name=tools\n"]), "function libraries 'tools'"),
-        (commands(&["SELECT 5", "SET b 2"]), "database 5 (1 keys)"),
+        (commands(&["SELECT 50", "SET b 2"]), "database 50 (1 keys)"),
     ] {
         scratch.restore_bytes(&[start.clone(), tail].concat(), &[]).expect(1, &["1 items", text]);
     }
@@ -222,13 +222,51 @@ fn stream_with_a_wrong_stated_length_is_restored() {
 }
 
 #[test]
-fn databases_with_keys_are_named() {
-    let (scratch, file) =
-        (Scratch::new(), dump(&[(0, b"a", None), (1, b"b", None), (1, b"c", None)]));
-    scratch.restore_bytes(&file, &[]).expect(1, &["1 items", "not restored: database 1 (2 keys)"]);
+fn databases_keep_their_numbers_unless_they_are_mapped_or_chosen() {
+    let file = dump(&[(0, b"a", None), (1, b"a", None), (1, b"b", None), (16, b"c", None)]);
+    let scratch = Scratch::new();
+    let keys = |expected: [&[&str]; 3]| {
+        let (_node, mut restored) = scratch.start();
+        for (database, expected) in [0, 1, 16].into_iter().zip(expected) {
+            restored.run([format!("SELECT {database}")]);
+            let mut keys: Vec<String> = restored.get("KEYS *");
+            keys.sort();
+            assert_eq!(keys, expected, "database {database}");
+        }
+    };
+    let texts = ["3 items", "not restored: database 16 (1 keys)", "--map"];
+    scratch.restore_bytes(&file, &[]).expect(1, &texts);
+    keys([&["a"], &["a", "b"], &[]]);
+    let swap = ["--map", "0=16", "--map", "16=0"];
+    scratch.restore_bytes(&file, &swap).expect(0, &["databases: 16 as 0, 1, 0 as 16"]);
+    keys([&["c"], &["a", "b"], &["a"]]);
+    let with_commands = [file.clone(), commands(&["SWAPDB 1 16", "SELECT 1", "SET d 1"])].concat();
+    scratch.restore_bytes(&with_commands, &swap).expect(0, &["5 items"]);
+    keys([&["a", "b"], &["c", "d"], &["a"]]);
     scratch.restore_bytes(&file, &["--db", "1"]).expect(0, &["2 items"]);
-    scratch.restore_bytes(&file, &["--db", "3"]).expect(1, &["database 0 (1 keys), database 1"]);
-    assert!(!scratch.data().exists());
+    keys([&["a", "b"], &[], &[]]);
+    for (options, code, text) in [
+        (["--db", "3"], 1, "database 0 (1 keys), database 1"),
+        (["--map", "0=1"], 2, "databases 0 and 1 would both become database 1"),
+    ] {
+        scratch.restore_bytes(&file, &options).expect(code, &[text]);
+        assert!(!scratch.data().exists());
+    }
+}
+
+#[test]
+fn truncated_gzip_file_is_reported_as_such() {
+    let scratch = Scratch::new();
+    let value = Value::String(noise(5000));
+    let mut file = Writer::new(Vec::new(), 12).expect("memory");
+    file.item(0, b"key", None, &value).expect("memory");
+    let sets: Vec<_> = (0..1000).flat_map(|n| resp(&["SET", &n.to_string(), "1"])).collect();
+    for packed in [gzip(&file.finish().expect("memory")), gzip(&sets)] {
+        for length in [5, packed.len() / 2, packed.len() - 1] {
+            scratch.restore_bytes(&packed[..length], &[]).expect(1, &["gzip file is truncated"]);
+        }
+    }
+    assert_eq!(scratch.start().1.get::<u64>("DBSIZE"), 1000);
 }
 
 #[test]
