@@ -22,6 +22,7 @@ use crate::wal::segment;
 use crate::wal::snapshot;
 use crate::wal::snapshotter::{Purpose, Snapshotter, SnapshotterOptions};
 use crate::worker::Shared;
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::record::frame::{FrameWriter, stamp};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
@@ -81,6 +82,9 @@ impl Loading<'_> {
         Ok(told)
     }
 }
+
+/// The approximate size of the items that did not fit, for each database that has any.
+type Unloaded = BTreeMap<Database, u64>;
 
 /// The log's thread.
 pub(super) struct Running {
@@ -224,7 +228,7 @@ impl Storage {
         let (clustered, policy) = (config.cluster.enabled, config.memory.policy_in_force());
         let Some(bound) = engine.max_memory() else {
             let (found, damaged, refused) = self.recover(shared, clustered)?;
-            return Ok((found, damaged, refused > 0));
+            return Ok((found, damaged, !refused.is_empty()));
         };
         let items = config.memory.items_bound();
         let overdraft = if policy.evicts_all() { 0 } else { engine.overdraft_bytes() };
@@ -242,21 +246,30 @@ impl Storage {
         let (found, damaged, refused) = recovered?;
         let used = engine.used_bytes();
         // Loading may have exceeded even the wider limit, for the sake of large values.
-        let is_too_large = refused > 0
+        let is_too_large = refused.contains_key(&Database::SPREAD)
             || engine
                 .capacity()
                 .is_some_and(|kept| kept.used_bytes > wide.saturating_add(overdraft));
+        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+        let needed = mib(used.saturating_add(refused.values().sum()));
         if is_too_large && !policy.evicts_all() {
-            let mib = |bytes: u64| bytes.div_ceil(1 << 20);
             return Err(format!(
                 "the data does not fit into memory.max_memory ({} MiB), and memory.policy ({}) \
-                 does not allow eviction. Nothing was changed. About {} MiB are needed",
+                 does not allow eviction. Nothing was changed. About {needed} MiB are needed",
                 mib(bound),
                 policy.name(),
-                mib(used.saturating_add(refused)),
             ));
         }
-        Ok((found, damaged, refused > 0))
+        if let Some(&database) = refused.keys().find(|db| !config.policy_of(**db).evicts_all()) {
+            return Err(format!(
+                "database {database} does not fit into memory.max_memory ({} MiB) or its entry in \
+                 databases.max_memory, and its policy ({}) does not allow evicting all keys. \
+                 Nothing was changed. About {needed} MiB are needed",
+                mib(bound),
+                config.policy_of(database).name(),
+            ));
+        }
+        Ok((found, damaged, !refused.is_empty()))
     }
 
     /// Loads snapshots and log. In a cluster, damaged groups are dropped and returned. Also returns
@@ -265,7 +278,7 @@ impl Storage {
         &self,
         shared: &Shared,
         clustered: bool,
-    ) -> Result<(Outcome, GroupSet, u64), String> {
+    ) -> Result<(Outcome, GroupSet, Unloaded), String> {
         let (found, refused) = self.load(shared)?;
         if !(clustered || found.is_sound() && found.unsaved.is_empty()) {
             return Err(told_damage(&self.folder, &found));
@@ -308,7 +321,7 @@ impl Storage {
     }
 
     /// Loads everything into the engine. Returns the approximate size of items that did not fit.
-    fn load(&self, shared: &Shared) -> Result<(Outcome, u64), String> {
+    fn load(&self, shared: &Shared) -> Result<(Outcome, Unloaded), String> {
         let engine = &*shared.engine;
         let began = clock::monotonic_nanos();
         let loader = Loader { engine, refused: Mutex::default() };
@@ -336,11 +349,14 @@ impl Storage {
             let items = refused.len();
             tracing::error!(items, "some keys were not loaded: memory.max_memory is too small");
         }
-        let refused = refused.values().map(|bytes| bytes + limits::RECOVERY_ITEM_BYTES).sum();
+        let mut unloaded = Unloaded::new();
+        for ((database, _), bytes) in refused {
+            *unloaded.entry(database).or_default() += bytes + limits::RECOVERY_ITEM_BYTES;
+        }
         let millis = (clock::monotonic_nanos() - began) / 1_000_000;
         let (groups, records) = (found.groups.len(), found.applied);
         tracing::info!(groups, records, millis, "loaded the data");
-        Ok((found, refused))
+        Ok((found, unloaded))
     }
 
     /// Removes what a crash left at the end of the log.
@@ -476,8 +492,8 @@ fn take_back(lane: &mut Lane, found: &Outcome) -> Result<(), LaneError> {
 /// Passes records to the engine.
 struct Loader<'a> {
     engine: &'a Engine,
-    /// Items that did not fit: hash of the key, and size.
-    refused: Mutex<BTreeMap<u64, u64>>,
+    /// Items that did not fit: database and hash of the key, and size.
+    refused: Mutex<BTreeMap<(Database, u64), u64>>,
 }
 
 impl Target for Loader<'_> {
@@ -496,12 +512,18 @@ impl Target for Loader<'_> {
             .iter()
             .map(|&Payload { group, bytes, time }| engine::Payload { group, bytes, now: now(time) })
             .collect();
-        let mut refused = Vec::new();
-        let done = self.engine.apply(&given, &mut refused);
-        if !refused.is_empty() {
-            self.refused.lock().extend(refused.iter().map(|item| (item.hash, item.bytes)));
+        let (mut refused, mut applied) = (Vec::new(), 0);
+        for run in given.chunk_by(|a, b| a.group.database() == b.group.database()) {
+            let done = self.engine.apply(run, &mut refused);
+            if !refused.is_empty() {
+                let database = run[0].group.database();
+                let sizes = refused.drain(..).map(|item| ((database, item.hash), item.bytes));
+                self.refused.lock().extend(sizes);
+            }
+            done.map_err(|(at, _)| applied + at)?;
+            applied += run.len();
         }
-        done.map_err(|(at, _)| at)
+        Ok(())
     }
 
     fn forget(&self, group: Group) {

@@ -407,7 +407,7 @@ fn a_target_that_is_full_ends_the_copy() {
     let to = target(|_| "-OOM command not allowed when used memory > 'maxmemory'.");
     let (code, told) = migrate(&from, &to);
     assert_eq!(code, Some(1), "{told}");
-    assert!(told.contains("refuses: OOM") && told.contains("again to continue"), "{told}");
+    assert!(told.contains("not copied: 8 (string)") && told.contains("target is full"), "{told}");
 }
 
 #[test]

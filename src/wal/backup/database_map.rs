@@ -114,7 +114,7 @@ impl DatabaseMap {
         match self.chosen {
             Some(chosen) if key_counts.contains_key(&chosen) => None,
             Some(chosen) => Some(format!(
-                "{names}: the chosen database {chosen} is empty; choose another, or none to copy all"
+                "{names}: the chosen database {chosen} is empty; choose another, or copy all"
             )),
             None => Some(format!("{names}: numbers above 15 need --map FROM=TO")),
         }
