@@ -71,12 +71,16 @@ fn partial_backup_warning(options: &BackupOptions) -> Option<String> {
     let status = Status::of(&target(options)).ok()?;
     let node = status.nodes.iter().find(|node| Some(node.id) == status.asked)?;
     let (kept, total) = (node.copies, status.groups.total);
-    (kept < total).then(|| {
-        format!(
-            "this is the data of node {}, {kept} of the {total} groups of its cluster; back up \
-             the other nodes too",
-            node.id
-        )
+    let mut shortfalls = Vec::new();
+    if kept < total {
+        shortfalls.push(format!("{kept} of the {total} groups of its cluster"));
+    }
+    let in_use = status.databases.iter().map(|pinned| pinned.database);
+    let elsewhere = in_use.filter(|database| !node.databases.contains(database));
+    shortfalls.extend(elsewhere.map(|database| format!("without database {database}")));
+    (!shortfalls.is_empty()).then(|| {
+        let (id, shortfalls) = (node.id, shortfalls.join(", "));
+        format!("this is the data of node {id}, {shortfalls}; back up the other nodes too")
     })
 }
 

@@ -1,12 +1,14 @@
 //! Commands that report on all nodes of a cluster.
 
 use crate::cluster_nodes::{Nodes, check_answered, within};
+use std::process::Command;
 
 #[test]
 fn forwarding_port_reports_on_the_whole_cluster() {
     let nodes = Nodes::start(3, &["wal.policy=async", "cluster.replication_factor=2"]);
     info_counts_each_key_once(&nodes);
     waitaof_counts_primaries_and_replicas(&nodes);
+    backups_contain_the_pinned_databases_of_their_nodes(&nodes);
     different_policies_are_a_finding(&nodes);
 }
 
@@ -21,6 +23,29 @@ fn info_counts_each_key_once(nodes: &Nodes) {
         client.text(&["INFO", "keyspace"]).contains("db0:keys=6,expires=2,avg_ttl=8")
     });
     assert!(client.text(&["INFO", "everything"]).contains("# Keyspace\r\ndb0:keys="));
+}
+
+fn backups_contain_the_pinned_databases_of_their_nodes(nodes: &Nodes) {
+    let mut client = nodes.plain(1);
+    check_answered(&mut client, &["FLUSHALL"], "+OK\r\n");
+    client.check(&["SELECT", "3"], "+OK\r\n");
+    check_answered(&mut client, &["MSET", "a", "3", "b", "3"], "+OK\r\n");
+    client.check(&["WAITAOF", "1", "1", "0"], "*2\r\n:1\r\n:1\r\n");
+    let backup = |number| {
+        let (file, port) = (nodes.folder(number).join("backup"), nodes.port(number));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
+        command.args(["backup", "--address", &format!("127.0.0.1:{port}"), "--to"]).arg(file);
+        let out = command.env_clear().output().expect("the binary runs");
+        assert!(out.status.success(), "{out:?}");
+        let text = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+        (text.contains(": 2 items"), text.contains("without database 3"))
+    };
+    within("the database in every status", || {
+        (1..=3).all(|n| nodes.status(n).is_some_and(|all| all["databases"][0]["database"] == 3))
+    });
+    let mut found = [1, 2, 3].map(backup);
+    found.sort_unstable();
+    assert_eq!(found, [(false, true), (true, false), (true, false)]);
 }
 
 fn different_policies_are_a_finding(nodes: &Nodes) {

@@ -129,7 +129,7 @@ async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
 /// The numbers of all groups. A cluster lacks those of pinned databases until it is upgraded.
 fn existing_groups(shared: &Shared) -> BTreeSet<u16> {
     match shared.views.get() {
-        Some(view) => view.state().groups().map(|(group, _)| group.number()).collect(),
+        Some(view) => view.state().groups_with_pinned().map(|(group, _)| group.number()).collect(),
         None => Group::with_pinned().map(Group::number).collect(),
     }
 }
@@ -143,7 +143,7 @@ async fn count_synced(peers: &Peers, records: Vec<LastRecord>) -> Synced {
     let by_node: BTreeMap<u64, BTreeSet<u16>> =
         others.into_iter().chain([(view.me().number(), own)]).collect();
     let mut least = Synced { primaries: 1, replicas: u64::MAX };
-    for (group, config) in view.state().groups() {
+    for (group, config) in view.state().groups_with_pinned() {
         let mut count = Synced::default();
         // A replica that is not in sync may have the record, but not the data before it.
         for member in &config.in_sync {
