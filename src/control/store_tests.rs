@@ -7,9 +7,11 @@ use super::log::Log;
 use super::machine::{Applied, Machine, Watcher, decoded, encoded};
 use super::types::{Entry, Group, LogId, MemberStore, StorageError, Vote};
 use cluster::control::{
-    ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Source,
+    ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Settings,
+    Source,
 };
-use cluster::node::{NodeId, Phase};
+use cluster::database::DATABASES_PROTOCOL;
+use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
 use openraft::entry::FromAppData;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::{StoreBuilder, Suite};
@@ -274,6 +276,34 @@ fn libraries_of_functions_have_a_format_of_their_own() {
     assert_eq!(bytes[0], 4, "older versions refuse it by its format");
     assert!(bytes.ends_with(b"\x04\x01\x03new\x04code"));
     assert_eq!(decoded(&bytes).unwrap(), state);
+}
+
+#[test]
+fn pinned_databases_have_a_format_of_their_own() {
+    let node = |number| NodeId::new(number).unwrap();
+    let protocol = Protocols { min: 1, max: DATABASES_PROTOCOL };
+    let nodes = (1..=2).map(|n| Registration { protocol, ..Registration::new(node(n), n) });
+    let (cluster, settings) = (ClusterId(7), Settings::default());
+    let mut state = ControlState::blank();
+    state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });
+    let group = cluster::slot::Group::from_number(1026).unwrap();
+    let place = ControlCommand::PlaceDatabase { group, primary: Some(node(2)) };
+    state.apply(&place);
+    let stored = include_bytes!("../../tests/data/control_state_5.bin");
+    assert_eq!(stored[0], 5, "older versions refuse it by its format");
+    assert_eq!(decoded(stored).unwrap(), state);
+    assert_eq!(encoded(&state).unwrap(), stored);
+
+    let mut placed = Entry::from_app_data(place);
+    placed.log_id = id(1, 5);
+    let dir = tempfile::tempdir().unwrap();
+    block(async {
+        let mut open = Open::at(folder(dir.path()));
+        open.log.blocking_append([placed]).await.unwrap();
+        open.close();
+    });
+    let (_, held, _) = Disk::open(folder(dir.path()), 7).unwrap();
+    assert_eq!(held.log, [(5, b"\x05\x01\x07\x05\x01\x0b\xfb\x02\x04\x01\x02".to_vec())]);
 }
 
 #[test]

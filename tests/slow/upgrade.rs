@@ -1,7 +1,7 @@
 //! A rolling upgrade from the previous release under load. `CRABCACHE_PREVIOUS` is the path of that
 //! release's binary, which `.ci/previous` builds.
 
-use crate::cluster_nodes::{Nodes, within};
+use crate::cluster_nodes::{Nodes, check_answered, within};
 use crate::common::{PATIENCE, resp};
 use crate::replies::{Frame, read_frame};
 use crabcache::config::Config;
@@ -22,6 +22,8 @@ const ROUNDS_PER_STAGE: usize = 40;
 const SCRIPT: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
 /// The errors that a client must expect while a node restarts.
 const TRANSIENT: [&str; 4] = ["-CLUSTERDOWN ", "-TRYAGAIN ", "-UNCERTAIN ", "-LOADING "];
+const NOT_UPGRADED: &str =
+    "-ERR databases other than 0 are available once all nodes are upgraded\r\n";
 
 /// Ends the writers, also when the test fails.
 struct Stop<'a>(&'a AtomicBool);
@@ -95,6 +97,24 @@ fn assert_all_stored(nodes: &Nodes, number: u16, keys: &[String]) {
     }
 }
 
+/// Writes through each node to a pinned database, and reads the result through the next.
+fn assert_databases_work(nodes: &Nodes) {
+    within("the groups of the pinned databases", || {
+        (1..=3)
+            .all(|number| nodes.status(number).is_some_and(|s| s["pinned_groups"]["total"] == 16))
+    });
+    nodes.until_well();
+    for (number, database) in [(1, "1"), (2, "7"), (3, "16")] {
+        let [mut writer, mut reader] = [number, number % 3 + 1].map(|number| nodes.plain(number));
+        writer.check(&["SELECT", database], "+OK\r\n");
+        check_answered(&mut writer, &["MSET", "a", "1", "b", "2"], "+OK\r\n");
+        writer.check(&["WAIT", "1", "60000"], ":1\r\n");
+        check_answered(&mut reader, &["EXISTS", "a", "b"], ":0\r\n");
+        reader.check(&["SELECT", database], "+OK\r\n");
+        check_answered(&mut reader, &["EXISTS", "a", "b"], ":2\r\n");
+    }
+}
+
 #[test]
 fn rolling_upgrade_under_load_loses_no_key() {
     let Some(previous) = std::env::var_os("CRABCACHE_PREVIOUS").map(PathBuf::from) else {
@@ -128,6 +148,9 @@ fn rolling_upgrade_under_load_loses_no_key() {
             nodes.stop(number);
             nodes.start_one(number);
             within("a node that is ready", || nodes.is(number, "--ready"));
+            if number < 3 {
+                nodes.plain(number).check(&["SELECT", "1"], NOT_UPGRADED);
+            }
             // The upgraded node gets its share of primaries, so that the others forward to it.
             nodes.operate(number, &["rebalance"]);
             write_more();
@@ -136,6 +159,7 @@ fn rolling_upgrade_under_load_loses_no_key() {
         within("the newest protocol", || {
             (1..=3).all(|number| nodes.status(number).is_some_and(|s| s["protocol"] == newest))
         });
+        assert_databases_work(&nodes);
         write_more();
         drop(stopper);
         writers.map(|writer| writer.join().expect("a writer")).concat()
