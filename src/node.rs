@@ -238,6 +238,9 @@ impl Parts {
 
 /// Checks that the limits are sufficient for the shards.
 fn check_memory(config: &Config, engine: &Engine) -> Result<(), NodeError> {
+    if let Some(reason) = config.databases.oversized_quota(&config.memory) {
+        tracing::warn!("{reason}, so that quota has no effect on this node");
+    }
     let (least, shards) = (engine.max_memory_min(), engine.shard_count());
     if let Some(items) = config.memory.items_bound().filter(|items| *items < shards as u64) {
         return Err(NodeError::Items(items, shards));
@@ -301,6 +304,7 @@ fn share(config: &Config, workers: usize, entrances: Arc<[Entrance]>, hash_seed:
         max_items: memory.items_bound(),
         policy: memory.policy_in_force(),
     });
+    config.apply_databases(&engine);
     engine.set_stream_block_entries(memory.stream_block_entries);
     engine.set_value_bytes_max(config.server.validation.value_bytes_max());
     let commands = Commands {

@@ -2,7 +2,7 @@
 
 use super::value::{Expected, Kind, Raw, Setting, format_size, parse_size};
 use super::{Config, Memory};
-use crate::engine::{Policy, QUOTA_BYTES_MIN};
+use crate::engine::{Engine, Policy, QUOTA_BYTES_MIN};
 use ::cluster::database::{Database, PINNED_DATABASES};
 use std::collections::BTreeMap;
 
@@ -38,6 +38,26 @@ impl Config {
         }
         let own = self.databases.policy.get(&database).copied();
         own.or(self.memory.policy).unwrap_or(Policy::VolatileLru)
+    }
+
+    /// Turns a change of `memory.policy`, which was `before`, into a change of one pinned database
+    /// only. An application that sets the policy of its cache must not expose another one's jobs.
+    pub fn confine_policy(&mut self, database: Database, before: Option<Policy>) {
+        if !database.is_pinned() {
+            return;
+        }
+        let wanted = std::mem::replace(&mut self.memory.policy, before);
+        if let Some(policy) = wanted.filter(|policy| *policy != self.policy_of(database)) {
+            self.databases.policy.insert(database, policy);
+        }
+    }
+
+    /// Gives an engine the policy and the quota of each database.
+    pub fn apply_databases(&self, engine: &Engine) {
+        for database in Database::all() {
+            engine.set_database_policy(database, self.policy_of(database));
+            engine.set_quota(database, self.databases.max_memory.get(&database).copied());
+        }
     }
 }
 

@@ -57,11 +57,11 @@ impl Key {
         (self.set)(config, raw)
     }
 
-    /// The key with the most similar name, if any is similar.
+    /// The first key with the most similar name, if any is similar.
     pub(super) fn nearest(name: &str) -> Option<&'static str> {
         KEYS.iter()
             .map(|key| (distance(name, key.name).min(misplaced(name, key.name)), key.name))
-            .min()
+            .min_by_key(|(distance, _)| *distance)
             .filter(|(distance, _)| *distance <= EDITS_TOLERATED)
             .map(|(_, nearest)| nearest)
     }

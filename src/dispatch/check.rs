@@ -255,7 +255,7 @@ impl Dispatch<'_> {
         };
         let has_room = !(adds && self.rules.flags.is_full())
             && (run.transaction.has_room(growth) || !adds && run.only_removes());
-        (!has_room).then_some(errors::OUT_OF_MEMORY)
+        (!has_room).then(|| run.transaction.out_of_memory())
     }
 
     /// Refuses or pauses a command that the state of the node or the caller does not allow now. As

@@ -5,7 +5,7 @@ use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, Session
 use crate::clock;
 use crate::command::parse::{Action, Request, parse};
 use crate::command::reply::ReplyWriter;
-use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION, OUT_OF_MEMORY};
+use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
 use crate::command::session::SessionOp;
 use crate::command::spec::{self, CommandId, Flag, Spec};
 use crate::command::{Args, SpaceOp};
@@ -37,7 +37,8 @@ const ARG_OVERHEAD_BYTES: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotExecuted {
     WatchedKeyChanged,
-    OutOfMemory,
+    /// With the error of the database.
+    OutOfMemory(&'static str),
 }
 
 impl NotExecuted {
@@ -45,7 +46,7 @@ impl NotExecuted {
     pub(crate) fn reply(self, out: &mut Answer<'_>) {
         match self {
             NotExecuted::WatchedKeyChanged => out.null_array(),
-            NotExecuted::OutOfMemory => out.error(&exec_aborted(OUT_OF_MEMORY)),
+            NotExecuted::OutOfMemory(error) => out.error(&exec_aborted(error)),
         }
     }
 }
@@ -180,7 +181,10 @@ impl Dispatch<'_> {
             Some(running.used)
         })?;
         let Some(used) = used else { return Ok(Some(NotExecuted::WatchedKeyChanged)) };
-        let Some(used) = used else { return Ok(Some(NotExecuted::OutOfMemory)) };
+        let Some(used) = used else {
+            let error = node.engine.database(self.caller.database).out_of_memory();
+            return Ok(Some(NotExecuted::OutOfMemory(error)));
+        };
         if self.is_recording(queue.writes) {
             let groups = match needs.groups() {
                 Some(own) => own.union(&used),

@@ -186,7 +186,7 @@ impl Engine {
             _ => 0,
         };
         let bytes = (key.bytes.len() + value_bytes) as u64;
-        self.compact_for(RETRY_FACTOR * (bytes + self.arena.block_bytes() as u64), now);
+        self.compact_for(None, RETRY_FACTOR * (bytes + self.arena.block_bytes() as u64), now);
         let mut guard = self.lock(shard);
         let store = guard.store();
         apply_one(store, group, effect, Some(key), None, now).map_err(|Full| {

@@ -1,7 +1,7 @@
-//! Divides the node's limit on the number of items between its shards. Pure arithmetic.
+//! Divides database 0's part of the limit on items between its shards. Pure arithmetic.
 
 /// Use of the limit by a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Use {
     /// Items held.
     pub(super) held: u64,

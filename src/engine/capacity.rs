@@ -29,8 +29,9 @@ impl Store {
 
 impl Engine {
     /// The memory limit and the data that cannot be evicted; `None` if the node can always make
-    /// space. A limit on items counts as the memory of that many average items. Never blocks: a
-    /// shard that a long command holds counts as it was last measured.
+    /// space, because all databases in use may evict any key. A limit on items counts as the memory
+    /// of that many average items. Never blocks: a shard that a long command holds counts as it was
+    /// last measured.
     pub fn capacity(&self) -> Option<Capacity> {
         let max_items =
             Some(self.limits.max_items.load(Ordering::Relaxed)).filter(|n| *n != u64::MAX);
@@ -38,15 +39,12 @@ impl Engine {
             return None;
         }
         self.refresh(|store| *store.published.unevictable.lock() = store.unevictable());
-        let (mut used_bytes, mut items) = (0, 0);
-        for shard in self.published.iter() {
-            let shard = *shard.unevictable.lock();
-            if shard.is_evicting {
-                return None;
-            }
-            used_bytes += shard.bytes;
-            items += shard.items;
-        }
+        let shards = self.published.iter().map(|shard| *shard.unevictable.lock()).enumerate();
+        let (used_bytes, items) = shards
+            .filter(|(index, shard)| *index < self.shard_count() || shard.items > 0)
+            .filter(|(_, shard)| !shard.is_evicting)
+            .map(|(_, shard)| (shard.bytes, shard.items))
+            .reduce(|sum, shard| (sum.0 + shard.0, sum.1 + shard.1))?;
         let by_items = max_items.and_then(|max| {
             let bytes = (u128::from(used_bytes) * u128::from(max)).checked_div(items.into())?;
             u64::try_from(bytes).ok()

@@ -1,34 +1,36 @@
-//! Lowers the memory limit to what the nodes with replicas of this node's groups can hold.
+//! Limits the memory of database 0 to what the nodes with replicas of this node's groups can hold.
 
 use super::Engine;
 use super::pool::NO_LIMIT;
 use super::store::Led;
 use crate::limits::CEILING_LOOSE_PART;
+use cluster::database::Database;
 use std::sync::atomic::Ordering;
 
 impl Engine {
-    /// Limits the average size of the groups that this node leads, within its memory limit, from
-    /// the next [`Engine::rebalance`] on, because other nodes have no space for larger replicas. It
-    /// applies to the groups and replicas that are here by then.
+    /// Limits the average size of the slot groups that this node leads, within its memory limit,
+    /// from the next [`Engine::rebalance`] on, because other nodes have no space for larger
+    /// replicas. It applies to the groups and replicas that are here by then.
     pub fn set_ceiling(&self, bytes_each: Option<u64>) {
         self.limits.ceiling.store(bytes_each.unwrap_or(NO_LIMIT), Ordering::Relaxed);
     }
 
     /// Computes the effect of the ceiling again, since groups and replicas may have come or gone.
     pub(super) fn update_ceiling(&self) {
-        let was_limited = self.pool.bound() != NO_LIMIT;
-        self.pool.update_ceiling(|| match self.limits.ceiling.load(Ordering::Relaxed) {
+        let spread = self.pool.share(Database::SPREAD);
+        let was_limited = spread.bound() != NO_LIMIT;
+        spread.update_ceiling(|| match self.limits.ceiling.load(Ordering::Relaxed) {
             NO_LIMIT => NO_LIMIT,
             bytes_each => self.limit_under_ceiling(bytes_each),
         });
-        if was_limited != (self.pool.bound() != NO_LIMIT) {
-            self.all_shards().for_each(|shard| self.lock(shard).store().follow_pool_limit());
+        if was_limited != (spread.bound() != NO_LIMIT) {
+            (0..self.shard_count()).for_each(|shard| self.lock(shard).store().follow_pool_limit());
         }
     }
 
-    /// The node's memory if its led groups average `bytes_each`. They count with their share of the
-    /// memory in use, as they do on nodes with replicas of them, but without what moved items or
-    /// dropped replicas leave behind.
+    /// The memory of database 0 if its led groups average `bytes_each`. They count with their share
+    /// of the memory in use, as they do on nodes with replicas of them, but without what moved
+    /// items or dropped replicas leave behind.
     fn limit_under_ceiling(&self, bytes_each: u64) -> u64 {
         let (mut all, mut used) = (Led::default(), 0);
         for shard in 0..self.shard_count() {
@@ -45,7 +47,7 @@ impl Engine {
         let led_most = bytes_each.saturating_mul(all.groups).max(self.max_memory_min());
         // The pool subtracts these from its limit, but they are not replicated.
         let outside = self.extents.staying_bytes() + self.pool.overhead();
-        let taken = used.max(self.pool.charged());
+        let taken = used.max(self.pool.share(Database::SPREAD).charged());
         taken.saturating_sub(led_used).saturating_add(led_most).saturating_add(outside)
     }
 }

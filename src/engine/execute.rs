@@ -232,18 +232,18 @@ pub(super) fn write_value<W: ReplyWriter>(value: ItemValue<'_>, out: &mut W) {
 
 /// Replies OK, or an error if memory is full.
 #[inline]
-pub(super) fn write_done<W: ReplyWriter>(done: Result<(), Full>, out: &mut W) {
+fn write_done<W: ReplyWriter>(done: Result<(), Full>, at: &Target<'_>, out: &mut W) {
     match done {
         Ok(()) => out.simple("OK"),
-        Err(Full) => out.error(errors::OUT_OF_MEMORY),
+        Err(Full) => out.error(at.store.out_of_memory()),
     }
 }
 
 /// Replies a number, or an error if memory is full.
 #[inline]
-fn write_count<W: ReplyWriter>(done: Result<(), Full>, count: i64, out: &mut W) {
+fn write_count<W: ReplyWriter>(done: Result<(), Full>, count: i64, at: &Target<'_>, out: &mut W) {
     match done {
         Ok(()) => out.integer(count),
-        Err(Full) => out.error(errors::OUT_OF_MEMORY),
+        Err(Full) => out.error(at.store.out_of_memory()),
     }
 }

@@ -100,7 +100,7 @@ impl Drop for Guards<'_> {
     #[inline]
     fn drop(&mut self) {
         let debts = self.0.iter_mut().filter_map(|(_, guard)| guard.release());
-        let total = debts.reduce(|sum, debt| Debt { bytes: sum.bytes + debt.bytes, ..debt });
+        let total = debts.reduce(Debt::join);
         if let (Some(debt), Some(guard)) = (total, self.first()) {
             guard.engine.repay(debt);
         }

@@ -7,7 +7,7 @@ mod transfer;
 
 use mset::MsetMode;
 
-use super::execute::{Access, Held, Target, write_done};
+use super::execute::{Access, Held, Target};
 use super::guards::Guards;
 use super::long::{self, Rest};
 use super::store::Origin;
@@ -30,14 +30,14 @@ pub(super) fn execute<W: ReplyWriter>(
         KeysOp::MGet(names) => return long::values(engine, names, 0, when, out),
         KeysOp::MSet(pairs) => {
             let done = mset::mset(engine, pairs, MsetMode::ALL, when)?;
-            write_done(done.map(|_| ()), out);
+            mset::write_all_set(done, engine, out);
         }
         KeysOp::MSetNx(pairs) => {
-            mset::write_set(mset::mset(engine, pairs, MsetMode::ABSENT, when)?, out);
+            mset::write_set(mset::mset(engine, pairs, MsetMode::ABSENT, when)?, engine, out);
         }
         KeysOp::MSetEx { pairs, condition, expiry } => {
             let mode = MsetMode::of(condition, expiry);
-            mset::write_set(mset::mset(engine, pairs, mode, when)?, out);
+            mset::write_set(mset::mset(engine, pairs, mode, when)?, engine, out);
         }
         KeysOp::Delete(_) | KeysOp::Exists(_) | KeysOp::Touch(_) | KeysOp::Rename { .. } => {
             execute_locked(&mut Locked::new(engine, op.keys(), when)?, op, out);
@@ -90,11 +90,17 @@ pub(super) fn execute_locked<W: ReplyWriter>(
             (0..locked.len()).for_each(|i| long::write_found(locked.at(i).get(), out));
         }
         KeysOp::MSet(pairs) => {
-            write_done(mset::set(locked, pairs, MsetMode::ALL).map(|_| ()), out);
+            mset::write_all_set(mset::set(locked, pairs, MsetMode::ALL), locked.engine, out);
         }
-        KeysOp::MSetNx(pairs) => mset::write_set(mset::set(locked, pairs, MsetMode::ABSENT), out),
+        KeysOp::MSetNx(pairs) => {
+            mset::write_set(mset::set(locked, pairs, MsetMode::ABSENT), locked.engine, out)
+        }
         KeysOp::MSetEx { pairs, condition, expiry } => {
-            mset::write_set(mset::set(locked, pairs, MsetMode::of(condition, expiry)), out);
+            mset::write_set(
+                mset::set(locked, pairs, MsetMode::of(condition, expiry)),
+                locked.engine,
+                out,
+            );
         }
         KeysOp::Delete(_) => out.integer(locked.count(|mut at| at.remove())),
         KeysOp::Exists(_) => out.integer(locked.count(|at| at.peek().is_some())),
@@ -308,7 +314,7 @@ fn rename_key<W: ReplyWriter>(
             true => Err(Full),
         };
         if done.is_err() && locked.at(1).move_in(&value, origin, deadline, edited).is_err() {
-            return out.error(errors::OUT_OF_MEMORY);
+            return out.error(locked.at(1).store.out_of_memory());
         }
         let Target { store, key, now, .. } = locked.at(0);
         store.remove_moved(key, now);
@@ -333,12 +339,12 @@ fn copy<W: ReplyWriter>(locked: &mut Locked<'_, '_>, replace: bool, out: &mut W)
     if let Held::Shared(value) = &item.0
         && !locked.engine.may_copy(value.len())
     {
-        return out.error(errors::OUT_OF_MEMORY);
+        return out.error(locked.at(1).store.out_of_memory());
     }
     let edited = locked.at(0).is_edited();
     let origin = Origin { key: locked.keys[0], is_move: false };
     match locked.at(1).put_held(&item.0, origin, item.1, edited) {
         Ok(()) => out.integer(1),
-        Err(Full) => out.error(errors::OUT_OF_MEMORY),
+        Err(Full) => out.error(locked.at(1).store.out_of_memory()),
     }
 }

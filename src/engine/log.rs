@@ -1,6 +1,8 @@
 //! Passes log records from the engine to the log. All shards' pieces are collected together and
 //! form a consistent cut. Knows no file; whoever collects a piece seals its frames.
 
+mod take;
+
 use super::Engine;
 use super::journal::{Deferred, Journal, Mode};
 use crate::limits::{LOG_PIECE_KEPT_BYTES_MAX, LOG_POSTPONED_BYTES};
@@ -56,6 +58,8 @@ pub(super) struct LogShared {
     held_bytes: AtomicU64,
     /// Number of frames that concern several shards, so far.
     joints: AtomicU64,
+    /// Whether a frame that concerns several databases may be waiting.
+    joins_databases: AtomicBool,
     dirty: Box<[AtomicBool]>,
     /// For each group, the number of log restarts that are not on disk yet.
     restarts: Box<[AtomicU32]>,
@@ -98,6 +102,7 @@ impl LogShared {
             frames: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
             joints: AtomicU64::new(0),
+            joins_databases: AtomicBool::new(false),
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             restarts: Group::with_pinned().map(|_| AtomicU32::new(0)).collect(),
             has_restarted: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
@@ -409,49 +414,6 @@ impl Engine {
     pub fn log_waits(&self) -> bool {
         self.log.dirty.iter().any(|dirty| dirty.load(Ordering::Acquire))
     }
-
-    /// Appends everything that the shards have recorded since the last call to `pieces`. Only one
-    /// caller at a time is allowed. `spare` contains used pieces, into which the shards will record
-    /// next. The pieces are a consistent cut: with each record, all earlier records of its group
-    /// are included, now or before. Usually one shard is locked at a time; all of them are only if
-    /// a command on several shards interferes.
-    pub fn take_log(&self, spare: &mut Vec<LogPiece>, pieces: &mut Vec<LogPiece>) {
-        let from = pieces.len();
-        let joints = self.log.joints.load(Ordering::Acquire);
-        for shard in self.all_shards() {
-            if self.log.dirty[shard].load(Ordering::Acquire) {
-                self.take_piece(shard, &mut self.lock(shard), spare, pieces);
-            }
-        }
-        if self.log.joints.load(Ordering::Acquire) != joints {
-            let mut guards: Vec<_> = self.all_shards().map(|s| self.lock(s)).collect();
-            for (shard, guard) in guards.iter_mut().enumerate() {
-                self.take_piece(shard, guard, spare, pieces);
-            }
-        }
-        let sizes = pieces[from..].iter().flat_map(LogPiece::counted_bytes);
-        let (count, bytes) = sizes.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes));
-        self.log.frames.fetch_sub(count, Ordering::Relaxed);
-        self.log.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        pieces[from..].iter_mut().for_each(LogPiece::write_postponed);
-    }
-
-    fn take_piece(
-        &self,
-        shard: usize,
-        guard: &mut super::ShardGuard<'_>,
-        spare: &mut Vec<LogPiece>,
-        pieces: &mut Vec<LogPiece>,
-    ) {
-        if !self.log.dirty[shard].swap(false, Ordering::AcqRel) {
-            return;
-        }
-        guard.store().publish_stats();
-        let Some(journal) = guard.store().journal() else { return };
-        let mut piece = spare.pop().unwrap_or_default();
-        journal.take(&mut piece);
-        pieces.push(piece);
-    }
 }
 
 /// Begins a command that locks these shards, whose records go into one frame.
@@ -471,15 +433,24 @@ pub(super) fn defer<'g, 'e: 'g>(
 pub(super) fn join_deferred<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
 ) {
-    let mut journals: Vec<&mut Journal> =
-        guards.filter_map(|guard| guard.store().journal()).collect();
+    // The shards of pinned databases come last, and each is a database of its own.
+    let mut pinned = None;
+    let journal = |guard: &'g mut super::ShardGuard<'e>| {
+        pinned = guard.store().database().is_pinned().then_some(guard.engine);
+        guard.store().journal()
+    };
+    let mut journals: Vec<&mut Journal> = guards.filter_map(journal).collect();
     let mut records = Vec::new();
     for journal in &mut journals {
         records.append(&mut journal.take_deferred());
     }
     let spans_shards = journals.len() > 1;
+    let joins_databases = pinned.filter(|_| spans_shards && !records.is_empty());
     if let Some(journal) = journals.first_mut() {
         journal.join(records, spans_shards);
+    }
+    if let Some(engine) = joins_databases {
+        engine.log.joins_databases.store(true, Ordering::Release);
     }
 }
 

@@ -6,9 +6,11 @@ mod budget;
 mod capacity;
 mod ceiling;
 mod databases;
+mod division;
 mod execute;
 mod export;
 mod extents;
+mod full;
 mod glob;
 mod guards;
 mod journal;
@@ -24,11 +26,13 @@ mod policy;
 mod pool;
 mod prebuilt;
 mod published;
+mod quotas;
 mod reclaim;
 mod repeats;
 mod replica;
 mod room;
 mod served;
+mod share;
 mod space;
 mod store;
 mod transaction;
@@ -74,7 +78,7 @@ use parking_lot::{Mutex, MutexGuard};
 use pool::{NO_LIMIT, Pool};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use store::{Arena, Debt, SharedParts};
 
@@ -89,7 +93,7 @@ pub struct EngineOptions {
     pub max_memory: Option<u64>,
     /// Limit on the number of items; `None`: no limit.
     pub max_items: Option<u64>,
-    /// Which items are evicted at a limit.
+    /// Which items are evicted at a limit, in all databases.
     pub policy: Policy,
 }
 
@@ -161,8 +165,6 @@ pub struct Engine {
 
 /// The node's limits, other than those of the pool.
 struct Limits {
-    /// Whether the policy may evict any key.
-    evicts_all: AtomicBool,
     max_items: AtomicU64,
     /// Temporary limit on the average size of the groups that this node leads.
     ceiling: AtomicU64,
@@ -206,7 +208,6 @@ impl Engine {
             published: published.into(),
             seed: HashSeed::new(options.hash_seed),
             limits: Arc::new(Limits {
-                evicts_all: AtomicBool::new(options.policy.evicts_all()),
                 max_items: AtomicU64::new(u64::MAX),
                 ceiling: AtomicU64::new(u64::MAX),
                 dividing: Mutex::new(()),
@@ -219,6 +220,8 @@ impl Engine {
             listeners,
         };
         engine.pinned = engine.pinned_handles();
+        Database::all()
+            .for_each(|db| engine.pool.share(db).set_evicts_all(options.policy.evicts_all()));
         engine.set_limits(options.max_memory, options.max_items);
         engine
     }
@@ -272,6 +275,7 @@ impl Engine {
         }
         let ahead = usize::try_from(memory / limits::ARENA_AHEAD_PART).unwrap_or(usize::MAX);
         self.arena.set_ahead_bytes(ahead);
+        self.all_shards().for_each(|shard| self.lock(shard).store().publish_demands());
         let items = self.divide_items();
         for shard in self.all_shards() {
             let items = items.as_ref().and_then(|parts| parts.get(shard).copied());
@@ -280,28 +284,25 @@ impl Engine {
     }
 
     /// Periodic work on the whole node: publishes statistics, applies the ceiling, and moves unused
-    /// parts of the limit on items to shards that need them. Call it a few times per second.
+    /// parts of the limit on items to shards that need them. Call it a few times per second. It
+    /// leaves out databases that a script holds, which can last for seconds.
     pub fn rebalance(&self) {
         self.rest_watches();
         self.pool.expire_request();
-        self.pool.excused_debt();
-        // A script may hold a shard for seconds.
-        if !self.publish_all() {
-            return;
+        for database in Database::all() {
+            self.pool.share(database).excused_debt();
         }
-        let _dividing = self.dividing();
-        self.update_ceiling();
-        for (shard, items) in self.divide_items().into_iter().flatten().enumerate() {
-            self.lock(shard).store().move_item_limit(items);
+        let Some(_dividing) = self.limits.dividing.try_lock() else { return };
+        let is_spread_free = self.publish_all();
+        if is_spread_free {
+            self.update_ceiling();
         }
-    }
-
-    /// Each shard's part of the limit on items, if there is one.
-    fn divide_items(&self) -> Option<Vec<u64>> {
-        let max =
-            Some(self.limits.max_items.load(Ordering::Relaxed)).filter(|max| *max != u64::MAX)?;
-        let uses = (0..self.shard_count()).map(|shard| self.lock(shard).store().item_use());
-        Some(budget::divide(max, uses))
+        let first = if is_spread_free { 0 } else { self.shard_count() };
+        for (shard, items) in self.divide_items().into_iter().flatten().enumerate().skip(first) {
+            if let Some(mut shard) = self.try_lock(shard) {
+                shard.store().move_item_limit(items);
+            }
+        }
     }
 
     fn dividing(&self) -> MutexGuard<'_, ()> {
@@ -324,20 +325,9 @@ impl Engine {
         self.limits.max_items.load(Ordering::Relaxed) != u64::MAX
     }
 
-    /// Whether the policy may evict any key.
-    pub fn evicts_all(&self) -> bool {
-        self.limits.evicts_all.load(Ordering::Relaxed)
-    }
-
     /// Smallest possible memory limit of this engine: each shard needs a few blocks.
     pub fn max_memory_min(&self) -> u64 {
         (self.shard_count() * BLOCKS_PER_SHARD_LEAST * self.arena.block_bytes()) as u64
-    }
-
-    /// Changes the eviction policy.
-    pub fn set_policy(&self, policy: Policy) {
-        self.limits.evicts_all.store(policy.evicts_all(), Ordering::Relaxed);
-        self.all_shards().for_each(|shard| self.lock(shard).store().set_policy(policy));
     }
 
     /// Changes the longest value that APPEND and SETRANGE may create.

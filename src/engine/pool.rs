@@ -1,11 +1,17 @@
 //! The node's memory limit as one counter that all shards draw from, and what each shard could
-//! return to it. Only atomics, so a shard uses it under its own lock. See decision 0017.
+//! return to it. Only atomics, so a shard uses it under its own lock. `share` has the view of one
+//! database. See decision 0017.
 
+use super::BLOCKS_PER_SHARD_LEAST;
 use super::extents::Extents;
 use super::layout::Layout;
-use crate::limits::{EXCUSED_DEBT_PART, LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART};
+use super::share::Ledger;
+use crate::limits::{
+    LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX,
+};
+use cluster::database::{DATABASES, Database};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// The value of a limit that is not set.
 pub(super) const NO_LIMIT: u64 = u64::MAX;
@@ -15,24 +21,25 @@ pub(super) const NO_LIMIT: u64 = u64::MAX;
 #[derive(Debug)]
 pub(super) struct Pool {
     limit: AtomicU64,
-    /// A lower limit for now, because nodes with replicas of this node's groups have less memory.
-    ceiling: AtomicU64,
     /// The sum of what shards have taken.
     charged: AtomicU64,
+    /// The part of it that pinned databases have taken, …
+    pinned_charged: AtomicU64,
+    /// … and a bit for each of those that has taken anything, at its number.
+    pinned_in_use: AtomicU32,
     /// Memory outside the engine that counts against the limit.
     overhead: AtomicU64,
     /// Size of the values of one command that is being received, if they exceed the share of the
     /// limit that all values outside of shards may use together.
     largest_request: AtomicU64,
-    /// The part of the debt that scripts and transactions have caused.
-    unit_debt: AtomicU64,
     /// The upper bound of `tolerated_debt`; 0 unless a log is being loaded.
     loading_extra: AtomicU64,
     /// Debt that is no reason to evict or refuse.
     tolerated_debt: AtomicU64,
     extents: Arc<Extents>,
-    /// Number of shards of database 0.
-    spread_shards: usize,
+    layout: Layout,
+    block_bytes: u64,
+    ledgers: [Ledger; DATABASES],
     offers: Box<[PublishedOffer]>,
 }
 
@@ -60,18 +67,20 @@ struct PublishedOffer {
 
 impl Pool {
     /// Creates a pool without a limit, for this many shards of database 0 and the pinned ones.
-    pub(super) fn new(shards: usize, extents: Arc<Extents>) -> Pool {
+    pub(super) fn new(shards: usize, block_bytes: usize, extents: Arc<Extents>) -> Pool {
         Pool {
             limit: AtomicU64::new(NO_LIMIT),
-            ceiling: AtomicU64::new(NO_LIMIT),
             charged: AtomicU64::new(0),
+            pinned_charged: AtomicU64::new(0),
+            pinned_in_use: AtomicU32::new(0),
             overhead: AtomicU64::new(0),
             largest_request: AtomicU64::new(0),
-            unit_debt: AtomicU64::new(0),
             loading_extra: AtomicU64::new(0),
             tolerated_debt: AtomicU64::new(0),
             extents,
-            spread_shards: shards,
+            layout: Layout::new(shards),
+            block_bytes: block_bytes as u64,
+            ledgers: Default::default(),
             offers: Layout::new(shards).all().map(|_| PublishedOffer::default()).collect(),
         }
     }
@@ -87,30 +96,58 @@ impl Pool {
         self.limit.swap(bytes, Relaxed)
     }
 
-    /// The limit in force: the lower of limit and ceiling.
-    #[inline]
-    pub(super) fn bound(&self) -> u64 {
-        self.limit().min(self.ceiling.load(Relaxed))
-    }
-
     /// Number of shards of database 0.
     pub(super) fn shard_count(&self) -> usize {
-        self.spread_shards
+        self.layout.shards(Database::SPREAD).len()
     }
 
-    /// Sets the ceiling to the result of `compute`, plus what replicas have added meanwhile.
-    pub(super) fn update_ceiling(&self, compute: impl FnOnce() -> u64) {
-        let before = self.ceiling.load(Relaxed);
-        let new = compute();
-        let _ = self.ceiling.fetch_update(Relaxed, Relaxed, |current| {
-            Some(new.saturating_add(current.saturating_sub(before)))
-        });
+    pub(super) fn block_bytes(&self) -> u64 {
+        self.block_bytes
     }
 
-    /// Raises the ceiling for data of a replica, to which it does not apply.
-    pub(super) fn raise_ceiling(&self, bytes: u64) {
-        let raise = |ceiling: u64| (ceiling != NO_LIMIT).then(|| ceiling.saturating_add(bytes));
-        let _ = self.ceiling.fetch_update(Relaxed, Relaxed, raise);
+    #[inline]
+    pub(super) fn ledger(&self, database: Database) -> &Ledger {
+        &self.ledgers[database.index()]
+    }
+
+    /// Whether any pinned database holds memory.
+    #[inline]
+    pub(super) fn is_shared(&self) -> bool {
+        self.pinned_in_use.load(Relaxed) != 0
+    }
+
+    /// The pinned databases that hold memory.
+    pub(super) fn pinned_in_use(&self) -> impl Iterator<Item = Database> + Clone + use<> {
+        let mut bits = self.pinned_in_use.load(Relaxed);
+        std::iter::from_fn(move || {
+            let database = Database::new(bits.trailing_zeros() as u8)?;
+            bits &= bits - 1;
+            Some(database)
+        })
+    }
+
+    /// The sum of what pinned databases have taken.
+    pub(super) fn pinned_charged(&self) -> u64 {
+        self.pinned_charged.load(Relaxed)
+    }
+
+    /// Notes that what a pinned database has taken has changed from `old` to `new`.
+    pub(super) fn note_pinned_charge(&self, database: Database, old: u64, new: u64) {
+        self.pinned_charged.fetch_add(new.wrapping_sub(old), Relaxed);
+        if (old == 0) != (new == 0) {
+            self.pinned_in_use.fetch_xor(1 << database.number(), Relaxed);
+        }
+    }
+
+    /// The memory that database 0 keeps, whatever the others need.
+    pub(super) fn spread_min(&self) -> u64 {
+        let least = (self.shard_count() * BLOCKS_PER_SHARD_LEAST) as u64 * self.block_bytes;
+        least.clamp(self.limit() / SPREAD_MIN_PART, self.limit() / SPREAD_MIN_PART_MAX)
+    }
+
+    /// Bytes by which database 0 is below its minimum; negative above it.
+    pub(super) fn spread_shortfall(&self) -> i64 {
+        signed(self.spread_min()) - signed(self.share(Database::SPREAD).charged())
     }
 
     /// The memory outside the engine that counts against the limit.
@@ -126,21 +163,21 @@ impl Pool {
     /// Most bytes of values outside of shards, while one command receives `own` bytes. One command
     /// may use the whole limit; all others share a part of the rest.
     pub(super) fn loose_max(&self, own: u64) -> u64 {
-        let (bound, own) = (self.bound(), own.max(self.largest_request.load(Relaxed)));
-        let own = if own > bound / LOOSE_PART { own.min(bound) } else { 0 };
-        own + (bound - own) / LOOSE_PART
+        let (limit, own) = (self.limit(), own.max(self.largest_request.load(Relaxed)));
+        let own = if own > limit / LOOSE_PART { own.min(limit) } else { 0 };
+        own + (limit - own) / LOOSE_PART
     }
 
     /// Notes that one command is receiving values of this size.
     pub(super) fn note_request(&self, bytes: u64) {
-        if bytes > self.bound() / LOOSE_PART {
+        if bytes > self.limit() / LOOSE_PART {
             self.largest_request.fetch_max(bytes, Relaxed);
         }
     }
 
     /// Forgets the largest request once its values are stored or dropped.
     pub(super) fn expire_request(&self) {
-        if self.extents.staying_bytes() <= self.bound() / LOOSE_PART {
+        if self.extents.staying_bytes() <= self.limit() / LOOSE_PART {
             self.largest_request.store(0, Relaxed);
         }
     }
@@ -160,21 +197,26 @@ impl Pool {
         }
     }
 
-    /// Whether the node is loading a log and has not used up the debt that it tolerates for that.
-    pub(super) fn is_tolerating_debt(&self) -> bool {
-        let tolerated = self.tolerated_debt.load(Relaxed);
-        tolerated > 0 && self.debt() < tolerated
+    /// Debt that is no reason to evict or refuse, while a log is loaded.
+    pub(super) fn tolerated_debt(&self) -> u64 {
+        self.tolerated_debt.load(Relaxed)
     }
 
-    /// The part of the limit that shards may use. Unsent replies can keep any amount of deleted
-    /// values alive, so they count only up to [`Pool::loose_max`].
+    /// Memory outside of the shards that counts against the limit. Unsent replies can keep any
+    /// amount of deleted values alive, so they count only up to [`Pool::loose_max`].
     #[inline]
-    fn for_shards(&self) -> i64 {
+    pub(super) fn outside_bytes(&self) -> u64 {
         let loose = match self.extents.staying_bytes() {
             0 => 0,
             loose => loose.min(self.loose_max(0)),
         };
-        signed(self.bound()) - signed(loose + self.overhead())
+        loose + self.overhead()
+    }
+
+    /// The part of the limit that shards may use.
+    #[inline]
+    fn for_shards(&self) -> i64 {
+        signed(self.limit()) - signed(self.outside_bytes())
     }
 
     /// Free bytes; negative while the node is in debt.
@@ -188,43 +230,23 @@ impl Pool {
         self.free().min(0).unsigned_abs()
     }
 
-    /// Notes an overdraft of a script or transaction.
-    pub(super) fn add_unit_debt(&self, bytes: u64) {
-        self.unit_debt.fetch_add(bytes, Relaxed);
-    }
-
-    /// Debt that does not count against the overdraft of scripts and transactions, because replicas
-    /// or overhead have caused it. Call this regularly, so that repaid overdrafts are forgotten.
-    pub(super) fn excused_debt(&self) -> u64 {
-        let debt = self.debt();
-        let of_units = self.unit_debt.fetch_min(debt, Relaxed);
-        debt.saturating_sub(of_units).min(self.bound() / EXCUSED_DEBT_PART)
-    }
-
-    /// Whether less than one in `part` bytes of the limit is free.
-    pub(super) fn has_less_than(&self, part: u64) -> bool {
-        let bound = self.bound();
-        bound != NO_LIMIT && self.free() < signed(bound / part)
-    }
-
     /// The sum of what shards have taken.
     #[inline]
     pub(super) fn charged(&self) -> u64 {
         self.charged.load(Relaxed)
     }
 
-    /// Takes `bytes` if they are free.
-    pub(super) fn take(&self, bytes: u64) -> bool {
+    /// Takes `bytes` if `is_enough` accepts the free memory. Shards use `Share::take`.
+    #[inline]
+    pub(super) fn take_if(&self, bytes: u64, is_enough: impl Fn(i64) -> bool) -> bool {
         let most = self.for_shards();
-        let add = |charged: u64| charged.checked_add(bytes).filter(|sum| signed(*sum) <= most);
+        let add = |sum: u64| sum.checked_add(bytes).filter(|_| is_enough(most - signed(sum)));
         self.charged.fetch_update(Relaxed, Relaxed, add).is_ok()
     }
 
-    /// Changes what a shard has taken from `old` to `new`, even if that puts the node in debt.
+    /// Changes the sum by the difference of `old` and `new`. Shards use `Share::adjust`.
     pub(super) fn adjust(&self, old: u64, new: u64) {
-        if old != new {
-            self.charged.fetch_add(new.wrapping_sub(old), Relaxed);
-        }
+        self.charged.fetch_add(new.wrapping_sub(old), Relaxed);
     }
 
     /// Publishes a shard's offer.
@@ -236,21 +258,19 @@ impl Pool {
         published.next_turn.store(offer.next_turn, Relaxed);
     }
 
-    /// The last offer of each shard, with its index.
-    pub(super) fn offers(&self) -> impl Iterator<Item = (usize, Offer)> + Clone {
+    /// The last offer of each shard of a database, with the shard's index.
+    pub(super) fn offers(
+        &self,
+        database: Database,
+    ) -> impl Iterator<Item = (usize, Offer)> + Clone {
         let read = |published: &PublishedOffer| Offer {
             unused_bytes: published.unused_bytes.load(Relaxed),
             evictable_bytes: published.evictable_bytes.load(Relaxed),
             turns: published.turns.load(Relaxed),
             next_turn: published.next_turn.load(Relaxed),
         };
-        self.offers.iter().map(read).enumerate()
-    }
-
-    /// Bytes that would be free after all shards had returned what they offer, plus tolerated debt.
-    pub(super) fn obtainable(&self) -> i64 {
-        let offered = self.offers().map(|(_, offer)| offer.unused_bytes + offer.evictable_bytes);
-        self.free() + signed(offered.sum()) + signed(self.tolerated_debt.load(Relaxed))
+        let shards = self.layout.shards(database);
+        shards.clone().zip(self.offers[shards].iter().map(read))
     }
 }
 
@@ -258,71 +278,4 @@ impl Pool {
 #[inline]
 pub(super) fn signed(bytes: u64) -> i64 {
     bytes.min(u64::MAX >> 4) as i64
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Extents, NO_LIMIT, Pool};
-
-    fn pool(limit: u64) -> Pool {
-        let pool = Pool::new(2, Extents::new());
-        pool.set_limit(limit);
-        pool
-    }
-
-    #[test]
-    fn concurrent_takers_get_exactly_the_limit() {
-        let pool = pool(100_000);
-        let taken: usize = std::thread::scope(|scope| {
-            let take = || (0..100_000).filter(|_| pool.take(1)).count();
-            let threads: Vec<_> = (0..4).map(|_| scope.spawn(take)).collect();
-            threads.into_iter().map(|thread| thread.join().expect("no panic")).sum()
-        });
-        assert_eq!((taken, pool.free()), (100_000, 0));
-    }
-
-    #[test]
-    fn nothing_can_be_taken_until_a_debt_is_repaid() {
-        let pool = pool(1000);
-        pool.adjust(0, 1200);
-        assert!(pool.debt() == 200 && !pool.take(0));
-        pool.adjust(1200, 900);
-        assert!(!pool.take(101) && pool.take(100));
-    }
-
-    #[test]
-    fn only_debt_that_units_did_not_cause_is_excused() {
-        let pool = pool(1600);
-        pool.adjust(0, 1680);
-        pool.add_unit_debt(30);
-        assert_eq!(pool.excused_debt(), 50);
-        pool.adjust(1680, 1600);
-        assert_eq!(pool.excused_debt(), 0);
-        pool.adjust(1600, 2000);
-        assert_eq!(pool.excused_debt(), 100);
-    }
-
-    #[test]
-    fn overhead_counts_up_to_a_part_of_the_limit() {
-        let pool = pool(1200);
-        pool.set_overhead(100);
-        assert_eq!(pool.free(), 1100);
-        pool.set_overhead(5000);
-        assert_eq!(pool.free(), 900);
-    }
-
-    #[test]
-    fn replicas_that_arrive_while_the_ceiling_is_computed_raise_it() {
-        let pool = pool(1000);
-        pool.raise_ceiling(50);
-        pool.update_ceiling(|| 400);
-        assert_eq!(pool.bound(), 400);
-        pool.update_ceiling(|| {
-            pool.raise_ceiling(50);
-            500
-        });
-        assert_eq!(pool.bound(), 550);
-        pool.update_ceiling(|| NO_LIMIT);
-        assert_eq!(pool.bound(), 1000);
-    }
 }

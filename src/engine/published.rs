@@ -4,7 +4,9 @@
 //! A reader refreshes the statistics itself if it gets the lock, so they are exact unless a command
 //! holds the shard. Maintenance publishes them too, which keeps the fallback recent.
 
+use super::budget::Use;
 use super::capacity::Unevictable;
+use super::quotas::Demands;
 use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
 use cluster::database::Database;
@@ -21,6 +23,10 @@ pub(super) struct Published {
     stats: Mutex<StoreStats>,
     /// Data that the policy cannot evict; see [`Engine::capacity`].
     pub(super) unevictable: Mutex<Unevictable>,
+    /// What it holds of the node's limits, …
+    pub(super) demands: Mutex<Demands>,
+    /// … and of its own part of the limit on items.
+    pub(super) item_use: Mutex<Use>,
     /// The last log record of each group that is stored completely.
     positions: Mutex<Vec<(Group, Seq)>>,
     large_collection_bytes: AtomicU64,
@@ -48,9 +54,16 @@ impl Store {
         self.published.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
     }
 
+    /// Publishes what the division of limits needs.
+    pub(super) fn publish_demands(&self) {
+        *self.published.demands.lock() = self.demands();
+        *self.published.item_use.lock() = self.item_use();
+    }
+
     /// Publishes the statistics and the state of the groups.
     pub(super) fn publish(&mut self) {
         self.publish_stats();
+        self.publish_demands();
         self.published.primary_items.store(self.primary_items(), Ordering::Relaxed);
         let mut positions = Vec::new();
         if let Some(journal) = self.journal() {
@@ -104,19 +117,20 @@ impl Engine {
             .sum()
     }
 
-    /// Publishes the state of each shard that is free, and returns whether all were.
+    /// Publishes the state of each shard that is free, and returns whether those of database 0
+    /// were.
     pub(super) fn publish_all(&self) -> bool {
         self.refresh(Store::publish)
     }
 
-    /// Calls `publish` for each shard that is free, and returns whether all were.
+    /// Calls `publish` for each shard that is free, and returns whether those of database 0 were.
     pub(super) fn refresh(&self, publish: impl Fn(&mut Store)) -> bool {
         let mut all_free = true;
         for shard in self.all_shards() {
             match self.try_lock(shard) {
                 Some(mut guard) => publish(guard.store()),
                 None => {
-                    all_free = false;
+                    all_free &= shard >= self.shard_count();
                     // A script may hold every shard of a database: wait for one of them at most.
                     let others = &self.published[shard..self.shard_count().max(shard + 1)];
                     others.iter().for_each(|other| other.is_held.store(true, Ordering::Relaxed));
@@ -180,6 +194,18 @@ impl StatsReader {
             .iter()
             .map(|shard| shard.primary_items.load(Ordering::Relaxed))
             .sum()
+    }
+
+    /// For each database in order, the statistics of its shards, and the number of items in the
+    /// groups that this node is the primary of.
+    pub fn databases(&self) -> Vec<(Vec<StoreStats>, u64)> {
+        self.0.publish_all();
+        let read = |database| {
+            let shards = self.0.published[self.0.shards_of(database)].iter();
+            let led = shards.clone().map(|shard| shard.primary_items.load(Ordering::Relaxed));
+            (shards.map(|shard| *shard.stats.lock()).collect(), led.sum())
+        };
+        Database::all().map(read).collect()
     }
 
     /// Like [`StatsReader::primary_items_in`], for database 0.

@@ -3,90 +3,135 @@
 
 use super::guards::Guards;
 use super::layout::ALL_SHARDS_MAX;
-use super::pool::Offer;
+use super::pool::{Offer, signed};
+use super::share::{Share, is_due};
 use super::store::{Debt, Source};
 use super::{Engine, ShardGuard};
 use crate::command::Time;
-use crate::limits::ROOM_STEPS_MAX;
+use crate::limits::{OVERDRAFT_PART, ROOM_STEPS_MAX};
+use cluster::database::Database;
+use std::cmp::Reverse;
 
 /// The sources of memory, in the order in which they are used.
 const ALL_SOURCES: [Source; 3] = [Source::Unused, Source::Eviction, Source::Remains];
 /// Those that are worth trying for every overdraft. Maintenance tries the last one.
 const CHEAP_SOURCES: [Source; 2] = [Source::Unused, Source::Eviction];
 
+/// Memory that is to be freed.
+#[derive(Clone, Copy)]
+struct Need<'a> {
+    /// The database that needs it; `None` for values outside of the shards.
+    borrower: Option<Database>,
+    /// Most bytes to free.
+    bytes_max: u64,
+    /// Free bytes that are enough.
+    goal: u64,
+    sources: &'a [Source],
+}
+
+/// A shard that frees memory, with the index of its source.
+type Payer = (usize, usize);
+
 impl Engine {
-    /// Frees as much as was overdrawn, or less if that ends the node's debt. Shards that a long
-    /// command holds are left out, so the caller may hold shards itself.
+    /// Frees as much as was overdrawn, or less if that ends the debt. Shards that a long command
+    /// holds are left out, so the caller may hold shards itself.
     #[cold]
-    pub(super) fn repay(&self, Debt { bytes, now }: Debt) {
-        self.reclaim(&mut Guards::default(), (bytes, 0), &CHEAP_SOURCES, now);
+    pub(super) fn repay(&self, Debt { database, bytes, now }: Debt) {
+        let need =
+            Need { borrower: Some(database), bytes_max: bytes, goal: 0, sources: &CHEAP_SOURCES };
+        self.reclaim(&mut Guards::default(), need, now);
     }
 
-    /// Like [`Engine::repay`], for a value that is refused otherwise.
-    pub(super) fn repay_by_all_means(&self, Debt { bytes, now }: Debt) {
-        self.reclaim(&mut Guards::default(), (bytes, 0), &ALL_SOURCES, now);
+    /// Like [`Engine::repay`], for a value that is refused otherwise. It has no `borrower` while it
+    /// is outside of the shards.
+    pub(super) fn repay_by_all_means(&self, borrower: Option<Database>, bytes: u64, now: Time) {
+        let need = Need { borrower, bytes_max: bytes, goal: 0, sources: &ALL_SOURCES };
+        self.reclaim(&mut Guards::default(), need, now);
     }
 
     /// Repays what the shards of a long transaction have overdrawn, without unlocking them.
     #[cold]
     pub(super) fn repay_within(&self, held: &mut Guards<'_>, now: Time) {
         let debts = held.iter_mut().filter_map(|guard| guard.store().settle());
-        let bytes = debts.map(|debt| debt.bytes).sum();
-        self.reclaim(held, (bytes, 0), &CHEAP_SOURCES, now);
+        let Some(Debt { database, bytes, .. }) = debts.reduce(Debt::join) else { return };
+        let need =
+            Need { borrower: Some(database), bytes_max: bytes, goal: 0, sources: &CHEAP_SOURCES };
+        self.reclaim(held, need, now);
     }
 
     /// Frees memory without evicting, until the node is within its limit or nothing is left to
     /// free. Call it after loading a log, whose overwritten items still take memory.
     pub fn compact(&self, now: Time) {
-        self.compact_for(0, now);
+        self.compact_for(None, 0, now);
     }
 
-    /// Like [`Engine::compact`], until `bytes` are free.
-    pub(super) fn compact_for(&self, bytes: u64, now: Time) {
-        let sources = [Source::Unused, Source::Remains];
-        self.reclaim(&mut Guards::default(), (u64::MAX, bytes), &sources, now);
+    /// Like [`Engine::compact`], until `goal` bytes are free for `borrower`.
+    pub(super) fn compact_for(&self, borrower: Option<Database>, goal: u64, now: Time) {
+        let sources = &[Source::Unused, Source::Remains];
+        let need = Need { borrower, bytes_max: u64::MAX, goal, sources };
+        self.reclaim(&mut Guards::default(), need, now);
     }
 
-    /// Frees up to `bytes_max`, until `goal` bytes are free. The caller has locked `held`.
-    fn reclaim(
-        &self,
-        held: &mut Guards<'_>,
-        (mut bytes_max, goal): (u64, u64),
-        sources: &[Source],
-        now: Time,
-    ) {
+    /// Frees memory until the need is met. The caller has locked `held`.
+    fn reclaim(&self, held: &mut Guards<'_>, mut need: Need<'_>, now: Time) {
         // For each shard, the number of sources that it has exhausted.
         let mut exhausted = [0; ALL_SHARDS_MAX];
         for _ in 0..ROOM_STEPS_MAX {
-            let wanted = goal.saturating_add_signed(-self.pool.free()).min(bytes_max);
-            if wanted == 0 {
-                return;
-            }
-            let Some((shard, rank)) = next_payer(self.pool.offers(), &exhausted, sources) else {
-                return;
-            };
-            let step =
-                |guard: &mut ShardGuard<'_>| guard.store().repay_step(wanted, sources[rank], now);
+            let Some(((shard, rank), wanted)) = self.next_step(need, &exhausted) else { return };
+            let source = need.sources[rank];
+            let step = |guard: &mut ShardGuard<'_>| guard.store().repay_step(wanted, source, now);
             let done = match held.get_mut(shard) {
                 Some(guard) => Some(step(guard)),
                 None => self.try_lock(shard).map(|mut guard| step(&mut guard)),
             };
             match done {
-                None => exhausted[shard] = sources.len(),
-                Some(Some(returned)) => bytes_max = bytes_max.saturating_sub(returned),
+                None => exhausted[shard] = need.sources.len(),
+                Some(Some(returned)) => need.bytes_max = need.bytes_max.saturating_sub(returned),
                 Some(None) => exhausted[shard] = rank + 1,
             }
         }
     }
+
+    /// The next payer, and how much it should free. A database above its cap pays for that itself.
+    fn next_step(&self, need: Need<'_>, exhausted: &[usize]) -> Option<(Payer, u64)> {
+        let Need { borrower, bytes_max, goal, sources } = need;
+        let missing = |free: i64| {
+            Some(goal.saturating_add_signed(-free).min(bytes_max)).filter(|bytes| *bytes > 0)
+        };
+        let share = borrower.map(|database| self.pool.share(database));
+        if let Some(share) = share
+            && let Some(wanted) = missing(share.free_below_cap())
+            && let Some(payer) = next_payer(share.offers(), exhausted, sources)
+        {
+            return Some((payer, wanted));
+        }
+        let free = share.map_or_else(|| self.pool.free(), Share::free_in_node);
+        let wanted = missing(free)?;
+        let lenders = self.pool.lenders(borrower);
+        let largest = lenders.clone().map(Share::weight).max().unwrap_or(0);
+        // If a script holds the largest database, the others wait for it only within the overdraft.
+        let is_urgent = -free > signed(bytes_max) + signed(self.pool.limit() / OVERDRAFT_PART);
+        let payers = lenders.filter_map(|lender| {
+            let weight = lender.weight();
+            let may_evict = is_urgent || is_due(weight, largest);
+            let offers = lender.offers().map(|(shard, offer)| match may_evict {
+                true => (shard, offer),
+                false => (shard, Offer { evictable_bytes: 0, ..offer }),
+            });
+            let (shard, rank) = next_payer(offers, exhausted, sources)?;
+            Some((rank, Reverse(weight), shard))
+        });
+        payers.min().map(|(rank, _, shard)| ((shard, rank), wanted))
+    }
 }
 
-/// The shard that frees memory next, and the index of its source: the cheapest source first, and
-/// for eviction the shard whose hand is furthest behind.
+/// The shard of a database that frees memory next: the cheapest source first, and for eviction the
+/// shard whose hand is furthest behind.
 fn next_payer(
     offers: impl Iterator<Item = (usize, Offer)>,
     exhausted: &[usize],
     sources: &[Source],
-) -> Option<(usize, usize)> {
+) -> Option<Payer> {
     let candidates = offers.filter_map(|(shard, offer)| {
         let rank = (exhausted[shard]..sources.len()).find(|rank| match sources[*rank] {
             Source::Unused => offer.unused_bytes > 0,

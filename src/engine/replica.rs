@@ -274,7 +274,9 @@ impl Engine {
             let large = match effect {
                 Effect::Set { value, .. } if value.len() >= SHARED_VALUE_BYTES_MIN => {
                     let mut buffer = self.buffer(value.len()).ok_or(FollowError::Memory)?;
-                    self.pool.raise_ceiling(self.value_bytes_of(value.len()));
+                    self.pool
+                        .share(group.database())
+                        .raise_ceiling(self.value_bytes_of(value.len()));
                     buffer.copy_from_slice(value);
                     Some(buffer.freeze())
                 }

@@ -6,10 +6,10 @@ mod ahead;
 pub use ahead::Room;
 
 use super::pool::{NO_LIMIT, signed};
-use super::store::Debt;
 use super::{BigBuffer, Engine};
 use crate::command::{Time, Value};
 use crate::limits::{COPY_LEAVES_PART, RESERVATION_PART, RESERVE_PART};
+use cluster::database::Database;
 
 /// Space for values that a shard is about to store. The shard keeps it until this is dropped,
 /// which locks the shard.
@@ -58,7 +58,7 @@ impl Engine {
         // Deleted and evicted values stay until the log has written them. The log has its own
         // bounds, so they are no reason to refuse a value.
         let loose = loose.saturating_sub(self.log.held_bytes()).max(self.incoming_bytes());
-        if loose > pool.bound() || loose > own && loose > pool.loose_max(own) {
+        if loose > pool.limit() || loose > own && loose > pool.loose_max(own) {
             return false;
         }
         pool.note_request(own);
@@ -66,9 +66,12 @@ impl Engine {
         if debt == 0 {
             return true;
         }
-        self.repay_by_all_means(Debt { bytes: added, now });
+        self.repay_by_all_means(None, added, now);
         // Maintenance repays older debt, and replicas that fill the node must not block writes.
-        pool.obtainable() >= 0 || self.evicts_all() && own <= pool.bound() / RESERVE_PART
+        let spread = pool.share(Database::SPREAD);
+        pool.obtainable() >= 0
+            || spread.evicts_all() && own <= pool.limit() / RESERVE_PART
+            || pool.is_shared() && signed(own) <= pool.spread_shortfall()
     }
 
     /// Memory needed by a value of this length in a buffer of its own.
@@ -78,7 +81,7 @@ impl Engine {
 
     /// Whether a large value and a copy of it fit into the node, however much must be evicted.
     pub(super) fn may_copy(&self, len: usize) -> bool {
-        let max = self.pool.bound();
+        let max = self.pool.share(self.database).bound();
         max == NO_LIMIT || 2 * self.value_bytes_of(len) <= max - max / COPY_LEAVES_PART
     }
 
@@ -99,17 +102,18 @@ impl Engine {
         now: Time,
     ) -> Option<Reservation<'_>> {
         let bytes = bytes.saturating_sub(here);
+        let share = self.pool.share(self.layout.groups(shard).database());
         // Smaller amounts are overdrawn and repaid afterwards.
-        if bytes <= self.pool.bound() / RESERVATION_PART {
+        if bytes <= share.bound() / RESERVATION_PART {
             return None;
         }
-        if self.pool.obtainable() < signed(bytes) && bytes <= self.pool.bound() {
-            self.compact_for(bytes, now);
+        if share.obtainable() < signed(bytes) && bytes <= share.bound() {
+            self.compact_for(Some(share.database), bytes, now);
         }
         if !self.lock(shard).store().reserve(bytes) {
             return None;
         }
-        self.repay_by_all_means(Debt { bytes, now });
+        self.repay_by_all_means(Some(share.database), bytes, now);
         Some(Reservation { engine: self, shard, bytes })
     }
 }

@@ -50,6 +50,7 @@ pub(super) fn routes() -> Router<Pages> {
         .route("/v1/clients", get(|pages, headers| answer(pages, headers, Question::Clients)))
         .route("/v1/traffic", get(|pages, headers| answer(pages, headers, Question::Traffic)))
         .route("/v1/events", get(|pages, headers| answer(pages, headers, Question::Events)))
+        .route("/v1/databases", get(|pages, headers| answer(pages, headers, Question::Databases)))
         .route("/v1/nodes/{node}", get(node))
         .route("/v1/key", get(key))
 }
@@ -73,10 +74,13 @@ async fn node(pages: State<Pages>, headers: HeaderMap, Path(node): Path<u64>) ->
 #[derive(Deserialize)]
 struct Named {
     name: String,
+    /// The real number of its database.
+    #[serde(default)]
+    db: u8,
 }
 
 async fn key(pages: State<Pages>, headers: HeaderMap, Query(named): Query<Named>) -> Response {
-    answer(pages, headers, Question::Key(named.name.into_bytes())).await
+    answer(pages, headers, Question::key(named.db, named.name.into_bytes())).await
 }
 
 async fn answer(State(pages): State<Pages>, headers: HeaderMap, question: Question) -> Response {

@@ -59,6 +59,7 @@ pub(super) fn families(reading: &Reading, ready: bool, redis_compat: bool) -> Ve
     findings(&mut out, reading);
     commands(&mut out, reading);
     shards(&mut out, reading);
+    super::databases::families(&mut out, reading);
     if reading.facts.log.health != LogHealth::Off {
         log(&mut out, reading);
     }

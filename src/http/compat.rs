@@ -2,7 +2,7 @@
 
 use super::collector::each_command;
 use super::families::Families;
-use crate::metrics::{FollowerFacts, METRICS, NodeFacts, Reading};
+use crate::metrics::{FollowerFacts, KeyspaceFacts, METRICS, NodeFacts, Reading};
 
 /// Adds them, except for those that are rows of [`METRICS`].
 pub(super) fn families(out: &mut Families, reading: &Reading) {
@@ -41,14 +41,15 @@ fn instance(out: &mut Families, facts: &NodeFacts) {
 }
 
 fn keyspace(out: &mut Families, reading: &Reading) {
-    let db = [("db", "db0")];
-    let items = reading.sum(|shard| shard.items) as f64;
-    out.add("redis_db_keys", "Items.", false, &db, items);
-    let deadlines = reading.sum(|shard| shard.items_with_deadline) as f64;
-    out.add("redis_db_keys_expiring", "Keys with a TTL.", false, &db, deadlines);
-    let help = "Average remaining TTL of keys that have one.";
-    let ttl = reading.mean_ttl_ms() as f64 / 1000.0;
-    out.add("redis_db_avg_ttl_seconds", help, false, &db, ttl);
+    for (database, _) in reading.used_databases() {
+        let KeyspaceFacts { keys, expiring_keys, mean_ttl_ms } = reading.keyspace(database);
+        let name = format!("db{database}");
+        let db = [("db", &*name)];
+        out.add("redis_db_keys", "Items.", false, &db, keys as f64);
+        out.add("redis_db_keys_expiring", "Keys with a TTL.", false, &db, expiring_keys as f64);
+        let help = "Average remaining TTL of keys that have one.";
+        out.add("redis_db_avg_ttl_seconds", help, false, &db, mean_ttl_ms as f64 / 1000.0);
+    }
 }
 
 fn commands(out: &mut Families, reading: &Reading) {

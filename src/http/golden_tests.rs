@@ -162,6 +162,7 @@ fn reading() -> Reading {
         facts: facts(),
         counted: counters().snapshot(),
         shards: vec![StoreStats { items: 7, ..StoreStats::default() }, FULL],
+        pinned: Vec::new(),
         rates: Rates::default(),
         memory_peak_bytes: 5001,
         loose_bytes: 5002,

@@ -5,6 +5,7 @@ mod board;
 mod collector;
 mod compat;
 mod connections;
+mod databases;
 mod families;
 mod health;
 mod listen;

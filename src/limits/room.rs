@@ -22,6 +22,13 @@ pub const EXCUSED_DEBT_PART: u64 = 16;
 pub const DEFERRED_EVICTION_PART: u64 = 16;
 /// If replicas fill a node, this part of the limit beyond it is for the groups that the node leads.
 pub const RESERVE_PART: u64 = 64;
+/// Database 0 keeps this part of a limit, whatever the other databases need. If its shards need
+/// more memory to work, it keeps that, …
+pub const SPREAD_MIN_PART: u64 = 64;
+/// … but at most this part.
+pub const SPREAD_MIN_PART_MAX: u64 = 4;
+/// A database evicts while the largest one exceeds it by at most this part.
+pub const SHARE_TOLERANCE_PART: u64 = 64;
 /// Memory outside the engine displaces at most this part of the limit, …
 pub const OVERHEAD_PART: u64 = 4;
 /// … and at most this part on a node that is not full, or that cannot evict.

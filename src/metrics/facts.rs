@@ -1,7 +1,9 @@
 //! Facts about a node that are not counters: plain values, shared by INFO, STATS and HTTP.
 
 use super::{LogFacts, SaveFacts};
+use cluster::database::{DATABASES, Database, Numbering};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A node with replicas of groups that this one leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,7 +18,7 @@ pub struct FollowerFacts {
     pub lag_ms: u64,
 }
 
-/// The keyspace section of INFO.
+/// A line of the keyspace section of INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceFacts {
     /// All keys.
@@ -117,8 +119,13 @@ pub struct NodeFacts {
     pub run_id: String,
     /// The system, as `uname -srm` gives it.
     pub os: String,
-    /// The keys of the whole cluster, if INFO is to report those instead of the node's.
-    pub cluster_keyspace: Option<KeyspaceFacts>,
+    /// The keys of each database in the whole cluster, if INFO is to report those instead of the
+    /// node's.
+    pub cluster_keyspace: Option<[KeyspaceFacts; DATABASES]>,
+    /// The numbers under which INFO shows the databases.
+    pub numbering: Numbering,
+    /// The memory quotas of the databases that have one.
+    pub quotas: BTreeMap<Database, u64>,
     /// User and system CPU seconds of the first worker, which always serves. Only INFO reads them.
     pub first_worker_cpu_seconds: (f64, f64),
     /// Process number.

@@ -1,7 +1,8 @@
 //! All numbers of a node at one moment. INFO, STATS and `/metrics` are made from it.
 
-use super::{Metrics, NodeFacts, Process, Rates, Snapshot};
+use super::{KeyspaceFacts, Metrics, NodeFacts, Process, Rates, Snapshot};
 use crate::engine::{StatsReader, StoreStats};
+use cluster::database::{Database, PINNED_DATABASES};
 
 /// All numbers of a node at one moment.
 #[derive(Clone, Debug)]
@@ -10,8 +11,10 @@ pub struct Reading {
     pub facts: NodeFacts,
     /// Counters of the workers.
     pub counted: Snapshot,
-    /// Statistics of each shard.
+    /// Statistics of each shard of database 0.
     pub shards: Vec<StoreStats>,
+    /// Statistics of each pinned database, beginning with database 1.
+    pub pinned: Vec<StoreStats>,
     /// Current rates.
     pub rates: Rates,
     /// Highest memory use of the data so far.
@@ -32,12 +35,14 @@ pub struct Reading {
 impl Reading {
     /// Collects the current numbers. Never blocks on a shard.
     pub fn now(engine: &StatsReader, metrics: &Metrics, facts: NodeFacts) -> Reading {
-        let shards = engine.shards();
+        let mut shards = engine.all_shards();
         let used_bytes = shards.iter().map(|shard| shard.used_bytes).sum();
+        let pinned = shards.split_off(shards.len() - usize::from(PINNED_DATABASES));
         Reading {
             facts,
             counted: metrics.snapshot(),
             shards,
+            pinned,
             rates: metrics.rates(),
             memory_peak_bytes: metrics.memory_peak(used_bytes),
             loose_bytes: engine.loose_bytes(),
@@ -48,9 +53,35 @@ impl Reading {
         }
     }
 
-    /// The sum of a number over all shards.
+    /// The sum of a number over the shards of all databases.
     pub fn sum(&self, number: impl Fn(&StoreStats) -> u64) -> u64 {
-        self.shards.iter().map(number).sum()
+        self.shards.iter().chain(&self.pinned).map(number).sum()
+    }
+
+    /// The statistics of the shards of a database.
+    pub fn shards_of(&self, database: Database) -> &[StoreStats] {
+        match database.index().checked_sub(1) {
+            Some(index) => self.pinned.get(index..=index).unwrap_or_default(),
+            None => &self.shards,
+        }
+    }
+
+    /// Database 0, and the pinned databases that have keys or have counted anything, with their
+    /// shards. The counters of a queue thus stay while it is empty.
+    pub fn used_databases(&self) -> impl Iterator<Item = (Database, &[StoreStats])> {
+        let is_used = |s: &StoreStats| s.items + s.hits + s.misses + s.evictions > 0;
+        let all = Database::all().map(|database| (database, self.shards_of(database)));
+        all.filter(move |(database, shards)| !database.is_pinned() || shards.iter().any(is_used))
+    }
+
+    /// The keys of a database that this node stores.
+    pub fn keyspace(&self, database: Database) -> KeyspaceFacts {
+        let shards = self.shards_of(database);
+        KeyspaceFacts {
+            keys: shards.iter().map(|shard| shard.items).sum(),
+            expiring_keys: shards.iter().map(|shard| shard.items_with_deadline).sum(),
+            mean_ttl_ms: StoreStats::mean_ttl_ms(shards, self.facts.unix_ms),
+        }
     }
 
     /// Memory of live items; never more than the data uses.
@@ -67,10 +98,5 @@ impl Reading {
     pub fn fragmentation(&self) -> f64 {
         let used = self.sum(|shard| shard.used_bytes);
         if used > 0 { self.process.resident_bytes as f64 / used as f64 } else { 0.0 }
-    }
-
-    /// How long items with a deadline still live on average, in milliseconds.
-    pub fn mean_ttl_ms(&self) -> u64 {
-        StoreStats::mean_ttl_ms(&self.shards, self.facts.unix_ms)
     }
 }

@@ -74,7 +74,7 @@ impl OverheadMeter {
             data: engine.data_bytes(),
             large_collections: engine.large_collection_bytes(),
             known: shared.scripting.runtime_bytes() + shared.buffers.used(),
-            evicts: engine.evicts_all(),
+            evicts: engine.can_evict_for_overhead(),
         };
         engine.set_overhead_bytes(self.overhead.update(&sample));
         std::mem::replace(&mut self.last_resident, sample.resident) != sample.resident

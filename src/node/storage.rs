@@ -212,7 +212,7 @@ fn keep_loss(snapshots: &Snapshotter) -> Result<(), String> {
 
 /// Number of items evicted since the node started.
 fn evictions(engine: &Engine) -> u64 {
-    (0..engine.shard_count()).map(|i| engine.lock(i).store().stats().evictions).sum()
+    engine.all_shards().map(|i| engine.lock(i).store().stats().evictions).sum()
 }
 
 impl Storage {
@@ -262,9 +262,9 @@ impl Storage {
         }
         if let Some(&database) = refused.keys().find(|db| !config.policy_of(**db).evicts_all()) {
             return Err(format!(
-                "database {database} does not fit into memory.max_memory ({} MiB) or its entry in \
-                 databases.max_memory, and its policy ({}) does not allow evicting all keys. \
-                 Nothing was changed. About {needed} MiB are needed",
+                "database {database} does not fit into memory.max_memory ({} MiB), and its policy \
+                 ({}) does not allow evicting all keys. Nothing was changed. About {needed} MiB \
+                 are needed",
                 mib(bound),
                 config.policy_of(database).name(),
             ));

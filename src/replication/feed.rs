@@ -66,7 +66,7 @@ impl Feed {
     pub(super) fn fill(&self, engine: &Engine) {
         let mut pieces = Vec::new();
         let _filling = self.filling.lock();
-        engine.take_log(&mut Vec::new(), &mut pieces);
+        engine.take_ready_log(&mut Vec::new(), &mut pieces);
         let mut queue = self.queue.lock();
         pieces.into_iter().for_each(|piece| queue.push(piece, self.bytes_max));
     }

@@ -3,7 +3,7 @@
 use super::Server;
 use super::facts::VERSION;
 use super::info;
-use super::keyspace::{self, KeyCounts};
+use super::keyspace::{self, NodeKeys};
 use super::saving::Then;
 use super::stats;
 use crate::clock;
@@ -64,6 +64,8 @@ impl Server {
         let (sections, peers) = (call.args.from(1), self.peers());
         let mut reading = self.statistics.reading(self.facts());
         reading.facts.cluster_enabled &= !session.forwards;
+        reading.facts.numbering = session.numbering;
+        reading.facts.policy = self.config.lock().policy_of(session.database).name();
         if let Some(thread) = self.first_worker.get() {
             reading.facts.first_worker_cpu_seconds = thread_cpu_seconds(*thread);
         }
@@ -72,7 +74,7 @@ impl Server {
             out.verbatim(&info::render(&reading, sections.iter()));
             return None;
         }
-        let (own, version) = (KeyCounts::of(&self.shard_stats), session.version);
+        let (own, version) = (NodeKeys::of(&self.shard_stats), session.version);
         let sections: Vec<Vec<u8>> = sections.iter().map(<[u8]>::to_vec).collect();
         session.answer_later(async move {
             reading.facts.cluster_keyspace = Some(keyspace::of_cluster(&peers, own).await);

@@ -10,6 +10,7 @@ use crate::metrics::{
     system_memory_bytes, system_name,
 };
 use crate::wal::log::LogState;
+use cluster::database::Numbering;
 use cluster::node::NodeId;
 use cluster::replication::Lag;
 use std::net::SocketAddr;
@@ -120,6 +121,8 @@ impl Server {
             run_id: identity.run_id.clone(),
             os: identity.os.clone(),
             cluster_keyspace: None,
+            numbering: Numbering::default(),
+            quotas: config.databases.max_memory.clone(),
             first_worker_cpu_seconds: (0.0, 0.0),
             process_id: std::process::id(),
             executable: identity.executable.clone(),

@@ -331,15 +331,16 @@ fn latencystats(text: &mut Text, reading: &Reading) {
 }
 
 fn keyspace(text: &mut Text, reading: &Reading) {
-    let own = || KeyspaceFacts {
-        keys: reading.sum(|s| s.items),
-        expiring_keys: reading.sum(|s| s.items_with_deadline),
-        mean_ttl_ms: reading.mean_ttl_ms(),
-    };
-    let KeyspaceFacts { keys, expiring_keys, mean_ttl_ms } =
-        reading.facts.cluster_keyspace.unwrap_or_else(own);
-    if keys > 0 {
-        text.line(format_args!("db0:keys={keys},expires={expiring_keys},avg_ttl={mean_ttl_ms}"));
+    let facts = &reading.facts;
+    for database in facts.numbering.databases() {
+        let of_cluster = facts.cluster_keyspace.as_ref().map(|all| all[database.index()]);
+        let KeyspaceFacts { keys, expiring_keys, mean_ttl_ms } =
+            of_cluster.unwrap_or_else(|| reading.keyspace(database));
+        if let Some(shown) = facts.numbering.shown(database).filter(|_| keys > 0) {
+            text.line(format_args!(
+                "db{shown}:keys={keys},expires={expiring_keys},avg_ttl={mean_ttl_ms}"
+            ));
+        }
     }
 }
 
@@ -434,6 +435,20 @@ mod tests {
         let mut reading = example();
         reading.shards.iter_mut().for_each(|s| s.items = 0);
         assert_eq!(render(&reading, [&b"keyspace"[..]].into_iter()), "# Keyspace\r\n");
+    }
+
+    #[test]
+    fn databases_have_the_numbers_of_the_connection() {
+        let mut reading = example();
+        reading.pinned = vec![Default::default(); 16];
+        (reading.pinned[2].items, reading.pinned[15].items) = (3, 16);
+        let lines = |reading: &Reading| {
+            let text = render(reading, [&b"keyspace"[..]].into_iter());
+            text.lines().filter_map(|l| Some(l.split_once(',')?.0.to_owned())).collect::<Vec<_>>()
+        };
+        assert_eq!(lines(&reading), ["db0:keys=1000", "db3:keys=3", "db16:keys=16"]);
+        reading.facts.numbering.zero = cluster::database::Database::STANDALONE;
+        assert_eq!(lines(&reading), ["db0:keys=16", "db3:keys=3"]);
     }
 
     #[test]

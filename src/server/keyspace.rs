@@ -4,12 +4,23 @@ use super::peers::{PeerQuery, Peers};
 use crate::clock;
 use crate::engine::{StatsReader, StoreStats};
 use crate::metrics::KeyspaceFacts;
+use cluster::database::{DATABASES, Database};
 use serde::{Deserialize, Serialize};
 
-/// The key counts of one node.
+/// The key counts of one node. Nodes of older versions know only those of database 0.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct NodeKeys {
+    #[serde(flatten)]
+    spread: KeyCounts,
+    /// The pinned databases that have keys, with their numbers.
+    #[serde(default)]
+    pinned: Vec<(u8, KeyCounts)>,
+}
+
+/// The key counts of one database on one node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct KeyCounts {
+struct KeyCounts {
     /// Keys of the groups that it is the primary of.
     primary_keys: u64,
     /// All keys that it stores, with those of its replicas.
@@ -19,22 +30,36 @@ pub(super) struct KeyCounts {
     mean_ttl_ms: u64,
 }
 
-impl KeyCounts {
-    pub(super) fn of(reader: &StatsReader) -> KeyCounts {
-        let shards = reader.shards();
-        KeyCounts {
-            primary_keys: reader.primary_items(),
-            stored_keys: shards.iter().map(|shard| shard.items).sum(),
-            expiring_keys: shards.iter().map(|shard| shard.items_with_deadline).sum(),
-            mean_ttl_ms: StoreStats::mean_ttl_ms(&shards, clock::now().0),
-        }
+impl NodeKeys {
+    pub(super) fn of(reader: &StatsReader) -> NodeKeys {
+        let databases = reader.databases();
+        let counts = |database: Database| {
+            let (shards, primary_keys) = &databases[database.index()];
+            KeyCounts {
+                primary_keys: *primary_keys,
+                stored_keys: shards.iter().map(|shard| shard.items).sum(),
+                expiring_keys: shards.iter().map(|shard| shard.items_with_deadline).sum(),
+                mean_ttl_ms: StoreStats::mean_ttl_ms(shards, clock::now().0),
+            }
+        };
+        let pinned = Database::pinned().map(|database| (database.number(), counts(database)));
+        let pinned = pinned.filter(|(_, counts)| counts.stored_keys > 0).collect();
+        NodeKeys { spread: counts(Database::SPREAD), pinned }
+    }
+
+    fn counts(&self, database: usize) -> Option<KeyCounts> {
+        let pinned = self.pinned.iter().find(|(number, _)| usize::from(*number) == database);
+        if database == 0 { Some(self.spread) } else { pinned.map(|(_, counts)| *counts) }
     }
 }
 
-/// Adds the counts of the other nodes to those of this one.
-pub(super) async fn of_cluster(peers: &Peers, own: KeyCounts) -> KeyspaceFacts {
-    let others = peers.ask_all::<KeyCounts>(&PeerQuery::Keyspace).await;
-    total(&others.into_iter().map(|(_, counts)| counts).chain([own]).collect::<Vec<_>>())
+/// Adds the counts of the other nodes to those of this one, for each database.
+pub(super) async fn of_cluster(peers: &Peers, own: NodeKeys) -> [KeyspaceFacts; DATABASES] {
+    let others = peers.ask_all::<NodeKeys>(&PeerQuery::Keyspace).await;
+    let nodes: Vec<NodeKeys> = others.into_iter().map(|(_, keys)| keys).chain([own]).collect();
+    std::array::from_fn(|database| {
+        total(&nodes.iter().filter_map(|node| node.counts(database)).collect::<Vec<_>>())
+    })
 }
 
 /// Nodes count keys with a TTL over primaries and replicas together, so that sum is scaled down. It
@@ -56,7 +81,17 @@ fn total(nodes: &[KeyCounts]) -> KeyspaceFacts {
 
 #[cfg(test)]
 mod tests {
-    use super::{KeyCounts, total};
+    use super::{KeyCounts, NodeKeys, total};
+
+    #[test]
+    fn replies_are_compatible_with_nodes_without_pinned_databases() {
+        let mut keys: NodeKeys = serde_json::from_str(r#"{"primary_keys":7}"#).unwrap();
+        assert!(keys.counts(0).unwrap().primary_keys == 7 && keys.counts(3).is_none());
+        keys.pinned.push((3, KeyCounts::default()));
+        let text = serde_json::to_string(&keys).unwrap();
+        assert_eq!(serde_json::from_str::<KeyCounts>(&text).unwrap().primary_keys, 7);
+        assert!(serde_json::from_str::<NodeKeys>(&text).unwrap().counts(3).is_some());
+    }
 
     #[test]
     fn replicas_are_not_counted_twice() {

@@ -163,8 +163,7 @@ impl Sessions for Server {
             SessionOp::Debug => return self.debug(args, session, out),
             SessionOp::Config(op) => {
                 let classes = self.shared.events.classes();
-                let reply =
-                    out.capture(|out| self.configure(op, args.from(2), session.forwards, out));
+                let reply = out.capture(|out| self.configure(op, args.from(2), session, out));
                 if call.may_wait && self.shared.events.classes() != classes {
                     return self.answer_when_relayed(reply, session, out);
                 }

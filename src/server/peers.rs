@@ -49,8 +49,8 @@ impl Server {
     pub(super) fn answer_peer(&self, query: &PeerQuery) -> Option<Bytes> {
         let reply = match query {
             PeerQuery::Ping => serde_json::to_vec(&()),
-            PeerQuery::Keyspace => serde_json::to_vec(&keyspace::KeyCounts::of(&self.shard_stats)),
-            PeerQuery::EvictionPolicy => serde_json::to_vec(self.eviction_policy()),
+            PeerQuery::Keyspace => serde_json::to_vec(&keyspace::NodeKeys::of(&self.shard_stats)),
+            PeerQuery::EvictionPolicy => serde_json::to_vec(&self.eviction_policy()),
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
             PeerQuery::DatabaseSizes => serde_json::to_vec(&DatabaseSizes::of(self)),
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),

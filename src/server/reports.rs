@@ -53,11 +53,13 @@ fn allocator_report(reading: &Reading) -> String {
         "process: resident={} virtual={}\nconnections: buffers={}\n",
         reading.process.resident_bytes, reading.process.virtual_bytes, reading.counted.buffer_bytes
     );
-    for (i, shard) in reading.shards.iter().enumerate() {
+    let spread = reading.shards.iter().enumerate().map(|(i, shard)| ("shard", i, shard));
+    let pinned = reading.pinned.iter().zip(1..).map(|(shard, i)| ("database", i, shard));
+    for (kind, i, shard) in spread.chain(pinned.filter(|(_, _, shard)| shard.used_bytes > 0)) {
         // Writing to a String cannot fail.
         let _ = writeln!(
             text,
-            "shard {i}: used={} live={} dead={} index={} large-values={}",
+            "{kind} {i}: used={} live={} dead={} index={} large-values={}",
             shard.used_bytes,
             shard.live_bytes,
             shard.dead_bytes,

@@ -7,29 +7,40 @@ use crate::command::session::ConfigOp;
 use crate::config::{self, Config, KEYS, redis};
 use crate::dispatch::{Answer, Settings};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
+use crate::worker::Session;
+use cluster::database::Database;
+
+/// Redis's name of the policy, which stands for that of the selected database.
+const POLICY: &str = "maxmemory-policy";
 
 impl Server {
-    /// Executes a subcommand of CONFIG; `args` exclude both names. `forwards`: the connection sees
-    /// a single cache, not a cluster.
+    /// Executes a subcommand of CONFIG; `args` exclude both names. `maxmemory-policy` is that of
+    /// the selected database.
     pub(super) fn configure(
         &self,
         op: ConfigOp,
         args: Args<'_>,
-        forwards: bool,
+        session: &Session,
         out: &mut Answer<'_>,
     ) {
         match op {
             ConfigOp::Get => {
                 let patterns: Vec<&[u8]> = args.iter().collect();
                 let found = redis::get(&self.config.lock(), &patterns);
+                let policy = self.config.lock().policy_of(session.database).name();
                 out.map(found.len());
                 for (name, value) in &found {
-                    let hidden = forwards && name.eq_ignore_ascii_case("cluster-enabled");
+                    let value = match name.to_ascii_lowercase().as_str() {
+                        // Such a connection sees a single cache, not a cluster.
+                        "cluster-enabled" if session.forwards => "no",
+                        POLICY => policy,
+                        _ => value,
+                    };
                     out.bulk(name.as_bytes());
-                    out.bulk(if hidden { "no" } else { value }.as_bytes());
+                    out.bulk(value.as_bytes());
                 }
             }
-            ConfigOp::Set => self.config_set(args, out),
+            ConfigOp::Set => self.config_set(args, session.database, out),
             ConfigOp::ResetStat => {
                 self.statistics.reset();
                 out.simple("OK");
@@ -38,7 +49,7 @@ impl Server {
         }
     }
 
-    fn config_set(&self, args: Args<'_>, out: &mut Answer<'_>) {
+    fn config_set(&self, args: Args<'_>, database: Database, out: &mut Answer<'_>) {
         if !args.len().is_multiple_of(2) {
             return out.error(errors::SYNTAX);
         }
@@ -47,7 +58,11 @@ impl Server {
         let mut changed = self.changed_settings.lock();
         let config = &self.config.lock().clone();
         let mut next = config.clone();
-        match redis::set(&mut next, &pairs).and_then(|()| self.check(config, &next)) {
+        let done = redis::set(&mut next, &pairs);
+        if pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(POLICY.as_bytes())) {
+            next.confine_policy(database, config.memory.policy);
+        }
+        match done.and_then(|()| self.check(config, &next)) {
             Ok(()) => {
                 for key in KEYS.iter().filter(|key| key.get(config) != key.get(&next)) {
                     if !changed.iter().any(|known| known.name == key.name) {
@@ -106,6 +121,15 @@ impl Server {
             }
             _ => {}
         }
+        // A lower node limit is accepted: it may be needed in a hurry.
+        if config.databases.max_memory != now.databases.max_memory
+            && let Some(reason) = config.databases.oversized_quota(&config.memory)
+        {
+            return Err(format!(
+                "ERR CONFIG SET failed (possibly related to argument 'databases.max_memory') - \
+                 {reason}"
+            ));
+        }
         let clients = config.server.max_clients;
         match self.files.filter(|_| clients > now.server.max_clients) {
             Some(files) => files.allow_clients(clients).map_err(|most| {
@@ -127,7 +151,7 @@ impl Server {
         // Scripts that are allowed to exceed the limit still need space.
         let bytes = max_bytes.map(|bytes| bytes.max(shared.engine.max_memory_min()));
         shared.engine.set_limits(bytes, config.memory.items_bound());
-        shared.engine.set_policy(config.memory.policy_in_force());
+        config.apply_databases(&shared.engine);
         shared.engine.set_stream_block_entries(config.memory.stream_block_entries);
         shared.engine.set_value_bytes_max(config.server.validation.value_bytes_max());
         shared.events.enable(&config.server.keyspace_events);

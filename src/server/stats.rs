@@ -36,7 +36,8 @@ impl Statistics {
         if let Some(baseline) = &*self.baseline.lock() {
             reading.counted = reading.counted.since(&baseline.counted);
             reading.expired_fields = reading.expired_fields.saturating_sub(baseline.expired_fields);
-            for (now, then) in reading.shards.iter_mut().zip(&baseline.shards) {
+            let shards = reading.shards.iter_mut().chain(&mut reading.pinned);
+            for (now, then) in shards.zip(&baseline.shards) {
                 subtract(now, then);
             }
         }
@@ -45,7 +46,7 @@ impl Statistics {
 
     /// CONFIG RESETSTAT: restarts counting at zero.
     pub fn reset(&self) {
-        let (counted, shards) = (self.metrics.snapshot(), self.engine.shards());
+        let (counted, shards) = (self.metrics.snapshot(), self.engine.all_shards());
         let expired_fields = self.engine.expired_fields();
         *self.baseline.lock() = Some(Baseline { counted, shards, expired_fields });
     }
@@ -159,6 +160,7 @@ pub(super) mod tests {
             facts,
             counted: metrics.snapshot(),
             shards: vec![StoreStats::default(), FULL],
+            pinned: Vec::new(),
             rates,
             memory_peak_bytes: 2_097_152,
             loose_bytes: 24_576,

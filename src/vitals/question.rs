@@ -22,6 +22,17 @@ pub enum Question {
     Events,
     /// Where a key is, its size and deadline.
     Key(Vec<u8>),
+    /// Like `Key`, in the database with this number.
+    KeyIn(u8, Vec<u8>),
+    /// The pinned databases that have keys.
+    Databases,
+}
+
+impl Question {
+    /// The question about a key, in the form that older nodes know if its database is 0.
+    pub fn key(database: u8, name: Vec<u8>) -> Question {
+        if database == 0 { Question::Key(name) } else { Question::KeyIn(database, name) }
+    }
 }
 
 /// An answer in JSON.

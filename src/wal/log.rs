@@ -346,7 +346,7 @@ impl Writer {
         if matches!(*self.log.state.lock(), LogState::GivenUp(_)) {
             return;
         }
-        let done = self.put().and_then(|()| self.write_or_sync(ending));
+        let done = self.put(ending).and_then(|()| self.write_or_sync(ending));
         match done {
             Ok(()) => {}
             Err(error) => self.failed(&error),
@@ -359,14 +359,17 @@ impl Writer {
     }
 
     /// Collects recorded data and passes it to the lane.
-    fn put(&mut self) -> Result<(), LaneError> {
+    fn put(&mut self, ending: bool) -> Result<(), LaneError> {
         if self.failing {
             self.lane.fail_over()?;
             self.written = 0;
         }
         let known = self.unsynced.len();
         let was_full = self.log.holds_too_much();
-        self.log.engine.take_log(&mut self.spare, &mut self.unsynced);
+        match ending || self.log.asked.load(Ordering::Acquire) {
+            true => self.log.engine.take_log(&mut self.spare, &mut self.unsynced),
+            false => self.log.engine.take_ready_log(&mut self.spare, &mut self.unsynced),
+        }
         if was_full {
             // Writers that wait for space can continue now, before the data is on disk.
             self.log.rounds.end();

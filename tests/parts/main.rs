@@ -8,6 +8,7 @@ mod config;
 mod data_commands;
 mod engine_capacity;
 mod engine_clocks;
+mod engine_databases;
 mod engine_flush;
 mod engine_full;
 mod engine_large;

@@ -13,6 +13,7 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod compatibility;
+mod database_memory;
 #[path = "../support/database_scenarios.rs"]
 mod database_scenarios;
 mod databases;

@@ -16,7 +16,7 @@ pub(super) fn incr_by<W: ReplyWriter>(at: &mut Target<'_>, by: i64, out: &mut W)
     let Some(new) = old.checked_add(by) else { return out.error(errors::OVERFLOW) };
     let mut digits = itoa::Buffer::new();
     let value = Value::Slice(digits.format(new).as_bytes());
-    write_count(at.put(value, deadline), new, out);
+    write_count(at.put(value, deadline), new, at, out);
 }
 
 /// INCRBYFLOAT. The reply is the text that is stored.
@@ -31,6 +31,6 @@ pub(super) fn incr_by_float<W: ReplyWriter>(at: &mut Target<'_>, by: LongDouble,
     let new = Held::small(|buffer| sum.write(buffer));
     match at.put(new.value(), deadline) {
         Ok(()) => new.write(out),
-        Err(_) => out.error(errors::OUT_OF_MEMORY),
+        Err(_) => out.error(at.store.out_of_memory()),
     }
 }

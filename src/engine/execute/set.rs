@@ -12,7 +12,7 @@ pub(super) fn set<W: ReplyWriter>(at: &mut Target<'_>, op: &SetOp<'_>, out: &mut
         (SetCondition::Always, false, SetExpiry::At(deadline)) => Some(deadline),
         _ => return set_looking(at, op, out),
     };
-    write_done(at.put(op.value, deadline), out);
+    write_done(at.put(op.value, deadline), at, out);
 }
 
 /// SET with an option that depends on the old value. It is returned only if the new one could be
@@ -40,7 +40,7 @@ fn set_looking<W: ReplyWriter>(at: &mut Target<'_>, op: &SetOp<'_>, out: &mut W)
     };
     let held = old.filter(|_| op.get).map(|item| Held::of(item.value));
     match (at.put(op.value, deadline), held) {
-        (Err(_), _) => out.error(errors::OUT_OF_MEMORY),
+        (Err(_), _) => out.error(at.store.out_of_memory()),
         (Ok(()), Some(held)) => held.write(out),
         (Ok(()), None) if op.get => out.null(),
         (Ok(()), None) => out.simple("OK"),
@@ -58,7 +58,7 @@ pub(super) fn set_nx<W: ReplyWriter>(at: &mut Target<'_>, value: Value<'_>, out:
     if at.peek().is_some() {
         return out.integer(0);
     }
-    write_count(at.put(value, None), 1, out);
+    write_count(at.put(value, None), 1, at, out);
 }
 
 /// GETDEL.

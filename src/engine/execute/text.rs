@@ -19,7 +19,7 @@ pub(super) fn len<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
 pub(super) fn append<W: ReplyWriter>(at: &mut Target<'_>, value: Value<'_>, out: &mut W) {
     let more = value.bytes();
     if at.peek().is_none() {
-        return write_count(at.put(value, None), more.len() as i64, out);
+        return write_count(at.put(value, None), more.len() as i64, at, out);
     }
     write_changed(at, Change::append(more), out);
 }
@@ -54,14 +54,14 @@ fn write_changed<W: ReplyWriter>(at: &mut Target<'_>, change: Change<'_>, out: &
     if item.is_some_and(|item| change.is_patch_of(item.value)) {
         let patch = (change.offset(old.len()) as usize, change.bytes());
         let done = prepared.transpose().and_then(|patched| at.patch_with([patch], patched));
-        return write_count(done, len as i64, out);
+        return write_count(done, len as i64, at, out);
     }
     let kept = Kept::of(item, len);
     let new = match prepared {
         Some(new) => new.map(|new| Held::Shared(new.value())),
         None => Held::changed(at.store, old, change),
     };
-    write_count(put_changed(at, new, kept), len as i64, out);
+    write_count(put_changed(at, new, kept), len as i64, at, out);
 }
 
 /// Properties of an item whose value is being changed.

@@ -18,7 +18,7 @@ pub(super) fn expire<W: ReplyWriter>(
     if !wanted(condition, item.deadline, deadline) {
         return out.integer(0);
     }
-    write_count(at.set_deadline(Some(deadline)), 1, out);
+    write_count(at.set_deadline(Some(deadline)), 1, at, out);
 }
 
 /// Whether the condition allows `new` to replace `old`. No deadline counts as infinitely late.
@@ -46,7 +46,7 @@ pub(super) fn persist<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
     if at.peek().and_then(|item| item.deadline).is_none() {
         return out.integer(0);
     }
-    write_count(at.set_deadline(None), 1, out);
+    write_count(at.set_deadline(None), 1, at, out);
 }
 
 /// GETEX. The value is returned only if the deadline could be changed, so it is kept meanwhile.
@@ -67,7 +67,7 @@ pub(super) fn get_ex<W: ReplyWriter>(at: &mut Target<'_>, change: ExpiryChange, 
     let held = Held::of(item.value);
     match at.set_deadline(deadline) {
         Ok(()) => held.write(out),
-        Err(_) => out.error(errors::OUT_OF_MEMORY),
+        Err(_) => out.error(at.store.out_of_memory()),
     }
 }
 

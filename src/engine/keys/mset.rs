@@ -2,7 +2,7 @@
 //! are locked, in steps. Before the first key is set, it is certain that all of them fit.
 
 use super::{Locked, When};
-use crate::command::reply::{ReplyWriter, errors};
+use crate::command::reply::ReplyWriter;
 use crate::command::{Args, SetCondition, SetExpiry, Time, Value};
 use crate::engine::store::{Needs, SeveralRoom};
 use crate::engine::{Engine, Full, Reservation, ShardGuard, Unserved};
@@ -56,11 +56,23 @@ pub(super) fn set(
     if is_wanted { set_all(locked, pairs, mode.expiry).map(|()| true) } else { Ok(false) }
 }
 
+/// Writes the reply of MSET.
+pub(super) fn write_all_set<W: ReplyWriter>(
+    done: Result<bool, Full>,
+    engine: &Engine,
+    out: &mut W,
+) {
+    match done {
+        Ok(_) => out.simple("OK"),
+        Err(Full) => out.error(engine.out_of_memory()),
+    }
+}
+
 /// Writes the reply of MSETNX.
-pub(super) fn write_set<W: ReplyWriter>(done: Result<bool, Full>, out: &mut W) {
+pub(super) fn write_set<W: ReplyWriter>(done: Result<bool, Full>, engine: &Engine, out: &mut W) {
     match done {
         Ok(set) => out.integer(set.into()),
-        Err(Full) => out.error(errors::OUT_OF_MEMORY),
+        Err(Full) => out.error(engine.out_of_memory()),
     }
 }
 

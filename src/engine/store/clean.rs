@@ -82,12 +82,13 @@ impl Store {
             // The clock stepped back.
             self.segments.look_again(now);
         }
+        self.release_if_empty(now);
         self.free_graveyard_step();
         let mut more = !self.graveyard.is_empty();
         more |= self.larges.free_step() || self.larges.free_returned_step();
         more |= self.fields_step(now);
         more |= self.expire_step(now);
-        let is_short = self.account.pool.has_less_than(SHORT_FREE_PART);
+        let is_short = self.share().has_less_than(SHORT_FREE_PART);
         more |= self.clean_step(now, self.cleaning.threshold(is_short, now));
         more |= self.shrink_step(now);
         self.update_account(now);
@@ -97,7 +98,7 @@ impl Store {
             self.start_tracking();
         }
         more |= self.repay_debt_step(now);
-        if self.segments.work().leaves == 0 && self.account.pool.has_less_than(COMPACT_FREE_PART) {
+        if self.segments.work().leaves == 0 && self.share().has_less_than(COMPACT_FREE_PART) {
             more |= self.compact_step();
         }
         more |= self.promote_step(now);
@@ -308,6 +309,10 @@ impl Store {
         self.cleaning = Cleaning::default();
         self.evicting = super::evict::Hands::default();
         self.limit_open_segments();
+        if self.database().is_pinned() {
+            self.set_admission(None);
+            self.tracking = false;
+        }
         self.is_unsettled = true;
     }
 }

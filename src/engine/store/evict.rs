@@ -144,8 +144,12 @@ impl Store {
     /// Expected number of items at the limit, or somewhat more than now if the limit is far away.
     fn expected_items(&self) -> usize {
         let by_bytes = if self.has_memory_limit() {
-            let (limit, used) = (self.account.pool.bound(), self.account.pool.charged().max(1));
-            (u128::from(self.len()) * u128::from(limit) / u128::from(used)) as u64
+            let (pool, share) = (&self.account.pool, self.share());
+            let at = |limit: u64, used: u64| {
+                let items = u128::from(self.len()) * u128::from(limit) / u128::from(used.max(1));
+                u64::try_from(items).unwrap_or(u64::MAX)
+            };
+            at(pool.limit(), pool.charged()).min(at(share.cap(), share.charged()))
         } else {
             u64::MAX
         };

@@ -6,7 +6,9 @@ use super::segments::Region;
 use super::{Full, Store};
 use crate::command::Time;
 use crate::engine::pool::{NO_LIMIT, Offer, Pool, signed};
+use crate::engine::share::Share;
 use crate::limits::{DEFERRED_EVICTION_PART, OVERDRAFT_PART, RESERVE_PART, TRACKING_FREE_PART};
+use cluster::database::Database;
 use std::sync::Arc;
 
 /// Blocks beyond its use that a shard keeps, so that it does not take and return them in turns.
@@ -31,8 +33,18 @@ pub(in crate::engine) enum Unit {
 /// Bytes that a shard has overdrawn, to be reclaimed once it is unlocked.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Debt {
+    pub(in crate::engine) database: Database,
     pub(in crate::engine) bytes: u64,
     pub(in crate::engine) now: Time,
+}
+
+impl Debt {
+    /// The sum of two debts. If their databases differ, maintenance enforces the cap of the one
+    /// that owes less.
+    pub(in crate::engine) fn join(self, other: Debt) -> Debt {
+        let database = if self.bytes > other.bytes { self.database } else { other.database };
+        Debt { database, bytes: self.bytes + other.bytes, now: other.now }
+    }
 }
 
 /// The state of the account besides `Store::granted_bytes`. The pool is charged for the sum of the
@@ -41,6 +53,7 @@ pub(in crate::engine) struct Debt {
 pub(super) struct Account {
     pub(super) pool: Arc<Pool>,
     pub(super) shard: usize,
+    database: Database,
     /// Bytes overdrawn since the shard was locked.
     overdrawn_bytes: u64,
     /// The largest write among them.
@@ -49,17 +62,34 @@ pub(super) struct Account {
     reserved_bytes: u64,
     /// The time of the last write that needed memory.
     now: Time,
+    /// Since when maintenance has found a pinned database empty.
+    pub(super) empty_since: Option<Time>,
 }
 
 impl Account {
-    pub(super) fn new(pool: Arc<Pool>, shard: usize) -> Account {
-        let now = Time(0);
-        Account { pool, shard, overdrawn_bytes: 0, largest_write: 0, reserved_bytes: 0, now }
+    pub(super) fn new(pool: Arc<Pool>, shard: usize, database: Database) -> Account {
+        let (now, empty_since) = (Time(0), None);
+        Account {
+            pool,
+            shard,
+            database,
+            overdrawn_bytes: 0,
+            largest_write: 0,
+            reserved_bytes: 0,
+            now,
+            empty_since,
+        }
     }
 }
 
 impl Store {
-    /// Whether the node has a memory limit.
+    /// The pool as this shard's database sees it.
+    #[inline]
+    pub(super) fn share(&self) -> Share<'_> {
+        self.account.pool.share(self.account.database)
+    }
+
+    /// Whether the node has a memory limit, or the database a cap.
     #[inline]
     pub(super) fn has_memory_limit(&self) -> bool {
         self.granted_bytes != NO_LIMIT
@@ -70,9 +100,9 @@ impl Store {
         self.arena.block_bytes() as u64
     }
 
-    /// Opens or closes the account after the pool's limit or ceiling has changed.
+    /// Opens or closes the account after the pool's limit or the database's cap has changed.
     pub(in crate::engine) fn follow_pool_limit(&mut self) {
-        let is_limited = self.account.pool.bound() != NO_LIMIT;
+        let is_limited = self.share().bound() != NO_LIMIT;
         if is_limited && !self.has_memory_limit() {
             self.granted_bytes = 0;
             self.set_granted(self.used_bytes());
@@ -99,7 +129,7 @@ impl Store {
 
     /// Sets the granted bytes and clears the overdraft, whether or not the pool has the difference.
     fn set_granted(&mut self, bytes: u64) {
-        self.account.pool.adjust(self.charged_bytes(), bytes);
+        self.share().adjust(self.charged_bytes(), bytes);
         self.granted_bytes = bytes;
         (self.account.overdrawn_bytes, self.account.largest_write) = (0, 0);
     }
@@ -114,7 +144,7 @@ impl Store {
         let missing = wanted.saturating_sub(self.charged_bytes());
         // At least a block if possible, so that growing collections seldom write to the counter.
         let mut amounts = [missing.max(self.block_bytes()), missing].into_iter();
-        let Some(taken) = amounts.find(|bytes| self.account.pool.take(*bytes)) else {
+        let Some(taken) = amounts.find(|bytes| self.share().take(*bytes)) else {
             return false;
         };
         self.granted_bytes = self.charged_bytes() + taken;
@@ -125,12 +155,12 @@ impl Store {
 
     /// Starts to count accesses when the node is nearly full.
     pub(super) fn note_memory_pressure(&mut self) {
-        self.tracking = self.tracking || self.account.pool.has_less_than(TRACKING_FREE_PART);
+        self.tracking = self.tracking || self.share().has_less_than(TRACKING_FREE_PART);
     }
 
     /// Adds to the granted bytes, whether or not the pool has them.
     fn force(&mut self, bytes: u64) {
-        self.account.pool.adjust(0, bytes);
+        self.share().adjust(0, bytes);
         self.granted_bytes += bytes;
         self.is_unsettled = true;
     }
@@ -146,7 +176,7 @@ impl Store {
         }
         self.settle_later(now);
         self.force(bytes);
-        let owed = self.account.pool.debt().min(bytes);
+        let owed = self.share().debt().min(bytes);
         let may_stay = owed == 0
             || self.unlimited
             || self.roles.is_replica(local)
@@ -170,13 +200,13 @@ impl Store {
             return signed(NO_LIMIT);
         }
         self.publish_offer();
-        self.account.pool.obtainable() + self.slack_bytes()
+        self.share().obtainable() + self.slack_bytes()
     }
 
     /// The largest value that a command may build for this shard.
     pub(in crate::engine) fn memory_max(&mut self) -> u64 {
         let overdraft = if self.unit == Unit::Admitted {
-            self.overdraft_max() + self.account.pool.excused_debt()
+            self.overdraft_max() + self.share().excused_debt()
         } else {
             0
         };
@@ -195,33 +225,43 @@ impl Store {
             || self.obtainable_bytes() >= signed(bytes)
     }
 
-    /// Whether `bytes` more stay within the overdraft of operations that must not fail halfway.
+    /// Whether `bytes` more stay within the overdraft of operations that must not fail halfway. A
+    /// quota only keeps them from beginning: its overdraft could be smaller than one job.
     pub(super) fn is_within_overdraft(&self, bytes: u64) -> bool {
-        let pool = &self.account.pool;
-        signed(self.missing_for(bytes))
-            <= pool.free() + signed(pool.excused_debt() + self.overdraft_max())
+        let share = self.share();
+        let (free, overdraft) = match share.database.is_pinned() {
+            true => {
+                let of_node = self.account.pool.limit() / OVERDRAFT_PART;
+                (share.free_in_node(), self.overdraft_max().max(of_node))
+            }
+            false => (share.free(), self.overdraft_max()),
+        };
+        signed(self.missing_for(bytes)) <= free + signed(share.excused_debt() + overdraft)
     }
 
-    /// How far the node may exceed its limit for operations that must not fail halfway.
+    /// How far the database may exceed its limit for operations that must not fail halfway.
     pub(in crate::engine) fn overdraft_max(&self) -> u64 {
         self.part_of_limit(OVERDRAFT_PART)
     }
 
-    /// One in `part` bytes of the node's limit, and at least a few blocks for each shard.
+    /// One in `part` bytes of the database's limit, and at least a few blocks for each shard.
     pub(super) fn part_of_limit(&self, part: u64) -> u64 {
-        let pool = &self.account.pool;
-        let least = OVERDRAFT_BLOCKS_MIN * self.block_bytes() * pool.shard_count() as u64;
-        (pool.bound() / part).max(least)
+        let least = OVERDRAFT_BLOCKS_MIN * self.block_bytes() * self.shards_in_database();
+        (self.share().bound() / part).max(least)
+    }
+
+    fn shards_in_database(&self) -> u64 {
+        if self.account.database.is_pinned() { 1 } else { self.account.pool.shard_count() as u64 }
     }
 
     /// Whether the shard has overdrawn so much under one lock that the debt must be repaid before
     /// the next command. The largest write does not count, or the next one could evict it.
     #[inline]
     pub(in crate::engine) fn is_overextended(&self) -> bool {
-        let Account { pool, overdrawn_bytes, largest_write, .. } = &self.account;
+        let Account { overdrawn_bytes, largest_write, .. } = &self.account;
         self.is_unsettled
             && *overdrawn_bytes > largest_write + KEPT_BLOCKS * self.block_bytes()
-            && pool.debt() > largest_write + pool.bound() / DEFERRED_EVICTION_PART
+            && self.share().debt() > largest_write + self.share().bound() / DEFERRED_EVICTION_PART
     }
 
     /// Charges the pool for `bytes` more although it does not have them.
@@ -239,9 +279,9 @@ impl Store {
             return Err(Full);
         }
         let missing = self.missing_for(bytes);
-        self.account.pool.adjust(0, missing);
+        self.share().adjust(0, missing);
         if is_admitted {
-            self.account.pool.add_unit_debt(missing);
+            self.share().add_unit_debt(missing);
         }
         self.account.overdrawn_bytes += missing;
         self.account.largest_write = self.account.largest_write.max(bytes);
@@ -252,8 +292,11 @@ impl Store {
     /// The time by which another thread may expire this shard's items. While a log is loaded, each
     /// shard is at its own point in it, and a later record may still extend a TTL.
     pub(super) fn own_time(&mut self, now: Time) -> Time {
-        let is_loading = self.journal().is_some_and(|journal| journal.is_off());
-        if is_loading { now.min(self.account.now) } else { now }
+        if self.is_loading() { now.min(self.account.now) } else { now }
+    }
+
+    fn is_loading(&mut self) -> bool {
+        self.journal().is_some_and(|journal| journal.is_off())
     }
 
     /// Has the account settled when the shard is unlocked.
@@ -285,7 +328,7 @@ impl Store {
             self.pay_deferred(now);
         }
         let bytes = self.balance_account(KEPT_BLOCKS);
-        (bytes > 0).then_some(Debt { bytes, now })
+        (bytes > 0).then_some(Debt { database: self.account.database, bytes, now })
     }
 
     /// Notes that nothing is left to settle.
@@ -301,6 +344,8 @@ impl Store {
             return 0;
         }
         let (used, granted) = (self.used_bytes(), self.granted_bytes);
+        let is_unused = self.account.database.is_pinned() && self.segments.blocks() == 0;
+        let kept_blocks = if is_unused { 0 } else { kept_blocks };
         self.set_granted(granted.clamp(used, self.wanted_bytes(kept_blocks)));
         self.publish_offer();
         used.saturating_sub(granted)
@@ -309,9 +354,8 @@ impl Store {
     /// Like [`Store::balance_account`], for maintenance.
     pub(super) fn update_account(&mut self, now: Time) {
         self.account.now = now;
-        let pool = &self.account.pool;
-        let kept_by_all = KEPT_BLOCKS * self.block_bytes() * pool.shard_count() as u64;
-        let is_small = kept_by_all > pool.bound() / KEPT_PART;
+        let kept_by_all = KEPT_BLOCKS * self.block_bytes() * self.account.pool.shard_count() as u64;
+        let is_small = kept_by_all > self.share().bound() / KEPT_PART;
         self.balance_account(if is_small { 0 } else { KEPT_BLOCKS });
     }
 
@@ -347,6 +391,10 @@ impl Store {
         let (turns, next_turn) = self.join_rotation(evictable_bytes > 0);
         let offer = Offer { unused_bytes, evictable_bytes, turns, next_turn };
         self.account.pool.publish(self.account.shard, offer);
+        if self.account.database.is_pinned() {
+            let is_following = self.is_loading() || self.roles.has_replicas();
+            self.share().set_following(is_following);
+        }
     }
 
     /// Memory that is about to be freed, or that cleaning frees before anything is evicted.
@@ -360,6 +408,9 @@ impl Store {
 
     /// Approximate size of the items that the policy may evict.
     fn evictable_bytes(&self) -> u64 {
+        if self.account.database.is_pinned() && self.roles.has_replicas() {
+            return 0;
+        }
         if self.policy.only_volatile() {
             return self.segments.volatile_bytes;
         }

@@ -1,6 +1,6 @@
-//! Keeps the eviction hands of all shards turning at the same speed, so that together they act as
-//! one CLOCK over the node. A shard whose hand is ahead stops evicting, and takes memory from the
-//! shards whose hands are behind.
+//! Keeps the eviction hands of a database's shards turning at the same speed, so that together they
+//! act as one CLOCK. A shard whose hand is ahead stops evicting, and takes memory from the shards
+//! whose hands are behind.
 
 use super::Store;
 use super::segments::Region;
@@ -52,9 +52,7 @@ impl Store {
     /// Compares the hand with those of the other shards, and returns whether it may advance.
     pub(super) fn compare_hands(&mut self) -> bool {
         self.publish_offer();
-        let me = self.account.shard;
-        let mut others = self.account.pool.offers().filter(|(shard, _)| *shard != me);
-        self.rotation.allowed = match others.any(|(_, offer)| offer.unused_bytes > 0) {
+        self.rotation.allowed = match self.share().is_unused_elsewhere(self.account.shard) {
             true => 0,
             false => self.slowest_hand().unwrap_or(self.next_turn()).saturating_add(LEAD_MAX),
         };
@@ -96,9 +94,9 @@ impl Store {
         self.other_members().map(|offer| offer.next_turn).min()
     }
 
-    /// The offers of the other shards that can evict.
+    /// The offers of the database's other shards that can evict.
     fn other_members(&self) -> impl Iterator<Item = Offer> {
-        let others = self.account.pool.offers().filter(|(shard, _)| *shard != self.account.shard);
+        let others = self.share().offers().filter(|(shard, _)| *shard != self.account.shard);
         others.map(|(_, offer)| offer).filter(|offer| offer.evictable_bytes > 0)
     }
 }

@@ -19,6 +19,7 @@ mod larges;
 mod logged;
 mod padding;
 mod patch;
+mod quota;
 mod repay;
 mod roles;
 mod room;
@@ -90,7 +91,7 @@ pub(super) struct SharedParts {
 impl SharedParts {
     pub(super) fn new(shards: usize, block_bytes: usize) -> SharedParts {
         let (arena, extents) = (Arc::new(Arena::new(block_bytes)), Extents::new());
-        let pool = Arc::new(Pool::new(shards, extents.clone()));
+        let pool = Arc::new(Pool::new(shards, block_bytes, extents.clone()));
         SharedParts { arena, extents, listeners: Arc::default(), pool }
     }
 }
@@ -186,7 +187,7 @@ impl Store {
             scratch: Vec::new(),
             run: Vec::new(),
             fields: FieldDeadlines::default(),
-            account: grant::Account::new(pool, shard),
+            account: grant::Account::new(pool, shard, groups.database()),
             rotation: hand::Rotation::default(),
             stream_block_entries: BLOCK_ENTRIES_MAX,
             rest: None,
@@ -227,13 +228,6 @@ impl Store {
         self.limit_items = items;
         self.follow_pool_limit();
         self.limit_open_segments();
-    }
-
-    /// On average half of each open segment is empty, which must be at most 3 % of the limit.
-    fn limit_open_segments(&mut self) {
-        let pool = &self.account.pool;
-        let blocks = pool.limit() / pool.shard_count() as u64 / self.block_bytes();
-        self.segments.set_open_max((blocks / 16) as usize);
     }
 
     /// Changes the policy, and keeps the statistics if the new one uses them.

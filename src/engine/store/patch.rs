@@ -116,8 +116,8 @@ impl Store {
         let before = self.bigs.bytes_of(self.bigs.get(id).len());
         let after = self.bigs.bytes_of(patches.end());
         if after > before {
-            if after > self.account.pool.bound() && !self.roles.is_replica(self.local(key.group()))
-            {
+            let is_following = self.replaying || self.roles.is_replica(self.local(key.group()));
+            if after > self.share().bound() && !is_following {
                 return Err(Full);
             }
             self.account.pool.note_replayed(after);

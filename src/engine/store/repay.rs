@@ -37,7 +37,7 @@ impl Store {
             self.release_hand();
         }
         let (granted, evictions) = (self.granted_bytes, self.counters.evictions);
-        let has_worked = self.free_surplus(wanted, source, now);
+        let has_worked = self.free_surplus(wanted, source, Eviction::Chosen, now);
         self.segments.work().assert_bounded();
         let is_exhausted = !has_worked && source == Source::Remains;
         self.balance_account(if is_exhausted { 0 } else { SPARE_BLOCKS });
@@ -81,7 +81,7 @@ impl Store {
     }
 
     /// Works towards a surplus of `wanted` bytes, and returns whether there was anything to do.
-    fn free_surplus(&mut self, wanted: u64, source: Source, now: Time) -> bool {
+    fn free_surplus(&mut self, wanted: u64, source: Source, eviction: Eviction, now: Time) -> bool {
         if self.compact_step() {
             return true;
         }
@@ -92,7 +92,7 @@ impl Store {
             }
             let did_work = match source {
                 Source::Unused => self.free_unused(now),
-                Source::Eviction => self.relieve(Eviction::InTurn, now),
+                Source::Eviction => self.relieve(eviction, now),
                 Source::Remains => self.free_unused(now) || self.free_remains(now),
             };
             if !did_work {
@@ -106,17 +106,20 @@ impl Store {
     /// Performs a step of this shard's part in repaying the node's debt, as maintenance. Returns
     /// whether there is more to do.
     pub(super) fn repay_debt_step(&mut self, now: Time) -> bool {
-        let debt = if self.has_memory_limit() { self.account.pool.debt() } else { 0 };
+        let debt = if self.has_memory_limit() { self.share().debt() } else { 0 };
         if debt == 0 {
             return false;
         }
-        let (is_due, evictions) = (self.compare_hands(), self.counters.evictions);
-        let has_worked =
-            self.free_surplus(debt, Source::Eviction, now) && !self.is_blocked_since(evictions);
+        let is_below_share = self.share().is_below_share();
+        let (is_due, evictions) =
+            (self.compare_hands() && !is_below_share, self.counters.evictions);
+        let source = if is_below_share { Source::Unused } else { Source::Eviction };
+        let has_worked = self.free_surplus(debt, source, Eviction::InTurn, now)
+            && !self.is_blocked_since(evictions);
         // Spare blocks are returned only when no shard can evict any more.
-        let offers_nothing = self.account.pool.obtainable() == self.account.pool.free();
+        let offers_nothing = self.share().obtainable() == self.share().free();
         self.balance_account(if !has_worked && offers_nothing { 0 } else { SPARE_BLOCKS });
-        if is_due && !has_worked && self.account.pool.debt() > 0 {
+        if is_due && !has_worked && self.share().debt() > 0 {
             self.skip_turn();
         }
         has_worked

@@ -255,7 +255,7 @@ impl Store {
             let bytes = blocks * self.block_bytes();
             // The spare blocks stay for the groups that the node leads, as long as possible.
             let with_spare = bytes + SPARE_BLOCKS * self.block_bytes();
-            self.account.pool.raise_ceiling(self.missing_for(with_spare).max(bytes));
+            self.share().raise_ceiling(self.missing_for(with_spare).max(bytes));
             self.acquire(with_spare);
             let _ = self.free_bytes(bytes, now);
         }
@@ -307,7 +307,7 @@ impl Store {
     fn promotes_whole_segments(&self, local: usize) -> bool {
         let replicas = self.segments.sums(Region::Replica).items;
         u64::from(self.index.count(local)) > replicas / SMALL_GROUP_PART
-            || self.account.pool.has_less_than(SMALL_GROUP_FREE_PART)
+            || self.share().has_less_than(SMALL_GROUP_FREE_PART)
     }
 
     /// Moves some live items out of a segment of the replicas' region, each to the region of its

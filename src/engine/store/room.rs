@@ -40,8 +40,10 @@ const OVERDRAFT_ITEMS_MIN: u64 = 1024;
 pub(super) enum Eviction {
     /// It only frees what is unused.
     Never,
-    /// It evicts unless other shards are due first.
+    /// It evicts unless other databases or shards are due first.
     InTurn,
+    /// Its database was chosen to evict, so it waits only for the other shards of that one.
+    Chosen,
     /// It evicts regardless of other shards.
     Forced,
 }
@@ -155,6 +157,11 @@ impl Store {
             self.settle_later(now);
             return false;
         }
+        if self.share().is_below_share() {
+            // The shard overdraws when it needs a block, and a larger database then evicts.
+            self.evicting.debt = 0;
+            return false;
+        }
         let factor = if self.room_left(1) { DEBT_FACTOR } else { DEBT_FACTOR_URGENT };
         // At most a segment is needed next, so large items do not repay more than that.
         let block = self.block_bytes();
@@ -217,7 +224,8 @@ impl Store {
             }
         }
         // Callers normally unlock the shard long before this.
-        if eviction == Eviction::InTurn && self.is_overextended() {
+        if eviction == Eviction::InTurn && self.is_overextended() && !self.share().is_below_share()
+        {
             self.free_at_length(bytes, Eviction::Forced, now);
         } else if self.overdraw(bytes).is_err() {
             self.free_at_length(bytes, eviction, now);
@@ -301,7 +309,10 @@ impl Store {
         }
         let is_due = match eviction {
             Eviction::Never => false,
-            Eviction::InTurn => self.may_advance_hand() && !self.account.pool.is_tolerating_debt(),
+            Eviction::InTurn if self.share().is_below_share() => false,
+            Eviction::InTurn | Eviction::Chosen => {
+                self.may_advance_hand() && !self.share().is_tolerating_debt()
+            }
             Eviction::Forced => true,
         };
         if is_due {
@@ -392,7 +403,7 @@ impl Store {
         self.account.pool.note_replayed(bytes);
         let is_replica = self.roles.is_replica(local);
         if is_replica {
-            self.account.pool.raise_ceiling(bytes);
+            self.share().raise_ceiling(bytes);
         }
         self.segments.begin_step();
         if !self.unlimited {

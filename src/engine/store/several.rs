@@ -57,12 +57,11 @@ impl Store {
     /// block may stay empty if the next item does not fit, and some blocks are partly used.
     pub(in crate::engine) fn has_plenty(&self, bytes: u64, items: u64) -> bool {
         const BEGUN_BLOCKS: u64 = 3;
-        let pool = &self.account.pool;
         let blocks = (2 * bytes).div_ceil(self.block_bytes()) + BEGUN_BLOCKS;
-        let in_all_shards = blocks + BEGUN_BLOCKS * pool.shard_count() as u64;
+        let in_all_shards = blocks + BEGUN_BLOCKS * self.account.pool.shard_count() as u64;
         (!self.has_memory_limit()
             || self.room_left(blocks)
-            || pool.free() >= signed(in_all_shards * self.block_bytes()))
+            || self.share().free() >= signed(in_all_shards * self.block_bytes()))
             && (self.limit_items == u64::MAX || self.len() + items <= self.limit_items)
     }
 

@@ -3,6 +3,8 @@
 use super::Store;
 use super::admission::Admission;
 use crate::engine::budget::Use;
+use crate::engine::division::Demand;
+use crate::engine::quotas::Demands;
 use cluster::slot::Group;
 
 /// Statistics of a store. Totals count since its creation.
@@ -85,6 +87,28 @@ impl Store {
     pub(in crate::engine) fn unevictable_item_use(&self) -> Use {
         let volatile = if self.policy.only_volatile() { self.segments.with_deadline[0] } else { 0 };
         Use { held: self.len().saturating_sub(volatile), limit: self.limit_items }
+    }
+
+    /// What the shard holds of the node's limits. Replicas count as evictable if they are on their
+    /// primaries; the size of those with a TTL is estimated from their number.
+    pub(in crate::engine) fn demands(&self) -> Demands {
+        let (items, bytes) = (self.len(), if self.is_empty() { 0 } else { self.used_bytes() });
+        let [led, followed] = self.segments.with_deadline;
+        let (evictable_bytes, evictable_items) = if self.policy.only_volatile() {
+            let mean = bytes.saturating_sub(self.larges.bytes()) / items.max(1);
+            (self.segments.volatile_bytes + followed * mean, led + followed)
+        } else if self.policy.evicts_all() {
+            (bytes, items)
+        } else {
+            (0, 0)
+        };
+        let is_cache = self.policy.evicts_all() || evictable_items > 0;
+        let demand = |all: u64, evictable: u64| Demand {
+            firm: all.saturating_sub(evictable),
+            evictable: evictable.min(all),
+            is_cache,
+        };
+        Demands { bytes: demand(bytes, evictable_bytes), items: demand(items, evictable_items) }
     }
 
     /// Memory use in bytes.

@@ -41,13 +41,19 @@ impl Transaction<'_> {
         self.unit == Unit::Admitted
     }
 
-    /// Whether the node has memory for a unit to begin.
+    /// Whether the database has memory for a unit to begin.
     #[inline]
     pub fn has_room(&mut self, growth: Growth) -> bool {
         let (Growth::Adds(bytes) | Growth::Moves(bytes) | Growth::Declared(bytes)) = growth;
         let wanted = bytes.saturating_add(self.engine.arena.block_bytes() as u64);
         self.has_room_for_items(growth)
-            && (self.engine.pool.free() >= signed(wanted) || self.can_obtain(wanted, growth))
+            && (self.engine.pool.share(self.engine.database).free() >= signed(wanted)
+                || self.can_obtain(wanted, growth))
+    }
+
+    /// The error for a unit that [`Transaction::has_room`] refuses.
+    pub fn out_of_memory(&self) -> &'static str {
+        self.engine.out_of_memory()
     }
 
     #[inline]
@@ -55,7 +61,9 @@ impl Transaction<'_> {
         if !self.engine.has_item_limit() || self.engine.evicts_all() {
             return true;
         }
-        let uses = self.guards.iter_mut().map(|shard| shard.store().unevictable_item_use());
+        let stores = self.guards.iter_mut().map(|shard| shard.store());
+        let own = stores.filter(|store| store.database() == self.engine.database);
+        let uses = own.map(|store| store.unevictable_item_use());
         let (held, limit) =
             uses.fold((0, 0), |sum, of| (sum.0 + of.held, of.limit.saturating_add(sum.1)));
         match growth {
@@ -70,22 +78,25 @@ impl Transaction<'_> {
     /// Whether `bytes` are available after eviction, or after the locked shards have cleaned.
     #[cold]
     fn can_obtain(&mut self, bytes: u64, growth: Growth) -> bool {
-        let (pool, now) = (&self.engine.pool, self.when.now);
-        let Some(first) = self.guards.iter_mut().next().map(|shard| shard.store()) else {
-            return self.engine.evicts_all() || pool.obtainable() >= signed(bytes);
+        let (share, now) = (self.engine.pool.share(self.engine.database), self.when.now);
+        let mut stores = self.guards.iter_mut().map(|shard| shard.store());
+        let Some(first) = stores.find(|store| store.database() == share.database) else {
+            return share.evicts_all() || share.obtainable() >= signed(bytes);
         };
         if first.is_repayable(bytes) {
             return true;
         }
         let overdraft = match growth {
             Growth::Adds(_) => 0,
-            Growth::Moves(_) => pool.excused_debt() + first.overdraft_max() / 2,
-            Growth::Declared(_) => pool.excused_debt() + first.overdraft_max() / 4 * 3,
+            Growth::Moves(_) => share.excused_debt() + first.overdraft_max() / 2,
+            Growth::Declared(_) => share.excused_debt() + first.overdraft_max() / 4 * 3,
         };
-        let slack: i64 = self.guards.iter_mut().map(|shard| shard.store().slack_bytes()).sum();
-        let mut missing = signed(bytes) - signed(overdraft) - pool.obtainable() - slack;
-        let steps = ADMISSION_STEPS_MAX.div_ceil(self.guards.len());
-        for shard in self.guards.iter_mut() {
+        drop(stores);
+        let mut shards = self.guards.within(self.engine.own_shards());
+        let slack: i64 = shards.iter_mut().map(|shard| shard.store().slack_bytes()).sum();
+        let mut missing = signed(bytes) - signed(overdraft) - share.obtainable() - slack;
+        let steps = ADMISSION_STEPS_MAX.div_ceil(shards.len());
+        for shard in shards {
             if missing > 0 {
                 missing -=
                     signed(shard.store().free_without_eviction(missing.unsigned_abs(), steps, now));

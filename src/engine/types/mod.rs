@@ -53,7 +53,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &TypedOp<'_>, out: &mut dyn Reply
         TypedOp::Serialised(op) => serialised::execute(at, op, out),
     };
     if let Err(refusal) = done {
-        out.error(refusal.text());
+        out.error(refusal.text(|| at.store.out_of_memory()));
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) fn execute_several(
         SeveralOp::Streams(op) => streams::read(locked, op, out),
     };
     if let Err(refusal) = done {
-        out.error(refusal.text());
+        out.error(refusal.text(|| locked.at(0).store.out_of_memory()));
     }
 }
 
@@ -92,10 +92,10 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    pub(super) fn text(self) -> &'static str {
+    pub(super) fn text(self, out_of_memory: impl FnOnce() -> &'static str) -> &'static str {
         match self {
             Refusal::WrongType => errors::WRONG_TYPE,
-            Refusal::Full => errors::OUT_OF_MEMORY,
+            Refusal::Full => out_of_memory(),
             Refusal::Other(text) => text,
         }
     }

@@ -172,6 +172,19 @@ function nodes(data) {
     others.length > 0 && h('p', { class: 'others' }, others.map(small), h('button', { type: 'button', onclick: () => { view.all = true; draw(); } }, 'Show all in the table')));
 }
 
+// The databases from 1 to 16 that have keys.
+function databases(all, cluster) {
+  const link = id => h('a', { href: '#/node/' + id }, 'node ' + id);
+  const cells = ({ database, keys, bytes: used, max_bytes: max, policy, primary, replicas }) => row(
+    td('', database, database === 16 && h('span', { class: 'quiet wide' }, ' (0 on the standalone port)')), td('number', short(keys)),
+    td('', max && h('span', { class: used / max > 0.95 ? 'bar attention' : 'bar' }, h('i', { 'width%': Math.min(used / max * 100, 100) })),
+      bytes(used), max && h('span', { class: 'quiet wide' }, ' of ' + bytes(max))),
+    td('', policy), cluster && td('', primary ? link(primary) : badge('bad', 'none')),
+    cluster && td('wide', replicas.length ? replicas.map((id, i) => [i > 0 && ', ', link(id)]) : 'none'));
+  return all.length > 0 && card('Databases', table([th('', 'database'), th('number', 'keys'), th('', 'memory'), th('', 'eviction policy'),
+    cluster && th('', 'primary'), cluster && th('wide', 'replicas')], all.map(cells)));
+}
+
 // Lines of a node: name, kind of number, and what it is at most.
 const LINES = [['ops', 'Operations per second', short], ['peer_ops', 'Operations per second for other nodes', short],
   ['p99_us', 'p99 latency', micros],
@@ -285,13 +298,14 @@ const happened = (events, most) => card('Events', events.length ? table([th('', 
 
 async function key(name) {
   view.key ??= name;
-  const find = event => { event.preventDefault(); view.key = event.target.elements.name.value; draw(); };
-  const form = h('form', { onsubmit: find }, h('input', { name: 'name', 'aria-label': 'exact key name', placeholder: 'exact key name', autocomplete: 'off', autofocus: true, value: view.key }), h('button', {}, 'Look up'));
+  const find = event => { event.preventDefault(); view.key = event.target.elements.name.value; view.db = event.target.elements.db.value; draw(); };
+  const form = h('form', { onsubmit: find }, h('input', { name: 'name', 'aria-label': 'exact key name', placeholder: 'exact key name', autocomplete: 'off', autofocus: true, value: view.key }),
+    h('select', { name: 'db', 'aria-label': 'database' }, Array.from({ length: 17 }, (_, db) => h('option', { value: db }, 'database ' + db))), h('button', {}, 'Look up'));
   const kids = [h('h2', {}, 'Key lookup'), form];
   if (view.key) {
-    const found = await ask('/v1/key?name=' + encodeURIComponent(view.key)).catch(error => ({ error: error.message }));
+    const found = await ask(`/v1/key?name=${encodeURIComponent(view.key)}&db=${view.db ?? 0}`).catch(error => ({ error: error.message }));
     const facts = found.error ? [['Not found', found.error]] : [['Key', h('code', {}, said(view.key))],
-      ['Exists', found.exists ? 'yes' : 'no'], ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this node'],
+      ['Exists', found.exists ? 'yes' : 'no'], found.slot === null ? ['Database', view.db] : ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this node'],
       ...(found.exists ? [['Memory', bytes(found.bytes)], ['TTL', found.ttl_ms < 0 ? 'none' : span(found.ttl_ms / 1000)]] : [])];
     kids.push(h('br'), h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])));
   }
@@ -309,11 +323,11 @@ async function playbook(code) {
 
 const PAGES = {
   '': async () => {
-    const [data, busy, clients, events] = await Promise.all(['vitals', 'traffic', 'clients', 'events'].map(part => ask('/v1/' + part)));
+    const [data, busy, clients, events, pinned] = await Promise.all(['vitals', 'traffic', 'clients', 'events', 'databases'].map(part => ask('/v1/' + part)));
     last = data;
     // The two are measured at different times, and shares must not add up to more than all.
     const ops = Math.max(end(data.total.ops), clients.reduce((sum, client) => sum + client.ops, 0));
-    return [banner(data), tiles(data), nodes(data),
+    return [banner(data), tiles(data), nodes(data), databases(pinned, Boolean(data.cluster)),
       h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, ops, 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
   },
   node, traffic, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50)],

@@ -7,6 +7,7 @@ use crate::engine::StoreStats;
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use cluster::control::ControlState;
+use cluster::database::Database;
 use cluster::node::{NodeId, Phase};
 use cluster::replication::Capacity;
 use serde::{Deserialize, Serialize};
@@ -23,14 +24,22 @@ pub(in crate::server) struct NodeMemory {
 
 impl NodeMemory {
     pub(in crate::server) fn of(server: &Server) -> NodeMemory {
-        let (capacity, shards) = (server.shared.engine.capacity(), server.shard_stats.all_shards());
-        let sum = |number: fn(&StoreStats) -> u64| shards.iter().map(number).sum::<u64>();
-        // Under a volatile policy, keys with a TTL are evicted to make the rest fit.
-        let is_volatile = server.config.lock().memory.policy_in_force().only_volatile();
-        let (items, bytes) = (sum(|shard| shard.items), sum(|shard| shard.live_bytes));
-        let evictable = if is_volatile { sum(|shard| shard.items_with_deadline) } else { 0 };
-        let kept = u128::from(bytes) * u128::from(items.saturating_sub(evictable));
-        let data_bytes = u64::try_from(kept / u128::from(items.max(1))).unwrap_or(bytes);
+        let (capacity, databases) =
+            (server.shared.engine.capacity(), server.shard_stats.databases());
+        let config = server.config.lock();
+        let kept_bytes = |(database, (shards, _)): (Database, &(Vec<StoreStats>, u64))| {
+            let sum = |number: fn(&StoreStats) -> u64| shards.iter().map(number).sum::<u64>();
+            let (items, bytes) = (sum(|shard| shard.items), sum(|shard| shard.live_bytes));
+            // Keys that the policy may evict are evicted to make the rest fit.
+            let evictable = match config.policy_of(database) {
+                policy if policy.evicts_all() => items,
+                policy if policy.only_volatile() => sum(|shard| shard.items_with_deadline),
+                _ => 0,
+            };
+            let kept = u128::from(bytes) * u128::from(items.saturating_sub(evictable));
+            u64::try_from(kept / u128::from(items.max(1))).unwrap_or(bytes)
+        };
+        let data_bytes = Database::all().zip(&databases).map(kept_bytes).sum();
         NodeMemory { data_bytes, free_bytes: capacity.map(Capacity::free_bytes) }
     }
 }

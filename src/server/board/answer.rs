@@ -2,7 +2,7 @@
 
 use super::super::Server;
 use super::super::admin_cluster::status::Seen;
-use super::{clients, traffic};
+use super::{clients, databases, traffic};
 use crate::clock;
 use crate::limits::board::ROWS_MAX;
 use crate::vitals::{
@@ -56,7 +56,9 @@ impl Server {
             Question::Node(_) => serde_json::to_vec(&self.detail()),
             Question::Clients => serde_json::to_vec(&self.busiest_clients()),
             Question::Traffic => serde_json::to_vec(&self.traffic()),
-            Question::Key(name) => serde_json::to_vec(&self.found(&name)?),
+            Question::Key(name) => serde_json::to_vec(&self.found(0, &name)?),
+            Question::KeyIn(database, name) => serde_json::to_vec(&self.found(database, &name)?),
+            Question::Databases => serde_json::to_vec(&self.stored_databases()),
         };
         answer.ok().map(Bytes::from)
     }
@@ -184,7 +186,17 @@ impl Board for Dashboard {
                     let own = server.traffic();
                     reply(&traffic::joined(others.await.into_iter().chain([own])))
                 }
-                Question::Key(name) => server.find_key(name).await,
+                Question::Key(name) => server.find_key(0, name).await,
+                Question::KeyIn(database, name) => server.find_key(database, name).await,
+                Question::Databases => {
+                    let seen = server.seen();
+                    let others = server
+                        .ask_others::<Vec<databases::Stored>>(seen.as_ref(), Question::Databases);
+                    drop(seen);
+                    let mut reports = others.await.concat();
+                    reports.extend(server.stored_databases());
+                    reply(&server.database_rows(&reports))
+                }
             }
         })
     }

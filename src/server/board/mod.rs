@@ -3,6 +3,7 @@
 
 mod answer;
 mod clients;
+mod databases;
 mod key;
 mod others;
 mod pulse;
@@ -95,7 +96,7 @@ impl Server {
     pub async fn compare_policies(&self) {
         let Some(me) = self.number() else { return };
         let mut policies = self.peers().ask_all(&PeerQuery::EvictionPolicy).await;
-        policies.push((me, self.eviction_policy().to_owned()));
+        policies.push((me, self.eviction_policy()));
         self.board.inner.lock().policies = policies_differ(&policies.into_iter().collect());
     }
 
@@ -105,8 +106,13 @@ impl Server {
         Some(replicas_do_not_fit(self.number()?, shortage))
     }
 
-    pub(super) fn eviction_policy(&self) -> &'static str {
-        self.config.lock().memory.policy_in_force().name()
+    /// The name of the node's policy, followed by the entries of `databases.policy`.
+    pub(super) fn eviction_policy(&self) -> String {
+        let config = self.config.lock();
+        let name = config.memory.policy_in_force().name().to_owned();
+        let entries = config.databases.policy.iter();
+        entries
+            .fold(name, |text, (database, policy)| format!("{text} {database}={}", policy.name()))
     }
 
     /// What this node reports about itself.

@@ -35,7 +35,8 @@ fn name(question: &Question) -> Option<&'static str> {
         Question::Clients => Some("clients"),
         Question::Traffic => Some("traffic"),
         Question::Events => Some("events"),
-        Question::Node(_) | Question::Key(_) => None,
+        Question::Databases => Some("databases"),
+        Question::Node(_) | Question::Key(_) | Question::KeyIn(..) => None,
     }
 }
 

@@ -96,7 +96,7 @@ impl Server {
     pub fn pulse(&self) {
         let facts = self.facts();
         let counted = self.shared.metrics.pulse();
-        let shards = self.shard_stats.shards();
+        let shards = self.shard_stats.all_shards();
         let seen = self.seen();
         let place = DataFolder::of(&self.config.lock());
         let cgroup = cgroup();

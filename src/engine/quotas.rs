@@ -1,0 +1,94 @@
+//! Applies the policies and quotas of databases, and divides the node's limit on items among them.
+//! Memory needs no division; see `share`.
+
+use super::budget;
+use super::division::{Demand, Division};
+use super::pool::NO_LIMIT;
+use super::{Engine, Policy, QUOTA_BYTES_MIN};
+use crate::limits::{OVERHEAD_PART, SPREAD_MIN_PART};
+use cluster::database::{DATABASES, Database};
+use std::sync::atomic::Ordering;
+
+/// What a shard holds of the node's two limits.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Demands {
+    pub(super) bytes: Demand,
+    pub(super) items: Demand,
+}
+
+impl Engine {
+    /// Changes the eviction policy of all databases.
+    pub fn set_policy(&self, policy: Policy) {
+        Database::all().for_each(|database| self.set_database_policy(database, policy));
+    }
+
+    /// Changes the eviction policy of one database.
+    pub fn set_database_policy(&self, database: Database, policy: Policy) {
+        self.pool.share(database).set_evicts_all(policy.evicts_all());
+        self.shards_of(database).for_each(|shard| self.lock(shard).store().set_policy(policy));
+    }
+
+    /// Limits the memory of a pinned database, to at least [`QUOTA_BYTES_MIN`], while this node is
+    /// its primary. Maintenance evicts what exceeds the quota, if the policy allows that. Database
+    /// 0 has no quota.
+    pub fn set_quota(&self, database: Database, bytes: Option<u64>) {
+        let bytes = bytes.map_or(NO_LIMIT, |bytes| bytes.max(QUOTA_BYTES_MIN));
+        let Some(group) = database.group() else { return };
+        let mut shard = self.lock(self.shard_of_group(group));
+        if self.pool.share(database).set_quota(bytes) != bytes {
+            shard.store().follow_quota();
+        }
+    }
+
+    /// Whether the policy of this handle's database may evict any key.
+    pub fn evicts_all(&self) -> bool {
+        self.pool.share(self.database).evicts_all()
+    }
+
+    /// Whether eviction could make up for the largest overhead that counts against the limit, so
+    /// that counting it refuses no write.
+    pub fn can_evict_for_overhead(&self) -> bool {
+        if !self.pool.is_shared() {
+            return self.pool.share(Database::SPREAD).evicts_all();
+        }
+        let caches = self.pool.lenders(None).filter(|share| share.evicts_all());
+        caches.map(|share| share.weight()).sum::<u64>() >= self.pool.limit() / OVERHEAD_PART
+    }
+
+    /// How much memory a database could get on this node, replicas included, by the sizes at the
+    /// last [`Engine::rebalance`]; `None` without a memory limit. Takes no lock of a shard.
+    pub fn share_bytes(&self, database: Database) -> Option<u64> {
+        let (limit, demands) = (self.max_memory()?, self.demands(|demands| demands.bytes));
+        let share = Division { limit, spread_min: self.pool.spread_min(), demands }.share(database);
+        Some(if database.is_pinned() { share.min(self.pool.share(database).cap()) } else { share })
+    }
+
+    /// The last published demand of each database.
+    fn demands(&self, part: impl Fn(&Demands) -> Demand) -> [Demand; DATABASES] {
+        let mut sums = [Demand::default(); DATABASES];
+        for (sum, database) in sums.iter_mut().zip(Database::all()) {
+            for shard in &self.published[self.shards_of(database)] {
+                let demand = part(&shard.demands.lock());
+                sum.firm += demand.firm;
+                sum.evictable += demand.evictable;
+                sum.is_cache |= demand.is_cache;
+            }
+        }
+        sums
+    }
+
+    /// Each shard's part of the limit on items, by the last published sizes, if there is a limit. A
+    /// pinned database gets all that it could claim, so that it can grow at once; the others then
+    /// shrink after the next division.
+    pub(super) fn divide_items(&self) -> Option<Vec<u64>> {
+        let limit =
+            Some(self.limits.max_items.load(Ordering::Relaxed)).filter(|max| *max != u64::MAX)?;
+        let spread_min = (limit / SPREAD_MIN_PART).max(self.shard_count() as u64).min(limit);
+        let division = Division { limit, spread_min, demands: self.demands(|all| all.items) };
+        let spread = &self.published[self.shards_of(Database::SPREAD)];
+        let uses = spread.iter().map(|shard| *shard.item_use.lock());
+        let mut limits = budget::divide(division.share(Database::SPREAD), uses);
+        limits.extend(Database::pinned().map(|database| division.share(database)));
+        Some(limits)
+    }
+}
