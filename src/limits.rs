@@ -16,6 +16,7 @@ mod replication;
 mod room;
 mod scripts;
 pub mod sync;
+pub mod waiters;
 
 pub use buffers::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
@@ -182,7 +183,7 @@ pub const LARGE_PARTS_PER_STEP: usize = 256;
 pub const WAKEUP_MS_MAX: u64 = 50;
 /// Most clients that wait for one woken client; further ones continue at once.
 pub const WAKERS_MAX: usize = 16;
-/// Shortest and longest time after which another node is asked again for what a command waits for.
+/// Shortest and longest interval at which a blocked client polls a node where it cannot register.
 pub const WAIT_AGAIN_MS_MIN: u64 = 1;
 /// See [`WAIT_AGAIN_MS_MIN`].
 pub const WAIT_AGAIN_MS_MAX: u64 = 50;

@@ -1,11 +1,13 @@
 //! Clients that wait for a key: who is woken when it changes, in the order in which they came.
-//! Knows no command and no connection.
+//! Clients of other nodes are in the same queues. Knows no command and no connection.
 
+use super::remote_waiters::RemoteClient;
 use super::wakeup::{self, Serving, Wakers};
 use crate::engine::{Change, Engine, Listener};
-use cluster::slot::{Group, Slot};
+use cluster::database::{DATABASES, Database};
+use cluster::slot::Group;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use tokio::sync::Notify;
@@ -18,18 +20,20 @@ pub struct Waiters {
 
 #[derive(Debug, Default)]
 struct Queues {
-    by_key: BTreeMap<Box<[u8]>, VecDeque<Arc<Ticket>>>,
+    /// By database, and then by name.
+    by_key: [BTreeMap<Box<[u8]>, Queue>; DATABASES],
     by_client: BTreeMap<u64, Arc<Ticket>>,
     /// What the engine reports changes to while anybody waits.
     listener: Option<Arc<dyn Listener>>,
 }
 
+type Queue = VecDeque<Arc<Ticket>>;
+
 /// A client's place in the queues of its keys.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    client: u64,
-    keys: Vec<Box<[u8]>>,
-    wants: Wants,
+    client: Client,
+    keys: WaitKeys,
     woken: AtomicBool,
     wake: Notify,
     /// The clients that have woken it and wait until it has looked at its keys.
@@ -37,8 +41,32 @@ pub(crate) struct Ticket {
     unblocked: AtomicU8,
 }
 
+/// The owner of a ticket.
+#[derive(Debug)]
+pub(super) enum Client {
+    /// The client of this node with this ID.
+    Local(u64),
+    /// A client of another node.
+    Remote(RemoteClient),
+}
+
+/// The keys that a client waits for, and what it wants of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WaitKeys {
+    pub(crate) database: Database,
+    pub(crate) names: Vec<Box<[u8]>>,
+    pub(crate) wants: Wants,
+}
+
+impl WaitKeys {
+    /// No keys of this node, for a wait that only CLIENT UNBLOCK has to find.
+    pub(crate) fn none() -> WaitKeys {
+        WaitKeys { database: Database::SPREAD, names: Vec::new(), wants: Wants::Entries }
+    }
+}
+
 /// What a client waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wants {
     /// To take values of a list. Who came later waits, since there may be only one.
     Values,
@@ -46,6 +74,9 @@ pub(crate) enum Wants {
     Members,
     /// To read entries of a stream, as others may too.
     Entries,
+    /// To receive entries of a stream that only one consumer of a group receives. Clients with the
+    /// same number would receive the same entries.
+    Deliveries(u64),
 }
 
 /// How CLIENT UNBLOCK ended a wait.
@@ -82,13 +113,29 @@ impl Ticket {
 
     /// Wakes the client, and has the command that runs on this thread wait until it has looked.
     fn wake_for_change(&self) {
-        self.wakers.add_current();
+        // Waiting for a client of another node would add two round trips to every push.
+        if self.remote().is_none() {
+            self.wakers.add_current();
+        }
         self.wake();
     }
 
-    fn wake(&self) {
-        if !self.woken.swap(true, Ordering::AcqRel) {
+    pub(super) fn wake(&self) {
+        if let Some(remote) = self.remote() {
+            remote.wake();
+        } else if !self.woken.swap(true, Ordering::AcqRel) {
             self.wake.notify_one();
+        }
+    }
+
+    pub(super) fn keys(&self) -> &WaitKeys {
+        &self.keys
+    }
+
+    pub(super) fn remote(&self) -> Option<&RemoteClient> {
+        match &self.client {
+            Client::Local(_) => None,
+            Client::Remote(remote) => Some(remote),
         }
     }
 }
@@ -100,27 +147,37 @@ impl Waiters {
         self: &Arc<Waiters>,
         engine: &Engine,
         client: u64,
-        keys: Vec<Box<[u8]>>,
-        wants: Wants,
+        keys: WaitKeys,
+    ) -> Arc<Ticket> {
+        self.add(engine, Client::Local(client), keys)
+    }
+
+    /// Like [`Waiters::join`], for a client of any node.
+    pub(super) fn add(
+        self: &Arc<Waiters>,
+        engine: &Engine,
+        client: Client,
+        keys: WaitKeys,
     ) -> Arc<Ticket> {
         let ticket = Arc::new(Ticket {
             client,
             keys,
-            wants,
             woken: AtomicBool::new(false),
             wake: Notify::new(),
             wakers: Wakers::default(),
             unblocked: AtomicU8::new(0),
         });
         let mut queues = self.queues.lock();
-        for key in &ticket.keys {
-            let queue = queues.by_key.entry(key.clone()).or_default();
-            if !queue.iter().any(|other| Arc::ptr_eq(other, &ticket)) {
+        for key in &ticket.keys.names {
+            let queue = queues.by_key[ticket.keys.database.index()].entry(key.clone()).or_default();
+            if !queue.back().is_some_and(|last| Arc::ptr_eq(last, &ticket)) {
                 queue.push_back(ticket.clone());
             }
         }
-        queues.by_client.insert(client, ticket.clone());
-        if queues.listener.is_none() && !ticket.keys.is_empty() {
+        if let Client::Local(client) = ticket.client {
+            queues.by_client.insert(client, ticket.clone());
+        }
+        if queues.listener.is_none() && !ticket.keys.names.is_empty() {
             let listener: Arc<dyn Listener> = self.clone();
             engine.add_listener(&listener);
             queues.listener = Some(listener);
@@ -134,24 +191,34 @@ impl Waiters {
     pub(crate) fn leave(&self, engine: &Engine, ticket: &Arc<Ticket>) {
         let mut queues = self.queues.lock();
         let is_same = |other: &Arc<Ticket>| Arc::ptr_eq(other, ticket);
-        if queues.by_client.get(&ticket.client).is_some_and(is_same) {
-            queues.by_client.remove(&ticket.client);
+        if let Client::Local(client) = ticket.client
+            && queues.by_client.get(&client).is_some_and(is_same)
+        {
+            queues.by_client.remove(&client);
         }
         // Clients that have woken it now wait for those behind it.
         let _serving = ticket.wakers.serve();
-        for key in &ticket.keys {
-            let Some(queue) = queues.by_key.get_mut(key) else { continue };
+        let (by_key, wants) = (&mut queues.by_key[ticket.keys.database.index()], ticket.keys.wants);
+        for key in &ticket.keys.names {
+            let Some(queue) = by_key.get_mut(key) else { continue };
+            let first = queue.iter().find(|other| other.keys.wants == wants);
+            let had_turn = wants != Wants::Entries && first.is_some_and(is_same);
             queue.retain(|other| !is_same(other));
             match queue.is_empty() {
-                true => drop(queues.by_key.remove(key)),
-                false => wake_next(queue),
+                true => drop(by_key.remove(key)),
+                false => pass_turn(queue, had_turn.then_some(wants)),
             }
         }
-        if queues.by_key.is_empty()
+        if queues.by_key.iter().all(BTreeMap::is_empty)
             && let Some(listener) = queues.listener.take()
         {
             engine.remove_listener(&listener);
         }
+    }
+
+    /// Number of places in all queues: one for each key of each waiting client, of any node.
+    pub fn places(&self) -> usize {
+        self.queues.lock().by_key.iter().flat_map(BTreeMap::values).map(Queue::len).sum()
     }
 
     /// CLIENT UNBLOCK: whether the client waited.
@@ -165,51 +232,84 @@ impl Waiters {
     }
 }
 
-/// Wakes all who read, and the first of those who take: one for each type that the key may have.
-fn wake_next(queue: &VecDeque<Arc<Ticket>>) {
-    queue
-        .iter()
-        .filter(|ticket| ticket.wants == Wants::Entries)
-        .for_each(|ticket| ticket.wake_for_change());
-    for wants in [Wants::Values, Wants::Members] {
-        if let Some(first) = queue.iter().find(|ticket| ticket.wants == wants) {
-            first.wake_for_change();
+/// After a change, wakes all who read, and the first of those who take the same thing.
+///
+/// A client of another node needs a round trip to look. If it has been woken already, the change
+/// may be a further element, so the next one is woken too. A client of this node would be faster
+/// and take the element of the first, so it waits for its turn.
+fn wake_next(queue: &Queue) {
+    // For each thing that is taken: whether a further client of another node is to be woken.
+    let mut seen = BTreeMap::new();
+    for ticket in queue {
+        let is_busy = || ticket.remote().is_some_and(RemoteClient::is_woken);
+        match (ticket.keys.wants, seen.get_mut(&ticket.keys.wants)) {
+            (Wants::Entries, _) => ticket.wake_for_change(),
+            (wants, None) => {
+                seen.insert(wants, is_busy());
+                ticket.wake_for_change();
+            }
+            (_, Some(is_open)) if *is_open && !is_busy() => {
+                *is_open = false;
+                ticket.remote().into_iter().for_each(RemoteClient::wake);
+            }
+            (_, Some(_)) => {}
+        }
+    }
+}
+
+/// After a client has left, wakes all who read, and the first of those who take the same thing. A
+/// look costs a client of another node a round trip, so it is woken only if `turn` passes to it.
+fn pass_turn(queue: &Queue, turn: Option<Wants>) {
+    let mut seen = BTreeSet::new();
+    for ticket in queue {
+        let wants = ticket.keys.wants;
+        let is_next = wants == Wants::Entries || seen.insert(wants);
+        if is_next && (ticket.remote().is_none() || turn == Some(wants)) {
+            ticket.wake_for_change();
         }
     }
 }
 
 impl Listener for Waiters {
     fn changed(&self, key: &[u8], change: Change) {
+        self.changed_in(Database::SPREAD, key, change);
+    }
+
+    fn changed_in(&self, database: Database, key: &[u8], change: Change) {
         if change == Change::Deadline || !(change.is_of_value() || change == Change::CLAIMABLE) {
             return;
         }
-        if let Some(queue) = self.queues.lock().by_key.get(key) {
+        if let Some(queue) = self.queues.lock().by_key[database.index()].get(key) {
             wakeup::begin();
             wake_next(queue);
         }
     }
 
     fn emptied(&self, group: Group) {
-        let queues = self.queues.lock();
-        let of_group = queues.by_key.iter().filter(|(key, _)| Slot::of(key).group() == group);
+        let (queues, database) = (self.queues.lock(), group.database());
+        let of_database = queues.by_key[database.index()].iter();
+        let of_group = of_database.filter(|(key, _)| database.group_of(key) == group);
         of_group.flat_map(|(_, queue)| queue).for_each(|ticket| ticket.wake());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Waiters, Wants};
+    use super::{WaitKeys, Waiters, Wants};
     use crate::engine::{Change, Engine, EngineOptions, Listener};
     use std::sync::Arc;
     use std::sync::atomic::Ordering;
 
+    fn keys(wants: Wants) -> WaitKeys {
+        WaitKeys { names: vec![b"k"[..].into()], wants, ..WaitKeys::none() }
+    }
+
     #[test]
     fn first_come_first_served() {
         let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());
-        let keys = || vec![b"k".to_vec().into_boxed_slice()];
         let tickets: Vec<_> =
-            (0..3).map(|client| waiters.join(&engine, client, keys(), Wants::Values)).collect();
-        let reader = waiters.join(&engine, 9, keys(), Wants::Entries);
+            (0..3).map(|client| waiters.join(&engine, client, keys(Wants::Values))).collect();
+        let reader = waiters.join(&engine, 9, keys(Wants::Entries));
         tickets.iter().chain([&reader]).for_each(|ticket| drop(ticket.begin_look()));
         let woken = || {
             let all = tickets.iter().chain([&reader]);
@@ -232,7 +332,7 @@ mod tests {
     fn one_is_woken_for_each_type_that_a_key_may_have() {
         let (engine, waiters) = (Engine::new(&EngineOptions::default()), Arc::<Waiters>::default());
         let tickets = [Wants::Members, Wants::Members, Wants::Values, Wants::Values]
-            .map(|wants| waiters.join(&engine, 1, vec![b"k".to_vec().into_boxed_slice()], wants));
+            .map(|wants| waiters.join(&engine, 1, keys(wants)));
         tickets.iter().for_each(|ticket| drop(ticket.begin_look()));
         waiters.changed(b"k", Change::Value);
         let woken = tickets.map(|ticket| ticket.woken.load(Ordering::Relaxed));

@@ -6,12 +6,13 @@ use super::keys::{BrokenOff, Values};
 use super::queue::{LOG_FULL, NodeQueue, Ticket, undone, unsent};
 use super::server::{ForwardServer, put};
 use super::space::Names;
+use super::waiters::WaitClient;
 use super::{NO_ANSWER, NotDone, Outcome, Request, error};
 use crate::clock;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
-    CALLER_PROTOCOL, Caller, ClusterView, RemoteReplies, RemoteRequest, ReplyCondition,
-    WakeupBudget, needs_worker,
+    CALLER_PROTOCOL, Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait,
+    ReplyCondition, WakeupBudget, needs_worker,
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_REPLY_BYTES_MAX, FORWARD_STEP_MS_MAX,
@@ -39,6 +40,7 @@ pub struct Exchange {
     runtime: Handle,
     /// By node, and whether they are for scripts: commands do not wait for these.
     queues: Mutex<BTreeMap<(NodeId, bool), Arc<NodeQueue>>>,
+    waiters: WaitClient,
 }
 
 /// Commands that are sent together: several with one group each, or one on all keys of some groups.
@@ -71,7 +73,13 @@ pub(super) const NONSENSE: &str = "ERR invalid reply from another node";
 impl Exchange {
     /// Creates an exchange that uses `endpoint`. Call it within the endpoint's runtime.
     pub fn new(server: Arc<ForwardServer>, endpoint: Endpoint) -> Exchange {
-        Exchange { server, endpoint, runtime: Handle::current(), queues: Mutex::default() }
+        let waiters = WaitClient::new(server.clone(), endpoint.clone());
+        Exchange { server, endpoint, runtime: Handle::current(), queues: Mutex::default(), waiters }
+    }
+
+    /// Registers a blocked client at the primary of its keys; `None` if that is not possible now.
+    pub fn register_waiter(&self, wait: &RemoteWait) -> Option<Box<dyn Registration>> {
+        self.waiters.register(wait)
     }
 
     /// Executes commands of one client, those on one group in order, until the next replies are

@@ -7,10 +7,12 @@ mod keys;
 mod queue;
 mod server;
 mod space;
+mod waiters;
 
 pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
 pub use server::{Executed, ForwardServer};
+pub use waiters::WAITERS_CALL;
 
 use crate::dispatch::{Caller, NodeContext, Origin};
 use crate::resp::Forwarding;

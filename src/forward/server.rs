@@ -6,6 +6,7 @@
 //! ```
 
 use super::ClusterAccess;
+use super::waiters::WaitServer;
 use crate::dispatch::{
     Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
     WakeupBudget, needs_worker,
@@ -19,6 +20,7 @@ use crate::{clock, peer};
 use bytes::{Buf, Bytes};
 use cluster::database::{Database, Numbering};
 use cluster::message::{Forward, Forwarded, Message, Undone};
+use cluster::node::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -33,12 +35,19 @@ pub struct ForwardServer {
     access: Arc<dyn ClusterAccess>,
     /// Limits the commands on all keys that run at the same time.
     all_keys: Semaphore,
+    waiters: Arc<WaitServer>,
 }
 
 impl ForwardServer {
     /// Creates the server of a node.
     pub fn new(access: Arc<dyn ClusterAccess>) -> ForwardServer {
-        ForwardServer { access, all_keys: Semaphore::new(FORWARD_SPACES_MAX) }
+        let waiters = Arc::new(WaitServer::new(access.clone()));
+        ForwardServer { access, all_keys: Semaphore::new(FORWARD_SPACES_MAX), waiters }
+    }
+
+    /// Answers a call of [`WAITERS_CALL`](super::WAITERS_CALL). Never waits long for a shard.
+    pub fn answer_waiters(&self, from: NodeId, body: Bytes) -> peer::Answer {
+        Box::pin(self.waiters.clone().answer(from, body))
     }
 
     pub(super) fn node(&self) -> &NodeContext {

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::config::{self, Config, WalPolicy};
 use crate::control::{self, Control, ControlOptions, Published, Store, quic};
 use crate::dispatch::{ClusterView, Entrance, Lease, ViewParts};
-use crate::forward::{FORWARD_CALL, ForwardServer};
+use crate::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
 use crate::limits;
 use crate::nonblocking::NonBlocking;
 use crate::peer::{self, Plane};
@@ -264,6 +264,7 @@ fn calls(
     let board = neighbours::Answerer::new(Arc::downgrade(server));
     Arc::new(move |from, kind, body| match kind {
         FORWARD_CALL => call_thread.run(here.answer(body)),
+        WAITERS_CALL => here.answer_waiters(from, body),
         COPIES_CALL => copies::answer(shared.clone(), followers.clone(), body),
         LAGS_CALL => heard.take(from, body),
         FAREWELL_CALL => {

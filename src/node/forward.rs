@@ -1,6 +1,6 @@
 //! Connects the workers with forwarding; neither module depends on the other.
 
-use crate::dispatch::{Caller, NodeContext};
+use crate::dispatch::{Caller, NodeContext, Registration, RemoteWait};
 use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer};
 use crate::peer::Endpoint;
 use crate::resp::Forwarding;
@@ -34,6 +34,10 @@ impl Forwarder for Arc<Exchange> {
             let part = exchange.go_on(&mut course).await?;
             Some((part.unwrap_or_default(), (exchange, course)))
         }))
+    }
+
+    fn register(&self, wait: &RemoteWait) -> Option<Box<dyn Registration>> {
+        self.register_waiter(wait)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The interfaces through which workers reach other nodes.
 
 use super::admin::{ClusterAdmin, Librarian};
-use crate::dispatch::Caller;
+use crate::dispatch::{Caller, Registration, RemoteWait};
 use crate::messages::{Kind, Subscribers, Survey};
 use crate::resp::Forwarding;
 use bytes::Bytes;
@@ -29,6 +29,13 @@ pub trait Forwarder: Send + Sync {
     /// order. The reply contains complete values in the requested protocol, in order, including
     /// errors. The connection's next commands wait for it.
     fn forward(&self, caller: Caller, forwarding: Forwarding) -> Later;
+
+    /// Registers a blocked client at the primary of its keys. `None` if that is not possible now,
+    /// so that the client has to poll.
+    fn register(&self, wait: &RemoteWait) -> Option<Box<dyn Registration>> {
+        let _ = wait;
+        None
+    }
 }
 
 /// Knows the subscribers of other nodes.

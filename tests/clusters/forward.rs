@@ -10,7 +10,7 @@ use cluster::slot::{GROUPS, Group, Slot};
 use cluster_world::{Value, World, ask, reply};
 use common::{Client, eventually};
 use crabcache::clock::monotonic_nanos;
-use crabcache::forward::{FORWARD_CALL, ForwardServer};
+use crabcache::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
 use crabcache::limits::FORWARD_WAIT_MS_MAX;
 use crabcache::node;
 use crabcache::peer::{Address, Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
@@ -35,12 +35,19 @@ struct Asked {
     /// It takes commands and says nothing.
     silent: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,
+    refuses_waiters: Arc<AtomicBool>,
 }
 
 impl Handler for Asked {
     fn on_datagram(&self, _: &Peer, _: Bytes) {}
 
-    fn on_call(&self, _: &Peer, kind: u8, body: Bytes) -> Answer {
+    fn on_call(&self, from: &Peer, kind: u8, body: Bytes) -> Answer {
+        if kind == WAITERS_CALL {
+            return match self.refuses_waiters.load(Ordering::Relaxed) {
+                true => Box::pin(async { None }),
+                false => self.here.answer_waiters(from.name.node, body),
+            };
+        }
         assert_eq!(kind, FORWARD_CALL);
         self.calls.fetch_add(1, Ordering::Relaxed);
         if self.silent.load(Ordering::Relaxed) {
@@ -54,9 +61,12 @@ impl Handler for Asked {
 
 /// A node's end of the data plane, on a thread of its own.
 pub(crate) struct Link {
-    endpoint: Endpoint,
+    pub(crate) endpoint: Endpoint,
     silent: Arc<AtomicBool>,
-    calls: Arc<AtomicU64>,
+    /// Number of calls with forwarded commands that the node has received.
+    pub(crate) calls: Arc<AtomicU64>,
+    /// Whether it refuses to register blocked clients, as older versions do.
+    pub(crate) refuses_waiters: Arc<AtomicBool>,
     stop: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -66,7 +76,8 @@ impl Link {
         let identity = authority.identity(node.id).expect("a certificate");
         let shared = node.shared.clone();
         let (silent, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let asked = (silent.clone(), calls.clone());
+        let refuses_waiters = Arc::<AtomicBool>::default();
+        let asked = (silent.clone(), calls.clone(), refuses_waiters.clone());
         let (bound, is_bound) = mpsc::channel();
         let (stop, stopped) = tokio::sync::oneshot::channel();
         let thread = thread::spawn(move || {
@@ -74,7 +85,12 @@ impl Link {
             runtime.expect("a runtime").block_on(async {
                 let here = node::forward::server(&shared);
                 let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-                let handler = Asked { here: here.clone(), silent: asked.0, calls: asked.1 };
+                let handler = Asked {
+                    here: here.clone(),
+                    silent: asked.0,
+                    calls: asked.1,
+                    refuses_waiters: asked.2,
+                };
                 let options = EndpointOptions::new(any, Plane::Data);
                 let endpoint = Endpoint::bind(&options, &identity, Arc::new(handler));
                 let endpoint = endpoint.expect("an endpoint");
@@ -85,10 +101,10 @@ impl Link {
             });
         });
         let endpoint = is_bound.recv().expect("an endpoint");
-        Link { endpoint, silent, calls, stop: Some(stop), thread: Some(thread) }
+        Link { endpoint, silent, calls, refuses_waiters, stop: Some(stop), thread: Some(thread) }
     }
 
-    fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.stop.take().into_iter().for_each(|stop| {
             let _ = stop.send(());
         });

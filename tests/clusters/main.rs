@@ -19,6 +19,7 @@ mod forward;
 mod forward_replies;
 mod forward_scripts;
 mod forward_transactions;
+mod forward_waiters;
 mod full_nodes;
 mod functions;
 mod held_shards;

@@ -8,7 +8,7 @@ use crate::command::parse::{self, Action};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::{SeveralOp, Take, WaitOp};
 use crate::command::{Arg, Command, KeysOp, Time};
-use crate::dispatch::{Answer, Serving, Ticket, Unblocked, Wants, encoded};
+use crate::dispatch::{Answer, Serving, Ticket, Unblocked, WaitKeys, Wants, encoded};
 use crate::engine::Waits;
 use crate::resp::{Output, Version};
 use crate::worker::Worker;
@@ -34,10 +34,10 @@ impl Blocked {
     pub(crate) fn begin(
         shared: &Arc<crate::worker::Shared>,
         client: u64,
-        (keys, wants): (Vec<Box<[u8]>>, Wants),
+        keys: WaitKeys,
         timeout_ms: u64,
     ) -> Blocked {
-        let ticket = shared.waiters.join(&shared.engine, client, keys, wants);
+        let ticket = shared.waiters.join(&shared.engine, client, keys);
         let millis = Some(timeout_ms).filter(|timeout| *timeout > 0);
         let until =
             millis.and_then(|ms| ms.checked_mul(1_000_000)?.checked_add(clock::monotonic_nanos()));
@@ -100,7 +100,9 @@ pub(crate) fn keep(
         Some(blocked) => blocked,
         None => {
             let client = state.session.client.id;
-            Blocked::begin(&worker.shared, client, keys(&postponed), waits.timeout_ms)
+            let (names, wants) = keys(&postponed);
+            let keys = WaitKeys { database: state.session.database, names, wants };
+            Blocked::begin(&worker.shared, client, keys, waits.timeout_ms)
         }
     };
     postponed.blocked = Some(blocked);
@@ -116,13 +118,17 @@ fn keys(postponed: &Postponed) -> (Vec<Box<[u8]>>, Wants) {
     let keys = KeysOp::Typed(names, op).keys().map(Box::from);
     match op {
         SeveralOp::Wait(WaitOp { take, .. }) => {
-            let wants = match take {
-                Take::Value(_) | Take::Values(..) | Take::Move(..) => Wants::Values,
-                Take::Member(_) | Take::Members(..) => Wants::Members,
-            };
-            (keys.take(take.sources_max()).collect(), wants)
+            (keys.take(take.sources_max()).collect(), wants_of(take))
         }
         _ => (keys.collect(), Wants::Entries),
+    }
+}
+
+/// What a command that takes elements waits for.
+pub(super) fn wants_of(take: Take) -> Wants {
+    match take {
+        Take::Value(_) | Take::Values(..) | Take::Move(..) => Wants::Values,
+        Take::Member(_) | Take::Members(..) => Wants::Members,
     }
 }
 

@@ -1,29 +1,32 @@
-//! Commands that wait for a key of another node. That node answers at once, so it is asked again
-//! until there is something or their time is over.
+//! Commands that wait for a key of another node. That node answers at once. If there is nothing,
+//! the client registers there, and the command is sent again when the node sends a notification.
 //!
-//! A request cannot be called back, and what it takes for a client that has hung up is lost. So a
-//! command that has found nothing is sent again only after EXISTS has found one of its keys.
+//! Where registering is not possible, the node is polled. A request cannot be called back, and what
+//! it takes for a client that has hung up is lost. So polling uses EXISTS until it finds a key.
 
-use super::blocked::Blocked;
+use super::blocked::{Blocked, wants_of};
 use crate::command::parse::{self, Action};
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
-use crate::dispatch::{Caller, Wants};
-use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN};
+use crate::dispatch::{Caller, Notice, Registration, RemoteWait, WaitKeys, Wants};
+use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope};
 use crate::worker::Later;
 use crate::worker::Shared;
 use bytes::Bytes;
-use cluster::slot::Slot;
+use cluster::slot::{Group, Slot};
 use futures_util::stream::{self, StreamExt};
+use std::future::poll_fn;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 /// A command that waits.
 struct Waiting {
     spec: &'static spec::Spec,
-    /// What is sent in turn until something is found: the command, or one for each of its keys.
+    /// What is sent in turn until something is found: the command, or its parts for several groups.
     requests: Vec<Request>,
     /// Positions of the IDs that stand for the end of a stream, and of their keys.
     ends: Vec<(usize, usize)>,
@@ -31,37 +34,67 @@ struct Waiting {
     blocked: Blocked,
 }
 
-/// Words of a command, and where it is executed.
+/// A command on keys of one group.
 struct Request {
-    scope: Scope,
     words: Vec<Bytes>,
-    /// The keys that it takes elements from. None for streams, which keep their entries.
-    sources: Vec<Bytes>,
+    wait: RemoteWait,
+    /// `None` before the first attempt, and while the keys are polled.
+    registration: Option<Box<dyn Registration>>,
 }
 
 impl Request {
-    /// One for each key of a command whose keys are in several slots.
-    fn of_keys(args: Args<'_>) -> Vec<Request> {
-        let [name, timeout] = [0, args.len() - 1].map(|at| Bytes::copy_from_slice(args.get(at)));
-        let keys = args.from(1).take(args.len() - 2);
-        let request = |key: &[u8]| Request {
-            scope: Scope::Group(Slot::of(key).group()),
-            words: vec![name.clone(), Bytes::copy_from_slice(key), timeout.clone()],
-            sources: vec![Bytes::copy_from_slice(key)],
-        };
-        keys.iter().map(request).collect()
+    fn new<'w>(
+        words: impl Iterator<Item = &'w [u8]>,
+        (group, names): (Group, &[&[u8]]),
+        wants: Wants,
+    ) -> Request {
+        let wait = RemoteWait::new(group, names.iter().map(|&name| name.into()).collect(), wants);
+        Request { words: words.map(Bytes::copy_from_slice).collect(), wait, registration: None }
     }
 
-    /// Whether the command may find something now, or the error reply of the question.
+    /// Splits a command whose keys are in several slots. Only neighbours stay together, because the
+    /// order of the keys is their priority.
+    fn of_keys(args: Args<'_>, names: &[&[u8]], wants: Wants) -> Vec<Request> {
+        let group = |name: &[u8]| Slot::of(name).group();
+        let request = |names: &[&[u8]]| {
+            let words = [args.get(0)].into_iter().chain(names.iter().copied());
+            Request::new(words.chain([args.get(args.len() - 1)]), (group(names[0]), names), wants)
+        };
+        names.chunk_by(|one, next| group(one) == group(next)).map(request).collect()
+    }
+
+    fn scope(&self) -> Scope {
+        Scope::Group(self.wait.group)
+    }
+
+    /// Whether a command that has found nothing may find something now. Registers the client if it
+    /// is not registered. The error is the reply to polling.
+    async fn is_due(&mut self, sender: &Sender, blank: &Forwarding) -> Result<bool, Bytes> {
+        match self.registration.as_ref().map(|registration| registration.notice()) {
+            Some(None) => return Ok(false),
+            Some(Some(Notice::Ready)) => return Ok(true),
+            Some(Some(Notice::Lost)) | None => self.registration = None,
+        }
+        let forwarder = sender.shared.others.forwarder.get();
+        self.registration = forwarder.and_then(|forwarder| forwarder.register(&self.wait));
+        match self.registration {
+            // The primary looks at the keys when it registers the client.
+            Some(_) => Ok(false),
+            None => self.has_source(sender, blank).await,
+        }
+    }
+
+    /// Whether a key exists that the command takes elements from, or the error reply of EXISTS.
+    /// Always true for streams, which keep their entries.
     async fn has_source(&self, sender: &Sender, blank: &Forwarding) -> Result<bool, Bytes> {
         const EXISTS: spec::CommandId = spec::id_of("exists");
-        if self.sources.is_empty() {
+        if !matches!(self.wait.keys.wants, Wants::Values | Wants::Members) {
             return Ok(true);
         }
         let mut words: Vec<&[u8]> = vec![b"exists"];
-        words.extend(self.sources.iter().map(|key| &key[..]));
+        words.extend(self.wait.keys.names.iter().map(|key| &key[..]));
         let blank = Forwarding { readonly: false, ..blank.clone() };
-        let to = (spec::by_id(EXISTS), self.scope);
+        let to = (spec::by_id(EXISTS), self.scope());
         match sender.send(&blank, to, words.into_iter()).next().await {
             Some(reply) if reply.starts_with(b"-") => Err(reply),
             reply => Ok(reply.as_deref() != Some(b":0\r\n")),
@@ -77,15 +110,13 @@ pub(crate) fn answer(
     scope: Scope,
     blank: Forwarding,
 ) -> Option<Later> {
-    let Wait { timeout_ms, ends, sources } = wait_of(args)?;
-    let blocked = Blocked::begin(shared, caller.id, (Vec::new(), Wants::Entries), timeout_ms);
+    let Wait { timeout_ms, ends, names, wants } = wait_of(args)?;
     let requests = match scope {
-        Scope::Keys => Request::of_keys(args),
-        Scope::Group(_) | Scope::Everywhere => {
-            let words = args.iter().map(Bytes::copy_from_slice).collect();
-            vec![Request { scope, words, sources }]
-        }
+        Scope::Keys => Request::of_keys(args, &names, wants),
+        Scope::Group(group) => vec![Request::new(args.iter(), (group, &names), wants)],
+        Scope::Everywhere => return None,
     };
+    let blocked = Blocked::begin(shared, caller.id, WaitKeys::none(), timeout_ms);
     let waiting = Waiting { spec, requests, ends, blocked };
     let sender = Sender { shared: shared.clone(), caller };
     let all = stream::once(waiting.found(sender, blank))
@@ -94,15 +125,16 @@ pub(crate) fn answer(
 }
 
 /// What the words of a command say about its wait.
-struct Wait {
+struct Wait<'a> {
     timeout_ms: u64,
     /// See [`Waiting::ends`].
     ends: Vec<(usize, usize)>,
-    /// See [`Request::sources`].
-    sources: Vec<Bytes>,
+    /// The keys that it waits for.
+    names: Vec<&'a [u8]>,
+    wants: Wants,
 }
 
-fn wait_of(args: Args<'_>) -> Option<Wait> {
+fn wait_of(args: Args<'_>) -> Option<Wait<'_>> {
     let Ok(Action::Data(Command::Keys(keys @ KeysOp::Typed(_, op)))) =
         parse::parse(args, Time(0), 0).map(|request| request.action)
     else {
@@ -110,15 +142,26 @@ fn wait_of(args: Args<'_>) -> Option<Wait> {
     };
     match op {
         SeveralOp::Wait(op) => {
-            let sources = keys.keys().take(op.take.sources_max()).map(Bytes::copy_from_slice);
-            Some(Wait { timeout_ms: op.timeout_ms, ends: Vec::new(), sources: sources.collect() })
+            let (names, wants) = (keys.keys().take(op.take.sources_max()), wants_of(op.take));
+            Some(Wait {
+                timeout_ms: op.timeout_ms,
+                ends: Vec::new(),
+                names: names.collect(),
+                wants,
+            })
         }
         SeveralOp::Streams(op) => {
-            let read = ReadOp::parse(op.args, op.by_group).ok()?;
+            let (read, claim) = ReadOp::parse_with_claim(op.args, op.by_group).ok()?;
             let len = read.keys.len();
             let is_end = |i: &usize| read.ids.get(*i) == b"$";
             let ends = (0..len).filter(is_end).map(|i| (read.ids_at + i, read.ids_at - len + i));
-            Some(Wait { timeout_ms: read.block?, ends: ends.collect(), sources: Vec::new() })
+            // Unseeded, so that all nodes give the consumers of a group the same number.
+            let hasher = BuildHasherDefault::<DefaultHasher>::default();
+            let wants = read.group.map_or(Wants::Entries, |(group, _)| {
+                Wants::Deliveries(hasher.hash_one((group, claim)))
+            });
+            let names = read.keys.iter().collect();
+            Some(Wait { timeout_ms: read.block?, ends: ends.collect(), names, wants })
         }
         _ => None,
     }
@@ -134,18 +177,19 @@ impl Waiting {
         let whole = |reply| -> (_, Later) { (reply, Box::pin(stream::empty())) };
         let (mut step, mut is_again) = (WAIT_AGAIN_MS_MIN, false);
         loop {
-            for request in &self.requests {
+            for i in 0..self.requests.len() {
                 if is_again {
-                    let has_source = request.has_source(&sender, &blank).await;
-                    match (has_source, self.cut_short(&blank)) {
+                    let is_due = self.requests[i].is_due(&sender, &blank).await;
+                    match (is_due, self.cut_short(&blank)) {
                         (_, Break(reply)) => return whole(reply),
                         (Err(error), Continue(())) => return whole(Some(error)),
                         (Ok(false), Continue(())) => continue,
                         (Ok(true), Continue(())) => {}
                     }
                 }
+                let request = &self.requests[i];
                 let words = request.words.iter().map(|word| &word[..]);
-                let mut later = sender.send(&blank, (self.spec, request.scope), words);
+                let mut later = sender.send(&blank, (self.spec, request.scope()), words);
                 let first = later.next().await;
                 if !matches!(first.as_deref(), Some(b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")) {
                     return (first, later);
@@ -153,15 +197,35 @@ impl Waiting {
                 if let Break(reply) = self.cut_short(&blank) {
                     return whole(reply);
                 }
+                if let Some(registration) = &request.registration {
+                    registration.renew();
+                }
             }
             if let Some(reply) = self.blocked.timed_out(blank.version) {
                 return whole(Some(reply));
             }
-            self.blocked.pause(Duration::from_millis(step)).await;
-            if let Break(reply) = self.cut_short(&blank) {
-                return whole(reply);
+            if std::mem::replace(&mut is_again, true) {
+                self.pause(&blank, &mut step).await;
             }
-            (step, is_again) = ((2 * step).min(WAIT_AGAIN_MS_MAX), true);
+        }
+    }
+
+    /// Waits for a notification or the end of the wait. If any keys are polled, it waits for at
+    /// most `step` milliseconds, which grow.
+    async fn pause(&self, blank: &Forwarding, step: &mut u64) {
+        let registrations = || self.requests.iter().map(|request| request.registration.as_ref());
+        let longest = match registrations().any(|registration| registration.is_none()) {
+            true => std::mem::replace(step, (2 * *step).min(WAIT_AGAIN_MS_MAX)),
+            false => WAIT_MS_MAX,
+        };
+        // A hang-up needs no waker: the connection notices it in this task and then polls this.
+        let noticed = poll_fn(|cx| {
+            let has_notice = registrations().flatten().any(|one| one.poll_notice(cx).is_ready());
+            if has_notice || blank.is_abandoned() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        tokio::select! {
+            () = noticed => {}
+            () = self.blocked.pause(Duration::from_millis(longest)) => {}
         }
     }
 
@@ -176,9 +240,9 @@ impl Waiting {
     /// The ID of a stream's last entry.
     async fn end_of(&self, sender: &Sender, blank: &Forwarding, key: usize) -> Bytes {
         const XREVRANGE: spec::CommandId = spec::id_of("xrevrange");
-        let Request { scope, words, .. } = &self.requests[0];
-        let words: [&[u8]; 6] = [b"xrevrange", &words[key], b"+", b"-", b"count", b"1"];
-        let to = (spec::by_id(XREVRANGE), *scope);
+        let request = &self.requests[0];
+        let words: [&[u8]; 6] = [b"xrevrange", &request.words[key], b"+", b"-", b"count", b"1"];
+        let to = (spec::by_id(XREVRANGE), request.scope());
         let reply = sender.send(blank, to, words.into_iter()).next().await.unwrap_or_default();
         // One entry, of two parts, of which the first is its ID.
         let id = reply.strip_prefix(b"*1\r\n*2\r\n$").and_then(|rest| {
