@@ -1,6 +1,9 @@
 //! Scripts on keys of another node, over real links: the node that leads the slot runs them.
 
 use crate::forward::{HIGH, LOW, linked};
+use cluster::database::DATABASES_PROTOCOL;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 const ADD: &str = "return redis.call('INCRBY', KEYS[1], ARGV[1])";
 /// SHA1 of [`ADD`].
@@ -55,4 +58,37 @@ fn they_follow_a_slot_that_moves() {
     client.check(&["EVAL", ADD, "1", HIGH, "1"], ":1\r\n");
     world.publish(&|_| vec![1]);
     client.check(&["EVAL", ADD, "1", HIGH, "1"], ":2\r\n");
+}
+
+#[test]
+fn the_source_is_sent_only_when_the_primary_lacks_it() {
+    let (world, links) = linked(2);
+    world.publish_with(&|_| vec![1], |parts| {
+        Arc::make_mut(&mut Arc::make_mut(&mut parts.published).state).protocol = DATABASES_PROTOCOL;
+    });
+    let (mut client, mut there) = (world.nodes[0].connect(1), world.connect(1));
+    let mut check = |commands: &str, replies: &str, calls: u64| {
+        let before = links[1].calls.load(Ordering::Relaxed);
+        client.send(commands);
+        client.expect(replies);
+        assert_eq!(links[1].calls.load(Ordering::Relaxed) - before, calls, "{commands}");
+    };
+    check(&format!("SCRIPT LOAD \"{ADD}\"\n"), &format!("$40\r\n{ADD_SHA1}\r\n"), 0);
+    let add = format!("EVALSHA {ADD_SHA1} 1 {HIGH} 1\n");
+    check(&format!("{add}GET {HIGH}\n"), ":1\r\n$1\r\n1\r\n", 3);
+    check(&add, ":2\r\n", 1);
+
+    // Nothing of a transaction runs before its scripts are there, and it keeps its watch.
+    there.check(&["SCRIPT", "FLUSH"], "+OK\r\n");
+    let transaction = format!("WATCH {HIGH}\nMULTI\nINCR {HIGH}\n{add}EXEC\n");
+    let queued = "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n";
+    check(&transaction, &format!("{queued}*2\r\n:3\r\n:4\r\n"), 3);
+    check(&transaction, &format!("{queued}*2\r\n:5\r\n:6\r\n"), 2);
+
+    // A script's own NOSCRIPT is no reason to run it again.
+    let source = "redis.call('INCR', KEYS[1]) return redis.error_reply('NOSCRIPT mine')";
+    let hash = there.text(&["SCRIPT", "LOAD", source]);
+    check(&format!("SCRIPT LOAD \"{source}\"\n"), &format!("$40\r\n{hash}\r\n"), 0);
+    check(&format!("EVALSHA {hash} 1 {HIGH}\n"), "-NOSCRIPT mine\r\n", 1);
+    there.check(&["GET", HIGH], "$1\r\n7\r\n");
 }

@@ -5,7 +5,7 @@ use super::batch::Commands;
 use super::execute::Batch;
 use super::forwarded_wait;
 use super::pause::Pause;
-use super::tracked;
+use super::{script_hashes, tracked};
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args};
@@ -143,13 +143,15 @@ impl Batch<'_> {
         forwarding: Forwarding,
         read: Vec<Bytes>,
     ) -> bool {
-        let Some(forwarder) = self.worker.shared.others.forwarder.get() else { return false };
+        if self.worker.shared.others.forwarder.get().is_none() {
+            return false;
+        }
         forwarding.commands.iter().for_each(|command| self.count(command.spec));
         self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
         let index = |command: &Routed| command_index(command.spec);
         let commands = forwarding.commands.iter().map(index).collect();
         let tracked = self.worker.shared.others.track(session.database, read);
-        let answer = forwarder.forward(self.dispatch.caller, forwarding);
+        let answer = script_hashes::forward(&self.worker.shared, self.dispatch.caller, forwarding);
         session.answer_in_parts(
             commands,
             match tracked {

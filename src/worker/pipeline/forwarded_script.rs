@@ -1,8 +1,9 @@
 //! Forwarded requests with scripts. Only workers have a script runtime, so one of them executes
 //! such a request between two turns of its connections.
 
+use super::script_hashes;
 use crate::clock;
-use crate::dispatch::{Caller, RemoteReplies, RemoteRequest};
+use crate::dispatch::{Caller, RemoteReplies, RemoteRequest, ReplyCondition};
 use crate::limits::FORWARD_WAIT_MS_MAX;
 use crate::worker::clients::Client;
 use crate::worker::scheduler::handover::Newcomer;
@@ -50,7 +51,14 @@ impl ForwardedScript {
     }
 
     fn execute(&self, worker: &Worker) -> Outcome {
-        let (caller, commands) = (self.caller, &self.commands[..]);
+        let commands = match script_hashes::resolve(&worker.shared.scripting, &self.commands) {
+            Ok(commands) => commands,
+            Err(replies) => {
+                let condition = ReplyCondition::new(clock::monotonic_nanos());
+                return Ok(RemoteReplies { replies, condition, wakeup: None });
+            }
+        };
+        let (caller, commands) = (self.caller, &commands[..]);
         // Scripts may call commands about the connection, such as PUBLISH and TIME.
         let mut session = Session::new(Client::of_other_node(worker.index), 0, &worker.shared);
         (session.readonly, session.version) = (caller.readonly, caller.version);

@@ -15,6 +15,7 @@ pub(crate) mod pause;
 pub(crate) mod postponed;
 pub(crate) mod prefetch;
 pub(crate) mod script;
+pub(crate) mod script_hashes;
 pub(crate) mod slow;
 pub(crate) mod tracked;
 pub(crate) mod transaction;

@@ -15,7 +15,7 @@ use cluster::slot::Group;
 
 const OLD_NODES: &str =
     "ERR scripts on keys of other nodes need the same version of CrabCache on all nodes";
-const TOO_LONG: &str = "ERR script and arguments are too long to be forwarded";
+pub(super) const TOO_LONG: &str = "ERR script and arguments are too long to be forwarded";
 
 impl Batch<'_> {
     /// Has the node that leads the group of its keys run a script or function.
@@ -63,19 +63,16 @@ impl Batch<'_> {
     }
 }
 
-/// Adds a script or function to a request for another node, which may not know the script to which
-/// a hash belongs.
+/// Adds a script or function to a request for another node.
 pub(crate) fn write_script(
     scripting: &Scripting,
     op: RunOp,
     args: Args<'_>,
     request: &mut Vec<u8>,
 ) {
-    let source = scripting.source(op, args.get(1));
-    let mut words: Vec<&[u8]> = args.iter().collect();
-    if let Some(source) = &source {
-        words[0] = if op.is_read_only() { b"EVAL_RO" } else { b"EVAL" };
-        words[1] = source;
+    if matches!(op, RunOp::Eval | RunOp::EvalRo) {
+        // The client may name the script by its hash later.
+        let _ = scripting.source(op, args.get(1));
     }
-    write_command(words.into_iter(), request);
+    write_command(args.iter(), request);
 }

@@ -15,7 +15,7 @@ use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::script::write_script;
-use crate::worker::pipeline::tracked;
+use crate::worker::pipeline::{script_hashes, tracked};
 use crate::worker::session::Session;
 use bytes::Bytes;
 use cluster::control::FUNCTIONS_PROTOCOL;
@@ -133,18 +133,17 @@ impl Batch<'_> {
         let has_scripts = queue.is_some_and(|queue| queue.has_scripts);
         let needed = if has_scripts { FUNCTIONS_PROTOCOL } else { COLLECTIONS_PROTOCOL };
         let speaks = self.dispatch.view.is_some_and(|view| view.protocol() >= needed);
-        let forwarder = self.worker.shared.others.forwarder.get();
-        let Some(forwarder) = forwarder.filter(|_| speaks) else {
+        if !speaks || self.worker.shared.others.forwarder.get().is_none() {
             session.end_transaction();
             self.refuse(spec, if speaks { NO_FORWARDER } else { OLD_NODES });
             return None;
-        };
+        }
         let row = spec::by_id(if writes { SET } else { GET });
         let forwarding = Forwarding::new(session.version, session.readonly);
         let forwarding = forwarding.of_transaction(row, Scope::Group(group), request);
         let registered = self.worker.shared.others.track(session.database, read);
-        let (reply, asked) =
-            (Arc::new(OnceLock::new()), forwarder.forward(self.dispatch.caller, forwarding));
+        let asked = script_hashes::forward(&self.worker.shared, self.dispatch.caller, forwarding);
+        let reply = Arc::new(OnceLock::new());
         let kept = reply.clone();
         let keep = stream::once(async move {
             if let Some(registered) = registered {
