@@ -16,6 +16,7 @@ use crate::limits;
 use crate::peer::{Endpoint, Receiver};
 use bytes::Bytes;
 use cluster::control::Position;
+use cluster::group_set::GroupSet;
 use cluster::message::{Message, ResyncEnd};
 use cluster::node::NodeId;
 use cluster::record::select::Selection;
@@ -63,6 +64,7 @@ impl Drive {
             streams: AllStreams::default(),
             resyncs: BTreeMap::new(),
             pace: Pace::new(machine::cores()),
+            unsent: GroupSet::default(),
             selection: Selection::default(),
             roles,
             copied: None,
@@ -428,8 +430,14 @@ impl Drive {
             return;
         }
         match at {
-            Some(position) => inner.handle(Input::ResyncSent(to, group, id, position)),
-            None => inner.handle(Input::ResyncFailed(to, group, id)),
+            Some(position) => {
+                inner.unsent.remove(group);
+                inner.handle(Input::ResyncSent(to, group, id, position));
+            }
+            None => {
+                inner.unsent.insert(group);
+                inner.handle(Input::ResyncFailed(to, group, id));
+            }
         }
         drop(inner);
         self.pump();

@@ -40,6 +40,8 @@ pub(super) struct Inner {
     pub(super) streams: AllStreams,
     pub(super) resyncs: BTreeMap<ResyncId, AbortHandle>,
     pub(super) pace: Pace,
+    /// Groups whose last resync could not be sent completely.
+    pub(super) unsent: GroupSet,
     pub(super) selection: Selection<Bytes>,
     /// The role that the engine has for each group.
     pub(super) roles: Box<[Role]>,
@@ -210,12 +212,14 @@ impl Inner {
         }
     }
 
-    /// Whether a resync is of a pinned database that has no other replica. Its share of the CPU is
-    /// not limited, since the whole database is lost if this node fails first.
+    /// Whether a resync may use any share of the CPU. That applies to a pinned database without
+    /// another replica, which is lost if this node fails first, and to one whose last resync failed,
+    /// because its writes may outpace a slow copy for ever.
     pub(super) fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
         let Some(world) = self.world.as_ref().filter(|_| group.is_pinned()) else { return false };
         let mut in_sync = world.state.group(group).in_sync.iter();
-        in_sync.all(|member| *member == world.me || member.node == to)
+        self.unsent.contains(group)
+            || in_sync.all(|member| *member == world.me || member.node == to)
     }
 
     /// Publishes the write delay caused by lagging replicas, if it has changed.

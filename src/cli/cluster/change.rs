@@ -219,7 +219,11 @@ fn abandon(watch: &mut Watch<'_>, id: u64) -> Result<Status, CallError> {
         match watch.ask(&["FORGET", &number]) {
             Ok(_) => Ok(Progress::Done),
             // The node is up after all, or has a group's only replica, which others will receive.
-            Err(CallError::Refused(why)) => Ok(Progress::At(why + &show::waits(status))),
+            // Only `forget` discards a pinned database.
+            Err(CallError::Refused(why)) => {
+                let forget = format!("run `crabcache cluster forget {id} --force`");
+                Ok(Progress::At(why.replace("use --force", &forget) + &show::waits(status)))
+            }
             Err(error) => Err(error),
         }
     })
