@@ -18,6 +18,7 @@ mod messages;
 mod neighbours;
 mod relay;
 mod returned;
+mod shares;
 mod signals;
 mod storage;
 mod vote;

@@ -168,6 +168,8 @@ struct Limits {
     max_items: AtomicU64,
     /// Temporary limit on the average size of the groups that this node leads.
     ceiling: AtomicU64,
+    /// The limits of each pinned database.
+    caps: [quotas::Caps; cluster::database::DATABASES],
     /// Locked while limits change or the limit on items is divided, before any shard is locked.
     dividing: Mutex<()>,
 }
@@ -210,6 +212,7 @@ impl Engine {
             limits: Arc::new(Limits {
                 max_items: AtomicU64::new(u64::MAX),
                 ceiling: AtomicU64::new(u64::MAX),
+                caps: Default::default(),
                 dividing: Mutex::new(()),
             }),
             pool,
@@ -297,6 +300,7 @@ impl Engine {
         if is_spread_free {
             self.update_ceiling();
         }
+        self.update_database_ceilings();
         let first = if is_spread_free { 0 } else { self.shard_count() };
         for (shard, items) in self.divide_items().into_iter().flatten().enumerate().skip(first) {
             if let Some(mut shard) = self.try_lock(shard) {

@@ -4,16 +4,28 @@
 use super::budget;
 use super::division::{Demand, Division};
 use super::pool::NO_LIMIT;
-use super::{Engine, Policy, QUOTA_BYTES_MIN};
-use crate::limits::{OVERHEAD_PART, SPREAD_MIN_PART};
+use super::{Engine, Policy, QUOTA_BYTES_MIN, Store};
+use crate::limits::{OVERHEAD_PART, SHARE_STEP_PART, SPREAD_MIN_PART};
 use cluster::database::{DATABASES, Database};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What a shard holds of the node's two limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Demands {
     pub(super) bytes: Demand,
     pub(super) items: Demand,
+}
+
+/// The two limits of a pinned database, each of which may be [`NO_LIMIT`].
+pub(super) struct Caps {
+    quota: AtomicU64,
+    ceiling: AtomicU64,
+}
+
+impl Default for Caps {
+    fn default() -> Caps {
+        Caps { quota: AtomicU64::new(NO_LIMIT), ceiling: AtomicU64::new(NO_LIMIT) }
+    }
 }
 
 impl Engine {
@@ -35,9 +47,44 @@ impl Engine {
         let bytes = bytes.map_or(NO_LIMIT, |bytes| bytes.max(QUOTA_BYTES_MIN));
         let Some(group) = database.group() else { return };
         let mut shard = self.lock(self.shard_of_group(group));
-        if self.pool.share(database).set_quota(bytes) != bytes {
-            shard.store().follow_quota();
+        self.limits.caps[database.index()].quota.store(bytes, Ordering::Relaxed);
+        self.apply_cap(database, shard.store());
+    }
+
+    /// Limits a pinned database like a quota, from the next [`Engine::rebalance`] on, because a node
+    /// with a replica has no space for more. It has no effect if this node has no more space either.
+    pub fn set_database_ceiling(&self, database: Database, bytes: Option<u64>) {
+        let bytes = bytes.map_or(NO_LIMIT, |bytes| bytes.max(QUOTA_BYTES_MIN));
+        self.limits.caps[database.index()].ceiling.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Applies changed ceilings, except to a database that a long command holds.
+    pub(super) fn update_database_ceilings(&self) {
+        for database in Database::pinned() {
+            if self.wanted_cap(database) != self.pool.share(database).cap()
+                && let Some(mut shard) = self.try_lock(self.shards_of(database).start)
+            {
+                self.apply_cap(database, shard.store());
+            }
         }
+    }
+
+    fn apply_cap(&self, database: Database, store: &mut Store) {
+        let bytes = self.wanted_cap(database);
+        if self.pool.share(database).set_quota(bytes) != bytes {
+            store.follow_quota();
+        }
+    }
+
+    /// The lower of a pinned database's quota and ceiling.
+    fn wanted_cap(&self, database: Database) -> u64 {
+        let Caps { quota, ceiling } = &self.limits.caps[database.index()];
+        let (quota, ceiling) = (quota.load(Ordering::Relaxed), ceiling.load(Ordering::Relaxed));
+        // Between equal nodes the own limit is enough, and unlike a report it is never out of date.
+        let tolerance = self.max_memory().map_or(0, |max| 2 * (max / SHARE_STEP_PART));
+        let is_lower = |own: u64| ceiling < own.saturating_sub(tolerance);
+        let applies = ceiling < quota && self.uncapped_share(database).is_none_or(is_lower);
+        if applies { ceiling } else { quota }
     }
 
     /// Whether the policy of this handle's database may evict any key.
@@ -58,9 +105,13 @@ impl Engine {
     /// How much memory a database could get on this node, replicas included, by the sizes at the
     /// last [`Engine::rebalance`]; `None` without a memory limit. Takes no lock of a shard.
     pub fn share_bytes(&self, database: Database) -> Option<u64> {
-        let (limit, demands) = (self.max_memory()?, self.demands(|demands| demands.bytes));
-        let share = Division { limit, spread_min: self.pool.spread_min(), demands }.share(database);
+        let share = self.uncapped_share(database)?;
         Some(if database.is_pinned() { share.min(self.pool.share(database).cap()) } else { share })
+    }
+
+    fn uncapped_share(&self, database: Database) -> Option<u64> {
+        let (limit, demands) = (self.max_memory()?, self.demands(|demands| demands.bytes));
+        Some(Division { limit, spread_min: self.pool.spread_min(), demands }.share(database))
     }
 
     /// The last published demand of each database.

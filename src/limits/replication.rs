@@ -80,6 +80,9 @@ pub const LAG_HEARD_MS_MAX: u64 = 3000;
 const _: () = assert!(LAG_HEARD_MS_MAX >= 2 * LAG_REPEATS as u64 * LAG_TELL_MS);
 /// Other nodes respect this node's memory once less than this part of its limit is free.
 pub const ROOM_SHORT_PART: u64 = 8;
+/// A node reports the shares of pinned databases in steps of this part of its limit. A primary
+/// ignores a report that is less than two of its own steps below its own share.
+pub const SHARE_STEP_PART: u64 = 64;
 /// A snapshot is written when no copy of a group has arrived for this many milliseconds.
 pub const RESYNC_SNAPSHOT_MS: u64 = 5000;
 /// A node that is asked whether it applies a topology checks at this interval, in milliseconds, …

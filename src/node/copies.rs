@@ -6,6 +6,7 @@
 //! answer   copies u32, of the group that has the fewest
 //! ```
 
+use super::shares::{self, Shares};
 use super::vote::{self, Vote};
 use crate::clock;
 use crate::control::Control;
@@ -37,7 +38,8 @@ use tokio::time::sleep;
 /// Kind of the calls that count replicas.
 pub(super) const COPIES_CALL: u8 = 14;
 /// The kind of call that reports a node's capacity and the lag of others: room u64 | (node u64 |
-/// groups u32 | records u64 | ms u64)*, with an empty answer.
+/// groups u32 | records u64 | ms u64)*, with an empty answer. From protocol 6 on, 0 u64 and the
+/// [`Shares`] may follow.
 pub(super) const LAGS_CALL: u8 = 15;
 
 /// The kind of call by which a node announces its shutdown (1 u8), so that it is given no replicas,
@@ -72,6 +74,7 @@ struct Told {
     /// Bytes that it can store per group.
     room: u64,
     lags: Vec<(NodeId, Lag)>,
+    shares: Option<Shares>,
 }
 
 impl Heard {
@@ -82,17 +85,17 @@ impl Heard {
         while let Some(one) = read(&mut body).filter(|_| lags.len() < ANNOUNCED_NODES_MAX) {
             lags.push(one);
         }
-        let at_nanos = clock::monotonic_nanos();
-        self.0.lock().insert(from, Told { at_nanos, room, lags });
+        let (at_nanos, shares) = (clock::monotonic_nanos(), Shares::read(&mut body));
+        self.0.lock().insert(from, Told { at_nanos, room, lags, shares });
         Box::pin(async { Some(Bytes::new()) })
     }
 
-    /// Memory per group of the nodes that reported it recently.
-    fn rooms(&self) -> BTreeMap<NodeId, u64> {
+    /// A part of each recent report that has it.
+    fn recent<T>(&self, part: impl Fn(&Told) -> Option<T>) -> BTreeMap<NodeId, T> {
         let now = clock::monotonic_nanos();
         let heard = self.0.lock();
         let fresh = heard.iter().filter(|(_, told)| told.is_fresh(now));
-        fresh.map(|(node, told)| (*node, told.room)).collect()
+        fresh.filter_map(|(node, told)| Some((*node, part(told)?))).collect()
     }
 }
 
@@ -302,16 +305,11 @@ impl Known {
     /// Memory per slot group on this node, beside its pinned databases; everything if there is no
     /// limit.
     fn room(&self) -> u64 {
-        let engine = &self.shared.engine;
-        let (Some(view), Some(max)) = (self.shared.views.get(), engine.max_memory()) else {
-            return u64::MAX;
-        };
+        let share = self.shared.engine.share_bytes(Database::SPREAD);
+        let (Some(view), Some(share)) = (self.shared.views.get(), share) else { return u64::MAX };
         let keeps = |config: &GroupConfig| config.nodes().any(|node| node == view.me());
         let count = view.state().groups().filter(|(_, config)| keeps(config)).count() as u64;
-        let shards = StatsReader::new(engine.clone()).all_shards();
-        let pinned = shards[engine.shards_of(Database::SPREAD).end..].iter();
-        let pinned = pinned.filter(|shard| shard.items > 0).map(|shard| shard.used_bytes).sum();
-        max.saturating_sub(pinned).max(engine.max_memory_min().min(max)) / count.max(1)
+        share / count.max(1)
     }
 
     /// The value of `room` that is reported to other nodes.
@@ -321,10 +319,11 @@ impl Known {
         engine.max_memory().map_or(u64::MAX, |max| told(self.room(), max, used()))
     }
 
-    /// Limits the slot groups that this node leads to the memory of the nodes with their replicas.
+    /// Limits the groups that this node leads to the memory of the nodes with their replicas.
     fn keep_to_room(&self) {
-        let (Some(view), rooms) = (self.shared.views.get(), self.heard.rooms()) else { return };
-        let own = self.room();
+        let Some(view) = self.shared.views.get() else { return };
+        shares::apply(&self.shared.engine, &view, &self.heard.recent(|told| told.shares));
+        let (own, rooms) = (self.room(), self.heard.recent(|told| Some(told.room)));
         let (mut most, mut led, mut lacks) = (0_u64, 0_u64, false);
         for group in view.primary_of().iter().filter(|group| !group.is_pinned()) {
             let others = view.topology().holders(group).nodes().filter_map(|n| rooms.get(&n));
@@ -348,6 +347,11 @@ impl Known {
             body.extend_from_slice(&lag.groups.to_le_bytes());
             body.extend_from_slice(&lag.records.to_le_bytes());
             body.extend_from_slice(&lag.ms.to_le_bytes());
+        }
+        let has_databases = self.shared.views.get().is_some_and(|view| view.has_databases());
+        if let Some(shares) = Shares::of(&self.shared.engine).filter(|_| has_databases) {
+            body.extend_from_slice(&0_u64.to_le_bytes());
+            shares.write(&mut body);
         }
         if !self.reported.lock().is_due(&body) {
             return;

@@ -278,7 +278,7 @@ impl Inner {
         self.engine.begin_copy(group);
         self.source.forget(group);
         self.set_role(group, Role::Replica);
-        self.intake.measured(self.engine.capacity());
+        self.measure();
         self.intake.begin(group);
     }
 

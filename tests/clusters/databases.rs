@@ -170,3 +170,22 @@ fn no_key_is_lost_when_nodes_restart_join_and_leave_or_a_database_is_moved() {
     nodes.kill(1);
     check_keys(&nodes, 4);
 }
+
+#[test]
+fn a_database_is_kept_within_the_memory_of_its_replica() {
+    let nodes = Nodes::start_with(2, &[], (2, "memory.max_memory=16MiB"));
+    nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
+    let (mut client, value) = (select(&nodes, 1, "1"), "v".repeat(100_000));
+    check_answered(&mut client, &["SET", "job", "1"], "+OK\r\n");
+    for i in 0..300 {
+        check_answered(&mut client, &["SET", &i.to_string(), &value, "EX", "9000"], "+OK\r\n");
+    }
+    client.check(&["WAIT", "1", "60000"], ":1\r\n");
+    within("a replica within its limit", || {
+        let info = nodes.client(2).text(&["INFO", "memory"]);
+        let used = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
+        let used: u64 = used.and_then(|bytes| bytes.parse().ok()).expect("used_memory");
+        (8 << 20..17 << 20).contains(&used)
+    });
+    check_answered(&mut client, &["EXISTS", "job"], ":1\r\n");
+}
