@@ -77,7 +77,10 @@ fn partial_backup_warning(options: &BackupOptions) -> Option<String> {
     }
     let in_use = status.databases.iter().map(|pinned| pinned.database);
     let elsewhere = in_use.filter(|database| !node.databases.contains(database));
-    shortfalls.extend(elsewhere.map(|database| format!("without database {database}")));
+    let elsewhere: Vec<_> = elsewhere.map(|database| format!("database {database}")).collect();
+    if !elsewhere.is_empty() {
+        shortfalls.push(format!("without {}", elsewhere.join(", ")));
+    }
     (!shortfalls.is_empty()).then(|| {
         let (id, shortfalls) = (node.id, shortfalls.join(", "));
         format!("this is the data of node {id}, {shortfalls}; back up the other nodes too")

@@ -10,6 +10,7 @@ use crate::command::session::BackupOp;
 use crate::dispatch::Answer;
 use crate::limits::BACKUP_IDLE_MS_MAX;
 use crate::wal::backup::BackupStream;
+use crate::wal::recovery::group_name;
 use cluster::record::Salt;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,9 +124,9 @@ fn read(backup: &mut Option<Backup>, args: Args<'_>, nanos: u64, out: &mut Answe
         }
         Err(overrun) => {
             *backup = None;
-            let group = overrun.0.number();
+            let group = group_name(overrun.0);
             out.error(&format!(
-                "ERR backup cancelled: group {group} changes faster than the backup is read"
+                "ERR backup cancelled: {group} changes faster than the backup is read; raise --rate"
             ));
         }
     }

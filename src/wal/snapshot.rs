@@ -66,6 +66,12 @@ pub trait Host {
     /// Reports bytes that were written or are about to be. May wait, and may end the snapshot.
     fn pace(&mut self, bytes: u64) -> ControlFlow<()>;
 
+    /// Reports whether the current group is being written again because it changed too fast. A
+    /// rate limit should not apply then, or a busy pinned database would never be complete.
+    fn set_repeating(&mut self, is_repeating: bool) {
+        let _ = is_repeating;
+    }
+
     /// Returns when the log is on disk up to these records. Otherwise the snapshot could contain
     /// half of a command whose other half, in another group, is lost in a crash.
     ///
@@ -228,7 +234,8 @@ impl GroupWriter<'_> {
         chunk: &mut WalkChunk,
         host: &mut dyn Host,
     ) -> Result<Option<(Epoch, Seq)>, Why> {
-        for _ in 0..=SNAPSHOT_RESTARTS_MAX {
+        for restarts in 0..=SNAPSHOT_RESTARTS_MAX {
+            host.set_repeating(restarts > 0);
             if !self.engine.is_whole(self.group) {
                 return Ok(None);
             }

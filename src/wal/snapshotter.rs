@@ -384,7 +384,7 @@ impl Clerk {
 
     fn save(&self) -> Result<SnapshotDone, SnapshotError> {
         let options = &*self.options;
-        let mut pacer = Pacer { desk: &self.desk, options, due_nanos: 0 };
+        let mut pacer = Pacer { desk: &self.desk, options, due_nanos: 0, is_repeating: false };
         let done = write(&self.desk, options, Group::with_pinned(), &mut pacer)?;
         if self.remove_before(done.number) {
             (options.on_saved)(&done);
@@ -431,6 +431,8 @@ struct Pacer<'a> {
     options: &'a SnapshotterOptions,
     /// When the data written so far was due, on the monotonic clock.
     due_nanos: u64,
+    /// Whether the rate limit is suspended for a group that changes too fast for it.
+    is_repeating: bool,
 }
 
 impl Host for Pacer<'_> {
@@ -440,7 +442,8 @@ impl Host for Pacer<'_> {
 
     fn pace(&mut self, bytes: u64) -> ControlFlow<()> {
         let now = clock::monotonic_nanos();
-        if let Some(nanos) = bytes.saturating_mul(1_000_000_000).checked_div(self.options.rate) {
+        let rate = if self.is_repeating { 0 } else { self.options.rate };
+        if let Some(nanos) = bytes.saturating_mul(1_000_000_000).checked_div(rate) {
             self.due_nanos = self.due_nanos.max(now).saturating_add(nanos);
         }
         let mut state = self.desk.state.lock();
@@ -456,6 +459,10 @@ impl Host for Pacer<'_> {
             let pause = pause.min(Duration::from_millis(SNAPSHOT_PAUSE_MS_MAX));
             self.desk.changed.wait_for(&mut state, pause);
         }
+    }
+
+    fn set_repeating(&mut self, is_repeating: bool) {
+        self.is_repeating = is_repeating;
     }
 
     fn wait_durable(&mut self, groups: &[(Group, Epoch, Seq)]) -> io::Result<()> {

@@ -260,6 +260,8 @@ fn set_group(engine: &Engine) {
 struct Flood<'a> {
     engine: &'a Engine,
     times: u32,
+    /// How often a group was reported as being written again.
+    repeats: u32,
 }
 
 impl Flood<'_> {
@@ -285,6 +287,10 @@ impl Host for Flood<'_> {
         ControlFlow::Continue(())
     }
 
+    fn set_repeating(&mut self, is_repeating: bool) {
+        self.repeats += u32::from(is_repeating);
+    }
+
     fn wait_durable(&mut self, _: &[(Group, Epoch, Seq)]) -> io::Result<()> {
         Ok(())
     }
@@ -294,13 +300,13 @@ impl Host for Flood<'_> {
 fn a_group_that_changes_too_fast_begins_again_and_at_last_is_given_up() {
     let dir = tempfile::tempdir().expect("a directory");
     let engine = recording(4);
-    let mut host = Flood { engine: &engine, times: u32::MAX };
+    let mut host = Flood { engine: &engine, times: u32::MAX, repeats: 0 };
     host.fill(0);
     let target = Target { files: &SystemFiles, folder: dir.path(), number: 7, salt: salt() };
     let written = snapshot::write(&engine, &target, Group::all(), &mut host);
     assert!(matches!(written, Err(SnapshotError::Overrun(_))), "{written:?}");
     assert!(names(dir.path()).is_empty() && no_walk_is_left(&engine));
-    host.times = 2;
+    (host.times, host.repeats) = (2, 0);
     snapshot::write(&engine, &target, Group::all(), &mut host).expect("calm after two");
     let path = dir.path().join(snapshot::file_name(7));
     let bytes = read_all(&SystemFiles, &path).expect("a snapshot");
@@ -309,7 +315,7 @@ fn a_group_that_changes_too_fast_begins_again_and_at_last_is_given_up() {
     while let Ok(frame) = log.next_frame() {
         truncated += frame.records().filter(|r| r.header.kind == Kind::Truncate).count();
     }
-    assert_eq!(truncated, 2);
+    assert_eq!((truncated, host.repeats), (2, 2));
     let copy = self::engine(1);
     read(&path, &copy);
     assert!(items(&copy, Time(START_MS)) == items(&engine, Time(START_MS)));
