@@ -156,3 +156,20 @@ fn damage_names_the_database_and_repair_keeps_the_others() {
         assert_eq!(client.text(&["GET", "key"]), value);
     }
 }
+
+#[test]
+fn node_does_not_start_without_keys_that_a_pinned_database_may_not_evict() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = path_in(directory.path(), "data");
+    let node = start(&data, 1);
+    let (mut client, job) = (node.connect(), "x".repeat(200_000));
+    client.check(&["SELECT", "1"], "+OK\r\n");
+    (0..150).for_each(|n| client.check(&["SET", &format!("job:{n}"), &job], "+OK\r\n"));
+    drop(node);
+    let sets = ["server.port=0", "http.port=0", "memory.shards=1", "memory.max_memory=16MiB"];
+    let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
+    command.args(["server", "--set", &format!("data.dir={data}")]).env_clear();
+    let out = command.args(sets.iter().flat_map(|set| ["--set", set])).output().expect("it runs");
+    let output = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+    assert!(!out.status.success() && output.contains("database 1 does not fit"), "{output}");
+}
