@@ -167,10 +167,11 @@ fn count_by_selecting(
             [Reply::Error(text), _] if text.starts_with("ERR") && is_crabcache => {}
             [Reply::Error(text), _] if text.starts_with("ERR") => break,
             [Reply::Error(text), _] | [_, Reply::Error(text)] if server.is_temporary(text) => {
-                if map.target(number).is_some() {
-                    let message = format!("cannot read database {number} of {server}: {text}");
-                    return Err(MigrateError::Interrupted(server.side, message));
+                if map.target(number).is_none() {
+                    continue;
                 }
+                let message = format!("cannot read database {number} of {server}: {text}");
+                return Err(MigrateError::Interrupted(server.side, message));
             }
             [Reply::Error(_), _] | [_, Reply::Error(_)] => {
                 report.note("not checked: other databases, which needs INFO".to_owned());
