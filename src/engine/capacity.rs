@@ -1,5 +1,6 @@
 //! Measures how much of the node's limits is taken by data that its policy cannot evict.
 
+use super::quotas::Demands;
 use super::{Engine, Store};
 use cluster::replication::Capacity;
 use std::sync::atomic::Ordering;
@@ -14,11 +15,19 @@ pub(super) struct Unevictable {
 }
 
 impl Store {
-    /// Replicas count even with a deadline: only their primaries evict them. Dead bytes do not,
-    /// since cleaning frees them when space is short.
+    /// Replicas of database 0 count even with a deadline: only their primaries evict them. Those of
+    /// a pinned cache do not, or one that fills its node could never be copied to an equal one. Nor
+    /// do dead bytes, since cleaning frees them when space is short.
     fn unevictable(&self) -> Unevictable {
         let (policy, stats) = (self.policy(), self.stats());
-        let (bytes, items) = if policy.only_volatile() { self.volatile_size() } else { (0, 0) };
+        let (bytes, items) = match policy.only_volatile() {
+            true if self.database().is_pinned() => {
+                let Demands { bytes, items } = self.demands();
+                (bytes.evictable, items.evictable)
+            }
+            true => self.volatile_size(),
+            false => (0, 0),
+        };
         Unevictable {
             is_evicting: policy.evicts_all(),
             bytes: stats.used_bytes.saturating_sub(stats.dead_bytes + bytes),

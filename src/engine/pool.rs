@@ -50,6 +50,8 @@ pub(super) struct Offer {
     pub(super) unused_bytes: u64,
     /// Bytes that the policy may evict.
     pub(super) evictable_bytes: u64,
+    /// Bytes of replicas of database 0 that their primaries would evict if this node had less room.
+    pub(super) replica_bytes: u64,
     /// The position of its eviction hand, …
     pub(super) turns: u64,
     /// … and that position after the next item. The fewer items, the larger the difference.
@@ -61,6 +63,7 @@ pub(super) struct Offer {
 struct PublishedOffer {
     unused_bytes: AtomicU64,
     evictable_bytes: AtomicU64,
+    replica_bytes: AtomicU64,
     turns: AtomicU64,
     next_turn: AtomicU64,
 }
@@ -254,6 +257,7 @@ impl Pool {
         let published = &self.offers[shard];
         published.unused_bytes.store(offer.unused_bytes, Relaxed);
         published.evictable_bytes.store(offer.evictable_bytes, Relaxed);
+        published.replica_bytes.store(offer.replica_bytes, Relaxed);
         published.turns.store(offer.turns, Relaxed);
         published.next_turn.store(offer.next_turn, Relaxed);
     }
@@ -266,6 +270,7 @@ impl Pool {
         let read = |published: &PublishedOffer| Offer {
             unused_bytes: published.unused_bytes.load(Relaxed),
             evictable_bytes: published.evictable_bytes.load(Relaxed),
+            replica_bytes: published.replica_bytes.load(Relaxed),
             turns: published.turns.load(Relaxed),
             next_turn: published.next_turn.load(Relaxed),
         };

@@ -111,6 +111,10 @@ impl Engine {
 
     fn uncapped_share(&self, database: Database) -> Option<u64> {
         let (limit, demands) = (self.max_memory()?, self.demands(|demands| demands.bytes));
+        // Beside other databases, its replicas must also leave space for the overhead. On its own,
+        // database 0 evicts the keys that this node leads for that.
+        let has_rivals = !database.is_pinned() && self.pool.is_shared();
+        let limit = if has_rivals { limit.saturating_sub(self.pool.overhead()) } else { limit };
         Some(Division { limit, spread_min: self.pool.spread_min(), demands }.share(database))
     }
 

@@ -109,7 +109,8 @@ impl Engine {
         let wanted = missing(free)?;
         let lenders = self.pool.lenders(borrower);
         let largest = lenders.clone().map(Share::weight).max().unwrap_or(0);
-        // If a script holds the largest database, the others wait for it only within the overdraft.
+        // If a script holds the largest database, or only its replicas are left, the others wait for
+        // it within the overdraft.
         let is_urgent = -free > signed(bytes_max) + signed(self.pool.limit() / OVERDRAFT_PART);
         let payers = lenders.filter_map(|lender| {
             let weight = lender.weight();
@@ -152,8 +153,8 @@ mod tests {
         let offer = |unused_bytes, evictable_bytes, next_turn| Offer {
             unused_bytes,
             evictable_bytes,
-            turns: 0,
             next_turn,
+            ..Offer::default()
         };
         let offers = [offer(0, 0, 1), offer(0, 9, 5), offer(9, 9, 7), offer(0, 9, 3)];
         let next = |exhausted: [usize; 4]| {

@@ -6,7 +6,7 @@
 //! database 0 has memory set aside, its minimum.
 
 use super::pool::{NO_LIMIT, Offer, Pool, signed};
-use crate::limits::{EXCUSED_DEBT_PART, SHARE_TOLERANCE_PART};
+use crate::limits::{EXCUSED_DEBT_PART, OVERDRAFT_PART, SHARE_TOLERANCE_PART};
 use cluster::database::Database;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -253,8 +253,15 @@ impl<'a> Share<'a> {
         }
     }
 
+    /// What it could give up for others. Its replicas shrink only after this node has reported
+    /// its smaller share, so they count as far as the node may overdraw until then.
     fn lendable_bytes(self) -> u64 {
-        self.offered_bytes().min(self.lendable_max())
+        let replicas = match self.pool.is_shared() {
+            true => self.offers().map(|(_, offer)| offer.replica_bytes).sum(),
+            false => 0,
+        };
+        let awaited = replicas.min(self.pool.limit() / OVERDRAFT_PART);
+        (self.offered_bytes() + awaited).min(self.lendable_max())
     }
 
     /// The other databases that free memory for this one.
@@ -271,9 +278,10 @@ impl<'a> Share<'a> {
     }
 
     /// The size by which databases are compared when one must evict: all its memory if any key may
-    /// be evicted, or else that of the keys that may. 0 if it has nothing to evict.
+    /// be evicted, or else that of the keys that may. 0 if nothing of it can be evicted.
     pub(super) fn weight(self) -> u64 {
-        let mut evictable = self.offers().map(|(_, offer)| offer.evictable_bytes);
+        let mut evictable =
+            self.offers().map(|(_, offer)| offer.evictable_bytes + offer.replica_bytes);
         match self.evicts_all() {
             true if evictable.any(|bytes| bytes > 0) => self.charged(),
             true => 0,

@@ -49,6 +49,16 @@ fn fill_up(engine: &Engine, number: u8, line: &str, len: usize) -> String {
     (0..2 * LIMIT as usize / len).find_map(refusal).expect("a refusal")
 }
 
+/// Makes the node a replica of a database, and stores keys of 1000 bytes in it.
+fn replicate(engine: &Engine, number: u8, count: u32, deadline: Option<Time>) {
+    db(number).groups().for_each(|group| engine.become_replica(group));
+    for name in (0..count).map(|i| i.to_string()) {
+        let key = engine.key_in(db(number), name.as_bytes());
+        let mut shard = engine.lock(engine.shard_of(&key));
+        assert_eq!(shard.store().set(&key, Value::Slice(&[0; 1000]), deadline, NOW), Ok(()));
+    }
+}
+
 fn sum(engine: &Engine, number: u8, part: fn(&StoreStats) -> u64) -> u64 {
     engine.shards_of(db(number)).map(|shard| part(&engine.lock(shard).store().stats())).sum()
 }
@@ -181,20 +191,38 @@ fn a_unit_at_the_quota_is_refused_or_runs_to_its_end() {
 fn neither_a_quota_limits_a_replica_nor_the_ceiling_a_pinned_database() {
     let engine = engine(&[Policy::TinyLfu; 3]);
     engine.set_quota(db(1), Some(4 * MIB));
-    engine.become_replica(db(1).group().expect("pinned"));
     engine.set_ceiling(Some(4 * MIB / 1024));
     engine.rebalance();
-    for name in (0..8000).map(|i| i.to_string()) {
-        let key = engine.key_in(db(1), name.as_bytes());
-        let mut shard = engine.lock(engine.shard_of(&key));
-        assert_eq!(shard.store().set(&key, Value::Slice(&[0; 1000]), None, NOW), Ok(()));
-    }
+    replicate(&engine, 1, 8000, None);
     fill(&engine, 2, "set a# *", (12 * MIB, 1000));
     fill(&engine, 0, "set a# *", (12 * MIB, 1000));
     engine.rebalance();
     maintain(&engine, NOW);
     assert_eq!([1, 2].map(|number| evictions(&engine, number)), [0, 0]);
     assert_near(used(&engine, 0), 4 * MIB);
+}
+
+#[test]
+fn a_queue_overdraws_until_replicas_of_database_0_have_shrunk() {
+    let engine = engine(&[Policy::TinyLfu, Policy::VolatileLru, Policy::NoEviction]);
+    fill(&engine, 1, "set lock# * ex 1000", (MIB, 1000));
+    replicate(&engine, 0, 28_000, None);
+    fill(&engine, 2, "rpush jobs *", (LIMIT - engine.used_bytes() + LIMIT / 10, 1000));
+    maintain(&engine, NOW);
+    assert_eq!(evictions(&engine, 1), 0);
+    fill_up(&engine, 2, "rpush jobs *", 1000);
+    assert_near(engine.used_bytes(), LIMIT + LIMIT / 8);
+    engine.rebalance();
+    assert_near(engine.share_bytes(db(0)).expect("a limit"), LIMIT - used(&engine, 2));
+}
+
+#[test]
+fn only_data_that_cannot_be_evicted_limits_new_replicas() {
+    let engine = engine(&[Policy::TinyLfu, Policy::VolatileLru, Policy::VolatileLru]);
+    assert_eq!(engine.capacity(), None);
+    replicate(&engine, 1, 8000, Some(Time(NOW.0 + 1000)));
+    replicate(&engine, 2, 4000, None);
+    assert_near(engine.capacity().expect("a queue").used_bytes, 4 * MIB);
 }
 
 #[test]

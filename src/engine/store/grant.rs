@@ -389,12 +389,20 @@ impl Store {
     pub(super) fn publish_offer(&mut self) {
         let (unused_bytes, evictable_bytes) = (self.unused_bytes(), self.evictable_bytes());
         let (turns, next_turn) = self.join_rotation(evictable_bytes > 0);
-        let offer = Offer { unused_bytes, evictable_bytes, turns, next_turn };
+        let replica_bytes = self.shrinkable_replica_bytes();
+        let offer = Offer { unused_bytes, evictable_bytes, replica_bytes, turns, next_turn };
         self.account.pool.publish(self.account.shard, offer);
         if self.account.database.is_pinned() {
             let is_following = self.is_loading() || self.roles.has_replicas();
             self.share().set_following(is_following);
         }
+    }
+
+    /// See [`Offer::replica_bytes`].
+    fn shrinkable_replica_bytes(&self) -> u64 {
+        let sums = self.segments.sums(Region::Replica);
+        let shrinks = self.policy.evicts_all() && !self.account.database.is_pinned();
+        if shrinks { sums.bytes + sums.big_bytes } else { 0 }
     }
 
     /// Memory that is about to be freed, or that cleaning frees before anything is evicted.

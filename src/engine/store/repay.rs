@@ -107,7 +107,7 @@ impl Store {
     /// whether there is more to do.
     pub(super) fn repay_debt_step(&mut self, now: Time) -> bool {
         let debt = if self.has_memory_limit() { self.share().debt() } else { 0 };
-        if debt == 0 {
+        if debt == 0 || self.granted_bytes == 0 && self.used_bytes() == 0 {
             return false;
         }
         let is_below_share = self.share().is_below_share();
