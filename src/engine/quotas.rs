@@ -51,8 +51,8 @@ impl Engine {
         self.apply_cap(database, shard.store());
     }
 
-    /// Limits a pinned database like a quota, from the next [`Engine::rebalance`] on, because a node
-    /// with a replica has no space for more. It has no effect if this node has no more space either.
+    /// Limits a pinned database like a quota, from the next [`Engine::rebalance`] on, because a
+    /// node with a replica has no space for more. It has no effect if this node is just as limited.
     pub fn set_database_ceiling(&self, database: Database, bytes: Option<u64>) {
         let bytes = bytes.map_or(NO_LIMIT, |bytes| bytes.max(QUOTA_BYTES_MIN));
         self.limits.caps[database.index()].ceiling.store(bytes, Ordering::Relaxed);

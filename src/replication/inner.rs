@@ -213,8 +213,8 @@ impl Inner {
     }
 
     /// Whether a resync may use any share of the CPU. That applies to a pinned database without
-    /// another replica, which is lost if this node fails first, and to one whose last resync failed,
-    /// because its writes may outpace a slow copy for ever.
+    /// another replica, which is lost if this node fails first, and to one whose last resync
+    /// failed, because its writes may outpace a slow copy for ever.
     pub(super) fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
         let Some(world) = self.world.as_ref().filter(|_| group.is_pinned()) else { return false };
         let mut in_sync = world.state.group(group).in_sync.iter();

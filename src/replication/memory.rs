@@ -9,7 +9,7 @@ use cluster::slot::Group;
 impl Inner {
     /// Measures the memory that cannot be freed by eviction.
     pub(super) fn measure(&mut self) {
-        // The engine leaves out empty databases, such as one that is about to arrive or was refused.
+        // The engine leaves out empty databases, such as one that is awaited or was refused.
         let empty = || {
             let limit_bytes = self.engine.max_memory()?;
             let applies = self.intake.is_full() || self.awaits_unevictable();

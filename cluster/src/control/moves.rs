@@ -31,8 +31,8 @@ pub(super) fn new_copies(
     missing.filter(|node| state.has_room(*node, health)).map(Change::AddLearner).collect()
 }
 
-/// New targets of slot groups that improve the balance, each with its first steps, up to the limit on concurrent
-/// moves.
+/// New targets of slot groups that improve the balance, each with its first steps, up to the limit
+/// on concurrent moves.
 pub(super) fn next_targets(
     state: &ControlState,
     health: &Health,
