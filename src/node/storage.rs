@@ -133,7 +133,7 @@ impl Storage {
         let refused = |reason: String| NodeError::Data(self.folder.clone(), reason);
         let began = clock::monotonic_nanos();
         let (found, damaged, lossy) = self.recover_within(shared, config).map_err(refused)?;
-        let items = (0..engine.shard_count()).map(|i| engine.lock(i).store().stats().items).sum();
+        let items = engine.all_shards().map(|i| engine.lock(i).store().stats().items).sum();
         let millis = (clock::monotonic_nanos() - began) / 1_000_000;
         server.set_recovery(RecoveryFacts { millis, records: found.applied, items });
         let evicted = evictions(engine);
