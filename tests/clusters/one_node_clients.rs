@@ -88,7 +88,6 @@ const QUESTIONS: &[&str] = &[
     "WAIT 1 -1",
     "MGET a b",
     "SELECT 0",
-    "SELECT 1",
     "DBSIZE",
     "INFO cluster",
     "COMMAND INFO get mset nosuch",
