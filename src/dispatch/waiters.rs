@@ -221,6 +221,11 @@ impl Waiters {
         self.queues.lock().by_key.iter().flat_map(BTreeMap::values).map(Queue::len).sum()
     }
 
+    /// Number of keys that clients of any node wait for.
+    pub fn keys(&self) -> usize {
+        self.queues.lock().by_key.iter().map(BTreeMap::len).sum()
+    }
+
     /// CLIENT UNBLOCK: whether the client waited.
     pub fn unblock(&self, client: u64, with_error: bool) -> bool {
         let queues = self.queues.lock();

@@ -174,6 +174,8 @@ pub struct NodeFacts {
     pub records: u64,
     /// The nodes that replicate the groups that this node leads.
     pub followers: Vec<FollowerFacts>,
+    /// Keys that blocked clients wait for.
+    pub blocking_keys: u64,
     /// Clients that receive messages.
     pub messages: MessageFacts,
     /// Scripts and functions.

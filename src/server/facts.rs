@@ -154,6 +154,7 @@ impl Server {
             findings,
             write_delay_ms: self.shared.pressure.delay_ms(),
             backup_in_progress: self.backups.is_busy(),
+            blocking_keys: self.shared.waiters.keys() as u64,
             messages: self.message_facts(),
             scripts: self.script_facts(),
             slowlog_len: self.shared.slowlog.len() as u64,

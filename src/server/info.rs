@@ -167,11 +167,9 @@ fn clients(text: &mut Text, reading: &Reading) {
     );
     text.field("tracking_clients", reading.facts.messages.trackers);
     text.field("pubsub_clients", reading.facts.messages.subscribers);
-    text.fields(
-        reading,
-        "watching_clients:0 clients_in_timeout_table:0 total_watched_keys:0 \
-         total_blocking_keys:0 total_blocking_keys_on_nokey:0",
-    );
+    text.fields(reading, "watching_clients:0 clients_in_timeout_table:0 total_watched_keys:0");
+    text.field("total_blocking_keys", reading.facts.blocking_keys);
+    text.fields(reading, "total_blocking_keys_on_nokey:0");
 }
 
 fn memory(text: &mut Text, reading: &Reading) {

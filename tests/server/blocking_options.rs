@@ -12,6 +12,9 @@ fn xread_of_the_last_entry_blocks_on_an_empty_stream() {
     node.until("the reader is blocked", |client| {
         client.text(&["INFO", "clients"]).contains("blocked_clients:1")
     });
+    node.until("its key is counted", |client| {
+        client.text(&["INFO", "clients"]).contains("total_blocking_keys:1\r\n")
+    });
     writer.check(&["XADD", "s", "5-1", "f", "v"], "$3\r\n5-1\r\n");
     reader.expect(format!("*1\r\n*2\r\n$1\r\ns\r\n*1\r\n*2\r\n{ENTRY}"));
 }
