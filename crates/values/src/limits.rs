@@ -12,7 +12,7 @@ pub(crate) const SPARE_BYTES: usize = 128;
 pub(crate) const LEAF_BYTES_MAX: usize = if cfg!(test) { 64 } else { 1006 };
 /// Most bytes in a leaf whose elements are searched one by one: 512 with its header.
 pub(crate) const SEARCHED_LEAF_BYTES_MAX: usize = if cfg!(test) { 64 } else { 494 };
-/// Average size from which elements are long. The allocator rounds sizes up by as much as a quarter,
+/// Average size from which elements are long. The allocator adds up to a quarter to a size,
 /// so long elements share larger leaves, which they can fill up to a size class.
 pub(crate) const LONG_ELEMENT_BYTES: usize = if cfg!(test) { 12 } else { 128 };
 /// Most elements in such a leaf. A full leaf wastes less than one of them.
