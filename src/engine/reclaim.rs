@@ -109,8 +109,8 @@ impl Engine {
         let wanted = missing(free)?;
         let lenders = self.pool.lenders(borrower);
         let largest = lenders.clone().map(Share::weight).max().unwrap_or(0);
-        // If a script holds the largest database, or only its replicas are left, the others wait for
-        // it within the overdraft.
+        // If a script holds the largest database, or only its replicas are left, the others wait
+        // for it within the overdraft.
         let is_urgent = -free > signed(bytes_max) + signed(self.pool.limit() / OVERDRAFT_PART);
         let payers = lenders.filter_map(|lender| {
             let weight = lender.weight();
