@@ -1,6 +1,7 @@
 //! The slow tier: clusters under faults, client libraries, and other tests that take long. Plain
 //! `cargo test` leaves it out; run it with `cargo test --workspace --test slow`.
 
+mod applications;
 mod blackout;
 mod clients;
 #[path = "../support/cluster_nodes.rs"]

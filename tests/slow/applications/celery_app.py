@@ -1,0 +1,58 @@
+"""Celery, with the broker and backend URLs from its documentation."""
+
+import sys
+
+import support
+from celery import Celery, chain, chord
+
+if support.SENTINEL_PORTS:
+    url = ";".join(f"sentinel://127.0.0.1:{port}" for port in support.SENTINEL_PORTS)
+    app = Celery("celery_app", broker=url)
+    app.conf.broker_transport_options = {"master_name": "mymaster"}
+else:
+    url = f"redis://127.0.0.1:{support.PORT}/0"
+    app = Celery("celery_app", broker=url, backend=url)
+
+WORKER = ["worker", "--concurrency=2", "--loglevel=WARNING"]
+record = app.task(name="record")(support.record)
+
+
+@app.task(name="add")
+def add(a, b):
+    return a + b
+
+
+@app.task(name="total")
+def total(numbers):
+    return sum(numbers)
+
+
+@app.task(name="flaky", bind=True)
+def flaky(self):
+    if self.request.retries == 0:
+        raise self.retry(countdown=0.1)
+    return self.request.retries
+
+
+def check():
+    def result(task):
+        return task.get(timeout=support.SECONDS_MAX)
+
+    with support.worker("celery", "--app=celery_app", *WORKER):
+        assert result(add.delay(2, 3)) == 5
+        assert result(chain(add.s(1, 1), add.s(10))()) == 12
+        assert result(chord(add.s(i, i) for i in range(10))(total.s())) == 90
+        assert result(add.apply_async((1, 2), countdown=0.2, priority=5)) == 3
+        assert result(flaky.delay()) == 1
+        support.until("a reply to a broadcast", lambda: app.control.ping(limit=1))
+
+
+if __name__ == "__main__":
+    match sys.argv[1:]:
+        case ["check"]:
+            check()
+        case ["enqueue", first, count]:
+            for number in range(int(first), int(first) + int(count)):
+                record.delay(number)
+        case ["work"]:
+            app.worker_main(WORKER)

@@ -1,0 +1,62 @@
+# Sidekiq, with the URLs from its documentation. mod.rs describes the environment.
+require "sidekiq"
+require "sidekiq/api"
+require "timeout"
+
+SENTINELS = ENV.fetch("SENTINEL_PORTS", "").split.map { |port| {host: "127.0.0.1", port: port.to_i} }
+REDIS =
+  if SENTINELS.empty?
+    {url: "redis://127.0.0.1:#{ENV["PORT"]}/0"}
+  else
+    {url: "redis://mymaster", sentinels: SENTINELS, role: :master}
+  end
+DONE = File.join(ENV["JOBS_DIR"], "done")
+# Debian's redis-rb warns about every pipeline of its Sidekiq.
+Redis.silence_deprecations = true if defined?(Redis) && Redis.respond_to?(:silence_deprecations=)
+Sidekiq.logger.level = Logger::WARN
+Sidekiq.configure_client { |config| config.redis = REDIS }
+Sidekiq.configure_server { |config| config.redis = REDIS }
+
+class Record
+  include Sidekiq::Worker
+
+  def perform(number)
+    sleep 0.05 unless File.exist?(File.join(ENV["JOBS_DIR"], "hurry"))
+    File.write(DONE, "#{number} #{Time.now.to_f}\n", mode: "a")
+  end
+end
+
+class Failing
+  include Sidekiq::Worker
+
+  def perform = raise("on purpose")
+end
+
+def wait_until = Timeout.timeout(60) { sleep 0.05 until yield }
+
+def done = File.exist?(DONE) ? File.readlines(DONE).map(&:to_i).sort : []
+
+WORKER = ["sidekiq", "--require", __FILE__, "--concurrency", "2"]
+
+def check
+  worker = spawn(*WORKER, out: :err)
+  Record.perform_async(0)
+  Sidekiq::Client.push_bulk("class" => Record, "args" => [[1], [2]])
+  Record.perform_in(3600, 3)
+  Sidekiq::ScheduledSet.new.each(&:add_to_queue)
+  Failing.perform_async
+  wait_until { done == [0, 1, 2, 3] }
+  wait_until { Sidekiq::RetrySet.new.size == 1 && Sidekiq::ProcessSet.new.size == 1 }
+  raise "jobs are left" unless Sidekiq::Stats.new.enqueued == 0
+ensure
+  Process.kill("KILL", worker)
+  Process.wait(worker)
+end
+
+if $PROGRAM_NAME == __FILE__
+  case ARGV
+  in ["check"] then check
+  in ["enqueue", first, count] then count.to_i.times { |i| Record.perform_async(first.to_i + i) }
+  in ["work"] then exec(*WORKER)
+  end
+end

@@ -1,0 +1,40 @@
+"""What the Python applications share. mod.rs describes their environment."""
+
+import contextlib
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+PORT = os.environ.get("PORT")
+SENTINEL_PORTS = os.environ.get("SENTINEL_PORTS", "").split()
+SECONDS_MAX = 60
+
+
+def record(number):
+    """The job of the failover test. It does not use the server that is being tested."""
+    directory = Path(os.environ["JOBS_DIR"])
+    if not (directory / "hurry").exists():
+        time.sleep(0.05)
+    with open(directory / "done", "a") as done:
+        done.write(f"{number} {time.time()}\n")
+
+
+def until(what, condition):
+    deadline = time.monotonic() + SECONDS_MAX
+    while not condition():
+        assert time.monotonic() < deadline, f"never: {what}"
+        time.sleep(0.05)
+
+
+@contextlib.contextmanager
+def worker(*words):
+    """Runs a Python module as a worker in the background."""
+    process = subprocess.Popen([sys.executable, "-m", *words], stdout=sys.stderr)
+    try:
+        yield
+        assert process.poll() is None, "the worker has exited"
+    finally:
+        process.terminate()
+        process.wait()
