@@ -14,8 +14,8 @@ pub const SENTINEL_MASTERS_MAX: usize = 64;
 pub const SENTINEL_NAME_BYTES_MAX: usize = 64;
 /// Most memory for the subscriptions of one Sentinel listener. Further ones are refused.
 pub const SENTINEL_SUBSCRIPTIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Longest time that SENTINEL waits for a primary to reply or be replaced. Then it reports that
-/// primary. A failover takes about half of this.
-pub const SENTINEL_CONFIRM_MS_MAX: u64 = 900;
+/// Longest time that SENTINEL waits for a primary to reply or be replaced. A failover takes
+/// less than a second.
+pub const SENTINEL_CONFIRM_MS_MAX: u64 = 1500;
 /// Longest time until the Sentinel port notices a change of the cluster.
 pub const SENTINEL_LOOK_MS: u64 = 100;

@@ -154,16 +154,18 @@ async fn view_changed(shared: &Shared) {
     let _ = timeout(Duration::from_millis(SENTINEL_LOOK_MS), shared.views.changed()).await;
 }
 
-/// Waits until a database's primary has replied to this node, or is known to be down.
+/// Waits until a database's primary has replied to this node, if a replica could replace it.
 ///
 /// Clients ask as soon as they lose their connection, which is before the cluster notices that the
 /// primary has died. If they got its address, they would fail to connect and back off: Celery for
-/// two seconds, several times as long as the failover takes.
+/// two seconds, several times as long as the failover takes. If they got another node's address,
+/// what that forwards to the dead primary would end their connection a second time.
 async fn confirm_primary(peers: &Peers, database: Database) {
     let unconfirmed = || -> Option<NodeId> {
         let view = leased_view(&peers.shared)?;
-        let primary = view.topology().owner(database.group()?)?;
-        (primary != view.me() && view.is_up(primary)).then_some(primary)
+        let holders = view.topology().holders(database.group()?);
+        let has_successor = holders.replicas.iter().any(|replica| view.is_up(*replica));
+        holders.primary.filter(|primary| *primary != view.me() && has_successor)
     };
     while let Some(primary) = unconfirmed() {
         let replaced = async {
