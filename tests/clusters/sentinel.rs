@@ -1,5 +1,6 @@
 //! The standalone and Sentinel ports.
 
+use crate::cluster_nodes::{Nodes, within};
 use crate::cluster_world::World;
 use crate::common::{Client, eventually};
 use crate::replies::{Frame, read_frame};
@@ -10,7 +11,7 @@ use cluster::slot::Group;
 use cluster::topology::{Holders, Topology};
 use crabcache::config::Config;
 use crabcache::node::{Environment, run_with};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -255,4 +256,16 @@ fn a_node_without_a_lease_closes_the_connections_that_would_wait_for_it() {
     node.lease.set(0, 0);
     [idle, blocked, subscriber, watcher].iter_mut().for_each(Client::expect_end);
     assert_eq!(ask(&mut plain, "PING"), "*[pong ]");
+}
+
+#[test]
+fn a_node_that_has_never_had_a_lease_is_not_a_sentinel_yet() {
+    let mut nodes = Nodes::prepare(3, &[], (0, ""));
+    nodes.start_one(1);
+    let connect = || TcpStream::connect(("127.0.0.1", nodes.sentinel_port(1)));
+    within("a node that listens", || connect().is_ok());
+    let mut client = Client::new(connect().expect("the node listens"));
+    client.send("PING\r\nSENTINEL MASTERS\r\n");
+    assert_eq!(next(&mut client), "+PONG");
+    client.expect_end();
 }
