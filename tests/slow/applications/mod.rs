@@ -152,11 +152,16 @@ fn work_through(
     disturb: impl FnOnce(&mut Nodes),
 ) {
     let hurry = |application: &Application| application.dir.path().join("hurry");
-    for application in applications {
-        let _ = fs::remove_file(hurry(application));
-        application.run(&["enqueue", &numbers.start.to_string(), &numbers.len().to_string()]);
-        within("the first job", || application.done(&numbers) > 0);
-    }
+    let (first, count) = (numbers.start.to_string(), numbers.len().to_string());
+    std::thread::scope(|scope| {
+        for application in applications {
+            let _ = fs::remove_file(hurry(application));
+            scope.spawn(|| {
+                application.run(&["enqueue", &first, &count]);
+                within("the first job", || application.done(&numbers) > 0);
+            });
+        }
+    });
     let mut client = connect(nodes.standalone_port(primary(nodes)));
     assert_eq!(answered(&mut client, &["WAIT", "1", "0"]), ":1");
     disturb(nodes);
