@@ -11,6 +11,9 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod conformance;
+mod database_commands;
+#[path = "../support/database_scenarios.rs"]
+mod database_scenarios;
 mod databases;
 mod demo;
 #[path = "../support/demo_world.rs"]
