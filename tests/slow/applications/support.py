@@ -37,4 +37,7 @@ def worker(*words):
         assert process.poll() is None, "the worker has exited"
     finally:
         process.terminate()
-        process.wait()
+        # A worker can miss the signal between two jobs.
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(timeout=2)
+        process.kill()
