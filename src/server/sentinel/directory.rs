@@ -25,10 +25,12 @@ impl<'a> Directory<'a> {
     pub(super) fn master(&self, database: Database) -> Option<Located<'a>> {
         let holders = self.view.topology().holders(database.group()?).nodes();
         let mut nodes = holders.chain(self.members()).filter(|node| self.view.is_up(*node));
-        nodes.find_map(|node| {
-            let serving = |zero| self.listener_of(node, Service::Standalone(zero));
-            Some((node, serving(database).or_else(|| serving(Database::STANDALONE))?))
-        })
+        // Clients of a listener that shows this database as 0 would find another database under
+        // that number on the standalone port, so the two are never mixed.
+        let own = Service::Standalone(database);
+        let has_own = self.members().any(|node| self.listener_of(node, own).is_some());
+        let service = if has_own { own } else { Service::Standalone(Database::STANDALONE) };
+        nodes.find_map(|node| Some((node, self.listener_of(node, service)?)))
     }
 
     /// The Sentinel listeners of the other nodes.
