@@ -75,9 +75,11 @@ fn partial_backup_warning(options: &BackupOptions) -> Option<String> {
     if kept < total {
         shortfalls.push(format!("{kept} of the {total} groups of its cluster"));
     }
-    let in_use = status.databases.iter().map(|pinned| pinned.database);
-    let elsewhere = in_use.filter(|database| !node.databases.contains(database));
-    let elsewhere: Vec<_> = elsewhere.map(|database| format!("database {database}")).collect();
+    // A database that is still being copied to the node is saved as empty.
+    let in_use = status.databases.iter();
+    let elsewhere =
+        in_use.filter(|it| it.primary != Some(node.id) && !it.replicas.contains(&node.id));
+    let elsewhere: Vec<_> = elsewhere.map(|it| format!("database {}", it.database)).collect();
     if !elsewhere.is_empty() {
         shortfalls.push(format!("without {}", elsewhere.join(", ")));
     }
