@@ -173,7 +173,7 @@ impl Config {
         all
     }
 
-    /// Whether the node starts without this listener if its port is in use: nobody chose the port.
+    /// Whether the node starts without this listener if its port is in use: the port is the default.
     pub fn is_optional(&self, listener: &Listener) -> bool {
         listener.setting == STANDALONE_PORT
             && !self.given.has(STANDALONE_PORT)

@@ -35,15 +35,22 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
                 listener.name
             )));
         }
-        if config.is_optional(&listener) && is_taken(listener.address, config) {
+        let mut open = || open_one(&listener, config.server.tcp_backlog, &mut by_worker);
+        let address = match config.is_optional(&listener) {
+            false => Some(open()?),
+            // The listener for HTTP is opened later.
+            true if listener.address.port() == config.http.port => None,
+            true => open().ok(),
+        };
+        let Some(address) = address else {
+            by_worker.iter_mut().for_each(|opened| opened.truncate(addresses.len()));
             tracing::warn!(
                 "{} is in use, so this node has no standalone port: set {} to a free port, or to 0",
                 listener.address,
                 listener.setting()
             );
             continue;
-        }
-        let address = open_one(&listener, config.server.tcp_backlog, &mut by_worker)?;
+        };
         addresses.push(address);
         announced.push(listener.registered(address.port()));
         entrances.push(Entrance {
@@ -56,12 +63,6 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
     }
     let entrances = entrances.into();
     Ok(Doors { by_worker, addresses, entrances, announced })
-}
-
-/// Whether a listener has this address, or the one for HTTP is going to.
-fn is_taken(address: SocketAddr, config: &Config) -> bool {
-    address.port() == config.http.port
-        || worker::check_free(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
 /// Opens a listener for each worker, all at the same address.
