@@ -58,8 +58,8 @@ pub(super) struct LogShared {
     held_bytes: AtomicU64,
     /// Number of frames that concern several shards, so far.
     joints: AtomicU64,
-    /// Whether a frame that concerns several databases may be waiting.
-    joins_databases: AtomicBool,
+    /// A bit for each database that may share a waiting frame with another one.
+    joined_databases: AtomicU32,
     dirty: Box<[AtomicBool]>,
     /// For each group, the number of log restarts that are not on disk yet.
     restarts: Box<[AtomicU32]>,
@@ -102,7 +102,7 @@ impl LogShared {
             frames: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
             joints: AtomicU64::new(0),
-            joins_databases: AtomicBool::new(false),
+            joined_databases: AtomicU32::new(0),
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             restarts: Group::with_pinned().map(|_| AtomicU32::new(0)).collect(),
             has_restarted: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
@@ -433,10 +433,10 @@ pub(super) fn defer<'g, 'e: 'g>(
 pub(super) fn join_deferred<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
 ) {
-    // The shards of pinned databases come last, and each is a database of its own.
-    let mut pinned = None;
+    let (mut databases, mut engine) = (0u32, None);
     let journal = |guard: &'g mut super::ShardGuard<'e>| {
-        pinned = guard.store().database().is_pinned().then_some(guard.engine);
+        databases |= 1 << guard.store().database().index();
+        engine = Some(guard.engine);
         guard.store().journal()
     };
     let mut journals: Vec<&mut Journal> = guards.filter_map(journal).collect();
@@ -445,12 +445,12 @@ pub(super) fn join_deferred<'g, 'e: 'g>(
         records.append(&mut journal.take_deferred());
     }
     let spans_shards = journals.len() > 1;
-    let joins_databases = pinned.filter(|_| spans_shards && !records.is_empty());
+    let joins_databases = databases.count_ones() > 1 && !records.is_empty();
     if let Some(journal) = journals.first_mut() {
         journal.join(records, spans_shards);
     }
-    if let Some(engine) = joins_databases {
-        engine.log.joins_databases.store(true, Ordering::Release);
+    if let Some(engine) = engine.filter(|_| joins_databases) {
+        engine.log.joined_databases.fetch_or(databases, Ordering::AcqRel);
     }
 }
 

@@ -46,14 +46,32 @@ impl Engine {
                 self.take_piece(shard, &mut guard, spare, pieces);
             }
         }
-        if self.log.joins_databases.swap(false, Ordering::AcqRel) {
-            self.take_at_once(self.all_shards(), spare, pieces);
-        }
+        self.take_joined_databases(spare, pieces);
         let sizes = pieces[from..].iter().flat_map(LogPiece::counted_bytes);
         let (count, bytes) = sizes.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes));
         self.log.frames.fetch_sub(count, Ordering::Relaxed);
         self.log.bytes.fetch_sub(bytes, Ordering::Relaxed);
         pieces[from..].iter_mut().for_each(LogPiece::write_postponed);
+    }
+
+    /// Collects at once from the databases that share frames. It starts again with more of them if
+    /// a frame has joined another one before all were locked.
+    fn take_joined_databases(&self, spare: &mut Vec<LogPiece>, pieces: &mut Vec<LogPiece>) {
+        let joined = &self.log.joined_databases;
+        let mut wanted = joined.swap(0, Ordering::AcqRel);
+        while wanted != 0 {
+            let databases = Database::all().filter(|database| wanted >> database.index() & 1 == 1);
+            let shards = databases.flat_map(|database| self.shards_of(database));
+            let mut guards: Vec<_> = shards.map(|shard| (shard, self.lock(shard))).collect();
+            let further = joined.swap(0, Ordering::AcqRel) & !wanted;
+            if further == 0 {
+                for (shard, guard) in &mut guards {
+                    self.take_piece(*shard, guard, spare, pieces);
+                }
+                return;
+            }
+            wanted |= further;
+        }
     }
 
     /// Collects from these shards while all of them are locked.
