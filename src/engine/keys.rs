@@ -53,7 +53,7 @@ pub(super) fn execute<W: ReplyWriter>(
         }
         KeysOp::Transfer(ref op) => {
             let keys = transfer::keys(engine, op);
-            let room = (!op.is_move).then(|| engine.make_room_for_copy(keys, op.replace, when.now));
+            let room = engine.make_room_for_copy(keys, op.replace, when.now);
             transfer::execute(&mut Locked::of_keys(engine, keys.into(), when)?, op, out);
             drop(room);
         }
@@ -308,12 +308,16 @@ fn rename_key<W: ReplyWriter>(
     }
     if !same {
         let origin = Origin { key: locked.keys[0], is_move: true };
-        let done = match locked.is_large() {
+        // Within a database the old key pays for the new one. Another database must have space.
+        let is_paid = origin.key.group().database() == locked.keys[1].group().database();
+        let done = match is_paid && locked.is_large() {
             // Store it like any other value if there is space.
             false => locked.at(1).put_held(&value, origin, deadline, edited),
             true => Err(Full),
         };
-        if done.is_err() && locked.at(1).move_in(&value, origin, deadline, edited).is_err() {
+        if done.is_err()
+            && (!is_paid || locked.at(1).move_in(&value, origin, deadline, edited).is_err())
+        {
             return out.error(locked.at(1).store.out_of_memory());
         }
         let Target { store, key, now, .. } = locked.at(0);

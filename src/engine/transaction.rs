@@ -25,6 +25,8 @@ use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 
 const TOO_MUCH: &str = "OOM the transaction's writes exceed the maximum size of a log record";
+/// The other databases are emptied when the transaction ends, which would delete the key.
+const AFTER_FLUSHALL: &str = "ERR a transaction cannot write to another database after FLUSHALL";
 
 /// The keys that a transaction may use.
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +92,7 @@ impl<'c> Requirements<'c> {
             Command::Keys(KeysOp::Transfer(op)) => {
                 self.add_key(op.from);
                 self.groups.insert(op.database.group_of(op.to));
-                self.copied.extend((!op.is_move).then_some(op.from));
+                self.copied.push(op.from);
             }
             Command::Keys(op) => {
                 op.keys().for_each(|name| self.add_key(name));
@@ -351,6 +353,12 @@ impl<'e> Transaction<'e> {
         keys.iter().try_for_each(|key| self.check(key))?;
         if self.has_logged_too_much() {
             out.error(TOO_MUCH);
+            return Ok(());
+        }
+        if self.flushes_others.is_some()
+            && keys.iter().any(|key| key.group().database() != self.engine.database)
+        {
+            out.error(AFTER_FLUSHALL);
             return Ok(());
         }
         let mut guards = std::mem::take(&mut self.guards);
