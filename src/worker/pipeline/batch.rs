@@ -304,7 +304,11 @@ fn run_batch(
         } else if let Some(outage) = outage {
             out.rollback(outage);
             pause = Some(Pause::Close);
-        } else if pause.is_none() && condition.is_throttled(&worker.shared) {
+        } else if pause.is_none()
+            && condition.is_throttled(&worker.shared)
+            // A blocked command pauses for its keys; any other pause would end its wait.
+            && !matches!(rest, Some(Rest::Waits(_)))
+        {
             pause = Some(Pause::Replicas);
         }
         state.patience.judge(patient, executed, pause, ended_nanos);
