@@ -315,6 +315,17 @@ impl NodeStatus {
         self.resumed.notify_waiters();
     }
 
+    /// Waits until the node is ending.
+    pub(crate) async fn ended(&self) {
+        loop {
+            let notified = self.resumed.notified();
+            if self.flags().is_ending() {
+                return;
+            }
+            notified.await;
+        }
+    }
+
     /// Waits until a pause changes, at most for `longest`.
     pub(crate) async fn changed(&self, seen: NodeFlags, longest: Duration) {
         let notified = self.resumed.notified();

@@ -155,6 +155,8 @@ pub(crate) struct Worker {
     spare: Spare,
     /// Number of clients that were turned away and may still read why.
     parting: Cell<usize>,
+    /// Number of connections that wait for the reply to a forwarded command.
+    forwarding: Cell<usize>,
     /// Commands until the next one that [`HotKeys`] counts.
     until_hot: Cell<usize>,
     /// Whether its script has exceeded its time.
@@ -221,6 +223,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             listeners: Listeners::default(),
             spare: Spare::new(),
             parting: Cell::new(0),
+            forwarding: Cell::new(0),
             until_hot: Cell::new(0),
             is_busy: Cell::new(false),
         });
@@ -252,13 +255,15 @@ fn late(worker: Weak<Worker>) -> impl Fn(Lateness) {
     }
 }
 
-/// Waits for a limited time until all replies were sent.
+/// Waits for a limited time until all replies were sent. That includes those of other nodes, which
+/// may carry a job that was popped.
 async fn drain(worker: &Worker) {
     let until = clock::monotonic_nanos() + limits::DRAIN_MS_MAX * 1_000_000;
     let step = Duration::from_millis(limits::DRAIN_STEP_MS);
     // Everything that was read before the end has been answered by then.
     tokio::time::sleep(step).await;
-    while clock::monotonic_nanos() < until && worker.shared.clients.any_behind(worker.index) {
+    let is_busy = || worker.forwarding.get() > 0 || worker.shared.clients.any_behind(worker.index);
+    while clock::monotonic_nanos() < until && is_busy() {
         tokio::time::sleep(step).await;
     }
 }

@@ -201,6 +201,9 @@ impl Connection {
         let Some(mut pending) = self.state.session.take_later() else { return true };
         let last = self.client().last_command().map_or(0, |command| command.index() as u16);
         let (last, mut is_first) = (CommandIndex(last), true);
+        let is_forwarded = !pending.commands.is_empty()
+            || self.state.session.transaction.as_ref().is_some_and(|it| it.has_asked());
+        let _forwarding = is_forwarded.then(|| Forwarding::new(&self.worker));
         loop {
             let waiting = self.waiting();
             let part = tokio::select! {
@@ -215,6 +218,9 @@ impl Connection {
             drop(waiting);
             let is_left = matches!(&pending.on_hang_up, OnHangUp::Raise(it) if it.is_raised());
             if is_left && is_first && part.is_none() {
+                if self.worker.shared.status.flags().is_ending() {
+                    return false;
+                }
                 // The commands behind it are not executed, as if it had waited on this node.
                 self.part_with(if self.socket.has_ended_by_now() { HUNG_UP } else { BEHIND }).await;
                 return false;
@@ -244,6 +250,10 @@ impl Connection {
                 return false;
             }
         }
+        if self.worker.shared.status.flags().is_ending() {
+            // The worker stops as soon as no connection waits any more.
+            let _ = self.flush().await;
+        }
         self.wake();
         true
     }
@@ -259,7 +269,12 @@ impl Connection {
                 return;
             }
             OnHangUp::Raise(hang_up) => {
-                self.until_taker_gone(sends_mail).await;
+                // A node that stops sends no further request either, and delivers the last reply.
+                let shared = self.worker.shared.clone();
+                tokio::select! {
+                    _ = self.until_taker_gone(sends_mail) => {}
+                    () = shared.status.ended() => {}
+                }
                 hang_up.raise();
             }
         }
@@ -472,5 +487,21 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         self.client.set_waiting(false);
         self.worker.metrics().connections_blocked.sub(1);
+    }
+}
+
+/// Counts a connection as waiting for another node's reply, until this is dropped.
+struct Forwarding(Rc<Worker>);
+
+impl Forwarding {
+    fn new(worker: &Rc<Worker>) -> Forwarding {
+        worker.forwarding.set(worker.forwarding.get() + 1);
+        Forwarding(worker.clone())
+    }
+}
+
+impl Drop for Forwarding {
+    fn drop(&mut self) {
+        self.0.forwarding.set(self.0.forwarding.get() - 1);
     }
 }
