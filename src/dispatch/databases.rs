@@ -1,9 +1,10 @@
 //! Rules for the few commands that see more than the selected database: MOVE, COPY with DB, and
 //! FLUSHALL.
 
-use super::{ClusterView, Dispatch};
+use super::{ClusterView, Dispatch, Plan};
 use crate::command::reply::errors::NO_DATABASE;
-use crate::command::{Command, KeysOp, SpaceOp};
+use crate::command::spec::Spec;
+use crate::command::{Args, Command, KeysOp, SpaceOp};
 use cluster::database::{DATABASES_PROTOCOL, Database, Numbering};
 use cluster::group_set::GroupSet;
 
@@ -55,6 +56,21 @@ impl Dispatch<'_> {
                 self.caller.numbering.databases().flat_map(Database::groups).collect()
             }
             _ => self.caller.database.groups().collect(),
+        }
+    }
+
+    /// The groups that a MOVE, COPY or FLUSHALL writes to, also in other databases; none for any
+    /// other command.
+    pub(crate) fn groups_across_databases(&self, spec: &Spec, args: Args<'_>) -> GroupSet {
+        if !matches!(spec.name, "move" | "copy" | "flushall") {
+            return GroupSet::default();
+        }
+        match self.check_rules(args, 0) {
+            Plan::Data { command: Command::Keys(KeysOp::Transfer(op)), .. } => {
+                [op.database.group_of(op.to)].into_iter().collect()
+            }
+            Plan::Data { command: Command::Space(op), .. } => self.covered_groups(&op),
+            _ => GroupSet::default(),
         }
     }
 

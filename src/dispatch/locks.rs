@@ -4,9 +4,10 @@
 use super::{Dispatch, NodeContext, Plan, Queue};
 use crate::command::session::{ClusterOp, ConfigOp, SessionOp, TransactionOp};
 use crate::command::{Command, KeysOp, SpaceOp};
-use crate::engine::{ShardGuard, Watch};
+use crate::engine::ShardGuard;
 use crate::limits::SCRIPT_LOCK_US;
 use crate::nonblocking;
+use cluster::slot::Group;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -17,10 +18,13 @@ impl Dispatch<'_> {
         !self.node.scripting.is_idle() && self.needs_held_shard(plan)
     }
 
-    /// Whether a long script holds a shard that a transaction needs.
-    pub(crate) fn is_queue_locked_out(&self, queue: &Queue, watches: &[Watch]) -> bool {
+    /// Whether a long script holds a shard that a transaction with watches in these groups needs.
+    pub(crate) fn is_queue_locked_out(
+        &self,
+        queue: &Queue,
+        mut watched: impl Iterator<Item = Group>,
+    ) -> bool {
         let node = self.node;
-        let mut watched = watches.iter().flat_map(Watch::groups);
         !node.scripting.is_idle()
             && (queue.commands().any(|args| self.needs_held_shard(&self.check_rules(args, 0)))
                 || watched.any(|group| node.script_holds(node.engine.shard_of_group(group))))

@@ -2,11 +2,13 @@
 
 use crate::command::parse::{self, Action, Request};
 use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp};
-use crate::command::spec::{Flag, Spec};
+use crate::command::spec::{self, CommandId, Flag, Spec};
 use crate::command::{Arg, Args, Time, Value};
 use crate::limits::{TRANSACTION_COMMANDS_MAX, TRANSACTION_QUEUE_BYTES_MAX};
 use cluster::database::Database;
 use cluster::slot::Slot;
+
+const FLUSHALL: CommandId = spec::id_of("flushall");
 
 /// Copies of the commands between MULTI and EXEC, and what they require.
 #[derive(Debug, Default)]
@@ -31,6 +33,8 @@ pub(crate) struct Queue {
     pub(crate) crosses_slots: bool,
     /// Whether a command is on all keys.
     pub(crate) is_on_all: bool,
+    /// Whether a command is FLUSHALL.
+    pub(crate) flushes_all: bool,
     /// Whether a command is only executed with all others at once: a script, one that would wait
     /// for a key if it was alone, or one for the session that is not [`is_simple`].
     pub(crate) needs_all: bool,
@@ -69,6 +73,7 @@ impl Queue {
         let is_on_data = spec.session_op().is_none() || is_script;
         let is_simple = spec.session_op().is_some_and(is_simple);
         self.writes |= spec.is_write();
+        self.flushes_all |= spec.id == FLUSHALL;
         self.needs_all |=
             is_script || !is_on_data && !is_simple || spec.flags.contains(Flag::Blocking);
         self.has_scripts |= is_script;

@@ -173,9 +173,10 @@ impl Dispatch<'_> {
             Some(Elsewhere::Refused(text)) => Admission::Refuse(text.into()),
             Some(_) => return Err(Retry::Unserved),
         };
+        let watched = self.node.watch_tickets.groups(tickets);
         match admission {
             Admission::Refuse(text) => out.error(&exec_aborted(&text)),
-            Admission::Run if !self.is_queue_locked_out(&queue, &[]) => {
+            Admission::Run if !self.is_queue_locked_out(&queue, watched.iter()) => {
                 // A ticket is good for one EXEC, so it is taken only now.
                 let refusal = match self.node.watch_tickets.take_all(tickets) {
                     Some(watches) => {

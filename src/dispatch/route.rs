@@ -123,8 +123,8 @@ impl Dispatch<'_> {
         let view = self.view?;
         let database = self.caller.database;
         // Watches in other databases count as changed unless the same node has them.
-        let watched =
-            watched.filter(|slot| queue.slot.is_none() || slot.group().database() == database);
+        let follows_watch = queue.slot.is_none() && self.caller.forwards;
+        let watched = watched.filter(|slot| follows_watch || slot.group().database() == database);
         if queue.is_on_all && !database.is_pinned() && !view.primary_of().is_full() {
             return refused(NOT_IN_CLUSTER);
         }
@@ -135,7 +135,11 @@ impl Dispatch<'_> {
         if queue.crosses_slots || watched.is_some_and(|watched| watched != slot) {
             return refused(self.cross_slot_error());
         }
-        self.route_slot(queue.writes || queue.is_on_all, slot)
+        let flush_all = SpaceOp::FlushAll { with_spread: true };
+        match self.route_slot(queue.writes || queue.is_on_all, slot) {
+            None if queue.flushes_all && !self.leads_all(&flush_all) => refused(NOT_IN_CLUSTER),
+            elsewhere => elsewhere,
+        }
     }
 
     fn route_keys(&self, view: &ClusterView, writes: bool, op: &KeysOp<'_>) -> Option<Elsewhere> {

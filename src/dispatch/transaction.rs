@@ -8,7 +8,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{HANDED_OVER, LONG_TRANSACTION};
 use crate::command::session::SessionOp;
 use crate::command::spec::{self, CommandId, Flag, Spec};
-use crate::command::{Args, SpaceOp};
+use crate::command::{Args, Command, KeysOp, SpaceOp};
 use crate::engine::{
     Access, Growth, Requirements, Transaction, Watch, When, duplicated_len, padded_len,
 };
@@ -78,7 +78,7 @@ pub(super) struct Running<'t, 'e> {
     pub(super) when: When,
     /// When it began, in monotonic nanoseconds. All its scripts share one time limit.
     pub(super) since: u64,
-    /// The groups that its scripts have used.
+    /// The groups that its scripts have used, and its commands that may reach other databases.
     pub(super) used: GroupSet,
 }
 
@@ -186,11 +186,8 @@ impl Dispatch<'_> {
             return Ok(Some(NotExecuted::OutOfMemory(error)));
         };
         if self.is_recording(queue.writes) {
-            let groups = match needs.groups() {
-                Some(own) => own.union(&used),
-                // FLUSHALL covers the most.
-                None => self.local_groups(&SpaceOp::FlushAll { with_spread: true }),
-            };
+            let own = needs.groups().cloned().unwrap_or_else(|| self.local_groups(&SpaceOp::Flush));
+            let groups = own.union(&used);
             self.touch_groups(groups.iter(), queue.writes, client);
         }
         Ok(None)
@@ -234,6 +231,13 @@ impl Dispatch<'_> {
             Plan::Key { spec, .. } | Plan::Data { spec, .. } => {
                 if spec.is_write() {
                     running.transaction.admit();
+                }
+                if let Plan::Data {
+                    command: command @ (Command::Space(_) | Command::Keys(KeysOp::Transfer(_))),
+                    ..
+                } = plan
+                {
+                    self.add_groups(command, &mut running.used);
                 }
                 self.execute_queued_data(spec, plan, running.transaction, out);
             }

@@ -7,6 +7,7 @@ use crate::clock;
 use crate::command::Args;
 use crate::engine::Watch;
 use crate::limits::{FORWARD_WATCH_MS_MAX, FORWARD_WATCHED_KEYS_MAX};
+use cluster::group_set::GroupSet;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,9 +60,16 @@ impl WatchTickets {
         tickets.iter().map(|ticket| self.take(ticket)).collect()
     }
 
+    /// The groups of the keys that these tickets watch.
+    pub(super) fn groups(&self, tickets: Args<'_>) -> GroupSet {
+        let groups =
+            |ticket| Some(self.0.lock().watches.get(&parse(ticket)?)?.1.groups().collect());
+        tickets.iter().filter_map(groups).fold(GroupSet::default(), |all, one| all.union(&one))
+    }
+
     /// The watch of a ticket, if it is known.
     fn take(&self, ticket: &[u8]) -> Option<Watch> {
-        let ticket = std::str::from_utf8(ticket).ok()?.parse().ok()?;
+        let ticket = parse(ticket)?;
         let mut kept = self.0.lock();
         let (_, watch) = kept.watches.remove(&ticket)?;
         kept.keys -= watch.len();
@@ -85,6 +93,10 @@ impl WatchTickets {
             }
         }
     }
+}
+
+fn parse(ticket: &[u8]) -> Option<u64> {
+    std::str::from_utf8(ticket).ok()?.parse().ok()
 }
 
 impl Kept {

@@ -140,8 +140,7 @@ fn a_transaction_is_redirected_while_it_is_queued() {
     client.expect("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n+OK\r\n+OK\r\n+QUEUED\r\n");
     let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     client.expect([&moved, aborted, "$1\r\n1\r\n"].concat());
-    let crossed = "-CROSSSLOT Keys in request don't hash to the same slot; use the \
-        standalone port or a database from 1 to 15\r\n";
+    let crossed = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
     // Two slots of this node.
     client.send("MULTI\nSET hello 1\nSET bar 2\nEXEC\nWATCH foo\nWATCH hello bar\n");
     client.expect(["+OK\r\n+QUEUED\r\n+QUEUED\r\n", crossed, &moved, crossed].concat());

@@ -54,6 +54,8 @@ impl Batch<'_> {
                 if self.forward(session, forwarding) {
                     if spec.is_write() {
                         session.note_writes(concerned(session.database, *scope, spec, args));
+                        session
+                            .note_writes(self.dispatch.groups_across_databases(spec, args).iter());
                     }
                     return Some(Pause::Reply);
                 }
@@ -120,6 +122,8 @@ impl Batch<'_> {
             }
             if spec.is_write() {
                 session.note_write(group);
+                let others = self.dispatch.groups_across_databases(spec, commands.args(i));
+                session.note_writes(others.iter());
             }
             forwarding.add(spec, Scope::Group(group), commands.args(i).iter());
         }

@@ -187,6 +187,7 @@ impl Batch<'_> {
         read.extend(tracked::note_forwarded(self.worker, session, spec, args, false));
         if spec.is_write() {
             session.note_writes(concerned(session.database, scope, spec, args));
+            session.note_writes(self.dispatch.groups_across_databases(spec, args).iter());
         }
         (Step::Forwarded(spec, scope), index)
     }

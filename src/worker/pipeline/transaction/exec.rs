@@ -102,7 +102,7 @@ impl Batch<'_> {
         queue: &Queue,
         watches: &[Watch],
     ) -> Result<Option<Pause>, Retry> {
-        if self.dispatch.is_queue_locked_out(queue, watches) {
+        if self.dispatch.is_queue_locked_out(queue, watches.iter().flat_map(Watch::groups)) {
             return Err(Retry::Paused);
         }
         let (client, work) = (&mut self.worker.client(session), (queue, watches));

@@ -19,6 +19,7 @@ use crate::worker::pipeline::{script_hashes, tracked};
 use crate::worker::session::Session;
 use bytes::Bytes;
 use cluster::control::FUNCTIONS_PROTOCOL;
+use cluster::group_set::GroupSet;
 use cluster::slot::Group;
 use futures_util::{StreamExt, future, stream};
 use std::sync::{Arc, OnceLock};
@@ -100,15 +101,17 @@ impl Batch<'_> {
             self.refuse(spec, TOO_LONG);
             return None;
         };
-        let mut read = Vec::new();
+        let (mut read, mut others) = (Vec::new(), GroupSet::default());
         for args in queue.commands() {
             if let Ok(Request { spec, .. }) = parse::parse(args, self.dispatch.now, 0) {
                 self.show_forwarded(session, spec, args);
+                others = others.union(&self.dispatch.groups_across_databases(spec, args));
                 // A CLIENT CACHING among the commands is executed after them.
                 let anyway = queue.changes_tracking;
                 read.extend(tracked::note_forwarded(self.worker, session, spec, args, anyway));
             }
         }
+        session.note_writes(others.iter());
         if has_scripts && writes {
             self.note_writes_of_script(session, group);
         } else if writes {
