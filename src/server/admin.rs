@@ -31,10 +31,10 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         match op {
-            NodeOp::Info if session.is_sentinel => {
+            NodeOp::Info if session.client.is_sentinel() => {
                 out.verbatim(&self.sentinel_info(call.args.from(1), session));
             }
-            NodeOp::Role if session.is_sentinel => self.sentinels.role(out),
+            NodeOp::Role if session.client.is_sentinel() => self.sentinels.role(out),
             NodeOp::Info => return self.info(call, session, out),
             NodeOp::Stats => {
                 let text = stats::json(&self.statistics.reading(self.facts()));

@@ -274,7 +274,7 @@ fn routing(word: &[u8], session: &mut Session, out: &mut Answer<'_>) {
         session.prefer_forwarding(true);
     } else if !word.eq_ignore_ascii_case(b"redirect") {
         return out.error(errors::SYNTAX);
-    } else if session.always_forwards {
+    } else if session.client.always_forwards() {
         return out.error("ERR routing cannot be changed on a forwarding port");
     } else {
         session.prefer_forwarding(false);

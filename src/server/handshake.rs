@@ -234,7 +234,7 @@ impl Server {
         out.integer(i64::try_from(session.client.id).unwrap_or(i64::MAX));
         let clustered = self.seen_by(session).is_some();
         let mode = if clustered { "cluster" } else { "standalone" };
-        text(out, "mode", if session.is_sentinel { "sentinel" } else { mode });
+        text(out, "mode", if session.client.is_sentinel() { "sentinel" } else { mode });
         text(out, "role", "master");
         out.bulk(b"modules");
         out.array(0);
@@ -258,7 +258,7 @@ impl Server {
         session.readonly = false;
         session.select(session.numbering.zero);
         session
-            .prefer_forwarding(session.always_forwards || self.shared.status.settings().forwards);
+            .prefer_forwarding(client.always_forwards() || self.shared.status.settings().forwards);
         session.authenticated = self.tokens.is_empty();
         client.set_authenticated(session.authenticated);
     }

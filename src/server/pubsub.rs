@@ -167,13 +167,13 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         session.client.mail(&self.shared).follow(session);
-        if session.is_sentinel {
+        if session.client.is_sentinel() {
             // A node without a lease learns of no new primary.
             session.client.set_closes_in_outage(true);
         }
         let confirmed = out.capture(|out| self.add_subscriptions(kind, names, session, out));
         if session.forwards
-            && !session.is_sentinel
+            && !session.client.is_sentinel()
             && names.iter().any(|name| Events::may_match(kind, name))
         {
             return self.answer_when_relayed(confirmed, session, out);

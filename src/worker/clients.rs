@@ -44,6 +44,9 @@ pub struct Client {
     no_evict: AtomicBool,
     subscribed: AtomicBool,
     no_touch: AtomicBool,
+    sentinel: AtomicBool,
+    always_forwards: AtomicBool,
+    prefers_forwarding: AtomicBool,
     closes_in_outage: AtomicBool,
     /// The selected database, under the number that the client knows.
     database: AtomicU8,
@@ -170,6 +173,9 @@ impl Client {
             no_evict: AtomicBool::new(false),
             subscribed: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            sentinel: AtomicBool::new(false),
+            always_forwards: AtomicBool::new(false),
+            prefers_forwarding: AtomicBool::new(false),
             closes_in_outage: AtomicBool::new(false),
             database: AtomicU8::new(0),
             queued: AtomicI32::new(-1),
@@ -207,6 +213,14 @@ impl Client {
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
+    flag!(is_sentinel, set_sentinel, sentinel, "its listener is a Sentinel port");
+    flag!(always_forwards, set_always_forwards, always_forwards, "its listener always forwards");
+    flag!(
+        prefers_forwarding,
+        set_prefers_forwarding,
+        prefers_forwarding,
+        "it forwards in database 0"
+    );
 
     /// The selected database, under the number that the client knows.
     pub fn database(&self) -> u8 {

@@ -43,12 +43,6 @@ pub struct Session {
     pub tracked: Option<Box<Tracked>>,
     /// Index of its listener.
     pub entrance: u8,
-    /// Whether this listener is a Sentinel port.
-    pub is_sentinel: bool,
-    /// Whether this listener always forwards.
-    pub always_forwards: bool,
-    /// Whether it forwards while database 0 is selected.
-    prefers_forwarding: bool,
     /// Whether commands for other nodes are forwarded.
     pub forwards: bool,
     /// The selected database.
@@ -125,6 +119,9 @@ impl Session {
         // The session keeps the small limits of a client without a token.
         client.set_authenticated(authenticated || listener.is_some_and(|e| e.is_open));
         client.set_closes_in_outage(numbering.zero.is_pinned());
+        client.set_sentinel(listener.is_some_and(|listener| listener.is_sentinel));
+        client.set_always_forwards(always);
+        client.set_prefers_forwarding(always || shared.status.settings().forwards);
         let mut session = Session {
             client,
             version: Version::Resp2,
@@ -133,9 +130,6 @@ impl Session {
             transaction: None,
             tracked: None,
             entrance,
-            is_sentinel: listener.is_some_and(|e| e.is_sentinel),
-            always_forwards: always,
-            prefers_forwarding: always || shared.status.settings().forwards,
             forwards: false,
             database: numbering.zero,
             numbering,
@@ -148,28 +142,29 @@ impl Session {
     /// Selects a database. A connection forwards while a pinned one is selected.
     pub fn select(&mut self, database: Database) {
         self.database = database;
-        self.forwards = self.prefers_forwarding || database.is_pinned();
+        self.forwards = self.client.prefers_forwarding() || database.is_pinned();
         self.client.set_database(self.numbering.shown(database).unwrap_or(0));
     }
 
     /// Sets whether commands for other nodes are forwarded in database 0.
     pub fn prefer_forwarding(&mut self, forwards: bool) {
-        self.prefers_forwarding = forwards;
+        self.client.set_prefers_forwarding(forwards);
         self.select(self.database);
     }
 
     /// The connection as the sender of its next commands.
     #[inline]
     pub(super) fn caller(&self) -> Caller {
+        let is_sentinel = self.client.is_sentinel();
         Caller {
             id: self.client.id,
             origin: Origin::Client,
             version: self.version,
-            authenticated: self.authenticated || self.is_sentinel && self.client.is_authenticated(),
+            authenticated: self.authenticated || is_sentinel && self.client.is_authenticated(),
             readonly: self.readonly,
             no_touch: self.client.is_no_touch(),
             only_subscribes: self.only_subscribes(),
-            is_sentinel: self.is_sentinel,
+            is_sentinel,
             in_transaction: self.is_queueing(),
             forwards: self.forwards,
             entrance: self.entrance,

@@ -74,7 +74,7 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let query = match session.is_sentinel {
+        let query = match session.client.is_sentinel() {
             true => Query::parse(args.from(1), &self.sentinels.masters),
             false => Err(parse::unknown_command(args)),
         };
