@@ -1,0 +1,143 @@
+"""Flushes, moves and fails over one large pinned database in a demo cluster of three nodes.
+
+Usage: databases.py BINARY [--mb 1000]
+
+Meanwhile clients write a small key every millisecond; the figures are their longest waits.
+"""
+
+import argparse
+import json
+import os
+import signal
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+VALUE = os.urandom(1000)
+BATCH = 500
+
+
+def command(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
+
+
+class Client:
+    def __init__(self, port: int, database: int) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
+        self.replies = self.socket.makefile("rb")
+        self.call(b"SELECT", b"%d" % database)
+
+    def call(self, *words: bytes) -> bytes:
+        self.socket.sendall(command(*words))
+        line = self.replies.readline()
+        return self.replies.read(int(line[1:]) + 2) if line.startswith(b"$") else line
+
+
+class Demo:
+    def __init__(self, binary: str, base: int) -> None:
+        self.binary, self.base = binary, base
+
+    def client(self, node: int, database: int) -> Client:
+        return Client(self.base + 200 + node, database)
+
+    def operate(self, *words: str) -> subprocess.CompletedProcess[bytes]:
+        options = ["cluster", *words, "--address", str(self.base + 1)]
+        return subprocess.run([self.binary, *options], capture_output=True, check=False)
+
+    def settled_status(self) -> dict[str, Any]:
+        for _ in range(1200):
+            done = self.operate("status", "--json")
+            if done.returncode == 0:
+                return dict(json.loads(done.stdout))
+            time.sleep(0.25)
+        raise RuntimeError("the cluster did not become healthy")
+
+    def holders(self) -> tuple[int, int]:
+        """The primary of database 1, and the node without a replica of it."""
+        (database,) = (it for it in self.settled_status()["databases"] if it["database"] == 1)
+        (other,) = {1, 2, 3} - {database["primary"], *database["replicas"]}
+        return database["primary"], other
+
+    def fill(self, megabytes: int) -> None:
+        client = self.client(1, 1)
+        client.call(b"SET", b"probe", b"1")
+        client = self.client(self.holders()[0], 1)
+        for first in range(0, megabytes * 1000, BATCH):
+            numbers = range(first, first + BATCH)
+            client.socket.sendall(b"".join(command(b"SET", b"key:%d" % i, VALUE) for i in numbers))
+            if any(client.replies.readline() != b"+OK\r\n" for _ in numbers):
+                raise RuntimeError("a write failed")
+        time.sleep(10)
+
+
+def observe(what: str, clients: list[Client], act: Callable[[], object]) -> None:
+    """Prints the longest time without an acknowledged write, until two seconds after `act`."""
+    done, gaps, errors = threading.Event(), [0.0], []
+
+    def probe(client: Client) -> None:
+        last = time.monotonic()
+        while not done.wait(0.001):
+            reply = client.call(b"SET", b"probe", b"1")
+            if reply == b"+OK\r\n":
+                gaps.append(time.monotonic() - last)
+                last = time.monotonic()
+            else:
+                errors.append(reply)
+        gaps.append(time.monotonic() - last)
+
+    threads = [threading.Thread(target=probe, args=(client,)) for client in clients]
+    for thread in threads:
+        thread.start()
+    began = time.monotonic()
+    act()
+    took = time.monotonic() - began
+    time.sleep(2)
+    done.set()
+    for thread in threads:
+        thread.join()
+    print(f"{what}: took {took:.3f} s, longest wait {max(gaps) * 1000:.0f} ms, {len(errors)} errors")
+
+
+def measure(demo: Demo, megabytes: int) -> None:
+    demo.settled_status()
+    demo.fill(megabytes)
+    primary, other = demo.holders()
+    others = [demo.client(primary, 0), demo.client(primary, 2)]
+    observe("idle, databases 0 and 2", others, lambda: None)
+    observe("FLUSHDB, databases 0 and 2", others, lambda: demo.client(primary, 1).call(b"FLUSHDB"))
+
+    demo.fill(megabytes)
+    move = ["move", "--db", "1", "--to", str(other)]
+    observe("move", [demo.client(primary, 1)], lambda: demo.operate(*move).check_returncode())
+
+    primary, other = demo.holders()
+    info = demo.client(primary, 0).call(b"INFO", b"server").decode()
+    pid = int(info.partition("process_id:")[2].split()[0])
+    client = demo.client(other, 1)
+    observe("kill -9 of the primary", [client], lambda: os.kill(pid, signal.SIGKILL))
+    print(f"{int(client.call(b'DBSIZE')[1:]) - 1} of {megabytes * 1000} keys are left")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("--mb", type=int, default=1000)
+    parser.add_argument("--port", type=int, default=17000)
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        options = ["demo", "--dir", directory, "--memory", f"{args.mb * 3}MiB"]
+        options += ["--port-base", str(args.port)]
+        process = subprocess.Popen([args.binary, *options], stdout=subprocess.DEVNULL)
+        try:
+            measure(Demo(args.binary, args.port), args.mb)
+        finally:
+            process.send_signal(signal.SIGTERM)
+            process.wait()
+
+
+if __name__ == "__main__":
+    main()
