@@ -3,7 +3,7 @@
 #   docker/build.sh && docker compose -f docker/compose.yaml up -d
 #   redis-cli -c -p 17001      from this machine, by the outer listeners
 #   redis-cli -p 17201         the same for clients that know no cluster
-#   redis-cli -p 17401         a whole Redis, for job queues; 17501 is its Sentinel port
+#   redis-cli -p 17401         a standalone Redis, for job queues; 17501 is its Sentinel port
 # Containers of this network use the inner ones: crab1:7001, 7201, 7401 and 26379.
 
 x-node: &node

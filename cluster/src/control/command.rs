@@ -70,7 +70,7 @@ pub enum ControlCommand {
     /// Creates the groups of the pinned databases on these nodes, the primary first. Only a cluster
     /// that was formed before all its nodes supported them needs this.
     CreateDatabases(Vec<NodeId>),
-    /// Places a pinned database. Database 16 takes along the databases that follow it.
+    /// Places a pinned database. Database 16 also moves the databases that follow it.
     PlaceDatabase {
         /// The database's group.
         group: Group,

@@ -67,7 +67,7 @@ pub(in crate::cli) struct Move {
     /// set moves_max=N`.
     #[arg(required_unless_present_any = ["db", "follow"], conflicts_with = "db")]
     slots: Option<String>,
-    /// A pinned database from 1 to 16, instead of slots. Database 16 takes along all that have not
+    /// A pinned database from 1 to 16, instead of slots. Database 16 also moves all that have not
     /// been moved separately.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     db: Option<String>,

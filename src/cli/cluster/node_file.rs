@@ -86,7 +86,7 @@ impl Ports {
         })
     }
 
-    /// The ports that a node cannot do without, with their purpose, and whether they use UDP.
+    /// The required ports of a node, with their purpose, and whether they use UDP.
     pub(in crate::cli) fn required(self) -> [(&'static str, u16, bool); 4] {
         [
             ("clients", self.clients, false),
