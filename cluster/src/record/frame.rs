@@ -487,7 +487,7 @@ mod tests {
             &[VERSION, 1],
             &[VERSION, 1, 0, 9],
             &[VERSION, 1, 1, 0, 0],
-            &[VERSION, 1, 1, 0x80, 0x10, 0],
+            &[VERSION, 1, 1, 0xa0, 0x10, 0],
             &[VERSION, 1, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1],
         ];
         for body in malformed {
