@@ -19,7 +19,7 @@ pub(super) struct RestoreOptions {
     #[arg(long, value_name = "PATH", conflicts_with_all = ["from", "verify_only"])]
     rdb: Option<PathBuf>,
     /// Restore only this database of --rdb, as database 0 [default: all, with their numbers].
-    #[arg(long, value_name = "N", requires = "rdb")]
+    #[arg(long, value_name = "N", requires = "rdb", conflicts_with = "from")]
     db: Option<u64>,
     /// Give a database another number, such as 0=16 for the standalone port. Numbers above 15 need
     /// this. May be repeated.

@@ -25,6 +25,17 @@ pub(super) struct Doors {
 /// Opens all configured listeners for all workers.
 pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<Doors, NodeError> {
     security::check_listeners(config, clustered).map_err(NodeError::Bind)?;
+    let cluster_ports = [
+        ("server.standalone_port", config.server.standalone_port),
+        ("server.sentinel_port", config.server.sentinel_port),
+    ];
+    for (setting, port) in cluster_ports {
+        if !clustered && port != 0 && config.given.has(setting) {
+            tracing::warn!(
+                "{setting} has no effect without cluster.enabled: server.port serves all databases"
+            );
+        }
+    }
     let mut by_worker: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
     let (mut addresses, mut entrances, mut announced) = (Vec::new(), Vec::new(), Vec::new());
     for listener in config.listeners(clustered) {
