@@ -173,7 +173,7 @@ impl Config {
         all
     }
 
-    /// Whether the node starts without this listener if its port is in use: the port is the default.
+    /// Whether this is the default standalone port, without which the node starts if it is in use.
     pub fn is_optional(&self, listener: &Listener) -> bool {
         listener.setting == STANDALONE_PORT
             && !self.given.has(STANDALONE_PORT)
