@@ -51,12 +51,7 @@ pub(super) fn fail_over(
     let copies: Vec<(Member, Position)> = copies.filter(|(to, _)| Some(*to) != from).collect();
     let in_sync = copies.iter().any(|(member, _)| config.in_sync.contains(member));
     // A lagging replica is better than none, but worse than an in-sync one that may return.
-    // A pinned database waits for that one however long it takes.
-    let is_awaited = |&member: &Member| {
-        state.may_return(member, health, now)
-            || group.is_pinned() && state.is_current(member) && !health.is_up(member.node)
-    };
-    if !in_sync && config.in_sync.iter().any(is_awaited) {
+    if !in_sync && config.in_sync.iter().any(|&member| state.may_return(member, health, now)) {
         return None;
     }
     let preferred = state.follows_standalone(group).then(|| standalone_primary(state, health, now));

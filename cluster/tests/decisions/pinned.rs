@@ -186,20 +186,6 @@ fn databases_wait_for_their_nodes_until_one_returns() {
 }
 
 #[test]
-fn a_stale_replica_never_replaces_a_primary_that_is_down() {
-    let mut world = World::form(2, 2, DATABASES_PROTOCOL);
-    world.kill(1);
-    world.settle();
-    world.kill(2);
-    world.now = Millis(3_600_000);
-    world.restart(1, true);
-    let topology = world.state.topology();
-    assert!(world.state.pinned_groups().all(|(group, _)| topology.owner(group) != Some(node(1))));
-    world.restart(2, true);
-    world.check(&[(&[2, 1], 16)]);
-}
-
-#[test]
 fn databases_restart_empty_once_no_replica_can_return() {
     for is_forgotten in [false, true] {
         let mut world = World::form(3, 2, DATABASES_PROTOCOL);
