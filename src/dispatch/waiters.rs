@@ -1,5 +1,5 @@
-//! Clients that wait for a key: who is woken when it changes, in the order in which they came.
-//! Clients of other nodes are in the same queues. Knows no command and no connection.
+//! Queues of blocked clients, which are woken in order of arrival when a key changes. Clients of
+//! other nodes are in the same queues.
 
 use super::remote_waiters::RemoteClient;
 use super::wakeup::{self, Serving, Wakers};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use tokio::sync::Notify;
 
-/// Everybody who waits for a key of this node.
+/// All clients that are blocked on keys of this node.
 #[derive(Debug, Default)]
 pub struct Waiters {
     queues: Mutex<Queues>,
@@ -23,7 +23,7 @@ struct Queues {
     /// By database, and then by name.
     by_key: [BTreeMap<Box<[u8]>, Queue>; DATABASES],
     by_client: BTreeMap<u64, Arc<Ticket>>,
-    /// What the engine reports changes to while anybody waits.
+    /// Receives the engine's changes. Registered only while a client is blocked.
     listener: Option<Arc<dyn Listener>>,
 }
 
@@ -68,7 +68,7 @@ impl WaitKeys {
 /// What a client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wants {
-    /// To take values of a list. Who came later waits, since there may be only one.
+    /// To take values of a list. Later clients keep waiting, since there may be only one value.
     Values,
     /// To take members of a sorted set, likewise.
     Members,
@@ -82,7 +82,7 @@ pub(crate) enum Wants {
 /// How CLIENT UNBLOCK ended a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unblocked {
-    /// As if its time were over.
+    /// As if it had timed out.
     AsTimeout,
     /// With an error.
     WithError,
@@ -94,8 +94,8 @@ impl Ticket {
         self.wake.notified().await;
     }
 
-    /// The client looks at its keys, until the result is dropped. A change from now on wakes it
-    /// again.
+    /// Marks the client as checking its keys, until the result is dropped. Any later change wakes
+    /// it again.
     pub(crate) fn begin_look(&self) -> Serving {
         // In this order, so that a waker that is added later also wakes the client again.
         self.woken.store(false, Ordering::Release);
@@ -141,8 +141,8 @@ impl Ticket {
 }
 
 impl Waiters {
-    /// A client begins to wait for these keys. It is woken once at first, because they may have
-    /// changed since it looked.
+    /// Adds a client to the queues of these keys. It is woken once immediately, because they may
+    /// have changed since it checked them.
     pub(crate) fn join(
         self: &Arc<Waiters>,
         engine: &Engine,
@@ -187,7 +187,7 @@ impl Waiters {
         ticket
     }
 
-    /// A client no longer waits. Whoever is behind it has its turn: there may be more.
+    /// Removes a client from its queues, and wakes the next one, since elements may be left.
     pub(crate) fn leave(&self, engine: &Engine, ticket: &Arc<Ticket>) {
         let mut queues = self.queues.lock();
         let is_same = |other: &Arc<Ticket>| Arc::ptr_eq(other, ticket);
@@ -226,7 +226,7 @@ impl Waiters {
         self.queues.lock().by_key.iter().map(BTreeMap::len).sum()
     }
 
-    /// CLIENT UNBLOCK: whether the client waited.
+    /// Executes CLIENT UNBLOCK, and returns whether the client was blocked.
     pub fn unblock(&self, client: u64, with_error: bool) -> bool {
         let queues = self.queues.lock();
         let Some(ticket) = queues.by_client.get(&client) else { return false };
@@ -237,13 +237,13 @@ impl Waiters {
     }
 }
 
-/// After a change, wakes all who read, and the first of those who take the same thing.
+/// After a change, wakes all readers, and the first client of each kind that takes elements.
 ///
 /// A client of another node needs a round trip to look. If it has been woken already, the change
 /// may be a further element, so the next one is woken too. A client of this node would be faster
 /// and take the element of the first, so it waits for its turn.
 fn wake_next(queue: &Queue) {
-    // For each thing that is taken: whether a further client of another node is to be woken.
+    // For each kind of taker: whether a further client of another node is to be woken.
     let mut seen = BTreeMap::new();
     for ticket in queue {
         let is_busy = || ticket.remote().is_some_and(RemoteClient::is_woken);
@@ -262,8 +262,9 @@ fn wake_next(queue: &Queue) {
     }
 }
 
-/// After a client has left, wakes all who read, and the first of those who take the same thing. A
-/// look costs a client of another node a round trip, so it is woken only if `turn` passes to it.
+/// After a client has left, wakes all readers, and the first client of each kind that takes
+/// elements. A client of another node needs a round trip to check its keys, so it is woken only if
+/// `turn` passes to it.
 fn pass_turn(queue: &Queue, turn: Option<Wants>) {
     let mut seen = BTreeSet::new();
     for ticket in queue {

@@ -1,4 +1,4 @@
-//! The side of the blocked clients: keeps a session with each primary that they wait for.
+//! The clients' side: keeps a session with each primary on whose keys clients are blocked.
 
 use super::WAITERS_CALL;
 use super::wire::{Call, decode_reply};
@@ -36,7 +36,7 @@ struct Session {
     endpoint: Option<Endpoint>,
     server: Arc<ForwardServer>,
     state: Mutex<State>,
-    /// Is signalled when there are unsent changes.
+    /// Signalled when there are unsent changes.
     changed: Notify,
 }
 
@@ -46,7 +46,7 @@ struct State {
     bytes: usize,
     /// Number of registrations so far, which is the next ID.
     count: u64,
-    /// Registrations that were added, renewed or removed, which the primary does not know yet.
+    /// Registrations that were added, renewed or removed since the last call to the primary.
     unsent: BTreeSet<u64>,
     /// Once the session has ended: when the next one may begin, in monotonic nanoseconds.
     reopens: Option<u64>,
@@ -66,7 +66,7 @@ enum End {
     Refused,
 }
 
-/// A client's part of a session.
+/// A client's registration in a session, which is removed on drop.
 struct Registered {
     session: Arc<Session>,
     id: u64,

@@ -1,5 +1,5 @@
-//! The primary's side: keeps a session for each node that has blocked clients, and ends those of
-//! nodes that have gone silent.
+//! The primary's side: keeps a session for each node that has blocked clients, and ends the
+//! sessions of nodes that stop calling.
 
 use super::wire::{Call, encode_reply};
 use crate::clock;
@@ -25,9 +25,9 @@ pub(in crate::forward) struct WaitServer {
 
 struct Session {
     id: u64,
-    /// `None` when it has ended.
+    /// `None` once the session has ended.
     waiters: Mutex<Option<RemoteWaiters>>,
-    /// When it ends unless notifications are requested, in monotonic nanoseconds.
+    /// When the session expires unless notifications are requested, in monotonic nanoseconds.
     expires: AtomicU64,
 }
 
@@ -75,7 +75,7 @@ impl WaitServer {
         tokio::spawn(self.clone().maintain(from, session));
     }
 
-    /// Keeps clients that do not react from blocking the queues, and cleans up after the session.
+    /// Removes unresponsive clients from the queues, and cleans up when the session ends.
     async fn maintain(self: Arc<WaitServer>, from: NodeId, session: Arc<Session>) {
         let node = self.access.node();
         let is_current = |sessions: &BTreeMap<NodeId, Arc<Session>>| {

@@ -1,4 +1,4 @@
-//! The calls about blocked clients, as bytes. Numbers are little-endian.
+//! Encoding of the calls about blocked clients. Numbers are little-endian.
 //!
 //! ```text
 //! call     session u64 | 0                  opens the session, which replaces the node's last one
@@ -38,7 +38,7 @@ impl Call {
         out.into()
     }
 
-    /// The session and the call.
+    /// Decodes the session ID and the call.
     pub(super) fn decode(mut body: Bytes) -> Option<(u64, Call)> {
         let session = body.try_get_u64_le().ok()?;
         let call = match body.try_get_u8().ok()? {

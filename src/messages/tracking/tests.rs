@@ -8,11 +8,11 @@ use cluster::node::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts what it is told.
+/// Counts the invalidations that it receives.
 #[derive(Debug, Default)]
-struct Told(AtomicUsize);
+struct Counter(AtomicUsize);
 
-impl Remote for Told {
+impl Remote for Counter {
     fn forget(&self, _: Database, keys: &[&[u8]]) {
         self.0.fetch_add(keys.len(), Ordering::Relaxed);
     }
@@ -21,17 +21,17 @@ impl Remote for Told {
     }
 }
 
-impl Inbox for Told {
+impl Inbox for Counter {
     fn push(&self, _message: &Message) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 #[test]
-fn what_a_node_tells_of_all_keys_goes_no_further() {
+fn flush_from_another_node_invalidates_only_local_clients() {
     let engine = Arc::new(Engine::new(&EngineOptions::default()));
     let tracking = Arc::new(Tracking::new(engine, 0));
-    let (client, node) = (Arc::new(Told::default()), Arc::new(Told::default()));
+    let (client, node) = (Arc::new(Counter::default()), Arc::new(Counter::default()));
     let number = NodeId::new(2).expect("not 0");
     let own =
         tracking.begin(Who::Client(1), TrackingOptions::default(), Target::Client(client.clone()));
@@ -41,11 +41,11 @@ fn what_a_node_tells_of_all_keys_goes_no_further() {
     own.remember(Database::SPREAD, b"b");
     other.remember(Database::SPREAD, b"b");
     tracking.all_changed_elsewhere();
-    let told = || [&client, &node].map(|told| told.0.load(Ordering::Relaxed));
-    assert_eq!((told(), tracking.keys(), tracking.items()), ([1, 0], 1, 1));
-    // What the other node has registered still counts.
+    let counts = || [&client, &node].map(|counter| counter.0.load(Ordering::Relaxed));
+    assert_eq!((counts(), tracking.keys(), tracking.items()), ([1, 0], 1, 1));
+    // The other node's registration is still in effect.
     tracking.changed_elsewhere(Database::SPREAD, b"b");
-    assert_eq!((told(), tracking.keys(), tracking.items()), ([1, 1], 0, 0));
+    assert_eq!((counts(), tracking.keys(), tracking.items()), ([1, 1], 0, 0));
     tracking.forget_all();
-    assert_eq!(told(), [2, 1001]);
+    assert_eq!(counts(), [2, 1001]);
 }
