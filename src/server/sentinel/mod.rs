@@ -8,6 +8,7 @@ use super::Server;
 use super::facts::{REDIS_VERSION, VERSION};
 use super::peers::Peers;
 use crate::command::reply::ReplyWriter;
+use crate::command::reply::errors::NO_LEASE;
 use crate::command::{Args, Value, parse};
 use crate::config::{Config, Master};
 use crate::dispatch::{Answer, ClusterView, Entrance, encoded};
@@ -22,12 +23,8 @@ use replies::Query;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
-
-/// redis-py tries the next Sentinel after LOADING, but after no other error.
-const NO_LEASE: &str = "LOADING This node has no lease from a majority: ask another Sentinel";
 
 /// What the Sentinel listeners of a node share.
 pub(super) struct Sentinels {
@@ -35,8 +32,6 @@ pub(super) struct Sentinels {
     /// The subscriptions of each Sentinel listener, by its index. They are apart from the node's
     /// channels and from each other, because each listener reports addresses of its own.
     channels: BTreeMap<u8, Arc<Channels>>,
-    /// Whether the node has had a lease since it started.
-    has_started: AtomicBool,
 }
 
 impl Sentinels {
@@ -44,17 +39,12 @@ impl Sentinels {
         let listeners = (0..).zip(entrances).filter(|(_, entrance)| entrance.is_sentinel);
         let new = || Arc::new(Channels::new(SENTINEL_SUBSCRIPTIONS_BYTES_MAX));
         let channels = listeners.map(|(index, _)| (index, new())).collect();
-        Sentinels { masters: config.sentinel.masters.clone(), channels, has_started: false.into() }
+        Sentinels { masters: config.sentinel.masters.clone(), channels }
     }
 
     /// The channels of a listener, if it is a Sentinel listener.
     pub(super) fn channels(&self, entrance: u8) -> Option<&Arc<Channels>> {
         self.channels.get(&entrance)
-    }
-
-    /// Notes whether the node has a lease now, and returns whether it ever had one.
-    fn note_lease(&self, is_leased: bool) -> bool {
-        self.has_started.fetch_or(is_leased, Ordering::Relaxed) || is_leased
     }
 
     /// Writes the reply to ROLE.
@@ -79,11 +69,9 @@ impl Server {
             false => Err(parse::unknown_command(args)),
         };
         let query = query.inspect_err(|text| out.error(text)).ok()?;
-        if !self.sentinels.note_lease(leased_view(&self.shared).is_some()) {
-            // Like a Sentinel that is not up yet. redis-rb would pass an error to its application,
-            // in every rolling restart.
-            return Some(Pause::Close);
-        }
+        // Without a lease the connection closes instead of getting the error. Every library then
+        // asks the next Sentinel, whereas redis-rb passes an error to its application.
+        session.client.set_closes_in_outage(true);
         let (peers, entrance, version) = (self.peers(), session.entrance, session.version);
         session.answer_later(async move {
             let databases: BTreeSet<_> = query.masters().iter().map(|one| one.database).collect();
@@ -137,7 +125,6 @@ impl Server {
         while !sentinels.channels.is_empty() {
             // A node without a lease may be out of date. It reports the difference afterwards.
             let view = leased_view(shared);
-            sentinels.note_lease(view.is_some());
             for (view, (entrance, channels)) in view.iter().cycle().zip(&sentinels.channels) {
                 let directory = directory(shared, view, *entrance);
                 for Master { name, database } in &sentinels.masters {
