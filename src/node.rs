@@ -17,6 +17,7 @@ mod memory;
 mod messages;
 mod neighbours;
 mod relay;
+mod removal;
 mod returned;
 mod shares;
 mod signals;
@@ -168,6 +169,9 @@ pub fn run_with(
     let given = cluster::Given { announced, snapshots: kept, damaged, server: server.clone() };
     let start = |of| Cluster::start(&config, of, &shared, given, &ready);
     let cluster = membership.filter(|_| !is_ending).map(start).transpose()?;
+    if cluster.is_some() {
+        runtime.spawn(removal::shed_when_empty(shared.clone()));
+    }
     shared.status.set_loading(is_ending);
     if cluster.is_none() && !is_ending {
         serve_alone(&ready, storage.is_some());

@@ -49,7 +49,7 @@ pub(crate) use commit::ReplyState;
 pub use context::NodeContext;
 pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
 pub(crate) use execute::{Retry, is_slow};
-pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings};
+pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings, Shedding};
 pub use pressure::WriteDelay;
 pub(crate) use queue::Queue;
 pub use remote::RemoteReplies;

@@ -100,7 +100,7 @@ pub struct NodeStatus {
 
 /// The lowest bits of the flags: a pause is active, the node is ending, it is loading data, it
 /// refuses writes, someone observes its commands, runs a script for too long, its memory limit
-/// leaves no space for data. The other bits count changes.
+/// leaves no space for data. Two bits hold the stage of [`Shedding`], and the others count changes.
 const PAUSED: u64 = 1;
 const ENDING: u64 = 2;
 const LOADING: u64 = 4;
@@ -108,7 +108,23 @@ const REFUSING: u64 = 8;
 const OBSERVED: u64 = 16;
 const BUSY: u64 = 32;
 const FULL: u64 = 64;
-const STEP: u64 = 128;
+const SHEDDING_SHIFT: u32 = 7;
+const SHEDDING: u64 = 3 << SHEDDING_SHIFT;
+const STEP: u64 = 512;
+
+/// How far a node that stops or is being removed has got with sending its standalone and Sentinel
+/// clients to other nodes. Each stage includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shedding {
+    /// They are served as usual.
+    Off,
+    /// Their blocking commands take no more elements from other nodes.
+    NoJobs,
+    /// Connections that neither block nor subscribe are closed between two commands.
+    Ordinary,
+    /// All their connections are closed.
+    All,
+}
 
 /// The flags at one time. Any change of the status makes them differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -154,6 +170,22 @@ impl NodeFlags {
     /// Whether no more commands are accepted.
     pub fn is_ending(self) -> bool {
         self.0 & ENDING != 0
+    }
+
+    /// Whether the node is ending, or closes some connections for another reason.
+    #[inline]
+    pub(crate) fn may_close_connections(self) -> bool {
+        self.0 & (ENDING | SHEDDING) != 0
+    }
+
+    /// The stage of sending clients to other nodes.
+    pub fn shedding(self) -> Shedding {
+        match (self.0 & SHEDDING) >> SHEDDING_SHIFT {
+            0 => Shedding::Off,
+            1 => Shedding::NoJobs,
+            2 => Shedding::Ordinary,
+            _ => Shedding::All,
+        }
     }
 }
 
@@ -315,11 +347,21 @@ impl NodeStatus {
         self.resumed.notify_waiters();
     }
 
-    /// Waits until the node is ending.
-    pub(crate) async fn ended(&self) {
+    /// Advances shedding to this stage, unless it is further already. [`Shedding::Off`] cancels it.
+    pub fn shed(&self, stage: Shedding) {
+        let next = |word: u64| {
+            let is_new = stage == Shedding::Off || stage > NodeFlags(word).shedding();
+            is_new.then_some(((word + STEP) & !SHEDDING) | (stage as u64) << SHEDDING_SHIFT)
+        };
+        let _ = self.flags.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        self.resumed.notify_waiters();
+    }
+
+    /// Waits until a condition on the end of the node or on shedding holds.
+    pub(crate) async fn until(&self, holds: impl Fn(NodeFlags) -> bool) {
         loop {
             let notified = self.resumed.notified();
-            if self.flags().is_ending() {
+            if holds(self.flags()) {
                 return;
             }
             notified.await;

@@ -255,7 +255,13 @@ impl Exchange {
                 }
                 let grace = Duration::from_millis(FORWARD_GRACE_MS);
                 let silent = "the node that owned the slot stopped responding and was failed over";
-                let outcome = timeout(grace, &mut ticket.outcome).await.ok().and_then(Result::ok);
+                let outcome = timeout(grace, &mut ticket.outcome).await.ok();
+                // After a handover the node is only late, and its reply may carry a popped job.
+                let is_up = self.look().is_some_and(|view| view.is_up(node));
+                if outcome.is_none() && is_up && passed_ms < FORWARD_WAIT_MS_MAX {
+                    continue;
+                }
+                let outcome = outcome.and_then(Result::ok);
                 return outcome.unwrap_or_else(|| Err(NotDone::unknown(silent)));
             }
         }

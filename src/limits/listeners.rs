@@ -19,3 +19,14 @@ pub const SENTINEL_SUBSCRIPTIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const SENTINEL_CONFIRM_MS_MAX: u64 = 1500;
 /// Longest time until the Sentinel port notices a change of the cluster.
 pub const SENTINEL_LOOK_MS: u64 = 100;
+
+/// Time between the last job that a leaving node delivers and the first connection that it closes.
+pub const SHED_GRACE_MS: u64 = 250;
+/// Longest wait for the connections of one stage of shedding to close.
+pub const SHED_STAGE_MS_MAX: u64 = 500;
+/// Time without a command after which a connection counts as idle meanwhile.
+pub const SHED_IDLE_MS: u64 = 100;
+/// Interval at which idle connections are closed.
+pub const SHED_STEP_MS: u64 = 10;
+/// Longest time until a node notices that it is being removed and stores nothing.
+pub const SHED_LOOK_MS: u64 = 1000;

@@ -4,6 +4,7 @@
 use crate::peer::{self, Answer};
 use parking_lot::Mutex;
 use std::io;
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -11,6 +12,8 @@ use tokio::sync::oneshot;
 /// The running thread. The transport limits how many calls a node may have open, and so the queue.
 pub(super) struct CallThread {
     runtime: Handle,
+    /// Each unanswered call holds a clone.
+    open: Arc<()>,
     /// The thread ends when the sender is dropped.
     running: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
 }
@@ -21,13 +24,25 @@ impl CallThread {
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
         let run = move || drop(runtime.block_on(stopped));
         let thread = thread::Builder::new().name(name.into()).spawn(run)?;
-        Ok(CallThread { runtime: handle, running: Mutex::new(Some((stop, thread))) })
+        Ok(CallThread {
+            runtime: handle,
+            open: Arc::default(),
+            running: Mutex::new(Some((stop, thread))),
+        })
     }
 
     /// Computes a reply on this thread. Calls start in the order in which they are passed in.
     pub(super) fn run(&self, reply: Answer) -> Answer {
-        let task = self.runtime.spawn(reply);
-        Box::pin(async move { task.await.ok()? })
+        let (task, open) = (self.runtime.spawn(reply), self.open.clone());
+        Box::pin(async move {
+            let _open = open;
+            task.await.ok()?
+        })
+    }
+
+    /// Whether every call so far has been answered.
+    pub(super) fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.open) == 1
     }
 
     /// Ends the thread. Calls that are unfinished or arrive later get no reply.

@@ -156,7 +156,7 @@ impl Cluster {
         })
         .map_err(NodeError::System)?;
         let voter = voter(config, &control);
-        let known = Known::new(voter, shared.clone(), followers, heard, &replicator);
+        let known = Known::new(voter, shared.clone(), followers, heard, &replicator, &call_thread);
         introduce(&known, &server);
         if shared.log.is_none() {
             shared.engine.start_log();
@@ -548,7 +548,8 @@ impl Glue {
     fn extend_lease(&self, lease: control::Lease) {
         let leased = clock::boot_millis() < lease.until_ms;
         self.shared.tracking.set_served(leased);
-        let serves = self.served.get() && leased && !self.shared.status.flags().is_ending();
+        let stays = !self.shared.status.flags().may_close_connections();
+        let serves = self.served.get() && leased && stays;
         let is_leaving = self.copies.leaving.load(Ordering::Acquire);
         let serves = serves && self.returned.get().admits && !is_leaving;
         self.ready.store(serves, Ordering::Release);

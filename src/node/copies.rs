@@ -6,6 +6,8 @@
 //! answer   copies u32, of the group that has the fewest
 //! ```
 
+use super::call_thread::CallThread;
+use super::handovers;
 use super::shares::{self, Shares};
 use super::vote::{self, Vote};
 use crate::clock;
@@ -61,6 +63,7 @@ pub(super) struct Known {
     /// See [`super::returned`].
     pub(super) settled: Arc<AtomicBool>,
     reported: Arc<Mutex<LastReport>>,
+    calls: Arc<CallThread>,
 }
 
 /// Other nodes' reports on the replicas of the groups that they lead, with their times.
@@ -199,6 +202,7 @@ impl Copies for Known {
             while known.is_telling(clock::boot_millis() - begun) {
                 sleep(Duration::from_millis(HANDOVER_LOOK_MS)).await;
             }
+            handovers::finish_calls(&known.shared, &known.endpoint, &known.calls).await;
             if let Some(control) = &known.voter {
                 known.leave_vote(control).await;
             }
@@ -223,10 +227,23 @@ impl Known {
         followers: Arc<Followers>,
         heard: Arc<Heard>,
         replicator: &Replicator,
+        calls: &Arc<CallThread>,
     ) -> Known {
         let (endpoint, leave) = (replicator.endpoint().clone(), replicator.leaver());
         let (leaving, settled, reported) = Default::default();
-        Known { shared, followers, heard, endpoint, leave, voter, leaving, settled, reported }
+        let calls = calls.clone();
+        Known {
+            shared,
+            followers,
+            heard,
+            endpoint,
+            leave,
+            voter,
+            leaving,
+            settled,
+            reported,
+            calls,
+        }
     }
 
     /// Announces to the other nodes whether this one is shutting down. A node that misses this

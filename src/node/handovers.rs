@@ -6,6 +6,7 @@
 //! answer   nothing, once the answering node announces that topology or a later one to clients
 //! ```
 
+use super::call_thread::CallThread;
 use crate::clock;
 use crate::limits::{HANDOVER_LOOK_MS, HANDOVER_MS_MAX};
 use crate::peer::{Answer, Endpoint};
@@ -15,6 +16,7 @@ use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::topology::Topology;
+use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +84,29 @@ pub(super) async fn ask(endpoint: Endpoint, node: NodeId, version: u64) -> (Node
         }
     }
     (node, version)
+}
+
+/// Waits for a limited time until no node sends commands or Sentinel clients for the groups that
+/// this one has handed over, and the forwarded commands have their replies. A command that is under
+/// way when the links close may or may not have been executed, as far as its sender knows.
+pub(super) async fn finish_calls(shared: &Shared, endpoint: &Endpoint, calls: &CallThread) {
+    let Some(view) = shared.views.get().filter(|view| view.is_leased()) else { return };
+    let body = Bytes::copy_from_slice(&view.topology().version().to_le_bytes());
+    let longest = Duration::from_millis(HANDOVER_MS_MAX);
+    let mut nodes: Vec<NodeId> = view.state().nodes.keys().copied().collect();
+    nodes.retain(|node| *node != view.me() && view.is_up(*node) && endpoint.ready(*node).is_ok());
+    let ask_all = || {
+        join_all(nodes.iter().map(|node| endpoint.call(*node, VIEW_CALL, body.clone(), longest)))
+    };
+    let finished = async {
+        ask_all().await;
+        while !calls.is_idle() {
+            sleep(Duration::from_millis(HANDOVER_LOOK_MS)).await;
+        }
+        // The last replies arrive within this round trip.
+        ask_all().await;
+    };
+    let _ = timeout(longest, finished).await;
 }
 
 /// Answers a call.

@@ -54,6 +54,13 @@ async fn leave(shared: &Shared) {
     }
 }
 
+/// On a node of a cluster, sends standalone and Sentinel clients to the other nodes.
+async fn shed(shared: &Shared) {
+    if shared.others.copies.get().is_some() {
+        shared.shed_clients().await;
+    }
+}
+
 /// Cancels the stop of a node.
 fn stay(shared: &Shared, then: Then) {
     if let Some(copies) = shared.others.copies.get().filter(|_| then == Then::End) {
@@ -141,6 +148,7 @@ impl Server {
                     if let Err(error) = saved {
                         ending.note_unsaved(&error);
                     }
+                    shed(&shared).await;
                     // The connection closes with all others, without a reply.
                     ending.end();
                     Bytes::new()
@@ -165,13 +173,15 @@ impl Server {
         let (shared, ending) = (self.shared.clone(), self.ending.clone());
         (snapshots.is_some() || shared.others.copies.get().is_some()).then_some(async move {
             leave(&shared).await;
-            let Some(snapshots) = snapshots else { return };
-            let (held, saved) = save_last(shared, &snapshots).await;
-            if let Err(error) = saved {
-                ending.note_unsaved(&error);
+            if let Some(snapshots) = snapshots {
+                let (held, saved) = save_last(shared.clone(), &snapshots).await;
+                if let Err(error) = saved {
+                    ending.note_unsaved(&error);
+                }
+                // No more writes are accepted.
+                std::mem::forget(held);
             }
-            // No more writes are accepted.
-            std::mem::forget(held);
+            shed(&shared).await;
         })
     }
 
@@ -185,6 +195,7 @@ impl Server {
         let (shared, ending) = (self.shared.clone(), self.ending.clone());
         session.answer_later(async move {
             leave(&shared).await;
+            shed(&shared).await;
             // The connection closes with all others, without a reply.
             ending.end();
             Bytes::new()

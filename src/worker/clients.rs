@@ -279,6 +279,11 @@ impl Client {
         }
     }
 
+    /// Asks the connection's worker to give it a turn.
+    pub(super) fn ring(&self) {
+        self.bell.lock().iter().for_each(Bell::ring);
+    }
+
     /// Notes whether messages wait for the connection. If this is new, its worker is woken.
     pub(super) fn set_mail(&self, waits: bool) {
         if self.pulse.mail.swap(waits, Ordering::Relaxed) != waits
@@ -407,9 +412,9 @@ impl Clients {
         clients.values().filter_map(|c| judge(c).map(|reason| (c.clone(), reason))).collect()
     }
 
-    /// Whether a client of this worker has unread replies.
-    pub(super) fn any_behind(&self, worker: usize) -> bool {
-        self.by_worker[worker].lock().values().any(|client| client.output_bytes.get() > 0)
+    /// Whether any client of this worker matches.
+    pub(super) fn any(&self, worker: usize, matches: impl Fn(&Client) -> bool) -> bool {
+        self.by_worker[worker].lock().values().any(|client| matches(client))
     }
 
     /// Accepts a client unless there are already `clients_max`.

@@ -11,6 +11,7 @@ mod pipeline;
 mod scheduler;
 mod services;
 mod session;
+mod shedding;
 mod slowlog;
 
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
@@ -40,6 +41,7 @@ use crate::spare::Spare;
 use connection::accept;
 use connection::gate::{self, Gate};
 use connection::log_limiter::LogLimiter;
+use connection::socket::is_delivered;
 use pipeline::batch::Tools;
 use scheduler::connections::{self, Connections};
 use scheduler::handover::{self, Newcomer};
@@ -255,15 +257,24 @@ fn late(worker: Weak<Worker>) -> impl Fn(Lateness) {
     }
 }
 
-/// Waits for a limited time until all replies were sent. That includes those of other nodes, which
-/// may carry a job that was popped.
+/// Waits for a limited time until the clients' systems have received all replies, since closing a
+/// socket with unread input discards the rest. That includes the replies of other nodes, which may
+/// carry a job that was popped.
 async fn drain(worker: &Worker) {
     let until = clock::monotonic_nanos() + limits::DRAIN_MS_MAX * 1_000_000;
     let step = Duration::from_millis(limits::DRAIN_STEP_MS);
-    // Everything that was read before the end has been answered by then.
-    tokio::time::sleep(step).await;
-    let is_busy = || worker.forwarding.get() > 0 || worker.shared.clients.any_behind(worker.index);
-    while clock::monotonic_nanos() < until && is_busy() {
+    // Messages may arrive without end, so subscribers are not waited for.
+    let is_behind = |client: &Client| {
+        client.output_bytes.get() > 0 || !client.is_subscriber() && !is_delivered(client.fd)
+    };
+    let mut was_idle = false;
+    while clock::monotonic_nanos() < until {
+        let is_idle =
+            worker.forwarding.get() == 0 && !worker.shared.clients.any(worker.index, is_behind);
+        // Twice, because a connection whose wait has just ended replies in its next turn.
+        if std::mem::replace(&mut was_idle, is_idle) && is_idle {
+            return;
+        }
         tokio::time::sleep(step).await;
     }
 }

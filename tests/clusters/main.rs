@@ -26,6 +26,7 @@ mod forward_waiters;
 mod full_nodes;
 mod functions;
 mod held_shards;
+mod job_queues;
 mod large_groups;
 mod messages;
 mod one_node;

@@ -49,6 +49,7 @@ mod script_transactions;
 #[cfg(feature = "scripts")]
 mod scripts;
 mod signals;
+mod stopping;
 mod stored_databases;
 mod streams;
 mod surroundings;

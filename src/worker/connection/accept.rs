@@ -136,6 +136,9 @@ pub(crate) fn admit(worker: &Rc<Worker>, stream: TcpStream, entry: Entry, entran
         let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive(idle));
     }
     let session = Session::new(entry.client().clone(), entrance, &worker.shared);
+    if session.client.is_shed(worker.shared.status.flags()) {
+        return;
+    }
     Connection::new(stream, worker.clone(), session, entry).begin();
 }
 

@@ -128,6 +128,18 @@ impl Connection {
         self.ready = true;
     }
 
+    /// Lets an idle connection find out in its next turn that shedding has reached it. One that has
+    /// just sent a command gets the reply first.
+    pub(crate) fn wake_if_shed(&mut self) {
+        if self.is_shed() && self.rests() && !self.socket.has_input_by_now() {
+            self.wake();
+        }
+    }
+
+    fn is_shed(&self) -> bool {
+        self.client().is_shed(self.worker.shared.status.flags())
+    }
+
     /// Reads before the connection's turn, if that would be its first action. `turn_with` must
     /// follow.
     #[inline]

@@ -2,9 +2,10 @@
 
 use super::backlog::Backlog;
 use mio::event::Event;
+use socket2::SockRef;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::task::{Poll, ready};
 
 /// What a socket is ready for.
@@ -47,6 +48,14 @@ impl Ready {
             ended: self.ended | other.ended,
         }
     }
+}
+
+/// Whether the peer's system has acknowledged everything that was written to a socket.
+pub(crate) fn is_delivered(socket: RawFd) -> bool {
+    let mut unacknowledged: libc::c_int = 0;
+    // SAFETY: this request changes nothing, and writes at most one `c_int`.
+    let result = unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut unacknowledged) };
+    result != 0 || unacknowledged == 0
 }
 
 impl Socket {
@@ -138,12 +147,7 @@ impl Socket {
 
     /// Whether the client's system has acknowledged everything that was written.
     pub(crate) fn is_delivered(&self) -> bool {
-        let mut unacknowledged: libc::c_int = 0;
-        // SAFETY: the descriptor is open, and this request writes one `c_int`.
-        let result = unsafe {
-            libc::ioctl(self.stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut unacknowledged)
-        };
-        result != 0 || unacknowledged == 0
+        is_delivered(self.stream.as_raw_fd())
     }
 
     /// Whether reading is worth a try; if not, an event will come.
@@ -172,6 +176,11 @@ impl Socket {
                 Ok(n) => n == 0,
                 Err(error) => !matches!(error.kind(), WouldBlock | Interrupted),
             }
+    }
+
+    /// Whether the system has unread input. Takes a system call.
+    pub(crate) fn has_input_by_now(&self) -> bool {
+        self.stream.peek(&mut [0]).is_ok_and(|n| n > 0)
     }
 
     /// Writes as much as the system accepts; 0 if nothing now.
@@ -212,6 +221,12 @@ impl Socket {
                 Err(e) => return Err(e),
             }
         }
+    }
+
+    /// Holds back short writes until [`Socket::end_writing`], so that the client receives both at
+    /// once. The system sends them after 200 ms in any case.
+    pub(crate) fn send_with_end(&self) {
+        let _ = SockRef::from(&self.stream).set_tcp_cork(true);
     }
 
     /// Tells the client that no more data will follow.

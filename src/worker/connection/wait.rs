@@ -83,7 +83,7 @@ impl Connection {
             }
             Pause::Move(_) => return false,
             Pause::Close => {
-                self.goodbye(Linger::WhileWriting).await;
+                self.close().await;
                 return false;
             }
             Pause::Broken(error) => {
@@ -218,7 +218,8 @@ impl Connection {
             drop(waiting);
             let is_left = matches!(&pending.on_hang_up, OnHangUp::Raise(it) if it.is_raised());
             if is_left && is_first && part.is_none() {
-                if self.worker.shared.status.flags().is_ending() {
+                if self.worker.shared.status.flags().is_ending() || self.is_shed() {
+                    self.close().await;
                     return false;
                 }
                 // The commands behind it are not executed, as if it had waited on this node.
@@ -226,6 +227,11 @@ impl Connection {
                 return false;
             }
             is_first = false;
+            let transaction = self.state.session.transaction.as_ref();
+            if self.is_shed() && transaction.is_none_or(|it| it.is_queueing()) {
+                // Pools check a connection before they use it, and then find it closed for certain.
+                self.socket.send_with_end();
+            }
             let Some(bytes) = part else { break };
             if bytes.is_empty() {
                 self.log_close("cannot fetch the rest of a reply from another node");
@@ -270,10 +276,10 @@ impl Connection {
             }
             OnHangUp::Raise(hang_up) => {
                 // A node that stops sends no further request either, and delivers the last reply.
-                let shared = self.worker.shared.clone();
+                let (shared, client) = (self.worker.shared.clone(), self.client().clone());
                 tokio::select! {
                     _ = self.until_taker_gone(sends_mail) => {}
-                    () = shared.status.ended() => {}
+                    () = shared.status.until(|it| it.is_ending() || client.is_shed(it)) => {}
                 }
                 hang_up.raise();
             }
@@ -355,6 +361,12 @@ impl Connection {
         if self.answer(|out| out.error(&format!("ERR {error}"))).is_ok() {
             self.goodbye(linger).await;
         }
+    }
+
+    /// Ends the connection after its replies. Shedding waits for that, so it does not linger then.
+    pub(crate) async fn close(&mut self) {
+        let linger = if self.is_shed() { Linger::UntilDelivered } else { Linger::WhileWriting };
+        self.goodbye(linger).await;
     }
 
     /// Ends the connection with an error.

@@ -143,7 +143,8 @@ pub(crate) fn process(
     }
     loop {
         state.look(worker);
-        if state.node_flags.is_ending() {
+        let flags = state.node_flags;
+        if flags.may_close_connections() && state.session.must_close(flags, at < buffer.len()) {
             return Processed::paused(at, Pause::Close);
         }
         let mut end = decode(state, tools, buffer, at);

@@ -166,11 +166,17 @@ impl Connection {
                 None => ticket.woken().await,
             }
         };
+        let (shared, client) = (self.worker.shared.clone(), self.client().clone());
+        let is_shed = shared.status.until(|flags| client.is_shed(flags));
         let is_there = tokio::select! {
             biased;
             // What a client that has hung up takes would be lost.
             gone = self.until_taker_gone(true) => gone == Gone::Behind,
             () = over => true,
+            () = is_shed, if client.closes_in_outage() => {
+                self.close().await;
+                false
+            }
         };
         drop(waiting);
         is_there

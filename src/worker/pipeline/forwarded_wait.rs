@@ -8,7 +8,7 @@ use super::blocked::{Blocked, wants_of};
 use crate::command::parse::{self, Action};
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
-use crate::dispatch::{Caller, Notice, Registration, RemoteWait, WaitKeys, Wants};
+use crate::dispatch::{Caller, Notice, Registration, RemoteWait, Shedding, WaitKeys, Wants};
 use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope};
 use crate::worker::Later;
@@ -178,6 +178,14 @@ impl Waiting {
         let (mut step, mut is_again) = (WAIT_AGAIN_MS_MIN, false);
         loop {
             for i in 0..self.requests.len() {
+                if sender.gets_no_jobs() {
+                    // Its turn passes to the clients of other nodes.
+                    self.requests[i].registration = None;
+                    match self.cut_short(&blank) {
+                        Break(reply) => return whole(reply),
+                        Continue(()) => continue,
+                    }
+                }
                 if is_again {
                     let is_due = self.requests[i].is_due(&sender, &blank).await;
                     match (is_due, self.cut_short(&blank)) {
@@ -259,6 +267,12 @@ struct Sender {
 }
 
 impl Sender {
+    /// Whether this is a standalone client that the node is about to disconnect.
+    fn gets_no_jobs(&self) -> bool {
+        self.caller.numbering.zero.is_pinned()
+            && self.shared.status.flags().shedding() >= Shedding::NoJobs
+    }
+
     fn send<'w>(
         &self,
         blank: &Forwarding,

@@ -74,7 +74,8 @@ impl std::fmt::Debug for State {
 /// Connections of a worker that should end or have messages; any thread can add to it.
 #[derive(Debug, Default)]
 pub(crate) struct Called {
-    /// Indexes of these connections, each at most once for either reason.
+    /// Indexes of these connections, each at most once for either reason and for each step of
+    /// shedding.
     indexes: Mutex<Vec<usize>>,
     wake: Notify,
 }
@@ -340,9 +341,10 @@ impl Connections {
 
     /// Gives a called connection a turn, or ends it if this was requested.
     fn answer(&self, index: usize) {
-        let table = self.table.borrow();
-        match table.states.get(index) {
-            Some(State::Here(_)) => {
+        let mut table = self.table.borrow_mut();
+        match table.states.get_mut(index) {
+            Some(State::Here(connection)) => {
+                connection.wake_if_shed();
                 drop(table);
                 // A turn checks this first.
                 self.wake(index);

@@ -1,0 +1,82 @@
+//! Sends standalone and Sentinel clients away from a node that stops or is being removed. They know
+//! no redirects, and look for another node only when their connection closes.
+//!
+//! The order matters to job queues, which use several connections. Celery records each job that
+//! BRPOP returns over a second connection, and loses the job if that closes in between. When the
+//! blocked connection closes, it puts its prefetched jobs back, over whichever connection still
+//! seems to be open. So jobs stop first, then ordinary connections close, and blocked ones last.
+
+use super::Shared;
+use super::clients::Client;
+use super::session::Session;
+use crate::clock;
+use crate::command::spec::{self, Flag};
+use crate::dispatch::{NodeFlags, Shedding};
+use crate::limits::{SHED_GRACE_MS, SHED_IDLE_MS, SHED_STAGE_MS_MAX, SHED_STEP_MS};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+impl Shared {
+    /// Closes all standalone and Sentinel connections, and new ones from now on. Every command that
+    /// was executed gets its reply first. Waits for a limited time until they are closed.
+    pub async fn shed_clients(&self) {
+        self.status.shed(Shedding::NoJobs);
+        if self.clients.all().iter().any(|client| client.closes_in_outage()) {
+            sleep(Duration::from_millis(SHED_GRACE_MS)).await;
+        }
+        for stage in [Shedding::Ordinary, Shedding::All] {
+            self.status.shed(stage);
+            let _ = timeout(Duration::from_millis(SHED_STAGE_MS_MAX), self.close_shed()).await;
+        }
+    }
+
+    /// Gives a turn to the idle connections that are due, until all have closed. A busy one closes
+    /// together with its next reply, when no command of it can be under way.
+    async fn close_shed(&self) {
+        loop {
+            let (mut due, flags) = (self.clients.all(), self.status.flags());
+            due.retain(|client| client.is_shed(flags));
+            if due.is_empty() {
+                return;
+            }
+            let busy_since = clock::monotonic_nanos().saturating_sub(SHED_IDLE_MS * 1_000_000);
+            let is_all = flags.shedding() == Shedding::All;
+            due.retain(|client| is_all || client.heard_nanos.get() < busy_since);
+            due.into_iter().for_each(|client| client.ring());
+            sleep(Duration::from_millis(SHED_STEP_MS)).await;
+        }
+    }
+}
+
+impl Client {
+    /// Whether shedding has reached this connection.
+    pub(super) fn is_shed(&self, flags: NodeFlags) -> bool {
+        let blocks = |id| spec::by_id(id).flags.contains(Flag::Blocking);
+        match flags.shedding() {
+            Shedding::Off | Shedding::NoJobs => false,
+            Shedding::Ordinary => {
+                let is_last = self.is_sentinel()
+                    || self.is_subscriber()
+                    || self.last_command().is_some_and(blocks);
+                self.closes_in_outage() && !is_last
+            }
+            Shedding::All => self.closes_in_outage() || self.is_sentinel(),
+        }
+    }
+}
+
+impl Session {
+    /// Whether the connection closes instead of executing another command. `has_input` is whether
+    /// one has been received.
+    #[cold]
+    pub(super) fn must_close(&self, flags: NodeFlags, has_input: bool) -> bool {
+        // Another node has executed the transaction, and the next command writes its reply. A
+        // client that did not get it would send the transaction again.
+        if has_input && self.transaction.as_ref().is_some_and(|it| it.has_asked()) {
+            return false;
+        }
+        let is_at_rest = !has_input && self.transaction.is_none();
+        flags.is_ending()
+            || self.client.is_shed(flags) && (is_at_rest || flags.shedding() == Shedding::All)
+    }
+}
