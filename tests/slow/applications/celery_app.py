@@ -54,5 +54,9 @@ if __name__ == "__main__":
         case ["enqueue", first, count]:
             for number in range(int(first), int(first) + int(count)):
                 record.delay(number)
+        case ["trickle", first, count]:
+            for number in range(int(first), int(first) + int(count)):
+                record.delay(number)
+                support.dawdle()
         case ["work"]:
             app.worker_main(WORKER)

@@ -2,8 +2,8 @@
 //! Those that are not installed say "not run".
 //!
 //! Their scripts take the port of a server from `PORT`, or those of Sentinels from
-//! `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`, and work
-//! slowly until `$JOBS_DIR/hurry` exists.
+//! `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`. They and
+//! the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
 
 use crate::cluster_nodes::{Nodes, answered, within};
 use crate::common::{Client, Node};
@@ -17,8 +17,9 @@ use tempfile::TempDir;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow/applications");
 const JOBS: usize = 2000;
-/// Most jobs that are lost between BRPOP and a worker when its connections close: one for each of
-/// two threads and three restarts.
+/// Jobs that are enqueued during planned operations.
+const LATE_JOBS: usize = 500;
+/// Most jobs that are lost between BRPOP and a worker when the primary is killed.
 const JOBS_IN_TRANSIT_MAX: usize = 6;
 
 /// An application that is installed.
@@ -69,9 +70,12 @@ impl Application {
     }
 
     fn run(&self, args: &[&str]) {
-        let mut process = self.start(args);
+        self.finish(self.start(args));
+    }
+
+    fn finish(&self, mut process: Process) {
         within(self.name, || process.0.try_wait().expect("a child").is_some());
-        assert!(process.0.wait().expect("a child").success(), "{} {args:?}", self.name);
+        assert!(process.0.wait().expect("a child").success(), "{} failed", self.name);
     }
 
     fn read(&self, file: &str) -> String {
@@ -144,63 +148,82 @@ fn applications_work_on_the_standalone_port_of_a_node_that_forwards() {
     check_all(nodes.standalone_port(primary(&nodes) % 3 + 1));
 }
 
-/// Enqueues jobs, calls `disturb` while the workers are at them, and waits until they are done.
-fn work_through(
-    applications: &[Application],
-    nodes: &mut Nodes,
-    numbers: Range<usize>,
-    disturb: impl FnOnce(&mut Nodes),
-) {
-    let hurry = |application: &Application| application.dir.path().join("hurry");
+/// Enqueues jobs, and waits until the workers are at them and a replica has them.
+fn fill(applications: &[Application], nodes: &Nodes, numbers: &Range<usize>) {
     let (first, count) = (numbers.start.to_string(), numbers.len().to_string());
     std::thread::scope(|scope| {
         for application in applications {
-            let _ = fs::remove_file(hurry(application));
+            let _ = fs::remove_file(application.dir.path().join("hurry"));
             scope.spawn(|| {
                 application.run(&["enqueue", &first, &count]);
-                within("the first job", || application.done(&numbers) > 0);
+                within("the first job", || application.done(numbers) > 0);
             });
         }
     });
     let mut client = connect(nodes.standalone_port(primary(nodes)));
     assert_eq!(answered(&mut client, &["WAIT", "1", "0"]), ":1");
-    disturb(nodes);
+}
+
+fn hurry(applications: &[Application]) {
     for application in applications {
-        fs::write(hurry(application), "").expect("a file");
-    }
-    for application in applications {
-        within(application.name, || {
-            application.done(&numbers) + JOBS_IN_TRANSIT_MAX >= numbers.len()
-        });
+        fs::write(application.dir.path().join("hurry"), "").expect("a file");
     }
 }
 
+/// Restarts every node, adds a fourth one, and removes the primary.
+fn operate(nodes: &mut Nodes, seeds: &[String]) {
+    // Beginning with the primary, at least two of the nodes are primary when they stop.
+    let first = primary(nodes);
+    for number in (0..3).map(|i| (first + i - 1) % 3 + 1) {
+        nodes.stop(number);
+        nodes.start_with_seeds(number, seeds);
+        nodes.until_well();
+    }
+    let removed = primary(nodes);
+    nodes.start_with_seeds(4, seeds);
+    nodes.until_well();
+    nodes.operate(4, &["config", "set", "linger=1h"]);
+    nodes.operate(4, &["remove", &removed.to_string(), "--timeout", "200"]);
+    nodes.kill(removed);
+}
+
 #[test]
-fn sentinel_workers_carry_on_after_a_failover_and_a_rolling_restart() {
-    let mut nodes = Nodes::with_default_timeouts(3, &[]);
+fn sentinel_workers_survive_a_failover_and_lose_no_job_in_planned_operations() {
+    let mut nodes = Nodes::prepare(4, &["cluster.join=certificate"], (0, ""));
+    let seeds = nodes.control_addresses()[..3].to_vec();
+    (1..=3).for_each(|number| nodes.start_with_seeds(number, &seeds));
+    nodes.until_well();
     let ports = [1, 2, 3].map(|number| nodes.sentinel_port(number).to_string()).join(" ");
     let find = |name| Application::find(name, ("SENTINEL_PORTS", ports.clone()));
     let applications: Vec<_> = ["celery", "sidekiq"].into_iter().filter_map(find).collect();
-    let killed = primary(&nodes);
     let mut workers: Vec<_> = applications.iter().map(|one| one.start(&["work"])).collect();
 
-    work_through(&applications, &mut nodes, 0..JOBS, |nodes| {
-        nodes.kill(killed);
-    });
+    fill(&applications, &nodes, &(0..JOBS));
+    let killed = primary(&nodes);
+    nodes.kill(killed);
+    hurry(&applications);
     for application in &applications {
+        within(application.name, || application.done(&(0..JOBS)) + JOBS_IN_TRANSIT_MAX >= JOBS);
         eprintln!("{} paused for {:.2} s", application.name, application.longest_pause());
     }
 
-    nodes.start_one(killed);
+    nodes.start_with_seeds(killed, &seeds);
     nodes.until_well();
     nodes.steady_from_now();
     nodes.hurry();
-    work_through(&applications, &mut nodes, JOBS..JOBS + JOBS / 2, |nodes| {
-        for number in 1..=3 {
-            nodes.stop(number);
-            nodes.start_one(number);
-            nodes.until_well();
-        }
-    });
+    fill(&applications, &nodes, &(JOBS..2 * JOBS));
+    let logged: Vec<_> = applications.iter().map(|one| one.read("log").len()).collect();
+    let trickle = ["trickle", &(2 * JOBS).to_string(), &LATE_JOBS.to_string()];
+    let producers: Vec<_> = applications.iter().map(|one| one.start(&trickle)).collect();
+    operate(&mut nodes, &seeds);
+    hurry(&applications);
+    for ((application, producer), logged) in applications.iter().zip(producers).zip(logged) {
+        application.finish(producer);
+        let numbers = JOBS..2 * JOBS + LATE_JOBS;
+        within(application.name, || application.done(&numbers) == numbers.len());
+        // Celery reports each reconnect as a warning.
+        let log = application.read("log").split_off(logged);
+        assert!(!log.contains("ERROR") && !log.contains("CRITICAL"), "{}", application.name);
+    }
     assert!(workers.iter_mut().all(|worker| worker.0.try_wait().expect("a child").is_none()));
 }

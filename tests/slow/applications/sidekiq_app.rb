@@ -17,11 +17,13 @@ Sidekiq.logger.level = Logger::WARN
 Sidekiq.configure_client { |config| config.redis = REDIS }
 Sidekiq.configure_server { |config| config.redis = REDIS }
 
+def dawdle = File.exist?(File.join(ENV["JOBS_DIR"], "hurry")) || sleep(0.05)
+
 class Record
   include Sidekiq::Worker
 
   def perform(number)
-    sleep 0.05 unless File.exist?(File.join(ENV["JOBS_DIR"], "hurry"))
+    dawdle
     File.write(DONE, "#{number} #{Time.now.to_f}\n", mode: "a")
   end
 end
@@ -57,6 +59,7 @@ if $PROGRAM_NAME == __FILE__
   case ARGV
   in ["check"] then check
   in ["enqueue", first, count] then count.to_i.times { |i| Record.perform_async(first.to_i + i) }
+  in ["trickle", first, count] then count.to_i.times { |i| Record.perform_async(first.to_i + i); dawdle }
   in ["work"] then exec(*WORKER)
   end
 end

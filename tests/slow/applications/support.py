@@ -12,12 +12,15 @@ SENTINEL_PORTS = os.environ.get("SENTINEL_PORTS", "").split()
 SECONDS_MAX = 60
 
 
+def dawdle() -> None:
+    if not Path(os.environ["JOBS_DIR"], "hurry").exists():
+        time.sleep(0.05)
+
+
 def record(number):
     """The job of the failover test. It does not use the server that is being tested."""
-    directory = Path(os.environ["JOBS_DIR"])
-    if not (directory / "hurry").exists():
-        time.sleep(0.05)
-    with open(directory / "done", "a") as done:
+    dawdle()
+    with open(Path(os.environ["JOBS_DIR"], "done"), "a") as done:
         done.write(f"{number} {time.time()}\n")
 
 
