@@ -283,6 +283,8 @@ pub const KEEPALIVE_PROBES: u32 = 3;
 pub const UPKEEP_MS_MIN: u64 = 10;
 /// The same of an idle one.
 pub const UPKEEP_MS_MAX: u64 = 100;
+/// The same for the shard of a pinned database that holds no memory.
+pub const UPKEEP_UNUSED_MS: u64 = 1000;
 /// Steps of upkeep in a row before the timer is asked again.
 pub const UPKEEP_ROUNDS_MAX: u32 = 64;
 /// Longest wait of upkeep for a shard that another thread uses.

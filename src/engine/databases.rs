@@ -76,6 +76,12 @@ impl Engine {
         self.shards_of(self.database)
     }
 
+    /// Whether a shard belongs to a pinned database that holds no memory. Takes no lock.
+    pub fn is_unused(&self, shard: usize) -> bool {
+        let database = self.layout.groups(shard).database();
+        database.is_pinned() && self.pool.share(database).charged() == 0
+    }
+
     /// Indexes of the shards of all databases.
     pub fn all_shards(&self) -> Range<usize> {
         self.layout.all()

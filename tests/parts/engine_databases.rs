@@ -271,3 +271,12 @@ fn a_locked_database_holds_up_neither_eviction_nor_the_log_of_the_others() {
     fill(&engine, 0, "set a# *", (LIMIT, 1000));
     assert!(engine.data_bytes() <= LIMIT + LIMIT / 8 + MIB);
 }
+
+#[test]
+fn only_pinned_databases_without_memory_are_unused() {
+    let engine = engine(&[]);
+    let used = || engine.all_shards().filter(|shard| !engine.is_unused(*shard)).collect::<Vec<_>>();
+    assert_eq!(used(), [0, 1]);
+    write(&engine, 3, "SET key *", 10);
+    assert_eq!(used(), [0, 1, engine.shards_of(db(3)).start]);
+}

@@ -1,5 +1,4 @@
 //! Maintains home shards between commands: expiry, cleaning and releasing memory, in small steps.
-//! Knows no socket.
 
 use crate::clock;
 use crate::limits;
@@ -16,17 +15,25 @@ pub(crate) async fn upkeep(worker: Rc<Worker>) {
     let mut pace_ms = limits::UPKEEP_MS_MIN;
     let mut batches_before = 0;
     let (mut rest_ms, mut was_busy) = (0, true);
+    let (mut due, mut more, mut unused_ms) = (Vec::new(), false, 0);
     loop {
         tokio::time::sleep(Duration::from_millis(pace_ms)).await;
         let metrics = worker.metrics();
         metrics.beat(clock::monotonic_nanos());
         clock::compare();
-        let mut more = step(&worker, &home);
+        unused_ms += pace_ms;
+        let includes_unused = unused_ms >= limits::UPKEEP_UNUSED_MS;
+        if includes_unused {
+            unused_ms = 0;
+        }
+        due.clear();
+        due.extend(home.iter().filter(|s| more || includes_unused || !engine.is_unused(**s)));
+        more = step(&worker, &due);
         let mut rounds = 0;
         while more && rounds < limits::UPKEEP_ROUNDS_MAX {
             // Connections with work to do have priority.
             tokio::task::yield_now().await;
-            more = step(&worker, &home);
+            more = step(&worker, &due);
             rounds += 1;
         }
         let batches = metrics.batches.get();
@@ -48,15 +55,15 @@ pub(crate) async fn upkeep(worker: Rc<Worker>) {
     }
 }
 
-/// Performs one bounded step on each home shard, and returns whether there is more to do.
-fn step(worker: &Worker, home: &[usize]) -> bool {
+/// Performs one bounded step on each of these shards, and returns whether there is more to do.
+fn step(worker: &Worker, shards: &[usize]) -> bool {
     if worker.shared.status.flags().is_loading() {
         // While data is loading, time follows its log: items past their deadline may receive
         // another one from a later record.
         return false;
     }
     let mut more = false;
-    for shard in home {
+    for shard in shards {
         // The clients of this worker do not wait for a script that runs on another one.
         let wait = Duration::from_micros(limits::UPKEEP_LOCK_US_MAX);
         let Some(mut locked) = worker.shared.engine.lock_soon(*shard, wait) else { continue };

@@ -475,8 +475,12 @@ impl Segments {
     pub(super) fn expired(&self, now: Time) -> Option<u32> {
         let sealed = self.deadlines.first().filter(|(latest, _)| *latest <= now);
         sealed.map(|&(_, id)| id).or_else(|| {
-            let mut open = self.open.iter().flat_map(|r| &r[1..]).copied().filter(|&s| s != NONE);
-            open.find(|&s| self.get(s).live_items > 0 && self.get(s).deadline_max <= now)
+            let is_expired =
+                |s: u32| s != NONE && self.get(s).live_items > 0 && self.get(s).deadline_max <= now;
+            // Most regions have no open segment with a TTL, which a branch-free pass finds out.
+            let has_any = |ids: &&[u32]| ids.iter().fold(false, |any, &s| any | (s != NONE));
+            let mut regions = self.open.iter().map(|ids| &ids[1..]).filter(has_any);
+            regions.find_map(|ids| ids.iter().copied().find(|&s| is_expired(s)))
         })
     }
 
