@@ -123,11 +123,12 @@ impl Dispatch<'_> {
             (Origin::Client, Some(worker)) => {
                 worker.metrics.batch(&tally.commands, mean);
                 let (shards, mut time) = (self.node.engine.shard_count(), Some(mean));
-                // A run is empty if its first command had to take the slow path. Pinned databases
-                // are not listed among the shards.
-                let runs = tally.runs.iter().filter(|(shard, count)| *count > 0 && *shard < shards);
-                for (shard, operations) in runs {
-                    worker.metrics.shard_run(*shard, shards, *operations, time.take());
+                for &(shard, operations) in &tally.runs {
+                    // A run is empty if its first command had to take the slow path. Pinned
+                    // databases are not listed among the shards.
+                    if operations > 0 && shard < shards {
+                        worker.metrics.shard_run(shard, shards, operations, time.take());
+                    }
                 }
             }
             _ => self.with_counters(|counters| {

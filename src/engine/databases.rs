@@ -38,13 +38,13 @@ impl Engine {
     }
 
     /// Hashes a key, once for all operations on it.
-    #[inline]
+    #[inline(always)]
     pub fn key<'a>(&self, bytes: &'a [u8]) -> Key<'a> {
         self.key_in(self.database, bytes)
     }
 
     /// Hashes a key of any database.
-    #[inline]
+    #[inline(always)]
     pub fn key_in<'a>(&self, database: Database, bytes: &'a [u8]) -> Key<'a> {
         Key::in_database(database, bytes, &self.seed)
     }

@@ -23,7 +23,7 @@ impl<'a> Key<'a> {
     }
 
     /// Hashes a key of any database.
-    #[inline]
+    #[inline(always)]
     pub fn in_database(database: Database, bytes: &'a [u8], seed: &HashSeed) -> Key<'a> {
         Key { bytes, hash: hash(bytes, seed), slot: database.slot_of(bytes) }
     }

@@ -130,7 +130,7 @@ impl Decoder {
     ///
     /// # Errors
     /// When the bytes cannot become a command. `args` is as it was.
-    #[inline]
+    #[inline(always)]
     pub fn decode(
         &mut self,
         buffer: &[u8],
@@ -206,7 +206,7 @@ impl Decoder {
 
     /// The hot path: decodes `count` arguments from `position` on, while they are complete, small
     /// and valid. Leaves everything else to `resume`.
-    #[inline]
+    #[inline(always)]
     fn whole(
         &mut self,
         buffer: &[u8],
