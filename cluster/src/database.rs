@@ -126,6 +126,7 @@ impl Numbering {
 #[cfg(test)]
 mod tests {
     use super::{Database, Numbering};
+    use crate::group_set::GroupSet;
     use crate::slot::{Group, Slot};
 
     #[test]
@@ -134,6 +135,7 @@ mod tests {
         assert!(by_database.eq(Group::with_pinned().map(|group| (group, group.database()))));
         assert_eq!(Database::STANDALONE.group().map(Group::number), Some(1039));
         assert_eq!(Database::new(17), None);
+        assert!(Database::all().all(|db| GroupSet::of(db).iter().eq(db.groups())));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A set of groups, such as those that a node holds or that a request covers. Knows nothing of
 //! their holders.
 
+use crate::database::Database;
 use crate::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 
 const WORDS: usize = (GROUPS_WITH_PINNED as usize).div_ceil(64);
@@ -15,6 +16,21 @@ impl GroupSet {
 
     /// Number of words that hold the slot groups. Those of pinned databases follow them.
     pub const SLOT_WORDS: usize = GROUPS as usize / 64;
+
+    /// The groups of a database.
+    pub fn of(database: Database) -> GroupSet {
+        let mut set = GroupSet::default();
+        match database.group() {
+            Some(group) => set.insert(group),
+            None => set.0[..GroupSet::SLOT_WORDS].fill(u64::MAX),
+        }
+        set
+    }
+
+    /// The groups of several databases.
+    pub fn of_all(databases: impl Iterator<Item = Database>) -> GroupSet {
+        databases.fold(GroupSet::default(), |set, database| set.union(&GroupSet::of(database)))
+    }
 
     /// The set as words. The lowest bit of the first is group 0.
     pub fn words(&self) -> &[u64; WORDS] {

@@ -3,7 +3,7 @@
 
 use super::{ClusterView, Dispatch, Plan};
 use crate::command::reply::errors::NO_DATABASE;
-use crate::command::spec::Spec;
+use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Command, KeysOp, SpaceOp};
 use cluster::database::{DATABASES_PROTOCOL, Database, Numbering};
 use cluster::group_set::GroupSet;
@@ -14,6 +14,9 @@ pub const NOT_UPGRADED: &str =
 /// The error for SELECT of another database inside a transaction or script.
 pub const DATABASE_IS_FIXED: &str = "ERR a transaction or script cannot change the database";
 const NOT_TOGETHER: &str = "ERR source and destination databases must be pinned to the same node";
+/// The commands that can write to another database than the selected one.
+const ACROSS_DATABASES: [CommandId; 3] =
+    [spec::id_of("move"), spec::id_of("copy"), spec::id_of("flushall")];
 
 impl Dispatch<'_> {
     /// Replaces the numbers under which the client sees databases by their real ones, and checks
@@ -52,17 +55,15 @@ impl Dispatch<'_> {
     pub(super) fn covered_groups(&self, op: &SpaceOp<'_>) -> GroupSet {
         match (op, self.view) {
             (SpaceOp::FlushAll { .. }, Some(view)) => view.groups_seen_by(self.caller.numbering),
-            (SpaceOp::FlushAll { .. }, None) => {
-                self.caller.numbering.databases().flat_map(Database::groups).collect()
-            }
-            _ => self.caller.database.groups().collect(),
+            (SpaceOp::FlushAll { .. }, None) => GroupSet::of_all(self.caller.numbering.databases()),
+            _ => GroupSet::of(self.caller.database),
         }
     }
 
     /// The groups that a MOVE, COPY or FLUSHALL writes to, also in other databases; none for any
     /// other command.
     pub(crate) fn groups_across_databases(&self, spec: &Spec, args: Args<'_>) -> GroupSet {
-        if !matches!(spec.name, "move" | "copy" | "flushall") {
+        if !ACROSS_DATABASES.contains(&spec.id) {
             return GroupSet::default();
         }
         match self.check_rules(args, 0) {
@@ -89,6 +90,6 @@ impl ClusterView {
     /// The groups of all existing databases that the clients of a listener can select.
     pub fn groups_seen_by(&self, numbering: Numbering) -> GroupSet {
         let exists = |database: &Database| !database.is_pinned() || self.has_databases();
-        numbering.databases().filter(exists).flat_map(Database::groups).collect()
+        GroupSet::of_all(numbering.databases().filter(exists))
     }
 }

@@ -182,8 +182,7 @@ impl Dispatch<'_> {
         })?;
         let Some(used) = used else { return Ok(Some(NotExecuted::WatchedKeyChanged)) };
         let Some(used) = used else {
-            let error = node.engine.database(self.caller.database).out_of_memory();
-            return Ok(Some(NotExecuted::OutOfMemory(error)));
+            return Ok(Some(NotExecuted::OutOfMemory(self.engine.out_of_memory())));
         };
         if self.is_recording(queue.writes) {
             let own = needs.groups().cloned().unwrap_or_else(|| self.local_groups(&SpaceOp::Flush));

@@ -40,7 +40,7 @@ impl Exchange {
                 let command = Request { caller, forwarding: command.forwarding.clone() };
                 self.everywhere(&command, view.groups_seen_by(numbering)).await
             }
-            None => self.everywhere(command, database.groups().collect()).await,
+            None => self.everywhere(command, GroupSet::of(database)).await,
         };
         match replies {
             Ok(replies) => put_together(&replies).unwrap_or_else(|| error(NONSENSE)),
@@ -78,7 +78,7 @@ impl Exchange {
 
     /// Sends a command to the primary of the caller's pinned database.
     async fn on_pinned(&self, command: &Request) -> Bytes {
-        self.forward_until_done(unit(command, command.caller.database.groups().collect())).await
+        self.forward_until_done(unit(command, GroupSet::of(command.caller.database))).await
     }
 
     /// Sends SCAN to the primary of the cursor's group. If that finds nothing in its run of

@@ -4,7 +4,6 @@
 use super::LogPiece;
 use crate::engine::{Engine, ShardGuard};
 use cluster::database::Database;
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 impl Engine {
@@ -39,7 +38,7 @@ impl Engine {
             self.take_piece(shard, &mut guard, spare, pieces);
         }
         if pieces.len() > from && self.log.joints.load(Ordering::Acquire) != joints {
-            self.take_at_once(spread.clone(), spare, pieces);
+            self.take_locked(self.lock_each(spread.clone()), spare, pieces);
         }
         for shard in (spread.end..self.all_shards().end).filter(is_dirty) {
             if let Some(mut guard) = lock(shard) {
@@ -62,26 +61,26 @@ impl Engine {
         while wanted != 0 {
             let databases = Database::all().filter(|database| wanted >> database.index() & 1 == 1);
             let shards = databases.flat_map(|database| self.shards_of(database));
-            let mut guards: Vec<_> = shards.map(|shard| (shard, self.lock(shard))).collect();
+            let guards = self.lock_each(shards);
             let further = joined.swap(0, Ordering::AcqRel) & !wanted;
             if further == 0 {
-                for (shard, guard) in &mut guards {
-                    self.take_piece(*shard, guard, spare, pieces);
-                }
-                return;
+                return self.take_locked(guards, spare, pieces);
             }
             wanted |= further;
         }
     }
 
-    /// Collects from these shards while all of them are locked.
-    fn take_at_once(
+    fn lock_each(&self, shards: impl Iterator<Item = usize>) -> Vec<(usize, ShardGuard<'_>)> {
+        shards.map(|shard| (shard, self.lock(shard))).collect()
+    }
+
+    /// Collects from these shards, and only then unlocks them.
+    fn take_locked(
         &self,
-        shards: Range<usize>,
+        mut guards: Vec<(usize, ShardGuard<'_>)>,
         spare: &mut Vec<LogPiece>,
         pieces: &mut Vec<LogPiece>,
     ) {
-        let mut guards: Vec<_> = shards.map(|shard| (shard, self.lock(shard))).collect();
         for (shard, guard) in &mut guards {
             self.take_piece(*shard, guard, spare, pieces);
         }
