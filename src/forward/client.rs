@@ -15,8 +15,8 @@ use crate::dispatch::{
     ReplyCondition, WakeupBudget, needs_worker,
 };
 use crate::limits::{
-    FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_REPLY_BYTES_MAX, FORWARD_STEP_MS_MAX,
-    FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
+    FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
+    FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
 };
 use crate::peer::Endpoint;
 use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
@@ -258,7 +258,7 @@ impl Exchange {
                 let outcome = timeout(grace, &mut ticket.outcome).await.ok();
                 // After a handover the node is only late, and its reply may carry a popped job.
                 let is_up = self.look().is_some_and(|view| view.is_up(node));
-                if outcome.is_none() && is_up && passed_ms < FORWARD_WAIT_MS_MAX {
+                if outcome.is_none() && is_up && passed_ms < FORWARD_LATE_MS_MAX {
                     continue;
                 }
                 let outcome = outcome.and_then(Result::ok);
