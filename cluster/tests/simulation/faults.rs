@@ -77,7 +77,13 @@ impl World {
         let both = self.chance(60);
         let ids = self.ids();
         self.happens(&[node], until);
+        // The only voter is a majority by itself, so it is the others that lose their leases.
+        let is_majority = self.raft.state().voters().eq([node]);
         for other in ids.into_iter().filter(|other| *other != node) {
+            if is_majority {
+                let at = self.disturbed.entry(other).or_default();
+                *at = until.max(*at);
+            }
             self.cuts.insert((node, other), until);
             if both {
                 self.cuts.insert((other, node), until);

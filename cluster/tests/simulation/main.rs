@@ -55,6 +55,12 @@ fn clusters_survive_faults_with_odd_seeds() {
     survive(1);
 }
 
+/// With this seed the only voter is isolated, and takes over from nodes that have later writes.
+#[test]
+fn an_isolated_only_voter_takes_over() {
+    World::new(534).run();
+}
+
 fn survive(parity: u64) {
     if let Some(seed) = number("CRABCACHE_SEED") {
         if seed % 2 == parity {
