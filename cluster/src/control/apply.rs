@@ -168,6 +168,7 @@ impl ControlState {
     /// have a complete one. A last replica stays listed: as current if the node restored it,
     /// otherwise as a marker of the loss.
     fn begin_life(&mut self, now: Member, restored: bool) {
+        self.note_restart(now.node, restored);
         let floor = self.settings.floor();
         for config in &mut self.groups {
             let released = config.unreleased.contains(&now.node);
@@ -256,6 +257,7 @@ impl ControlState {
 
     /// Removes the node from all groups. A last replica stays listed as a marker of the loss.
     fn forget(&mut self, id: NodeId) {
+        self.forget_restarts(id);
         let floor = self.settings.floor();
         for config in &mut self.groups {
             if !config.is_holder(id) && !config.target.contains(&id) {

@@ -15,9 +15,11 @@ impl ControlState {
         if self.groups[at].version != one.version || one.version == 0 {
             return Err(Rejection::Version);
         }
+        self.note_proposal(one);
         let mut config = self.changed(&self.groups[at], &one.change)?;
         if one.group.is_pinned() && config.epoch != self.groups[at].epoch {
             config.prefer_primary();
+            self.mark_learners_stale(one.group);
         }
         config.version += 1;
         self.groups[at] = Arc::new(config);

@@ -10,7 +10,7 @@ use crate::node::{Member, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// For each node, the groups whose positions it must be asked for before [`super::plan`] can choose
 /// new primaries. Plan once all have answered or the wait has timed out; the choice is among the
@@ -54,13 +54,26 @@ pub(super) fn fail_over(
     if !in_sync && config.in_sync.iter().any(|&member| state.may_return(member, health, now)) {
         return None;
     }
+    // A pinned database may hold jobs. While a node with its latest writes may return, only an
+    // operator gives up on them.
+    let is_awaited = || state.latest_holders(group).any(|member| !health.is_up(member.node));
+    if group.is_pinned() && !in_sync && is_stale(state, group, &copies) && is_awaited() {
+        return None;
+    }
     let preferred = state.follows_standalone(group).then(|| standalone_primary(state, health, now));
     match most_complete(config, &copies, preferred.flatten()) {
         Some(to) => Some(Change::Failover { from, to }),
-        // A pinned database may hold jobs, so only an operator gives up on its replicas.
+        // Even a stale replica of a pinned database is worth waiting for.
         None if group.is_pinned() && state.has_absent_holder(config, health) => None,
         None => begin_anew(state, health, now, config),
     }
+}
+
+/// Whether the most up-to-date of these learners is known to lack writes.
+fn is_stale(state: &ControlState, group: Group, copies: &[(Member, Position)]) -> bool {
+    let best = copies.iter().map(|(_, position)| *position).max();
+    let is_best = |member| best.is_some_and(|best| copies.contains(&(member, best)));
+    !state.restarted_replicas(group).any(is_best)
 }
 
 /// The node that leads database 16, or is about to.
@@ -110,6 +123,30 @@ fn begin_anew(
 }
 
 impl ControlState {
+    /// The nodes that a pinned database is waiting for, given those that are up: the ones with its
+    /// latest writes or else any with a replica. Empty if an in-sync member is up.
+    pub fn awaited_nodes(&self, group: Group, up: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        let config = self.group(group);
+        let serves = |member: &Member| self.is_current(*member) && up.contains(&member.node);
+        if config.in_sync.iter().any(serves) {
+            return Vec::new();
+        }
+        let is_down = |node: &NodeId| !up.contains(node);
+        let latest = self.latest_holders(group).map(|member| member.node);
+        let mut nodes: Vec<NodeId> = latest.filter(is_down).collect();
+        if nodes.is_empty() {
+            nodes.extend(config.learners.iter().copied().filter(is_down));
+        }
+        nodes.sort_unstable();
+        nodes
+    }
+
+    /// The members that are not known to lack writes of a pinned database.
+    fn latest_holders(&self, group: Group) -> impl Iterator<Item = Member> {
+        let in_sync = self.group(group).in_sync.iter().copied();
+        in_sync.filter(|member| self.is_current(*member)).chain(self.restarted_replicas(group))
+    }
+
     /// Whether the group has no live primary.
     pub(super) fn has_dead_primary(&self, config: &GroupConfig, health: &Health) -> bool {
         self.is_formed()

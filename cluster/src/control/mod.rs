@@ -13,6 +13,7 @@ mod pinned;
 mod pinned_moves;
 mod placement;
 mod plan;
+mod restarted;
 mod settings;
 mod state;
 mod voters;

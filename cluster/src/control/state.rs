@@ -3,6 +3,7 @@
 
 use super::command::{Token, TokenHash};
 use super::functions::Functions;
+use super::restarted::Restarted;
 use super::settings::Settings;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId};
 use crate::record::Epoch;
@@ -44,6 +45,9 @@ pub struct ControlState {
     /// The pinned groups that an operator has placed separately from database 16.
     #[serde(skip)]
     pub(super) separate: BTreeSet<Group>,
+    /// The learners of pinned databases that are not stale. Only advice for the planner.
+    #[serde(skip)]
+    pub(super) restarted: Restarted,
 }
 
 /// The holders of a group and their roles. Invariants: no node appears twice across `in_sync` and
@@ -111,6 +115,7 @@ impl ControlState {
             functions: Arc::default(),
             groups: vec![Arc::default(); usize::from(GROUPS_WITH_PINNED)],
             separate: BTreeSet::new(),
+            restarted: Restarted::default(),
         }
     }
 

@@ -165,6 +165,10 @@ pub struct Replication<P> {
     /// Groups that this node should lead but whose replica it has lost, and when it last proposed
     /// to resign.
     vacant: BTreeMap<Group, Option<Millis>>,
+    /// Led groups with a restarted replica that the cluster does not know to be stale yet.
+    restarted: Vec<(Group, NodeId)>,
+    /// When these were last reported.
+    restarted_reported: Option<Millis>,
     peers: BTreeMap<NodeId, PeerState>,
     incarnations: BTreeMap<NodeId, Incarnation>,
     refusing: BTreeSet<NodeId>,
@@ -239,6 +243,8 @@ impl<P: Piece> Replication<P> {
             led: Leads::new(),
             restless: GroupSet::default(),
             vacant: BTreeMap::new(),
+            restarted: Vec::new(),
+            restarted_reported: None,
             peers: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             refusing: BTreeSet::new(),
@@ -427,6 +433,9 @@ impl<P: Piece> Replication<P> {
         self.incarnations = state.nodes.keys().filter_map(current).collect();
         let refuses = |node: &&NodeId| state.nodes.get(node).is_some_and(|n| !n.takes_copies());
         self.refusing = state.nodes.keys().filter(refuses).copied().collect();
+        let led = state.pinned_groups().filter(|(_, config)| config.primary == Some(self.me));
+        let restarted = |(group, _)| Some((group, state.restarted_replicas(group).next()?.node));
+        self.restarted = led.filter_map(restarted).collect();
         // This includes pinned groups that do not exist yet. Data restored for them is dropped.
         for (group, config) in Group::with_pinned().map(|group| (group, state.group(group))) {
             // Skip stale versions: the newest counts, in whatever order they arrive.

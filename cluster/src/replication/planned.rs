@@ -26,6 +26,7 @@ pub(super) struct Fence {
 impl<P: Piece> Replication<P> {
     pub(super) fn tick_planned(&mut self, now: Millis) {
         self.resign(now);
+        self.report_restarted(now);
         let groups = self.restless.clone();
         groups.iter().for_each(|group| self.abort_fence(group, now));
         if now.since(self.planned) < PLANNED_MS && !self.leaving {
@@ -78,6 +79,22 @@ impl<P: Piece> Replication<P> {
                 let version = groups[index(group)].version;
                 self.proposals.push(GroupChange { group, version, change: Change::Resign { by } });
             }
+        }
+    }
+
+    /// Reports that this node goes on without replicas of pinned databases that have restarted, so
+    /// that they count as stale until they are in sync again. They are learners already, so the
+    /// proposal is rejected; only its arrival matters.
+    fn report_restarted(&mut self, now: Millis) {
+        let is_due = self.restarted_reported.is_none_or(|at| now.since(at) >= PROPOSE_RETRY_MS);
+        if self.restarted.is_empty() || !is_due {
+            return;
+        }
+        self.restarted_reported = Some(now);
+        for &(group, remove) in &self.restarted {
+            let Some(led) = self.led.get(group) else { continue };
+            let change = Change::Shrink { by: self.me, remove, clear: true };
+            self.proposals.push(GroupChange { group, version: led.version, change });
         }
     }
 

@@ -1,6 +1,7 @@
 //! The groups of pinned databases: when they are created, where they are placed, and how they fail
 //! over. Primaries do at once what they should.
 
+use crate::no_records::Nothing;
 use cluster::control::{
     Change, ControlCommand, ControlState, Credential, GroupChange, GroupConfig, Health, Outcome,
     Position, Rejection, Settings, plan, positions_wanted,
@@ -8,6 +9,7 @@ use cluster::control::{
 use cluster::database::{DATABASES_PROTOCOL, Database};
 use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
 use cluster::record::{Epoch, Seq};
+use cluster::replication::{Input, Output, Replication};
 use cluster::slot::{GROUPS, Group};
 use cluster::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,6 +122,16 @@ impl World {
         self.order(&ControlCommand::PlaceDatabase { group, primary });
     }
 
+    /// Checks that no database has failed over, and that all wait for these nodes.
+    #[track_caller]
+    fn check_waits_for(&self, nodes: &[u64]) {
+        let nodes: Vec<NodeId> = nodes.iter().copied().map(node).collect();
+        for (group, config) in self.state.pinned_groups() {
+            assert_eq!(config.epoch, Epoch(1));
+            assert_eq!(self.state.awaited_nodes(group, &self.health.up), nodes);
+        }
+    }
+
     /// Checks how many databases have each list of holders, the primary first.
     #[track_caller]
     fn check(&self, expected: &[(&[u64], usize)]) {
@@ -183,6 +195,97 @@ fn databases_wait_for_their_nodes_until_one_returns() {
     world.restart(2, true);
     world.check(&[(&[2, 3], 16)]);
     assert!(world.state.pinned_groups().all(|(_, config)| config.emptied == Epoch(1)));
+}
+
+/// Of five nodes, 1 is the primary and is down, as is 2, which has missed writes.
+fn with_stale_replica() -> World {
+    let mut world = World::form(5, 2, DATABASES_PROTOCOL);
+    world.kill(2);
+    world.settle();
+    world.kill(1);
+    world.now = Millis(3_600_000);
+    world
+}
+
+#[test]
+fn a_stale_replica_waits_for_the_primary_or_an_operator() {
+    for is_forgotten in [false, true] {
+        let mut world = with_stale_replica();
+        world.restart(2, true);
+        world.check_waits_for(&[1]);
+        match is_forgotten {
+            true => world.set_phase(1, Phase::Gone),
+            false => world.restart(1, true),
+        }
+        let holders = if is_forgotten { [2, 3] } else { [1, 2] };
+        world.check(&[(&holders, 16)]);
+        assert!(world.state.pinned_groups().all(|(_, config)| config.emptied == Epoch(1)));
+    }
+}
+
+#[test]
+fn a_stale_replica_takes_over_if_the_primary_returns_without_data() {
+    let mut world = with_stale_replica();
+    world.restart(2, true);
+    world.restart(1, false);
+    world.check(&[(&[2, 1], 16)]);
+}
+
+#[test]
+fn a_restarted_replica_is_stale_once_the_primary_has_gone_on_without_it() {
+    let mut world = World::form(3, 2, DATABASES_PROTOCOL);
+    let me = world.state.member(node(1)).expect("a member");
+    let mut primary: Replication<Nothing> = Replication::new(me, [], 1000);
+    let mut proposals = |world: &World| {
+        primary.handle(Input::Applied(&world.state), world.now);
+        primary.handle(Input::Tick, world.now);
+        let proposed = std::iter::from_fn(|| primary.poll()).flat_map(|output| match output {
+            Output::Propose(changes) => changes,
+            _ => Vec::new(),
+        });
+        proposed.filter(|one| one.group.is_pinned()).collect::<Vec<_>>()
+    };
+    assert_eq!(proposals(&world), []);
+    let again = Registration { restored: true, ..registration(2, 2, DATABASES_PROTOCOL) };
+    world.state.apply(&ControlCommand::Register(again));
+    let (version, reports) = (world.state.version, proposals(&world));
+    world.state.apply(&ControlCommand::Change(reports));
+    assert_eq!(world.state.version, version, "older nodes derive the same state");
+    world.now = Millis(1000);
+    assert_eq!(proposals(&world), []);
+    world.kill(1);
+    world.now = Millis(3_600_000);
+    world.settle();
+    world.check_waits_for(&[1]);
+}
+
+#[test]
+fn a_primary_that_returns_first_takes_over_without_its_replica() {
+    let mut world = World::form(5, 2, DATABASES_PROTOCOL);
+    world.kill(1);
+    world.kill(2);
+    world.restart(1, true);
+    world.check_waits_for(&[2]);
+    world.now = Millis(3_600_000);
+    world.settle();
+    world.check(&[(&[1, 3], 16)]);
+}
+
+#[test]
+fn a_stale_replica_also_waits_for_a_restarted_one_that_is_down_again() {
+    let mut world = World::form(5, 3, DATABASES_PROTOCOL);
+    world.kill(3);
+    world.settle();
+    world.kill(1);
+    world.kill(2);
+    world.restart(2, true);
+    world.kill(2);
+    world.now = Millis(3_600_000);
+    world.restart(1, false);
+    world.restart(3, true);
+    world.check_waits_for(&[2]);
+    world.restart(2, true);
+    assert_eq!(world.state.topology().owner(group(16)), Some(node(2)));
 }
 
 #[test]

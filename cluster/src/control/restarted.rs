@@ -1,0 +1,75 @@
+//! Tells the two kinds of learners of a pinned database apart: those that lost their place in the
+//! in-sync set only by restarting, and stale ones, without which the primary went on taking writes.
+
+use super::command::{Change, GroupChange};
+use super::state::ControlState;
+use crate::node::{Member, NodeId};
+use crate::slot::Group;
+use std::collections::BTreeSet;
+
+/// Replicas of pinned databases that were in sync until their node restarted with its data, and
+/// without which no primary has served since.
+///
+/// This is derived from the control log but not stored in its snapshots, so a node may know only
+/// some of them; the others count as stale. It must therefore never influence the outcome of a
+/// command, and states that differ only in it are equal.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Restarted(BTreeSet<(Group, NodeId)>);
+
+impl PartialEq for Restarted {
+    fn eq(&self, _: &Restarted) -> bool {
+        true
+    }
+}
+
+impl Eq for Restarted {}
+
+impl ControlState {
+    /// The learners of a pinned database that were in sync until they restarted, as long as no
+    /// primary has served without them.
+    pub fn restarted_replicas(&self, group: Group) -> impl Iterator<Item = Member> {
+        let learners = self.group(group).learners.iter();
+        let restarted = learners.filter(move |node| self.restarted.0.contains(&(group, **node)));
+        restarted.filter_map(|node| self.member(*node))
+    }
+
+    /// Notes that a node has started. Call this before its replicas leave the in-sync sets.
+    pub(super) fn note_restart(&mut self, node: NodeId, restored: bool) {
+        if !restored {
+            return self.forget_restarts(node);
+        }
+        let held = self.pinned_groups().filter(|(_, config)| config.in_sync(node).is_some());
+        let held: Vec<_> = held.map(|(group, _)| (group, node)).collect();
+        self.restarted.0.extend(held);
+    }
+
+    /// Notes that a node no longer has its replicas.
+    pub(super) fn forget_restarts(&mut self, node: NodeId) {
+        self.restarted.0.retain(|(_, other)| *other != node);
+    }
+
+    /// Notes a proposal for the group's current version, whether or not it is accepted. If it comes
+    /// from the primary, that has outlived the restarts and takes writes without those replicas.
+    pub(super) fn note_proposal(&mut self, one: &GroupChange) {
+        let by = match one.change {
+            Change::Shrink { by, .. }
+            | Change::Expand { by, .. }
+            | Change::Swap { by, .. }
+            | Change::Handover { by, .. } => by,
+            Change::Failover { .. }
+            | Change::Target(_)
+            | Change::AddLearner(_)
+            | Change::RemoveReplica(_)
+            | Change::Recreate { .. }
+            | Change::Resign { .. } => return,
+        };
+        if self.group(one.group).primary == Some(by) {
+            self.mark_learners_stale(one.group);
+        }
+    }
+
+    /// Notes that a primary serves the group without its learners.
+    pub(super) fn mark_learners_stale(&mut self, group: Group) {
+        self.restarted.0.retain(|(other, _)| *other != group);
+    }
+}
