@@ -92,6 +92,16 @@ impl fmt::Display for Database {
     }
 }
 
+/// Names databases, given in ascending order, for people: `databases 1 to 4, 7`.
+pub fn name_databases(databases: &[Database]) -> String {
+    let run = |run: &[Database]| match run {
+        [first, _, .., last] => format!("{first} to {last}"),
+        _ => run.iter().map(Database::to_string).collect::<Vec<_>>().join(", "),
+    };
+    let runs: Vec<String> = databases.chunk_by(|a, b| a.0 + 1 == b.0).map(run).collect();
+    format!("database{} {}", if databases.len() == 1 { "" } else { "s" }, runs.join(", "))
+}
+
 /// The numbers under which a listener shows databases. One database is shown as 0, and only as 0;
 /// the others keep their numbers. If that is a pinned one, the spread database is hidden.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -87,7 +87,7 @@ groups:
         expr: max by (job) (crabcache_finding{code="policies_differ"}) > 0
         for: 15m
         labels: {severity: ticket}
-        annotations: {summary: "Nodes have different eviction policies", playbook: "policies_differ"}
+        annotations: {summary: "Nodes differ in eviction policy or quotas", playbook: "policies_differ"}
       - alert: CrabHitsFell
         expr: job:crabcache_hit_ratio:30m < 0.8 * (job:crabcache_hit_ratio:30m offset 1d) and on (job) sum by (job) (rate(crabcache_evictions_total[30m])) > 0
         for: 15m

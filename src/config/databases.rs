@@ -16,6 +16,12 @@ pub struct Databases {
 }
 
 impl Databases {
+    /// The quotas in words. Nodes compare this text, so all versions must write it alike.
+    pub fn describe_quotas(&self) -> String {
+        let entries: Vec<String> = self.max_memory.iter().map(quota_entry).collect();
+        if entries.is_empty() { "no quotas".into() } else { entries.join(" ") }
+    }
+
     /// Describes the first quota that exceeds the node's memory limit, if any does.
     pub fn oversized_quota(&self, memory: &Memory) -> Option<String> {
         let limit = memory.max_bytes()?;
@@ -68,9 +74,9 @@ impl Kind<BTreeMap<Database, Policy>> for ByDatabase {
     type Bound = ();
 
     fn read(raw: &Raw, (): ()) -> Result<BTreeMap<Database, Policy>, Expected> {
-        entries(raw, |name| name.parse().ok()).ok_or_else(|| {
-            let names = Policy::NAMES.map(|(name, _)| name).join(", ");
-            expected("1=noeviction", &format!("one of the policies {names}"))
+        let names = Policy::NAMES.map(|(name, _)| name).join(", ");
+        entries(raw, "1=noeviction", &format!("one of the policies {names}"), |name| {
+            name.parse().ok()
         })
     }
 
@@ -84,35 +90,45 @@ impl Kind<BTreeMap<Database, u64>> for ByDatabase {
     type Bound = ();
 
     fn read(raw: &Raw, (): ()) -> Result<BTreeMap<Database, u64>, Expected> {
-        entries(raw, |size| parse_size(size).filter(|bytes| *bytes >= QUOTA_BYTES_MIN)).ok_or_else(
-            || expected("1=2GiB", &format!("a size of at least {}", format_size(QUOTA_BYTES_MIN))),
-        )
+        let sizes = format!("a size of at least {}", format_size(QUOTA_BYTES_MIN));
+        entries(raw, "1=2GiB", &sizes, |size| {
+            parse_size(size).filter(|bytes| *bytes >= QUOTA_BYTES_MIN)
+        })
     }
 
     fn show(quotas: &BTreeMap<Database, u64>) -> Setting {
-        let entry = |(database, bytes): (_, &u64)| format!("{database}={}", format_size(*bytes));
-        Setting::List(quotas.iter().map(entry).collect())
+        Setting::List(quotas.iter().map(quota_entry).collect())
     }
 }
 
-/// Parses a list; `None` if an entry is invalid or repeats a database.
-fn entries<T>(raw: &Raw, parse: impl Fn(&str) -> Option<T>) -> Option<BTreeMap<Database, T>> {
+fn quota_entry((database, bytes): (&Database, &u64)) -> String {
+    format!("{database}={}", format_size(*bytes))
+}
+
+/// Parses a list, in which `parse` accepts the `values`. An error names the first invalid entry.
+fn entries<T>(
+    raw: &Raw,
+    example: &str,
+    values: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<BTreeMap<Database, T>, Expected> {
+    let list = raw.list().ok_or_else(|| format!("a list of entries such as \"{example}\""))?;
     let mut entries = BTreeMap::new();
-    for entry in raw.list()? {
-        let (number, value) = entry.split_once('=')?;
-        let database = Database::new(number.trim().parse().ok()?).filter(|db| db.is_pinned())?;
-        if entries.insert(database, parse(value.trim())?).is_some() {
-            return None;
+    for entry in list {
+        let expected = |what: &str| format!("{what} in the entry {entry:?}");
+        let (number, value) = entry
+            .split_once('=')
+            .ok_or_else(|| expected(&format!("a database and a value, as in \"{example}\",")))?;
+        let database = number.trim().parse().ok().and_then(Database::new);
+        let database = database
+            .filter(|database| database.is_pinned())
+            .ok_or_else(|| expected(&format!("a database from 1 to {PINNED_DATABASES}")))?;
+        let value = parse(value.trim()).ok_or_else(|| expected(values))?;
+        if entries.insert(database, value).is_some() {
+            return Err(expected("a database that is not listed yet"));
         }
     }
-    Some(entries)
-}
-
-fn expected(example: &str, value: &str) -> Expected {
-    format!(
-        "a list of entries such as \"{example}\", each with a different database from 1 to \
-         {PINNED_DATABASES} and {value}"
-    )
+    Ok(entries)
 }
 
 #[cfg(test)]
@@ -141,16 +157,21 @@ mod tests {
     }
 
     #[test]
-    fn invalid_entries_name_the_setting() {
-        let policies = ["0=noeviction", "17=noeviction", "1=lru", "1", "1=noeviction,1=noeviction"];
-        let quotas = ["x=1GiB", "1=1kb", "1=much"];
-        for (key, values) in
-            [("databases.policy", &policies[..]), ("databases.max_memory", &quotas)]
-        {
-            for value in values {
-                let error = load(&[&format!("{key}={value}")]).expect_err(value);
-                assert!(error.contains(key) && error.contains("from 1 to 16"), "{error}");
-            }
+    fn an_error_names_the_setting_the_entry_and_its_fault() {
+        for (key, valid, entry, expected) in [
+            ("policy", "2=noeviction", "0=noeviction", "a database from 1 to 16"),
+            ("policy", "2=noeviction", "17=noeviction", "a database from 1 to 16"),
+            ("policy", "2=noeviction", "1=lru", "one of the policies"),
+            ("policy", "2=noeviction", "1", "a database and a value"),
+            ("policy", "2=noeviction", "2=allkeys-lru", "a database that is not listed yet"),
+            ("max_memory", "2=1GiB", "x=1GiB", "a database from 1 to 16"),
+            ("max_memory", "2=1GiB", "1=1kb", "a size of at least"),
+            ("max_memory", "2=1GiB", "1=much", "a size of at least"),
+        ] {
+            let error = load(&[&format!("databases.{key}={valid},{entry}")]).expect_err(entry);
+            assert!(error.contains(&format!("databases.{key} is")), "{error}");
+            assert!(error.contains(&format!("expected {expected}")), "{error}");
+            assert!(error.ends_with(&format!("in the entry \"{entry}\"")), "{error}");
         }
     }
 

@@ -23,6 +23,8 @@ pub(super) enum PeerQuery {
     Keyspace,
     /// The name of its eviction policy.
     EvictionPolicy,
+    /// The quotas of its databases.
+    Quotas,
     /// The size of its data, and its memory for new replicas.
     Memory,
     /// The sizes of the pinned databases that it stores.
@@ -51,6 +53,7 @@ impl Server {
             PeerQuery::Ping => serde_json::to_vec(&()),
             PeerQuery::Keyspace => serde_json::to_vec(&keyspace::NodeKeys::of(&self.shard_stats)),
             PeerQuery::EvictionPolicy => serde_json::to_vec(&self.eviction_policy()),
+            PeerQuery::Quotas => serde_json::to_vec(&self.quotas()),
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
             PeerQuery::DatabaseSizes => serde_json::to_vec(&DatabaseSizes::of(self)),
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),

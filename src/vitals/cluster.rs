@@ -4,6 +4,7 @@ use super::{Finding, REPLICAS_DO_NOT_FIT};
 use crate::limits::CLOCKS_APART_MS_MAX;
 use crate::limits::board::COPIES_BEHIND_MS_MAX;
 use crate::metrics::Groups;
+use cluster::database::{Database, name_databases};
 use cluster::replication::Shortage;
 use std::collections::BTreeMap;
 
@@ -28,6 +29,8 @@ pub struct ClusterFacts {
     pub groups: Groups,
     /// The groups of its pinned databases; none before all nodes support them.
     pub pinned_groups: Groups,
+    /// The pinned databases that wait for nodes that are down, by the numbers of those nodes.
+    pub awaited: BTreeMap<Vec<u64>, Vec<Database>>,
 }
 
 /// A node of a cluster.
@@ -86,15 +89,16 @@ impl ClusterFacts {
     /// What keeps clients from being served, or data from being safe.
     fn served(&self) -> Vec<Finding> {
         let mut found = Vec::new();
-        let mut add = |code, title| found.push(Finding::new(code, None, title));
         let affected = |count: fn(&Groups) -> u32| {
             let kinds = [(&self.groups, "groups"), (&self.pinned_groups, "pinned databases")];
             let (groups, name) = kinds.into_iter().find(|(groups, _)| count(groups) > 0)?;
             Some(format!("{} of {} {name}", count(groups), groups.total))
         };
         if let Some(affected) = affected(|groups| groups.without_primary) {
-            add("groups_unserved", format!("{affected} have no primary"));
+            let title = format!("{affected} have no primary");
+            found.push(Finding::new("groups_unserved", None, title).detail(self.waits()));
         }
+        let mut add = |code, title| found.push(Finding::new(code, None, title));
         if let Some(affected) = affected(|groups| groups.under_replicated) {
             add("few_copies", format!("{affected} are under-replicated"));
         }
@@ -114,15 +118,51 @@ impl ClusterFacts {
         }
         found
     }
+
+    /// Explains what the pinned databases without a primary wait for, and what to do.
+    fn waits(&self) -> String {
+        // A node without a majority takes the others for dead, and must not advise to forget them.
+        let awaited = self.awaited.iter().filter(|_| self.leased);
+        let wait = |(nodes, databases): (&Vec<u64>, &Vec<Database>)| {
+            let numbers: Vec<String> = nodes.iter().map(u64::to_string).collect();
+            let (which, number) = match &numbers[..] {
+                [only] => ("it", only.as_str()),
+                _ => ("one of them", "N"),
+            };
+            format!(
+                "the latest writes of {} may be only on node {}; start {which}, or give up those \
+                 writes with `crabcache cluster forget {number} --force`",
+                name_databases(databases),
+                numbers.join(" or ")
+            )
+        };
+        awaited.map(wait).collect::<Vec<_>>().join("; ")
+    }
 }
 
-/// The finding for nodes with different eviction policies, given each node's policy.
-pub fn policies_differ(policies: &BTreeMap<u64, String>) -> Option<Finding> {
-    let first = policies.values().next()?;
-    policies.values().any(|policy| policy != first).then(|| {
-        let each = policies.iter().map(|(node, policy)| format!("node {node} has {policy}"));
-        Finding::new("policies_differ", None, "nodes have different eviction policies".into())
-            .detail(each.collect::<Vec<_>>().join(", "))
+/// The finding for nodes that evict differently, given each node's policies and database quotas.
+pub fn policies_differ(
+    policies: &BTreeMap<u64, String>,
+    quotas: &BTreeMap<u64, String>,
+) -> Option<Finding> {
+    let (what, detail) = match (differences(policies), differences(quotas)) {
+        (None, None) => return None,
+        (Some(policies), None) => ("eviction policies", policies),
+        (None, Some(quotas)) => ("database quotas", quotas),
+        (Some(policies), Some(quotas)) => {
+            ("eviction policies and database quotas", format!("{policies}; {quotas}"))
+        }
+    };
+    let title = format!("nodes have different {what}");
+    Some(Finding::new("policies_differ", None, title).detail(detail))
+}
+
+/// Lists the value of each node, unless all have the same.
+fn differences(values: &BTreeMap<u64, String>) -> Option<String> {
+    let first = values.values().next()?;
+    values.values().any(|value| value != first).then(|| {
+        let each = values.iter().map(|(node, value)| format!("node {node} has {value}"));
+        each.collect::<Vec<_>>().join(", ")
     })
 }
 
@@ -160,7 +200,7 @@ impl Member {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterFacts, Groups, Member};
+    use super::{ClusterFacts, Database, Groups, Member};
 
     fn well() -> ClusterFacts {
         let member = |node| Member { node, up: true, ..Member::default() };
@@ -196,6 +236,20 @@ mod tests {
                 "few_copies 3 of 16 pinned databases are under-replicated"
             ]
         );
+    }
+
+    #[test]
+    fn a_waiting_database_names_its_node_unless_the_majority_is_missing() {
+        let databases = [1, 2, 3, 7, 8].into_iter().filter_map(Database::new).collect();
+        let pinned_groups = Groups { total: 16, without_primary: 5, ..Groups::default() };
+        let facts =
+            ClusterFacts { pinned_groups, awaited: [(vec![2], databases)].into(), ..well() };
+        assert_eq!(
+            facts.findings()[0].detail,
+            "the latest writes of databases 1 to 3, 7, 8 may be only on node 2; start it, or give \
+             up those writes with `crabcache cluster forget 2 --force`"
+        );
+        assert_eq!(ClusterFacts { leased: false, ..facts }.findings()[0].detail, "");
     }
 
     #[test]

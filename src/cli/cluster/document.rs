@@ -164,6 +164,7 @@ impl Status {
             members: self.nodes.iter().map(member).collect(),
             groups: self.groups,
             pinned_groups: self.pinned_groups,
+            awaited: BTreeMap::new(),
         }
     }
 

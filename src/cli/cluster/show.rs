@@ -48,8 +48,12 @@ fn databases(status: &Status, text: &mut String) {
     if status.databases.is_empty() {
         return;
     }
+    let replica = |id: &u64| match status.node(*id).is_some_and(|node| node.up) {
+        true => id.to_string(),
+        false => format!("{id} (DOWN)"),
+    };
     let row = |one: &PinnedDatabase| {
-        let replicas: Vec<String> = one.replicas.iter().map(u64::to_string).collect();
+        let replicas: Vec<String> = one.replicas.iter().map(replica).collect();
         let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
         vec![
             one.database.to_string(),
@@ -373,6 +377,8 @@ mod tests {
         let json = format!(
             r#"{{"cluster":"0123456789abcdef","version":7,"asked":1,"leader":1,"lease":true,
             "trouble":null,"replication_factor":2,"gone":[],"nodes":[{}],{GROUPS},
+            "databases":[{{"database":1,"keys":5,"bytes":0,"primary":1,"replicas":[2,3],
+            "separate":false}}],
             "moves":[{{"holders":[2,1],"target":[1,3]}},{{"holders":[1,3],"target":[3,1]}}]}}"#,
             nodes.join(",")
         );
@@ -386,6 +392,9 @@ clock skew: node 2 is 61 s behind; keys expire by their primary's clock
      1  up        127.0.0.1:7001  -     leader    342  33%          683                 0
      2  draining  127.0.0.1:7002  -     voter     342  33%          683  12 records, 7 ms
      3  DOWN      127.0.0.1:7003  -     voter     342  33%       683 +2                 -
+
+  database  keys     size  primary  replicas
+         1     5  0.0 MiB        1  2, 3 (DOWN)
 
 migrations
      1 from node 2 to node 3; waiting for node 3

@@ -78,6 +78,21 @@ pub(super) fn json(state: &ControlState, up: &BTreeSet<NodeId>, reports: &Report
     state.pinned_groups().filter_map(entry).collect()
 }
 
+/// The pinned databases that wait for nodes that are down, by the numbers of those nodes.
+pub(super) fn awaited(
+    state: &ControlState,
+    up: &BTreeSet<NodeId>,
+) -> BTreeMap<Vec<u64>, Vec<Database>> {
+    let mut awaited: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (group, _) in state.pinned_groups() {
+        let nodes = state.awaited_nodes(group, up);
+        if !nodes.is_empty() {
+            awaited.entry(numbers(&nodes)).or_default().push(group.database());
+        }
+    }
+    awaited
+}
+
 /// The numbers of the pinned databases whose configuration matches.
 pub(super) fn matching(state: &ControlState, matches: impl Fn(&GroupConfig) -> bool) -> Vec<u8> {
     let groups = state.pinned_groups().filter(|(_, config)| matches(config));

@@ -62,6 +62,7 @@ impl Seen {
             members: state.nodes.iter().filter(|(_, node)| node.is_member()).map(member).collect(),
             groups: slot_groups(state, up),
             pinned_groups: groups(state, state.pinned_groups(), up),
+            awaited: databases::awaited(state, up),
         }
     }
 

@@ -91,13 +91,16 @@ impl Server {
         findings
     }
 
-    /// Compares the eviction policies of all nodes, since CONFIG SET changes only one. Call it
-    /// every `limits::board::POLICIES_COMPARE_MS`.
+    /// Compares the eviction policies and database quotas of all nodes, since CONFIG SET changes
+    /// only one. Call it every `limits::board::POLICIES_COMPARE_MS`.
     pub async fn compare_policies(&self) {
         let Some(me) = self.number() else { return };
         let mut policies = self.peers().ask_all(&PeerQuery::EvictionPolicy).await;
         policies.push((me, self.eviction_policy()));
-        self.board.inner.lock().policies = policies_differ(&policies.into_iter().collect());
+        let mut quotas = self.peers().ask_all(&PeerQuery::Quotas).await;
+        quotas.push((me, self.quotas()));
+        self.board.inner.lock().policies =
+            policies_differ(&policies.into_iter().collect(), &quotas.into_iter().collect());
     }
 
     /// The finding of this node if replicas wait for its memory.
@@ -113,6 +116,11 @@ impl Server {
         let entries = config.databases.policy.iter();
         entries
             .fold(name, |text, (database, policy)| format!("{text} {database}={}", policy.name()))
+    }
+
+    /// The entries of `databases.max_memory`.
+    pub(super) fn quotas(&self) -> String {
+        self.config.lock().databases.describe_quotas()
     }
 
     /// What this node reports about itself.
