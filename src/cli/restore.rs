@@ -3,8 +3,12 @@
 
 use super::WRONG_USE;
 use super::backup::{Progress, describe, fail, say};
-use crate::wal::backup::{self, BackupError, DatabaseMap, Imported, Renumbering, describe_sources};
+use crate::wal::backup::{
+    self, BackupError, BackupFacts, DatabaseMap, Imported, Renumbering, describe_sources,
+};
 use clap::Args;
+use cluster::database::{Database, name_databases};
+use cluster::slot::{GROUPS, Group};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -36,7 +40,7 @@ pub(super) struct RestoreOptions {
     quiet: bool,
 }
 
-/// Restores or verifies. The exit code is 0 if nothing is missing.
+/// Restores or verifies. The exit code is 0 if nothing in the file is left behind.
 pub(super) fn run(options: &RestoreOptions) -> ExitCode {
     let from = match (&options.from, &options.rdb, &options.data_dir) {
         (Some(from), ..) => from,
@@ -53,12 +57,37 @@ pub(super) fn run(options: &RestoreOptions) -> ExitCode {
         ),
         None => (backup::verify(from, &mut seen), format!("{} is complete", from.display())),
     };
-    match result {
-        Ok(_) if options.quiet => {}
-        Ok(facts) => say(&format!("{outcome}: {}", describe(&facts))),
+    let facts = match result {
+        Ok(facts) => facts,
         Err(error) => return fail(&error),
+    };
+    if !options.quiet {
+        say(&format!("{outcome}: {}", describe(&facts)));
+    }
+    if let Some(warning) = partial_backup_warning(&facts) {
+        eprintln!("crabcache: {warning}");
     }
     ExitCode::SUCCESS
+}
+
+/// Warns that the backup holds only part of a cluster, if it does.
+fn partial_backup_warning(facts: &BackupFacts) -> Option<String> {
+    let (pinned, spread): (Vec<Group>, _) = facts.absent.iter().partition(|one| one.is_pinned());
+    let pinned: Vec<Database> = pinned.into_iter().map(Group::database).collect();
+    let mut missing = Vec::new();
+    if !spread.is_empty() {
+        missing.push(format!("{} of the {GROUPS} groups of database 0", spread.len()));
+    }
+    if !pinned.is_empty() {
+        missing.push(name_databases(&pinned));
+    }
+    (!missing.is_empty()).then(|| {
+        format!(
+            "this backup has only part of a cluster's data: its node did not store {}; their keys \
+             are in the backups of other nodes",
+            missing.join(" or ")
+        )
+    })
 }
 
 fn import(options: &RestoreOptions, from: &Path, directory: &Path) -> ExitCode {

@@ -34,10 +34,18 @@ fn backups_contain_the_pinned_databases_of_their_nodes(nodes: &Nodes) {
     let backup = |number| {
         let (file, port) = (nodes.folder(number).join("backup"), nodes.port(number));
         let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-        command.args(["backup", "--address", &format!("127.0.0.1:{port}"), "--to"]).arg(file);
+        command.args(["backup", "--address", &format!("127.0.0.1:{port}"), "--to"]).arg(&file);
         let out = command.env_clear().output().expect("the binary runs");
         assert!(out.status.success(), "{out:?}");
         let text = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+        let mut verify = Command::new(env!("CARGO_BIN_EXE_crabcache"));
+        verify.args(["restore", "--verify-only", "--from"]).arg(file);
+        let warning = verify.env_clear().output().expect("the binary runs").stderr;
+        let warning = String::from_utf8_lossy(&warning);
+        let stored = &nodes.status(number).expect("a status")["nodes"][usize::from(number) - 1];
+        let absent = 1024 - stored["copies"].as_u64().expect("a number");
+        assert!(warning.contains(&format!("did not store {absent} of the 1024")), "{warning}");
+        assert_eq!(warning.contains("databases 1 to 16"), text.contains("without database 3"));
         (text.contains(": 2 items"), text.contains("without database 3"))
     };
     within("the database in every status", || {
@@ -59,6 +67,14 @@ fn different_policies_are_a_finding(nodes: &Nodes) {
             && nodes.page(2, "/v1/findings").contains("node 1 has noeviction, node 2 has allkeys")
     });
     [2, 3].into_iter().for_each(set);
+    let set_quota = |node| {
+        nodes.plain(node).check(&["CONFIG", "SET", "databases.max_memory", "1=32MiB"], "+OK\r\n");
+    };
+    set_quota(1);
+    within("the finding about quotas", || {
+        nodes.page(2, "/v1/findings").contains("node 1 has 1=32MiB, node 2 has no quotas")
+    });
+    [2, 3].into_iter().for_each(set_quota);
     within("its end", || !nodes.page(2, "/metrics").contains(metric));
 }
 

@@ -123,6 +123,7 @@ fn a_node_that_is_written_to_comes_back_from_its_backup() {
 
         let restored = folder.path().join("restored");
         let told = good(&restore(&file, &restored));
+        assert!(!told.contains("part of a cluster"), "{told}");
         assert!(told.contains(&format!("{copies} items")), "{told}");
         let node = start(&restored, &["wal.policy=sync", "memory.shards=2"]);
         let mut client = node.connect();

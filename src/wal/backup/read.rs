@@ -3,10 +3,11 @@
 use super::BackupError;
 use crate::command::Time;
 use crate::command::effect::Effect;
-use crate::limits::RECOVERY_PROGRESS_BYTES;
+use crate::limits::{RECOVERY_PROGRESS_BYTES, SNAPSHOT_TIME_MARGIN_MS};
 use crate::wal::recovery::stream::{End, FrameStream};
 use crate::wal::segment::{self, FileKind, HEADER_BYTES, Header, HeaderError};
-use cluster::record::{Meaning, Record};
+use cluster::group_set::GroupSet;
+use cluster::record::{GroupTime, Meaning, Record, Seq};
 use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -16,7 +17,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 /// Content of a complete backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupFacts {
     /// Its header.
     pub header: Header,
@@ -26,6 +27,8 @@ pub struct BackupFacts {
     pub groups: u16,
     /// Number of items, including those that have expired since.
     pub items: u64,
+    /// The groups that were saved as empty because only other nodes of the cluster stored them.
+    pub absent: GroupSet,
 }
 
 /// Reads and verifies the whole backup. `seen` receives the number of bytes read from time to time.
@@ -47,7 +50,8 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
     let mut stream = FrameStream::new(file, header.salt, HEADER_BYTES as u64, bytes);
     let groups_total =
         if version < segment::VERSION_DATABASES { GROUPS } else { GROUPS_WITH_PINNED };
-    let mut content = Content { groups_total, ..Content::default() };
+    let began = GroupTime(header.created_ms.saturating_sub(SNAPSHOT_TIME_MARGIN_MS));
+    let mut content = Content { groups_total, began, ..Content::default() };
     let mut told = 0;
     while !content.closed {
         let at = stream.offset();
@@ -74,8 +78,8 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
     if stream.offset() != bytes {
         return Err(damaged(stream.offset(), "there is data after the end marker"));
     }
-    let Content { groups, items, .. } = content;
-    Ok(BackupFacts { header, bytes, groups, items })
+    let Content { groups, items, absent, .. } = content;
+    Ok(BackupFacts { header, bytes, groups, items, absent })
 }
 
 /// Reads the header and its format version.
@@ -99,8 +103,11 @@ fn read_header(file: &mut File) -> io::Result<Result<(Header, u32), HeaderError>
 struct Content {
     /// Number of groups in a backup of this format.
     groups_total: u16,
+    /// The earliest time that the writer can have given to an absent group.
+    began: GroupTime,
     groups: u16,
     items: u64,
+    absent: GroupSet,
     closed: bool,
     /// Items of the current group: hash of the key, and deadline.
     living: HashMap<u64, Option<Time>>,
@@ -134,6 +141,10 @@ impl Content {
                 Ok(())
             }
             Meaning::Base => {
+                // A stored group has the time of its last record, so without one it has no time.
+                if header.seq == Seq(0) && header.time >= self.began && self.living.is_empty() {
+                    self.absent.insert(header.group);
+                }
                 self.items += self.living.len() as u64;
                 self.living.clear();
                 self.groups += 1;

@@ -172,7 +172,8 @@ impl BackupStream {
         let source = self.origin.source(group, self.walks_done);
         let source = source.filter(|(engine, from)| self.walk.is_some() || engine.is_whole(*from));
         let Some((engine, from)) = source else {
-            // A group that is not on this node, or not yet, counts as empty.
+            // A group that is not on this node, or not yet, counts as empty. Readers recognise it
+            // by having a time but no record.
             self.end_group(group, Epoch(1), Seq(0), time);
             return Ok(());
         };
