@@ -189,3 +189,29 @@ fn a_database_is_kept_within_the_memory_of_its_replica() {
     });
     check_answered(&mut client, &["EXISTS", "job"], ":1\r\n");
 }
+
+#[test]
+fn a_flood_of_database_0_evicts_nothing_from_a_queue_on_primary_or_replica() {
+    const JOBS: usize = 200;
+    let nodes = Nodes::start(2, &["memory.max_memory=16MiB"]);
+    let (mut queue, mut cache) = (select(&nodes, 1, "1"), nodes.plain(1));
+    let (job, value) = ("j".repeat(5_000), "v".repeat(50_000));
+    // With a TTL, the database's default policy would allow to evict the jobs.
+    for i in 0..JOBS {
+        check_answered(&mut queue, &["SET", &format!("job:{i}"), &job, "EX", "9000"], "+OK\r\n");
+        for key in 0..4 {
+            check_answered(&mut cache, &["SET", &format!("{i}:{key}"), &value], "+OK\r\n");
+        }
+    }
+    queue.check(&["WAIT", "1", "60000"], ":1\r\n");
+    for number in [1, 2] {
+        within("all jobs and a part of the cache", || {
+            let metrics = nodes.page(number, "/metrics");
+            let keys = |database: u8| {
+                let name = format!("crabcache_db_items{{db=\"{database}\"}} ");
+                metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<usize>().ok())
+            };
+            keys(1) == Some(JOBS) && keys(0).is_some_and(|keys| (1..2 * JOBS).contains(&keys))
+        });
+    }
+}
