@@ -19,7 +19,7 @@ impl Leaf {
     pub(super) fn new(parts: &[&[u8]]) -> Leaf {
         let used = HEAD_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
         let spare = match used <= LONG_LEAF_BYTES_MAX {
-            true => allocated(COUNTS_BYTES + used) - COUNTS_BYTES - used,
+            true => largest_request(COUNTS_BYTES + used) - COUNTS_BYTES - used,
             false => 0,
         };
         let mut leaf: Arc<[u8]> = std::iter::repeat_n(0, used + spare).collect();
@@ -35,7 +35,8 @@ impl Leaf {
     /// Bytes of elements that fill the largest size class of at most `memory`, which is over 128.
     pub(super) fn capacity_within(memory: usize) -> usize {
         let step = 1 << (memory.ilog2() - 2);
-        memory / step * step - COUNTS_BYTES - HEAD_BYTES
+        let class = memory / step * step;
+        class - padding(class) - COUNTS_BYTES - HEAD_BYTES
     }
 
     /// The packed elements.
@@ -56,7 +57,8 @@ impl Leaf {
 
     /// Memory that it takes.
     pub(super) fn size(&self) -> usize {
-        allocated(COUNTS_BYTES + self.0.len())
+        let bytes = COUNTS_BYTES + self.0.len();
+        allocated(bytes + padding(bytes))
     }
 
     /// Replaces the bytes `from..to` of the elements.
@@ -80,6 +82,17 @@ impl Leaf {
     }
 }
 
+/// What mimalloc adds to a request above 1 KiB in order to align it. Without room for that, a leaf
+/// of 16 KiB would get a block of 20 KiB.
+fn padding(bytes: usize) -> usize {
+    if bytes > 1024 { align_of::<usize>() } else { 0 }
+}
+
+/// The largest request that takes no more memory than this one.
+fn largest_request(bytes: usize) -> usize {
+    allocated(bytes + padding(bytes)) - padding(bytes)
+}
+
 /// Bytes that mimalloc takes for a request: multiples of 16 up to 128, then four classes between
 /// powers of two, and whole pages above 128 KiB.
 pub(crate) fn allocated(bytes: usize) -> usize {
@@ -91,4 +104,17 @@ pub(crate) fn allocated(bytes: usize) -> usize {
     };
     // The step is a power of two, which needs no division.
     (bytes + step - 1) & !(step - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{COUNTS_BYTES, HEAD_BYTES, Leaf, largest_request};
+
+    #[test]
+    fn long_leaves_leave_room_for_alignment() {
+        assert_eq!([1000, 1025, 16_376, 16_377].map(largest_request), [1024, 1272, 16_376, 20_472]);
+        let full = Leaf::new(&[&vec![0; Leaf::capacity_within(17_000)]]);
+        assert_eq!(COUNTS_BYTES + HEAD_BYTES + full.elements().len(), 16_376);
+        assert_eq!(full.size(), 16_384);
+    }
 }
