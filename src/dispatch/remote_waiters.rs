@@ -27,7 +27,8 @@ pub struct RemoteWait {
 
 impl RemoteWait {
     pub(crate) fn new(group: Group, names: Vec<Box<[u8]>>, wants: Wants) -> RemoteWait {
-        RemoteWait { group, keys: WaitKeys { database: group.database(), names, wants } }
+        let by_group = matches!(wants, Wants::Deliveries(_));
+        RemoteWait { group, keys: WaitKeys { database: group.database(), names, wants, by_group } }
     }
 
     /// The memory that its keys are counted with.
@@ -206,7 +207,7 @@ impl RemoteWaiters {
             };
             self.woken.ids.lock().remove(&id);
             *client.state.lock() = State::Looking;
-            let (WaitKeys { database, names, wants }, now) = (one.ticket.keys(), clock::now());
+            let (WaitKeys { database, names, wants, .. }, now) = (one.ticket.keys(), clock::now());
             let may_have_something = |name: &[u8]| {
                 let item = guard.store().peek(&engine.database(*database).key(name), now);
                 is_wanted(*wants, item.and_then(|item| item.value.elements()).map(|it| it.kind()))

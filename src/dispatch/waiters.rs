@@ -56,12 +56,19 @@ pub(crate) struct WaitKeys {
     pub(crate) database: Database,
     pub(crate) names: Vec<Box<[u8]>>,
     pub(crate) wants: Wants,
+    /// Whether the command is XREADGROUP.
+    pub(crate) by_group: bool,
 }
 
 impl WaitKeys {
     /// No keys of this node, for a wait that only CLIENT UNBLOCK has to find.
     pub(crate) fn none() -> WaitKeys {
-        WaitKeys { database: Database::SPREAD, names: Vec::new(), wants: Wants::Entries }
+        WaitKeys {
+            database: Database::SPREAD,
+            names: Vec::new(),
+            wants: Wants::Entries,
+            by_group: false,
+        }
     }
 }
 
@@ -224,6 +231,12 @@ impl Waiters {
     /// Number of keys that clients of any node wait for.
     pub fn keys(&self) -> usize {
         self.queues.lock().by_key.iter().map(BTreeMap::len).sum()
+    }
+
+    /// Number of keys that XREADGROUP waits for.
+    pub fn keys_of_groups(&self) -> usize {
+        let has_group = |queue: &&Queue| queue.iter().any(|ticket| ticket.keys.by_group);
+        self.queues.lock().by_key.iter().flat_map(BTreeMap::values).filter(has_group).count()
     }
 
     /// Executes CLIENT UNBLOCK, and returns whether the client was blocked.

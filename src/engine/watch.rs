@@ -75,6 +75,11 @@ impl Engine {
         Ok(watch)
     }
 
+    /// Number of distinct watched keys in all databases. Locks no shard.
+    pub fn watched_keys(&self) -> usize {
+        self.watches.groups.lock().values().map(Marks::len).sum()
+    }
+
     /// Creates a watch without keys, and makes sure that changes are reported.
     fn begin_watch(&self) -> Watch {
         let watches = self.watches.clone();

@@ -176,6 +176,12 @@ pub struct NodeFacts {
     pub followers: Vec<FollowerFacts>,
     /// Keys that blocked clients wait for.
     pub blocking_keys: u64,
+    /// Those of them that XREADGROUP waits for, which also ends when its key is deleted.
+    pub group_blocking_keys: u64,
+    /// Clients of this node that watch keys.
+    pub watching_clients: u64,
+    /// Keys of this node that clients of any node watch.
+    pub watched_keys: u64,
     /// Clients that receive messages.
     pub messages: MessageFacts,
     /// Scripts and functions.

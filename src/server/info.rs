@@ -167,9 +167,11 @@ fn clients(text: &mut Text, reading: &Reading) {
     );
     text.field("tracking_clients", reading.facts.messages.trackers);
     text.field("pubsub_clients", reading.facts.messages.subscribers);
-    text.fields(reading, "watching_clients:0 clients_in_timeout_table:0 total_watched_keys:0");
+    text.field("watching_clients", reading.facts.watching_clients);
+    text.fields(reading, "clients_in_timeout_table:0");
+    text.field("total_watched_keys", reading.facts.watched_keys);
     text.field("total_blocking_keys", reading.facts.blocking_keys);
-    text.fields(reading, "total_blocking_keys_on_nokey:0");
+    text.field("total_blocking_keys_on_nokey", reading.facts.group_blocking_keys);
 }
 
 fn memory(text: &mut Text, reading: &Reading) {

@@ -397,6 +397,12 @@ impl Clients {
         all
     }
 
+    /// Number of clients that watch keys.
+    pub fn watching(&self) -> usize {
+        let lists = self.lock_all();
+        lists.iter().flat_map(|list| list.values()).filter(|it| it.watched_keys() > 0).count()
+    }
+
     /// Locks the lists of all workers, in ascending order like `transfer`.
     fn lock_all(&self) -> Vec<MutexGuard<'_, ById>> {
         self.by_worker.iter().map(Mutex::lock).collect()

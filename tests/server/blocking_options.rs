@@ -57,3 +57,26 @@ fn blocking_commands_return_at_once_in_scripts() {
     check("RPUSH q a", ":1\r\n");
     check("BLPOP q 0", "*2\r\n$1\r\nq\r\n$1\r\na\r\n");
 }
+
+#[test]
+fn info_counts_watches_and_keys_of_blocked_groups() {
+    let node = Node::start(&[]);
+    let expect = |counts: [u8; 3]| {
+        let names = ["watching_clients", "total_watched_keys", "total_blocking_keys_on_nokey"];
+        node.until(&format!("{names:?} are {counts:?}"), |client| {
+            let info = client.text(&["INFO", "clients"]);
+            names.iter().zip(counts).all(|(name, n)| info.contains(&format!("{name}:{n}\r\n")))
+        });
+    };
+    let (mut first, mut second, mut popper) = (node.connect(), node.connect(), node.connect());
+    popper.send("BLPOP list 0\r\n");
+    first.check(&["WATCH", "a", "b"], "+OK\r\n");
+    second.check(&["WATCH", "b", "c"], "+OK\r\n");
+    expect([2, 3, 0]);
+    first.check(&["UNWATCH"], "+OK\r\n");
+    first.check(&["XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"], "+OK\r\n");
+    first.send("XREADGROUP GROUP g c BLOCK 0 STREAMS s >\r\n");
+    expect([1, 2, 1]);
+    drop((first, second));
+    expect([0, 0, 0]);
+}

@@ -101,7 +101,8 @@ pub(crate) fn keep(
         None => {
             let client = state.session.client.id;
             let (names, wants) = keys(&postponed);
-            let keys = WaitKeys { database: state.session.database, names, wants };
+            let by_group = postponed.args().get(0).eq_ignore_ascii_case(b"xreadgroup");
+            let keys = WaitKeys { database: state.session.database, names, wants, by_group };
             Blocked::begin(&worker.shared, client, keys, waits.timeout_ms)
         }
     };
