@@ -10,6 +10,7 @@ mod forward;
 mod listeners;
 pub mod log;
 mod messages;
+pub mod migrate;
 pub mod operators;
 mod peer;
 mod replication;

@@ -4,6 +4,7 @@
 pub mod effect;
 pub mod introspect;
 mod long_double;
+pub mod migrate;
 pub mod parse;
 pub mod reply;
 pub mod session;

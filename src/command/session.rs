@@ -21,6 +21,8 @@ pub enum SessionOp {
     Cluster(ClusterOp),
     /// WAIT and WAITAOF.
     Wait,
+    /// MIGRATE.
+    Migrate,
     /// SENTINEL, whose first argument selects what it does.
     Sentinel,
     /// CRABCACHE.

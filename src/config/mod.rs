@@ -141,6 +141,8 @@ pub struct Server {
     pub validation: Validation,
     /// How long a script may run before other clients are told so; twice as long at most.
     pub script_time: Duration,
+    /// The servers (`host:port`) to which MIGRATE may connect.
+    pub migrate_targets: Vec<String>,
     /// Connections that the system queues before they are accepted.
     pub tcp_backlog: u32,
     /// Idle time after which the system checks whether a client still exists; zero: never.
@@ -183,6 +185,7 @@ impl Default for Server {
             query_limit: 64 << 20,
             validation: Validation::Normal,
             script_time: Duration::from_millis(limits::SCRIPT_MS_MAX_DEFAULT),
+            migrate_targets: Vec::new(),
             tcp_backlog: 1024,
             tcp_keepalive: Duration::from_secs(300),
         }

@@ -76,14 +76,20 @@ impl RemoteRequest<'_> {
         worker: Option<WorkerParts<'_>>,
         client: &mut dyn ClientSession,
     ) -> Result<RemoteReplies, Undone> {
-        let view = node.views.get().ok_or(Undone::Refused)?;
+        // MIGRATE makes such requests on a single node too.
+        let view = node.views.get();
+        if view.is_none() && node.views.is_on() {
+            return Err(Undone::Refused);
+        }
+        let view = view.as_deref();
         let (mut tally, began) = (Tally::default(), clock::monotonic_nanos());
         let caller = (self.caller, Rules::current(node));
-        let mut dispatch = Dispatch::new(node, worker, caller, Some(&view), &mut tally, began);
+        let mut dispatch = Dispatch::new(node, worker, caller, view, &mut tally, began);
         if !dispatch.is_leased {
             return Err(Undone::Refused);
         }
-        if self.groups.is_some_and(|groups| groups.iter().any(|g| !view.primary_of().contains(g))) {
+        let is_elsewhere = |group| view.is_some_and(|view| !view.primary_of().contains(group));
+        if self.groups.is_some_and(|groups| groups.iter().any(is_elsewhere)) {
             return Err(Undone::Elsewhere);
         }
         dispatch.scope = self.groups;

@@ -75,6 +75,10 @@ impl Dispatch<'_> {
             Plan::Data { command: Command::Keys(op), .. } => self.route_keys(view, writes, op),
             Plan::Data { command: Command::Space(op), .. } => self.route_all_keys(view, writes, op),
             Plan::Session { op: SessionOp::Run(_), .. } => self.route_script(view, spec, args),
+            // A connection that forwards runs MIGRATE here, and fetches each key from its primary.
+            Plan::Session { op: SessionOp::Migrate, .. } if !self.caller.forwards => {
+                self.route_script(view, spec, args)
+            }
             Plan::Session { .. } | Plan::Refused(_) | Plan::Elsewhere { .. } => None,
         };
         if let Some(elsewhere) = elsewhere {

@@ -1,5 +1,5 @@
 //! Sessions: what a connection may do, and commands about connections and the node. Executes no
-//! data command and knows no socket.
+//! data command itself, and knows no client's socket.
 
 mod acl;
 mod admin;
@@ -15,6 +15,7 @@ mod functions;
 mod handshake;
 pub mod info;
 mod keyspace;
+mod migrate;
 mod open_files;
 mod peers;
 mod pubsub;
@@ -35,6 +36,7 @@ use crate::command::session::SessionOp;
 use crate::config::{Config, Key};
 use crate::dispatch::Answer;
 use crate::engine::{StatsReader, glob_match};
+use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
 use crate::wal::snapshotter::Snapshotter;
@@ -44,7 +46,7 @@ use handshake::Attempts;
 use parking_lot::Mutex;
 use stats::Statistics;
 use std::sync::{Arc, OnceLock};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// Executes commands that are not about data.
 pub struct Server {
@@ -66,6 +68,8 @@ pub struct Server {
     backups: Backups,
     /// Held while CLUSTER SLOT-STATS counts keys, so that it takes one thread at most.
     slot_stats_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Limits the connections of MIGRATE.
+    migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
     first_worker: OnceLock<libc::pid_t>,
@@ -113,6 +117,7 @@ impl Server {
             snapshots: None,
             backups: Backups::default(),
             slot_stats_turn: Arc::default(),
+            migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
             first_worker: OnceLock::new(),
@@ -155,6 +160,7 @@ impl Sessions for Server {
                 return self.wait_aof(call, session, out);
             }
             SessionOp::Wait => return self.wait(call, session, out),
+            SessionOp::Migrate => return self.migrate(call, session, out),
             SessionOp::Sentinel => return self.sentinel(args, session, out),
             SessionOp::Crabcache(op) => return self.admin_cluster(op, args, session, out),
             SessionOp::Node(op) => return self.node(op, call, session, out),

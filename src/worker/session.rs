@@ -154,7 +154,7 @@ impl Session {
 
     /// The connection as the sender of its next commands.
     #[inline]
-    pub(super) fn caller(&self) -> Caller {
+    pub(crate) fn caller(&self) -> Caller {
         let is_sentinel = self.client.is_sentinel();
         Caller {
             id: self.client.id,
@@ -224,7 +224,7 @@ impl Session {
     }
 
     /// Records writes to these groups.
-    pub(super) fn note_writes(&mut self, groups: impl Iterator<Item = Group>) {
+    pub(crate) fn note_writes(&mut self, groups: impl Iterator<Item = Group>) {
         groups.for_each(|group| self.note_write(group));
     }
 

@@ -29,6 +29,7 @@ mod held_shards;
 mod job_queues;
 mod large_groups;
 mod messages;
+mod migrate;
 mod one_node;
 mod one_node_clients;
 mod one_node_forward;

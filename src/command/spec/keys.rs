@@ -2,6 +2,7 @@
 
 use crate::command::Args;
 use crate::command::parse::number;
+use std::ops::Range;
 
 /// How a command uses a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +69,12 @@ pub struct KeySpec {
     pub flags: &'static [KeyFlag],
     /// A remark.
     pub notes: Option<&'static str>,
+    /// Finds the keys if the fields above, which COMMAND shows, can only approximate them.
+    finder: Option<Finder>,
 }
+
+/// Returns the positions of keys among the arguments.
+type Finder = fn(Args<'_>) -> Range<usize>;
 
 impl KeySpec {
     /// As `last`: the first half of the arguments are keys, as in XREAD.
@@ -76,7 +82,16 @@ impl KeySpec {
 
     /// A single key at this position.
     pub(in crate::command) const fn at(first: u16, flags: &'static [KeyFlag]) -> KeySpec {
-        KeySpec { first, word: None, is_counted: false, last: 0, step: 1, flags, notes: None }
+        KeySpec {
+            first,
+            word: None,
+            is_counted: false,
+            last: 0,
+            step: 1,
+            flags,
+            notes: None,
+            finder: None,
+        }
     }
 
     /// Keys behind their number, which is at this position.
@@ -104,6 +119,11 @@ impl KeySpec {
         self
     }
 
+    pub(in crate::command) const fn found_by(mut self, finder: Finder) -> KeySpec {
+        self.finder = Some(finder);
+        self
+    }
+
     /// Whether the positions depend on the arguments.
     pub(super) const fn is_movable(&self) -> bool {
         self.word.is_some() || self.is_counted
@@ -111,6 +131,9 @@ impl KeySpec {
 
     /// Positions of the keys in a command.
     pub fn positions(&self, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
+        if let Some(finder) = self.finder {
+            return finder(args).step_by(1);
+        }
         let len = args.len();
         let mut first = usize::from(self.first);
         if let Some(word) = self.word {

@@ -17,6 +17,7 @@ mod groups;
 mod hashes;
 mod keys;
 mod lists;
+mod migrate;
 mod probes;
 mod pubsub;
 mod scripting;
@@ -65,6 +66,7 @@ const ROWS: &[&[Spec]] = &[
     admin::ROWS,
     probes::ROWS,
     scripting::ROWS,
+    migrate::ROWS,
 ];
 
 /// Size of the hash table of names: several times the number of commands.

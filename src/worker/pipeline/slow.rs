@@ -2,7 +2,7 @@
 
 use crate::command::session::{ConfigOp, ConnectionOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
-use crate::command::{Args, Time};
+use crate::command::{Args, Time, migrate};
 use crate::dispatch::{Plan, is_slow};
 use crate::worker::Worker;
 use crate::worker::latency::Source;
@@ -29,7 +29,10 @@ pub(crate) fn note<'a>(
     if spec.flags.contains(Flag::SkipSlowlog) && known.is_none() {
         return;
     }
-    let words = if may_be_shown(spec, args(i)) {
+    let words = if spec.session_op() == Some(SessionOp::Migrate) {
+        let words = shortened(args(i)).into_iter().zip(migrate::secrets(args(i)));
+        words.map(|(word, is_secret)| if is_secret { b"(redacted)".into() } else { word }).collect()
+    } else if may_be_shown(spec, args(i)) {
         shortened(args(i))
     } else {
         vec![spec.name.into(), b"(redacted)".to_vec()]

@@ -1,7 +1,9 @@
 //! `crabcache migrate` and `crabcache restore --rdb`: exit code 0 means that nothing is missing.
+//! Also the MIGRATE command, which moves keys out of a node.
 
 mod databases;
 mod large_keys;
 mod migrate;
+mod migrate_command;
 mod restore;
 mod support;

@@ -107,6 +107,7 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         SessionOp::Message(op) => !op.subscribes() && op != MessageOp::Monitor,
         SessionOp::Transaction(op) => op == TransactionOp::Unwatch,
         SessionOp::Sentinel
+        | SessionOp::Migrate
         | SessionOp::Crabcache(_)
         | SessionOp::Save(_)
         | SessionOp::Shutdown
