@@ -58,8 +58,9 @@ pub(super) struct Core {
     pub(super) twin: Mutex<Option<String>>,
     /// Recent Raft activity.
     pub(super) signs: Mutex<Signs>,
-    /// Notified when this node loses an election only because another has a higher term.
-    pub(super) outvoted: Notify,
+    /// Notified when this node could win an election: it has lost one only because another has a
+    /// higher term, or a restarted voter with a shorter log has asked for its vote.
+    pub(super) election_due: Notify,
     /// How long other nodes take to answer.
     pub(super) paces: Mutex<BTreeMap<NodeId, Pace>>,
     /// Addresses that did not answer the last request to identify themselves, and the time waited.
@@ -112,7 +113,7 @@ impl Core {
             reading: tokio::sync::Mutex::default(),
             twin: Mutex::default(),
             signs: Mutex::default(),
-            outvoted: Notify::new(),
+            election_due: Notify::new(),
             paces: Mutex::default(),
             unheard: Mutex::default(),
             writes: Arc::default(),

@@ -43,7 +43,7 @@ struct Lost {
 pub(super) async fn run_elections(core: Arc<Core>) {
     let mut changes = core.shared.changes();
     let mut lost: Option<Lost> = None;
-    let (mut tries, mut chance, mut is_outvoted) = (0, clock::random_u64(), false);
+    let (mut tries, mut chance, mut is_due) = (0, clock::random_u64(), false);
     core.heard_raft();
     loop {
         changes.mark_unchanged();
@@ -65,7 +65,7 @@ pub(super) async fn run_elections(core: Arc<Core>) {
         // openraft learns of a higher term by losing. Without a retry, a node with a lower term but
         // the longest log would always lose, and so would the others.
         let stands_again =
-            is_outvoted && published.leader.is_none_or(|leader| published.down.contains(&leader));
+            is_due && published.leader.is_none_or(|leader| published.down.contains(&leader));
         if stands_again || is_turn || is_silent && may_stand(&published, &heard, &core) {
             (tries, chance) = (tries + 1, clock::random_u64());
             core.elect().await;
@@ -79,14 +79,14 @@ pub(super) async fn run_elections(core: Arc<Core>) {
             _ => Some(core.signs().heard.after(silence_ms).since(now).max(RAFT_TURN_MS / 2)),
         };
         let wait = wait_ms.map_or(Duration::MAX, Duration::from_millis);
-        is_outvoted = tokio::select! {
-            () = core.outvoted.notified() => true,
+        is_due = tokio::select! {
+            () = core.election_due.notified() => true,
             changed = timeout(wait, changes.changed()) => match changed {
                 Ok(Err(_)) => std::future::pending().await,
                 Ok(Ok(())) | Err(_) => false,
             },
         };
-        if is_outvoted {
+        if is_due {
             // openraft takes the answer meanwhile.
             sleep(Duration::from_millis(RAFT_RETRY_MS)).await;
         }

@@ -170,7 +170,7 @@ impl RaftNetwork<Group> for Way {
                 if answer.as_ref().is_ok_and(is_late)
                     && let Some(core) = self.core.upgrade()
                 {
-                    core.outvoted.notify_one();
+                    core.election_due.notify_one();
                 }
                 self.result(answer)
             }
@@ -224,6 +224,8 @@ impl Core {
         if call.ask.leads().is_some_and(|vote| self.log.vote().is_none_or(|own| own <= *vote)) {
             self.heard_raft();
         }
+        let candidate_log =
+            if let RaftAsk::Vote(rpc) = &call.ask { Some(rpc.last_log_id) } else { None };
         let answer = answer(raft, call.ask).await;
         if let RaftAnswer::Vote(Ok(vote)) = &answer
             && vote.vote_granted
@@ -231,6 +233,15 @@ impl Core {
             let now = now();
             let mut signs = self.signs.lock();
             (signs.heard, signs.voted) = (now, now);
+        }
+        // A restarted voter sends no heartbeats until a leader has registered it, so this node
+        // would never see a majority, although only its longer log can win.
+        if let (RaftAnswer::Vote(Ok(vote)), Some(theirs)) = (&answer, candidate_log)
+            && theirs < vote.last_log_id
+            && self.shared.get().voters.contains(&from)
+            && !self.hears(from, now())
+        {
+            self.election_due.notify_one();
         }
         codec::encode(&answer).unwrap_or_default().into()
     }

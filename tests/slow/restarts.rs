@@ -66,6 +66,21 @@ fn two_of_three_nodes_end_at_once_and_the_third_has_everything() {
 }
 
 #[test]
+fn a_voter_that_returns_with_a_shorter_log_restores_the_majority() {
+    let mut nodes = Nodes::with_default_timeouts(3, &[]);
+    let commits = |nodes: &Nodes, setting: &str| {
+        within("a committed change", || {
+            nodes.try_operate(3, &["config", "set", setting]).status.success()
+        });
+    };
+    nodes.kill(2);
+    commits(&nodes, "resync_rate=500000");
+    nodes.kill(1);
+    nodes.start_one(2);
+    commits(&nodes, "resync_rate=600000");
+}
+
+#[test]
 fn two_nodes_are_restarted_in_turn() {
     // One of them has the only vote, which it keeps in memory.
     let mut nodes = filled(2, &[]);
