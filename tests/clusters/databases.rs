@@ -215,3 +215,33 @@ fn a_flood_of_database_0_evicts_nothing_from_a_queue_on_primary_or_replica() {
         });
     }
 }
+
+#[test]
+fn a_stale_replica_takes_over_only_when_an_operator_forgets_the_primary() {
+    let sets = ["wal.policy=async", "cluster.replication_factor=2"];
+    let mut nodes = Nodes::with_default_timeouts(3, &sets);
+    nodes.hurry();
+    nodes.operate(3, &["config", "set", "lost_group_after=1s"]);
+    nodes.operate(3, &["move", "--db", "16", "--to", "1"]);
+    let mut client = select(&nodes, 1, "1");
+    check_answered(&mut client, &["RPUSH", "queue", "replicated"], ":1\r\n");
+    client.check(&["WAITAOF", "1", "1", "0"], "*2\r\n:1\r\n:1\r\n");
+    let replicas = |nodes: &Nodes| nodes.status(1).expect("a status")["databases"][0].clone();
+    within("the database in the status", || replicas(&nodes)["replicas"][0].is_u64());
+    let replica = replicas(&nodes)["replicas"][0].as_u64().expect("a replica") as u16;
+    nodes.pause(replica);
+    check_answered(&mut client, &["SET", "missed", "1"], "+OK\r\n");
+    within("a stale replica", || replicas(&nodes)["replicas"] == json!([]));
+    nodes.kill(1);
+    nodes.signal(replica, "CONT");
+    // The slot groups recover after `lost_group_after`.
+    within("only the databases waiting", || {
+        nodes.status(replica).is_some_and(|status| {
+            status["groups"]["without_primary"] == 0
+                && status["pinned_groups"]["without_primary"] != 0
+                && status["findings"].to_string().contains("`crabcache cluster forget 1 --force`")
+        })
+    });
+    nodes.operate(replica, &["forget", "1", "--force"]);
+    check_answered(&mut select(&nodes, replica, "1"), &["LLEN", "queue"], ":1\r\n");
+}
