@@ -9,12 +9,19 @@ use std::sync::LazyLock;
 #[cold]
 fn text(database: Database) -> &'static str {
     static TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| {
-        let text = |database: Database| match database.is_pinned() {
-            true => format!(
-                "{OUT_OF_MEMORY} Database {database} is full: see databases.max_memory and \
-                 databases.policy."
-            ),
-            false => OUT_OF_MEMORY.to_owned(),
+        let text = |database: Database| {
+            // Settings use the real number, which clients of that port never see.
+            let alias = match database {
+                Database::STANDALONE => " (0 on the standalone port)",
+                _ => "",
+            };
+            match database.is_pinned() {
+                true => format!(
+                    "{OUT_OF_MEMORY} Database {database}{alias} is full: see databases.max_memory \
+                     and databases.policy."
+                ),
+                false => OUT_OF_MEMORY.to_owned(),
+            }
         };
         Database::all().map(text).collect()
     });
