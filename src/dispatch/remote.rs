@@ -47,6 +47,8 @@ pub struct RemoteReplies {
     pub(crate) condition: ReplyCondition,
     /// Blocked clients that the last command has woken, which go before the caller's next one.
     pub(crate) wakeup: Option<Wakeup>,
+    /// How long the commands ran.
+    pub(crate) nanos: u64,
 }
 
 /// Whether a request runs a script, so that a worker has to execute it.
@@ -106,8 +108,9 @@ impl RemoteRequest<'_> {
         }
         let mut replies = Vec::new();
         output.move_to(&mut replies);
-        let condition = dispatch.commit(clock::monotonic_nanos());
-        Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take() })
+        let ended = clock::monotonic_nanos();
+        let (condition, nanos) = (dispatch.commit(ended), ended.saturating_sub(began));
+        Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take(), nanos })
     }
 }
 

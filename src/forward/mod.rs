@@ -90,6 +90,11 @@ pub trait ClusterAccess: Send + Sync + 'static {
 
     /// Has a worker execute a script, a function or a transaction with scripts.
     fn run_script(&self, caller: Caller, commands: Vec<u8>) -> BoxFuture<'_, Executed>;
+
+    /// Reports how long forwarded commands, in RESP2, ran on this node, for the slow log.
+    fn note_duration(&self, commands: &[u8], nanos: u64) {
+        let _ = (commands, nanos);
+    }
 }
 
 /// Commands to be forwarded, with their caller.

@@ -122,18 +122,23 @@ impl ForwardServer {
 
     /// Executes the first commands of a request on this thread, or on a worker if it has scripts.
     async fn execute_part(&self, request: RemoteRequest<'_>) -> Executed {
-        match needs_worker(request.commands, request.is_transaction) {
-            true => self.access.run_script(request.caller, request.commands.to_vec()).await,
-            false => request.execute(self.node(), None, &mut NoSession),
+        if !needs_worker(request.commands, request.is_transaction) {
+            return self.execute_on_this_thread(request);
         }
+        let executed = self.access.run_script(request.caller, request.commands.to_vec()).await;
+        executed.inspect(|done| self.access.note_duration(request.commands, done.nanos))
+    }
+
+    fn execute_on_this_thread(&self, request: RemoteRequest<'_>) -> Executed {
+        let executed = request.execute(self.node(), None, &mut NoSession);
+        executed.inspect(|done| self.access.note_duration(request.commands, done.nanos))
     }
 
     /// Executes a command on all keys, which takes long, on a thread of its own.
     async fn execute_on_all_keys(self: &Arc<ForwardServer>, message: Bytes) -> Option<Executed> {
         let _permit = self.all_keys.acquire().await.ok()?;
         let server = self.clone();
-        let execute =
-            move || Some(request(&decode(&message)?)?.execute(server.node(), None, &mut NoSession));
+        let execute = move || Some(server.execute_on_this_thread(request(&decode(&message)?)?));
         tokio::task::spawn_blocking(execute).await.ok()?
     }
 

@@ -49,4 +49,8 @@ impl ClusterAccess for Shared {
     fn run_script(&self, caller: Caller, commands: Vec<u8>) -> BoxFuture<'_, Executed> {
         Box::pin(self.run_forwarded_script(caller, commands))
     }
+
+    fn note_duration(&self, commands: &[u8], nanos: u64) {
+        self.note_forwarded_duration(commands, nanos);
+    }
 }

@@ -55,7 +55,7 @@ impl ForwardedScript {
             Ok(commands) => commands,
             Err(replies) => {
                 let condition = ReplyCondition::new(clock::monotonic_nanos());
-                return Ok(RemoteReplies { replies, condition, wakeup: None });
+                return Ok(RemoteReplies { replies, condition, wakeup: None, nanos: 0 });
             }
         };
         let (caller, commands) = (self.caller, &commands[..]);

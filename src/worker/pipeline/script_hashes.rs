@@ -145,7 +145,7 @@ fn by_hash<'w>(words: &[&'w [u8]]) -> Option<(&'static [u8], &'w [u8])> {
 }
 
 /// The bytes and the words of each command of a request.
-fn commands(mut request: &[u8]) -> impl Iterator<Item = (&[u8], Vec<&[u8]>)> {
+pub(super) fn commands(mut request: &[u8]) -> impl Iterator<Item = (&[u8], Vec<&[u8]>)> {
     std::iter::from_fn(move || {
         let (bytes, rest) = request.split_at_checked(value_end(request, 0)?)?;
         request = rest;

@@ -1,13 +1,17 @@
 //! Selects the command of a slow batch for the slow log. Cold path.
 
+use super::script_hashes;
+use crate::clock;
+use crate::command::parse::{self, Action};
 use crate::command::session::{ConfigOp, ConnectionOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
-use crate::command::{Args, Time, migrate};
+use crate::command::{Arg, Args, Time, migrate};
 use crate::dispatch::{Plan, is_slow};
-use crate::worker::Worker;
 use crate::worker::latency::Source;
 use crate::worker::session::Session;
 use crate::worker::slowlog::{SlowEntry, shortened};
+use crate::worker::{Shared, Worker};
+use bytes::Bytes;
 
 /// Records the command of a batch that probably took longest: one that is known to be slow, or else
 /// the first.
@@ -29,23 +33,70 @@ pub(crate) fn note<'a>(
     if spec.flags.contains(Flag::SkipSlowlog) && known.is_none() {
         return;
     }
-    let words = if spec.session_op() == Some(SessionOp::Migrate) {
-        let words = shortened(args(i)).into_iter().zip(migrate::secrets(args(i)));
-        words.map(|(word, is_secret)| if is_secret { b"(redacted)".into() } else { word }).collect()
-    } else if may_be_shown(spec, args(i)) {
-        shortened(args(i))
-    } else {
-        vec![spec.name.into(), b"(redacted)".to_vec()]
-    };
     let client = &session.client;
     worker.shared.slowlog.push(SlowEntry {
         id: 0,
         unix_seconds: now.0 / 1000,
         micros: nanos / 1000,
-        args: words,
+        args: logged_words(spec, args(i)),
         peer: client.peer.to_string(),
         name: client.names.lock().name.clone(),
     });
+}
+
+impl Shared {
+    /// Records a request that was forwarded to this node, if it was slow.
+    pub(crate) fn note_forwarded_duration(&self, request: &[u8], nanos: u64) {
+        if self.latency.is_long(nanos) {
+            self.latency.note(Source::Command, clock::now().0, nanos);
+        }
+        if nanos > self.status.settings().slow_nanos
+            && let Some(args) = slowest_words(request)
+        {
+            self.slowlog.push(SlowEntry {
+                id: 0,
+                unix_seconds: clock::now().0 / 1000,
+                micros: nanos / 1000,
+                args,
+                // The client's address is known only to its own node.
+                peer: "0.0.0.0:0".into(),
+                name: b"forwarded".to_vec(),
+            });
+        }
+    }
+}
+
+/// The words of the command of a forwarded request that probably took longest: a script, one that
+/// is known to be slow, or else the first on data.
+#[cold]
+fn slowest_words(request: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut first = None;
+    for (_, words) in script_hashes::commands(request) {
+        let list: Vec<Arg> =
+            words.into_iter().map(|word| Arg::Shared(Bytes::copy_from_slice(word))).collect();
+        let args = Args::new(&[], &list);
+        let Ok(parsed) = parse::parse(args, Time(0), 0) else { continue };
+        let words = || logged_words(parsed.spec, args);
+        match &parsed.action {
+            Action::Session(SessionOp::Run(_)) => return Some(words()),
+            Action::Data(command) if is_slow(command) => return Some(words()),
+            Action::Data(_) => first = first.or_else(|| Some(words())),
+            Action::Session(_) => {}
+        }
+    }
+    first
+}
+
+fn logged_words(spec: &Spec, args: Args<'_>) -> Vec<Vec<u8>> {
+    if spec.session_op() == Some(SessionOp::Migrate) {
+        let words = shortened(args).into_iter().zip(migrate::secrets(args));
+        let shown = |(word, is_secret)| if is_secret { b"(redacted)".into() } else { word };
+        return words.map(shown).collect();
+    }
+    match may_be_shown(spec, args) {
+        true => shortened(args),
+        false => vec![spec.name.into(), b"(redacted)".to_vec()],
+    }
 }
 
 /// Records a slow batch for LATENCY: it is one command if that is slow.
