@@ -13,6 +13,7 @@ mod messages;
 pub mod migrate;
 pub mod operators;
 mod peer;
+pub mod primary;
 mod replication;
 mod room;
 mod scripts;

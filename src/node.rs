@@ -392,6 +392,7 @@ fn start_http(
 /// Lets the node note its numbers for the dashboard, also while it loads.
 async fn note_numbers(server: Arc<Server>) {
     tokio::spawn(compare_policies(server.clone()));
+    tokio::spawn(announce_refusals(server.clone()));
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::board::PULSE_MS));
     loop {
         ticks.tick().await;
@@ -403,6 +404,12 @@ async fn compare_policies(server: Arc<Server>) {
     loop {
         tokio::time::sleep(Duration::from_millis(limits::board::POLICIES_COMPARE_MS)).await;
         server.compare_policies().await;
+    }
+}
+
+async fn announce_refusals(server: Arc<Server>) {
+    loop {
+        server.announce_refusals().await;
     }
 }
 

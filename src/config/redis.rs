@@ -183,6 +183,11 @@ pub fn set(config: &mut Config, pairs: &[(&[u8], &[u8])]) -> Result<(), String> 
     Ok(())
 }
 
+/// Our name of a setting that is given by our or Redis's name, in any case.
+pub(crate) fn own_name(name: &str) -> Option<&'static str> {
+    Target::find(&name.to_ascii_lowercase()).map(|target| target.name())
+}
+
 /// A setting that CONFIG SET changes.
 enum Target {
     Ours(&'static Key, Option<Form>),

@@ -47,7 +47,7 @@ pub(super) struct NodeState {
 }
 
 impl NodeState {
-    fn refuses(&self, spec: &Spec, origin: Origin) -> Option<Cow<'static, str>> {
+    pub(super) fn refuses(&self, spec: &Spec, origin: Origin) -> Option<Cow<'static, str>> {
         if self.is_loading && !spec.flags.contains(Flag::Loading) {
             return Some("LOADING CrabCache is loading the dataset in memory".into());
         }

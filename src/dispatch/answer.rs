@@ -47,6 +47,11 @@ impl<'a> Answer<'a> {
         Answer { out, version, metrics: None, failed: false, outage: None, buffering, copied_max }
     }
 
+    /// Returns what `write` writes, without counting errors.
+    pub(crate) fn encode(version: Version, write: impl FnOnce(&mut Answer<'_>)) -> Bytes {
+        Answer::uncounted(&mut Output::new(), version).capture(write)
+    }
+
     /// An answer that writes to the same output, with another limit, and cannot pause.
     #[inline]
     pub(super) fn with_limit(&mut self, copied_max: usize) -> Answer<'_> {

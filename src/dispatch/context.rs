@@ -1,13 +1,17 @@
 //! The node-wide state that commands depend on.
 
 use super::admission::NodeState;
-use super::{Buffers, Left, NodeFlags, NodeStatus, Views, Waiters, WatchTickets, WriteDelay};
+use super::{
+    Buffers, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets, WriteDelay,
+};
 use crate::clock;
+use crate::command::spec::Spec;
 use crate::engine::Engine;
 use crate::messages::{Channels, Events, Kind, Tracking};
 use crate::metrics::Metrics;
 use crate::script::Scripting;
 use crate::wal::log::{Log, LogState};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// State shared by all threads that execute commands.
@@ -52,6 +56,11 @@ impl NodeContext {
     pub fn observe(&self) {
         let is_observed = self.events.are_on() || self.channels.count(Kind::Monitor) > 0;
         self.status.set_observed(is_observed);
+    }
+
+    /// The error with which the node's state makes it refuse a client's command now, if any.
+    pub(crate) fn refusal(&self, spec: &Spec) -> Option<Cow<'static, str>> {
+        self.state(self.status.flags()).refuses(spec, Origin::Client)
     }
 
     /// The state that decides whether commands may run. `flags` are those of `status`.

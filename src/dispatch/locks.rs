@@ -85,7 +85,7 @@ impl Dispatch<'_> {
 
 impl NodeContext {
     /// Whether a long script holds any of these shards.
-    fn script_holds_any(&self, mut shards: Range<usize>) -> bool {
+    pub(crate) fn script_holds_any(&self, mut shards: Range<usize>) -> bool {
         shards.any(|shard| self.script_holds(shard))
     }
 

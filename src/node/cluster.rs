@@ -234,7 +234,7 @@ fn save_copy(shared: &Shared, snapshots: Option<&Arc<Snapshotter>>) -> SaveCopy 
 }
 
 /// Lets this node ask others about replicas and for the dashboard.
-fn introduce(known: &Known, server: &Server) {
+fn introduce(known: &Known, server: &Arc<Server>) {
     let _ = known.shared.others.copies.set(Box::new(known.clone()));
     server.set_neighbours(Arc::new(Neighbourhood(known.endpoint.clone())));
 }

@@ -4,6 +4,7 @@ use super::Server;
 use super::facts::VERSION;
 use super::info;
 use super::keyspace::{self, NodeKeys};
+use super::primary::{self, PeerCommand};
 use super::saving::Then;
 use super::stats;
 use crate::clock;
@@ -11,8 +12,12 @@ use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::NodeOp;
 use crate::dispatch::{Answer, encoded};
-use crate::metrics::thread_cpu_seconds;
+use crate::metrics::{Reading, thread_cpu_seconds};
+use crate::resp::{Version, number};
 use crate::worker::{Call, Pause, Session};
+use bytes::Bytes;
+use cluster::database::Database;
+use futures_util::future::{OptionFuture, join};
 
 const CRAB: &str = "
     _~^~^~_
@@ -58,30 +63,59 @@ impl Server {
         None
     }
 
-    /// INFO. It never blocks on a shard. A forwarding connection gets the keys of all nodes, if its
-    /// command may wait.
-    fn info(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
-        let (sections, peers) = (call.args.from(1), self.peers());
+    /// The numbers for INFO in a database.
+    pub(super) fn info_reading(&self, database: Database) -> Reading {
         let mut reading = self.statistics.reading(self.facts());
-        reading.facts.cluster_enabled &= !session.forwards;
-        reading.facts.numbering = session.numbering;
-        reading.facts.policy = self.config.lock().policy_of(session.database).name();
+        reading.facts.policy = self.config.lock().policy_of(database).name();
         if let Some(thread) = self.first_worker.get() {
             reading.facts.first_worker_cpu_seconds = thread_cpu_seconds(*thread);
         }
-        let asks_all = session.forwards && call.may_wait && info::has_keyspace(sections.iter());
-        if !asks_all || peers.up().is_empty() {
+        reading
+    }
+
+    /// INFO. It never blocks on a shard. If its command may wait, a forwarding connection gets the
+    /// keys of all nodes, and in a pinned database the primary's figures about data.
+    fn info(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+        let (sections, peers) = (call.args.from(1), self.peers());
+        let mut reading = self.info_reading(session.database);
+        reading.facts.cluster_enabled &= !session.forwards;
+        reading.facts.numbering = session.numbering;
+        let (asks_all, remote) =
+            (info::has_keyspace(sections.iter()), self.remote_info(sections, session.database));
+        let asks = session.forwards && call.may_wait && (asks_all || remote.is_some());
+        if !asks || peers.up().is_empty() {
             out.verbatim(&info::render(&reading, sections.iter()));
             return None;
         }
-        let (own, version) = (NodeKeys::of(&self.shard_stats), session.version);
+        let (own, version) = (asks_all.then(|| NodeKeys::of(&self.shard_stats)), session.version);
         let sections: Vec<Vec<u8>> = sections.iter().map(<[u8]>::to_vec).collect();
         session.answer_later(async move {
-            reading.facts.cluster_keyspace = Some(keyspace::of_cluster(&peers, own).await);
+            let keys = OptionFuture::from(own.map(|own| keyspace::of_cluster(&peers, own)));
+            let (keys, remote) = join(keys, OptionFuture::from(remote)).await;
+            let remote = remote.flatten().unwrap_or_default();
+            if primary::is_error(&remote) {
+                return remote;
+            }
+            reading.facts.cluster_keyspace = keys;
             let text = info::render(&reading, sections.iter().map(Vec::as_slice));
+            let text = info::merge(&text, bulk_text(&remote).unwrap_or_default());
             encoded(version, |out| out.verbatim(&text))
         });
         Some(Pause::Reply)
+    }
+
+    /// The reply of a database's primary for its part in these sections of INFO; `None` if no other
+    /// node has a part.
+    fn remote_info(
+        &self,
+        sections: Args<'_>,
+        database: Database,
+    ) -> Option<impl Future<Output = Option<Bytes>> + use<>> {
+        let primary = self.primary_of(database).filter(|primary| !primary.is_here())?;
+        let names = Some(info::of_primary(sections.iter())).filter(|names| !names.is_empty())?;
+        let words = ["INFO"].into_iter().chain(names).map(str::as_bytes);
+        let command = PeerCommand::new(database, Version::Resp2, words)?;
+        Some(async move { primary.ask(command).await })
     }
 
     /// Stops the node after saving what must be saved. There is no reply: the connection closes, as
@@ -126,4 +160,10 @@ impl Server {
         self.end();
         Some(Pause::Close)
     }
+}
+
+/// The text of a reply that is a bulk string.
+fn bulk_text(reply: &[u8]) -> Option<&str> {
+    let (len, from) = number(reply, 0, b'$')?;
+    str::from_utf8(reply.get(from..)?.get(..usize::try_from(len).ok()?)?).ok()
 }

@@ -1,22 +1,22 @@
 //! FUNCTION. In a cluster its libraries are those of all nodes, which a [`Librarian`] changes.
 
 use super::Server;
-use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::FunctionOp;
 use crate::dispatch::{Answer, encoded};
-use crate::worker::{Pause, Session};
+use crate::worker::{Call, Pause, Session};
+use futures_util::future::OptionFuture;
 
 impl Server {
-    /// Executes a subcommand, whose arguments follow both names.
+    /// Executes a subcommand.
     pub(super) fn function(
         &self,
         op: FunctionOp,
-        args: Args<'_>,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
-        let scripting = &self.shared.scripting;
+        let (scripting, args) = (&self.shared.scripting, call.args.from(2));
         let librarian = self.shared.others.librarian.get().cloned();
         let Some((librarian, edit)) = librarian.zip(scripting.edit(op, args)) else {
             scripting.function_command(op, args, out);
@@ -31,9 +31,12 @@ impl Server {
                 return None;
             }
         };
-        let version = session.version;
+        let (version, refusal) = (session.version, self.ask_for_refusal(call.spec, session));
         session.answer_later(async move {
-            let changed = librarian.change(edit).await;
+            let changed = match OptionFuture::from(refusal).await.flatten() {
+                Some(text) => Err(text),
+                None => librarian.change(edit).await,
+            };
             encoded(version, |out| match changed {
                 Ok(Some(name)) => out.bulk(name.as_bytes()),
                 Ok(None) => out.simple("OK"),

@@ -1,7 +1,10 @@
 //! INFO: text with the field names of Redis 7, for clients, exporters and consoles. Pure: formats
 //! given values, and knows neither engine nor sockets.
 
+mod merge;
 mod persistence;
+
+pub(super) use merge::merge;
 
 use super::stats::hit_ratio;
 use crate::metrics::{KeyspaceFacts, METRICS, Metric, Number, Reading};
@@ -57,6 +60,12 @@ pub fn render<'n>(reading: &Reading, names: impl Iterator<Item = &'n [u8]>) -> S
 /// Whether these names select the keyspace section.
 pub(super) fn has_keyspace<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
     SECTIONS.iter().zip(wanted(names)).any(|(section, wanted)| wanted && section.name == "keyspace")
+}
+
+/// Of the sections that these names select, those in which a database's primary has a part.
+pub(super) fn of_primary<'n>(names: impl Iterator<Item = &'n [u8]>) -> Vec<&'static str> {
+    let wanted = SECTIONS.iter().zip(wanted(names)).filter(|(_, wanted)| *wanted);
+    wanted.map(|(section, _)| section.name).filter(|name| merge::SECTIONS.contains(name)).collect()
 }
 
 fn wanted<'n>(names: impl Iterator<Item = &'n [u8]>) -> [bool; SECTIONS.len()] {

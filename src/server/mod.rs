@@ -18,6 +18,7 @@ mod keyspace;
 mod migrate;
 mod open_files;
 mod peers;
+mod primary;
 mod pubsub;
 mod reports;
 mod saving;
@@ -33,6 +34,7 @@ pub use open_files::{FileBudget, FileUse, raise_open_files};
 use crate::command::introspect;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
+use crate::command::spec::Spec;
 use crate::config::{Config, Key};
 use crate::dispatch::Answer;
 use crate::engine::{StatsReader, glob_match};
@@ -40,12 +42,12 @@ use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
 use crate::wal::snapshotter::Snapshotter;
-use crate::worker::{Call, Pause, Session, Sessions, Shared};
+use crate::worker::{Call, LaterRefusal, Pause, Session, Sessions, Shared};
 use backup::Backups;
 use handshake::Attempts;
 use parking_lot::Mutex;
 use stats::Statistics;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::{Semaphore, watch};
 
 /// Executes commands that are not about data.
@@ -72,6 +74,9 @@ pub struct Server {
     migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
+    /// Set in a cluster, for commands that continue after other nodes have replied.
+    itself: OnceLock<Weak<Server>>,
+    refusal_notice: primary::RefusalNotice,
     first_worker: OnceLock<libc::pid_t>,
     /// `None`: nobody has looked how many files may be open.
     files: Option<FileBudget>,
@@ -120,6 +125,8 @@ impl Server {
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
+            itself: OnceLock::new(),
+            refusal_notice: primary::RefusalNotice::default(),
             first_worker: OnceLock::new(),
             files: None,
         }
@@ -147,6 +154,9 @@ impl Server {
 
 impl Sessions for Server {
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+        if let Some(pause) = self.run_on_primary(call, session) {
+            return Some(pause);
+        }
         let args = call.args;
         match call.op {
             SessionOp::Help => introspect::help(call.spec, out),
@@ -169,7 +179,8 @@ impl Sessions for Server {
             SessionOp::Debug => return self.debug(args, session, out),
             SessionOp::Config(op) => {
                 let classes = self.shared.events.classes();
-                let reply = out.capture(|out| self.configure(op, args.from(2), session, out));
+                let caller = (session.database, session.forwards);
+                let reply = out.capture(|out| self.configure(op, args.from(2), caller, out));
                 if call.may_wait && self.shared.events.classes() != classes {
                     return self.answer_when_relayed(reply, session, out);
                 }
@@ -188,10 +199,14 @@ impl Sessions for Server {
             SessionOp::Script(op) => {
                 self.shared.scripting.script_command(op, args.from(2), out);
             }
-            SessionOp::Function(op) => return self.function(op, args.from(2), session, out),
+            SessionOp::Function(op) => return self.function(op, call, session, out),
             // There are no modules.
             SessionOp::ModuleList => out.array(0),
         }
         None
+    }
+
+    fn refusal_elsewhere(&self, spec: &Spec, session: &Session) -> Option<LaterRefusal> {
+        self.ask_for_refusal(spec, session)
     }
 }

@@ -5,13 +5,18 @@ use super::admin_cluster::databases::DatabaseSizes;
 use super::admin_cluster::memory::NodeMemory;
 use super::board::Others;
 use super::cluster::wait_aof::{self, LastRecord};
+use super::primary::PeerCommand;
 use super::{Server, keyspace};
+use crate::limits::primary::STEP_MS;
 use crate::worker::Shared;
 use bytes::Bytes;
+use cluster::node::NodeId;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A query about the node that receives it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,6 +38,14 @@ pub(super) enum PeerQuery {
     LastRecords,
     /// The groups of which it has these records on disk.
     SyncedGroups(Vec<LastRecord>),
+    /// Its reply to a command, in RESP instead of JSON.
+    Command(PeerCommand),
+    /// The progress of the snapshot with this number, or of a new one.
+    Save(Option<u64>),
+    /// Nothing: the sender refuses commands, because of a busy script or a tiny memory limit.
+    Refusing,
+    /// The error with which it would refuse the command with this name, if any.
+    Refusal(String),
 }
 
 /// Sends queries to the other nodes.
@@ -47,7 +60,7 @@ impl Server {
         Peers { shared: self.shared.clone(), channel: self.board.others.clone() }
     }
 
-    /// Replies to another node. Never blocks on a shard.
+    /// Replies to another node. Only CONFIG SET locks shards, and not while a script holds one.
     pub(super) fn answer_peer(&self, query: &PeerQuery) -> Option<Bytes> {
         let reply = match query {
             PeerQuery::Ping => serde_json::to_vec(&()),
@@ -59,6 +72,13 @@ impl Server {
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),
             PeerQuery::SyncedGroups(records) => {
                 serde_json::to_vec(&wait_aof::synced_groups(&self.shared, records))
+            }
+            PeerQuery::Command(command) => return self.execute_for_peer(command),
+            PeerQuery::Save(number) => serde_json::to_vec(&self.save_for_peer(*number)),
+            PeerQuery::Refusal(name) => serde_json::to_vec(&self.refusal_for_peer(name)),
+            PeerQuery::Refusing => {
+                self.refusal_notice.renew();
+                serde_json::to_vec(&())
             }
         };
         reply.ok().map(Bytes::from)
@@ -77,6 +97,18 @@ impl Peers {
     /// Whether a node replies in time.
     pub(super) async fn replies(&self, node: u64) -> bool {
         self.channel.ask_one(node, &PeerQuery::Ping).await.is_some()
+    }
+
+    /// Queries one node. Waits as long as a call may last, unless the node is found to be down.
+    pub(super) async fn ask_while_up(&self, node: NodeId, query: &PeerQuery) -> Option<Bytes> {
+        let mut asked = pin!(self.channel.ask_patiently(node.number(), query));
+        while self.shared.views.get()?.is_up(node) {
+            let step = Duration::from_millis(STEP_MS);
+            if let Ok(reply) = tokio::time::timeout(step, &mut asked).await {
+                return reply;
+            }
+        }
+        None
     }
 
     /// Queries all other nodes that are up, and returns the replies that arrive in time.

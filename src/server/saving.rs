@@ -89,7 +89,7 @@ impl Ending {
     }
 }
 
-const OFF: &str = "ERR persistence is disabled: set data.dir";
+pub(super) const OFF: &str = "ERR persistence is disabled: set data.dir";
 const SAVING: &str = "ERR Background save already in progress";
 const REWRITING: &str = "ERR Background append only file rewriting already in progress";
 const SAVE_LATER: &str = "ERR Another child process is active (AOF?): can't BGSAVE right now. Use \
@@ -104,28 +104,40 @@ impl Server {
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
+        if op != SaveOp::Save {
+            self.save_at_once(op, args, out);
+            return None;
+        }
+        self.save(Then::Answer, session).map_err(|error| out.error(error)).ok()
+    }
+
+    /// Executes LASTSAVE, BGSAVE or BGREWRITEAOF, which do not wait for a snapshot.
+    pub(super) fn save_at_once(&self, op: SaveOp, args: Args<'_>, out: &mut Answer<'_>) {
         let last_save = || i64::try_from(self.save_facts().last_unix).unwrap_or(i64::MAX);
         let schedule = args.len() == 1 && args.get(0).eq_ignore_ascii_case(b"schedule");
         match (op, &self.snapshots) {
             (SaveOp::LastSave, _) => out.integer(last_save()),
             _ if args.len() > usize::from(schedule) => out.error(errors::SYNTAX),
             (_, None) => out.error(OFF),
-            (SaveOp::Save, Some(_)) => match self.save(Then::Answer, session) {
-                Ok(pause) => return Some(pause),
-                Err(error) => out.error(error),
-            },
-            (SaveOp::BgSave, Some(snapshots)) => save_later(snapshots, schedule, out),
+            (SaveOp::Save | SaveOp::BgSave, Some(snapshots)) => {
+                save_later(snapshots, schedule, out)
+            }
             (SaveOp::BgRewriteAof, Some(snapshots)) => rewrite_later(snapshots, out),
         }
-        None
+    }
+
+    /// The writer of snapshots, or the error for a client that cannot have one written now.
+    pub(super) fn idle_snapshotter(&self) -> Result<&Arc<Snapshotter>, &'static str> {
+        let snapshots = self.snapshots.as_ref().ok_or(OFF)?;
+        match snapshots.status().in_progress {
+            Some(Purpose::Save) => Err(SAVING),
+            Some(Purpose::Rewrite) | None => Ok(snapshots),
+        }
     }
 
     /// Writes a snapshot for which only this client waits.
     pub(super) fn save(&self, then: Then, session: &mut Session) -> Result<Pause, &'static str> {
-        let snapshots = self.snapshots.as_ref().ok_or(OFF)?;
-        if snapshots.status().in_progress == Some(Purpose::Save) {
-            return Err(SAVING);
-        }
+        let snapshots = self.idle_snapshotter()?;
         let (snapshots, ending) = (snapshots.clone(), self.ending.clone());
         let (version, shared) = (session.version, self.shared.clone());
         let begun = (then == Then::Answer).then(|| snapshots.begin_next(Purpose::Save));

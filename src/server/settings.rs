@@ -7,40 +7,24 @@ use crate::command::session::ConfigOp;
 use crate::config::{self, Config, KEYS, redis};
 use crate::dispatch::{Answer, Settings};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
-use crate::worker::Session;
 use cluster::database::Database;
 
 /// Redis's name of the policy, which stands for that of the selected database.
 const POLICY: &str = "maxmemory-policy";
 
 impl Server {
-    /// Executes a subcommand of CONFIG; `args` exclude both names. `maxmemory-policy` is that of
-    /// the selected database.
+    /// Executes a subcommand of CONFIG; `args` exclude both names. `caller` has the selected
+    /// database, and whether the connection forwards.
     pub(super) fn configure(
         &self,
         op: ConfigOp,
         args: Args<'_>,
-        session: &Session,
+        caller: (Database, bool),
         out: &mut Answer<'_>,
     ) {
         match op {
-            ConfigOp::Get => {
-                let patterns: Vec<&[u8]> = args.iter().collect();
-                let found = redis::get(&self.config.lock(), &patterns);
-                let policy = self.config.lock().policy_of(session.database).name();
-                out.map(found.len());
-                for (name, value) in &found {
-                    let value = match name.to_ascii_lowercase().as_str() {
-                        // Such a connection sees a single cache, not a cluster.
-                        "cluster-enabled" if session.forwards => "no",
-                        POLICY => policy,
-                        _ => value,
-                    };
-                    out.bulk(name.as_bytes());
-                    out.bulk(value.as_bytes());
-                }
-            }
-            ConfigOp::Set => self.config_set(args, session.database, out),
+            ConfigOp::Get => write_settings(&self.find_settings(args, caller), out),
+            ConfigOp::Set => self.config_set(args, caller.0, out),
             ConfigOp::ResetStat => {
                 self.statistics.reset();
                 out.simple("OK");
@@ -49,21 +33,51 @@ impl Server {
         }
     }
 
-    fn config_set(&self, args: Args<'_>, database: Database, out: &mut Answer<'_>) {
-        if !args.len().is_multiple_of(2) {
-            return out.error(errors::SYNTAX);
+    /// The names and values for CONFIG GET. `maxmemory-policy` is that of the database.
+    pub(super) fn find_settings(
+        &self,
+        patterns: Args<'_>,
+        (database, forwards): (Database, bool),
+    ) -> Vec<(String, String)> {
+        let config = self.config.lock();
+        let mut found = redis::get(&config, &patterns.iter().collect::<Vec<_>>());
+        for (name, value) in &mut found {
+            match name.to_ascii_lowercase().as_str() {
+                // Such a connection sees a single cache, not a cluster.
+                "cluster-enabled" if forwards => *value = "no".into(),
+                POLICY => *value = config.policy_of(database).name().into(),
+                _ => {}
+            }
         }
-        let pairs: Vec<(&[u8], &[u8])> =
-            (0..args.len()).step_by(2).map(|i| (args.get(i), args.get(i + 1))).collect();
-        let mut changed = self.changed_settings.lock();
-        let config = &self.config.lock().clone();
-        let mut next = config.clone();
-        let done = redis::set(&mut next, &pairs);
+        found
+    }
+
+    /// Whether the arguments of CONFIG SET are valid names and values, on a node of any size.
+    pub(super) fn accepts_syntax(&self, args: Args<'_>) -> bool {
+        let mut config = self.config.lock().clone();
+        pairs(args).is_some_and(|pairs| redis::set(&mut config, &pairs).is_ok())
+    }
+
+    /// The settings after CONFIG SET with these arguments, or its error.
+    pub(super) fn changed_config(
+        &self,
+        config: &Config,
+        args: Args<'_>,
+        database: Database,
+    ) -> Result<Config, String> {
+        let (pairs, mut next) = (pairs(args).ok_or(errors::SYNTAX)?, config.clone());
+        redis::set(&mut next, &pairs)?;
         if pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(POLICY.as_bytes())) {
             next.confine_policy(database, config.memory.policy);
         }
-        match done.and_then(|()| self.check(config, &next)) {
-            Ok(()) => {
+        self.check(config, &next).map(|()| next)
+    }
+
+    fn config_set(&self, args: Args<'_>, database: Database, out: &mut Answer<'_>) {
+        let mut changed = self.changed_settings.lock();
+        let config = &self.config.lock().clone();
+        match self.changed_config(config, args, database) {
+            Ok(next) => {
                 for key in KEYS.iter().filter(|key| key.get(config) != key.get(&next)) {
                     if !changed.iter().any(|known| known.name == key.name) {
                         changed.push(key);
@@ -111,7 +125,8 @@ impl Server {
         }
         match config.memory.max_bytes() {
             // The node then refuses what needs memory, so that clients can be tested.
-            Some(0..MAX_MEMORY_BYTES_MIN) => {}
+            Some(bytes @ 0..MAX_MEMORY_BYTES_MIN)
+                if now.memory.max_bytes() == Some(bytes) || !self.is_above_stored_data(bytes) => {}
             Some(bytes) if bytes < least => {
                 return Err(format!(
                     "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - must be at \
@@ -143,6 +158,13 @@ impl Server {
         }
     }
 
+    /// Whether the node has data and a limit leaves space beside it. The client then expects
+    /// writes to succeed.
+    fn is_above_stored_data(&self, limit: u64) -> bool {
+        let used: u64 = self.shard_stats.all_shards().iter().map(|shard| shard.used_bytes).sum();
+        (1..limit).contains(&used)
+    }
+
     /// Applies the settings that can change while the node runs.
     fn apply(&self, config: &Config) {
         let Server { shared, .. } = self;
@@ -161,5 +183,20 @@ impl Server {
         shared.slowlog.set_len_max(config.slowlog.max_len);
         shared.latency.set_least(config.slowlog.latency);
         shared.status.set_settings(Settings::of(config));
+    }
+}
+
+/// The names and values in the arguments of CONFIG SET; `None` if a value is missing.
+fn pairs(args: Args<'_>) -> Option<Vec<(&[u8], &[u8])>> {
+    let pairs = (0..args.len()).step_by(2).map(|i| (args.get(i), args.get(i + 1)));
+    args.len().is_multiple_of(2).then(|| pairs.collect())
+}
+
+/// Writes the reply to CONFIG GET.
+pub(super) fn write_settings(found: &[(String, String)], out: &mut impl ReplyWriter) {
+    out.map(found.len());
+    for (name, value) in found {
+        out.bulk(name.as_bytes());
+        out.bulk(value.as_bytes());
     }
 }

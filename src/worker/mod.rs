@@ -26,7 +26,7 @@ pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
 pub use services::{Copies, Forwarder, Later, Messenger, Others};
-pub use session::{Call, Replies, Session, Sessions};
+pub use session::{Call, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, Slowlog};
 
 use crate::clock;

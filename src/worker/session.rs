@@ -19,6 +19,7 @@ use bytes::Bytes;
 use cluster::database::{Database, Numbering};
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use std::fmt;
 use std::net::SocketAddr;
@@ -347,7 +348,17 @@ pub trait Sessions: Send + Sync {
     /// Executes a command and writes its reply. Returns why the connection pauses after it, if it
     /// does.
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause>;
+
+    /// Asks the primary of the selected pinned database whether it would refuse a command now.
+    /// `None` unless it is another node and there is reason to think so.
+    fn refusal_elsewhere(&self, spec: &Spec, session: &Session) -> Option<LaterRefusal> {
+        let _ = (spec, session);
+        None
+    }
 }
+
+/// The future error with which another node would refuse a command, if any.
+pub type LaterRefusal = BoxFuture<'static, Option<String>>;
 
 /// A session on its worker, as `dispatch` sees it.
 pub(super) struct LocalClient<'a> {

@@ -39,5 +39,6 @@ mod ports;
 #[path = "../support/replies.rs"]
 mod replies;
 mod sentinel;
+mod standalone;
 mod versions;
 mod whole_cluster;

@@ -117,6 +117,19 @@ fn a_limit_without_space_shows_clients_what_oom_is() {
 }
 
 #[test]
+fn a_tiny_limit_above_the_stored_data_is_refused() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.send("SELECT 16\r\nSET k 1\r\nCONFIG SET maxmemory 1000kb\r\n");
+    client.skip(2);
+    assert!(client.line().contains("must be at least"));
+    client.check(&["SET", "k", "2"], "+OK\r\n");
+    client.check(&["CONFIG", "SET", "databases.max_memory", "16=4MiB"], "+OK\r\n");
+    client.send_command(&["SETRANGE", "large", "8000000", "x"]);
+    assert!(client.line().contains("Database 16 (0 on the standalone port) is full"));
+}
+
+#[test]
 fn replies_begin_again_after_a_skipped_one() {
     let node = Node::start(&[]);
     let mut client = node.connect();

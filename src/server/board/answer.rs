@@ -40,7 +40,8 @@ impl Event {
 
 impl Server {
     /// Sets how other nodes are asked.
-    pub fn set_neighbours(&self, neighbours: Arc<dyn Neighbours>) {
+    pub fn set_neighbours(self: &Arc<Server>, neighbours: Arc<dyn Neighbours>) {
+        let _ = self.itself.set(Arc::downgrade(self));
         self.board.others.set(neighbours);
     }
 

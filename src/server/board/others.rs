@@ -52,9 +52,17 @@ impl Others {
         node: u64,
         question: &impl Serialize,
     ) -> Option<Bytes> {
-        let neighbours = self.neighbours.get()?.clone();
-        let asked = neighbours.ask(node, encoded(question));
+        let asked = self.ask_patiently(node, question);
         tokio::time::timeout(Duration::from_millis(NEIGHBOURS_MS_MAX), asked).await.ok()?
+    }
+
+    /// Asks one node, and waits as long as a call may last.
+    pub(in crate::server) async fn ask_patiently(
+        &self,
+        node: u64,
+        question: &impl Serialize,
+    ) -> Option<Bytes> {
+        self.neighbours.get()?.ask(node, encoded(question)).await
     }
 
     /// Asks these nodes, unless that was done in the last second, and returns their latest answers.

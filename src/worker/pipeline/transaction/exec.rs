@@ -5,7 +5,9 @@ use super::Transaction;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
-use crate::dispatch::{Admission, Answer, Elsewhere, ExecutedAt, Plan, Queue, Retry, WOULD_WAIT};
+use crate::dispatch::{
+    Admission, Answer, Elsewhere, ExecutedAt, Plan, Queue, Retry, WOULD_WAIT, encoded, exec_aborted,
+};
 use crate::engine::Watch;
 use crate::resp::Output;
 use crate::worker::pipeline::execute::Batch;
@@ -22,6 +24,9 @@ impl Batch<'_> {
             return self.finish_elsewhere(session);
         }
         let queue = transaction.queue.as_ref()?;
+        if transaction.is_refused_elsewhere() {
+            return self.abort_refused(session, spec);
+        }
         let is_split = transaction.comes_apart(session);
         let elsewhere = self.dispatch.route_queue(queue, transaction.watched);
         let place = match &elsewhere {
@@ -45,6 +50,23 @@ impl Batch<'_> {
             Admission::Run => return self.exec_atomically(session, spec, elsewhere),
         }
         None
+    }
+
+    /// EXEC after another node has refused a queued command. As in Redis, the error names the
+    /// reason if EXEC itself would be refused.
+    #[cold]
+    fn abort_refused(&mut self, session: &mut Session, spec: &Spec) -> Option<Pause> {
+        session.end_transaction();
+        let Some(refusal) = self.worker.sessions.refusal_elsewhere(spec, session) else {
+            self.answer.error(ABORTED);
+            return None;
+        };
+        let version = session.version;
+        session.answer_later(async move {
+            let text = refusal.await.map_or_else(|| ABORTED.into(), |text| exec_aborted(&text));
+            encoded(version, |out| out.error(&text))
+        });
+        Some(Pause::Reply)
     }
 
     /// Executes a queue as a whole, on this node or on that of its keys.

@@ -17,14 +17,15 @@ use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp, Tran
 use crate::command::spec::{self, Flag, Spec};
 use crate::command::{Args, Command};
 use crate::dispatch::{
-    DATABASE_IS_FIXED, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, exec_aborted,
+    DATABASE_IS_FIXED, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, encoded, exec_aborted,
 };
 use crate::engine::Watch;
 use crate::limits::{BATCH_COMMANDS_MAX, WATCHED_KEYS_MAX};
 use crate::resp::Scope;
-use crate::worker::session::Session;
+use crate::worker::session::{LaterRefusal, Session};
 use bytes::Bytes;
 use cluster::slot::{Group, Slot};
+use futures_util::FutureExt;
 use std::sync::{Arc, OnceLock};
 
 /// What a connection has queued and watches.
@@ -39,6 +40,8 @@ pub struct Transaction {
     watched: Option<Slot>,
     /// The reply of another node, once it is there.
     asked: Option<Arc<OnceLock<Bytes>>>,
+    /// Set once the primary of a pinned database has refused a queued command.
+    refused: Option<Arc<OnceLock<()>>>,
 }
 
 const NESTED: &str = "ERR MULTI calls can not be nested";
@@ -56,6 +59,11 @@ impl Transaction {
     /// Whether commands are queued.
     pub(crate) fn is_queueing(&self) -> bool {
         self.queue.is_some()
+    }
+
+    /// Whether another node has refused a queued command, which spoils the transaction.
+    fn is_refused_elsewhere(&self) -> bool {
+        self.refused.as_ref().is_some_and(|refused| refused.get().is_some())
     }
 
     /// Whether the connection watches keys, here or on another node.
@@ -130,6 +138,23 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
     }
 }
 
+/// Replies to a queued command once another node has said whether it would refuse it.
+#[cold]
+fn queued_unless(refusal: LaterRefusal, session: &mut Session) -> Pause {
+    let transaction = session.transaction.get_or_insert_default();
+    let (refused, version) = (transaction.refused.get_or_insert_default().clone(), session.version);
+    session.answer_later(refusal.map(move |refusal| {
+        encoded(version, |out| match refusal {
+            Some(text) => {
+                let _ = refused.set(());
+                out.error(&text);
+            }
+            None => out.simple("QUEUED"),
+        })
+    }));
+    Pause::Reply
+}
+
 impl Batch<'_> {
     /// Queues a command between MULTI and EXEC. One that is refused spoils the transaction.
     pub(crate) fn queue(
@@ -201,6 +226,11 @@ impl Batch<'_> {
         // This also compiles a script, so that the transaction takes less time.
         if self.dispatch.is_read_only_script(spec, args) {
             queue.writes = wrote;
+        }
+        if database.is_pinned()
+            && let Some(refusal) = self.worker.sessions.refusal_elsewhere(spec, session)
+        {
+            return Some(queued_unless(refusal, session));
         }
         self.answer.simple("QUEUED");
         None

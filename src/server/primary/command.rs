@@ -1,0 +1,126 @@
+//! A command that a node executes for a client of another node, without a connection.
+
+use crate::clock;
+use crate::command::parse::{self, Action};
+use crate::command::reply::ReplyWriter;
+use crate::command::session::{ConfigOp, ConnectionOp, FunctionOp, NodeOp, SaveOp, SessionOp};
+use crate::command::{Arg, Args};
+use crate::dispatch::Answer;
+use crate::limits::primary::COMMAND_BYTES_MAX;
+use crate::resp::Version;
+use crate::server::{Server, info};
+use bytes::Bytes;
+use cluster::database::Database;
+use serde::{Deserialize, Serialize};
+
+/// The error for a CONFIG SET that would wait for a script. The sender repeats the command.
+pub(super) const SCRIPT_RUNS: &str = "TRYAGAIN a long script is running";
+
+/// A command with the database and protocol of its connection. The reply is in that protocol.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::server) struct PeerCommand {
+    database: u8,
+    resp3: bool,
+    /// Each byte is one character, since JSON has no binary strings.
+    words: Vec<String>,
+}
+
+impl PeerCommand {
+    /// Copies a command; `None` if it is too long.
+    pub(in crate::server) fn new<'w>(
+        database: Database,
+        version: Version,
+        words: impl Iterator<Item = &'w [u8]>,
+    ) -> Option<PeerCommand> {
+        let mut left = COMMAND_BYTES_MAX;
+        let copy = |word: &[u8]| {
+            left = left.checked_sub(word.len() + size_of::<String>())?;
+            Some(word.iter().copied().map(char::from).collect())
+        };
+        let words = words.map(copy).collect::<Option<_>>()?;
+        Some(PeerCommand { database: database.number(), resp3: version == Version::Resp3, words })
+    }
+
+    pub(super) fn database(&self) -> Option<Database> {
+        Database::new(self.database)
+    }
+
+    pub(super) fn version(&self) -> Version {
+        if self.resp3 { Version::Resp3 } else { Version::Resp2 }
+    }
+
+    /// Calls `read` with the words of the command.
+    pub(super) fn with_args<T>(&self, read: impl FnOnce(Args<'_>) -> T) -> T {
+        let bytes = |word: &String| Arg::Shared(word.chars().map(|byte| byte as u8).collect());
+        read(Args::new(&[], &self.words.iter().map(bytes).collect::<Vec<_>>()))
+    }
+
+    /// A CONFIG SET with only the settings whose names `keeps` accepts; `None` if there are none.
+    pub(super) fn with_settings(&self, keeps: impl Fn(&str) -> bool) -> Option<PeerCommand> {
+        let (names, pairs) = self.words.split_at_checked(2)?;
+        let kept = pairs.chunks_exact(2).filter(|pair| keeps(&pair[0])).flatten();
+        let words: Vec<String> = names.iter().chain(kept).cloned().collect();
+        (words.len() > names.len()).then_some(PeerCommand { words, ..*self })
+    }
+}
+
+impl Server {
+    /// Executes a command and returns its reply; `None` if it is not one that nodes send.
+    pub(in crate::server) fn execute_for_peer(&self, command: &PeerCommand) -> Option<Bytes> {
+        let (database, mut is_known) = (command.database()?, false);
+        let reply = Answer::encode(command.version(), |out| {
+            is_known = command.with_args(|args| self.execute_args(args, database, out)).is_some();
+        });
+        is_known.then_some(reply)
+    }
+
+    fn execute_args(&self, args: Args<'_>, database: Database, out: &mut Answer<'_>) -> Option<()> {
+        let request = parse::parse(args, clock::now(), 0).ok()?;
+        let Action::Session(op) = request.action else { return None };
+        let shared = &self.shared;
+        if let Some(text) = shared.refusal(request.spec) {
+            out.error(&text);
+            return Some(());
+        }
+        match op {
+            // Waiting here would delay the other nodes' SCRIPT KILL.
+            SessionOp::Config(ConfigOp::Set)
+                if shared.script_holds_any(shared.engine.all_shards()) =>
+            {
+                out.error(SCRIPT_RUNS);
+            }
+            SessionOp::Config(op) => self.configure(op, args.from(2), (database, true), out),
+            SessionOp::Connection(ConnectionOp::Ping) if args.len() == 1 => out.simple("PONG"),
+            SessionOp::Connection(ConnectionOp::Ping) => out.bulk(args.get(1)),
+            SessionOp::Node(NodeOp::Info) => {
+                out.verbatim(&info::render(&self.info_reading(database), args.from(1).iter()));
+            }
+            SessionOp::Memory(op) => self.memory(op, out),
+            SessionOp::Save(op) if op != SaveOp::Save => self.save_at_once(op, args.from(1), out),
+            SessionOp::Script(op) => shared.scripting.script_command(op, args.from(2), out),
+            SessionOp::Function(op @ (FunctionOp::Kill | FunctionOp::Stats)) => {
+                shared.scripting.function_command(op, args.from(2), out);
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{COMMAND_BYTES_MAX, Database, PeerCommand, Version};
+
+    fn command(word: &[u8]) -> Option<PeerCommand> {
+        PeerCommand::new(Database::STANDALONE, Version::Resp2, [word].into_iter())
+    }
+
+    #[test]
+    fn binary_words_survive_json() {
+        let word: Vec<u8> = (0..=u8::MAX).collect();
+        let json = serde_json::to_vec(&command(&word).unwrap()).unwrap();
+        let received: PeerCommand = serde_json::from_slice(&json).unwrap();
+        received.with_args(|args| assert_eq!(args.get(0), word));
+        assert!(command(&vec![0; COMMAND_BYTES_MAX]).is_none());
+    }
+}

@@ -1,0 +1,171 @@
+//! Sends commands about data and scripts to the primary of the selected pinned database, so that a
+//! client of any node sees one server. Commands about connections stay on the client's node.
+//!
+//! These commands do not take the path of forwarded ones, because SCRIPT KILL must overtake those
+//! and INFO must work without a primary. If the primary does not reply, because it is down or runs
+//! an older version, the client's node executes the command.
+
+mod command;
+mod refusals;
+mod save;
+mod settings;
+
+pub(super) use command::PeerCommand;
+pub(super) use refusals::RefusalNotice;
+
+use super::Server;
+use super::peers::PeerQuery;
+use crate::command::session::{
+    ConfigOp, ConnectionOp, FunctionOp, MemoryOp, SaveOp, ScriptOp, SessionOp,
+};
+use crate::dispatch::Answer;
+use crate::worker::{Call, Pause, Session};
+use bytes::Bytes;
+use cluster::database::Database;
+use cluster::node::NodeId;
+use futures_util::future::{BoxFuture, FutureExt, join_all};
+use std::sync::Arc;
+
+/// The future reply to a client.
+type LaterReply = BoxFuture<'static, Bytes>;
+
+/// The primary of a pinned database, which may be this node.
+#[derive(Clone)]
+pub(super) struct Primary {
+    server: Arc<Server>,
+    node: NodeId,
+    me: NodeId,
+}
+
+impl Server {
+    /// The primary of a database; `None` for database 0, and on a node without peers.
+    pub(super) fn primary_of(&self, database: Database) -> Option<Primary> {
+        let group = database.group()?;
+        let view = self.shared.views.get().filter(|view| view.state().nodes.len() > 1)?;
+        let (node, server) = (view.topology().owner(group)?, self.itself.get()?.upgrade()?);
+        Some(Primary { server, node, me: view.me() })
+    }
+
+    /// Starts a command that needs other nodes because a pinned database is selected. `None` if
+    /// this node executes it as usual.
+    pub(super) fn run_on_primary(&self, call: &Call<'_>, session: &mut Session) -> Option<Pause> {
+        if !self.may_concern_primary(call, session) {
+            return None;
+        }
+        let primary = self.primary_of(session.database)?;
+        let command = PeerCommand::new(session.database, session.version, call.args.iter())?;
+        if !call.may_wait {
+            // A transaction cannot wait, so the other nodes follow after it.
+            primary.set_in_background(command);
+            return None;
+        }
+        let reply = match call.op {
+            SessionOp::Config(ConfigOp::Set) => primary.set(command)?,
+            SessionOp::Config(ConfigOp::Rewrite) => primary.rewrite(command).boxed(),
+            SessionOp::Script(ScriptOp::Flush) => primary.run_everywhere(command).boxed(),
+            _ if primary.is_here() => return None,
+            SessionOp::Config(ConfigOp::Get) => primary.get(call.args.from(2), session)?,
+            SessionOp::Config(ConfigOp::ResetStat) => {
+                // Not later, or this command would not be counted.
+                self.statistics.reset();
+                primary.run(command).boxed()
+            }
+            SessionOp::Script(ScriptOp::Load) => primary.run_on_both(command).boxed(),
+            SessionOp::Save(SaveOp::Save) => primary.save(session.version).boxed(),
+            _ => primary.run(command).boxed(),
+        };
+        session.answer_later(reply);
+        Some(Pause::Reply)
+    }
+
+    fn may_concern_primary(&self, call: &Call<'_>, session: &Session) -> bool {
+        if !session.database.is_pinned() || session.client.is_sentinel() {
+            return false;
+        }
+        match call.op {
+            SessionOp::Config(ConfigOp::Set) => true,
+            _ if !call.may_wait => false,
+            SessionOp::Config(_)
+            | SessionOp::Memory(MemoryOp::Stats | MemoryOp::MallocStats)
+            | SessionOp::Save(_)
+            | SessionOp::Script(ScriptOp::Load | ScriptOp::Flush)
+            | SessionOp::Function(FunctionOp::Stats) => true,
+            // This node's own script comes first, since it makes the node reply BUSY.
+            SessionOp::Script(ScriptOp::Kill) | SessionOp::Function(FunctionOp::Kill) => {
+                !self.shared.status.flags().is_busy()
+            }
+            SessionOp::Script(ScriptOp::Exists) => {
+                let exists = |out: &mut Answer<'_>| {
+                    self.shared.scripting.script_command(ScriptOp::Exists, call.args.from(2), out);
+                };
+                Answer::encode(session.version, exists).windows(2).any(|reply| reply == b":0")
+            }
+            SessionOp::Connection(ConnectionOp::Ping) => {
+                self.refusal_notice.is_current()
+                    && call.args.len() <= 2
+                    && !session.only_subscribes()
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Primary {
+    pub(super) fn is_here(&self) -> bool {
+        self.node == self.me
+    }
+
+    /// The primary's reply to a command, if it sends one.
+    pub(super) async fn ask(&self, command: PeerCommand) -> Option<Bytes> {
+        self.ask_node(self.node, command).await
+    }
+
+    async fn ask_node(&self, node: NodeId, command: PeerCommand) -> Option<Bytes> {
+        if node != self.me {
+            return self.server.peers().ask_while_up(node, &PeerQuery::Command(command)).await;
+        }
+        // CONFIG SET waits for shards, and CONFIG REWRITE for the disk.
+        let server = self.server.clone();
+        tokio::task::spawn_blocking(move || server.execute_for_peer(&command)).await.ok()?
+    }
+
+    /// Executes a command on this node. An empty reply, at shutdown, closes the connection.
+    async fn run_here(&self, command: PeerCommand) -> Bytes {
+        self.ask_node(self.me, command).await.unwrap_or_default()
+    }
+
+    /// Executes a command on the primary, or on this node if the primary does not reply.
+    async fn run(self, command: PeerCommand) -> Bytes {
+        match self.ask(command.clone()).await {
+            Some(reply) => reply,
+            None => self.run_here(command).await,
+        }
+    }
+
+    /// Executes a command on the primary and, unless it fails there, on this node.
+    async fn run_on_both(self, command: PeerCommand) -> Bytes {
+        match self.ask(command.clone()).await {
+            Some(reply) if is_error(&reply) => reply,
+            Some(_) | None => self.run_here(command).await,
+        }
+    }
+
+    /// Executes a command on the primary and, unless it fails there, on all other nodes.
+    async fn run_everywhere(self, command: PeerCommand) -> Bytes {
+        let reply = self.clone().run(command.clone()).await;
+        if !is_error(&reply) {
+            join_all(self.others().map(|node| self.ask_node(node, command.clone()))).await;
+        }
+        reply
+    }
+
+    /// The nodes that are up, including this one, without the primary.
+    fn others(&self) -> impl Iterator<Item = NodeId> {
+        let up = self.server.peers().up().into_iter().filter_map(NodeId::new);
+        up.chain([self.me]).filter(|node| *node != self.node)
+    }
+}
+
+pub(super) fn is_error(reply: &[u8]) -> bool {
+    reply.starts_with(b"-")
+}
