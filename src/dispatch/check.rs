@@ -265,14 +265,17 @@ impl Dispatch<'_> {
         /// Stands for all scripts that declare that they do not write.
         const EVAL_RO: CommandId = spec::id_of("eval_ro");
         let Some(spec) = plan.spec() else { return };
+        let is_paused_reader =
+            || self.rules.flags.is_paused() && self.is_read_only_script(spec, args);
         let (row, place) = match plan {
             Plan::Refused(_) => return,
+            Plan::Elsewhere { elsewhere, .. } if is_paused_reader() => {
+                (spec::by_id(EVAL_RO), elsewhere.place())
+            }
             Plan::Elsewhere { elsewhere, .. } => (spec, elsewhere.place()),
             // EXEC is admitted together with its queue.
             _ if spec.id == EXEC && self.caller.in_transaction => (spec, ExecutedAt::Nowhere),
-            _ if self.rules.flags.is_paused() && self.is_read_only_script(spec, args) => {
-                (spec::by_id(EVAL_RO), ExecutedAt::Here)
-            }
+            _ if is_paused_reader() => (spec::by_id(EVAL_RO), ExecutedAt::Here),
             _ => (spec, ExecutedAt::Here),
         };
         match admission(&self.node.state(self.rules.flags), row, &self.caller, place) {

@@ -92,3 +92,12 @@ fn the_source_is_sent_only_when_the_primary_lacks_it() {
     check(&format!("EVALSHA {hash} 1 {HIGH}\n"), "-NOSCRIPT mine\r\n", 1);
     there.check(&["GET", HIGH], "$1\r\n7\r\n");
 }
+
+#[test]
+fn a_pause_of_writes_lets_read_only_scripts_pass() {
+    let (world, _links) = linked(2);
+    let mut client = world.nodes[0].connect(1);
+    client.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
+    client.check(&["EVAL", "#!lua flags=no-writes\nreturn 7", "1", HIGH], ":7\r\n");
+    client.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
+}
