@@ -253,8 +253,11 @@ impl Dispatch<'_> {
             (false, false) => Growth::Moves(run.arg_bytes),
             (false, true) => Growth::Declared(run.arg_bytes),
         };
-        let has_room = !(adds && self.rules.flags.is_full())
-            && (run.transaction.has_room(growth) || !adds && run.only_removes());
+        if adds && self.rules.flags.is_full() {
+            // The node's limit is the cause, not the settings of the database.
+            return Some(errors::OUT_OF_MEMORY);
+        }
+        let has_room = run.transaction.has_room(growth) || !adds && run.only_removes();
         (!has_room).then(|| run.transaction.out_of_memory())
     }
 

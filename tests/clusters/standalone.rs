@@ -84,6 +84,8 @@ fn settings_reach_the_primary_and_its_successors(cluster: &Cluster) {
     check_error(client, &["EXEC"], "-EXECABORT Transaction discarded because of previous errors");
     if cfg!(feature = "scripts") {
         check_error(client, &["FUNCTION", "LOAD", SPIN], "-OOM ");
+        let oom = "-OOM command not allowed when used memory > 'maxmemory'.\r\n";
+        client.check(&["EVAL", "return redis.pcall('SET', 'key', 1)", "0"], oom);
     }
     check(client, "CONFIG SET maxmemory 64mb|SET key value|DEL key", "+OK|+OK|:1");
 
