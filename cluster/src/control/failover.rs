@@ -56,7 +56,8 @@ pub(super) fn fail_over(
     }
     // A pinned database may hold jobs. While a node with its latest writes may return, only an
     // operator gives up on them.
-    let is_awaited = || state.latest_holders(group).any(|member| !health.is_up(member.node));
+    let is_silent = |node| !health.is_up(node) || !health.answered.contains(&node);
+    let is_awaited = || state.latest_holders(group).any(|member| is_silent(member.node));
     if group.is_pinned() && !in_sync && is_stale(state, group, &copies) && is_awaited() {
         return None;
     }
@@ -124,11 +125,11 @@ fn begin_anew(
 
 impl ControlState {
     /// The nodes that a pinned database is waiting for, given those that are up: the ones with its
-    /// latest writes or else any with a replica. Empty if an in-sync member is up.
+    /// latest writes or else any with a replica. Empty if a node with the latest writes is up,
+    /// because that takes over without an operator.
     pub fn awaited_nodes(&self, group: Group, up: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let config = self.group(group);
-        let serves = |member: &Member| self.is_current(*member) && up.contains(&member.node);
-        if config.in_sync.iter().any(serves) {
+        if self.latest_holders(group).any(|member| up.contains(&member.node)) {
             return Vec::new();
         }
         let is_down = |node: &NodeId| !up.contains(node);

@@ -265,7 +265,8 @@ fn a_primary_that_returns_first_takes_over_without_its_replica() {
     world.kill(1);
     world.kill(2);
     world.restart(1, true);
-    world.check_waits_for(&[2]);
+    // It needs no operator, who would be advised to forget node 2.
+    world.check_waits_for(&[]);
     world.now = Millis(3_600_000);
     world.settle();
     world.check(&[(&[1, 3], 16)]);

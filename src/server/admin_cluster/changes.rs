@@ -268,7 +268,10 @@ impl Wish<'_> {
         let count = changes.len();
         if count == 0 && alone > 0 {
             let alone = groups_text(alone);
-            return Err(format!("ERR no other live node has a replica of this node's {alone}"));
+            return Err(format!(
+                "ERR no other live node has a replica of this node's {alone} that can take over; \
+                 see `crabcache cluster status`"
+            ));
         }
         if count == 0 {
             return Ok(Change::Nothing(format!("node {id} is not the primary of any group")));
