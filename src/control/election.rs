@@ -108,6 +108,21 @@ impl Core {
         }
     }
 
+    /// Notes that this node has refused its vote to a candidate with a shorter log. A restarted
+    /// voter sends no heartbeats until a leader has registered it, so this node would never see a
+    /// majority, although only its own log can win.
+    pub(super) fn refused_shorter_log(&self, candidate: NodeId) {
+        let (published, signs, now) = (self.shared.get(), self.signs(), now());
+        // An election that is under way needs time to end.
+        let is_quiet =
+            now.since(signs.voted.max(signs.stood)) >= RAFT_SILENCE_MS + 4 * self.vote_ms();
+        // A node that is not registered itself stands without a majority in any case.
+        let is_unheard = published.me.is_some() && !self.hears(candidate, now);
+        if is_quiet && is_unheard && published.voters.contains(&candidate) {
+            self.election_due.notify_one();
+        }
+    }
+
     /// Something speaks against an election now.
     pub(super) fn heard_raft(&self) {
         self.signs.lock().heard = now();

@@ -234,14 +234,10 @@ impl Core {
             let mut signs = self.signs.lock();
             (signs.heard, signs.voted) = (now, now);
         }
-        // A restarted voter sends no heartbeats until a leader has registered it, so this node
-        // would never see a majority, although only its longer log can win.
         if let (RaftAnswer::Vote(Ok(vote)), Some(theirs)) = (&answer, candidate_log)
             && theirs < vote.last_log_id
-            && self.shared.get().voters.contains(&from)
-            && !self.hears(from, now())
         {
-            self.election_due.notify_one();
+            self.refused_shorter_log(from);
         }
         codec::encode(&answer).unwrap_or_default().into()
     }
