@@ -258,7 +258,9 @@ impl Exchange {
                 let outcome = timeout(grace, &mut ticket.outcome).await.ok();
                 // After a handover the node is only late, and its reply may carry a popped job.
                 let is_up = self.look().is_some_and(|view| view.is_up(node));
-                if outcome.is_none() && is_up && passed_ms < FORWARD_LATE_MS_MAX {
+                let is_pinned = unit.caller.database.is_pinned();
+                let late_ms = if is_pinned { FORWARD_WAIT_MS_MAX } else { FORWARD_LATE_MS_MAX };
+                if outcome.is_none() && is_up && passed_ms < late_ms {
                     continue;
                 }
                 let outcome = outcome.and_then(Result::ok);

@@ -24,8 +24,8 @@ pub const FORWARD_STEP_MS_MIN: u64 = 1;
 pub const FORWARD_STEP_MS_MAX: u64 = 50;
 /// Time for a former primary to answer commands that it received before.
 pub const FORWARD_GRACE_MS: u64 = 250;
-/// Age of a command up to which that time is renewed while the node is up. It leaves enough of
-/// [`FORWARD_WAIT_MS_MAX`] to repeat a read at the new primary.
+/// Age of a command in database 0 up to which that time is renewed while the node is up. It leaves
+/// enough of [`FORWARD_WAIT_MS_MAX`] to repeat a read at the new primary.
 pub const FORWARD_LATE_MS_MAX: u64 = 750;
 /// Longest wait for the reply to forwarded commands.
 pub const FORWARD_CALL_MS_MAX: u64 = 10_000;

@@ -94,8 +94,14 @@ impl Queue {
 
     fn connect(&self, route: Route) -> Option<Connection> {
         match route {
-            // Libraries pass this error to the application.
-            Route::Sentinel => Some(Connection::open(self.master()?).expect("a running master")),
+            Route::Sentinel => {
+                let port = self.master()?;
+                let connection = Connection::open(port);
+                // Libraries pass a refused connection to the application. But this thread may have
+                // been suspended for as long as the node took to stop.
+                assert!(connection.is_some() || self.master() != Some(port), "a stopped master");
+                connection
+            }
             Route::Standalone => Connection::open(self.standalone.load(SeqCst)),
             Route::Forward => {
                 let mut connection = Connection::open(self.forward.load(SeqCst))?;
@@ -131,6 +137,7 @@ impl Queue {
                 return Some(false);
             }
             if unconfirmed.is_none() && self.pushed.load(SeqCst) > self.popped() + QUEUED_MAX {
+                thread::park_timeout(Duration::from_millis(2));
                 return connection.call(&[&["LLEN", "jobs"]], 1).map(|_| true);
             }
             let number = *unconfirmed.get_or_insert_with(|| self.pushed.fetch_add(1, SeqCst));
