@@ -176,13 +176,17 @@ impl Migration {
     }
 
     async fn migrate_key(&mut self, key: &[u8]) -> Result<Outcome, Failure> {
-        let Some(bytes) = self.source.size(key).await? else { return Ok(Outcome::Missing) };
+        if self.target.is_none() && self.source.size(key).await?.is_none() {
+            return Ok(Outcome::Missing);
+        }
         let destination = self.destination.as_ref();
         let destination = destination.map_err(|text| Failure::Command((*text).into()))?;
         let target = match &mut self.target {
             Some(target) => target,
             None => self.target.insert(destination.connect().await?),
         };
+        // Connecting can take long, and the key may have grown meanwhile.
+        let Some(bytes) = self.source.size(key).await? else { return Ok(Outcome::Missing) };
         let reserved = Reserved::new(self.source.shared(), bytes);
         let Some(_reserved) = reserved.filter(|_| bytes <= MIGRATE_KEY_BYTES_MAX) else {
             return Err(Failure::Key(format!(
