@@ -11,7 +11,6 @@ use crate::worker::latency::Source;
 use crate::worker::session::Session;
 use crate::worker::slowlog::{SlowEntry, shortened};
 use crate::worker::{Shared, Worker};
-use bytes::Bytes;
 
 /// Records the command of a batch that probably took longest: one that is known to be slow, or else
 /// the first.
@@ -72,9 +71,16 @@ impl Shared {
 fn slowest_words(request: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut first = None;
     for (_, words) in script_hashes::commands(request) {
-        let list: Vec<Arg> =
-            words.into_iter().map(|word| Arg::Shared(Bytes::copy_from_slice(word))).collect();
-        let args = Args::new(&[], &list);
+        // Values may be huge, so they are not copied.
+        let span = |word: &[u8]| {
+            let start = word.as_ptr().addr() - request.as_ptr().addr();
+            Some(Arg::Span {
+                start: start.try_into().ok()?,
+                end: (start + word.len()).try_into().ok()?,
+            })
+        };
+        let list: Vec<Arg> = words.into_iter().map(span).collect::<Option<_>>()?;
+        let args = Args::new(request, &list);
         let Ok(parsed) = parse::parse(args, Time(0), 0) else { continue };
         let words = || logged_words(parsed.spec, args);
         match &parsed.action {
