@@ -67,6 +67,9 @@ impl Server {
     pub(super) fn info_reading(&self, database: Database) -> Reading {
         let mut reading = self.statistics.reading(self.facts());
         reading.facts.policy = self.config.lock().policy_of(database).name();
+        reading.facts.group_blocking_keys = self.shared.waiters.keys_of_groups() as u64;
+        reading.facts.watching_clients = self.shared.clients.watching() as u64;
+        reading.facts.watched_keys = self.shared.engine.watched_keys() as u64;
         if let Some(thread) = self.first_worker.get() {
             reading.facts.first_worker_cpu_seconds = thread_cpu_seconds(*thread);
         }

@@ -155,9 +155,10 @@ impl Server {
             write_delay_ms: self.shared.pressure.delay_ms(),
             backup_in_progress: self.backups.is_busy(),
             blocking_keys: self.shared.waiters.keys() as u64,
-            group_blocking_keys: self.shared.waiters.keys_of_groups() as u64,
-            watching_clients: self.shared.clients.watching() as u64,
-            watched_keys: self.shared.engine.watched_keys() as u64,
+            // Counting these takes long, so only INFO does it.
+            group_blocking_keys: 0,
+            watching_clients: 0,
+            watched_keys: 0,
             messages: self.message_facts(),
             scripts: self.script_facts(),
             slowlog_len: self.shared.slowlog.len() as u64,
