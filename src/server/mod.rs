@@ -70,6 +70,8 @@ pub struct Server {
     backups: Backups,
     /// Held while CLUSTER SLOT-STATS counts keys, so that it takes one thread at most.
     slot_stats_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Makes CONFIG SET commands reach other nodes in order.
+    config_turn: Arc<tokio::sync::Mutex<()>>,
     /// Limits the connections of MIGRATE.
     migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
@@ -122,6 +124,7 @@ impl Server {
             snapshots: None,
             backups: Backups::default(),
             slot_stats_turn: Arc::default(),
+            config_turn: Arc::default(),
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
             board: board::Notes::default(),

@@ -91,7 +91,9 @@ fn settings_reach_the_primary_and_its_successors(cluster: &Cluster) {
 
     check(&mut cluster.connect(cluster.primary), "CONFIG SET notify-keyspace-events Ex", "+OK");
     assert_eq!(cluster.values("notify-keyspace-events"), ["xE"; 3]);
-    check(client, "MULTI|CONFIG SET stream-node-max-entries 7|EXEC", "+OK|+QUEUED|*1|+OK");
+    let twice =
+        "MULTI|CONFIG SET stream-node-max-entries 5|CONFIG SET stream-node-max-entries 7|EXEC";
+    check(client, twice, "+OK|+QUEUED|+QUEUED|*2|+OK|+OK");
     within("the setting of a transaction", || {
         cluster.values("stream-node-max-entries") == ["7"; 3]
     });
@@ -149,6 +151,9 @@ fn scripts_are_known_on_every_node(cluster: &Cluster) {
     let [first, second] = &mut [cluster.replica, cluster.other].map(|it| cluster.connect(it));
     let hash = first.text(&["SCRIPT", "LOAD", "return 7"]);
     check(second, &format!("SCRIPT EXISTS {hash}|EVALSHA {hash} 0"), "*1|:1|:7");
+    // Database 0 loads a script into one node only.
+    let own = cluster.nodes.client(cluster.other).text(&["SCRIPT", "LOAD", "return 8"]);
+    check(second, &format!("SCRIPT EXISTS {own} {hash} {}", "0".repeat(40)), "*3|:1|:1|:0");
     check(second, &format!("SCRIPT FLUSH|SCRIPT EXISTS {hash}"), "+OK|*1|:0");
     check_error(first, &["EVALSHA", &hash, "0"], "-NOSCRIPT ");
 }

@@ -3,7 +3,8 @@
 //!
 //! These commands do not take the path of forwarded ones, because SCRIPT KILL must overtake those
 //! and INFO must work without a primary. If the primary does not reply, because it is down or runs
-//! an older version, the client's node executes the command.
+//! an older version, commands that change or save something fail. The client's node executes the
+//! others.
 
 mod command;
 mod refusals;
@@ -15,16 +16,19 @@ pub(super) use refusals::RefusalNotice;
 
 use super::Server;
 use super::peers::PeerQuery;
+use crate::command::reply::ReplyWriter;
 use crate::command::session::{
     ConfigOp, ConnectionOp, FunctionOp, MemoryOp, SaveOp, ScriptOp, SessionOp,
 };
-use crate::dispatch::Answer;
+use crate::dispatch::{Answer, encoded};
 use crate::worker::{Call, Pause, Session};
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::node::NodeId;
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use std::sync::Arc;
+
+const NO_REPLY: &str = "the primary of the database is not responding, or runs an older version";
 
 /// The future reply to a client.
 type LaterReply = BoxFuture<'static, Bytes>;
@@ -72,6 +76,10 @@ impl Server {
             }
             SessionOp::Script(ScriptOp::Load) => primary.run_on_both(command).boxed(),
             SessionOp::Save(SaveOp::Save) => primary.save(session.version).boxed(),
+            SessionOp::Script(ScriptOp::Exists) => primary.scripts_exist(command).boxed(),
+            SessionOp::Save(_)
+            | SessionOp::Script(ScriptOp::Kill)
+            | SessionOp::Function(FunctionOp::Kill) => primary.run_there(command).boxed(),
             _ => primary.run(command).boxed(),
         };
         session.answer_later(reply);
@@ -139,6 +147,25 @@ impl Primary {
         match self.ask(command.clone()).await {
             Some(reply) => reply,
             None => self.run_here(command).await,
+        }
+    }
+
+    /// Executes a command that would be misleading on any node but the primary.
+    async fn run_there(self, command: PeerCommand) -> Bytes {
+        let version = command.version();
+        let reply = self.ask(command).await;
+        reply.unwrap_or_else(|| encoded(version, |out| out.error(&format!("ERR {NO_REPLY}"))))
+    }
+
+    /// SCRIPT EXISTS: EVALSHA works if either the primary or this node has the script.
+    async fn scripts_exist(self, command: PeerCommand) -> Bytes {
+        let own = self.run_here(command.clone()).await;
+        match self.ask(command).await {
+            // The two arrays differ only in digits.
+            Some(theirs) if theirs.len() == own.len() && !is_error(&theirs) && !is_error(&own) => {
+                own.iter().zip(&theirs).map(|(own, theirs)| *own.max(theirs)).collect()
+            }
+            Some(_) | None => own,
         }
     }
 

@@ -1,7 +1,7 @@
 //! SAVE on the primary. A snapshot can take longer than a query may, so one query begins it and
 //! further ones wait for it.
 
-use super::Primary;
+use super::{NO_REPLY, Primary};
 use crate::command::reply::ReplyWriter;
 use crate::dispatch::encoded;
 use crate::limits::primary::SAVE_STEP_MS_MAX;
@@ -14,8 +14,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::runtime::Handle;
-
-const NO_PRIMARY: &str = "ERR save failed: the primary of the database is not responding";
 
 /// The reply to [`PeerQuery::Save`].
 #[derive(Serialize, Deserialize)]
@@ -59,7 +57,7 @@ impl Primary {
                 Some(SaveProgress::Writing(number)) => begun = Some(number),
                 Some(SaveProgress::Written) => return encoded(version, |out| out.simple("OK")),
                 Some(SaveProgress::Failed(text)) => break text,
-                None => break NO_PRIMARY.into(),
+                None => break format!("ERR save failed: {NO_REPLY}"),
             }
         };
         encoded(version, |out| out.error(&error))

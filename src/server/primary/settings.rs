@@ -2,22 +2,21 @@
 //! the nodes that may succeed it, so that they survive a failover.
 
 use super::command::SCRIPT_RUNS;
-use super::{LaterReply, PeerCommand, Primary, is_error};
+use super::{LaterReply, NO_REPLY, PeerCommand, Primary, is_error};
 use crate::clock;
 use crate::command::Args;
 use crate::command::reply::ReplyWriter;
 use crate::config::redis;
 use crate::dispatch::encoded;
-use crate::limits::primary::{CONFIG_WAIT_MS_MAX, STEP_MS};
+use crate::limits::primary::{CONFIG_WAIT_MS_MAX, CONFIG_WAITING_MAX, STEP_MS};
 use crate::resp::{Version, split_command};
 use crate::server::settings::write_settings;
 use crate::worker::Session;
 use bytes::Bytes;
 use cluster::node::NodeId;
 use futures_util::future::{FutureExt, join_all};
+use std::sync::Arc;
 use std::time::Duration;
-
-const NO_PRIMARY: &str = "ERR CONFIG SET failed - the primary of the database is not responding";
 
 /// The nodes on which CONFIG SET changes a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,12 +80,19 @@ impl Primary {
 
     /// Sends the other nodes a CONFIG SET that this node executes now.
     pub(super) fn set_in_background(self, command: PeerCommand) {
-        if self.is_shared_and_valid(&command) {
-            tokio::spawn(async move {
-                let nodes = self.others().chain([self.node]).filter(|node| *node != self.me);
-                join_all(nodes.map(|node| self.set_on(node, &command))).await;
-            });
+        if !self.is_shared_and_valid(&command) {
+            return;
         }
+        // Each waiting command holds a clone.
+        let turn = self.server.config_turn.clone();
+        if Arc::strong_count(&turn) > CONFIG_WAITING_MAX {
+            return tracing::warn!("CONFIG SET changed only this node: too many are waiting");
+        }
+        tokio::spawn(async move {
+            let _turn = turn.lock().await;
+            let nodes = self.others().chain([self.node]).filter(|node| *node != self.me);
+            join_all(nodes.map(|node| self.set_on(node, &command))).await;
+        });
     }
 
     /// Checks what can be checked before any node is changed.
@@ -103,14 +109,14 @@ impl Primary {
 
     /// The primary goes first, so that nothing has changed if it refuses.
     async fn set_everywhere(self, command: PeerCommand) -> Bytes {
-        let version = command.version();
+        let (version, _turn) = (command.version(), self.server.config_turn.lock().await);
         match self.set_on(self.node, &command).await {
             Some(reply) if is_error(&reply) => return reply,
-            // A primary that replies to other queries runs an older version.
-            None if !self.server.peers().replies(self.node.number()).await => {
-                return encoded(version, |out| out.error(NO_PRIMARY));
+            Some(_) => {}
+            None => {
+                let text = format!("ERR CONFIG SET failed - {NO_REPLY}");
+                return encoded(version, |out| out.error(&text));
             }
-            Some(_) | None => {}
         }
         // The primary's own notice of a tiny limit could arrive after the caller's next command.
         if command.with_settings(|name| Scope::of(name) == Scope::Holders).is_some() {
@@ -118,7 +124,8 @@ impl Primary {
         }
         let (primary, command) = (&self, &command);
         let set = |node| async move { (node, primary.set_on(node, command).await) };
-        let replies = join_all(self.others().map(set)).await;
+        let nodes = self.others().filter(|node| self.part_for(*node, command).is_some());
+        let replies = join_all(nodes.map(set)).await;
         // The caller's next write may be one whose event it expects.
         let messenger = self.server.shared.others.messenger.get();
         if let Some(relayed) = messenger.and_then(|messenger| messenger.relay()) {
@@ -170,11 +177,11 @@ impl Primary {
     }
 }
 
-/// OK, or an error that names the first node that refused a command.
+/// OK, or an error that names the first node that refused a command or did not reply.
 fn outcome(name: &str, replies: Vec<(NodeId, Option<Bytes>)>, version: Version) -> Bytes {
-    let mut errors = replies
-        .iter()
-        .filter_map(|(node, reply)| Some((node.number(), error_text(reply.as_deref()?)?)));
+    let mut errors = replies.iter().filter_map(|(node, reply)| {
+        Some((node.number(), reply.as_deref().map_or(Some("no reply"), error_text)?))
+    });
     encoded(version, |out| match errors.next() {
         Some((node, text)) => out
             .error(&format!("ERR {name} succeeded on some nodes, but not on node {node}: {text}")),
