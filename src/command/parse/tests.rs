@@ -548,6 +548,7 @@ fn declared_keys_are_the_keys_touched() {
                 Action::Data(command) => assert_eq!(keys_of(&command), declared, "{line}"),
                 // Refused, but clients of a cluster ask which node to send it to.
                 Action::Session(_) if spec.name == "watch" => assert_eq!(declared, [args.get(1)]),
+                Action::Session(_) if spec.name == "migrate" => assert_eq!(declared, [args.get(3)]),
                 // Shard channels are routed like keys.
                 Action::Session(_) if spec.name.ends_with("subscribe") => {}
                 Action::Session(_) if spec.name == "spublish" => {}
