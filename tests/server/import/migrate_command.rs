@@ -68,7 +68,11 @@ fn check_options(to: &str) {
     let data_dir = format!("data.dir={}", directory.path().display());
     let mut source = Source::start(to, &[&data_dir, "wal.policy=sync"]);
     source.data.run(["SET a 1 EX 1000", "RPUSH l x y", "HSET h f v", "SADD s m", "ZADD z 1.5 m"]);
-    source.data.run(["XADD x 1-1 f v", "XGROUP CREATE x g 0"]);
+    // Redis reads the payload of a stream from version 7.2 on.
+    let info: String = target.get("INFO server");
+    if !["redis_version:6.", "redis_version:7.0."].iter().any(|old| info.contains(old)) {
+        source.data.run(["XADD x 1-1 f v", "XGROUP CREATE x g 0"]);
+    }
     source.migrate("none 0 0", "+NOKEY");
     source.migrate("\"\" 0 0 KEYS", "+NOKEY");
     source.migrate("a 0 60000", &format!("{TARGET_ERROR}NOAUTH"));
