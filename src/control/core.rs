@@ -306,6 +306,7 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         | ControlCommand::RemoveToken(_)
         | ControlCommand::Voters(_)
         | ControlCommand::PlaceDatabase { .. }
+        | ControlCommand::Users { .. }
         | ControlCommand::Functions { .. } => is_member(state, from),
     }
 }

@@ -88,7 +88,7 @@ impl Term {
 impl Core {
     /// Cuts the log of this node, after a snapshot, if libraries of functions make it long.
     async fn shorten_log(&self) {
-        if self.log.functions_bytes() < RAFT_FUNCTIONS_BYTES_MAX / 2 {
+        if self.log.text_bytes() < RAFT_FUNCTIONS_BYTES_MAX / 2 {
             return;
         }
         let (Some(raft), Some(metrics)) = (self.raft(), self.metrics()) else { return };

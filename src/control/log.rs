@@ -75,8 +75,8 @@ impl Log {
     }
 
     /// Bytes of the libraries of functions in its entries.
-    pub(super) fn functions_bytes(&self) -> usize {
-        self.kept.lock().entries.values().map(functions_bytes).sum()
+    pub(super) fn text_bytes(&self) -> usize {
+        self.kept.lock().entries.values().map(text_bytes).sum()
     }
 
     /// How long a sync takes.
@@ -154,7 +154,7 @@ impl RaftLogReader<Group> for Log {
         let kept = self.kept.lock();
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (_, entry) in kept.entries.range(start..end) {
-            bytes += functions_bytes(entry);
+            bytes += text_bytes(entry);
             if bytes > FUNCTIONS_CHANGE_BYTES_MAX && !found.is_empty() {
                 break;
             }
@@ -246,10 +246,11 @@ impl RaftLogStorage<Group> for Log {
     }
 }
 
-/// Bytes of the libraries of functions in an entry. All else is small.
-fn functions_bytes(entry: &Entry) -> usize {
+/// Bytes of the function libraries or users in an entry. All else is small.
+fn text_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(ControlCommand::Functions { change, .. }) => change_bytes(change),
+        EntryPayload::Normal(ControlCommand::Users { change, .. }) => change.bytes(),
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
@@ -257,6 +258,7 @@ fn functions_bytes(entry: &Entry) -> usize {
 fn format_of(entry: &Entry) -> u8 {
     match &entry.payload {
         EntryPayload::Normal(ControlCommand::Functions { .. }) => codec::FORMAT_FUNCTIONS,
+        EntryPayload::Normal(ControlCommand::Users { .. }) => codec::FORMAT_USERS,
         EntryPayload::Normal(command) if command.mentions_databases() => codec::FORMAT_DATABASES,
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {
             codec::FORMAT

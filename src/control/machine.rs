@@ -181,10 +181,13 @@ impl RaftSnapshotBuilder<Group> for Builder {
     }
 }
 
-/// Encodes a state in the oldest format that can hold it. Function libraries and pinned databases
-/// follow the rest.
+/// Encodes a state in the oldest format that can hold it. Function libraries, pinned databases and
+/// users follow the rest.
 pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
     match (&*state.functions, state.pinned_state()) {
+        (functions, pinned) if state.users.version > 0 => {
+            codec::encode_as(codec::FORMAT_USERS, &(state, functions, pinned, &*state.users))
+        }
         (Functions { version: 0, .. }, None) => codec::encode(state),
         (functions, None) => codec::encode_as(codec::FORMAT_FUNCTIONS, &(state, functions)),
         (functions, Some(pinned)) => {
@@ -199,6 +202,15 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
         Some(&codec::FORMAT_DATABASES) => {
             let (mut state, functions, pinned) = codec::decode::<(ControlState, _, _)>(bytes)?;
             state.restore_pinned(pinned);
+            (state, functions)
+        }
+        Some(&codec::FORMAT_USERS) => {
+            let (mut state, functions, pinned, users) =
+                codec::decode::<(ControlState, _, Option<_>, _)>(bytes)?;
+            if let Some(pinned) = pinned {
+                state.restore_pinned(pinned);
+            }
+            state.users = Arc::new(users);
             (state, functions)
         }
         _ => return codec::decode(bytes),

@@ -11,7 +11,7 @@ use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_PROPOSAL_MS_MAX, CONTROL_PROPOSALS_MAX, CONTROL_WRITE_MS_MAX,
     RAFT_FUNCTIONS_BYTES_MAX, RAFT_SILENCE_MS,
 };
-use cluster::control::{ControlCommand, Outcome};
+use cluster::control::{ControlCommand, Outcome, USERS_PROTOCOL};
 use cluster::node::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;
@@ -85,9 +85,13 @@ impl Core {
         if command.mentions_databases() && !self.state().has_databases() {
             return Proposed::Refused("not all nodes support databases yet".into());
         }
-        let is_of_functions = matches!(command, ControlCommand::Functions { .. });
-        if is_of_functions && self.log.functions_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
-            return Proposed::Refused("function libraries are being changed too often".into());
+        let changes_users = matches!(command, ControlCommand::Users { .. });
+        if changes_users && self.state().protocol < USERS_PROTOCOL {
+            return Proposed::Refused("not all nodes support users yet".into());
+        }
+        let is_large = changes_users || matches!(command, ControlCommand::Functions { .. });
+        if is_large && self.log.text_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
+            return Proposed::Refused("function libraries or users are changed too often".into());
         }
         // Each command takes two syncs, so a new leader's failovers must not queue behind other
         // changes of groups.

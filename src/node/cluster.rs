@@ -27,8 +27,9 @@ use crate::wal::log::LogState;
 use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
-use cluster::control::{ControlCommand, GroupChange, Position, Settings, TokenHash};
-use cluster::database::DATABASES_PROTOCOL;
+use cluster::control::{
+    ControlCommand, GroupChange, Position, Settings, TokenHash, USERS_PROTOCOL,
+};
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
@@ -46,7 +47,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// Versions of the protocol between nodes that this program supports.
-pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: DATABASES_PROTOCOL };
+pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: USERS_PROTOCOL };
 /// The first protocol in which replicas know the effects Patch and Copy.
 const PATCHES_PROTOCOL: u16 = 4;
 /// Purpose of the secret from which the hash seed is derived.

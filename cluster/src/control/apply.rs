@@ -7,6 +7,7 @@ use super::pinned_moves::first_target;
 use super::placement::{Candidate, place};
 use super::settings::{Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
+use super::users::{USERS_PROTOCOL, UsersChange};
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
 use crate::database::DATABASES_PROTOCOL;
@@ -59,6 +60,7 @@ impl ControlState {
             }
             ControlCommand::Voters(nodes) => self.set_voters(nodes),
             ControlCommand::Functions { at, change } => self.set_functions(*at, change),
+            ControlCommand::Users { at, change } => self.set_users(*at, change),
             ControlCommand::CreateDatabases(target) => {
                 self.create_databases(target).and_then(|changed| self.touch(changed))
             }
@@ -299,6 +301,20 @@ impl ControlState {
         if changes {
             let next = self.functions.with(change).ok_or(Rejection::Functions)?;
             self.functions = Arc::new(next);
+        }
+        self.touch(changes)
+    }
+
+    fn set_users(&mut self, at: u64, change: &UsersChange) -> Decision {
+        if self.protocol < USERS_PROTOCOL {
+            return Err(Rejection::Protocol);
+        }
+        if self.users.version != at {
+            return Err(Rejection::Revision);
+        }
+        let changes = !self.users.has(change);
+        if changes {
+            self.users = Arc::new(self.users.with(change).ok_or(Rejection::Users)?);
         }
         self.touch(changes)
     }

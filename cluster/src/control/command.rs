@@ -2,6 +2,7 @@
 
 use super::functions::FunctionsChange;
 use super::settings::{Settings, SettingsError};
+use super::users::UsersChange;
 use crate::node::{ClusterId, Incarnation, Member, NodeId, Phase, Registration};
 use crate::slot::Group;
 use serde::{Deserialize, Serialize};
@@ -76,6 +77,13 @@ pub enum ControlCommand {
         group: Group,
         /// Its desired primary; `None` lets it follow database 16 again.
         primary: Option<NodeId>,
+    },
+    /// Changes the users.
+    Users {
+        /// The expected version of the users. A mismatch rejects the command.
+        at: u64,
+        /// The users to add, replace or delete.
+        change: UsersChange,
     },
 }
 
@@ -234,7 +242,7 @@ pub enum Rejection {
     LastNode,
     /// The settings are refused.
     Settings(SettingsError),
-    /// The settings, a node's phase or the libraries were changed concurrently.
+    /// The settings, a node's phase, the libraries or the users were changed concurrently.
     Revision,
     /// The group has changed meanwhile.
     Version,
@@ -258,4 +266,6 @@ pub enum Rejection {
     Mode,
     /// The libraries of functions would be too large.
     Functions,
+    /// The users would be too large.
+    Users,
 }

@@ -16,6 +16,7 @@ mod plan;
 mod restarted;
 mod settings;
 mod state;
+mod users;
 mod voters;
 
 pub use command::{
@@ -35,6 +36,7 @@ pub use settings::{
     VIRTUAL_NODES_MAX,
 };
 pub use state::{ControlState, GroupConfig};
+pub use users::{LoginKey, Rules, USERS_BYTES_MAX, USERS_PROTOCOL, Users, UsersChange};
 pub use voters::wanted_voters;
 
 /// Most nodes a cluster remembers, those that are gone included.

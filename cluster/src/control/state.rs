@@ -5,6 +5,7 @@ use super::command::{Token, TokenHash};
 use super::functions::Functions;
 use super::restarted::Restarted;
 use super::settings::Settings;
+use super::users::Users;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId};
 use crate::record::Epoch;
 use crate::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
@@ -37,6 +38,9 @@ pub struct ControlState {
     /// any looks as it did before there were libraries.
     #[serde(skip)]
     pub functions: Arc<Functions>,
+    /// The users. Encoded apart from the state, like the libraries.
+    #[serde(skip)]
+    pub users: Arc<Users>,
     /// One for each group, in order; shared with the states before and after, since most entries
     /// change few of them. Those of pinned databases have version 0 until they are created, and are
     /// encoded apart from the state.
@@ -113,6 +117,7 @@ impl ControlState {
             protocol: 0,
             groups_lost: 0,
             functions: Arc::default(),
+            users: Arc::default(),
             groups: vec![Arc::default(); usize::from(GROUPS_WITH_PINNED)],
             separate: BTreeSet::new(),
             restarted: Restarted::default(),

@@ -468,6 +468,7 @@ pub(super) fn explain(rejection: Rejection) -> Cow<'static, str> {
         Rejection::Target => "the list of nodes for the group is invalid",
         Rejection::Mode => "the replication mode does not allow this change",
         Rejection::Functions => "the function libraries would exceed the size limit",
+        Rejection::Users => "the users would exceed the size limit",
     };
     text.into()
 }
