@@ -20,6 +20,8 @@ pub mod node;
 pub mod resp;
 
 #[doc(hidden)]
+pub mod acl;
+#[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
 pub mod clock;

@@ -1,6 +1,7 @@
 //! Every bound of a queue, buffer, retry and wait, in one place, related by const assertions.
 //! Holds numbers only.
 
+pub mod acl;
 pub mod board;
 mod buffers;
 pub mod commands;

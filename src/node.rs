@@ -24,6 +24,7 @@ mod signals;
 mod storage;
 mod vote;
 
+use crate::acl::Acl;
 use crate::clock;
 use crate::command::spec;
 use crate::config::{Config, WalPolicy};
@@ -37,6 +38,8 @@ use crate::messages::{Channels, Events, Tracking};
 use crate::metrics::{CommandIndex, Commands, Metrics};
 use crate::nonblocking::NonBlocking;
 use crate::script::Scripting;
+use crate::security::requires_password;
+use crate::server::stored_users;
 use crate::server::{Dashboard, Identity, Server};
 use crate::wal::files::{Files, SystemFiles};
 use crate::wal::log::Log;
@@ -128,7 +131,8 @@ pub fn run_with(
     let mut signals = Signals::new(&runtime)?;
     let membership = Membership::load(&config, protocols)?;
     let hash_seed = membership.as_ref().map_or_else(clock::random_u64, Membership::hash_seed);
-    let shared = Arc::new(share(&config, workers, entrances, hash_seed));
+    let acl = users(&config, clustered)?;
+    let shared = Arc::new(share(&config, workers, entrances, hash_seed, acl));
     let ready = Arc::new(AtomicBool::new(false));
     prepared(&shared, &addresses);
     let storage = Storage::open(&config, files)?.map(Arc::new);
@@ -149,11 +153,15 @@ pub fn run_with(
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
     runtime.spawn(note_numbers(server.clone()));
     runtime.spawn(server.clone().announce_masters());
+    runtime.spawn(server.clone().maintain_users());
     let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
     let meter = meter(&config, &server, numbers.iter().take(threads.len()).collect());
     announce(&config, address, http.as_ref(), workers, shared.status.flags().is_loading());
+    if !config.server.bind.is_loopback() && shared.acl.is_open() {
+        tracing::warn!("anyone who can reach {address} can read and change all data");
+    }
     listen::announce(&shared.entrances, &addresses);
     let Restored { log, damaged } = match storage.as_ref().zip(snapshots.as_ref()) {
         Some((storage, snapshots)) => {
@@ -291,8 +299,26 @@ async fn load(
     Ok(Restored::default())
 }
 
+/// The users with which the node starts.
+fn users(config: &Config, clustered: bool) -> Result<Acl, NodeError> {
+    let crate::config::Server { reset_default_user, acl_log_len, .. } = config.server;
+    let definitions = stored_users(config).map_err(NodeError::Users)?;
+    let acl = Acl::new(definitions, requires_password(config, clustered), reset_default_user);
+    acl.log.set_len_max(acl_log_len);
+    if reset_default_user {
+        tracing::warn!("server.reset_default_user is set: `default` has all rights on this node");
+    }
+    Ok(acl)
+}
+
 /// Creates the state shared by all workers.
-fn share(config: &Config, workers: usize, entrances: Arc<[Entrance]>, hash_seed: u64) -> Shared {
+fn share(
+    config: &Config,
+    workers: usize,
+    entrances: Arc<[Entrance]>,
+    hash_seed: u64,
+    acl: Acl,
+) -> Shared {
     let memory = &config.memory;
     let shards = match memory.shards {
         0 => engine::suitable_shards(
@@ -344,6 +370,7 @@ fn share(config: &Config, workers: usize, entrances: Arc<[Entrance]>, hash_seed:
         waiters: Arc::default(),
         watch_tickets: WatchTickets::new(),
         scripting,
+        acl,
     };
     Shared {
         node,
@@ -541,7 +568,4 @@ fn announce(
         "CrabCache {}",
         if loads { "is listening; it serves commands once its data is loaded" } else { "is ready" }
     );
-    if !config.server.bind.is_loopback() && config.server.tokens.is_empty() {
-        tracing::warn!("anyone who can reach {address} can read and change all data");
-    }
 }

@@ -15,12 +15,13 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("command", &["limits"]),
     ("clock", &["command"]),
     ("engine", &["command", "nonblocking", "limits"]),
+    ("acl", &["engine", "command", "limits"]),
     ("metrics", &["engine", "limits"]),
     ("vitals", &["metrics", "limits"]),
     ("resp", &["command", "limits"]),
-    ("messages", &["engine", "resp", "command", "limits"]),
+    ("messages", &["acl", "engine", "resp", "command", "limits"]),
     ("script", &["engine", "command", "clock", "folder", "limits"]),
-    ("config", &["engine", "folder", "limits"]),
+    ("config", &["acl", "engine", "folder", "limits"]),
     ("wal", &["config", "engine", "command", "metrics", "clock", "folder", "limits"]),
     ("security", &["config", "clock", "folder"]),
     ("peer", &["security", "clock", "limits"]),
@@ -42,6 +43,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "dispatch",
         &[
+            "acl",
             "wal",
             "config",
             "messages",
@@ -55,18 +57,18 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "limits",
         ],
     ),
-    ("forward", &["dispatch", "peer", "engine", "resp", "command", "clock", "limits"]),
+    ("forward", &["acl", "dispatch", "peer", "engine", "resp", "command", "clock", "limits"]),
     (
         "worker",
         &[
-            "dispatch", "wal", "security", "config", "messages", "script", "engine", "resp",
+            "acl", "dispatch", "wal", "security", "config", "messages", "script", "engine", "resp",
             "command", "metrics", "clock", "spare", "limits",
         ],
     ),
     (
         "server",
         &[
-            "worker", "dispatch", "wal", "security", "config", "messages", "engine", "resp",
+            "acl", "worker", "dispatch", "wal", "security", "config", "messages", "engine", "resp",
             "command", "vitals", "metrics", "clock", "limits",
         ],
     ),
@@ -74,6 +76,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "acl",
             "control",
             "http",
             "server",

@@ -7,6 +7,7 @@ mod long_double;
 pub mod migrate;
 pub mod parse;
 pub mod reply;
+pub(crate) mod secrets;
 pub mod session;
 pub mod spec;
 mod table;

@@ -266,6 +266,13 @@ operations! {
         List: "ACL LIST.",
         Users: "ACL USERS.",
         GetUser: "ACL GETUSER.",
+        SetUser: "ACL SETUSER.",
+        DelUser: "ACL DELUSER.",
+        DryRun: "ACL DRYRUN.",
+        GenPass: "ACL GENPASS.",
+        Log: "ACL LOG.",
+        Load: "ACL LOAD.",
+        Save: "ACL SAVE.",
     }
 
     /// Subcommands of CLUSTER that change a Redis Cluster. They are refused, with the command of

@@ -6,6 +6,7 @@ use super::cluster::{Hosts, Name};
 use super::databases::ByDatabase;
 use super::listeners::{Endpoint, Listeners};
 use super::sentinel::Masters;
+use super::users::{Password, UserList};
 use super::value::{
     Address, Expected, Flag, Folder, Kind, Letters, Number, Raw, Secrets, Setting, Size, Time, Word,
 };
@@ -129,6 +130,11 @@ pub static KEYS: &[Key] = &[
     key!(server.workers, AtStart, Number, 0..=limits::WORKERS_MAX as u64),
     key!(server.elastic, AtStart, Flag, ()),
     key!(server.tokens, AtStart, Secrets, ()),
+    key!(server.requirepass, AtStart, Password, ()),
+    key!(server.users, AtStart, UserList, ()),
+    key!(server.acl_file, AtStart, Folder, ()),
+    key!(server.acl_log_len, Live, Number, 0..=limits::acl::LOG_LEN_MAX as u64),
+    key!(server.reset_default_user, AtStart, Flag, ()),
     key!(server.protected, AtStart, Flag, ()),
     key!(server.max_clients, Live, Number, 1..=limits::CLIENTS_MAX as u64),
     key!(server.idle_timeout, Live, Time, ()),

@@ -31,6 +31,7 @@ pub(super) fn load(
     config.wal.check(&config.data)?;
     config.cluster.check()?;
     config.check_listeners()?;
+    config.users().map_err(|reason| ConfigError::Together { reason })?;
     Ok(config)
 }
 
@@ -171,7 +172,11 @@ fn put(
     key.set(config, raw).map_err(|expected| ConfigError::BadValue {
         place: place(),
         key: key.name,
-        value: if key.is_secret() { "a value of the wrong type".into() } else { raw.shown() },
+        value: if key.is_secret() {
+            "invalid (not shown, since it is secret)".into()
+        } else {
+            raw.shown()
+        },
         expected,
     })?;
     config.given.0.insert(key.name);

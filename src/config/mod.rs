@@ -13,6 +13,7 @@ mod rewrite;
 mod secret;
 mod sentinel;
 mod text;
+mod users;
 mod value;
 mod wal;
 
@@ -23,17 +24,18 @@ pub use error::{ConfigError, Place};
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
 pub use listeners::{Advertised, Clients, Listener, Routing, Service};
-pub use rewrite::rewrite;
+pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;
 pub use sentinel::{Master, Sentinel};
 pub use text::{Text, TextError};
+pub use users::read_acl_file;
 pub use value::{Setting, format_duration, format_size, parse_duration, parse_size, plural};
 pub use wal::{Data, OnError, Wal, WalPolicy};
 
 use crate::engine::Policy;
 use crate::limits;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use values::stream::BLOCK_ENTRIES_MAX;
 
@@ -113,7 +115,17 @@ pub struct Server {
     pub workers: usize,
     /// Tokens that AUTH accepts; none: no authentication.
     pub tokens: Vec<Secret>,
-    /// Whether addresses other than loopback require tokens.
+    /// The password of the user `default`.
+    pub requirepass: Option<Secret>,
+    /// Users, each as `NAME RULE…`.
+    pub users: Vec<Secret>,
+    /// The file of ACL LOAD and ACL SAVE; empty: none.
+    pub acl_file: PathBuf,
+    /// Most entries of ACL LOG.
+    pub acl_log_len: usize,
+    /// Whether `default` has all rights on this node, whatever its stored rules say.
+    pub reset_default_user: bool,
+    /// Whether addresses other than loopback require a token or password.
     pub protected: bool,
     /// Whether the number of serving workers follows the load.
     pub elastic: bool,
@@ -171,6 +183,11 @@ impl Default for Server {
             listeners: Vec::new(),
             workers: 0,
             tokens: Vec::new(),
+            requirepass: None,
+            users: Vec::new(),
+            acl_file: PathBuf::new(),
+            acl_log_len: 128,
+            reset_default_user: false,
             protected: true,
             elastic: true,
             max_clients: 10_000,

@@ -5,6 +5,7 @@
 use super::layers::read_file;
 use super::text::Text;
 use super::{Config, KEYS, Key};
+use crate::acl::Definitions;
 use crate::folder;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -19,18 +20,58 @@ use toml::de::{DeTable, DeValue};
 /// # Errors
 /// What the system says, or where the file is no longer one that a node would start with.
 pub fn rewrite(path: &Path, config: &Config, keys: &[&'static Key]) -> Result<(), String> {
-    // Replace the target of a link, not the link.
+    change_file(path, |path, text| {
+        keys.iter().try_fold(text, |text, key| with_value(path, &text, key, config))
+    })
+}
+
+/// Like [`rewrite`], for `server.users`. Also empties `server.requirepass`, which would override
+/// the passwords of `default`.
+///
+/// # Errors
+/// As [`rewrite`].
+pub fn rewrite_users(path: &Path, users: &Definitions) -> Result<(), String> {
+    let entry = |(name, rules)| toml::Value::String(format!("{name} {rules}"));
+    let lines: Vec<String> = users.iter().map(|user| format!("    {},\n", entry(user))).collect();
+    let list = format!("[\n{}]", lines.concat());
+    change_file(path, |path, text| {
+        let read = |text: &str| {
+            let mut config = Config::default();
+            read_file(&mut config, path, text).ok().map(|()| config)
+        };
+        let text = match Places::of(&text, "server", "requirepass").value {
+            Some((start, end)) => format!("{}\"\"{}", &text[..start], &text[end..]),
+            None => text,
+        };
+        let mut texts =
+            Key::find("server.users").into_iter().flat_map(|key| candidates(&text, key, &list));
+        let has_users =
+            |text: &String| read(text).is_some_and(|it| it.users().as_ref() == Ok(users));
+        texts.find(has_users).ok_or_else(|| format!("{}: cannot add server.users", path.display()))
+    })
+}
+
+fn change_file(
+    path: &Path,
+    change: impl FnOnce(&Path, String) -> Result<String, String>,
+) -> Result<(), String> {
     let path = path.canonicalize().map_err(|e| e.to_string())?;
     // Reading a pipe would block forever, and it cannot be replaced.
     if !fs::metadata(&path).map_err(|e| e.to_string())?.is_file() {
         return Err(format!("{}: not a regular file", path.display()));
     }
     let read = Text::read(&path).map_err(|e| e.to_string())?;
-    let mut text = read.text.clone();
-    for key in keys {
-        text = with_value(&path, &text, key, config)?;
-    }
-    replace(&path, &read.encode(&text)).map_err(|error| refusal(&path, &error))
+    replace_file(&path, &read.encode(&change(&path, read.text.clone())?))
+}
+
+/// Replaces a file in one step, keeping its permissions. A new file is readable only by its owner.
+///
+/// # Errors
+/// What the system says, with advice where the cause is common.
+pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), String> {
+    // Replace the target of a link, not the link.
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    replace(&path, bytes).map_err(|error| refusal(&path, &error))
 }
 
 /// Why nothing took the file's place. In containers it is often the way it is mounted.
@@ -168,10 +209,13 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Writes a new file with the permissions of another, down to the disk. Nobody else may read it
 /// before: there may be tokens in it.
 fn write_whole(temporary: &PathBuf, like: &Path, bytes: &[u8]) -> io::Result<()> {
-    let permissions = fs::metadata(like)?.permissions();
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
     file.write_all(bytes)?;
-    file.set_permissions(permissions)?;
+    match fs::metadata(like) {
+        Ok(old) => file.set_permissions(old.permissions())?,
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
     file.sync_all()
 }
 

@@ -68,7 +68,7 @@ impl Raw {
 }
 
 /// The texts of a TOML array of nothing but texts.
-fn toml_list(text: &str) -> Option<Vec<String>> {
+pub(super) fn toml_list(text: &str) -> Option<Vec<String>> {
     let value = DeValue::parse(text).ok()?;
     value.get_ref().as_array()?.iter().map(|one| Some(one.get_ref().as_str()?.into())).collect()
 }

@@ -74,7 +74,7 @@ impl Log {
         self.kept.lock().vote
     }
 
-    /// Bytes of the libraries of functions in its entries.
+    /// Bytes of the function libraries and users in its entries.
     pub(super) fn text_bytes(&self) -> usize {
         self.kept.lock().entries.values().map(text_bytes).sum()
     }

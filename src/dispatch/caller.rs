@@ -1,6 +1,7 @@
 //! The sender of a command, as far as it affects how the command runs.
 
 use super::Answer;
+use crate::acl::{Context, Denial, UserId};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
@@ -38,6 +39,8 @@ pub struct Caller {
     pub version: Version,
     /// Whether it has authenticated, or need not.
     pub authenticated: bool,
+    /// Its user.
+    pub user: UserId,
     /// Whether replicas may serve its reads (READONLY).
     pub readonly: bool,
     /// Whether its reads leave eviction state unchanged (CLIENT NO-TOUCH).
@@ -59,7 +62,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The caller of a forwarded request in database 0. The client's own node has authenticated it.
+    /// The caller of a forwarded request in database 0. It has all permissions.
     pub const fn remote(
         origin: Origin,
         version: Version,
@@ -71,6 +74,7 @@ impl Caller {
             origin,
             version,
             authenticated: true,
+            user: UserId::NODE,
             readonly,
             no_touch,
             only_subscribes: false,
@@ -107,6 +111,9 @@ pub(crate) trait ClientSession {
     /// Records a write to a group, for WAIT.
     fn note_write(&mut self, group: Group);
 
+    /// Records that a command was denied.
+    fn note_denial(&mut self, spec: &Spec, denial: &Denial<'_>, context: Context);
+
     /// Executes a command about the connection or the node inside a transaction or script. Returns
     /// false, without a reply, if the command would have to wait.
     fn run(&mut self, command: SessionCommand<'_>, now: Time, out: &mut Answer<'_>) -> bool;
@@ -128,6 +135,8 @@ impl ClientSession for NoSession {
     }
 
     fn note_write(&mut self, _: Group) {}
+
+    fn note_denial(&mut self, _: &Spec, _: &Denial<'_>, _: Context) {}
 
     fn run(&mut self, _: SessionCommand<'_>, _: Time, out: &mut Answer<'_>) -> bool {
         out.error(NOT_FORWARDED);

@@ -3,8 +3,9 @@
 
 use super::admission::{Admission, ExecutedAt, admission};
 use super::{Dispatch, EXEC, Elsewhere, NodeContext, NodeFlags};
+use crate::acl::Denial;
 use crate::clock;
-use crate::command::parse::{self, Action, Refusal, Request};
+use crate::command::parse::{self, Action, Request};
 use crate::command::reply::errors;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{self, CommandId, Flag, Spec};
@@ -33,7 +34,18 @@ pub(crate) enum Plan<'a> {
     /// It does not run here, or not now.
     Elsewhere { spec: &'static Spec, args: Args<'a>, elsewhere: Elsewhere },
     /// It gets an error reply.
-    Refused(Refusal),
+    Refused(Refusal<'a>),
+}
+
+/// Why a command gets an error reply.
+#[derive(Clone, Debug)]
+pub(crate) struct Refusal<'a> {
+    /// The row of the command, if it exists.
+    pub(crate) spec: Option<&'static Spec>,
+    pub(crate) text: Cow<'static, str>,
+    /// What the user lacks, if that is the reason. It is reported only when the reply is written,
+    /// since a command may be checked more than once.
+    pub(crate) denial: Option<Denial<'a>>,
 }
 
 impl Plan<'_> {
@@ -150,8 +162,14 @@ impl Dispatch<'_> {
             Ok(request) => request,
             // The decoder skips a command, leaving no arguments, if there is no memory for a value.
             Err(_) if args.is_empty() => return refused(None, errors::OUT_OF_MEMORY),
-            Err(refusal) => return Plan::Refused(refusal),
+            Err(refusal) => return self.refuse_arguments(refusal, args),
         };
+        if let Some(user) = self.user
+            && !self.is_plainly_allowed(user, spec, &action)
+            && let Some(refusal) = self.denial(user, (spec, args), Some(&{ action }))
+        {
+            return Plan::Refused(refusal);
+        }
         let _checked = Checked(());
         match action {
             Action::Data(Command::Key(name, op)) => {
@@ -170,6 +188,15 @@ impl Dispatch<'_> {
                 Ok(()) => Plan::Session { spec, op, args, _checked },
                 Err(text) => refused(Some(spec), text),
             },
+        }
+    }
+
+    #[cold]
+    fn refuse_arguments<'c>(&self, refusal: parse::Refusal, args: Args<'c>) -> Plan<'c> {
+        let denied = |(user, spec)| self.denial(user, (spec, args), None);
+        match self.user.zip(refusal.spec).and_then(denied) {
+            Some(denied) => Plan::Refused(denied),
+            None => refused(refusal.spec, refusal.text),
         }
     }
 
@@ -323,5 +350,5 @@ impl Dispatch<'_> {
 
 #[cold]
 fn refused<'a>(spec: Option<&'static Spec>, text: impl Into<Cow<'static, str>>) -> Plan<'a> {
-    Plan::Refused(Refusal { spec, text: text.into() })
+    Plan::Refused(Refusal { spec, text: text.into(), denial: None })
 }

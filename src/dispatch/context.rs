@@ -4,6 +4,7 @@ use super::admission::NodeState;
 use super::{
     Buffers, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets, WriteDelay,
 };
+use crate::acl::Acl;
 use crate::clock;
 use crate::command::spec::Spec;
 use crate::engine::Engine;
@@ -42,6 +43,8 @@ pub struct NodeContext {
     pub watch_tickets: Arc<WatchTickets>,
     /// Scripts and functions.
     pub scripting: Scripting,
+    /// Users and their permissions.
+    pub acl: Acl,
 }
 
 impl NodeContext {

@@ -56,7 +56,7 @@ impl<'a> Dispatch<'a> {
             Plan::Session { spec, op, args, .. } => {
                 self.execute_nested_session((spec, *op, *args), client, out);
             }
-            Plan::Refused(refusal) => self.reject(refusal.spec, &refusal.text, out),
+            Plan::Refused(refusal) => self.refuse(refusal, client, out),
             Plan::Elsewhere { spec, elsewhere, .. } => match elsewhere {
                 Elsewhere::Refused(text) => self.reject(Some(spec), text, out),
                 Elsewhere::Paused => return Err(Retry::Paused),
@@ -161,9 +161,16 @@ impl<'a> Dispatch<'a> {
         let command = &if self.is_unblocking { unblocked(command) } else { *command };
         let engine = self.engine;
         let When { now, access, duty } = self.when(spec.is_write());
-        let done = match (command, self.all_keys_scope()) {
+        let scope = self.all_keys_scope();
+        let run = |command: &Command<'_>, out: &mut Answer<'_>| match (command, scope) {
             (Command::Space(op), Some(groups)) => engine.begin_within(op, groups, now, out),
             _ => engine.begin(command, duty, now, access, out),
+        };
+        let done = match self.listing(command) {
+            Some(listing) => listing
+                .write(&mut |op, out| run(&Command::Space(*op), out).map(drop), out)
+                .map(|()| None),
+            None => run(command, out),
         };
         // A flush that fails may have emptied some groups.
         self.invalidate_if_flush(command);
@@ -194,7 +201,15 @@ impl<'a> Dispatch<'a> {
                 Ok(())
             }
             Plan::Data { command, .. } => {
-                transaction.run(command, out)?;
+                match self.listing(command) {
+                    Some(listing) => {
+                        listing.write(
+                            &mut |op, out| transaction.run(&Command::Space(*op), out),
+                            out,
+                        )?;
+                    }
+                    None => transaction.run(command, out)?,
+                }
                 self.invalidate_if_flush(command);
                 Ok(())
             }

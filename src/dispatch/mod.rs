@@ -20,10 +20,12 @@ mod commit;
 mod context;
 mod databases;
 mod execute;
+mod listing;
 mod locks;
 mod long_transaction;
 mod monitor;
 mod node_status;
+mod permissions;
 mod pressure;
 mod queue;
 mod remote;
@@ -43,7 +45,7 @@ pub use answer::{Answer, encoded};
 pub use buffers::{Buffers, Left};
 pub use caller::{Caller, Origin};
 pub(crate) use caller::{ClientSession, NoSession, SessionCommand};
-pub(crate) use check::{KeyRule, Plan, Rules};
+pub(crate) use check::{KeyRule, Plan, Refusal, Rules};
 pub use commit::ReplyCondition;
 pub(crate) use commit::ReplyState;
 pub use context::NodeContext;
@@ -66,6 +68,7 @@ pub(crate) use waiters::{Ticket, Unblocked, WaitKeys, Wants};
 pub(crate) use wakeup::{Serving, Wakeup, WakeupBudget, has_woken_clients};
 pub use watch_tickets::WatchTickets;
 
+use crate::acl::User;
 use crate::clock;
 use crate::command::Time;
 use crate::engine::Engine;
@@ -88,6 +91,8 @@ pub(crate) struct Dispatch<'a> {
     pub(crate) engine: &'a Engine,
     worker: Option<WorkerParts<'a>>,
     pub(crate) caller: Caller,
+    /// The caller's user, unless it is unrestricted.
+    user: Option<&'a User>,
     rules: Rules,
     /// Whether the state of the node or the caller may keep a command from running.
     is_restricted: bool,
@@ -115,7 +120,7 @@ impl<'a> Dispatch<'a> {
     pub(crate) fn new(
         node: &'a NodeContext,
         worker: Option<WorkerParts<'a>>,
-        (caller, rules): (Caller, Rules),
+        (caller, rules, user): (Caller, Rules, Option<&'a User>),
         view: Option<&'a ClusterView>,
         tally: &'a mut Tally,
         began: u64,
@@ -125,6 +130,7 @@ impl<'a> Dispatch<'a> {
             engine: node.engine.database(caller.database),
             worker,
             caller,
+            user,
             rules,
             is_restricted: rules.flags.restricts_commands() || caller.is_restricted(),
             view,

@@ -1,9 +1,10 @@
 //! Shows commands to clients that have sent MONITOR.
 
 use super::Dispatch;
-use crate::command::session::{ConnectionOp, SessionOp};
+use crate::acl::User;
+use crate::command::Args;
+use crate::command::secrets::redacted;
 use crate::command::spec::{Flag, Spec};
-use crate::command::{Args, migrate};
 use crate::messages::{Audience, Kind, Message};
 use std::fmt::Display;
 
@@ -19,36 +20,30 @@ impl Dispatch<'_> {
     #[cold]
     pub(crate) fn show(&self, source: &dyn Display, spec: &Spec, args: Args<'_>) {
         if ![Flag::SkipMonitor, Flag::Admin].iter().any(|flag| spec.flags.contains(*flag)) {
-            let secrets = match spec.session_op() {
-                Some(SessionOp::Connection(ConnectionOp::Auth | ConnectionOp::Hello)) => {
-                    (0..args.len()).map(|i| i > 0).collect()
-                }
-                Some(SessionOp::Migrate) => migrate::secrets(args),
-                _ => Vec::new(),
-            };
-            self.send_to_monitors(source, args, &secrets);
+            self.send_to_monitors(source, spec, args);
         }
     }
 
     /// Shows a command that is about to run a script.
     #[cold]
-    pub(crate) fn show_script(&self, source: &dyn Display, args: Args<'_>) {
-        self.send_to_monitors(source, args, &[]);
+    pub(crate) fn show_script(&self, source: &dyn Display, spec: &Spec, args: Args<'_>) {
+        self.send_to_monitors(source, spec, args);
     }
 
-    fn send_to_monitors(&self, source: &dyn Display, args: Args<'_>, secrets: &[bool]) {
+    fn send_to_monitors(&self, source: &dyn Display, spec: &Spec, args: Args<'_>) {
         let (seconds, micros) = (self.now.0 / 1000, self.now.0 % 1000 * 1000);
-        for (number, to) in Audience::ALL.by_number_of(self.caller.database) {
+        let database = self.caller.database;
+        let may_see = |user: &User| user.may_observe(spec, args, Some(database));
+        for (number, to) in Audience::ALL.of_users(&may_see).by_number_of(database) {
             let mut line = format!("{seconds}.{micros:06} [{number} {source}]").into_bytes();
-            quote_all(args, secrets, &mut line);
+            quote_all(redacted(spec, args), &mut line);
             self.node.channels.send(to, Kind::Monitor, b"", &Message::line(&line));
         }
     }
 }
 
-fn quote_all(args: Args<'_>, secrets: &[bool], out: &mut Vec<u8>) {
-    for (i, word) in args.iter().enumerate() {
-        let word = if secrets.get(i) == Some(&true) { &b"(redacted)"[..] } else { word };
+fn quote_all<'w>(words: impl Iterator<Item = &'w [u8]>, out: &mut Vec<u8>) {
+    for word in words {
         out.extend_from_slice(b" \"");
         for byte in word {
             match byte {

@@ -20,8 +20,6 @@ pub struct Settings {
     pub subscriber_bytes_max: usize,
     /// How strictly keys and values are checked.
     pub validation: Validation,
-    /// Whether clients must authenticate.
-    pub auth_required: bool,
     /// Longest time without a command; zero: no limit.
     pub idle: Duration,
     /// Longest pause within a command; zero: no limit.
@@ -51,7 +49,6 @@ impl Settings {
             output_bytes_max: server.output_limit,
             subscriber_bytes_max: server.subscriber_limit,
             validation: server.validation,
-            auth_required: !server.tokens.is_empty(),
             idle: server.idle_timeout,
             partial: server.partial_timeout,
             auth: server.auth_timeout,
@@ -219,6 +216,11 @@ impl NodeStatus {
         state.settings = settings;
         self.subscriber_bytes_max.store(settings.subscriber_bytes_max, Ordering::Relaxed);
         self.publish(&state);
+    }
+
+    /// Makes every connection read its settings and its user again before its next batch.
+    pub fn announce_change(&self) {
+        self.publish(&self.state.lock());
     }
 
     /// Bytes of unread messages at which a subscriber is closed.

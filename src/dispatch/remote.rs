@@ -85,7 +85,8 @@ impl RemoteRequest<'_> {
         }
         let view = view.as_deref();
         let (mut tally, began) = (Tally::default(), clock::monotonic_nanos());
-        let caller = (self.caller, Rules::current(node));
+        let user = node.acl.restricted_user(self.caller.user).map_err(|_| Undone::Refused)?;
+        let caller = (self.caller, Rules::current(node), user.as_deref());
         let mut dispatch = Dispatch::new(node, worker, caller, view, &mut tally, began);
         if !dispatch.is_leased {
             return Err(Undone::Refused);
@@ -177,6 +178,10 @@ impl Dispatch<'_> {
             out.error(NOT_FORWARDED);
             return Ok(());
         };
+        if let Some(refusal) = self.denial_in(&queue) {
+            out.error(&exec_aborted(&refusal.text));
+            return Ok(());
+        }
         let admission = match self.route_queue(&queue, None) {
             None => self.admit_queue(&queue, ExecutedAt::Here),
             Some(Elsewhere::Refused(text)) => Admission::Refuse(text.into()),

@@ -4,6 +4,7 @@ use super::check::NOT_IN_SCRIPT;
 use super::stats::command_index;
 use super::transaction::Running;
 use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand};
+use crate::acl::Context;
 use crate::clock;
 use crate::command::Args;
 use crate::command::session::{NodeOp, RunOp, SessionOp};
@@ -30,7 +31,7 @@ impl Dispatch<'_> {
         if self.is_monitored()
             && let Some(address) = client.address()
         {
-            self.show_script(&address, args);
+            self.show_script(&address, spec, args);
         }
         let (engine, database) = (self.engine, self.caller.database);
         let (metrics, used) = (worker.metrics, GroupSet::default());
@@ -83,7 +84,10 @@ impl Commands for ScriptCalls<'_> {
                 }
                 self.execute_session((spec, *op, args), out)
             }
-            Plan::Refused(refusal) => Err(&refusal.text[..]),
+            Plan::Refused(refusal) => {
+                refusal.report(Context::Lua, self.client);
+                Err(&refusal.text[..])
+            }
             Plan::Elsewhere { .. } => unreachable!("a script is routed as a whole"),
         };
         match done {
@@ -108,6 +112,10 @@ impl Commands for ScriptCalls<'_> {
 
     fn is_full(&self) -> bool {
         self.dispatch.rules.flags.is_full()
+    }
+
+    fn permits(&self, args: Args<'_>) -> Option<bool> {
+        self.dispatch.permits(args)
     }
 }
 

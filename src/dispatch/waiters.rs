@@ -248,6 +248,13 @@ impl Waiters {
         ticket.wake.notify_one();
         true
     }
+
+    /// Makes a client that is blocked execute its command again, and so have it checked again.
+    pub fn wake_client(&self, client: u64) {
+        if let Some(ticket) = self.queues.lock().by_client.get(&client) {
+            ticket.wake.notify_one();
+        }
+    }
 }
 
 /// After a change, wakes all readers, and the first client of each kind that takes elements.

@@ -8,6 +8,7 @@ use super::server::{ForwardServer, put};
 use super::space::Names;
 use super::waiters::WaitClient;
 use super::{NO_ANSWER, NotDone, Outcome, Request, error};
+use crate::acl::Deleted;
 use crate::clock;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
@@ -21,6 +22,7 @@ use crate::limits::{
 use crate::peer::Endpoint;
 use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
 use bytes::Bytes;
+use cluster::control::USERS_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::message::{Forward, ForwardedCaller, Message, Undone};
 use cluster::node::NodeId;
@@ -67,6 +69,9 @@ enum Sent {
 pub(super) struct RetryDeadline(u64);
 
 const NO_CLUSTER: &str = "CLUSTERDOWN This node has not received the cluster topology yet";
+const USERS_NOT_UPGRADED: &str =
+    "ERR commands of restricted users can be forwarded once all nodes are upgraded";
+const USER_DELETED: &str = "NOPERM The user was deleted";
 const TOO_MUCH: &str = "TRYAGAIN Too many commands are queued for the node that owns the slot";
 pub(super) const NONSENSE: &str = "ERR invalid reply from another node";
 
@@ -164,6 +169,14 @@ impl Exchange {
         if owner == view.me() {
             return Sent::Here;
         }
+        // Looked up for each attempt, so that a blocked client's changed rules take effect.
+        let user = match self.server.node().acl.restricted_user(unit.caller.user) {
+            Ok(Some(_)) if view.protocol() < USERS_PROTOCOL => {
+                return Sent::Over(Err(NotDone::failed(USERS_NOT_UPGRADED)));
+            }
+            Ok(user) => user,
+            Err(Deleted) => return Sent::Over(Err(NotDone::failed(USER_DELETED))),
+        };
         // Older nodes refuse a message that describes its caller.
         let no_touch = unit.caller.no_touch && view.protocol() >= CALLER_PROTOCOL;
         let forward = Forward {
@@ -173,7 +186,7 @@ impl Exchange {
                 no_touch,
                 database: unit.caller.database.number(),
                 shown_as_zero: unit.caller.numbering.zero.number(),
-                user: &[],
+                user: user.as_ref().map_or(&[], |user| user.name().as_bytes()),
             },
             groups: unit.on_all_keys.then(|| unit.groups.clone()),
             transaction: unit.is_transaction,

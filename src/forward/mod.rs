@@ -111,9 +111,9 @@ impl Request {
 
     /// The caller as the executing node sees it, if it is this node.
     fn loopback_caller(&self) -> Caller {
-        let Caller { no_touch, database, numbering, .. } = self.caller;
+        let Caller { user, no_touch, database, numbering, .. } = self.caller;
         let caller = Caller::remote(Origin::Loopback, self.version, self.readonly, no_touch);
-        Caller { database, numbering, ..caller }
+        Caller { user, database, numbering, ..caller }
     }
 }
 

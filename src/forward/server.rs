@@ -7,6 +7,7 @@
 
 use super::ClusterAccess;
 use super::waiters::WaitServer;
+use crate::acl::UserId;
 use crate::dispatch::{
     Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
     WakeupBudget, needs_worker,
@@ -67,13 +68,14 @@ impl ForwardServer {
         let mut budget = WakeupBudget::default();
         while !body.is_empty() {
             let bytes = take(&mut body)?;
-            let executed = match decode(&bytes)? {
+            let forward = decode(&bytes)?;
+            let executed = match (self.user(&forward), &forward.groups) {
                 _ if !log_has_space => Err(Undone::Full),
                 _ if out.len() >= FORWARD_REPLY_BYTES_MAX => Err(Undone::Refused),
-                // This node has only the default user.
-                Forward { caller, .. } if !caller.user.is_empty() => Err(Undone::Refused),
-                Forward { groups: Some(_), .. } => self.execute_on_all_keys(bytes.clone()).await?,
-                forward => self.execute(request(&forward)?, &mut budget).await,
+                // The user is gone, or so new that the sender's next attempt will find it.
+                (None, _) => Err(Undone::Refused),
+                (Some(user), Some(_)) => self.execute_on_all_keys(bytes.clone(), user).await?,
+                (Some(user), None) => self.execute(request(&forward, user)?, &mut budget).await,
             };
             match executed {
                 Ok(RemoteReplies { mut replies, condition: its_condition, .. }) => {
@@ -91,6 +93,14 @@ impl ForwardServer {
             }
         }
         condition.wait(self.node()).await.then(|| out.into())
+    }
+
+    /// The user whose rules apply to a message. Senders name only restricted users.
+    fn user(&self, forward: &Forward<'_>) -> Option<UserId> {
+        match forward.caller.user {
+            [] => Some(UserId::NODE),
+            name => self.node().acl.users().by_name(name).map(|user| user.id()),
+        }
     }
 
     /// Executes a request. After a command that wakes blocked clients, it continues when these
@@ -135,10 +145,15 @@ impl ForwardServer {
     }
 
     /// Executes a command on all keys, which takes long, on a thread of its own.
-    async fn execute_on_all_keys(self: &Arc<ForwardServer>, message: Bytes) -> Option<Executed> {
+    async fn execute_on_all_keys(
+        self: &Arc<ForwardServer>,
+        message: Bytes,
+        user: UserId,
+    ) -> Option<Executed> {
         let _permit = self.all_keys.acquire().await.ok()?;
         let server = self.clone();
-        let execute = move || Some(server.execute_on_this_thread(request(&decode(&message)?)?));
+        let execute =
+            move || Some(server.execute_on_this_thread(request(&decode(&message)?, user)?));
         tokio::task::spawn_blocking(execute).await.ok()?
     }
 
@@ -167,9 +182,10 @@ fn decode(message: &[u8]) -> Option<Forward<'_>> {
 }
 
 /// The request in a message; `None` if it names a database that does not exist.
-fn request<'a>(forward: &'a Forward<'a>) -> Option<RemoteRequest<'a>> {
+fn request<'a>(forward: &'a Forward<'a>, user: UserId) -> Option<RemoteRequest<'a>> {
     let version = if forward.resp3 { Version::Resp3 } else { Version::Resp2 };
     let caller = Caller {
+        user,
         database: Database::new(forward.caller.database)?,
         numbering: Numbering { zero: Database::new(forward.caller.shown_as_zero)? },
         ..Caller::remote(Origin::Peer, version, forward.readonly, forward.caller.no_touch)

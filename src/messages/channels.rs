@@ -2,6 +2,7 @@
 //! subscribers.
 
 use super::{Inbox, Message};
+use crate::acl::User;
 use crate::command::Value;
 use crate::engine::glob_match;
 use crate::limits::SUBSCRIPTION_BYTES;
@@ -30,29 +31,39 @@ impl Kind {
 }
 
 /// Which subscribers receive a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Audience {
+#[derive(Clone, Copy)]
+pub struct Audience<'a> {
     /// Only those that forward commands.
     only_forwarding: bool,
     /// Only those that see this database under this number.
     database: Option<(Database, u8)>,
+    /// Of restricted users, only those that pass this test.
+    users: Option<&'a dyn Fn(&User) -> bool>,
 }
 
-impl Audience {
+impl<'a> Audience<'a> {
     /// All subscribers.
-    pub const ALL: Audience = Audience { only_forwarding: false, database: None };
+    pub const ALL: Audience<'a> = Audience { only_forwarding: false, database: None, users: None };
     /// Those that forward commands.
-    pub const FORWARDING: Audience = Audience { only_forwarding: true, database: None };
+    pub const FORWARDING: Audience<'a> = Audience { only_forwarding: true, ..Audience::ALL };
+
+    /// Leaves out the restricted users that fail a test.
+    #[must_use]
+    pub fn of_users(self, test: &'a dyn Fn(&User) -> bool) -> Audience<'a> {
+        Audience { users: Some(test), ..self }
+    }
 
     /// Divides the subscribers by the number under which they see a database.
-    pub fn by_number_of(self, database: Database) -> impl Iterator<Item = (u8, Audience)> {
+    pub fn by_number_of(self, database: Database) -> impl Iterator<Item = (u8, Audience<'a>)> {
         let numbers = database.is_pinned().then_some(database.number()).into_iter().chain([0]);
         numbers.map(move |number| (number, Audience { database: Some((database, number)), ..self }))
     }
 
     fn includes(self, inbox: &dyn Inbox) -> bool {
         let sees = |(database, number)| inbox.numbering().shown(database) == Some(number);
-        (!self.only_forwarding || inbox.forwards()) && self.database.is_none_or(sees)
+        (!self.only_forwarding || inbox.forwards())
+            && self.database.is_none_or(sees)
+            && self.users.is_none_or(|test| inbox.restricted_user().is_none_or(|user| test(&user)))
     }
 }
 
@@ -94,7 +105,13 @@ impl Channels {
     }
 
     /// Like [`Channels::publish`], for some of the subscribers.
-    pub fn publish_to(&self, to: Audience, kind: Kind, channel: &[u8], value: Value<'_>) -> usize {
+    pub fn publish_to(
+        &self,
+        to: Audience<'_>,
+        kind: Kind,
+        channel: &[u8],
+        value: Value<'_>,
+    ) -> usize {
         let table = self.table.read();
         let mut count = 0;
         if let Some(inboxes) = table.of(kind).get(channel) {
@@ -115,7 +132,7 @@ impl Channels {
     }
 
     /// Sends a message to subscribers of a name.
-    pub fn send(&self, to: Audience, kind: Kind, name: &[u8], message: &Message) {
+    pub fn send(&self, to: Audience<'_>, kind: Kind, name: &[u8], message: &Message) {
         if let Some(inboxes) = self.table.read().of(kind).get(name) {
             send(to, inboxes, message);
         }
@@ -156,7 +173,7 @@ impl Channels {
     }
 }
 
-fn send(to: Audience, inboxes: &Inboxes, message: &Message) -> usize {
+fn send(to: Audience<'_>, inboxes: &Inboxes, message: &Message) -> usize {
     let chosen = inboxes.values().filter(|inbox| to.includes(inbox.as_ref()));
     chosen.inspect(|inbox| inbox.push(message)).count()
 }

@@ -4,6 +4,7 @@
 
 use super::cause::Cause;
 use super::{Audience, Channels, Kind};
+use crate::acl::User;
 use crate::command::Value;
 use crate::engine::{Change, Engine, Listener};
 use cluster::database::Database;
@@ -116,7 +117,7 @@ impl Events {
         &self,
         (class, name): (u8, &[u8]),
         (database, key): (Database, &[u8]),
-        to: Audience,
+        to: Audience<'_>,
     ) {
         let enabled = self.enabled.load(Ordering::Relaxed);
         if enabled & bits(class) == 0 {
@@ -124,7 +125,8 @@ impl Events {
         }
         let kinds = [(b'K', b"__keyspace@", key, name), (b'E', b"__keyevent@", name, key)];
         let kinds = kinds.iter().filter(|(letter, ..)| enabled & bits(*letter) != 0);
-        for (number, to) in to.by_number_of(database) {
+        let may_read = |user: &User| user.may_read(Some(database), key);
+        for (number, to) in to.of_users(&may_read).by_number_of(database) {
             let mut digits = itoa::Buffer::new();
             let number = digits.format(number).as_bytes();
             for (_, prefix, subject, value) in kinds.clone() {

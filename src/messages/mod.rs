@@ -16,8 +16,10 @@ pub use message::{Message, Parts};
 pub use survey::{Selection, Subscribers, Survey, put, take};
 pub use tracking::{Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who};
 
+use crate::acl::User;
 use cluster::database::Numbering;
 use std::fmt::Debug;
+use std::sync::Arc;
 
 /// Receives messages.
 pub trait Inbox: Debug + Send + Sync {
@@ -32,6 +34,11 @@ pub trait Inbox: Debug + Send + Sync {
     /// The numbers under which its client sees the databases.
     fn numbering(&self) -> Numbering {
         Numbering::default()
+    }
+
+    /// The user of its client, unless that is unrestricted.
+    fn restricted_user(&self) -> Option<Arc<User>> {
+        None
     }
 
     /// Whether its client forwards commands, and so sees the cluster as one node.

@@ -333,7 +333,8 @@ impl Tracking {
         let registered = registered.filter(|tracker| tracker.options.broadcast.is_none());
         let message = Message::invalidation(Some(&[key]));
         let hears = |tracker: &&Arc<Tracker>| {
-            !tracker.options.no_loop || tracker.who != Who::Client(client)
+            (!tracker.options.no_loop || tracker.who != Who::Client(client))
+                && tracker.target.may_know(Some(database), key)
         };
         registered
             .filter(hears)
@@ -367,7 +368,12 @@ impl Tracking {
         let keys = key.as_ref().map(std::slice::from_ref);
         let (trackers, message) = (self.trackers.read(), Message::invalidation(keys));
         let wants = |one: &&Tracker| key.is_none_or(|key| one.prefix_of(key).is_some());
-        trackers.forwarding().filter(wants).for_each(|one| one.target.send(&message));
+        for one in trackers.forwarding().filter(wants) {
+            match key {
+                Some(key) if !one.target.may_know(None, key) => {}
+                _ => one.target.send(&message),
+            }
+        }
     }
 
     /// Reports that all keys of other nodes may have changed. Only clients are told: nodes that
@@ -413,8 +419,10 @@ impl Tracking {
             }
         }
         let trackers = self.trackers.read();
-        for ((who, database), keys) in by_who {
-            if let Some(tracker) = trackers.all.get(&who) {
+        for ((who, database), mut keys) in by_who {
+            let Some(tracker) = trackers.all.get(&who) else { continue };
+            keys.retain(|key| tracker.target.may_know(Some(database), key));
+            if !keys.is_empty() {
                 tracker.target.forget(database, &keys, &Message::invalidation(Some(&keys)));
             }
         }
@@ -498,6 +506,19 @@ impl Tracker {
 }
 
 impl Target {
+    /// Whether both the tracking client and the recipient may read a key. Without a database, they
+    /// must be allowed to in all of them.
+    fn may_know(&self, database: Option<Database>, key: &[u8]) -> bool {
+        let may_read = |inbox: &Arc<dyn Inbox>| {
+            inbox.restricted_user().is_none_or(|user| user.may_read(database, key))
+        };
+        match self {
+            Target::Client(inbox) => may_read(inbox),
+            Target::Redirected { to, from, .. } => may_read(to) && may_read(from),
+            Target::Node(_) => true,
+        }
+    }
+
     fn forget(&self, database: Database, keys: &[&[u8]], message: &Message) {
         match self {
             Target::Client(_) | Target::Redirected { .. } => self.send(message),

@@ -10,7 +10,7 @@ const OTHER: &str = "OTHER";
 
 /// The codes that a node answers. Pages that are read again and again show each from the start:
 /// what appears with its first error looks as if it had not grown.
-pub const ERROR_CODES: [&str; 16] = [
+pub const ERROR_CODES: [&str; 18] = [
     "CLUSTERDOWN",
     "CROSSSLOT",
     "ERR",
@@ -19,8 +19,10 @@ pub const ERROR_CODES: [&str; 16] = [
     "MISCONF",
     "MOVED",
     "NOAUTH",
+    "NOPERM",
     "NOPROTO",
     "OOM",
+    "THROTTLED",
     "TRYAGAIN",
     "UNBLOCKED",
     "UNCERTAIN",

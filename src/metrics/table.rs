@@ -120,6 +120,15 @@ pub static METRICS: &[Metric] = &[
         .whole(|r| r.counted.totals.auth_failures)
         .info("acl_access_denied_auth")
         .stats(Part::Clients, "auth_failures"),
+    counter("crabcache_acl_denied_commands_total", "Commands that their user may not run.")
+        .whole(|r| r.counted.totals.denied_commands)
+        .info("acl_access_denied_cmd"),
+    counter("crabcache_acl_denied_keys_total", "Commands denied for a key or database.")
+        .whole(|r| r.counted.totals.denied_keys)
+        .info("acl_access_denied_key"),
+    counter("crabcache_acl_denied_channels_total", "Commands denied for a channel.")
+        .whole(|r| r.counted.totals.denied_channels)
+        .info("acl_access_denied_channel"),
     gauge("crabcache_connection_buffer_bytes", "Bytes in connection buffers.")
         .whole(|r| r.counted.buffer_bytes)
         .redis(&["redis_mem_clients_normal"])

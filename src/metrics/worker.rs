@@ -69,6 +69,12 @@ counters! {
     protocol_errors,
     /// Wrong tokens.
     auth_failures,
+    /// Commands that their user may not run.
+    denied_commands,
+    /// Commands on a key or database that their user may not access.
+    denied_keys,
+    /// Commands on a channel that their user may not access.
+    denied_channels,
     /// Maintenance steps.
     upkeep_steps,
 }

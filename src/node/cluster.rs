@@ -482,6 +482,8 @@ impl Glue {
     /// Applies the cluster's current state. Returns the nodes that received groups from this one
     /// and may not know it yet.
     fn follow(&self, published: &Arc<Published>) -> BTreeSet<NodeId> {
+        // First, so that the node serves no data with outdated users.
+        self.server.follow_users(published);
         let state = &published.state;
         let before = self.worlds.borrow().as_ref().map(|world| world.state.clone());
         let before = before.filter(|_| published.me.is_some());

@@ -59,6 +59,9 @@ pub enum NodeError {
     /// The node cannot join its cluster, for this reason.
     #[error("cannot join a cluster: {0}")]
     Cluster(String),
+    /// The users cannot be read, for this reason.
+    #[error("cannot read the users: {0}")]
+    Users(String),
     /// The data folder cannot be used, for this reason.
     #[error("cannot use data.dir {dir}: {1}", dir = .0.display())]
     Data(PathBuf, String),

@@ -69,6 +69,14 @@ impl<C: Commands> Host for RunHost<'_, '_, C> {
         reply
     }
 
+    fn permits(&mut self, args: &[&[u8]]) -> Option<bool> {
+        if args.iter().map(|arg| arg.len()).sum::<usize>() > SCRIPT_BYTES_MAX {
+            return None;
+        }
+        let words: Vec<_> = args.iter().map(|arg| Arg::Shared(arg.to_vec().into())).collect();
+        self.commands.permits(Args::new(&[], &words))
+    }
+
     fn log(&mut self, level: u8, text: &[u8]) {
         let text = log_line(text);
         match level {

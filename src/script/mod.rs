@@ -145,4 +145,11 @@ pub trait Commands {
 
     /// Whether the memory limit leaves no space for any data.
     fn is_full(&self) -> bool;
+
+    /// Whether the caller may run a command; `None` if there is no such command, or it has the
+    /// wrong number of arguments.
+    fn permits(&self, args: Args<'_>) -> Option<bool> {
+        let _ = args;
+        Some(true)
+    }
 }

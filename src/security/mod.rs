@@ -18,4 +18,4 @@ pub use identity::{Identity, Peer};
 pub use join::{JOIN_TOKEN, JoinToken};
 pub use name::{NodeName, any_node};
 pub use tls::{ALPN, client_config, server_config};
-pub use token::{Tokens, check_listeners};
+pub use token::{Tokens, check_listeners, requires_password};

@@ -1,7 +1,7 @@
 //! Tokens of clients, compared in constant time, and the addresses on which a node may listen
 //! without them. Knows no session.
 
-use crate::config::{Config, Secret, Server};
+use crate::config::{Config, Listener, Secret, Server};
 use ring::digest::{Context, SHA256};
 use std::net::IpAddr;
 use subtle::{Choice, ConstantTimeEq};
@@ -44,9 +44,18 @@ impl std::fmt::Debug for Tokens {
 /// The first address on which it may not, why, and the three ways out of it.
 pub fn check_listeners(config: &Config, clustered: bool) -> Result<(), String> {
     let Server { tokens, protected, .. } = &config.server;
+    let has_password = !tokens.is_empty() || !config.users()?.is_default_open();
     let listeners = config.listeners(clustered);
     let mut addresses = listeners.iter().map(|listener| listener.address.ip());
-    addresses.try_for_each(|address| check_bind(address, !tokens.is_empty(), *protected))
+    addresses.try_for_each(|address| check_bind(address, has_password, *protected))
+}
+
+/// Whether `default` needs a password on this node even if its rules say `nopass`: it has tokens,
+/// or it is protected and listens on more than loopback.
+pub fn requires_password(config: &Config, clustered: bool) -> bool {
+    let Server { tokens, protected, .. } = &config.server;
+    let is_exposed = |listener: &Listener| !listener.address.ip().is_loopback();
+    !tokens.is_empty() || *protected && config.listeners(clustered).iter().any(is_exposed)
 }
 
 /// Checks that a node may listen for clients on `address`: anywhere with tokens, otherwise on

@@ -4,6 +4,7 @@ use super::Server;
 use super::client_filter::Filter;
 use super::handshake::{CLIENT_NAMES, name_error};
 use super::tracking;
+use crate::acl::DEFAULT_USER;
 use crate::clock;
 use crate::command::Args;
 use crate::command::introspect;
@@ -60,7 +61,7 @@ impl Server {
     }
 
     fn client_list(&self, words: Args<'_>, session: &Session, out: &mut Answer<'_>) {
-        let filter = match Filter::for_list(words.from(2), session.client.id) {
+        let filter = match Filter::for_list(words.from(2), session.client.id, &self.shared.acl) {
             Ok(filter) => filter,
             Err(text) => return out.error(&text),
         };
@@ -79,7 +80,7 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         let own = &session.client;
-        let filter = match Filter::for_kill(args, own.id) {
+        let filter = match Filter::for_kill(args, own.id, &self.shared.acl) {
             Ok(filter) => filter,
             Err(text) => {
                 out.error(&text);
@@ -227,7 +228,7 @@ pub(super) fn flags(client: &Client, tracking: &Tracking) -> String {
 }
 
 /// A client in the format of CLIENT LIST.
-fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
+pub(super) fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
     let seconds = |since: u64| now.saturating_sub(since) / 1_000_000_000;
     let names = client.names.lock().clone();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -240,6 +241,8 @@ fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
         tracker.map_or(-1, |t| i64::try_from(t.options.redirect.unwrap_or(0)).unwrap_or(i64::MAX));
     let (query, output) = (client.query_bytes.get(), client.output_bytes.get());
     let (multi, watch) = (client.queued_commands(), client.watched_keys());
+    let user = client.user();
+    let user = user.as_ref().map_or(DEFAULT_USER, |user| user.name());
     let mut line = String::with_capacity(320);
     // Writing to a String cannot fail.
     let _ = writeln!(
@@ -247,7 +250,7 @@ fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db={} sub={sub} \
          psub={psub} ssub={ssub} multi={multi} watch={watch} qbuf={query} qbuf-free=0 argv-mem=0 \
          multi-mem=0 rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={} events={} cmd={} \
-         user=default redir={redirect} resp={} lib-name={} lib-ver={} io-thread={}",
+         user={user} redir={redirect} resp={} lib-name={} lib-ver={} io-thread={}",
         client.id,
         client.peer,
         client.local,

@@ -1,6 +1,7 @@
 //! Selects clients for CLIENT LIST and CLIENT KILL, with the filters of Redis and Valkey.
 
 use super::client::flags;
+use crate::acl::{Acl, UserId};
 use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::errors;
@@ -24,8 +25,7 @@ pub(super) struct Filter {
 enum Condition {
     Ids(Vec<u64>),
     Type(Type),
-    /// There is one user, whom every client has.
-    DefaultUser,
+    User(UserId),
     Address(Vec<u8>),
     LocalAddress(Vec<u8>),
     Ip(Vec<u8>),
@@ -54,10 +54,10 @@ enum Type {
 
 impl Filter {
     /// Parses the arguments of CLIENT LIST, sent by client `own`.
-    pub(super) fn for_list(args: Args<'_>, own: u64) -> Result<Filter, String> {
+    pub(super) fn for_list(args: Args<'_>, own: u64, acl: &Acl) -> Result<Filter, String> {
         // No client has an ID of 0 or less, but Redis accepts it here.
         let id = |id: i64| Ok(u64::try_from(id).unwrap_or(0));
-        let filter = Filter::default().parse(args, own, id);
+        let filter = Filter::default().parse(args, own, acl, id);
         filter.map_err(|error| match error.as_str() {
             errors::SYNTAX if args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"id") => {
                 "ERR Invalid client ID".into()
@@ -67,7 +67,7 @@ impl Filter {
     }
 
     /// Parses the arguments of CLIENT KILL, sent by client `own`. A single one is an address.
-    pub(super) fn for_kill(args: Args<'_>, own: u64) -> Result<Filter, String> {
+    pub(super) fn for_kill(args: Args<'_>, own: u64, acl: &Acl) -> Result<Filter, String> {
         if args.len() == 1 {
             let conditions = vec![(Condition::Address(args.get(0).to_vec()), true)];
             return Ok(Filter { conditions, skipped_id: None });
@@ -77,13 +77,14 @@ impl Filter {
             return Err(BAD_ID.into());
         }
         let id = |id: i64| u64::try_from(id).ok().filter(|id| *id > 0).ok_or(BAD_ID);
-        Filter { skipped_id: Some(own), ..Filter::default() }.parse(args, own, id)
+        Filter { skipped_id: Some(own), ..Filter::default() }.parse(args, own, acl, id)
     }
 
     fn parse(
         mut self,
         mut args: Args<'_>,
         own: u64,
+        acl: &Acl,
         check_id: impl Fn(i64) -> Result<u64, &'static str>,
     ) -> Result<Filter, String> {
         while !args.is_empty() {
@@ -109,7 +110,7 @@ impl Filter {
                     values = ids.len();
                     self.set(Condition::Ids(ids), is_required);
                 }
-                _ => self.set(Condition::parse(option, value)?, is_required),
+                _ => self.set(Condition::parse(option, value, acl)?, is_required),
             }
             args = args.from(1 + values);
         }
@@ -128,12 +129,14 @@ impl Filter {
         let is_met = |(condition, is_required): &(Condition, bool)| {
             condition.holds(client, tracking, now_nanos) == *is_required
         };
-        self.skipped_id != Some(client.id) && self.conditions.iter().all(is_met)
+        !client.is_ended()
+            && self.skipped_id != Some(client.id)
+            && self.conditions.iter().all(is_met)
     }
 }
 
 impl Condition {
-    fn parse(option: &[u8], value: &[u8]) -> Result<Condition, String> {
+    fn parse(option: &[u8], value: &[u8], acl: &Acl) -> Result<Condition, String> {
         let text = || String::from_utf8_lossy(value);
         let seconds = |name: &str| match number::integer(value) {
             Some(seconds @ 1..) => Ok(seconds.unsigned_abs()),
@@ -146,8 +149,10 @@ impl Condition {
         };
         Ok(match option {
             b"type" => Condition::Type(Type::parse(value)?),
-            b"user" if value == b"default" => Condition::DefaultUser,
-            b"user" => return Err(format!("ERR No such user '{}'", text())),
+            b"user" => match acl.users().by_name(value) {
+                Some(user) => Condition::User(user.id()),
+                None => return Err(format!("ERR No such user '{}'", text())),
+            },
             b"addr" => Condition::Address(value.to_vec()),
             b"laddr" => Condition::LocalAddress(value.to_vec()),
             b"ip" => Condition::Ip(value.to_vec()),
@@ -174,7 +179,7 @@ impl Condition {
             Condition::Type(Type::Normal) => !client.is_subscriber(),
             Condition::Type(Type::Subscriber) => client.is_subscriber(),
             Condition::Type(Type::Node) | Condition::Capability => false,
-            Condition::DefaultUser => true,
+            Condition::User(id) => client.user().map_or(UserId::DEFAULT, |user| user.id()) == *id,
             Condition::Address(wanted) => wanted == client.peer.to_string().as_bytes(),
             Condition::LocalAddress(wanted) => wanted == client.local.to_string().as_bytes(),
             Condition::Ip(wanted) => wanted == client.peer.ip().to_string().as_bytes(),
@@ -187,7 +192,7 @@ impl Condition {
                 let flags = flags(client, tracking);
                 wanted.iter().all(|flag| flags.as_bytes().contains(flag))
             }
-            Condition::Database(number) => *number == 0,
+            Condition::Database(number) => *number == u64::from(client.database()),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Commands about the connection: PING, ECHO, HELLO, AUTH, QUIT, RESET, SELECT.
 
 use super::Server;
+use crate::acl::{Context, DEFAULT_USER, Password, User, UserId, quoted};
 use crate::clock;
 use crate::command::Args;
 use crate::command::parse::number;
@@ -13,6 +14,7 @@ use crate::worker::{Call, Pause, Replies, Session};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the \
                            default user. Are you sure your configuration is correct?";
@@ -106,9 +108,9 @@ impl Server {
             }
             (ConnectionOp::Echo, _) => out.bulk(args.get(1)),
             (ConnectionOp::Hello, _) => return self.hello(call, session, out),
-            (ConnectionOp::Auth, 2) if self.tokens.is_empty() => out.error(NO_PASSWORD),
+            (ConnectionOp::Auth, 2) if self.shared.acl.is_open() => out.error(NO_PASSWORD),
             (ConnectionOp::Auth, 2) => {
-                return self.auth(call, b"default", args.get(1), session, out);
+                return self.auth(call, DEFAULT_USER.as_bytes(), args.get(1), session, out);
             }
             (ConnectionOp::Auth, 3) => {
                 return self.auth(call, args.get(1), args.get(2), session, out);
@@ -163,7 +165,7 @@ impl Server {
         None
     }
 
-    /// Authenticates a client if its token is valid. That always works, however many wrong tokens
+    /// Logs a client in if its password is valid. That always works, however many wrong ones
     /// came from the same address, which others may share. Guessing is slowed down by closing the
     /// connection, so that each further guess needs a new one.
     fn login(
@@ -173,20 +175,28 @@ impl Server {
         password: &[u8],
         session: &mut Session,
     ) -> Result<(), Denied> {
-        // Compare the token whatever the name is, so that the duration reveals nothing about names.
-        let known = self.tokens.is_empty() || self.tokens.check(password);
-        if !known || user != b"default" {
-            self.shared.metrics.worker(call.worker).auth_failures.add(1);
-            let address = session.client.peer.ip();
-            let second = clock::monotonic_nanos() / 1_000_000_000;
-            // Without tokens there is nothing to guess.
-            let counts = !self.tokens.is_empty();
-            let few = !counts || self.attempts.wrong(address, second);
-            return Err(if few { Denied::Wrong } else { Denied::TooMany });
+        let acl = &self.shared.acl;
+        if self.authenticate(user, password).is_some_and(|it| session.log_in(acl, it.id()).is_ok())
+        {
+            return Ok(());
         }
-        session.authenticated = true;
-        session.client.set_authenticated(true);
-        Ok(())
+        self.shared.metrics.worker(call.worker).auth_failures.add(1);
+        self.log_denial(("auth", Context::TopLevel), "AUTH".into(), quoted(user), session);
+        let second = clock::monotonic_nanos() / 1_000_000_000;
+        // If anyone may do everything, there is nothing to guess.
+        let is_open =
+            acl.user(UserId::DEFAULT).is_some_and(|it| it.is_open() && it.is_unrestricted());
+        let few = is_open || self.attempts.wrong(session.client.peer.ip(), second);
+        Err(if few { Denied::Wrong } else { Denied::TooMany })
+    }
+
+    /// The user with this name and password. Tokens are passwords of `default`.
+    pub(super) fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
+        // Hash whatever the name is, so that the duration reveals nothing about names.
+        let (candidate, is_token) = (Password::of(password), self.tokens.check(password));
+        let user = self.shared.acl.users().by_name(name)?.clone();
+        let has_token = is_token && user.id() == UserId::DEFAULT && user.is_on();
+        (user.accepts(&candidate, clock::now().0) || has_token).then_some(user)
     }
 
     fn hello(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
@@ -259,8 +269,7 @@ impl Server {
         session.select(session.numbering.zero);
         session
             .prefer_forwarding(client.always_forwards() || self.shared.status.settings().forwards);
-        session.authenticated = self.tokens.is_empty();
-        client.set_authenticated(session.authenticated);
+        session.reset_login(&self.shared.acl);
     }
 }
 

@@ -274,7 +274,7 @@ fn stats(text: &mut Text, reading: &Reading) {
          io_threaded_writes_processed:0 client_query_buffer_limit_disconnections \
          client_output_buffer_limit_disconnections reply_buffer_shrinks:0 \
          reply_buffer_expands:0 eventloop_cycles:0 acl_access_denied_auth \
-         acl_access_denied_cmd:0 acl_access_denied_key:0 acl_access_denied_channel:0",
+         acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel",
     );
 }
 

@@ -1,5 +1,5 @@
-//! Sessions: what a connection may do, and commands about connections and the node. Executes no
-//! data command itself, and knows no client's socket.
+//! Commands about connections, users and the node. Commands on data are executed by `dispatch`, and
+//! sockets belong to `worker`.
 
 mod acl;
 mod admin;
@@ -27,13 +27,14 @@ mod settings;
 pub mod stats;
 mod tracking;
 
+pub use acl::stored_users;
 pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};
 
 use crate::command::introspect;
 use crate::command::reply::ReplyWriter;
-use crate::command::session::SessionOp;
+use crate::command::session::{ConfigOp, SessionOp};
 use crate::command::spec::Spec;
 use crate::config::{Config, Key};
 use crate::dispatch::Answer;
@@ -42,11 +43,12 @@ use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
 use crate::wal::snapshotter::Snapshotter;
-use crate::worker::{Call, LaterRefusal, Pause, Session, Sessions, Shared};
+use crate::worker::{Call, Denied, LaterRefusal, Pause, Session, Sessions, Shared};
 use backup::Backups;
 use handshake::Attempts;
 use parking_lot::Mutex;
 use stats::Statistics;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::{Semaphore, watch};
 
@@ -61,6 +63,9 @@ pub struct Server {
     /// Settings changed by CONFIG SET since the start or the last CONFIG REWRITE. The lock also
     /// serialises changes of the settings, which may wait for shards or the disk.
     changed_settings: Mutex<Vec<&'static Key>>,
+    /// Whether a single node's users were changed since the start or the last CONFIG REWRITE.
+    has_changed_users: AtomicBool,
+    cluster_users: acl::ClusterUsers,
     tokens: Tokens,
     sentinels: sentinel::Sentinels,
     attempts: Attempts,
@@ -113,6 +118,8 @@ impl Server {
         Server {
             statistics: Statistics::new(shard_stats.clone(), shared.metrics.clone()),
             shard_stats,
+            has_changed_users: AtomicBool::new(false),
+            cluster_users: acl::ClusterUsers::new(&config),
             tokens: Tokens::new(&config.server.tokens),
             sentinels: sentinel::Sentinels::new(&config, &shared.entrances),
             config: Mutex::new(config),
@@ -157,6 +164,9 @@ impl Server {
 
 impl Sessions for Server {
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+        if call.op == SessionOp::Config(ConfigOp::Set) && self.sets_password(call.args.from(2)) {
+            return self.set_password(call.args.from(2), session, out);
+        }
         if let Some(pause) = self.run_on_primary(call, session) {
             return Some(pause);
         }
@@ -190,13 +200,10 @@ impl Sessions for Server {
                 out.raw(&reply);
             }
             SessionOp::Backup(op) => self.backup(op, args.from(2), out),
-            SessionOp::Slowlog(op) => self.slowlog(op, args, out),
+            SessionOp::Slowlog(op) => self.slowlog(op, args, session, out),
             SessionOp::Latency(op) => self.latency(op, args.from(2), out),
             SessionOp::Memory(op) => self.memory(op, out),
-            SessionOp::Acl(op) => {
-                let open = !self.shared.status.settings().auth_required;
-                acl::run(op, args.from(2), open, out);
-            }
+            SessionOp::Acl(op) => return self.acl(op, call, session, out),
             // The worker runs scripts itself.
             SessionOp::Run(_) => out.error("ERR This Redis command is not allowed from script"),
             SessionOp::Script(op) => {
@@ -207,6 +214,10 @@ impl Sessions for Server {
             SessionOp::ModuleList => out.array(0),
         }
         None
+    }
+
+    fn note_denial(&self, denied: &Denied<'_>, session: &Session) {
+        self.record_denial(denied, session);
     }
 
     fn refusal_elsewhere(&self, spec: &Spec, session: &Session) -> Option<LaterRefusal> {

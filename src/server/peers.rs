@@ -46,6 +46,8 @@ pub(super) enum PeerQuery {
     Refusing,
     /// The error with which it would refuse the command with this name, if any.
     Refusal(String),
+    /// The version of the cluster's users that is in force on it.
+    UsersVersion,
 }
 
 /// Sends queries to the other nodes.
@@ -76,6 +78,7 @@ impl Server {
             PeerQuery::Command(command) => return self.execute_for_peer(command),
             PeerQuery::Save(number) => serde_json::to_vec(&self.save_for_peer(*number)),
             PeerQuery::Refusal(name) => serde_json::to_vec(&self.refusal_for_peer(name)),
+            PeerQuery::UsersVersion => serde_json::to_vec(&self.cluster_users.version()),
             PeerQuery::Refusing => {
                 self.refusal_notice.renew();
                 serde_json::to_vec(&())

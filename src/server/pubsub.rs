@@ -1,6 +1,7 @@
 //! SUBSCRIBE, PUBLISH, PUBSUB and their relatives. Knows no receiver but the client itself.
 
 use super::Server;
+use super::acl::may_keep;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::MessageOp;
 use crate::command::{Args, parse};
@@ -118,15 +119,20 @@ impl Server {
         write: impl Fn(&Subscribers, &mut dyn ReplyWriter) + Send + 'static,
     ) -> Option<Pause> {
         let mut found = self.shared.channels.find(&survey);
+        let (user, kind) = (session.client.restricted_user(), survey.kind);
+        let write = move |mut found: Subscribers, out: &mut dyn ReplyWriter| {
+            found.0.retain(|name, _| user.as_ref().is_none_or(|user| may_keep(user, kind, name)));
+            write(&found, out);
+        };
         let asks_all = session.forwards && call.may_wait;
         let Some(messenger) = self.shared.others.messenger.get().filter(|_| asks_all) else {
-            write(&found, out);
+            write(found, out);
             return None;
         };
         let (others, version) = (messenger.ask(&survey), session.version);
         session.answer_later(async move {
             found.add(others.await);
-            encoded(version, |out| write(&found, out))
+            encoded(version, |out| write(found, out))
         });
         Some(Pause::Reply)
     }
@@ -172,6 +178,13 @@ impl Server {
             session.client.set_closes_in_outage(true);
         }
         let confirmed = out.capture(|out| self.add_subscriptions(kind, names, session, out));
+        // A change of the user since this command was checked has not seen these subscriptions.
+        if let Some(user) = session.client.restricted_user()
+            && !names.iter().all(|name| may_keep(&user, kind, name))
+        {
+            session.client.abort();
+            return Some(Pause::Close);
+        }
         if session.forwards
             && !session.client.is_sentinel()
             && names.iter().any(|name| Events::may_match(kind, name))

@@ -1,14 +1,17 @@
 //! Reports on latency and memory: SLOWLOG, LATENCY, MEMORY.
 
 use super::Server;
+use crate::acl::User;
 use crate::clock;
-use crate::command::Args;
 use crate::command::parse::{self, number};
 use crate::command::reply::ReplyWriter;
+use crate::command::secrets::REDACTED;
 use crate::command::session::{LatencyOp, MemoryOp, SlowlogOp};
+use crate::command::{Arg, Args, Time};
 use crate::dispatch::Answer;
+use crate::limits::{SLOWLOG_ARG_BYTES_MAX, SLOWLOG_ARGS_MAX};
 use crate::metrics::Reading;
-use crate::worker::{SlowEntry, Source, Spikes};
+use crate::worker::{Session, SlowEntry, Source, Spikes};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -72,7 +75,13 @@ fn allocator_report(reading: &Reading) -> String {
 
 impl Server {
     /// Executes a subcommand of SLOWLOG; the arguments include both names.
-    pub(super) fn slowlog(&self, op: SlowlogOp, words: Args<'_>, out: &mut Answer<'_>) {
+    pub(super) fn slowlog(
+        &self,
+        op: SlowlogOp,
+        words: Args<'_>,
+        session: &Session,
+        out: &mut Answer<'_>,
+    ) {
         let args = words.from(2);
         let log = &self.shared.slowlog;
         match op {
@@ -90,7 +99,10 @@ impl Server {
                 let Some(count) = count else {
                     return out.error("ERR count should be greater than or equal to -1");
                 };
-                let entries = log.latest(usize::try_from(count).unwrap_or(usize::MAX));
+                let mut entries = log.latest(usize::try_from(count).unwrap_or(usize::MAX));
+                if let Some(user) = session.client.restricted_user() {
+                    entries.iter_mut().for_each(|entry| hide_arguments(entry, &user));
+                }
                 out.array(entries.len());
                 entries.iter().for_each(|entry| slow_entry(entry, out));
             }
@@ -213,6 +225,22 @@ impl Server {
         }
         out.bulk(b"dataset.percentage");
         out.double(if used == 0 { 0.0 } else { dataset as f64 / used as f64 * 100.0 });
+    }
+}
+
+/// Leaves only the name of a slow command, unless a user may see its arguments.
+fn hide_arguments(entry: &mut SlowEntry, user: &User) {
+    let words: Vec<_> = entry.args.iter().map(|word| Arg::Shared(word.clone().into())).collect();
+    let args = Args::new(&[], &words);
+    let spec = parse::parse(args, Time(0), 0).map_or_else(|it| it.spec, |it| Some(it.spec));
+    // A shortened command may have lost some keys, or their ends.
+    let is_whole = args.len() < SLOWLOG_ARGS_MAX
+        && args.iter().all(|word| word.len() <= SLOWLOG_ARG_BYTES_MAX);
+    if !user.sees_everything()
+        && !spec.is_some_and(|it| is_whole && user.may_observe(it, args, None))
+    {
+        entry.args.truncate(1 + usize::from(spec.is_some_and(|spec| !spec.is_command())));
+        entry.args.push(REDACTED.into());
     }
 }
 

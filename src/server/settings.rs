@@ -8,6 +8,7 @@ use crate::config::{self, Config, KEYS, redis};
 use crate::dispatch::{Answer, Settings};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
 use cluster::database::Database;
+use std::sync::atomic::Ordering;
 
 /// Redis's name of the policy, which stands for that of the selected database.
 const POLICY: &str = "maxmemory-policy";
@@ -99,8 +100,15 @@ impl Server {
         };
         let mut changed = self.changed_settings.lock();
         let current = self.config.lock().clone();
-        match config::rewrite(path, &current, &changed) {
+        let mut done = config::rewrite(path, &current, &changed);
+        // With an ACL file, ACL SAVE stores the users.
+        let has_acl_file = !current.server.acl_file.as_os_str().is_empty();
+        if done.is_ok() && !has_acl_file && self.has_changed_users.load(Ordering::Relaxed) {
+            done = config::rewrite_users(path, self.shared.acl.users().definitions());
+        }
+        match done {
             Ok(()) => {
+                self.has_changed_users.store(false, Ordering::Relaxed);
                 changed.clear();
                 tracing::info!(path = %path.display(), "CONFIG REWRITE executed with success");
                 out.simple("OK");
@@ -180,6 +188,7 @@ impl Server {
         shared.observe();
         shared.tracking.set_keys_max(config.server.tracking_keys);
         shared.scripting.set_time_max(config.server.script_time);
+        shared.acl.log.set_len_max(config.server.acl_log_len);
         shared.slowlog.set_len_max(config.slowlog.max_len);
         shared.latency.set_least(config.slowlog.latency);
         shared.status.set_settings(Settings::of(config));

@@ -3,6 +3,7 @@
 //! numbers in their own connection's entry. Knows no command and no socket.
 
 use super::connection::mail::Mail;
+use super::login::Login;
 use super::pipeline::transaction::Transaction;
 use super::scheduler::connections::Bell;
 use super::session::Pending;
@@ -39,7 +40,9 @@ pub struct Client {
     /// Names that the client has set.
     pub names: Mutex<Names>,
     pulse: Pulse,
+    pub(super) login: Login,
     authenticated: AtomicBool,
+    changes_users: AtomicBool,
     waiting: AtomicBool,
     no_evict: AtomicBool,
     subscribed: AtomicBool,
@@ -169,6 +172,8 @@ impl Client {
             names: Mutex::default(),
             pulse: Pulse::default(),
             authenticated: AtomicBool::new(opening.authenticated),
+            login: Login::default(),
+            changes_users: AtomicBool::new(false),
             waiting: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             subscribed: AtomicBool::new(false),
@@ -207,6 +212,7 @@ impl Client {
     }
 
     flag!(is_authenticated, set_authenticated, authenticated, "it may do more than authenticate");
+    flag!(changes_users, set_changes_users, changes_users, "it awaits its own change of users");
     flag!(is_waiting, set_waiting, waiting, "it waits for a pause or a sleep to end");
     flag!(is_held, set_held, held, "its answers wait for the disk, not for it");
     flag!(is_subscriber, set_subscriber, subscribed, "it has subscribed to anything");
@@ -307,7 +313,7 @@ impl Client {
 
     /// Whether the connection was ended from outside.
     #[inline]
-    pub(super) fn is_ended(&self) -> bool {
+    pub fn is_ended(&self) -> bool {
         self.pulse.ended.load(Ordering::Relaxed)
     }
 

@@ -7,6 +7,7 @@ mod clients;
 mod connection;
 mod hot;
 mod latency;
+mod login;
 mod pipeline;
 mod scheduler;
 mod services;
@@ -26,7 +27,7 @@ pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
 pub use services::{Copies, Forwarder, Later, Messenger, Others};
-pub use session::{Call, LaterRefusal, Replies, Session, Sessions};
+pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, Slowlog};
 
 use crate::clock;

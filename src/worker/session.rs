@@ -6,6 +6,7 @@ use super::pipeline::pause::Pause;
 use super::pipeline::transaction::Transaction;
 use super::services::Later;
 use super::{Shared, Worker};
+use crate::acl::{Context, Denial, UserId};
 use crate::clock;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
@@ -36,6 +37,8 @@ pub struct Session {
     pub version: Version,
     /// Whether the client has authenticated, or need not.
     pub authenticated: bool,
+    /// The user that it is logged in as.
+    pub user: UserId,
     /// Which replies it receives.
     pub replies: Replies,
     /// What it has queued and watches.
@@ -113,12 +116,9 @@ impl fmt::Debug for Pending {
 impl Session {
     /// Creates the session of a new connection.
     pub(super) fn new(client: Arc<Client>, entrance: u8, shared: &Shared) -> Session {
-        let authenticated = client.is_authenticated();
         let listener = shared.entrances.get(usize::from(entrance));
         let always = listener.is_some_and(|listener| listener.forwards);
         let numbering = listener.map(|listener| listener.numbering).unwrap_or_default();
-        // The session keeps the small limits of a client without a token.
-        client.set_authenticated(authenticated || listener.is_some_and(|e| e.is_open));
         client.set_closes_in_outage(numbering.zero.is_pinned());
         client.set_sentinel(listener.is_some_and(|listener| listener.is_sentinel));
         client.set_always_forwards(always);
@@ -126,7 +126,8 @@ impl Session {
         let mut session = Session {
             client,
             version: Version::Resp2,
-            authenticated,
+            authenticated: false,
+            user: UserId::DEFAULT,
             replies: Replies::On,
             transaction: None,
             tracked: None,
@@ -137,6 +138,11 @@ impl Session {
             readonly: false,
         };
         session.select(numbering.zero);
+        session.reset_login(&shared.acl);
+        if listener.is_some_and(|listener| listener.is_open) {
+            // The session keeps the small limits of a client without a token.
+            session.client.set_authenticated(true);
+        }
         session
     }
 
@@ -162,6 +168,7 @@ impl Session {
             origin: Origin::Client,
             version: self.version,
             authenticated: self.authenticated || is_sentinel && self.client.is_authenticated(),
+            user: self.user,
             readonly: self.readonly,
             no_touch: self.client.is_no_touch(),
             only_subscribes: self.only_subscribes(),
@@ -252,6 +259,16 @@ impl Session {
     /// The command must return [`Pause::Reply`].
     pub fn answer_later(&mut self, answer: impl Future<Output = Bytes> + Send + 'static) {
         self.answer_in_parts(Vec::new(), Box::pin(stream::once(answer)));
+    }
+
+    /// Like [`Session::answer_later`]. `after` runs once the reply was sent.
+    pub fn answer_then(
+        &mut self,
+        answer: impl Future<Output = Bytes> + Send + 'static,
+        after: impl FnOnce() + Send + 'static,
+    ) {
+        let after = stream::once(async { after() }).filter_map(|()| async { None });
+        self.answer_in_parts(Vec::new(), Box::pin(stream::once(answer).chain(after)));
     }
 
     /// Like [`Session::answer_later`], for a command that only waits. It ends soon after the client
@@ -349,12 +366,30 @@ pub trait Sessions: Send + Sync {
     /// does.
     fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause>;
 
+    /// Records that the session's user was denied a command.
+    fn note_denial(&self, denied: &Denied<'_>, session: &Session) {
+        let _ = (denied, session);
+    }
+
     /// Asks the primary of the selected pinned database whether it would refuse a command now.
     /// `None` unless it is another node and there is reason to think so.
     fn refusal_elsewhere(&self, spec: &Spec, session: &Session) -> Option<LaterRefusal> {
         let _ = (spec, session);
         None
     }
+}
+
+/// A command that a user may not run.
+#[derive(Clone, Copy, Debug)]
+pub struct Denied<'a> {
+    /// Its row in the command table.
+    pub spec: &'a Spec,
+    /// What the user lacks.
+    pub denial: &'a Denial<'a>,
+    /// Where the command came from.
+    pub context: Context,
+    /// The worker.
+    pub worker: usize,
 }
 
 /// The future error with which another node would refuse a command, if any.
@@ -386,6 +421,11 @@ impl ClientSession for LocalClient<'_> {
     #[inline]
     fn note_write(&mut self, group: Group) {
         self.session.note_write(group);
+    }
+
+    fn note_denial(&mut self, spec: &Spec, denial: &Denial<'_>, context: Context) {
+        let denied = Denied { spec, denial, context, worker: self.worker.index };
+        self.worker.sessions.note_denial(&denied, self.session);
     }
 
     fn run(

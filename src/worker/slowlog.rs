@@ -1,7 +1,6 @@
 //! The log of slow commands: bounded, newest first. Stores the text of commands, and reads no
 //! clock.
 
-use crate::command::Args;
 use crate::limits;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -86,11 +85,11 @@ impl Inner {
     }
 }
 
-/// The first arguments of a command, each limited to its first bytes.
-pub(super) fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
-    let (len, max) = (args.len(), limits::SLOWLOG_ARGS_MAX);
+/// The first of a command's `len` arguments, each limited to its first bytes.
+pub(super) fn shortened<'w>(args: impl Iterator<Item = &'w [u8]>, len: usize) -> Vec<Vec<u8>> {
+    let max = limits::SLOWLOG_ARGS_MAX;
     let shown = if len > max { max - 1 } else { len };
-    let mut words: Vec<Vec<u8>> = args.iter().take(shown).map(shortened_word).collect();
+    let mut words: Vec<Vec<u8>> = args.take(shown).map(shortened_word).collect();
     if len > shown {
         words.push(format!("... ({} more arguments)", len - shown).into_bytes());
     }
@@ -134,10 +133,10 @@ mod tests {
     fn long_commands_are_shortened() {
         let buffer = vec![b'x'; 200];
         let list = vec![Arg::Span { start: 0, end: 200 }; 40];
-        let words = shortened(Args::new(&buffer, &list));
+        let words = shortened(Args::new(&buffer, &list).iter(), 40);
         assert_eq!(words.len(), 32);
         assert_eq!(words[31], b"... (9 more arguments)");
         assert!(words[0].ends_with(b"... (72 more bytes)"));
-        assert_eq!(shortened(Args::new(&buffer, &list[..32])).len(), 32);
+        assert_eq!(shortened(Args::new(&buffer, &list[..32]).iter(), 32).len(), 32);
     }
 }

@@ -1,6 +1,8 @@
 //! Several nodes as one cache, from outside: clients, operators, nodes that die and return. Real
 //! clusters run one at a time, so tests that need one for long belong in `tests/slow`.
 
+#[path = "../support/acl.rs"]
+mod acl;
 mod add;
 mod cli;
 mod cluster_desk;
@@ -40,5 +42,8 @@ mod ports;
 mod replies;
 mod sentinel;
 mod standalone;
+#[cfg(feature = "scripts")]
+mod user_isolation;
+mod users;
 mod versions;
 mod whole_cluster;

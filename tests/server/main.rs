@@ -1,5 +1,7 @@
 //! One node as a process, from outside: commands, limits, faults, restarts, the command line.
 
+#[path = "../support/acl.rs"]
+mod acl;
 mod admin;
 mod answers;
 mod auth;
@@ -56,6 +58,7 @@ mod surroundings;
 mod tracking;
 mod transactions;
 mod tutorial;
+mod users;
 mod wakeups;
 mod wal;
 mod wal_missing;

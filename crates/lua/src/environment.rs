@@ -6,7 +6,7 @@ use std::rc::Rc;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{
     Error, Function, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, StdLib, Table, Value,
-    VmState,
+    Variadic, VmState,
 };
 
 use crate::compiler::compile;
@@ -107,6 +107,12 @@ fn add_host(lua: &Lua, state: &Rc<State>, native: &Table) -> mlua::Result<()> {
         Ok(())
     };
     native.raw_set("log", lua.create_function(log)?)?;
+    let permits = |_: &Lua, words: Variadic<LuaString>| {
+        let words: Vec<_> = words.iter().map(LuaString::as_bytes).collect();
+        let args: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+        Ok(with_host(|host| host.permits(&args)).flatten())
+    };
+    native.raw_set("permits", lua.create_function(permits)?)?;
     let state = Rc::clone(state);
     let set_resp = move |_: &Lua, version: u8| {
         state.resp.set(version);

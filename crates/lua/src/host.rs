@@ -6,6 +6,13 @@ pub trait Host {
     /// as in `ERR text`.
     fn call(&mut self, args: &[&[u8]]) -> Reply;
 
+    /// Whether the script's user may run a command; `None` if there is no such command, or it has
+    /// the wrong number of arguments.
+    fn permits(&mut self, args: &[&[u8]]) -> Option<bool> {
+        let _ = args;
+        Some(true)
+    }
+
     /// Writes to the log of the node. Levels are 0 (debug) to 3 (warning).
     fn log(&mut self, level: u8, text: &[u8]);
 

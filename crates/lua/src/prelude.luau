@@ -217,7 +217,16 @@ function redis.acl_check_cmd(...)
     if select("#", ...) == 0 then
         refuse("Please specify at least one argument for this redis lib call")
     end
-    return true
+    for _, word in { ... } do
+        if type(word) ~= "string" and type(word) ~= "number" then
+            refuse("Lua redis lib command arguments must be strings or integers")
+        end
+    end
+    local is_permitted = native.permits(...)
+    if is_permitted == nil then
+        refuse("Invalid command passed to redis.acl_check_cmd()")
+    end
+    return is_permitted
 end
 
 function redis.replicate_commands()

@@ -4,6 +4,7 @@
 
 pub(in crate::command) mod lookup;
 
+mod acl;
 mod admin;
 mod bits;
 mod client;
@@ -64,6 +65,7 @@ const ROWS: &[&[Spec]] = &[
     crabcache::ROWS,
     server::ROWS,
     admin::ROWS,
+    acl::ROWS,
     probes::ROWS,
     scripting::ROWS,
     migrate::ROWS,

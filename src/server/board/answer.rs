@@ -3,6 +3,7 @@
 use super::super::Server;
 use super::super::admin_cluster::status::Seen;
 use super::{clients, databases, traffic};
+use crate::acl::DEFAULT_USER;
 use crate::clock;
 use crate::limits::board::ROWS_MAX;
 use crate::vitals::{
@@ -203,6 +204,7 @@ impl Board for Dashboard {
     }
 
     fn admits(&self, token: Option<&[u8]>) -> bool {
-        self.0.tokens.is_empty() || token.is_some_and(|token| self.0.tokens.check(token))
+        let user = self.0.authenticate(DEFAULT_USER.as_bytes(), token.unwrap_or_default());
+        user.is_some_and(|user| user.is_unrestricted())
     }
 }

@@ -113,7 +113,7 @@ fn register(worker: &Worker, stream: &TcpStream, peer: SocketAddr) -> Option<Ent
         fd: stream.as_raw_fd(),
         worker: worker.index,
         nanos: clock::monotonic_nanos(),
-        authenticated: !settings.auth_required,
+        authenticated: worker.shared.acl.is_open(),
     };
     let entry = worker.shared.clients.open(opening, settings.clients_max);
     if entry.is_none() {

@@ -3,6 +3,7 @@
 
 use super::Connection;
 use super::state::ConnectionState;
+use crate::acl::User;
 use crate::limits::MESSAGES_PIECE_BYTES;
 use crate::messages::{Inbox, Message, Parts};
 use crate::resp::{Output, Version};
@@ -85,6 +86,10 @@ impl Inbox for Mail {
 
     fn numbering(&self) -> Numbering {
         self.numbering.get().copied().unwrap_or_default()
+    }
+
+    fn restricted_user(&self) -> Option<Arc<User>> {
+        self.client.restricted_user()
     }
 
     fn forwards(&self) -> bool {

@@ -1,6 +1,7 @@
 //! State of a connection between batches, including the effects of settings, pauses and
 //! authentication. Knows no socket.
 
+use crate::acl::User;
 use crate::dispatch::{Caller, KeyRule, NodeFlags, Plan, Rules, Settings};
 use crate::limits;
 use crate::resp::{DecodeLimits, Decoder};
@@ -8,6 +9,8 @@ use crate::worker::Worker;
 use crate::worker::pipeline::no_primary::Patience;
 use crate::worker::pipeline::postponed::Postponed;
 use crate::worker::session::{Replies, Session};
+use std::rc::Rc;
+use std::sync::Arc;
 
 /// State of a connection between batches.
 pub(crate) struct ConnectionState {
@@ -22,6 +25,9 @@ pub(crate) struct ConnectionState {
     pub(crate) node_flags: NodeFlags,
     /// In a box, because few turns use them and connections should be small.
     settings: Box<Settings>,
+    /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
+    /// `Arc` causes no traffic between cores.
+    pub(crate) user: Option<Rc<Arc<User>>>,
     /// Commands that take longer are recorded.
     pub(crate) slow_nanos: u64,
     /// Which keys are accepted.
@@ -51,6 +57,7 @@ impl ConnectionState {
             patience: Patience::default(),
             node_flags: NodeFlags::default(),
             settings: Box::new(settings),
+            user: None,
             slow_nanos: settings.slow_nanos,
             rule: KeyRule::new(settings.validation),
             output_max: 0,
@@ -65,14 +72,18 @@ impl ConnectionState {
 
     /// The sender of its next commands, and the rules for checking them.
     #[inline]
-    pub(crate) fn caller(&self) -> (Caller, Rules) {
-        (self.session.caller(), Rules { flags: self.node_flags, keys: self.rule })
+    pub(crate) fn caller<'u>(&self, user: Option<&'u User>) -> (Caller, Rules, Option<&'u User>) {
+        (self.session.caller(), Rules { flags: self.node_flags, keys: self.rule }, user)
     }
 
     /// Computes the values that depend on settings, session and pause.
     #[cold]
     pub(crate) fn renew(&mut self) {
         let session = &self.session;
+        let user = session.client.restricted_user();
+        if user.as_ref().map(Arc::as_ptr) != self.user.as_deref().map(Arc::as_ptr) {
+            self.user = user.map(Rc::new);
+        }
         self.rule = KeyRule::new(self.settings.validation);
         self.slow_nanos = self.settings.slow_nanos;
         let (decode, output_max) = if session.authenticated {

@@ -6,13 +6,13 @@ use super::pause::Pause;
 use super::prefetch;
 use super::slow;
 use super::transaction::Piece;
+use crate::acl::Context;
 use crate::clock;
-use crate::command::parse::Refusal;
 use crate::command::reply::errors::HANDED_OVER;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::dispatch::{
-    Answer, Dispatch, EXEC, Plan, ReplyCondition, Retry, SessionCommand, has_woken_clients,
+    Answer, Dispatch, EXEC, Plan, Refusal, ReplyCondition, Retry, SessionCommand, has_woken_clients,
 };
 use crate::engine::Rest;
 use crate::worker::Worker;
@@ -135,11 +135,8 @@ impl Batch<'_> {
             Plan::Elsewhere { spec, args, elsewhere } => {
                 return self.go_elsewhere(session, spec, *args, elsewhere);
             }
-            Plan::Refused(Refusal { spec, text }) => {
-                match spec {
-                    Some(spec) if spec.id == EXEC => self.refuse_exec(session, text),
-                    _ => self.dispatch.reject(*spec, text, &mut self.answer),
-                }
+            Plan::Refused(refusal) => {
+                self.refuse_plan(session, refusal);
                 return None;
             }
         };
@@ -151,6 +148,20 @@ impl Batch<'_> {
             session.forget_caching();
         }
         None
+    }
+
+    #[cold]
+    fn refuse_plan(&mut self, session: &mut Session, refusal: &Refusal<'_>) {
+        if let Some(spec) = refusal.spec {
+            session.client.set_last_command(spec.id);
+        }
+        let client = &mut self.worker.client(session);
+        if refusal.spec.is_some_and(|spec| spec.id == EXEC) {
+            refusal.report(Context::Multi, client);
+            self.refuse_exec(session, &refusal.text);
+        } else {
+            self.dispatch.refuse(refusal, client, &mut self.answer);
+        }
     }
 
     /// Executes a command for the session, or about its transaction.

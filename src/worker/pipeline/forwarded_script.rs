@@ -63,6 +63,8 @@ impl ForwardedScript {
         let mut session = Session::new(Client::of_other_node(worker.index), 0, &worker.shared);
         (session.readonly, session.version) = (caller.readonly, caller.version);
         (session.database, session.numbering) = (caller.database, caller.numbering);
+        session.client.set_user(worker.shared.acl.user(caller.user));
+        session.user = caller.user;
         let request = RemoteRequest { caller, commands, groups: None, is_transaction: true };
         request.execute(&worker.shared, Some(worker.parts()), &mut worker.client(&mut session))
     }

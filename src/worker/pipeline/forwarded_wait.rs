@@ -5,6 +5,7 @@
 //! it takes for a client that has hung up is lost. So polling uses EXISTS until it finds a key.
 
 use super::blocked::{Blocked, wants_of};
+use crate::acl::UserId;
 use crate::command::parse::{self, Action};
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
@@ -176,7 +177,10 @@ impl Waiting {
         }
         let whole = |reply| -> (_, Later) { (reply, Box::pin(stream::empty())) };
         let (mut step, mut is_again) = (WAIT_AGAIN_MS_MIN, false);
+        let mut users = sender.shared.acl.generation();
         loop {
+            // After a change of the users the command is sent at once, so that it is checked again.
+            is_again &= std::mem::replace(&mut users, sender.shared.acl.generation()) == users;
             for i in 0..self.requests.len() {
                 if sender.gets_no_jobs() {
                     // Its turn passes to the clients of other nodes.
@@ -281,8 +285,12 @@ impl Sender {
     ) -> Later {
         let mut forwarding = blank.clone();
         forwarding.add(spec, scope, words);
+        // The client never sees the replies to the other commands, and needs no right to them.
+        let is_own = spec.flags.contains(spec::Flag::Blocking);
+        let caller =
+            Caller { user: if is_own { self.caller.user } else { UserId::NODE }, ..self.caller };
         match self.shared.others.forwarder.get() {
-            Some(forwarder) => forwarder.forward(self.caller, forwarding),
+            Some(forwarder) => forwarder.forward(caller, forwarding),
             None => Box::pin(stream::empty()),
         }
     }

@@ -38,8 +38,14 @@ pub(crate) fn go_on(
     let shared = &*worker.shared;
     let view = shared.views.load();
     let view = view.as_ref().and_then(|view| view.as_deref());
-    let mut dispatch =
-        Dispatch::new(shared, Some(worker.parts()), state.caller(), view, &mut tools.tally, began);
+    let mut dispatch = Dispatch::new(
+        shared,
+        Some(worker.parts()),
+        state.caller(None),
+        view,
+        &mut tools.tally,
+        began,
+    );
     let mut answer = Answer::new(out, state.session.version, worker.metrics())
         .pausing_at(shared.buffers_left().for_answers());
     let client = &mut worker.client(&mut state.session);

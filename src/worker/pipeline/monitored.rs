@@ -57,7 +57,7 @@ impl Batch<'_> {
     pub(crate) fn show_forwarded(&self, session: &Session, spec: &Spec, args: Args<'_>) {
         match spec.session_op() {
             _ if !self.dispatch.is_monitored() => {}
-            Some(SessionOp::Run(_)) => self.dispatch.show_script(&session.client.peer, args),
+            Some(SessionOp::Run(_)) => self.dispatch.show_script(&session.client.peer, spec, args),
             _ => self.dispatch.show(&session.client.peer, spec, args),
         }
     }

@@ -3,9 +3,10 @@
 use super::script_hashes;
 use crate::clock;
 use crate::command::parse::{self, Action};
-use crate::command::session::{ConfigOp, ConnectionOp, SessionOp};
+use crate::command::secrets::redacted;
+use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
-use crate::command::{Arg, Args, Time, migrate};
+use crate::command::{Arg, Args, Time};
 use crate::dispatch::{Plan, is_slow};
 use crate::worker::latency::Source;
 use crate::worker::session::Session;
@@ -94,15 +95,7 @@ fn slowest_words(request: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 fn logged_words(spec: &Spec, args: Args<'_>) -> Vec<Vec<u8>> {
-    if spec.session_op() == Some(SessionOp::Migrate) {
-        let words = shortened(args).into_iter().zip(migrate::secrets(args));
-        let shown = |(word, is_secret)| if is_secret { b"(redacted)".into() } else { word };
-        return words.map(shown).collect();
-    }
-    match may_be_shown(spec, args) {
-        true => shortened(args),
-        false => vec![spec.name.into(), b"(redacted)".to_vec()],
-    }
+    shortened(redacted(spec, args), args.len())
 }
 
 /// Records a slow batch for LATENCY: it is one command if that is slow.
@@ -111,17 +104,4 @@ pub(crate) fn note_latency(worker: &Worker, now: Time, nanos: u64, plans: &[Plan
     let is_fast = |plan: &Plan<'_>| plan.spec().is_some_and(|spec| spec.flags.contains(Flag::Fast));
     let source = if plans.iter().all(is_fast) { Source::FastCommand } else { Source::Command };
     worker.shared.latency.note(source, now.0, nanos);
-}
-
-/// Whether the slow log may contain these arguments: some are secret.
-fn may_be_shown(spec: &Spec, args: Args<'_>) -> bool {
-    let secret = |word: &[u8]| {
-        word.eq_ignore_ascii_case(b"server.tokens") || word.eq_ignore_ascii_case(b"requirepass")
-    };
-    match spec.session_op() {
-        Some(SessionOp::Connection(ConnectionOp::Auth)) => false,
-        Some(SessionOp::Connection(ConnectionOp::Hello)) => args.len() < 3,
-        Some(SessionOp::Config(ConfigOp::Set)) => !args.iter().any(secret),
-        _ => true,
-    }
 }

@@ -2,6 +2,7 @@
 //! its locks, and replies in the order in which the commands were queued.
 
 use super::Transaction;
+use crate::acl::Context;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
@@ -27,6 +28,10 @@ impl Batch<'_> {
         if transaction.is_refused_elsewhere() {
             return self.abort_refused(session, spec);
         }
+        if self.dispatch.denial_in(queue).is_some() {
+            self.abort_denied(session);
+            return None;
+        }
         let is_split = transaction.comes_apart(session);
         let elsewhere = self.dispatch.route_queue(queue, transaction.watched);
         let place = match &elsewhere {
@@ -50,6 +55,16 @@ impl Batch<'_> {
             Admission::Run => return self.exec_atomically(session, spec, elsewhere),
         }
         None
+    }
+
+    /// EXEC after the user has lost the right to a queued command. None of them runs.
+    #[cold]
+    fn abort_denied(&mut self, session: &mut Session) {
+        let Some(queue) = session.transaction.take().and_then(|it| it.queue) else { return };
+        if let Some(refusal) = self.dispatch.denial_in(&queue) {
+            refusal.report(Context::Multi, &mut self.worker.client(session));
+            self.refuse_exec(session, &refusal.text);
+        }
     }
 
     /// EXEC after another node has refused a queued command. As in Redis, the error names the

@@ -11,13 +11,13 @@ pub(crate) use whole::Piece;
 
 use super::execute::Batch;
 use super::pause::Pause;
-use crate::command::parse::{self, Refusal, number};
+use crate::command::parse::{self, number};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{ClientOp, ConnectionOp, MessageOp, SessionOp, TransactionOp};
 use crate::command::spec::{self, Flag, Spec};
 use crate::command::{Args, Command};
 use crate::dispatch::{
-    DATABASE_IS_FIXED, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, encoded, exec_aborted,
+    DATABASE_IS_FIXED, EXEC, Elsewhere, NOT_IN_CLUSTER, Plan, Queue, Refusal, encoded, exec_aborted,
 };
 use crate::engine::Watch;
 use crate::limits::{BATCH_COMMANDS_MAX, WATCHED_KEYS_MAX};
@@ -244,9 +244,10 @@ impl Batch<'_> {
 
     /// Whether a command was refused by its own parser, and not because it is unknown, has too few
     /// arguments, or may not be executed.
-    fn has_wrong_arguments(&self, refusal: &Refusal, args: Args<'_>) -> bool {
+    fn has_wrong_arguments(&self, refusal: &Refusal<'_>, args: Args<'_>) -> bool {
         let parses = |spec: &Spec| spec.session_op().is_none() && spec.subcommands().is_empty();
-        refusal.spec.is_some_and(|spec| parses(spec) && spec.takes(args.len()))
+        refusal.denial.is_none()
+            && refusal.spec.is_some_and(|spec| parses(spec) && spec.takes(args.len()))
             && parse::parse(args, self.dispatch.now, 0).is_err()
     }
 

@@ -1,0 +1,66 @@
+//! The command categories that rules can name: those of Redis, `@observe` and `@operate`. COMMAND
+//! shows only Redis's.
+
+use crate::command::spec::{self, Category, Spec};
+
+/// What a monitoring tool or a read-only dashboard needs. None of these reveals a key.
+const OBSERVE: &[&str] = &[
+    "client|list",
+    "cluster|info",
+    "cluster|nodes",
+    "cluster|shards",
+    "cluster|slots",
+    "crabcache|plan",
+    "crabcache|status",
+    "info",
+    "latency|histogram",
+    "latency|latest",
+    "ping",
+    "slowlog|get",
+    "slowlog|len",
+    "stats",
+];
+
+/// Changes to the node and the cluster that give no access to data.
+const OPERATE: &[&str] = &[
+    "bgsave",
+    "client|kill",
+    "config|set",
+    "crabcache|drain",
+    "crabcache|failover",
+    "crabcache|forget",
+    "crabcache|move",
+    "crabcache|movedb",
+    "crabcache|remove",
+    "crabcache|undrain",
+];
+
+const OWN: [(&str, &[&str]); 2] = [("observe", OBSERVE), ("operate", OPERATE)];
+
+/// The names of all categories, without `@`.
+pub fn category_names() -> impl Iterator<Item = &'static str> {
+    let redis = Category::ALL.into_iter().map(|category| category.name().trim_start_matches('@'));
+    redis.chain(OWN.into_iter().map(|(name, _)| name))
+}
+
+/// The commands and subcommands of a category, which is named without `@` in any case.
+pub fn category_members(name: &[u8]) -> Option<Vec<&'static Spec>> {
+    let all = spec::all().iter();
+    if let Some(category) = Category::named(name) {
+        return Some(all.filter(|spec| spec.categories.contains(category)).collect());
+    }
+    let (_, names) = OWN.iter().find(|(own, _)| own.as_bytes().eq_ignore_ascii_case(name))?;
+    Some(all.filter(|spec| names.contains(&spec.name)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OWN, category_members};
+
+    #[test]
+    fn own_categories_name_existing_commands() {
+        for (name, members) in OWN {
+            assert_eq!(category_members(name.as_bytes()).unwrap().len(), members.len(), "{name}");
+        }
+    }
+}

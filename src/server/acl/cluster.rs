@@ -1,0 +1,234 @@
+//! The users of a cluster: proposes changes to Raft, and puts the decided users into force.
+//!
+//! Until Raft has any users, each node has those of its configuration, and the first node with
+//! configured users imports them. A node keeps a copy in its data directory, because it accepts
+//! connections before it has caught up with Raft.
+
+use crate::acl::{Definitions, Edit, UserId};
+use crate::clock;
+use crate::config::{self, Config};
+use crate::limits::acl::{CHANGE_ATTEMPTS_MAX, RETRY_MS, SPREAD_MS_MAX, SPREAD_POLL_MS};
+use crate::server::Server;
+use crate::server::peers::PeerQuery;
+use cluster::control::{ControlCommand, LoginKey, Outcome, Rejection, USERS_PROTOCOL, Users};
+use cluster::published::Published;
+use parking_lot::Mutex;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+pub(super) const NO_MEMBER: &str =
+    "TRYAGAIN users cannot be changed now: this node does not belong to a cluster yet";
+const NOT_UPGRADED: &str = "ERR users can be changed once all nodes are upgraded";
+/// The copy of the cluster's users, below the data directory.
+const COPY: &str = "control/users.acl";
+
+/// What a node knows of its cluster's users.
+pub(in crate::server) struct ClusterUsers {
+    /// Whether the node is part of a cluster.
+    pub(super) is_on: bool,
+    /// The users of the node's configuration.
+    configured: Definitions,
+    /// What the node has taken over from Raft; `None` before it has joined.
+    applied: Mutex<Option<Arc<Users>>>,
+    /// Wakes [`Server::maintain_users`].
+    changed: Notify,
+    /// Serialises this node's proposals.
+    turn: tokio::sync::Mutex<()>,
+    copy: Option<PathBuf>,
+}
+
+impl ClusterUsers {
+    pub(in crate::server) fn new(config: &Config) -> ClusterUsers {
+        ClusterUsers {
+            is_on: config.cluster.enabled,
+            // The node has read them before, and would not have started with an error.
+            configured: config.users().unwrap_or_default(),
+            applied: Mutex::default(),
+            changed: Notify::new(),
+            turn: tokio::sync::Mutex::default(),
+            copy: copy_path(config),
+        }
+    }
+
+    /// The version of the users that are in force on this node.
+    pub(in crate::server) fn version(&self) -> u64 {
+        self.applied.lock().as_ref().map_or(0, |users| users.version)
+    }
+
+    /// The users that are in force while Raft has these.
+    fn effective(&self, stored: &Users) -> Definitions {
+        match stored.rules.is_empty() {
+            true => self.configured.clone(),
+            false => Definitions::stored(stored.rules.clone()),
+        }
+    }
+}
+
+fn copy_path(config: &Config) -> Option<PathBuf> {
+    let directory = &config.data.dir;
+    (config.cluster.enabled && !directory.as_os_str().is_empty()).then(|| directory.join(COPY))
+}
+
+/// The users with which a node starts: its copy of the cluster's, or those of its configuration.
+///
+/// # Errors
+/// The file, the line and the reason, if the users cannot be read.
+pub fn stored_users(config: &Config) -> Result<Definitions, String> {
+    match copy_path(config).filter(|path| path.exists()) {
+        Some(path) => config::read_acl_file(&path).map_err(|reason| {
+            format!("{reason}; this is a copy of the cluster's users, which can be deleted")
+        }),
+        None => config.users(),
+    }
+}
+
+impl Server {
+    /// Takes over the cluster's users. Call it before the node acts on a published state.
+    pub fn follow_users(&self, published: &Published) {
+        let (own, users) = (&self.cluster_users, &published.state.users);
+        // Before the node is registered, its state may be older than its copy.
+        if published.me.is_none() {
+            return;
+        }
+        let mut applied = own.applied.lock();
+        if applied.as_ref().is_some_and(|applied| applied.version >= users.version) {
+            return;
+        }
+        let (is_first, was_open) = (applied.is_none(), self.shared.acl.is_open());
+        let definitions = own.effective(users);
+        if is_first && own.configured != definitions && own.configured != Definitions::default() {
+            tracing::warn!(
+                "the cluster's users differ from those configured for this node, which are \
+                 ignored: change users with ACL SETUSER or ACL LOAD"
+            );
+        }
+        self.install_users(definitions);
+        if is_first && was_open && !self.shared.acl.is_open() {
+            // They got in only because this node did not know the password yet.
+            let is_default = |id| id == UserId::DEFAULT;
+            let clients = self.shared.clients.all().into_iter();
+            let clients = clients.filter(|it| it.user().is_some_and(|user| is_default(user.id())));
+            clients.for_each(|client| client.abort());
+        }
+        *applied = Some(users.clone());
+        own.changed.notify_one();
+    }
+
+    /// The key that signs dashboard logins in this cluster, once there is one.
+    pub fn cluster_login_key(&self) -> Option<LoginKey> {
+        self.cluster_users.applied.lock().as_ref()?.login_key
+    }
+
+    /// Imports the configured users into Raft, and keeps the copy on disk current, forever.
+    pub async fn maintain_users(self: Arc<Server>) {
+        let own = &self.cluster_users;
+        let mut last_error = None;
+        loop {
+            own.changed.notified().await;
+            while let Err(reason) = self.import_or_copy().await {
+                if last_error.replace(reason.clone()).as_ref() != Some(&reason) {
+                    tracing::warn!(reason, "cannot store the cluster's users; retrying");
+                }
+                sleep(Duration::from_millis(RETRY_MS)).await;
+            }
+        }
+    }
+
+    async fn import_or_copy(&self) -> Result<(), String> {
+        let own = &self.cluster_users;
+        let Some(users) = own.applied.lock().clone() else { return Ok(()) };
+        if users.rules.is_empty() && own.configured != Definitions::default() {
+            return self.change_cluster_users(&Edit::Keep, None).await.map(drop);
+        }
+        let Some(path) = own.copy.clone() else { return Ok(()) };
+        let text = (!users.rules.is_empty()).then(|| own.effective(&users).file());
+        let write = move || write_copy(&path, text.as_deref());
+        tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string())?
+    }
+
+    /// Has Raft decide on a change, and waits until the nodes that are up have it. Returns the
+    /// number of deleted users, or the error reply. `login_key` is stored unless there is one.
+    pub(in crate::server) async fn change_cluster_users(
+        &self,
+        edit: &Edit,
+        login_key: Option<LoginKey>,
+    ) -> Result<usize, String> {
+        let (own, admin) = (&self.cluster_users, self.shared.others.admin.get().ok_or(NO_MEMBER)?);
+        let turn = own.turn.lock().await;
+        for _ in 0..CHANGE_ATTEMPTS_MAX {
+            let published = admin.published();
+            let (state, at) = (&published.state, published.state.users.version);
+            published.me.ok_or(NO_MEMBER)?;
+            let before = own.effective(&state.users);
+            let (next, deleted) = self.plan_users(&before, edit)?;
+            if state.protocol < USERS_PROTOCOL {
+                let changes = next != before || matches!(edit, Edit::Keep);
+                return if changes { Err(NOT_UPGRADED.into()) } else { Ok(0) };
+            }
+            let mut change = next.change_from(&state.users.rules);
+            if state.users.rules.is_empty() && next == Definitions::default() && next == before {
+                // The cluster can still import configured users later.
+                change.rules.clear();
+            }
+            change.login_key = login_key;
+            // Even a change without effect is proposed, which shows that this state is current.
+            let version = at + u64::from(!state.users.has(&change));
+            match admin.propose(ControlCommand::Users { at, change }).await {
+                Ok(Outcome::Done) => {
+                    self.wait_for_own_users(version).await;
+                    drop(turn);
+                    self.wait_for_peers_users(version).await;
+                    return Ok(deleted);
+                }
+                Ok(Outcome::Rejected(Rejection::Revision)) => self.wait_for_own_users(at + 1).await,
+                Ok(outcome) => {
+                    return Err(format!("ERR the cluster refused the change: {outcome:?}"));
+                }
+                Err(reason) => {
+                    return Err(format!(
+                        "TRYAGAIN the change of users was not confirmed: {reason}"
+                    ));
+                }
+            }
+        }
+        Err("TRYAGAIN users cannot be changed now: other nodes are changing them".into())
+    }
+
+    /// Waits for a limited time until this node has a version of the users.
+    async fn wait_for_own_users(&self, version: u64) {
+        let until = clock::monotonic_nanos() + SPREAD_MS_MAX * 1_000_000;
+        while self.cluster_users.version() < version && clock::monotonic_nanos() < until {
+            sleep(Duration::from_millis(SPREAD_POLL_MS)).await;
+        }
+    }
+
+    /// The same for the other nodes that are up.
+    async fn wait_for_peers_users(&self, version: u64) {
+        let peers = self.peers();
+        let spread = async {
+            loop {
+                let replies = peers.ask_all::<u64>(&PeerQuery::UsersVersion).await;
+                if replies.iter().filter(|(_, theirs)| *theirs >= version).count()
+                    >= peers.up().len()
+                {
+                    return;
+                }
+                sleep(Duration::from_millis(SPREAD_POLL_MS)).await;
+            }
+        };
+        let _ = timeout(Duration::from_millis(SPREAD_MS_MAX), spread).await;
+    }
+}
+
+/// Replaces the copy of the cluster's users, or removes it if the cluster has none.
+fn write_copy(path: &Path, text: Option<&str>) -> Result<(), String> {
+    let written = match text {
+        Some(text) => config::replace_file(path, text.as_bytes()),
+        None if path.exists() => std::fs::remove_file(path).map_err(|error| error.to_string()),
+        None => Ok(()),
+    };
+    written.map_err(|reason| format!("{}: {reason}", path.display()))
+}

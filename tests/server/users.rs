@@ -1,0 +1,192 @@
+//! Users on a single node: logins, revocation, and where users are stored.
+
+use crate::acl::{as_user, ask, call, next, ok};
+use crate::common::{Client, Node, eventually};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+const NO_KEY: &str = "-NOPERM No permissions to access a key";
+
+fn with_app(rules: &str) -> (Node, Client, Client) {
+    let node = Node::start(&[]);
+    let mut admin = node.connect();
+    ok(&mut admin, &format!("ACL SETUSER app on >pw {rules}"));
+    let app = as_user(node.connect(), "app");
+    (node, admin, app)
+}
+
+#[test]
+fn passwords_rotate_and_show_their_last_use() {
+    let (node, mut admin, mut app) = with_app("+ping");
+    ok(&mut admin, "ACL SETUSER app >new");
+    let user = ask(&mut admin, "ACL GETUSER app");
+    assert!(user.contains("passwords-last-used [:1") && user.ends_with(" :0]]"), "{user}");
+    ok(&mut admin, "ACL SETUSER app <pw");
+    assert_eq!(ask(&mut app, "PING"), "+PONG");
+    assert!(ask(&mut node.connect(), "AUTH app pw").starts_with("-WRONGPASS"));
+    ok(&mut node.connect(), "AUTH app new");
+    assert!(ask(&mut admin, "CLIENT LIST USER app").contains("user=app"));
+}
+
+#[test]
+fn an_invalid_rule_changes_nothing() {
+    let (_node, mut admin, _) = with_app("~a +get");
+    let before = ask(&mut admin, "ACL LIST");
+    assert_eq!(
+        ask(&mut admin, "ACL SETUSER app +set +@nothing"),
+        "-ERR Error in ACL SETUSER modifier '+@nothing': Unknown command or category name in ACL"
+    );
+    assert_eq!(ask(&mut admin, "ACL LIST"), before);
+}
+
+#[test]
+fn requirepass_and_tokens_are_both_passwords_of_default() {
+    let node = Node::start(&["server.tokens=token", "server.requirepass=first"]);
+    let accepts = |password: &str| call(&mut node.connect(), &["AUTH", password]) == "+OK";
+    let mut admin = node.connect();
+    ok(&mut admin, "AUTH first");
+    ok(&mut admin, "CONFIG SET requirepass second");
+    assert_eq!(["token", "first", "second"].map(accepts), [true, false, true]);
+    assert_eq!(ask(&mut admin, "CONFIG GET requirepass"), "[requirepass ]");
+    assert_eq!(call(&mut admin, &["CONFIG", "SET", "requirepass", ""]), "+OK");
+    assert_eq!(["token", "second"].map(accepts), [true, false]);
+    assert!(ask(&mut node.connect(), "PING").starts_with("-NOAUTH"));
+}
+
+#[test]
+fn denials_are_logged_once_and_counted() {
+    let (_node, mut admin, mut app) = with_app("~a +get +ping");
+    app.send("GET b\r\nPING\r\nGET b\r\nSET a 1\r\n");
+    let replies = [(); 4].map(|()| next(&mut app));
+    assert_eq!(replies[..3], [NO_KEY, "+PONG", NO_KEY]);
+    assert_eq!(replies[3], "-NOPERM User app has no permissions to run the 'set' command");
+    let log = ask(&mut admin, "ACL LOG");
+    assert!(log.starts_with("[[count :1 reason command context toplevel object set username app"));
+    assert!(log.contains("[count :2 reason key context toplevel object b username app"), "{log}");
+    let info = ask(&mut admin, "INFO stats");
+    assert!(
+        info.contains("acl_access_denied_cmd:1\r") && info.contains("acl_access_denied_key:2\r")
+    );
+}
+
+#[test]
+fn a_transaction_is_refused_whole_after_a_revocation() {
+    let (_node, mut admin, mut app) = with_app("~* +@all");
+    ok(&mut app, "MULTI");
+    assert_eq!([ask(&mut app, "SET a 1"), ask(&mut app, "INCR b")], ["+QUEUED"; 2]);
+    ok(&mut admin, "ACL SETUSER app -incr");
+    assert!(
+        ask(&mut app, "EXEC").starts_with("-EXECABORT Transaction discarded because of: NOPERM")
+    );
+    assert_eq!(ask(&mut admin, "DBSIZE"), ":0");
+}
+
+#[test]
+fn revocation_reaches_idle_connections() {
+    let (node, mut admin, mut blocked) = with_app("~* &a &b +@all");
+    let [mut lost, mut kept, mut monitor] = [(); 3].map(|()| as_user(node.connect(), "app"));
+    blocked.send_command(&["BLPOP", "jobs", "0"]);
+    eventually("a blocked client", || {
+        ask(&mut admin, "INFO clients").contains("blocked_clients:1")
+    });
+    ask(&mut lost, "SUBSCRIBE a");
+    ask(&mut kept, "SUBSCRIBE b");
+    ok(&mut monitor, "MONITOR");
+    ok(&mut admin, "ACL SETUSER app resetkeys resetchannels &b -monitor");
+    assert_eq!(next(&mut blocked), NO_KEY);
+    lost.expect_end();
+    monitor.rest();
+    assert_eq!(ask(&mut admin, "PUBLISH b 1"), ":1");
+    assert_eq!(next(&mut kept), "[message b 1]");
+    assert_eq!(ask(&mut blocked, "ACL DELUSER app"), ":1");
+    blocked.expect_end();
+    kept.expect_end();
+}
+
+#[test]
+fn observers_see_no_arguments_or_secrets() {
+    let (_node, mut admin, mut observer) = with_app("+@observe");
+    ok(&mut admin, "CONFIG SET slowlog-log-slower-than 0");
+    ok(&mut admin, "SET name value");
+    ok(&mut admin, "ACL SETUSER other >hunter2");
+    let (all, shown) = (ask(&mut admin, "SLOWLOG GET"), ask(&mut observer, "SLOWLOG GET"));
+    assert!(all.contains("[SET name value]") && !all.contains("hunter2"), "{all}");
+    assert!(shown.contains("[SET (redacted)]") && !shown.contains("name"), "{shown}");
+    assert!(ask(&mut observer, "CONFIG SET maxclients 5").starts_with("-NOPERM"));
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn scripts_can_ask_for_permissions() {
+    let (_node, _, mut app) = with_app("~a +get +eval");
+    let mut check = |words: &str| {
+        let script = ["EVAL", "return redis.acl_check_cmd(unpack(ARGV))", "0"];
+        call(&mut app, &script.into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+    };
+    assert_eq!(["GET a", "GET b", "SET a 1"].map(&mut check), [":1", "$-1", "$-1"]);
+    assert!(check("NOTHING").contains("Invalid command passed to redis.acl_check_cmd()"));
+}
+
+#[test]
+fn the_acl_file_is_saved_and_loaded() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("users.acl");
+    fs::write(&path, "\u{feff}# ours\r\nuser app on >pw +ping\r\n").unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+    let setting = format!("server.acl_file={}", path.display());
+    let node = Node::start(&[&setting]);
+    let (mut admin, mut app) = (node.connect(), as_user(node.connect(), "app"));
+    ok(&mut admin, "ACL SETUSER second on >pw");
+    ok(&mut admin, "ACL SAVE");
+    assert!(!fs::read_to_string(&path).unwrap().contains(">pw"));
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
+    as_user(Node::start(&[&setting]).connect(), "second");
+
+    fs::write(&path, "user second on >pw\nuser third +nothing\n").unwrap();
+    assert!(ask(&mut admin, "ACL LOAD").contains("users.acl:2: Error in ACL SETUSER modifier"));
+    assert_eq!(ask(&mut app, "PING"), "+PONG");
+    fs::write(&path, "user second on >pw\n").unwrap();
+    ok(&mut admin, "ACL LOAD");
+    app.expect_end();
+    assert_eq!(ask(&mut admin, "ACL USERS"), "[default second]");
+}
+
+#[test]
+fn config_rewrite_stores_users_and_the_password() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.toml");
+    fs::write(&path, "[server]\nrequirepass = \"old\"\nusers = [\"app on >pw db=1,2\"]\n").unwrap();
+    let node = Node::start_from(Some(&path), &[]);
+    let mut admin = node.connect();
+    ok(&mut admin, "AUTH old");
+    ok(&mut admin, "CONFIG SET requirepass new");
+    ok(&mut admin, "ACL SETUSER app ~\"quoted\\*");
+    ok(&mut admin, "CONFIG REWRITE");
+    let again = Node::start_from(Some(&path), &[]);
+    let mut second = again.connect();
+    assert!(ask(&mut second, "AUTH old").starts_with("-WRONGPASS"));
+    ok(&mut second, "AUTH new");
+    assert_eq!(ask(&mut second, "ACL LIST"), ask(&mut admin, "ACL LIST"));
+}
+
+#[test]
+fn an_invalid_user_stops_the_start_without_showing_its_password() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
+    command.args(["server", "--set", "server.users=[\"a on\", \"b on >hunter2 +nothing\"]"]);
+    let output = command.output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && !error.contains("hunter2"), "{error}");
+    assert!(error.contains("in entry 2: Error in ACL SETUSER modifier '+nothing'"), "{error}");
+}
+
+#[test]
+fn the_default_user_can_be_reset_after_a_lockout() {
+    let sets = ["server.users=default off", "server.tokens=token"];
+    assert!(ask(&mut Node::start(&sets).connect(), "AUTH token").starts_with("-WRONGPASS"));
+    let node = Node::start(&[&sets[..], &["server.reset_default_user=true"]].concat());
+    let mut admin = node.connect();
+    assert!(ask(&mut admin, "PING").starts_with("-NOAUTH"));
+    ok(&mut admin, "AUTH token");
+    ok(&mut admin, "ACL SETUSER default on +@all");
+}
