@@ -1,6 +1,8 @@
 //! `crabcache backup`: copies a running node's keys to a file. `wal::backup` knows the format.
 
-use super::client::{CallError, Client, ClientError, ClientLimits, Target};
+use super::client::{
+    CallError, Client, ClientError, ClientLimits, ConnectOptions, OptionNames, Target,
+};
 use super::cluster::document::Status;
 use crate::clock;
 use crate::folder;
@@ -21,12 +23,11 @@ pub(super) struct BackupOptions {
     /// File to write. It appears under this name once it is complete, synced and verified.
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// Client address of the node.
+    /// Client address of the node, or a redis:// or rediss:// URL.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7001")]
     address: String,
-    /// File that contains the authentication token [default: CRABCACHE_TOKEN].
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    connect: ConnectOptions,
     /// Overwrite the file if it exists.
     #[arg(long)]
     replace: bool,
@@ -45,30 +46,40 @@ enum BackupFailure {
     File(#[from] BackupError),
     #[error(transparent)]
     Connect(#[from] CallError),
-    #[error(transparent)]
+    #[error("{}", explain(.0))]
     Transfer(#[from] ClientError),
     #[error("{} already exists; use --replace to overwrite it", .0.display())]
     Exists(PathBuf),
 }
 
+fn explain(error: &ClientError) -> String {
+    match error {
+        ClientError::Refused(text) => {
+            ClientError::Refused(OptionNames::USUAL.explain(text)).to_string()
+        }
+        error => error.to_string(),
+    }
+}
+
 /// Backs up a node; the exit code is 0 if the file is complete.
 pub(super) fn backup(options: &BackupOptions) -> ExitCode {
-    let facts = match make(options) {
+    let target = Target::new(&options.address, &options.connect);
+    let facts = match make(&target, options) {
         Ok(facts) => facts,
         Err(error) => return fail(&error),
     };
     if !options.quiet {
         say(&format!("backed up to {}: {}", options.to.display(), describe(&facts)));
     }
-    if let Some(warning) = partial_backup_warning(options) {
+    if let Some(warning) = partial_backup_warning(&target) {
         eprintln!("crabcache: {warning}");
     }
     ExitCode::SUCCESS
 }
 
 /// Warns that the backup holds only part of the cluster, if it does.
-fn partial_backup_warning(options: &BackupOptions) -> Option<String> {
-    let status = Status::of(&target(options)).ok()?;
+fn partial_backup_warning(target: &Target) -> Option<String> {
+    let status = Status::of(target).ok()?;
     let node = status.nodes.iter().find(|node| Some(node.id) == status.asked)?;
     let (kept, total) = (node.copies, status.groups.total);
     let mut shortfalls = Vec::new();
@@ -89,12 +100,6 @@ fn partial_backup_warning(options: &BackupOptions) -> Option<String> {
     })
 }
 
-/// The node, as a target for operators' commands.
-fn target(options: &BackupOptions) -> Target {
-    let (address, token_file) = (Some(options.address.clone()), options.token_file.clone());
-    Target { address, token_file, json: true }
-}
-
 /// Prints an error, and returns the exit code for it.
 pub(super) fn fail(error: &dyn fmt::Display) -> ExitCode {
     eprintln!("crabcache: {error}");
@@ -111,12 +116,12 @@ pub(super) fn describe(facts: &BackupFacts) -> String {
     format!("{items} items, {groups} groups, {bytes} bytes")
 }
 
-fn make(options: &BackupOptions) -> Result<BackupFacts, BackupFailure> {
+fn make(target: &Target, options: &BackupOptions) -> Result<BackupFacts, BackupFailure> {
     let to = &options.to;
     if to.exists() && !options.replace {
         return Err(BackupFailure::Exists(to.clone()));
     }
-    let mut client = target(options).connect(ClientLimits::TRANSFER)?;
+    let mut client = target.connect(ClientLimits::TRANSFER)?;
     let mut name = to.as_os_str().to_owned();
     name.push(".unfinished");
     let unfinished = PathBuf::from(name);

@@ -52,6 +52,11 @@ pub const CLIENT_OUT_BYTES_MAX: usize = 256 * 1024;
 pub const CLIENT_LINE_BYTES_MAX: usize = 64 * 1024;
 /// Deepest nesting of arrays in such a reply.
 pub const CLIENT_REPLY_DEPTH_MAX: u32 = 8;
+/// Most bytes of an incomplete TLS record, which become plaintext with a later read.
+pub const CLIENT_TLS_PENDING_BYTES_MAX: usize = 32 * 1024;
+const _: () = assert!(4 * CLIENT_TLS_PENDING_BYTES_MAX <= super::BENCH_READ_BYTES);
+/// Threads that open the connections of `crabcache bench --connect-rate`, each one at a time.
+pub const BENCH_CONNECT_THREADS: usize = 4;
 /// Longest wait of `crabcache backup` and `crabcache migrate` for a connection or a reply.
 pub const TRANSFER_CALL_MS_MAX: u64 = 30_000;
 /// Longest reply that they accept.

@@ -155,8 +155,8 @@ fn a_token_is_presented_on_every_connection() {
     };
     assert_eq!(with_token("open sesame"), Ok(()));
     assert_eq!(server.data_commands().len(), 100);
-    let refused = Failure::Broken("the server refused AUTH: WRONGPASS no".to_owned());
-    assert_eq!(with_token("open barley"), Err(refused));
+    let Err(Failure::Broken(text)) = with_token("open barley") else { panic!() };
+    assert!(text.starts_with("the server refused AUTH: WRONGPASS no. Check the user"), "{text}");
 }
 
 #[test]

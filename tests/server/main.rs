@@ -11,6 +11,7 @@ mod bench_load;
 mod bench_server;
 mod blocking_options;
 mod cli;
+mod cli_tls;
 mod collections;
 #[path = "../support/common.rs"]
 mod common;

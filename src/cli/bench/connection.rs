@@ -4,10 +4,10 @@
 use super::error::BenchError;
 use super::poll::{Poller, Ready};
 use super::wire::{Kind, Outcome, Scanner};
+use crate::cli::client::Stream;
 use crate::limits::BENCH_OUT_BYTES_MAX;
 use std::collections::VecDeque;
-use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io::{ErrorKind, Write};
 use std::os::fd::AsFd;
 
 /// The state kept for a request until its reply arrives.
@@ -20,7 +20,7 @@ pub(super) struct Ticket {
 
 /// A connection registered with a poller under its token.
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     token: usize,
     out: Vec<u8>,
     /// How much of `out` has been sent.
@@ -36,13 +36,13 @@ pub(super) struct Connection {
 impl Connection {
     /// Takes over a connected stream.
     pub(super) fn new(
-        stream: TcpStream,
+        stream: Stream,
         poller: &Poller,
         token: usize,
     ) -> Result<Connection, BenchError> {
-        stream.set_nonblocking(true).map_err(BenchError::io("configure a socket"))?;
+        stream.socket().set_nonblocking(true).map_err(BenchError::io("configure a socket"))?;
         poller
-            .add(stream.as_fd(), token)
+            .add(stream.socket().as_fd(), token)
             .map_err(BenchError::io("register a socket with epoll"))?;
         Ok(Connection {
             stream,
@@ -62,7 +62,7 @@ impl Connection {
         self.waiting.len()
     }
 
-    /// Bytes sent and received so far.
+    /// Bytes sent and received so far, without the overhead of TLS.
     pub(super) fn traffic(&self) -> (u64, u64) {
         (self.sent_bytes, self.received_bytes)
     }
@@ -97,7 +97,11 @@ impl Connection {
         }
         self.out.clear();
         self.sent = 0;
-        self.watch_write(poller, false)
+        match self.stream.flush() {
+            Ok(()) => self.watch_write(poller, false),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.watch_write(poller, true),
+            Err(error) => Err(broken("send to the server", error)),
+        }
     }
 
     /// Goes on after the poller's word: sends, and reads once. Gives the bytes read into
@@ -114,7 +118,7 @@ impl Connection {
         if !ready.readable {
             return Ok(0);
         }
-        match self.stream.read(buffer) {
+        match self.stream.read_ready(buffer) {
             Ok(0) => Err(BenchError::Closed),
             Ok(count) => {
                 self.received_bytes += count as u64;
@@ -161,7 +165,7 @@ impl Connection {
         }
         self.write_watched = write;
         poller
-            .watch(self.stream.as_fd(), self.token, write)
+            .watch(self.stream.socket().as_fd(), self.token, write)
             .map_err(BenchError::io("register a socket with epoll"))
     }
 }
@@ -172,7 +176,9 @@ fn is_retry(kind: ErrorKind) -> bool {
 
 fn broken(action: &'static str, source: std::io::Error) -> BenchError {
     match source.kind() {
-        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => BenchError::Closed,
+        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof => {
+            BenchError::Closed
+        }
         _ => BenchError::Io { action, source },
     }
 }

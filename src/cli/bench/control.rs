@@ -3,55 +3,47 @@
 
 use super::error::BenchError;
 use super::wire::{put_command, read_length};
+use crate::cli::client::{Endpoint, Stream, without_auth_arguments};
 use crate::limits::{BENCH_CONNECT_MS_MAX, BENCH_CONTROL_REPLY_BYTES_MAX};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The server's address, and the setup that each connection needs.
 #[derive(Clone)]
 pub(super) struct Target {
-    host: String,
-    address: SocketAddr,
-    token: Option<String>,
+    endpoint: Endpoint,
+    addresses: Vec<SocketAddr>,
 }
 
 impl Target {
     /// Looks the host up.
-    pub(super) fn resolve(
-        host: &str,
-        port: u16,
-        token: Option<String>,
-    ) -> Result<Target, BenchError> {
-        let connect = |source| BenchError::Connect { address: format!("{host}:{port}"), source };
-        let mut addresses = (host, port).to_socket_addrs().map_err(connect)?;
-        let address = addresses.next().ok_or_else(|| {
-            connect(std::io::Error::new(
-                std::io::ErrorKind::NotFound,
-                "the host name has no address",
-            ))
-        })?;
-        Ok(Target { host: host.to_owned(), address, token })
+    pub(super) fn resolve(endpoint: Endpoint) -> Result<Target, BenchError> {
+        match endpoint.resolve() {
+            Ok(addresses) => Ok(Target { endpoint, addresses }),
+            Err(source) => Err(BenchError::Connect { address: endpoint.address, source }),
+        }
+    }
+
+    /// Whether connections use TLS.
+    pub(super) fn is_tls(&self) -> bool {
+        self.endpoint.tls.is_some()
     }
 
     /// Makes an authenticated connection.
-    pub(super) fn connect(&self) -> Result<TcpStream, BenchError> {
+    pub(super) fn connect(&self) -> Result<Stream, BenchError> {
         self.control().map(|control| control.reader.into_inner())
     }
 
     /// Makes an authenticated connection for commands of the set-up.
     pub(super) fn control(&self) -> Result<Control, BenchError> {
         let limit = Duration::from_millis(BENCH_CONNECT_MS_MAX);
-        let stream = TcpStream::connect_timeout(&self.address, limit)
+        let stream = Stream::connect(&self.endpoint, &self.addresses, limit)
             .map_err(|source| BenchError::Connect { address: self.to_string(), source })?;
-        stream
-            .set_nodelay(true)
-            .and_then(|()| stream.set_read_timeout(Some(limit)))
-            .and_then(|()| stream.set_write_timeout(Some(limit)))
-            .map_err(BenchError::io("configure a socket"))?;
         let mut control = Control { reader: BufReader::new(stream) };
-        if let Some(token) = &self.token {
-            control.command("AUTH", &[token.as_bytes()])?;
+        let credentials = self.endpoint.auth_arguments();
+        if !credentials.is_empty() {
+            control.command("AUTH", &credentials)?;
         }
         Ok(control)
     }
@@ -59,19 +51,27 @@ impl Target {
 
 impl std::fmt::Display for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}", self.host, self.address.port())
+        f.write_str(&self.endpoint.address)
     }
 }
 
 /// A connection for one command at a time.
 pub(super) struct Control {
-    reader: BufReader<TcpStream>,
+    reader: BufReader<Stream>,
 }
 
 impl Control {
     /// Empties the server.
     pub(super) fn flush_all(&mut self) -> Result<(), BenchError> {
         self.command("FLUSHALL", &[]).map(|_| ())
+    }
+
+    /// Waits for any reply, which shows that the server serves the connection.
+    pub(super) fn ping(&mut self) -> Result<(), BenchError> {
+        match self.command("PING", &[]) {
+            Err(BenchError::Refused { reply, .. }) if reply.starts_with("NOPERM") => Ok(()),
+            reply => reply.map(drop),
+        }
     }
 
     /// The CPU time that the server has used so far, in nanoseconds, if its INFO reports it.
@@ -95,12 +95,16 @@ impl Control {
         let all: Vec<&[u8]> =
             std::iter::once(name.as_bytes()).chain(args.iter().copied()).collect();
         put_command(&mut request, &all);
-        self.reader.get_mut().write_all(&request).map_err(BenchError::io("send to the server"))?;
+        let stream = self.reader.get_mut();
+        let sent = stream.write_all(&request).and_then(|()| stream.flush());
+        sent.map_err(BenchError::io("send to the server"))?;
         let line = self.line()?;
         match line.split_first() {
             Some((b'+' | b':', text)) => Ok(text.to_vec()),
             Some((b'-', text)) => {
-                Err(BenchError::Refused { command: name, reply: text.escape_ascii().to_string() })
+                let reply = String::from_utf8_lossy(text).replace(char::is_control, "?");
+                let reply = if name == "AUTH" { without_auth_arguments(reply) } else { reply };
+                Err(BenchError::Refused { command: name, reply })
             }
             Some((b'$' | b'=', digits)) => self.body(digits),
             _ => Err(BenchError::Protocol(format!(

@@ -1,6 +1,7 @@
 //! Errors that end a benchmark early. Error replies of the server are counted, not raised.
 
 use super::trace::TraceError;
+use crate::cli::client::OptionNames;
 use std::io;
 
 /// Why a benchmark could not start or could not finish.
@@ -12,7 +13,7 @@ pub(super) enum BenchError {
     #[error("cannot connect to {address}: {source}")]
     Connect { address: String, source: io::Error },
     /// A setup command, such as AUTH, got an error reply.
-    #[error("the server refused {command}: {reply}")]
+    #[error("the server refused {command}: {}", OptionNames::USUAL.explain(.reply))]
     Refused { command: &'static str, reply: String },
     #[error("the server closed the connection")]
     Closed,

@@ -8,9 +8,9 @@ use super::poll::{Poller, Ready};
 use super::tally::{Gauge, Tally};
 use super::watchdog::Watchdog;
 use super::workload::Workload;
+use crate::cli::client::Stream;
 use crate::clock::monotonic_nanos;
 use crate::limits::BENCH_READ_BYTES;
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -46,7 +46,7 @@ pub(super) struct Generator {
 impl Generator {
     /// Takes over connected streams.
     pub(super) fn new(
-        streams: Vec<TcpStream>,
+        streams: Vec<Stream>,
         workload: Workload,
         depth: usize,
         gauge: Arc<Gauge>,

@@ -1,8 +1,10 @@
 //! `crabcache bench`: a load generator people can trust. Speaks to any server of the Redis
-//! protocol over a client of its own, and knows nothing of this server's rooms.
+//! protocol over a client of its own, which shares only the TCP and TLS connection with the
+//! other commands.
 
 mod options;
 
+mod churn;
 mod generator;
 mod pace;
 mod replay;
@@ -97,14 +99,14 @@ fn bench(options: &BenchOptions) -> Result<Report, BenchError> {
     let target = options.target()?;
     let job = options.job(target.clone())?;
     let flush = || if options.flush() { target.control()?.flush_all() } else { Ok(()) };
-    let server = target.to_string();
+    let (server, tls) = (target.to_string(), target.is_tls());
     match job {
         Job::Load { team, phases } => {
             flush()?;
             poll::raise_open_files_limit();
             let phases = load(&team, &phases)?;
             let settings = Some(options.settings());
-            Ok(Report { server, settings, phases, trace: None })
+            Ok(Report { server, tls, settings, phases, trace: None })
         }
         Job::Replay(plan) => {
             // Opened first, so that a mistyped path does not cost the server its data.
@@ -132,5 +134,11 @@ fn replay(server: String, plan: &ReplayPlan, trace: Trace) -> Result<Report, Ben
     let replayed = plan.run(trace)?;
     let phase = PhaseReport::new("replay", 1, &replayed.measured);
     let trace = TraceReport::new(plan.path.display().to_string(), plan.window, &replayed);
-    Ok(Report { server, settings: None, phases: vec![phase], trace: Some(trace) })
+    Ok(Report {
+        server,
+        tls: plan.target.is_tls(),
+        settings: None,
+        phases: vec![phase],
+        trace: Some(trace),
+    })
 }

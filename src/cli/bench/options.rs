@@ -9,14 +9,14 @@ use super::report::Settings;
 use super::team::{Phase, Team};
 use super::trace::Format;
 use super::workload::{Plan, Shape, Span};
+use crate::cli::client::{ConnectOptions, Endpoint, OptionNames, Url};
+use crate::config::without_brackets;
 use crate::limits::{
     BENCH_CONNECTIONS_MAX, BENCH_KEYS_MAX, BENCH_PIPELINE_MAX, BENCH_THREADS_MAX, BENCH_WINDOW_MAX,
     KEY_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use std::path::PathBuf;
 
-/// Where the token is read from when `--token` is not given: a command line is seen by all.
-const TOKEN_VARIABLE: &str = "CRABCACHE_TOKEN";
 const CONNECTIONS: usize = 50;
 const SECONDS: f64 = 10.0;
 const VALUE_SIZE: Span = Span { min: 128, max: 128 };
@@ -35,9 +35,14 @@ pub struct BenchOptions {
     /// Server port
     #[arg(short, long, default_value_t = 7001)]
     port: u16,
-    /// Token for AUTH [default: environment variable CRABCACHE_TOKEN, if set]
-    #[arg(long)]
+    /// HOST:PORT, or a redis:// or rediss:// URL, instead of --host and --port
+    #[arg(short, long, value_name = "ADDRESS", conflicts_with_all = ["host", "port"])]
+    address: Option<String>,
+    /// Token or password; unlike --token-file, other users can see it in the process list
+    #[arg(long, conflicts_with = "token_file")]
     token: Option<String>,
+    #[command(flatten)]
+    connect: ConnectOptions,
     /// Total number of connections [default: 50]
     #[arg(short, long, value_name = "N")]
     connections: Option<usize>,
@@ -87,10 +92,13 @@ pub struct BenchOptions {
     /// How requests are spaced in an open loop
     #[arg(long, value_name = "PATTERN", default_value = "constant", requires = "rate")]
     arrivals: Arrivals,
+    /// Beside the load, open this many connections per second; each logs in, sends PING and closes
+    #[arg(long, value_name = "PER-SECOND")]
+    connect_rate: Option<f64>,
     /// Replay a cache trace instead of generating load: GET, and SET after a miss
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "connections", "threads", "pipeline", "requests", "seconds", "warmup", "keys",
-        "distribution", "reads", "fill", "rate",
+        "distribution", "reads", "fill", "rate", "connect_rate",
     ])]
     trace: Option<PathBuf>,
     /// Trace format: lirs, arc, sized, csv, u32be, u64be, u64le or oracleGeneral [default: auto]
@@ -145,8 +153,17 @@ impl BenchOptions {
 
     /// The server.
     pub(super) fn target(&self) -> Result<Target, BenchError> {
-        let token = self.token.clone().or_else(|| std::env::var(TOKEN_VARIABLE).ok());
-        Target::resolve(&self.host, self.port, token)
+        let mut url = match &self.address {
+            Some(address) => Url::of_option(address).map_err(BenchError::Usage)?,
+            None => {
+                let host = without_brackets(&self.host);
+                let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+                Url { host, port: Some(self.port), ..Url::default() }
+            }
+        };
+        url.password = self.token.clone().map(String::into_bytes).or(url.password);
+        let endpoint = Endpoint::new(url, &self.connect, OptionNames::USUAL);
+        Target::resolve(endpoint.map_err(BenchError::Usage)?)
     }
 
     /// Checks the options against each other.
@@ -188,6 +205,7 @@ impl BenchOptions {
             name: "fill",
             plan: Plan::Fill { keys: self.keys },
             rate: None,
+            connect_rate: None,
             warmup_nanos: 0,
             length_nanos: None,
         };
@@ -201,6 +219,7 @@ impl BenchOptions {
                 requests: self.requests,
             },
             rate: self.rate.map(|rate| (rate, self.arrivals)),
+            connect_rate: self.connect_rate,
             warmup_nanos: if by_time { to_nanos(self.warmup) } else { 0 },
             length_nanos: by_time.then(|| to_nanos(self.seconds.unwrap_or(SECONDS))),
         };
@@ -244,6 +263,7 @@ impl BenchOptions {
         within("--seconds", self.seconds.unwrap_or(SECONDS), 0.001, SECONDS_MAX)?;
         within("--warmup", self.warmup, 0.0, SECONDS_MAX)?;
         within("--rate", self.rate.unwrap_or(1.0), 0.001, RATE_MAX)?;
+        within("--connect-rate", self.connect_rate.unwrap_or(1.0), 0.001, RATE_MAX)?;
         let value_size = self.value_size.unwrap_or(VALUE_SIZE);
         within("--value-size", value_size.max, 0, VALUE_BYTES_MAX as u64)?;
         if let Some(ttl) = self.ttl {
@@ -325,6 +345,7 @@ mod tests {
             "-d 99999999999",
             "--ttl 0",
             "--rate 0",
+            "--connect-rate 0",
             "-s 0",
             "--trace x --window 0",
         ] {
@@ -342,6 +363,7 @@ mod tests {
             "--trace x -c 3",
             "--trace x --rate 10",
             "--window 3",
+            "--address a:1 --port 2",
             "--limit 3",
             "--trace-format lirs",
             "--trace x --trace-format tar",

@@ -84,7 +84,14 @@ impl ReplayPlan {
         let (hits, tally) = replay.finish();
         let elapsed_nanos = monotonic_nanos() - start;
         let (own_cpu_nanos, server_cpu_nanos) = meter.read();
-        let measured = Measured { tally, elapsed_nanos, own_cpu_nanos, server_cpu_nanos, failure };
+        let measured = Measured {
+            tally,
+            elapsed_nanos,
+            own_cpu_nanos,
+            server_cpu_nanos,
+            new_connections: None,
+            failure,
+        };
         Ok(Replayed { format, hits, measured })
     }
 }

@@ -1,5 +1,6 @@
 //! Benchmark results, as a table for people and as JSON for programs.
 
+use super::churn::NewConnections;
 use super::error::BenchError;
 use super::latency::Latency;
 use super::pace::Arrivals;
@@ -7,6 +8,7 @@ use super::replay::{Hits, Replayed};
 use super::tally::{ErrorText, KindTally};
 use super::team::Measured;
 use super::trace::Format;
+use crate::cli::client::OptionNames;
 use serde::Serialize;
 
 /// Shorter phases say nothing about who was busy: starting and ending weigh too much.
@@ -18,6 +20,7 @@ const BUSY_SHARE: f64 = 0.9;
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     pub(super) server: String,
+    pub(super) tls: bool,
     /// The settings, if the load was generated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) settings: Option<Settings>,
@@ -64,6 +67,8 @@ pub(super) struct PhaseReport {
     /// CPU time of the generator per thread and second.
     pub(super) generator_busy: f64,
     pub(super) server_cpu_us_per_request: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) new_connections: Option<NewConnections>,
     pub(super) errors: Vec<ErrorText>,
     pub(super) warnings: Vec<String>,
     /// Why it ended early, if it did.
@@ -129,6 +134,7 @@ impl PhaseReport {
             generator_busy: measured.own_cpu_nanos as f64
                 / (*elapsed_nanos as f64 * threads as f64),
             server_cpu_us_per_request: measured.server_cpu_nanos.map(per_request),
+            new_connections: measured.new_connections.clone(),
             errors: tally.errors.clone(),
             warnings: Vec::new(),
             failure: measured.failure.as_ref().map(BenchError::to_string),
@@ -157,6 +163,13 @@ impl PhaseReport {
         }
         if self.unanswered > 0 {
             warnings.push(format!("{} requests got no reply", self.unanswered));
+        }
+        let advice = |error: &ErrorText| OptionNames::USUAL.login_advice(&error.text);
+        if let Some(advice) = self.errors.iter().find_map(advice) {
+            warnings.push(format!("the server denied requests. {advice}"));
+        }
+        if let Some(NewConnections { failed, failure: Some(why), .. }) = &self.new_connections {
+            warnings.push(format!("{failed} new connections failed: {why}"));
         }
         if self.name == "run"
             && self.get.as_ref().is_some_and(|get| get.misses + get.errors == get.requests)

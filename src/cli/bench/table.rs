@@ -5,7 +5,7 @@ use std::fmt;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "server {}", self.server)?;
+        writeln!(f, "server {}{}", self.server, if self.tls { ", TLS" } else { "" })?;
         if let Some(settings) = &self.settings {
             writeln!(f, "{settings}")?;
         }
@@ -79,6 +79,10 @@ impl fmt::Display for PhaseReport {
         match self.server_cpu_us_per_request {
             Some(us) => writeln!(f, ", server {us:.2} us")?,
             None => writeln!(f)?,
+        }
+        if let Some(new) = &self.new_connections {
+            let rate = new.opened as f64 / self.seconds;
+            writeln!(f, "new connections: {}, {rate:.0} per second", new.opened)?;
         }
         for error in &self.errors {
             writeln!(

@@ -1,5 +1,6 @@
 //! Runs one phase of a benchmark on several threads and adds up what they counted.
 
+use super::churn::{Churn, NewConnections};
 use super::control::{Control, Target};
 use super::error::BenchError;
 use super::generator::{Generator, Pace, Timeline};
@@ -33,6 +34,8 @@ pub(super) struct Phase {
     pub(super) plan: Plan,
     /// Requests a second of an open loop, all threads together; without it the loop is closed.
     pub(super) rate: Option<(f64, Arrivals)>,
+    /// New connections per second beside the load.
+    pub(super) connect_rate: Option<f64>,
     pub(super) warmup_nanos: u64,
     /// How long requests are made, warm-up apart; without it, until the plan is done.
     pub(super) length_nanos: Option<u64>,
@@ -47,6 +50,8 @@ pub(super) struct Measured {
     pub(super) own_cpu_nanos: u64,
     /// The server's CPU time during the measurement, if it reports it.
     pub(super) server_cpu_nanos: Option<u64>,
+    /// The result of `connect_rate`.
+    pub(super) new_connections: Option<NewConnections>,
     /// Why it ended early, if it did.
     pub(super) failure: Option<BenchError>,
 }
@@ -63,6 +68,8 @@ impl Team {
         let measure_from = start + phase.warmup_nanos;
         let stop_at = phase.length_nanos.map_or(u64::MAX, |length| measure_from + length);
         let timeline = Timeline { measure_from, stop_at };
+        let churn = phase.connect_rate.map(|rate| Churn::start(&self.target, rate, measure_from));
+        let churn = churn.transpose()?;
         let (sender, results) = channel();
         for (thread, generator) in generators.into_iter().enumerate() {
             let pace = self.pace(phase, start, thread);
@@ -77,9 +84,17 @@ impl Team {
         }
         drop(sender);
         let (tally, failure) = gather(&results, &gauges, phase.name, measure_from, &mut meter);
+        let new_connections = churn.map(Churn::finish);
         let elapsed_nanos = tally.last_reply_nanos.saturating_sub(measure_from).max(1);
         let (own_cpu_nanos, server_cpu_nanos) = meter.read();
-        Ok(Measured { tally, elapsed_nanos, own_cpu_nanos, server_cpu_nanos, failure })
+        Ok(Measured {
+            tally,
+            elapsed_nanos,
+            own_cpu_nanos,
+            server_cpu_nanos,
+            new_connections,
+            failure,
+        })
     }
 
     fn generators(

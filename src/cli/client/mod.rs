@@ -1,19 +1,30 @@
 //! The command line's Redis client: RESP2 over a blocking socket, one command at a time or in
-//! pipelines. `target` adds the options and error messages of the cluster commands.
+//! pipelines. `target` adds the options and error messages of the cluster commands. `endpoint` and
+//! `stream` connect, with or without TLS, also for `bench` and `healthcheck`.
 
+mod advice;
+mod endpoint;
+mod options;
 mod reply;
+mod stream;
 mod target;
+mod tls;
+mod url;
 
+pub(super) use advice::{Explained, without_auth_arguments};
+pub(super) use endpoint::Endpoint;
+pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
 pub(super) use reply::Reply;
-pub(super) use target::{CallError, Target};
+pub(super) use stream::Stream;
+pub(super) use target::{CallError, Target, address_or_default};
+pub(super) use url::Url;
 
 use crate::limits::operators::{
     ADMIN_CALL_MS_MAX, ADMIN_REPLY_BYTES_MAX, CLIENT_OUT_BYTES_MAX, TRANSFER_CALL_MS_MAX,
     TRANSFER_REPLY_BYTES_MAX,
 };
 use crate::resp::write_command;
-use std::io::{self, BufReader, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, BufReader, Read, Write};
 use std::time::Duration;
 
 /// How long a client waits for a server, and how much it accepts from it.
@@ -39,7 +50,7 @@ impl ClientLimits {
 
 /// A connection to a server.
 pub(super) struct Client {
-    reader: BufReader<TcpStream>,
+    reader: BufReader<Stream>,
     address: String,
     limits: ClientLimits,
     /// Commands that have not been sent yet.
@@ -61,37 +72,28 @@ pub(super) enum ClientError {
 }
 
 impl Client {
-    /// Connects to `HOST:PORT`.
-    pub(super) fn connect(address: &str, limits: ClientLimits) -> Result<Client, ClientError> {
-        let failed = |error| io_error(address, limits, error);
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-        for resolved in address.to_socket_addrs().map_err(failed)? {
-            match TcpStream::connect_timeout(&resolved, limits.timeout) {
-                Ok(stream) => {
-                    stream.set_read_timeout(Some(limits.timeout)).map_err(failed)?;
-                    stream.set_write_timeout(Some(limits.timeout)).map_err(failed)?;
-                    stream.set_nodelay(true).map_err(failed)?;
-                    let reader = BufReader::with_capacity(64 * 1024, stream);
-                    let address = address.to_owned();
-                    return Ok(Client { reader, address, limits, out: Vec::new() });
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(failed(last))
+    /// Connects without logging in.
+    pub(super) fn connect(
+        endpoint: &Endpoint,
+        limits: ClientLimits,
+    ) -> Result<Client, ClientError> {
+        let address = endpoint.address.clone();
+        let stream =
+            endpoint.resolve().and_then(|all| Stream::connect(endpoint, &all, limits.timeout));
+        let stream = stream.map_err(|error| io_error(&address, limits, error))?;
+        let reader = BufReader::with_capacity(64 * 1024, stream);
+        Ok(Client { reader, address, limits, out: Vec::new() })
     }
 
-    /// Sends AUTH. The error never contains the password.
-    pub(super) fn authenticate(
-        &mut self,
-        user: Option<&[u8]>,
-        password: &[u8],
-    ) -> Result<(), ClientError> {
-        let words: Vec<&[u8]> = [b"AUTH".as_slice()].into_iter().chain(user).collect();
-        match self.call(&[&words[..], &[password]].concat()) {
-            // This reply quotes the arguments.
-            Err(ClientError::Refused(text)) if text.starts_with("ERR unknown command") => {
-                Err(ClientError::Refused("ERR unknown command 'AUTH'".to_owned()))
+    /// Sends AUTH, if the endpoint has credentials. The error never contains the password.
+    pub(super) fn authenticate(&mut self, endpoint: &Endpoint) -> Result<(), ClientError> {
+        let arguments = endpoint.auth_arguments();
+        if arguments.is_empty() {
+            return Ok(());
+        }
+        match self.call(&[&[b"AUTH".as_slice()], &arguments[..]].concat()) {
+            Err(ClientError::Refused(text)) => {
+                Err(ClientError::Refused(without_auth_arguments(text)))
             }
             result => result.map(drop),
         }
@@ -122,19 +124,25 @@ impl Client {
 
     /// Whether a connection on which no reply is due can take another command. Servers close idle
     /// connections.
-    pub(super) fn is_open(&self) -> bool {
-        let stream = self.reader.get_ref();
-        let peeked = stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0]));
-        let is_silent = peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-        stream.set_nonblocking(false).is_ok() && is_silent
+    pub(super) fn is_open(&mut self) -> bool {
+        let stream = self.reader.get_mut();
+        let read = stream.socket().set_nonblocking(true).and_then(|()| stream.read(&mut [0]));
+        let is_silent = read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+        stream.socket().set_nonblocking(false).is_ok() && is_silent
     }
 
     fn flush(&mut self) -> Result<(), ClientError> {
-        let sent = self.reader.get_mut().write_all(&self.out);
+        let stream = self.reader.get_mut();
+        let sent = stream.write_all(&self.out).and_then(|()| stream.flush());
         self.out.clear();
         self.out.shrink_to(2 * CLIENT_OUT_BYTES_MAX);
         sent.map_err(|error| io_error(&self.address, self.limits, error))
     }
+}
+
+/// Whether an error reply is the last thing that a server sends on a connection that it refuses.
+pub(super) fn ends_connection(reply: &str) -> bool {
+    reply.starts_with("DENIED") || reply.starts_with("ERR max number")
 }
 
 /// Replaces the system's misleading texts for a timeout and a closed connection.

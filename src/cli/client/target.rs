@@ -1,10 +1,14 @@
 //! The node that a cluster command talks to: its options, and errors that name those options.
 
-use super::{Client, ClientError, ClientLimits};
-use crate::config::{Secret, Text};
+use super::url::with_local_host;
+use super::{
+    Client, ClientError, ClientLimits, ConnectOptions, Endpoint, Explained, OptionNames, Url,
+    ends_connection,
+};
+use crate::config::Secret;
 use clap::Args;
 use std::io;
-use std::path::PathBuf;
+use std::sync::OnceLock;
 
 /// The node to contact if none is named.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:7001";
@@ -12,23 +16,25 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:7001";
 /// The node to contact, and the output format.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Target {
-    /// Client address of any node, or its port on this machine [default: CRABCACHE_ADDRESS, or
-    /// 127.0.0.1:7001].
+    /// Client address of any node, its port on this machine, or a redis:// or rediss:// URL
+    /// [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
     #[arg(long, short, value_name = "HOST:PORT")]
-    pub(in crate::cli) address: Option<String>,
-    /// File that contains the authentication token [default: CRABCACHE_TOKEN].
-    #[arg(long, value_name = "FILE")]
-    pub(in crate::cli) token_file: Option<PathBuf>,
+    address: Option<String>,
+    #[command(flatten)]
+    connect: ConnectOptions,
     /// Print JSON.
     #[arg(long)]
     pub(in crate::cli) json: bool,
+    /// What the options amount to, so that their files are read only once.
+    #[arg(skip)]
+    endpoint: OnceLock<Result<Endpoint, String>>,
 }
 
 /// Why a cluster command failed.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::cli) enum CallError {
     /// The node cannot be reached.
-    #[error("cannot reach {0}: {1}. Choose another node with --address HOST:PORT")]
+    #[error("cannot reach {0}: {1}{advice}", advice = address_advice(.1))]
     Unreachable(String, io::Error),
     /// The node refused, with this reason.
     #[error("{0}")]
@@ -60,13 +66,32 @@ impl From<ClientError> for CallError {
 }
 
 impl Target {
-    /// Address of the node to contact first.
-    pub(in crate::cli) fn address(&self) -> String {
-        let named = self.address.clone().or_else(|| std::env::var("CRABCACHE_ADDRESS").ok());
-        match named {
-            Some(port) if port.parse::<u16>().is_ok() => format!("127.0.0.1:{port}"),
-            named => named.unwrap_or_else(|| DEFAULT_ADDRESS.to_owned()),
-        }
+    /// The node at this address or URL.
+    pub(in crate::cli) fn new(address: &str, connect: &ConnectOptions) -> Target {
+        let (address, connect) = (Some(address.to_owned()), connect.clone());
+        Target { address, connect, json: true, endpoint: OnceLock::new() }
+    }
+
+    /// The node on a port of this machine that is known not to use TLS.
+    pub(in crate::cli) fn plain(port: u16) -> Target {
+        let url = Url { host: "127.0.0.1".into(), port: Some(port), ..Url::default() };
+        let connect = ConnectOptions::default();
+        let endpoint = Endpoint::without_tls(url, &connect, OptionNames::USUAL).into();
+        Target { address: None, connect, json: true, endpoint }
+    }
+
+    /// Where the node is, and how to connect and log in.
+    pub(in crate::cli) fn endpoint(&self) -> Result<&Endpoint, CallError> {
+        let endpoint = self.endpoint.get_or_init(|| {
+            let url = Url::of_option(&address_or_default(self.address.as_deref()))?;
+            Endpoint::new(url, &self.connect, OptionNames::USUAL)
+        });
+        endpoint.as_ref().map_err(|reason| CallError::Other(reason.clone()))
+    }
+
+    /// Whether connections use TLS.
+    pub(in crate::cli) fn is_tls(&self) -> bool {
+        self.endpoint().is_ok_and(|endpoint| endpoint.tls.is_some())
     }
 
     /// Sends a command on a new connection and returns the reply as text.
@@ -86,56 +111,68 @@ impl Target {
         self.call(&[&["CRABCACHE"], words].concat())
     }
 
-    /// These options, with the address of another node.
+    /// Another node, with the same credentials and TLS options.
     pub(in crate::cli) fn at(&self, address: &str) -> Target {
-        Target { address: Some(address.to_owned()), ..self.clone() }
+        let other = self.endpoint().map(|own| Endpoint { address: address.into(), ..own.clone() });
+        Target { endpoint: other.map_err(|error| error.to_string()).into(), ..self.clone() }
     }
 
-    /// The authentication token, if one was given.
+    /// The token that was given, unless it is the password of another user than `default`.
     pub(in crate::cli) fn token(&self) -> Result<Option<Secret>, CallError> {
-        let from_environment = || std::env::var("CRABCACHE_TOKEN").ok().map(Secret::new);
-        let Some(path) = &self.token_file else { return Ok(from_environment()) };
-        let read = Text::read(path);
-        let read = read.map_err(|e| CallError::Other(format!("{}: {e}", path.display())))?;
-        Ok(Some(Secret::new(read.text.trim())))
+        let Endpoint { user, password, .. } = self.endpoint()?;
+        let is_default = user.as_deref().is_none_or(|user| user == b"default");
+        let token = password.as_deref().filter(|_| is_default);
+        Ok(token.map(|token| Secret::new(String::from_utf8_lossy(token))))
     }
 
     /// Opens an authenticated connection.
     pub(in crate::cli) fn connect(&self, limits: ClientLimits) -> Result<Client, CallError> {
-        let address = self.address();
-        if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-            return Err(CallError::Other(format!(
-                "{address} has no port: give --address HOST:PORT, such as {DEFAULT_ADDRESS}"
-            )));
+        let endpoint = self.endpoint()?;
+        let mut client = Client::connect(endpoint, limits)?;
+        if endpoint.tls.is_none() && endpoint.password.is_some() {
+            // If TLS was only forgotten, this fails before the password is sent in plain text.
+            match client.call(&[b"PING"]) {
+                Err(ClientError::Refused(text)) if !ends_connection(&text) => {}
+                reply => drop(reply?),
+            }
         }
-        let mut client = Client::connect(&address, limits)?;
-        if let Some(token) = self.token()? {
-            client.authenticate(None, token.expose().as_bytes())?;
-        }
+        client.authenticate(endpoint)?;
         Ok(client)
     }
+}
+
+/// The address that an option or the environment names, or the default.
+pub(in crate::cli) fn address_or_default(option: Option<&str>) -> String {
+    let named = option.map(str::to_owned).or_else(|| std::env::var("CRABCACHE_ADDRESS").ok());
+    with_local_host(named.as_deref().unwrap_or(DEFAULT_ADDRESS))
+}
+
+fn address_advice(error: &io::Error) -> &'static str {
+    if Explained::is(error) { "" } else { ". Choose another node with --address HOST:PORT" }
 }
 
 /// Rewords an error reply for the command line.
 fn refusal(text: &str) -> String {
     let text = text.strip_prefix("ERR ").unwrap_or(text);
-    if text.starts_with("NOAUTH") || text.starts_with("WRONGPASS") {
-        let text = text.trim_end_matches('.');
-        return format!("{text}. Pass the token with --token-file FILE or CRABCACHE_TOKEN");
-    }
-    text.replace("FORCE", "--force")
+    OptionNames::USUAL.explain(&text.replace("FORCE", "--force"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::refusal;
+    use super::{ConnectOptions, Secret, Target};
 
     #[test]
-    fn authentication_error_names_the_option() {
-        assert_eq!(
-            refusal("NOAUTH Authentication required."),
-            "NOAUTH Authentication required. Pass the token with --token-file FILE or \
-             CRABCACHE_TOKEN"
-        );
+    fn other_nodes_get_the_credentials_of_the_url() {
+        let target = Target::new("redis://app:secret@a:1", &ConnectOptions::default()).at("b:2");
+        let endpoint = target.endpoint().unwrap();
+        assert_eq!(endpoint.address, "b:2");
+        assert_eq!(endpoint.auth_arguments(), [b"app".as_slice(), b"secret"]);
+    }
+
+    #[test]
+    fn password_of_a_user_is_no_token() {
+        let token = |url| Target::new(url, &ConnectOptions::default()).token().unwrap();
+        assert_eq!(token("redis://app:secret@a:1"), None);
+        assert_eq!(token("redis://default:secret@a:1"), Some(Secret::new("secret")));
     }
 }

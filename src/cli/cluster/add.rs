@@ -63,7 +63,7 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
         return Err(CallError::Other(format!(
             "{} belongs to a different cluster than {}",
             options.ca.display(),
-            options.target.address()
+            options.target.endpoint()?.address
         )));
     }
     let (id, out, is_its) = which(options, &status, &authority)?;

@@ -308,7 +308,8 @@ fn linger(watch: &mut Watch<'_>, target: &Target, id: u64) -> CallResult {
     watch.until(|status| {
         let Some(node) = status.node(id).filter(|node| node.up) else { return Progress::Done };
         let left = until.saturating_sub(now_ms()).div_ceil(1000);
-        let clients = node.address().and_then(|address| clients(&target.at(address)));
+        let address = node.address_for(target.is_tls());
+        let clients = address.and_then(|address| clients(&target.at(address)));
         match clients {
             Some(0) => Progress::Done,
             _ if left == 0 => Progress::Done,

@@ -91,6 +91,11 @@ pub(in crate::cli) struct Lag {
 pub(in crate::cli) struct Client {
     pub(in crate::cli) address: String,
     pub(in crate::cli) forward: bool,
+    /// Earlier versions have no TLS.
+    #[serde(default)]
+    tls: bool,
+    #[serde(default)]
+    listener: String,
 }
 
 /// A group that is moving: where it is, and where it should be.
@@ -193,6 +198,14 @@ impl Node {
     pub(in crate::cli) fn address(&self) -> Option<&str> {
         let first = self.clients.iter().find(|client| !client.forward);
         first.map(|client| client.address.as_str())
+    }
+
+    /// An address for commands to this node, with or without TLS.
+    pub(in crate::cli) fn address_for(&self, is_tls: bool) -> Option<&str> {
+        let fits =
+            |client: &&Client| client.tls == is_tls && !client.listener.ends_with("@sentinel");
+        let best = self.clients.iter().filter(fits).min_by_key(|client| client.forward);
+        best.map(|client| client.address.as_str())
     }
 
     /// How many of these slots have another primary, if the node reports its slots.

@@ -108,8 +108,8 @@ impl<'a> Watch<'a> {
                 match Status::of(&target) {
                     Ok(status) if status.cluster.is_some() => {
                         let all = status.nodes.iter().filter(|node| node.up);
-                        self.others =
-                            all.filter_map(|node| node.address()).map(str::to_owned).collect();
+                        let all = all.filter_map(|node| node.address_for(self.target.is_tls()));
+                        self.others = all.map(str::to_owned).collect();
                         return Ok(status);
                     }
                     Ok(_) => {}

@@ -252,7 +252,7 @@ pub(super) fn removed(port: u16) -> Option<Vec<u64>> {
 
 /// The node on this port of this machine.
 pub(super) fn target(port: u16) -> Target {
-    Target { address: Some(format!("127.0.0.1:{port}")), token_file: None, json: true }
+    Target::plain(port)
 }
 
 /// Why a node's cluster is not healthy, if the node reports a problem.

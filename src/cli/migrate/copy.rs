@@ -255,7 +255,10 @@ impl<'a> Copier<'a> {
             Outcome::Existed => report.existed += 1,
             Outcome::Gone => report.gone += 1,
             Outcome::Stop(side, text) => {
-                return Err(MigrateError::Fatal(format!("{side} refuses: {text}")));
+                return Err(MigrateError::Fatal(format!(
+                    "{side} refuses: {}",
+                    side.explain(&text)
+                )));
             }
             Outcome::Full(text) => {
                 report.fail(key, &kind, &text);

@@ -17,39 +17,34 @@ mod target;
 mod verify;
 
 use super::WRONG_USE;
+use super::client::ConnectOptions;
 use crate::wal::backup::{DatabaseMap, MapError, Renumbering};
 use clap::Args;
 use copy::Copier;
-use endpoint::Endpoint;
+use endpoint::SourceOptions;
 use inventory::{Plan, Route};
 use report::Report;
 use server::Side;
 use source::Source;
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use target::Target;
 
 /// Options of `migrate`.
 #[derive(Args, Debug)]
 pub(super) struct MigrateOptions {
-    /// Redis, Valkey, Dragonfly or CrabCache server to copy from: HOST:PORT, or a redis:// URL with
-    /// optional user, password and database. For a cluster, name any node.
+    /// Redis, Valkey, Dragonfly or CrabCache server to copy from: HOST:PORT, or a redis:// or
+    /// rediss:// URL with optional user, password and database. For a cluster, name any node.
     #[arg(long, value_name = "ADDRESS")]
     from: String,
-    /// CrabCache node to copy to, in the same forms. For a cluster, name any node [default:
-    /// CRABCACHE_ADDRESS, or 127.0.0.1:7001].
+    /// CrabCache node to copy to, in the same forms. For a cluster, name any node. The options for
+    /// login and TLS without "from" apply to it [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
     #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
-    /// User name for the source [default: the URL's, or CRABCACHE_FROM_USER].
-    #[arg(long, value_name = "NAME")]
-    from_user: Option<String>,
-    /// File that contains the source's password [default: the URL's, or CRABCACHE_FROM_PASSWORD].
-    #[arg(long, value_name = "FILE")]
-    from_password_file: Option<PathBuf>,
-    /// File that contains the target's token [default: the URL's password, or CRABCACHE_TOKEN].
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    source: SourceOptions,
+    #[command(flatten)]
+    target: ConnectOptions,
     /// Copy only keys that match this pattern, such as 'user:*'.
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
@@ -152,7 +147,7 @@ pub(super) fn run(options: &MigrateOptions) -> ExitCode {
 }
 
 fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateError> {
-    let (from, mut to) = (Endpoint::of_source(options)?, Endpoint::of_target(options)?);
+    let (from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
     let map = options.database_map(from.database, to.database.take())?;
     let mut source = Source::connect(from)?;
     let mut target = Target::connect(to)?;

@@ -2,9 +2,10 @@
 //! an idle connection, and names the side in every error.
 
 use super::MigrateError;
-use super::endpoint::{Endpoint, NO_TLS};
 use super::outcome::{KeyError, Outcome};
-use crate::cli::client::{Client, ClientError, ClientLimits, Reply};
+use crate::cli::client::{
+    Client, ClientError, ClientLimits, Endpoint, Explained, OptionNames, Reply, ends_connection,
+};
 use crate::cli::cluster::wait::pause;
 use crate::clock;
 use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
@@ -16,6 +17,13 @@ use std::fmt;
 pub(super) enum Side {
     Source,
     Target,
+}
+
+impl Side {
+    /// An error reply of this side, followed by what to do if it is about the login.
+    pub(super) fn explain(self, reply: &str) -> String {
+        if self == Side::Source { OptionNames::SOURCE } else { OptionNames::USUAL }.explain(reply)
+    }
 }
 
 impl fmt::Display for Side {
@@ -77,7 +85,8 @@ impl Server {
         &mut self,
         commands: impl IntoIterator<Item = C>,
     ) -> Result<Vec<Reply>, MigrateError> {
-        let mut client = match self.client.take().filter(Client::is_open) {
+        self.client.take_if(|client| !client.is_open());
+        let mut client = match self.client.take() {
             Some(client) => client,
             None => self.connect()?,
         };
@@ -155,7 +164,7 @@ impl Server {
     /// The error for a refused command without which nothing can be copied.
     pub(super) fn refused(&self, command: &str, error: ClientError) -> MigrateError {
         let ClientError::Refused(text) = error else { return self.lost(error) };
-        let message = format!("{self} refuses {command}: {text}");
+        let message = format!("{self} refuses {command}: {}", self.side.explain(&text));
         match Outcome::of_error(self.side, &text) {
             Outcome::Retry(_) => MigrateError::Interrupted(self.side, message),
             _ => MigrateError::Fatal(message),
@@ -172,8 +181,11 @@ impl Server {
     }
 
     fn connect(&mut self) -> Result<Client, MigrateError> {
-        let connected = Client::connect(&self.endpoint.address, ClientLimits::TRANSFER);
+        let connected = Client::connect(&self.endpoint, ClientLimits::TRANSFER);
         let mut client = connected.map_err(|error| match error {
+            ClientError::Io(_, error) if Explained::is(&error) => {
+                MigrateError::Fatal(format!("cannot connect to {self}: {error}"))
+            }
             ClientError::Io(_, error) => {
                 MigrateError::Interrupted(self.side, format!("cannot connect to {self}: {error}"))
             }
@@ -208,36 +220,32 @@ impl Server {
 
     /// Checks that the server speaks RESP before it gets the password.
     fn log_in(&self, client: &mut Client) -> Result<(), MigrateError> {
-        let Endpoint { user, password, .. } = &self.endpoint;
+        let is_anonymous = self.endpoint.auth_arguments().is_empty();
         match client.call(&[b"PING"]) {
-            Err(ClientError::Refused(text)) if text.starts_with("NOAUTH") && password.is_none() => {
+            Err(ClientError::Refused(text)) if text.starts_with("NOAUTH") && is_anonymous => {
                 return Err(self.unauthenticated(&text));
             }
-            Err(ClientError::Refused(text))
-                if text.starts_with("DENIED") || text.starts_with("ERR max number") =>
-            {
+            Err(ClientError::Refused(text)) if ends_connection(&text) => {
                 return Err(MigrateError::Fatal(format!("{self} refuses the connection: {text}")));
             }
             Ok(_) | Err(ClientError::Refused(_)) => {}
-            Err(ClientError::Io(..) | ClientError::Protocol) => {
-                let message = format!("{self} did not reply to PING. Is this a TLS port? {NO_TLS}");
-                return Err(MigrateError::Fatal(message));
+            Err(ClientError::Io(_, error)) => {
+                return Err(MigrateError::Fatal(format!("cannot connect to {self}: {error}")));
+            }
+            Err(ClientError::Protocol) => {
+                return Err(MigrateError::Fatal(format!(
+                    "{self} does not speak the Redis protocol"
+                )));
             }
         }
-        let Some(password) = password else { return Ok(()) };
-        client.authenticate(user.as_deref(), password).map_err(|error| match error {
+        client.authenticate(&self.endpoint).map_err(|error| match error {
             ClientError::Refused(text) => self.unauthenticated(&text),
             error => self.lost(error),
         })
     }
 
     fn unauthenticated(&self, text: &str) -> MigrateError {
-        let advice = match self.side {
-            Side::Source => "password in the URL, --from-password-file or CRABCACHE_FROM_PASSWORD",
-            Side::Target => "token in the URL, --token-file or CRABCACHE_TOKEN",
-        };
-        let text = text.trim_end_matches('.');
-        MigrateError::Fatal(format!("cannot log in to {self}: {text}. Check the {advice}"))
+        MigrateError::Fatal(format!("cannot log in to {self}: {}", self.side.explain(text)))
     }
 }
 

@@ -1,11 +1,10 @@
 //! The servers that hold the source's keys: the named one, or the primaries of its cluster.
 
 use super::MigrateError;
-use super::endpoint::Endpoint;
 use super::inventory::Route;
 use super::report::Report;
 use super::server::{Info, Server, Side};
-use crate::cli::client::{ClientError, Reply};
+use crate::cli::client::{ClientError, Endpoint, Reply};
 use crate::limits::operators::MIGRATE_SCAN_KEYS;
 use std::collections::BTreeSet;
 

@@ -1,11 +1,10 @@
 //! The CrabCache node that receives the keys, and the limits that it sets.
 
 use super::MigrateError;
-use super::endpoint::Endpoint;
 use super::outcome::Outcome;
 use super::report::Report;
 use super::server::{Server, Side};
-use crate::cli::client::Reply;
+use crate::cli::client::{Endpoint, Reply};
 use crate::clock;
 use crate::limits::operators::{MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_REPLICA_WAIT_MS};
 use crate::limits::{VALUE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};

@@ -235,7 +235,6 @@ fn urls_carry_credentials_that_are_never_printed() {
         (wrong.as_str(), to.as_str(), 1, "cannot log in to the source"),
         (from, &to, 1, "cannot log in to the source"),
         (&good, &wrong, 1, "cannot log in to the target"),
-        (&good.replace("redis:", "rediss:"), &to, 2, "TLS is not supported"),
         (&format!("{good}/one"), &to, 2, "not a number"),
         (&good, &format!("redis://:s3cret@{to}/1"), 2, "--map 0=1"),
     ] {
@@ -247,5 +246,5 @@ fn urls_carry_credentials_that_are_never_printed() {
 fn port_that_closes_at_once_may_be_tls() {
     let (_node, to, _) = start_node(&[]);
     let from = proxy(&to, |_| Action::Close);
-    migrate(&from, &to, &[]).expect(1, &["the source", "TLS is not supported"]).expect_no("again");
+    migrate(&from, &to, &[]).expect(1, &["the source", "use --from-tls"]).expect_no("again");
 }

@@ -6,4 +6,4 @@ mod large_keys;
 mod migrate;
 mod migrate_command;
 mod restore;
-mod support;
+pub(crate) mod support;

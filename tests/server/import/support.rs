@@ -11,15 +11,15 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 /// A running `redis-server`; ends with the test.
-pub(super) struct Redis {
+pub(crate) struct Redis {
     process: Child,
-    pub(super) address: String,
+    pub(crate) address: String,
     directory: tempfile::TempDir,
 }
 
 impl Redis {
     /// Starts one with these options, or says that there is none.
-    pub(super) fn start(options: &str) -> Option<Redis> {
+    pub(crate) fn start(options: &str) -> Option<Redis> {
         let (directory, port) = (tempfile::tempdir().expect("a directory"), ports::free_port());
         let mut command = Command::new("redis-server");
         command.args(["--port", &port.to_string(), "--save", "", "--bind", "127.0.0.1"]);
@@ -34,11 +34,11 @@ impl Redis {
         Some(Redis { process, address: format!("127.0.0.1:{port}"), directory })
     }
 
-    pub(super) fn connect(&self) -> Connection {
+    pub(crate) fn connect(&self) -> Connection {
         Connection::to(&self.address)
     }
 
-    pub(super) fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
     }
 }
@@ -51,17 +51,17 @@ impl Drop for Redis {
 }
 
 /// Starts a node, and returns it with its address and a connection.
-pub(super) fn start_node(settings: &[&str]) -> (Node, String, Connection) {
+pub(crate) fn start_node(settings: &[&str]) -> (Node, String, Connection) {
     let node = Node::start(settings);
     let address = node.address().to_string();
     let connection = Connection::to(&address);
     (node, address, connection)
 }
 
-pub(super) struct Connection(::redis::Connection);
+pub(crate) struct Connection(::redis::Connection);
 
 impl Connection {
-    pub(super) fn to(address: &str) -> Connection {
+    pub(crate) fn to(address: &str) -> Connection {
         let client = ::redis::Client::open(format!("redis://{address}")).expect("an address");
         let connection = client.get_connection().expect("a connection");
         connection.set_read_timeout(Some(PATIENCE)).expect("a socket");
@@ -70,13 +70,13 @@ impl Connection {
 
     /// Runs a command whose words are separated by spaces.
     #[track_caller]
-    pub(super) fn get<T: FromRedisValue>(&mut self, line: &str) -> T {
+    pub(crate) fn get<T: FromRedisValue>(&mut self, line: &str) -> T {
         self.get_with(line, &[])
     }
 
     /// The same, with further arguments.
     #[track_caller]
-    pub(super) fn get_with<T: FromRedisValue>(&mut self, line: &str, more: &[&[u8]]) -> T {
+    pub(crate) fn get_with<T: FromRedisValue>(&mut self, line: &str, more: &[&[u8]]) -> T {
         let mut command = ::redis::Cmd::new();
         command.arg(line.split(' ').collect::<Vec<_>>()).arg(more);
         command.query(&mut self.0).unwrap_or_else(|error| panic!("{line}: {error}"))
@@ -84,7 +84,7 @@ impl Connection {
 
     /// Runs such commands in one pipeline.
     #[track_caller]
-    pub(super) fn run(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) {
+    pub(crate) fn run(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) {
         let mut pipeline = ::redis::pipe();
         for line in lines {
             let mut command = ::redis::Cmd::new();
@@ -95,12 +95,12 @@ impl Connection {
     }
 
     /// A number of INFO.
-    pub(super) fn info(&mut self, name: &str) -> u64 {
+    pub(crate) fn info(&mut self, name: &str) -> u64 {
         self.get::<::redis::InfoDict>("INFO").get(name).expect("a field of INFO")
     }
 
     /// The value of a key, without the times that a stream's groups record.
-    pub(super) fn value(&mut self, key: &str) -> ::rdb::Value {
+    pub(crate) fn value(&mut self, key: &str) -> ::rdb::Value {
         let mut value = ::rdb::load(&self.get::<Vec<u8>>(&format!("DUMP {key}"))).expect(key);
         value.sort();
         if let ::rdb::Value::Stream(stream) = &mut value {
@@ -114,7 +114,7 @@ impl Connection {
 
     /// Asserts that both servers have the same keys with the same values.
     #[track_caller]
-    pub(super) fn assert_same(&mut self, other: &mut Connection) {
+    pub(crate) fn assert_same(&mut self, other: &mut Connection) {
         let (mut keys, mut others): (Vec<String>, Vec<String>) =
             (self.get("KEYS *"), other.get("KEYS *"));
         keys.sort();
@@ -125,7 +125,7 @@ impl Connection {
 }
 
 /// Bytes that do not compress.
-pub(super) fn noise(length: usize) -> Vec<u8> {
+pub(crate) fn noise(length: usize) -> Vec<u8> {
     let mut state = length as u64;
     let next = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -135,21 +135,21 @@ pub(super) fn noise(length: usize) -> Vec<u8> {
 }
 
 /// What a proxy does with a command.
-pub(super) enum Action {
+pub(crate) enum Action {
     Forward,
     Reply(String),
     Close,
 }
 
 impl Action {
-    pub(super) fn bulk(text: &str) -> Action {
+    pub(crate) fn bulk(text: &str) -> Action {
         Action::Reply(format!("${}\r\n{text}\r\n", text.len()))
     }
 }
 
 /// Starts a proxy for `upstream` and returns its address. `intercept` receives the start of each
 /// command as a line.
-pub(super) fn proxy(
+pub(crate) fn proxy(
     upstream: &str,
     intercept: impl FnMut(&str) -> Action + Send + 'static,
 ) -> String {
@@ -200,22 +200,27 @@ fn read_value(from: &mut impl BufRead, out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// The exit code and the output of the binary.
-pub(super) struct Run {
+pub(crate) struct Run {
     code: Option<i32>,
-    pub(super) output: String,
+    pub(crate) output: String,
 }
 
 impl Run {
-    pub(super) fn of(words: &[&str]) -> Run {
+    pub(crate) fn of(words: &[&str]) -> Run {
+        Run::with_environment(words, &[])
+    }
+
+    pub(crate) fn with_environment(words: &[&str], variables: &[(&str, &str)]) -> Run {
         let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-        let out = command.args(words).env_clear().output().expect("the binary runs");
+        command.args(words).env_clear().envs(variables.iter().copied());
+        let out = command.output().expect("the binary runs");
         let output = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
         Run { code: out.status.code(), output }
     }
 
     /// Asserts the exit code, and that the output contains all of `texts`.
     #[track_caller]
-    pub(super) fn expect(self, code: i32, texts: &[&str]) -> Run {
+    pub(crate) fn expect(self, code: i32, texts: &[&str]) -> Run {
         assert_eq!(self.code, Some(code), "{}", self.output);
         texts
             .iter()
@@ -224,12 +229,12 @@ impl Run {
     }
 
     #[track_caller]
-    pub(super) fn expect_no(self, text: &str) -> Run {
+    pub(crate) fn expect_no(self, text: &str) -> Run {
         assert!(!self.output.contains(text), "{text}: {}", self.output);
         self
     }
 }
 
-pub(super) fn migrate(from: &str, to: &str, options: &[&str]) -> Run {
+pub(crate) fn migrate(from: &str, to: &str, options: &[&str]) -> Run {
     Run::of(&[&["migrate", "--from", from, "--to", to], options].concat())
 }

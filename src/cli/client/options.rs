@@ -1,0 +1,102 @@
+//! The options for TLS and login that all commands share, and their environment variables.
+
+use clap::Args;
+use std::path::PathBuf;
+
+/// How to use TLS. The names are those of redis-cli.
+#[derive(Args, Clone, Debug, Default)]
+pub(in crate::cli) struct TlsOptions {
+    /// Connect with TLS; implied by a rediss:// URL and by --cacert, --cert, --key and --sni
+    /// [default: CRABCACHE_TLS].
+    #[arg(long)]
+    pub(in crate::cli) tls: bool,
+    /// CA certificates (PEM) that verify the server [default: CRABCACHE_CACERT, or the system's].
+    #[arg(long, value_name = "FILE")]
+    pub(in crate::cli) cacert: Option<PathBuf>,
+    /// Client certificate (PEM) [default: CRABCACHE_CERT].
+    #[arg(long, value_name = "FILE")]
+    pub(in crate::cli) cert: Option<PathBuf>,
+    /// Private key (PEM) of the client certificate [default: CRABCACHE_KEY, or the --cert file].
+    #[arg(long, value_name = "FILE")]
+    pub(in crate::cli) key: Option<PathBuf>,
+    /// Name for which the server's certificate must be valid [default: CRABCACHE_SNI, or the host].
+    #[arg(long, value_name = "NAME")]
+    pub(in crate::cli) sni: Option<String>,
+}
+
+/// How to connect and log in.
+#[derive(Args, Clone, Debug, Default)]
+pub(in crate::cli) struct ConnectOptions {
+    /// User to log in as [default: the URL's, or CRABCACHE_USER].
+    #[arg(long, value_name = "NAME")]
+    pub(in crate::cli) user: Option<String>,
+    /// File that contains the token or the user's password [default: the URL's password, or
+    /// CRABCACHE_TOKEN].
+    #[arg(long, value_name = "FILE")]
+    pub(in crate::cli) token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(in crate::cli) tls: TlsOptions,
+}
+
+/// What the options and variables for one server are called.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli) struct OptionNames {
+    /// The start of each option, such as `--`.
+    pub(super) flag: &'static str,
+    /// The start of each environment variable.
+    pub(super) variable: &'static str,
+    pub(super) password_flag: &'static str,
+    pub(super) password_variable: &'static str,
+}
+
+impl OptionNames {
+    /// For every server except the source of a migration.
+    pub(in crate::cli) const USUAL: OptionNames = OptionNames {
+        flag: "--",
+        variable: "CRABCACHE_",
+        password_flag: "--token-file",
+        password_variable: "CRABCACHE_TOKEN",
+    };
+
+    /// For the source of a migration.
+    pub(in crate::cli) const SOURCE: OptionNames = OptionNames {
+        flag: "--from-",
+        variable: "CRABCACHE_FROM_",
+        password_flag: "--from-password-file",
+        password_variable: "CRABCACHE_FROM_PASSWORD",
+    };
+
+    /// The value of the variable whose name ends in `name`, unless it is empty.
+    pub(super) fn read(self, name: &str) -> Option<String> {
+        std::env::var(format!("{}{name}", self.variable)).ok().filter(|value| !value.is_empty())
+    }
+}
+
+impl TlsOptions {
+    /// Whether the options or the environment ask for TLS. Files that only the environment names
+    /// do not, so that they can stay exported.
+    pub(super) fn is_requested(&self, names: OptionNames) -> Result<bool, String> {
+        let has_file = self.cacert.is_some() || self.cert.is_some() || self.key.is_some();
+        if self.tls || has_file || self.sni.is_some() {
+            return Ok(true);
+        }
+        match names.read("TLS").map(|value| value.to_ascii_lowercase()).as_deref() {
+            Some("1" | "true" | "yes") => Ok(true),
+            Some("0" | "false" | "no") | None => Ok(false),
+            Some(_) => Err(format!("{}TLS: expected true or false", names.variable)),
+        }
+    }
+
+    /// These options, with the missing ones taken from the environment.
+    pub(super) fn or_environment(&self, names: OptionNames) -> TlsOptions {
+        let path = |name| names.read(name).map(PathBuf::from);
+        TlsOptions {
+            tls: self.tls,
+            cacert: self.cacert.clone().or_else(|| path("CACERT")),
+            cert: self.cert.clone().or_else(|| path("CERT")),
+            // The environment's key belongs to the environment's certificate.
+            key: self.key.clone().or_else(|| path("KEY").filter(|_| self.cert.is_none())),
+            sni: self.sni.clone().or_else(|| names.read("SNI")),
+        }
+    }
+}
