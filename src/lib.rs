@@ -34,6 +34,8 @@ pub mod folder;
 #[doc(hidden)]
 pub mod forward;
 #[doc(hidden)]
+pub mod guard;
+#[doc(hidden)]
 pub mod http;
 #[doc(hidden)]
 pub mod limits;

@@ -5,6 +5,7 @@ pub mod acl;
 pub mod board;
 mod buffers;
 pub mod commands;
+pub mod connections;
 mod control;
 pub mod files;
 mod forward;

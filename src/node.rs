@@ -2,6 +2,7 @@
 
 mod admin;
 mod call_thread;
+mod certificates;
 mod cluster;
 mod copies;
 mod error;
@@ -27,31 +28,32 @@ mod vote;
 use crate::acl::Acl;
 use crate::clock;
 use crate::command::spec;
-use crate::config::{Config, WalPolicy};
+use crate::config::{Config, Port, WalPolicy};
 use crate::dispatch::{
-    Buffers, Entrance, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
+    Buffers, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
 };
 use crate::engine::{self, Engine, EngineOptions, StatsReader};
-use crate::http::{self, HttpServer, HttpState};
+use crate::guard::Guard;
+use crate::http::{self, HttpAccess, HttpServer, HttpState};
 use crate::limits;
 use crate::messages::{Channels, Events, Tracking};
 use crate::metrics::{CommandIndex, Commands, Metrics};
 use crate::nonblocking::NonBlocking;
 use crate::script::Scripting;
-use crate::security::requires_password;
+use crate::security::{self, requires_password};
 use crate::server::stored_users;
 use crate::server::{Dashboard, Identity, Server};
 use crate::wal::files::{Files, SystemFiles};
 use crate::wal::log::Log;
 use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{
-    self, Clients, DemandMeter, Elastic, HotKeys, Inboxes, Latency, Load, Others, Shared, Slowlog,
-    WorkerOptions,
+    self, Clients, DemandMeter, Elastic, Handshakes, HotKeys, Inboxes, Latency, Load, Others,
+    Shared, Slowlog, WorkerOptions,
 };
 use ::cluster::node::Protocols;
 use cluster::{Cluster, Membership};
 pub use error::NodeError;
-use listen::Doors;
+use listen::{Doors, Ports};
 use maintenance::Maintenance;
 use memory::Preparer;
 use signals::Signals;
@@ -104,6 +106,7 @@ impl Environment {
 /// # Errors
 /// Why it did not start, or ended otherwise.
 pub fn run(config: Config, file: Option<&Path>) -> Result<(), NodeError> {
+    security::disable_core_dumps();
     let environment = Environment::new(&config);
     run_with(config, file, environment, |_, _| {})
 }
@@ -122,17 +125,18 @@ pub fn run_with(
     let Environment { files, clustered, protocols } = environment;
     let workers = config.server.worker_count();
     let budget = files::divide(&mut config, clustered, workers)?;
-    let doors = listen::open(&config, clustered, workers)?;
-    let Doors { by_worker, addresses, entrances, announced } = doors;
+    let Doors { by_worker, addresses, mut ports, announced } =
+        listen::open(&config, clustered, workers)?;
     let address = addresses.first().copied().unwrap_or((config.server.bind, 0).into());
 
     // Signals are ours before anybody can know that the node is there.
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let mut signals = Signals::new(&runtime)?;
-    let membership = Membership::load(&config, protocols)?;
+    let membership = Membership::load(&config, protocols, &mut ports.certificates)?;
     let hash_seed = membership.as_ref().map_or_else(clock::random_u64, Membership::hash_seed);
     let acl = users(&config, clustered)?;
-    let shared = Arc::new(share(&config, workers, entrances, hash_seed, acl));
+    let shared = Arc::new(share(&config, workers, ports, hash_seed, acl));
+    certificates::keep_current(&runtime, &shared.certificates)?;
     let ready = Arc::new(AtomicBool::new(false));
     prepared(&shared, &addresses);
     let storage = Storage::open(&config, files)?.map(Arc::new);
@@ -312,13 +316,7 @@ fn users(config: &Config, clustered: bool) -> Result<Acl, NodeError> {
 }
 
 /// Creates the state shared by all workers.
-fn share(
-    config: &Config,
-    workers: usize,
-    entrances: Arc<[Entrance]>,
-    hash_seed: u64,
-    acl: Acl,
-) -> Shared {
+fn share(config: &Config, workers: usize, ports: Ports, hash_seed: u64, acl: Acl) -> Shared {
     let memory = &config.memory;
     let shards = match memory.shards {
         0 => engine::suitable_shards(
@@ -380,7 +378,10 @@ fn share(
         hot: HotKeys::default(),
         load: Load::new(workers, config.server.elastic),
         inboxes: Inboxes::new(workers),
-        entrances,
+        entrances: ports.entrances,
+        handshakes: Handshakes::new(ports.transports),
+        certificates: Arc::new(ports.certificates),
+        guard: Arc::new(Guard::new(&config.guard)),
         others: Others::default(),
     }
 }
@@ -413,7 +414,9 @@ fn start_http(
         redis_compat: config.metrics.redis_compat,
         board,
     };
-    Ok(Some(http::serve_at_most(listener, state, connections)?))
+    let tls = shared.certificates.client().filter(|_| config.tls.is_enabled_on(Port::Http));
+    let access = HttpAccess { guard: shared.guard.clone(), tls: tls.cloned() };
+    Ok(Some(http::serve_at_most(listener, state, connections, access)?))
 }
 
 /// Lets the node note its numbers for the dashboard, also while it loads.
@@ -449,6 +452,7 @@ fn start_workers(
     ending: &watch::Receiver<bool>,
     thread: mpsc::Sender<(usize, libc::pid_t)>,
 ) -> io::Result<Vec<Thread>> {
+    Handshakes::start(shared)?;
     let start = |(index, listeners)| {
         let options = WorkerOptions {
             index,

@@ -23,6 +23,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("script", &["engine", "command", "clock", "folder", "limits"]),
     ("config", &["acl", "engine", "folder", "limits"]),
     ("wal", &["config", "engine", "command", "metrics", "clock", "folder", "limits"]),
+    ("guard", &["config", "clock", "limits"]),
     ("security", &["config", "clock", "folder"]),
     ("peer", &["security", "clock", "limits"]),
     ("control", &["peer", "security", "clock", "folder", "nonblocking", "limits"]),
@@ -62,7 +63,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "worker",
         &[
             "acl", "dispatch", "wal", "security", "config", "messages", "script", "engine", "resp",
-            "command", "metrics", "clock", "spare", "limits",
+            "command", "metrics", "clock", "spare", "limits", "guard",
         ],
     ),
     (
@@ -72,12 +73,26 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "command", "vitals", "metrics", "clock", "limits",
         ],
     ),
-    ("http", &["wal", "engine", "vitals", "metrics", "spare", "nonblocking", "limits"]),
+    (
+        "http",
+        &[
+            "guard",
+            "security",
+            "wal",
+            "engine",
+            "vitals",
+            "metrics",
+            "spare",
+            "nonblocking",
+            "limits",
+        ],
+    ),
     (
         "node",
         &[
             "acl",
             "control",
+            "guard",
             "http",
             "server",
             "worker",

@@ -88,6 +88,16 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations: {summary: "Nodes differ in eviction policy or quotas", playbook: "policies_differ"}
+      - alert: CrabCertificateInvalid
+        expr: max by (instance) (crabcache_finding{code="certificate_invalid"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} cannot reload a certificate", playbook: "certificate_invalid"}
+      - alert: CrabCertificateExpires
+        expr: crabcache_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: "The {{ $labels.purpose }} certificate of {{ $labels.instance }} expires within 14 days", playbook: "CrabCertificateExpires"}
       - alert: CrabHitsFell
         expr: job:crabcache_hit_ratio:30m < 0.8 * (job:crabcache_hit_ratio:30m offset 1d) and on (job) sum by (job) (rate(crabcache_evictions_total[30m])) > 0
         for: 15m

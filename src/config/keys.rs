@@ -4,8 +4,10 @@
 use super::Config;
 use super::cluster::{Hosts, Name};
 use super::databases::ByDatabase;
+use super::guard::Networks;
 use super::listeners::{Endpoint, Listeners};
 use super::sentinel::Masters;
+use super::tls::Ports;
 use super::users::{Password, UserList};
 use super::value::{
     Address, Expected, Flag, Folder, Kind, Letters, Number, Raw, Secrets, Setting, Size, Time, Word,
@@ -153,6 +155,18 @@ pub static KEYS: &[Key] = &[
     key!(server.tcp_keepalive, Live, Time, ()),
     key!(sentinel.masters, AtStart, Masters, ()),
     key!(sentinel.require_auth, AtStart, Flag, ()),
+    key!(tls.port, AtStart, Number, 0..=65535),
+    key!(tls.advertise, AtStart, Endpoint, ()),
+    key!(tls.enable_on, AtStart, Ports, ()),
+    key!(tls.cert, AtStart, Folder, ()),
+    key!(tls.key, AtStart, Folder, ()),
+    key!(tls.ca, AtStart, Folder, ()),
+    key!(tls.clients, AtStart, Word, ()),
+    key!(tls.users, AtStart, Word, ()),
+    key!(guard.allow, Live, Networks, ()),
+    key!(guard.deny, Live, Networks, ()),
+    key!(guard.connections_per_address, Live, Number, 0..=limits::CLIENTS_MAX as u64),
+    key!(guard.trusted_proxies, Live, Networks, ()),
     key!(http.bind, AtStart, Address, ()),
     key!(http.port, AtStart, Number, 0..=65535),
     key!(memory.max_memory, Live, Size, limits::MAX_MEMORY_BYTES_MIN..=u64::MAX),

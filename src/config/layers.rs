@@ -30,6 +30,8 @@ pub(super) fn load(
     }
     config.wal.check(&config.data)?;
     config.cluster.check()?;
+    config.check_tls()?;
+    config.check_guard()?;
     config.check_listeners()?;
     config.users().map_err(|reason| ConfigError::Together { reason })?;
     Ok(config)

@@ -4,7 +4,7 @@
 use super::cluster::{host_and_port, without_brackets};
 use super::sentinel::pinned_database;
 use super::value::{Expected, Kind, Raw, Setting, Words};
-use super::{Config, ConfigError, Server, machine};
+use super::{Config, ConfigError, Port, Server, machine};
 use crate::limits;
 use ::cluster::database::{Database, Numbering};
 use ::cluster::node::ClientAddress;
@@ -34,6 +34,10 @@ pub struct Listener {
     pub forward: bool,
     /// What it offers.
     pub service: Service,
+    /// Whether its connections speak TLS.
+    pub tls: bool,
+    /// Whether its connections come from proxies and begin with a PROXY header.
+    pub proxy: bool,
     /// The setting that says where it listens.
     setting: &'static str,
 }
@@ -97,6 +101,13 @@ const FORWARD: &str = "forward";
 const STANDALONE_PORT: &str = "server.standalone_port";
 /// Separates name and service in a registered name. No configured name contains it.
 const SERVICE_MARK: char = '@';
+/// Follows the name of a TLS listener in its registered name. No configured name contains it.
+const TLS_MARK: &str = "+tls";
+
+/// Whether the listener with this [registered name](Listener::registered_name) speaks TLS.
+pub fn is_tls_listener(registered_name: &str) -> bool {
+    registered_name.contains(TLS_MARK)
+}
 
 impl Listener {
     /// The setting that says where it listens.
@@ -104,13 +115,14 @@ impl Listener {
         self.setting
     }
 
-    /// The name by which nodes match their listeners. It includes the service, so that a listener
-    /// never matches one with the same name that offers something else.
+    /// The name by which nodes match their listeners. It includes TLS and the service, so that a
+    /// listener never matches one with the same name that offers something else.
     pub fn registered_name(&self) -> String {
+        let name = format!("{}{}", self.name, if self.tls { TLS_MARK } else { "" });
         match self.service {
-            Service::Cluster => self.name.clone(),
-            Service::Standalone(database) => format!("{}{SERVICE_MARK}{database}", self.name),
-            Service::Sentinel => format!("{}{SERVICE_MARK}sentinel", self.name),
+            Service::Cluster => name,
+            Service::Standalone(database) => format!("{name}{SERVICE_MARK}{database}"),
+            Service::Sentinel => format!("{name}{SERVICE_MARK}sentinel"),
         }
     }
 
@@ -146,6 +158,8 @@ impl Config {
             advertise,
             forward: name != MAIN,
             service,
+            tls: self.is_tls(setting),
+            proxy: false,
             setting,
         };
         let is_on = |port| clustered && port != 0;
@@ -160,6 +174,10 @@ impl Config {
             all.push(at(FORWARD, "server.forward_port", port, advertise, Service::Cluster));
         }
         all.extend(server.listeners.iter().cloned());
+        if self.tls.port != 0 {
+            let advertise = or_main_host(&self.tls.advertise);
+            all.push(at(MAIN, "tls.port", self.tls.port, advertise, Service::Cluster));
+        }
         if is_on(server.sentinel_port) {
             let (port, advertise) =
                 (server.sentinel_port, or_main_host(&server.sentinel_advertise));
@@ -171,6 +189,17 @@ impl Config {
             all.push(at("standalone", STANDALONE_PORT, server.standalone_port, advertise, service));
         }
         all
+    }
+
+    /// Whether the port with this setting speaks TLS.
+    fn is_tls(&self, setting: &str) -> bool {
+        match setting {
+            "server.port" => self.tls.is_enabled_on(Port::Main),
+            "server.forward_port" => self.tls.is_enabled_on(Port::Forward),
+            "server.sentinel_port" => self.tls.is_enabled_on(Port::Sentinel),
+            STANDALONE_PORT => self.tls.is_enabled_on(Port::Standalone),
+            other => other == "tls.port",
+        }
     }
 
     /// Whether this is the default standalone port, without which the node starts if it is in use.
@@ -212,7 +241,7 @@ pub(super) struct Listeners;
 const ENDPOINT: &str = "a host, or host:port, such as \"cache1.example\" or \"127.0.0.1:7001\"";
 const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
     address and port; optionally advertise and host:port; optionally one of forward, sentinel, \
-    or database and a number from 1 to 16)";
+    or database and a number from 1 to 16; optionally tls; optionally proxy)";
 
 /// Whether the text can be announced as a host name or address.
 fn is_host(text: &str) -> bool {
@@ -260,6 +289,8 @@ impl Listener {
             advertise: Advertised::default(),
             forward: false,
             service: Service::Cluster,
+            tls: false,
+            proxy: false,
             setting: "server.listeners",
         };
         while let Some(word) = words.next() {
@@ -271,6 +302,8 @@ impl Listener {
                 "sentinel" if is_plain => listener.service = Service::Sentinel,
                 "advertise" => listener.advertise = Advertised::parse(words.next()?)?,
                 "forward" => listener.forward = true,
+                "tls" => listener.tls = true,
+                "proxy" => listener.proxy = true,
                 _ => return None,
             }
         }
@@ -289,7 +322,9 @@ impl fmt::Display for Listener {
             Service::Cluster => f.write_str(if self.forward { " forward" } else { "" }),
             Service::Standalone(database) => write!(f, " database {database}"),
             Service::Sentinel => f.write_str(" sentinel"),
-        }
+        }?;
+        f.write_str(if self.tls { " tls" } else { "" })?;
+        f.write_str(if self.proxy { " proxy" } else { "" })
     }
 }
 
@@ -346,6 +381,7 @@ mod tests {
             "six [::1]:7201 advertise [fe80::1]:80",
             "billing 0.0.0.0:6380 database 3",
             "watch 0.0.0.0:26379 advertise localhost sentinel",
+            "balanced 0.0.0.0:7601 forward tls proxy",
         ] {
             assert_eq!(shown(text).as_deref(), Some(text));
         }

@@ -4,6 +4,7 @@
 mod cluster;
 mod databases;
 mod error;
+mod guard;
 mod keys;
 mod layers;
 mod listeners;
@@ -13,6 +14,7 @@ mod rewrite;
 mod secret;
 mod sentinel;
 mod text;
+mod tls;
 mod users;
 mod value;
 mod wal;
@@ -21,13 +23,15 @@ pub use ::cluster::control::{Join, Replication};
 pub use cluster::{Cluster, host_and_port, without_brackets};
 pub use databases::Databases;
 pub use error::{ConfigError, Place};
+pub use guard::Guard;
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
-pub use listeners::{Advertised, Clients, Listener, Routing, Service};
+pub use listeners::{Advertised, Clients, Listener, Routing, Service, is_tls_listener};
 pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;
 pub use sentinel::{Master, Sentinel};
 pub use text::{Text, TextError};
+pub use tls::{CertificateUsers, ClientCertificates, Port, Tls};
 pub use users::read_acl_file;
 pub use value::{Setting, format_duration, format_size, parse_duration, parse_size, plural};
 pub use wal::{Data, OnError, Wal, WalPolicy};
@@ -50,6 +54,10 @@ pub struct Config {
     pub clients: Clients,
     /// Section `sentinel`: what the Sentinel port offers.
     pub sentinel: Sentinel,
+    /// Section `tls`: TLS for clients.
+    pub tls: Tls,
+    /// Section `guard`: limits on clients by their address.
+    pub guard: Guard,
     /// Section `http`: metrics and health.
     pub http: Http,
     /// Section `memory`: memory limit and eviction.

@@ -2,7 +2,9 @@
 //! settings that are fixed here. Knows names and formats; `keys` knows the values.
 
 use super::value::{Raw, parse_size};
-use super::{Config, Effective, KEYS, Key, Level, MaxMemory, WalPolicy};
+use super::{
+    CertificateUsers, ClientCertificates, Config, Effective, KEYS, Key, Level, MaxMemory, WalPolicy,
+};
 use crate::engine::{Policy, glob_match};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
 
@@ -94,7 +96,12 @@ static NAMES: &[(&str, Meaning)] = &[
     ("slave-read-only", Fixed("yes")),
     ("slaveof", Fixed("")),
     ("stop-writes-on-bgsave-error", Fixed("no")),
-    ("tls-port", Fixed("0")),
+    ("tls-port", Ours("tls.port", Form::Plain)),
+    ("tls-cert-file", Ours("tls.cert", Form::Text)),
+    ("tls-key-file", Ours("tls.key", Form::Text)),
+    ("tls-ca-cert-file", Ours("tls.ca", Form::Text)),
+    ("tls-auth-clients", Derived(|config| auth_clients(config.tls.clients).into())),
+    ("tls-auth-clients-user", Derived(|config| auth_clients_user(config.tls.users).into())),
     ("unixsocket", Fixed("")),
     // The limits by which OBJECT ENCODING names an encoding. Collections have their own format.
     ("hash-max-listpack-entries", Fixed("512")),
@@ -343,6 +350,22 @@ fn yes_no(is: bool) -> &'static str {
     if is { "yes" } else { "no" }
 }
 
+fn auth_clients(clients: ClientCertificates) -> &'static str {
+    match clients {
+        ClientCertificates::None => "no",
+        ClientCertificates::Optional => "optional",
+        ClientCertificates::Required => "yes",
+    }
+}
+
+fn auth_clients_user(users: CertificateUsers) -> &'static str {
+    match users {
+        CertificateUsers::Off => "off",
+        CertificateUsers::CommonName => "CN",
+        CertificateUsers::Uri => "URI",
+    }
+}
+
 fn append_fsync(policy: WalPolicy) -> &'static str {
     match policy {
         WalPolicy::None => "no",
@@ -415,7 +438,7 @@ mod tests {
         assert_eq!(names(&["Server.Port"]), ["Server.Port"]);
         assert_eq!(
             names(&["http.*", "*.port"]),
-            ["server.port", "http.bind", "http.port", "cluster.port"]
+            ["server.port", "tls.port", "http.bind", "http.port", "cluster.port"]
         );
         assert_eq!(names(&["*"]).len(), NAMES.len() + crate::config::KEYS.len());
     }

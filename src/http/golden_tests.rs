@@ -4,8 +4,8 @@
 use super::collector::families;
 use crate::engine::StoreStats;
 use crate::metrics::{
-    CommandIndex, Commands, FollowerFacts, Groups, LoadFacts, LogFacts, LogHealth, Metrics,
-    NodeFacts, Process, Rates, Reading, RecoveryFacts, SaveFacts, SeenCluster,
+    AccessFacts, CommandIndex, Commands, FollowerFacts, Groups, LoadFacts, LogFacts, LogHealth,
+    Metrics, NodeFacts, Process, Rates, Reading, RecoveryFacts, SaveFacts, SeenCluster,
 };
 use prometheus::TextEncoder;
 use std::collections::BTreeSet;
@@ -149,6 +149,15 @@ fn facts() -> NodeFacts {
             behind_ms: 1500,
         }),
         findings: vec![("node_down".into(), "bad")],
+        access: AccessFacts {
+            denied: 7001,
+            limited: 7002,
+            failed_handshakes: 7003,
+            client_expiry: Some(7004),
+            node_expiry: Some(7005),
+            ca_expiry: Some(7006),
+            certificate_error: None,
+        },
         write_delay_ms: 50,
         slowlog_len: 4004,
         slowlog_last_id: 4005,

@@ -2,7 +2,7 @@
 //! page.
 
 use super::connections::{OpenConnections, Taken};
-use super::{HttpState, router};
+use super::{HttpAccess, HttpState, router};
 use crate::limits::{
     ACCEPT_RETRY_MS, HTTP_CONNECTION_MS_MAX, HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX,
     HTTP_HEAD_MS_MAX, HTTP_STOP_MS_MAX,
@@ -20,7 +20,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
@@ -65,10 +64,11 @@ impl Drop for HttpServer {
 /// # Errors
 /// When the listener or the thread cannot be set up.
 pub fn serve(listener: TcpListener, state: HttpState) -> io::Result<HttpServer> {
-    serve_at_most(listener, state, HTTP_CONNECTIONS_MAX)
+    serve_at_most(listener, state, HTTP_CONNECTIONS_MAX, HttpAccess::default())
 }
 
-/// As [`serve`], with at most so many connections at once; for another one the idlest makes way.
+/// As [`serve`], for the clients that `access` admits and with at most so many connections at once;
+/// for another one the idlest makes way.
 ///
 /// # Errors
 /// As [`serve`].
@@ -76,6 +76,7 @@ pub fn serve_at_most(
     listener: TcpListener,
     state: HttpState,
     connections: usize,
+    access: HttpAccess,
 ) -> io::Result<HttpServer> {
     let address = listener.local_addr()?;
     listener.set_nonblocking(true)?;
@@ -86,7 +87,8 @@ pub fn serve_at_most(
     let spare = Spare::new();
     let thread = thread::Builder::new().name("http".into()).spawn(move || {
         let _nonblocking = NonBlocking::enter();
-        let result = runtime.block_on(accept(listener, spare, router, stopped, connections));
+        let result =
+            runtime.block_on(accept(listener, spare, router, stopped, connections, access));
         if let Err(error) = result {
             tracing::error!(%error, "the HTTP listener stopped");
         }
@@ -103,19 +105,21 @@ async fn accept(
     router: Router,
     mut stopped: watch::Receiver<bool>,
     connections: usize,
+    access: HttpAccess,
 ) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let places = Arc::new(Semaphore::new(connections));
     let open = Arc::new(OpenConnections::default());
     loop {
         let next = tokio::select! {
-            next = next(&listener, &spare, &places, &open) => next,
+            next = next(&listener, &spare, &places, &open, &access) => next,
             _ = stopped.changed() => break,
         };
         match next {
-            Ok((stream, place)) => {
+            Ok((accepted, place)) => {
                 let place = (place, open.take());
-                tokio::spawn(connection(stream, router.clone(), stopped.clone(), place));
+                let (access, router) = (access.clone(), router.clone());
+                tokio::spawn(connection(accepted, access, router, stopped.clone(), place));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept an HTTP connection");
@@ -137,23 +141,35 @@ async fn next(
     spare: &Spare,
     places: &Arc<Semaphore>,
     open: &OpenConnections,
-) -> io::Result<(TcpStream, OwnedSemaphorePermit)> {
-    let Accepted { stream, is_last, .. } = spare.accept(listener).await?;
-    if is_last || places.available_permits() == 0 {
+    access: &HttpAccess,
+) -> io::Result<(Accepted, OwnedSemaphorePermit)> {
+    let mut accepted = spare.accept(listener).await?;
+    while !access.admits(accepted.peer) {
+        drop(accepted);
+        accepted = spare.accept(listener).await?;
+    }
+    if accepted.is_last || places.available_permits() == 0 {
         open.ask_idlest_to_leave();
     }
     let place = Arc::clone(places).acquire_owned().await.map_err(io::Error::other)?;
-    Ok((stream, place))
+    Ok((accepted, place))
 }
 
 /// Serves a connection until it ends, is too old, is replaced, or the listener stops.
 async fn connection(
-    stream: TcpStream,
+    Accepted { stream, peer, .. }: Accepted,
+    access: HttpAccess,
     router: Router,
     mut stopped: watch::Receiver<bool>,
     place: (OwnedSemaphorePermit, Taken),
 ) {
     let activity = &place.1.0;
+    let stream = tokio::select! {
+        stream = access.open(stream, peer) => stream,
+        _ = stopped.changed() => None,
+        () = activity.left() => None,
+    };
+    let Some(stream) = stream else { return };
     let pages = TowerToHyperService::new(router);
     let service = service_fn(|request| {
         activity.begin();
@@ -179,6 +195,7 @@ async fn connection(
         }
         () = sleep(Duration::from_millis(HTTP_CONNECTION_MS_MAX)) => return,
         () = activity.left() => return,
+        () = access.until_denied(peer) => return,
     };
     if let Err(error) = result {
         tracing::debug!(%error, "an HTTP connection was closed");

@@ -1,6 +1,7 @@
 //! The HTTP listener for /metrics, /health, /ready and the dashboard. It has a thread of its own,
 //! so that it answers while all workers are busy. Only reads; knows neither sessions nor workers.
 
+mod access;
 mod board;
 mod collector;
 mod compat;
@@ -10,6 +11,7 @@ mod families;
 mod health;
 mod listen;
 
+pub use access::HttpAccess;
 pub use listen::{HttpServer, serve, serve_at_most};
 
 use crate::engine::StatsReader;

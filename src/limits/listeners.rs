@@ -5,8 +5,8 @@ pub const LISTENERS_MAX: usize = 16;
 /// Longest name of a listener.
 pub const LISTENER_NAME_BYTES_MAX: usize = 32;
 
-// Four more listeners have settings of their own.
-const _: () = assert!(LISTENERS_MAX + 4 <= u8::MAX as usize);
+// Five more listeners have settings of their own.
+const _: () = assert!(LISTENERS_MAX + 5 <= u8::MAX as usize);
 
 /// Most names in `sentinel.masters`.
 pub const SENTINEL_MASTERS_MAX: usize = 64;

@@ -74,6 +74,25 @@ pub struct MessageFacts {
     pub tracking_prefixes: u64,
 }
 
+/// Connections that were refused before their first command, and the state of certificates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessFacts {
+    /// Connections closed because of an address list.
+    pub denied: u64,
+    /// Connections closed because their address had too many.
+    pub limited: u64,
+    /// Connections whose PROXY header or TLS handshake failed.
+    pub failed_handshakes: u64,
+    /// When the certificate for clients expires, in seconds since the Unix epoch.
+    pub client_expiry: Option<u64>,
+    /// When the certificate for other nodes expires.
+    pub node_expiry: Option<u64>,
+    /// When the first trusted authority expires.
+    pub ca_expiry: Option<u64>,
+    /// Why the certificate files could not be reloaded.
+    pub certificate_error: Option<String>,
+}
+
 /// Numbers of groups by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Groups {
@@ -186,6 +205,8 @@ pub struct NodeFacts {
     pub messages: MessageFacts,
     /// Scripts and functions.
     pub scripts: ScriptFacts,
+    /// Refused connections and certificates.
+    pub access: AccessFacts,
     /// The cluster at the last look; `None` without one.
     pub seen: Option<SeenCluster>,
     /// Findings for operators, as codes and levels.

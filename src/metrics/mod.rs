@@ -20,7 +20,8 @@ pub use counter::Counter;
 pub use disk::{LoadFacts, LoadMeter, LogFacts, LogHealth, RecoveryFacts, SaveFacts};
 pub use errors::ERROR_CODES;
 pub use facts::{
-    FollowerFacts, Groups, KeyspaceFacts, MessageFacts, NodeFacts, ScriptFacts, SeenCluster,
+    AccessFacts, FollowerFacts, Groups, KeyspaceFacts, MessageFacts, NodeFacts, ScriptFacts,
+    SeenCluster,
 };
 pub use histogram::{Distribution, Recorder};
 pub use metric::{Metric, Number, Part, Source};

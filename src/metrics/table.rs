@@ -19,6 +19,12 @@ const fn closed(reason: &'static str) -> Metric {
     counter("crabcache_connections_closed_total", HELP).label("reason", reason)
 }
 
+/// When the certificate with this purpose expires.
+const fn expiry(purpose: &'static str) -> Metric {
+    const HELP: &str = "When a certificate in use expires, in seconds since the Unix epoch.";
+    gauge("crabcache_certificate_expiry_timestamp_seconds", HELP).label("purpose", purpose)
+}
+
 /// Memory of the data that holds this.
 const fn memory(kind: &'static str) -> Metric {
     const HELP: &str = "Memory used by data, by kind; kinds overlap.";
@@ -116,6 +122,18 @@ pub static METRICS: &[Metric] = &[
         .whole(|r| r.counted.totals.protocol_errors)
         .info("protocol_errors")
         .stats(Part::Clients, "protocol_errors"),
+    closed("address").whole(|r| r.facts.access.denied),
+    closed("address_limit").whole(|r| r.facts.access.limited),
+    closed("handshake").whole(|r| r.facts.access.failed_handshakes),
+    expiry("client")
+        .whole(|r| r.facts.access.client_expiry.unwrap_or(0))
+        .shown_if(|r| r.facts.access.client_expiry.is_some()),
+    expiry("node")
+        .whole(|r| r.facts.access.node_expiry.unwrap_or(0))
+        .shown_if(|r| r.facts.access.node_expiry.is_some()),
+    expiry("ca")
+        .whole(|r| r.facts.access.ca_expiry.unwrap_or(0))
+        .shown_if(|r| r.facts.access.ca_expiry.is_some()),
     counter("crabcache_auth_failures_total", "Failed authentication attempts.")
         .whole(|r| r.counted.totals.auth_failures)
         .info("acl_access_denied_auth")

@@ -21,7 +21,7 @@ use crate::limits;
 use crate::nonblocking::NonBlocking;
 use crate::peer::{self, Plane};
 use crate::replication::{Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, World};
-use crate::security::{Identity, JoinToken};
+use crate::security::{Certificates, Identity, JoinToken};
 use crate::server::Server;
 use crate::wal::log::LogState;
 use crate::wal::snapshotter::{Purpose, Snapshotter};
@@ -84,10 +84,11 @@ pub(super) struct Membership {
 
 impl Membership {
     /// Loads the node's certificate; `None` without a cluster. `protocols` are the versions it
-    /// supports.
+    /// supports. The identity is added to `certificates`, which reloads it.
     pub(super) fn load(
         config: &Config,
         protocols: Protocols,
+        certificates: &mut Certificates,
     ) -> Result<Option<Membership>, NodeError> {
         let files = &config.cluster;
         if !files.enabled {
@@ -97,7 +98,9 @@ impl Membership {
             .map_err(|error| NodeError::Cluster(error.to_string()))?;
         let secret = identity.shared_secret(HASH_SEED);
         let hash_seed = u64::from_le_bytes(std::array::from_fn(|i| secret[i]));
-        Ok(Some(Membership { identity: Arc::new(identity), hash_seed, protocols }))
+        let identity = Arc::new(identity);
+        certificates.add_identity(identity.clone(), files);
+        Ok(Some(Membership { identity, hash_seed, protocols }))
     }
 
     /// Seed of the key hash, which is the same on all nodes.

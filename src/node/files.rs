@@ -3,6 +3,7 @@
 
 use super::NodeError;
 use crate::config::Config;
+use crate::limits::connections::FILES_OF_HANDSHAKES;
 use crate::metrics::Process;
 use crate::server::{FileBudget, FileUse, raise_open_files};
 
@@ -16,8 +17,9 @@ pub(super) fn divide(
     clustered: bool,
     workers: usize,
 ) -> Result<FileBudget, NodeError> {
+    let has_handshakes = config.listeners(clustered).iter().any(|it| it.tls || it.proxy);
     let files = FileUse {
-        open: Process::now().open_files,
+        open: Process::now().open_files + if has_handshakes { FILES_OF_HANDSHAKES } else { 0 },
         workers: workers as u64,
         listeners: config.listeners(clustered).len() as u64,
         http: config.http.port != 0,

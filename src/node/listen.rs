@@ -3,8 +3,8 @@
 use super::NodeError;
 use crate::config::{Config, Listener, Service};
 use crate::dispatch::Entrance;
-use crate::security;
-use crate::worker;
+use crate::security::{self, Certificates};
+use crate::worker::{self, Transport};
 use cluster::node::ClientAddress;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -16,15 +16,25 @@ pub(super) struct Doors {
     pub(super) by_worker: Vec<Vec<TcpListener>>,
     /// Address of each entrance.
     pub(super) addresses: Vec<SocketAddr>,
-    /// Each entrance as known to workers.
-    pub(super) entrances: Arc<[Entrance]>,
+    /// What workers need to serve them.
+    pub(super) ports: Ports,
     /// Addresses that other nodes announce to clients.
     pub(super) announced: Vec<ClientAddress>,
+}
+
+/// What workers know about the listeners.
+pub(super) struct Ports {
+    pub(super) entrances: Arc<[Entrance]>,
+    /// In the same order.
+    pub(super) transports: Vec<Transport>,
+    pub(super) certificates: Certificates,
 }
 
 /// Opens all configured listeners for all workers.
 pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<Doors, NodeError> {
     security::check_listeners(config, clustered).map_err(NodeError::Bind)?;
+    let certificates = Certificates::load(config)
+        .map_err(|error| NodeError::Bind(format!("cannot start TLS: {error}")))?;
     let cluster_ports = [
         ("server.standalone_port", config.server.standalone_port),
         ("server.sentinel_port", config.server.sentinel_port),
@@ -38,6 +48,7 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
     }
     let mut by_worker: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
     let (mut addresses, mut entrances, mut announced) = (Vec::new(), Vec::new(), Vec::new());
+    let mut transports = Vec::new();
     for listener in config.listeners(clustered) {
         let is_sentinel = listener.service == Service::Sentinel;
         if is_sentinel && !clustered {
@@ -64,6 +75,7 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
         };
         addresses.push(address);
         announced.push(listener.registered(address.port()));
+        transports.push(Transport { proxy: listener.proxy, tls: listener.tls });
         entrances.push(Entrance {
             name: listener.registered_name(),
             forwards: listener.forward,
@@ -72,8 +84,8 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
             is_open: is_sentinel && !config.sentinel.require_auth,
         });
     }
-    let entrances = entrances.into();
-    Ok(Doors { by_worker, addresses, entrances, announced })
+    let ports = Ports { entrances: entrances.into(), transports, certificates };
+    Ok(Doors { by_worker, addresses, ports, announced })
 }
 
 /// Opens a listener for each worker, all at the same address.

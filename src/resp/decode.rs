@@ -393,6 +393,10 @@ impl Decoder {
         scanned: usize,
         args: &mut Vec<Arg>,
     ) -> Result<Step, ProtocolError> {
+        // A TLS handshake, whose client would otherwise wait for a reply until it times out.
+        if bytes.starts_with(b"\x16\x03") {
+            return Err(ProtocolError::Binary);
+        }
         let max = self.limits.inline_bytes_max;
         let line = match memchr::memchr(b'\n', &bytes[scanned..]) {
             Some(i) if scanned + i <= max => &bytes[..scanned + i],

@@ -2,14 +2,14 @@
 //! contains the cluster's ID, and it cannot sign for any other cluster. Knows files and
 //! certificates, but no connection.
 
-use super::name::{domain, of_authority};
+use super::name::{domain, of_authority, renewal_name};
 use super::{ClusterId, Identity, NodeName, SecurityError, files, tls};
 use crate::clock;
 use cluster::topology::NodeId;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
-    PKCS_ECDSA_P256_SHA256, PublicKeyData,
+    PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -153,12 +153,43 @@ impl Authority {
         self.issue(node, out).map(|_| true)
     }
 
+    /// Replaces a node's certificate in a folder by one that is valid for longer. Key and
+    /// fingerprint stay, so a running node can reload it.
+    ///
+    /// # Errors
+    /// When the folder does not have the certificate and key of this node, or cannot be written.
+    pub fn renew(&self, node: NodeId, out: &Path) -> Result<NodeName, SecurityError> {
+        let (cert_path, key_path) = (out.join(NODE_CERT), out.join(NODE_KEY));
+        let key = files::read(&key_path)?;
+        let wrong = |error: SecurityError| SecurityError::File {
+            path: cert_path.clone(),
+            reason: error.to_string(),
+        };
+        let old =
+            Identity::from_pem(&self.cert_pem, &files::read(&cert_path)?, &key).map_err(wrong)?;
+        let (found, name) = (old.name(), NodeName { node, cluster: self.cluster });
+        if found.cluster != self.cluster {
+            return Err(wrong(SecurityError::OtherCluster { found, expected: self.cluster }));
+        } else if found != name {
+            return Err(wrong(SecurityError::OtherNode { found, expected: name }));
+        }
+        let mut params = node_params(name)?;
+        let renews = renewal_name(old.fingerprint(), self.cluster).try_into();
+        params.subject_alt_names.push(SanType::DnsName(renews.map_err(|error| make(&error))?));
+        let key = KeyPair::from_pem(&key).map_err(|error| make(&error))?;
+        files::replace(out, NODE_CERT, &self.certify(&params, &key)?)?;
+        Ok(name)
+    }
+
     fn sign(&self, name: NodeName) -> Result<(String, String), SecurityError> {
         let key = new_key()?;
-        let params = authority_params(self.cluster)?;
-        let issuer = Issuer::from_params(&params, &self.key);
-        let cert = node_params(name)?.signed_by(&key, &issuer).map_err(|error| make(&error))?;
-        Ok((cert.pem(), key.serialize_pem()))
+        Ok((self.certify(&node_params(name)?, &key)?, key.serialize_pem()))
+    }
+
+    fn certify(&self, params: &CertificateParams, key: &KeyPair) -> Result<String, SecurityError> {
+        let own = authority_params(self.cluster)?;
+        let cert = params.signed_by(key, &Issuer::from_params(&own, &self.key));
+        Ok(cert.map_err(|error| make(&error))?.pem())
     }
 }
 
@@ -258,6 +289,33 @@ mod tests {
         for key in [authority.key, KeyPair::from_pem(&node).unwrap()] {
             assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
         }
+    }
+
+    #[test]
+    fn only_a_renewed_certificate_is_reloaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let (authority, node) = (Authority::new().unwrap(), NodeId::new(1).unwrap());
+        let [out, other] = ["a", "b"].map(|name| dir.path().join(name));
+        authority.issue(node, &out).unwrap();
+        authority.issue(node, &other).unwrap();
+        let [ca, cert, key] = [CA_CERT, NODE_CERT, NODE_KEY].map(|name| out.join(name));
+        let identity = Identity::load(&ca, &cert, &key).unwrap();
+        let fingerprint = identity.fingerprint();
+        for _ in 0..2 {
+            assert_eq!(identity.reload(&ca, &cert, &key), Ok(false));
+            authority.renew(node, &out).unwrap();
+            assert_eq!(identity.reload(&ca, &cert, &key), Ok(true));
+            assert_eq!(identity.fingerprint(), fingerprint);
+        }
+        let error = identity.reload(&ca, &other.join(NODE_CERT), &other.join(NODE_KEY));
+        assert!(error.unwrap_err().to_string().contains("not a renewal"));
+        assert!(authority.renew(NodeId::new(2).unwrap(), &out).is_err());
+
+        let second = Authority::new().unwrap().cert_pem;
+        fs::write(&ca, format!("{second}{}", authority.cert_pem)).unwrap();
+        assert!(identity.reload(&ca, &cert, &key).unwrap_err().to_string().contains("first"));
+        fs::write(&ca, format!("{}{second}", authority.cert_pem)).unwrap();
+        assert_eq!(identity.reload(&ca, &cert, &key), Ok(true));
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! Files that only their owner may read, and that are never written over: what a write that was cut
-//! short has left is put aside. Knows nothing of what is in them.
+//! Files that only their owner may read, and that are replaced only on request: what a write that
+//! was cut short has left is put aside. Knows nothing of what is in them.
 
 use super::SecurityError;
 use crate::config::{Text, TextError};
 use crate::folder;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Permissions of files.
@@ -40,6 +40,25 @@ pub(super) fn create(dir: &Path, files: &[(&str, &str)]) -> Result<Vec<PathBuf>,
     }
     folder::sync(dir).map_err(|error| failed(dir, &error))?;
     Ok(paths)
+}
+
+/// Replaces a file in one step, so that a running node reads either the old or the new one. The new
+/// one gets the owner and permissions of the old one.
+///
+/// # Errors
+/// Which file it is and what the system says.
+pub(super) fn replace(dir: &Path, name: &str, text: &str) -> Result<(), SecurityError> {
+    let (path, new) = (dir.join(name), dir.join(format!("{name}.new")));
+    let _ = std::fs::remove_file(&new);
+    let replace = || {
+        let old = path.metadata()?;
+        write(&new, text)?;
+        std::os::unix::fs::chown(&new, Some(old.uid()), Some(old.gid()))?;
+        std::fs::set_permissions(&new, old.permissions())?;
+        std::fs::rename(&new, &path)?;
+        folder::sync(dir)
+    };
+    replace().map_err(|error| failed(&path, &error))
 }
 
 /// Whether a file exists and is not empty. An empty file is left from an interrupted write.

@@ -1,23 +1,27 @@
 //! The identity of a node (certificate, private key and trusted authority), and that of a verified
 //! peer. Knows no connection.
 
+use super::name::renewed_fingerprint;
+use super::tls::Credentials;
 use super::token::digest;
-use super::{ClusterId, NodeName, SecurityError, files, tls};
+use super::{ClusterId, NodeName, SecurityError, files, tls, x509};
 use crate::clock;
-use rustls::RootCertStore;
+use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use zeroize::Zeroizing;
 
 /// A node's certificate and private key, and its cluster's authority. The key is never shown.
 pub struct Identity {
     name: NodeName,
-    pub(super) chain: Vec<CertificateDer<'static>>,
-    pub(super) key: PrivateKeyDer<'static>,
-    pub(super) roots: Arc<RootCertStore>,
+    /// What each new connection uses. A reload replaces it.
+    pub(super) credentials: Arc<ArcSwap<Credentials>>,
+    /// The key with which the node has started.
+    key: PrivateKeyDer<'static>,
     /// SHA-256 of the authority's certificate.
     authority: [u8; 32],
 }
@@ -27,7 +31,8 @@ pub struct Identity {
 pub struct Peer {
     /// The peer's node and cluster.
     pub name: NodeName,
-    /// SHA-256 of its certificate, which differs between certificates of the same node.
+    /// SHA-256 of its certificate. It differs between certificates of the same node, except that a
+    /// renewed certificate keeps that of its predecessor.
     pub fingerprint: [u8; 32],
 }
 
@@ -37,11 +42,44 @@ impl Identity {
     /// # Errors
     /// Which file is wrong, and how.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Identity, SecurityError> {
-        let (ca_pem, cert_pem, key_pem) = (files::read(ca)?, files::read(cert)?, files::read(key)?);
+        let (ca_pem, cert_pem) = (files::read(ca)?, files::read(cert)?);
+        let key_pem = Zeroizing::new(files::read(key)?);
         Identity::from_pem(&ca_pem, &cert_pem, &key_pem).map_err(|error| {
             let reason = error.to_string();
             SecurityError::File { path: cert.to_owned(), reason }
         })
+    }
+
+    /// Reads the files again for new connections, and returns whether they have changed.
+    ///
+    /// # Errors
+    /// Which file is wrong, and how. Nothing changes then.
+    pub fn reload(&self, ca: &Path, cert: &Path, key: &Path) -> Result<bool, SecurityError> {
+        let new = Identity::load(ca, cert, key)?;
+        let (current, next) = (self.credentials.load(), new.credentials.load_full());
+        if current.key.cert == next.key.cert && current.authorities == next.authorities {
+            return Ok(false);
+        }
+        let wrong = |path: &Path, reason| SecurityError::File { path: path.to_owned(), reason };
+        if new.authority != self.authority {
+            let reason = "the first certificate identifies the cluster and cannot change";
+            return Err(wrong(ca, reason.into()));
+        }
+        if (new.name, new.fingerprint()) != (self.name, self.fingerprint()) {
+            let reason = "not a renewal of the certificate in use: create one with `crabcache \
+                cluster ca issue --renew`, or restart the node";
+            return Err(wrong(cert, reason.into()));
+        }
+        new.check().map_err(|error| wrong(cert, error.to_string()))?;
+        self.credentials.store(next);
+        Ok(true)
+    }
+
+    /// When the node's certificate expires, and when the first of the authorities does, in seconds
+    /// since the Unix epoch.
+    pub fn expiry(&self) -> (Option<u64>, Option<u64>) {
+        let current = self.credentials.load();
+        (x509::first_expiry(&current.key.cert), x509::first_expiry(&current.authorities))
     }
 
     /// Like [`Identity::load`], from PEM texts.
@@ -54,15 +92,13 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
             SecurityError::Untrusted("the key file is not a valid private key".into())
         })?;
-        let mut roots = RootCertStore::empty();
         let authorities = certificates(ca)?;
-        let authority = fingerprint(authorities.first());
-        for authority in authorities {
-            roots.add(authority).map_err(|_| SecurityError::NoCertificate)?;
-        }
-        CertifiedKey::from_der(chain.clone(), key.clone_key(), &tls::provider())
+        let authority = digest(&[&authorities[0]]);
+        let certified = CertifiedKey::from_der(chain, key.clone_key(), &tls::provider())
             .map_err(|_| SecurityError::OtherKey)?;
-        Ok(Identity { name, chain, key, roots: Arc::new(roots), authority })
+        let credentials =
+            Arc::new(ArcSwap::from_pointee(Credentials::new(certified, authorities)?));
+        Ok(Identity { name, credentials, key, authority })
     }
 
     /// Checks that the authority signed this certificate and that it is valid now.
@@ -71,8 +107,8 @@ impl Identity {
     /// That it does not, and why.
     pub fn check(&self) -> Result<(), SecurityError> {
         let now = UnixTime::since_unix_epoch(Duration::from_millis(clock::now().0));
-        let verifier = tls::Verifier::new(self)?;
-        let (first, rest) = self.chain.split_first().ok_or(SecurityError::NoCertificate)?;
+        let (verifier, current) = (tls::Verifier::new(self), self.credentials.load());
+        let (first, rest) = current.key.cert.split_first().ok_or(SecurityError::NoCertificate)?;
         verifier
             .check(first, rest, None, now)
             .map_err(|error| SecurityError::Untrusted(error.to_string()))
@@ -88,9 +124,9 @@ impl Identity {
         self.name.cluster
     }
 
-    /// SHA-256 of the certificate.
+    /// SHA-256 of the certificate, or of the one that it renews.
     pub fn fingerprint(&self) -> [u8; 32] {
-        fingerprint(self.chain.first())
+        fingerprint(self.credentials.load().key.cert.first())
     }
 
     /// Bytes known to all nodes of the cluster but not to its clients; different for each purpose.
@@ -123,7 +159,8 @@ impl std::fmt::Debug for Identity {
 }
 
 fn fingerprint(cert: Option<&CertificateDer<'_>>) -> [u8; 32] {
-    digest(&[cert.map_or(&[][..], |cert| cert.as_ref())])
+    let own = || digest(&[cert.map_or(&[][..], |cert| cert.as_ref())]);
+    cert.and_then(renewed_fingerprint).unwrap_or_else(own)
 }
 
 fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, SecurityError> {

@@ -2,6 +2,9 @@
 //! them. Knows no socket and no session.
 
 mod ca;
+mod certificates;
+mod client_tls;
+mod core_dumps;
 mod error;
 mod files;
 mod identity;
@@ -9,9 +12,13 @@ mod join;
 mod name;
 mod tls;
 mod token;
+mod x509;
 
 pub use ca::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_KEY, ephemeral_ca};
+pub use certificates::{Certificates, Expiry};
+pub use client_tls::ClientTls;
 pub use cluster::node::ClusterId;
+pub use core_dumps::disable_core_dumps;
 pub use error::SecurityError;
 pub(crate) use files::is_written;
 pub use identity::{Identity, Peer};

@@ -15,6 +15,9 @@ const NODE: &str = "node-";
 /// Replaces a node's name if any node of the cluster will do.
 const ANY: &str = "any";
 
+/// Prefix of the further name by which a renewed certificate refers to the node's first one.
+const RENEWS: &str = "renews-";
+
 /// Name of a cluster's node in its certificate: `node-<16 hex>.<32 hex>.crabcache`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct NodeName {
@@ -32,6 +35,23 @@ pub(super) fn domain(cluster: ClusterId) -> String {
 /// The server name to request if any node of the cluster will do.
 pub fn any_node(cluster: ClusterId) -> String {
     format!("{ANY}.{}", domain(cluster))
+}
+
+/// The name that lets a renewed certificate keep a fingerprint. The cluster has registered that, so
+/// connections with the old and the new certificate are both accepted, without a gap.
+pub(super) fn renewal_name(fingerprint: [u8; 32], cluster: ClusterId) -> String {
+    let digits: String = fingerprint.iter().map(|byte| format!("{byte:02x}")).collect();
+    // A label has at most 63 characters.
+    format!("{RENEWS}{}.{}.{}", &digits[..32], &digits[32..], domain(cluster))
+}
+
+/// The fingerprint that a certificate keeps, if it is a renewed one.
+pub(super) fn renewed_fingerprint(der: &CertificateDer<'_>) -> Option<[u8; 32]> {
+    names(der).ok()?.iter().find_map(|name| {
+        let mut labels = name.strip_prefix(RENEWS)?.split('.');
+        let (high, low) = (hex(labels.next()?, 32)?, hex(labels.next()?, 32)?);
+        [high.to_be_bytes(), low.to_be_bytes()].concat().try_into().ok()
+    })
 }
 
 fn of_domain(text: &str) -> Option<ClusterId> {

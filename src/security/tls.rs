@@ -3,15 +3,19 @@
 
 use super::name::any_node;
 use super::{ClusterId, Identity, NodeName, SecurityError};
+use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{
+    ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier,
+};
+use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
-    ServerConfig, SignatureScheme,
+    RootCertStore, ServerConfig, SignatureScheme,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -42,9 +46,8 @@ pub fn client_config(identity: &Identity) -> Result<ClientConfig, SecurityError>
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| refused(&error))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier::new(identity)?))
-        .with_client_auth_cert(identity.chain.clone(), identity.key.clone_key())
-        .map_err(|error| refused(&error))?;
+        .with_custom_certificate_verifier(Arc::new(Verifier::new(identity)))
+        .with_client_cert_resolver(Arc::new(CurrentKey(identity.credentials.clone())));
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
@@ -59,9 +62,8 @@ pub fn server_config(identity: &Identity) -> Result<ServerConfig, SecurityError>
     let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| refused(&error))?
-        .with_client_cert_verifier(Arc::new(Verifier::new(identity)?))
-        .with_single_cert(identity.chain.clone(), identity.key.clone_key())
-        .map_err(|error| refused(&error))?;
+        .with_client_cert_verifier(Arc::new(Verifier::new(identity)))
+        .with_cert_resolver(Arc::new(CurrentKey(identity.credentials.clone())));
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -73,24 +75,66 @@ fn refused(error: &Error) -> SecurityError {
     SecurityError::Untrusted(error.to_string())
 }
 
-/// Accepts certificates of this cluster's nodes only.
+/// A node's certificate and key, and the authorities that it trusts, at one time.
 #[derive(Debug)]
-pub(super) struct Verifier {
-    cluster: ClusterId,
+pub(super) struct Credentials {
+    pub(super) key: Arc<CertifiedKey>,
+    pub(super) authorities: Vec<CertificateDer<'static>>,
     servers: Arc<WebPkiServerVerifier>,
     clients: Arc<dyn ClientCertVerifier>,
 }
 
-impl Verifier {
-    pub(super) fn new(identity: &Identity) -> Result<Verifier, SecurityError> {
-        let (roots, provider) = (identity.roots.clone(), Arc::new(provider()));
+impl Credentials {
+    pub(super) fn new(
+        key: CertifiedKey,
+        authorities: Vec<CertificateDer<'static>>,
+    ) -> Result<Credentials, SecurityError> {
+        let mut roots = RootCertStore::empty();
+        for authority in &authorities {
+            roots.add(authority.clone()).map_err(|_| SecurityError::NoCertificate)?;
+        }
+        let (roots, provider) = (Arc::new(roots), Arc::new(provider()));
         let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider);
-        Ok(Verifier {
-            cluster: identity.cluster(),
+        Ok(Credentials {
+            key: Arc::new(key),
+            authorities,
             servers: servers.build().map_err(|e| SecurityError::Untrusted(e.to_string()))?,
             clients: clients.build().map_err(|e| SecurityError::Untrusted(e.to_string()))?,
         })
+    }
+}
+
+/// Presents the certificate that is current at each handshake.
+#[derive(Debug)]
+struct CurrentKey(Arc<ArcSwap<Credentials>>);
+
+impl ResolvesServerCert for CurrentKey {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.load().key.clone())
+    }
+}
+
+impl ResolvesClientCert for CurrentKey {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.load().key.clone())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+/// Accepts certificates of this cluster's nodes only.
+#[derive(Debug)]
+pub(super) struct Verifier {
+    cluster: ClusterId,
+    credentials: Arc<ArcSwap<Credentials>>,
+}
+
+impl Verifier {
+    pub(super) fn new(identity: &Identity) -> Verifier {
+        Verifier { cluster: identity.cluster(), credentials: identity.credentials.clone() }
     }
 
     /// Checks that the certificate belongs to a node of this cluster, and to `expected` if given.
@@ -107,7 +151,7 @@ impl Verifier {
         }
         let name = ServerName::try_from(found.to_string())
             .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
-        self.servers.verify_server_cert(cert, rest, &name, &[], now)?;
+        self.credentials.load().servers.verify_server_cert(cert, rest, &name, &[], now)?;
         Ok(())
     }
 
@@ -160,7 +204,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.servers.verify_tls12_signature(message, cert, signature)
+        self.credentials.load().servers.verify_tls12_signature(message, cert, signature)
     }
 
     fn verify_tls13_signature(
@@ -169,17 +213,18 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.servers.verify_tls13_signature(message, cert, signature)
+        self.credentials.load().servers.verify_tls13_signature(message, cert, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.servers.supported_verify_schemes()
+        self.credentials.load().servers.supported_verify_schemes()
     }
 }
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.clients.root_hint_subjects()
+        // A node has only one certificate to choose from.
+        &[]
     }
 
     fn verify_client_cert(
@@ -189,7 +234,7 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.name(cert)?;
-        self.clients.verify_client_cert(cert, rest, now)
+        self.credentials.load().clients.verify_client_cert(cert, rest, now)
     }
 
     fn verify_tls12_signature(
@@ -198,7 +243,7 @@ impl ClientCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.clients.verify_tls12_signature(message, cert, signature)
+        self.credentials.load().clients.verify_tls12_signature(message, cert, signature)
     }
 
     fn verify_tls13_signature(
@@ -207,10 +252,10 @@ impl ClientCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.clients.verify_tls13_signature(message, cert, signature)
+        self.credentials.load().clients.verify_tls13_signature(message, cert, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.clients.supported_verify_schemes()
+        self.credentials.load().clients.supported_verify_schemes()
     }
 }

@@ -46,15 +46,23 @@ pub fn check_listeners(config: &Config, clustered: bool) -> Result<(), String> {
     let Server { tokens, protected, .. } = &config.server;
     let has_password = !tokens.is_empty() || !config.users()?.is_default_open();
     let listeners = config.listeners(clustered);
+    if let Some(listener) = listeners.iter().find(|it| it.proxy && !has_password && *protected) {
+        return Err(format!(
+            "refusing to open the proxy listener \"{}\" without tokens: anybody who reaches the \
+             proxy could read and change everything. Set server.tokens, or set server.protected = \
+             false if the network is trusted",
+            listener.name
+        ));
+    }
     let mut addresses = listeners.iter().map(|listener| listener.address.ip());
     addresses.try_for_each(|address| check_bind(address, has_password, *protected))
 }
 
 /// Whether `default` needs a password on this node even if its rules say `nopass`: it has tokens,
-/// or it is protected and listens on more than loopback.
+/// or it is protected and listens on more than loopback or for a proxy.
 pub fn requires_password(config: &Config, clustered: bool) -> bool {
     let Server { tokens, protected, .. } = &config.server;
-    let is_exposed = |listener: &Listener| !listener.address.ip().is_loopback();
+    let is_exposed = |listener: &Listener| listener.proxy || !listener.address.ip().is_loopback();
     !tokens.is_empty() || *protected && config.listeners(clustered).iter().any(is_exposed)
 }
 
@@ -85,8 +93,8 @@ pub(super) fn digest(parts: &[&[u8]]) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use super::{Tokens, check_bind};
-    use crate::config::Secret;
+    use super::{Tokens, check_bind, check_listeners};
+    use crate::config::{Config, Secret};
     use std::net::IpAddr;
 
     #[test]
@@ -98,6 +106,13 @@ mod tests {
         }
         assert_eq!(format!("{tokens:?}"), "Tokens(2)");
         assert!(Tokens::default().is_empty() && !Tokens::default().check(b""));
+    }
+
+    #[test]
+    fn proxy_listener_on_loopback_counts_as_public() {
+        let sets = ["server.listeners=lb 127.0.0.1:1 proxy", "guard.trusted_proxies=127.0.0.1"];
+        let config = Config::load(None, std::iter::empty(), &sets.map(String::from)).unwrap();
+        assert!(check_listeners(&config, false).unwrap_err().contains("proxy listener \"lb\""));
     }
 
     #[test]

@@ -6,8 +6,8 @@ use crate::config::Config;
 use crate::dispatch::NodeContext;
 use crate::messages::Kind;
 use crate::metrics::{
-    FollowerFacts, LogFacts, LogHealth, MessageFacts, NodeFacts, RecoveryFacts, ScriptFacts,
-    system_memory_bytes, system_name,
+    AccessFacts, FollowerFacts, LogFacts, LogHealth, MessageFacts, NodeFacts, RecoveryFacts,
+    ScriptFacts, system_memory_bytes, system_name,
 };
 use crate::wal::log::LogState;
 use cluster::database::Numbering;
@@ -104,6 +104,20 @@ impl Server {
         }
     }
 
+    fn access_facts(&self) -> AccessFacts {
+        let (guard, certificates) = (&self.shared.guard, &self.shared.certificates);
+        let expiry = certificates.expiry();
+        AccessFacts {
+            denied: guard.addresses.denied(),
+            limited: guard.addresses.limited(),
+            failed_handshakes: guard.failed_handshakes(),
+            client_expiry: expiry.client,
+            node_expiry: expiry.node,
+            ca_expiry: expiry.ca,
+            certificate_error: certificates.error(),
+        }
+    }
+
     /// What the node says about itself now.
     pub fn facts(&self) -> NodeFacts {
         let identity = &self.identity;
@@ -161,6 +175,7 @@ impl Server {
             watched_keys: 0,
             messages: self.message_facts(),
             scripts: self.script_facts(),
+            access: self.access_facts(),
             slowlog_len: self.shared.slowlog.len() as u64,
             slowlog_last_id: latest.as_ref().map_or(0, |entry| entry.id),
             slowlog_last_micros: latest.as_ref().map_or(0, |entry| entry.micros),

@@ -32,7 +32,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 24] = [
+pub const CODES: [(&str, Level); 25] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("groups_unserved", Level::Bad),
@@ -48,6 +48,7 @@ pub const CODES: [(&str, Level); 24] = [
     (REPLICAS_DO_NOT_FIT, Level::Attention),
     ("disk_slow", Level::Attention),
     ("snapshot_failed", Level::Attention),
+    ("certificate_invalid", Level::Attention),
     ("clients_nearly_full", Level::Attention),
     ("files_nearly_full", Level::Attention),
     ("slow", Level::Attention),

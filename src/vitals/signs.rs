@@ -63,6 +63,7 @@ impl Signs<'_> {
             self.stalled(),
             self.log_failing(),
             self.snapshot_failed(),
+            self.certificate_invalid(),
             self.writes_refused(),
             self.disk_slow(),
             self.disk_full(),
@@ -111,6 +112,11 @@ impl Signs<'_> {
     fn snapshot_failed(&self) -> Option<Finding> {
         let reason = self.facts.saves.last_error.as_deref()?;
         Some(self.finding("snapshot_failed", "could not write a snapshot").detail(reason))
+    }
+
+    fn certificate_invalid(&self) -> Option<Finding> {
+        let reason = self.facts.access.certificate_error.as_deref()?;
+        Some(self.finding("certificate_invalid", "cannot reload a certificate").detail(reason))
     }
 
     /// Commands that could not be served for a whole minute. Shorter times belong to failovers.

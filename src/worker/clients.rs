@@ -10,6 +10,7 @@ use super::session::Pending;
 use crate::clock;
 use crate::command::spec::CommandId;
 use crate::dispatch::Wakeup;
+use crate::guard::AddressPermit;
 use crate::limits;
 use crate::messages::{Kind, Subscriber};
 use cluster::group_set::GroupSet;
@@ -27,7 +28,7 @@ use std::sync::{Arc, OnceLock};
 pub struct Client {
     /// Its ID, which is never reused.
     pub id: u64,
-    /// The client's address.
+    /// The client's address, as its proxy has reported it if there is one.
     pub peer: SocketAddr,
     /// The address it connected to.
     pub local: SocketAddr,
@@ -51,6 +52,10 @@ pub struct Client {
     always_forwards: AtomicBool,
     prefers_forwarding: AtomicBool,
     closes_in_outage: AtomicBool,
+    proxied: AtomicBool,
+    /// Counts the connection for its address, until it closes.
+    permit: Mutex<Option<AddressPermit>>,
+    certificate_names: OnceLock<Box<[String]>>,
     /// The selected database, under the number that the client knows.
     database: AtomicU8,
     /// Number of commands queued since MULTI; -1 outside of a transaction.
@@ -182,6 +187,9 @@ impl Client {
             always_forwards: AtomicBool::new(false),
             prefers_forwarding: AtomicBool::new(false),
             closes_in_outage: AtomicBool::new(false),
+            proxied: AtomicBool::new(false),
+            permit: Mutex::default(),
+            certificate_names: OnceLock::new(),
             database: AtomicU8::new(0),
             queued: AtomicI32::new(-1),
             watched: AtomicU32::new(0),
@@ -227,6 +235,16 @@ impl Client {
         prefers_forwarding,
         "it forwards in database 0"
     );
+
+    /// Whether it comes through a proxy listener. A loopback address then earns no exemption.
+    pub fn is_proxied(&self) -> bool {
+        self.proxied.load(Ordering::Relaxed)
+    }
+
+    /// The names in its verified TLS certificate that can select a user; see `tls.users`.
+    pub fn certificate_names(&self) -> &[String] {
+        self.certificate_names.get().map_or(&[], |names| names)
+    }
 
     /// The selected database, under the number that the client knows.
     pub fn database(&self) -> u8 {
@@ -349,6 +367,18 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// Records how the client has connected, before its first command.
+    pub(super) fn set_origin(
+        &self,
+        permit: Option<AddressPermit>,
+        is_proxied: bool,
+        certificate_names: Vec<String>,
+    ) {
+        *self.client.permit.lock() = permit;
+        self.client.proxied.store(is_proxied, Ordering::Relaxed);
+        let _ = self.client.certificate_names.set(certificate_names.into());
+    }
+
     /// The client.
     pub(super) fn client(&self) -> &Arc<Client> {
         &self.client
@@ -367,6 +397,7 @@ impl Drop for Entry {
         if let Some(mail) = self.client.mail.lock().take() {
             mail.close();
         }
+        drop(self.client.permit.lock().take());
         self.clients.close(&self.client);
     }
 }
@@ -415,11 +446,11 @@ impl Clients {
     }
 
     /// Connections of a worker to which `judge` objects.
-    pub(super) fn late(
+    pub(super) fn late<Reason>(
         &self,
         worker: usize,
-        judge: impl Fn(&Client) -> Option<&'static str>,
-    ) -> Vec<(Arc<Client>, &'static str)> {
+        judge: impl Fn(&Client) -> Option<Reason>,
+    ) -> Vec<(Arc<Client>, Reason)> {
         let clients = self.by_worker[worker].lock();
         clients.values().filter_map(|c| judge(c).map(|reason| (c.clone(), reason))).collect()
     }

@@ -18,6 +18,8 @@ mod slowlog;
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
 pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
+pub use connection::arrival::Transport;
+pub use connection::handshakes::Handshakes;
 pub use connection::mail::Mail;
 pub use hot::HotKeys;
 pub use latency::{Latency, Source, Spikes};
@@ -33,15 +35,16 @@ pub use slowlog::{SlowEntry, Slowlog};
 use crate::clock;
 use crate::command::Value;
 use crate::dispatch::{Entrance, NodeContext, WorkerParts};
+use crate::guard::{Guard, LogLimiter};
 use crate::limits;
 use crate::messages::Kind;
 use crate::metrics::WorkerMetrics;
 use crate::resp::Output;
 use crate::script::{Lateness, Runner};
+use crate::security::Certificates;
 use crate::spare::Spare;
 use connection::accept;
 use connection::gate::{self, Gate};
-use connection::log_limiter::LogLimiter;
 use connection::socket::is_delivered;
 use pipeline::batch::Tools;
 use scheduler::connections::{self, Connections};
@@ -76,6 +79,12 @@ pub struct Shared {
     pub inboxes: Inboxes,
     /// The listeners for clients, in order.
     pub entrances: Arc<[Entrance]>,
+    /// The thread for PROXY headers and TLS handshakes.
+    pub handshakes: Handshakes,
+    /// The certificates of this node.
+    pub certificates: Arc<Certificates>,
+    /// Limits on clients by their address.
+    pub guard: Arc<Guard>,
     /// Services of other nodes.
     pub others: Others,
 }
@@ -243,6 +252,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             // An error means that nobody is left who could end the node.
             _ = ending.wait_for(|ending| *ending) => {}
         }
+        worker.shared.handshakes.stop();
         drain(&worker).await;
         worker.connections.clear();
         Ok(())

@@ -4,6 +4,8 @@
 #[path = "../support/acl.rs"]
 mod acl;
 mod add;
+#[path = "../support/certificates.rs"]
+mod certificates;
 mod cli;
 mod cluster_desk;
 #[path = "../support/cluster_nodes.rs"]
@@ -42,6 +44,7 @@ mod ports;
 mod replies;
 mod sentinel;
 mod standalone;
+mod tls;
 #[cfg(feature = "scripts")]
 mod user_isolation;
 mod users;

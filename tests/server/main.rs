@@ -2,6 +2,7 @@
 
 #[path = "../support/acl.rs"]
 mod acl;
+mod addresses;
 mod admin;
 mod answers;
 mod auth;
@@ -10,6 +11,8 @@ mod bench_load;
 #[path = "../support/bench_server.rs"]
 mod bench_server;
 mod blocking_options;
+#[path = "../support/certificates.rs"]
+mod certificates;
 mod cli;
 mod cli_tls;
 mod collections;
@@ -56,6 +59,7 @@ mod stopping;
 mod stored_databases;
 mod streams;
 mod surroundings;
+mod tls;
 mod tracking;
 mod transactions;
 mod tutorial;

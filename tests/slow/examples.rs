@@ -36,19 +36,19 @@ fn examples(page: &str) -> Vec<Example> {
 }
 
 /// Runs a program for a limited time.
-fn run(words: &[&str]) -> Output {
+pub(crate) fn run(words: &[&str]) -> Output {
     let mut command = Command::new("timeout");
     // Where Debian keeps the packages of node.
     command.arg(SECONDS_MAX).args(words).env("NODE_PATH", "/usr/share/nodejs");
     command.output().expect("timeout runs")
 }
 
-fn works(words: &[&str]) -> bool {
+pub(crate) fn works(words: &[&str]) -> bool {
     run(words).status.success()
 }
 
 /// A Python that has this module.
-fn python(module: &str) -> Option<String> {
+pub(crate) fn python(module: &str) -> Option<String> {
     let own = std::env::var("CRABCACHE_PYTHON").ok();
     let known = own.into_iter().chain(["python3".into(), "/usr/bin/python3".into()]);
     known.into_iter().find(|program| works(&[program, "-c", &format!("import {module}")]))

@@ -3,6 +3,8 @@
 
 mod applications;
 mod blackout;
+#[path = "../support/certificates.rs"]
+mod certificates;
 mod clients;
 #[path = "../support/cluster_nodes.rs"]
 mod cluster_nodes;
@@ -38,6 +40,7 @@ mod relay;
 mod replies;
 mod restarts;
 mod slow_links;
+mod tls_clients;
 mod trust;
 mod upgrade;
 mod wal_deadlines;

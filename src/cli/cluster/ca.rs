@@ -39,6 +39,10 @@ pub(in crate::cli) enum CaCommand {
         /// Directory for ca.crt, node.crt and node.key; created if missing.
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
+        /// Replace the node.crt in that directory by one with a new validity period. The key stays,
+        /// and a running node reloads the certificate.
+        #[arg(long)]
+        renew: bool,
     },
 }
 
@@ -47,7 +51,8 @@ pub(super) fn run(options: &CaCommand) -> ExitCode {
     let made = match options {
         CaCommand::Init { dir } => init(dir),
         CaCommand::Prepare { dir, nodes } => prepare(dir, *nodes),
-        CaCommand::Issue { dir, node, out } => issue(dir, *node, out),
+        CaCommand::Issue { dir, node, out, renew: false } => issue(dir, *node, out),
+        CaCommand::Issue { dir, node, out, renew: true } => renew(dir, *node, out),
     };
     match made {
         Ok(told) => {
@@ -111,6 +116,12 @@ fn issue(dir: &Path, node: NodeId, out: &Path) -> Result<String, SecurityError> 
         let _ = writeln!(told, "cluster.{key} = \"{}\"", out.join(file).display());
     }
     Ok(told)
+}
+
+fn renew(dir: &Path, node: NodeId, out: &Path) -> Result<String, SecurityError> {
+    Authority::load(dir)?.renew(node, out)?;
+    let path = out.join(NODE_CERT);
+    Ok(format!("renewed {}; a running node reloads it automatically\n", path.display()))
 }
 
 fn node_id(text: &str) -> Result<NodeId, String> {

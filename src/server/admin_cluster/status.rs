@@ -187,6 +187,7 @@ fn node(
     let client = |address: &ClientAddress| {
         json!({
             "listener": address.listener,
+            "tls": crate::config::is_tls_listener(&address.listener),
             "address": host_and_port(&address.host, address.port),
             "forward": address.forward || matches!(Service::of(address), Service::Standalone(_)),
         })

@@ -64,9 +64,9 @@ impl Server {
             }
             // Groups move as a whole between two commands, so ASKING has no effect.
             ClusterOp::Asking => out.simple("OK"),
-            ClusterOp::Slots => topology(TopologyAnswer::Slots, view, session, out),
-            ClusterOp::Shards => topology(TopologyAnswer::Shards, view, session, out),
-            ClusterOp::Nodes => topology(TopologyAnswer::Nodes, view, session, out),
+            ClusterOp::Slots => self.topology(TopologyAnswer::Slots, view, session, out),
+            ClusterOp::Shards => self.topology(TopologyAnswer::Shards, view, session, out),
+            ClusterOp::Nodes => self.topology(TopologyAnswer::Nodes, view, session, out),
             ClusterOp::Info => out.verbatim(&nodes::info(view)),
             ClusterOp::MyId => out.bulk(view.me().to_string().as_bytes()),
             ClusterOp::Links => nodes::links(view, session.entrance, out),
@@ -87,6 +87,26 @@ impl Server {
             ClusterOp::Change(change) => out.error(refused::instead(change)),
         }
         None
+    }
+
+    /// Writes a topology reply, which is encoded once for all clients with the same view.
+    fn topology(
+        &self,
+        kind: TopologyAnswer,
+        view: &ClusterView,
+        session: &Session,
+        out: &mut Answer<'_>,
+    ) {
+        let (entrance, version) = (session.entrance, out.version());
+        let is_tls = self.shared.handshakes.transport(entrance).tls;
+        let bytes = view.answer(kind, entrance, version, || {
+            encoded(version, |encoder| match kind {
+                TopologyAnswer::Slots => slots::slots(view, entrance, encoder),
+                TopologyAnswer::Shards => slots::shards(view, entrance, is_tls, encoder),
+                TopologyAnswer::Nodes => encoder.verbatim(&nodes::nodes(view, entrance)),
+            })
+        });
+        out.raw(&bytes);
     }
 
     fn count_keys(&self, args: Args<'_>, call: &Call<'_>, out: &mut Answer<'_>) {
@@ -120,19 +140,6 @@ impl Server {
         out.array(names.len());
         names.iter().for_each(|name| out.bulk(name));
     }
-}
-
-/// Writes a topology reply, which is encoded once for all clients with the same view.
-fn topology(kind: TopologyAnswer, view: &ClusterView, session: &Session, out: &mut Answer<'_>) {
-    let (entrance, version) = (session.entrance, out.version());
-    let bytes = view.answer(kind, entrance, version, || {
-        encoded(version, |encoder| match kind {
-            TopologyAnswer::Slots => slots::slots(view, entrance, encoder),
-            TopologyAnswer::Shards => slots::shards(view, entrance, encoder),
-            TopologyAnswer::Nodes => encoder.verbatim(&nodes::nodes(view, entrance)),
-        })
-    });
-    out.raw(&bytes);
 }
 
 fn key_slot(args: Args<'_>, out: &mut Answer<'_>) {

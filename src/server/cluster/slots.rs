@@ -65,7 +65,7 @@ pub(super) fn slots(view: &ClusterView, entrance: u8, out: &mut impl ReplyWriter
 }
 
 /// CLUSTER SHARDS for clients of a listener. Each node is a shard, with or without slots.
-pub(super) fn shards(view: &ClusterView, entrance: u8, out: &mut impl ReplyWriter) {
+pub(super) fn shards(view: &ClusterView, entrance: u8, is_tls: bool, out: &mut impl ReplyWriter) {
     let nodes: Vec<_> = view.nodes(entrance).collect();
     out.array(nodes.len());
     for (node, at) in nodes {
@@ -79,18 +79,29 @@ pub(super) fn shards(view: &ClusterView, entrance: u8, out: &mut impl ReplyWrite
         }
         out.bulk(b"nodes");
         out.array(1);
-        shard_node(view, node, at, out);
+        shard_node(view, node, at, is_tls, out);
     }
 }
 
-fn shard_node(view: &ClusterView, node: NodeId, at: &Reached, out: &mut impl ReplyWriter) {
+fn shard_node(
+    view: &ClusterView,
+    node: NodeId,
+    at: &Reached,
+    is_tls: bool,
+    out: &mut impl ReplyWriter,
+) {
     let is_name = is_name(at);
     let online = view.is_up(node) || node == view.me();
     let id = node.to_string();
-    out.map(if is_name { 8 } else { 7 });
+    out.map(7 + usize::from(is_name) + usize::from(is_tls));
     text("id", &id, out);
     out.bulk(b"port");
     out.integer(i64::from(at.port));
+    // Some TLS clients read this field, others the one above.
+    if is_tls {
+        out.bulk(b"tls-port");
+        out.integer(i64::from(at.port));
+    }
     text("ip", &at.host, out);
     text("endpoint", &at.host, out);
     if is_name {

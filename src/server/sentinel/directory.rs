@@ -1,6 +1,6 @@
 //! Finds the addresses that a Sentinel listener reports, in one view of the cluster. Pure.
 
-use crate::config::Service;
+use crate::config::{Service, is_tls_listener};
 use crate::dispatch::ClusterView;
 use cluster::database::Database;
 use cluster::node::{ClientAddress, NodeId};
@@ -54,16 +54,19 @@ impl<'a> Directory<'a> {
         nodes.filter(|(_, node)| node.is_member()).map(|(id, _)| *id)
     }
 
-    /// A node's listener with this service. Of several it is the one in the clients' network, which
-    /// advertises the same host as that node's Sentinel listener of this name.
+    /// A node's listener with this service. Of several it is one that speaks TLS if this listener
+    /// does, and then the one in the clients' network, which advertises the same host as that
+    /// node's Sentinel listener of this name.
     fn listener_of(&self, node: NodeId, service: Service) -> Option<&'a ClientAddress> {
         let all = &self.view.state().nodes.get(&node)?.addresses.clients;
         let sentinel = all.iter().find(|address| address.listener == self.listener);
         let distance = |address: &&ClientAddress| {
             let is_near = sentinel.is_some_and(|sentinel| sentinel.host == address.host);
-            (address.listener != self.listener, !is_near)
+            let is_alike = is_tls_listener(&address.listener) == is_tls_listener(self.listener);
+            (address.listener != self.listener, !is_alike, !is_near)
         };
         // The standalone port is the last listener, and wins a tie.
-        all.iter().rev().filter(|address| Service::of(address) == service).min_by_key(distance)
+        let offered = all.iter().rev().filter(|address| Service::of(address) == service);
+        offered.min_by_key(distance)
     }
 }

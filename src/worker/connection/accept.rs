@@ -1,6 +1,10 @@
 //! Listens for clients and accepts them. Knows no command.
 
 use super::Connection;
+use super::arrival::{Arrival, Transport};
+use super::handshakes::Handshakes;
+use super::socket::Socket as ClientSocket;
+use crate::acl::Acl;
 use crate::clock;
 use crate::limits;
 use crate::spare::Accepted;
@@ -9,12 +13,14 @@ use crate::worker::clients::{Entry, Opening};
 use crate::worker::scheduler::handover::Newcomer;
 use crate::worker::session::Session;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-use std::io::{self, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::io;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+
+const FULL: &str = "ERR max number of clients reached";
 
 /// Opens a listener that shares its address with the other workers'; the kernel distributes clients
 /// among them.
@@ -63,7 +69,8 @@ async fn accept(worker: Rc<Worker>, listener: Rc<tokio::net::TcpListener>, entra
                     // The next client needs its file descriptor to get a reply as well.
                     worker.metrics().connections_rejected.add(1);
                     warn(&worker, "too many open files");
-                    turn_away(stream).await;
+                    let transport = worker.shared.handshakes.transport(entrance);
+                    linger(Arrival::new(stream, peer, entrance, transport).refuse(FULL)).await;
                 } else {
                     place(&worker, stream, peer, entrance);
                 }
@@ -83,23 +90,45 @@ fn warn(worker: &Worker, error: &str) {
     }
 }
 
+/// Takes a new connection. One that begins with a PROXY header or TLS goes to the handshake thread,
+/// and returns to [`enter`].
+pub(crate) fn place(worker: &Rc<Worker>, stream: TcpStream, peer: SocketAddr, entrance: u8) {
+    let transport = worker.shared.handshakes.transport(entrance);
+    let arrival = Arrival::new(stream, peer, entrance, transport);
+    if transport == Transport::default() {
+        enter(worker, arrival);
+    } else if let Some(arrival) = check_address(worker, arrival) {
+        Handshakes::submit(&worker.shared, arrival);
+    }
+}
+
+/// Turns a connection away unless its address may connect.
+fn check_address(worker: &Rc<Worker>, mut arrival: Arrival) -> Option<Arrival> {
+    let Err(refusal) = arrival.check_address(&worker.shared) else { return Some(arrival) };
+    worker.shared.guard.report_refusal(&refusal);
+    turn_away(worker, arrival, &format!("DENIED {refusal}"));
+    None
+}
+
 /// Accepts one client, which this worker serves, or another one if this worker should be idle.
 /// Turns the client away if there are too many.
-pub(crate) fn place(worker: &Rc<Worker>, stream: TcpStream, peer: SocketAddr, entrance: u8) {
+pub(crate) fn enter(worker: &Rc<Worker>, arrival: Arrival) {
     let shared = &worker.shared;
-    let Some(entry) = register(worker, &stream, peer) else {
-        return turn_away_beside(worker, stream);
+    let Some(arrival) = check_address(worker, arrival) else { return };
+    let Some(entry) = register(worker, &arrival.tcp.stream, arrival.peer) else {
+        return turn_away(worker, arrival, FULL);
     };
+    let Arrival { tcp, tls, entrance, transport, permit, certificate_names, .. } = arrival;
+    entry.set_origin(permit, transport.proxy, certificate_names);
+    let socket = ClientSocket::new(tcp, tls);
     if shared.load.serves(worker.index) {
-        return admit(worker, stream, entry, entrance);
+        return admit(worker, socket, entry, entrance);
     }
     let to = shared.load.lightest(|w| shared.connections(w));
-    match shared.inboxes.send(to, Newcomer::Accepted(stream, entry, entrance)) {
+    match shared.inboxes.send(to, Newcomer::Accepted(socket, entry, entrance)) {
         Ok(()) => {}
-        Err(Newcomer::Accepted(stream, entry, entrance)) => admit(worker, stream, entry, entrance),
-        Err(Newcomer::Moved(..) | Newcomer::Nobody(_) | Newcomer::Script(_)) => {
-            unreachable!("it was given what was sent")
-        }
+        Err(Newcomer::Accepted(socket, entry, entrance)) => admit(worker, socket, entry, entrance),
+        Err(_) => unreachable!("it was given what was sent"),
     }
 }
 
@@ -126,20 +155,29 @@ fn register(worker: &Worker, stream: &TcpStream, peer: SocketAddr) -> Option<Ent
 }
 
 /// Serves a client from now on.
-pub(crate) fn admit(worker: &Rc<Worker>, stream: TcpStream, entry: Entry, entrance: u8) {
+pub(crate) fn admit(worker: &Rc<Worker>, socket: ClientSocket, entry: Entry, entrance: u8) {
     entry.transfer(worker.index);
     worker.metrics().connections_accepted.add(1);
-    // A socket without these works too.
-    let _ = stream.set_nodelay(true);
     let idle = worker.shared.status.settings().keepalive;
     if !idle.is_zero() {
-        let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive(idle));
+        // A socket without this works too.
+        let _ = SockRef::from(socket.stream()).set_tcp_keepalive(&keepalive(idle));
     }
-    let session = Session::new(entry.client().clone(), entrance, &worker.shared);
+    let mut session = Session::new(entry.client().clone(), entrance, &worker.shared);
+    log_in_by_certificate(&mut session, &worker.shared.acl);
     if session.client.is_shed(worker.shared.status.flags()) {
         return;
     }
-    Connection::new(stream, worker.clone(), session, entry).begin();
+    Connection::new(socket, worker.clone(), session, entry).begin();
+}
+
+/// Logs a client in as the user that has the rule `cert:<name>` for a name in its certificate.
+fn log_in_by_certificate(session: &mut Session, acl: &Acl) {
+    let mut names = session.client.certificate_names().iter();
+    if let Some(user) = names.find_map(|name| Some(acl.users().by_certificate(name)?.id())) {
+        // If the user was deleted meanwhile, the client has to authenticate like any other.
+        let _ = session.log_in(acl, user);
+    }
 }
 
 /// Probes as Redis sends them: three, each a third of the idle time after the one before, so that
@@ -152,23 +190,23 @@ fn keepalive(idle: Duration) -> TcpKeepalive {
 
 /// Turns a client away while others are accepted. Beyond a few at once, a client that writes
 /// before it reads may lose the answer.
-fn turn_away_beside(worker: &Rc<Worker>, stream: TcpStream) {
+fn turn_away(worker: &Rc<Worker>, arrival: Arrival, error: &str) {
+    let stream = arrival.refuse(error);
     let parting = worker.parting.get();
     if parting >= limits::PARTING_CLIENTS_MAX {
-        return say_full(&stream);
+        return;
     }
     worker.parting.set(parting + 1);
     let worker = worker.clone();
     tokio::task::spawn_local(async move {
-        turn_away(stream).await;
+        linger(stream).await;
         worker.parting.set(worker.parting.get() - 1);
     });
 }
 
-/// Tells a client why it is not served, and closes when it has hung up or had time to read that:
-/// bytes that arrive at a closed socket take the answer away from the client.
-async fn turn_away(stream: TcpStream) {
-    say_full(&stream);
+/// Closes when a client that was refused has hung up or had time to read why: bytes that arrive at
+/// a closed socket take the answer away from the client.
+async fn linger(stream: TcpStream) {
     let Ok(stream) = tokio::net::TcpStream::from_std(stream) else { return };
     let until_end = async {
         let mut waste = [0; 1024];
@@ -182,12 +220,6 @@ async fn turn_away(stream: TcpStream) {
         }
     };
     let _ = tokio::time::timeout(Duration::from_millis(limits::PARTING_MS_MAX), until_end).await;
-}
-
-/// Answers that there is no place, without waiting for the client.
-fn say_full(mut stream: &TcpStream) {
-    let _ = stream.write_all(b"-ERR max number of clients reached\r\n");
-    let _ = stream.shutdown(Shutdown::Write);
 }
 
 #[cfg(test)]

@@ -27,6 +27,9 @@ impl Backlog {
 
     /// Adds bytes, at most [`READ_BYTES`], at the end.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
+        if bytes.is_empty() {
+            return;
+        }
         self.len += bytes.len();
         match self.pieces.back_mut() {
             Some(last) if last.len() + bytes.len() <= READ_BYTES => last.extend_from_slice(bytes),

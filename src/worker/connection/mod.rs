@@ -2,17 +2,20 @@
 //! sockets, and no command.
 
 pub(crate) mod accept;
+pub(crate) mod arrival;
 pub(crate) mod backlog;
 mod early;
 pub(crate) mod gate;
+pub(crate) mod handshakes;
 pub(crate) mod incoming_value;
 mod large;
-pub(crate) mod log_limiter;
 pub(crate) mod mail;
 pub(crate) mod outage;
 pub(crate) mod send;
 pub(crate) mod socket;
 pub(crate) mod state;
+mod tcp;
+mod tls;
 pub(crate) mod wait;
 
 use super::clients::{Client, Entry};
@@ -30,7 +33,6 @@ use crate::dispatch::{ReplyCondition, ReplyState};
 use crate::limits;
 use crate::metrics::WorkerMetrics;
 use std::io;
-use std::net::TcpStream;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -72,14 +74,14 @@ struct Registration {
 impl Connection {
     /// Creates a connection that was just accepted, or that comes from another worker.
     pub(crate) fn new(
-        stream: TcpStream,
+        socket: Socket,
         worker: Rc<Worker>,
         session: Session,
         entry: Entry,
     ) -> Connection {
         let settings = worker.shared.status.settings();
         Connection {
-            socket: Socket::new(stream),
+            socket,
             index: worker.connections.reserve() as u32,
             gate_round: 0,
             place: Registration::new(&worker),
@@ -335,12 +337,11 @@ impl Connection {
     /// Continues on another worker.
     pub(crate) fn hand_over(self, to: usize) {
         let Connection { socket, worker, state, place, entry, .. } = self;
-        let stream = socket.into_stream();
-        if worker.connections.forget(&stream).is_err() {
+        if worker.connections.forget(socket.stream()).is_err() {
             return;
         }
         drop(place);
-        handover::hand_over(&worker, to, stream, state.session, entry);
+        handover::hand_over(&worker, to, socket, state.session, entry);
     }
 
     /// Reads bytes and executes them.

@@ -1,6 +1,7 @@
 //! The life of a connection between its turns: waiting, and the different ways to end. Cold path.
 
 use super::Connection;
+use super::arrival::TLS_HANDSHAKE;
 use super::outage::replies_before_outage;
 use crate::clock;
 use crate::command::reply::{ReplyWriter, errors};
@@ -348,6 +349,10 @@ impl Connection {
     /// tricked into sending it.
     async fn broken(&mut self, error: ProtocolError) {
         self.metrics().protocol_errors.add(1);
+        if error == ProtocolError::Binary && self.rest.first() == Some(&TLS_HANDSHAKE) {
+            let reason = "the client sent a TLS handshake to a plain-text port";
+            return self.refuse(reason, "ERR this port does not speak TLS").await;
+        }
         self.log_close(&error.to_string());
         if error == ProtocolError::Http {
             return;

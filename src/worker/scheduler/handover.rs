@@ -5,12 +5,13 @@ use crate::limits;
 use crate::worker::Worker;
 use crate::worker::clients::Entry;
 use crate::worker::connection::Connection;
-use crate::worker::connection::accept::admit;
+use crate::worker::connection::accept::{admit, enter};
+use crate::worker::connection::arrival::Arrival;
+use crate::worker::connection::socket::Socket;
 use crate::worker::pipeline::forwarded_script::ForwardedScript;
 use crate::worker::session::Session;
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::OnceLock;
 use tokio::sync::mpsc;
@@ -20,9 +21,11 @@ use tokio::sync::mpsc;
 pub(crate) enum Newcomer {
     /// It was just accepted by the listener with this index. Its entry in the list of clients moves
     /// with it, and is removed if the connection never arrives.
-    Accepted(TcpStream, Entry, u8),
+    Accepted(Socket, Entry, u8),
+    /// It has completed its PROXY header or TLS handshake, and is not in the list of clients yet.
+    Negotiated(Box<Arrival>),
     /// It has been served before.
-    Moved(TcpStream, Session, Entry),
+    Moved(Socket, Session, Entry),
     /// No connection: a task waits until the worker receives this, between two turns of
     /// connections.
     Nobody(mpsc::Sender<Infallible>),
@@ -94,7 +97,10 @@ pub(crate) fn send_on(worker: &Rc<Worker>) {
     for _ in 0..inbox.len() {
         let Ok(newcomer) = inbox.try_recv() else { return };
         let to = match &newcomer {
-            Newcomer::Accepted(..) | Newcomer::Moved(..) | Newcomer::Script(_) => target(worker),
+            Newcomer::Accepted(..)
+            | Newcomer::Negotiated(_)
+            | Newcomer::Moved(..)
+            | Newcomer::Script(_) => target(worker),
             Newcomer::Nobody(_) => None,
         };
         let left = match to {
@@ -110,8 +116,9 @@ pub(crate) fn send_on(worker: &Rc<Worker>) {
 
 fn serve(worker: &Rc<Worker>, newcomer: Newcomer) {
     match newcomer {
-        Newcomer::Accepted(stream, entry, entrance) => admit(worker, stream, entry, entrance),
-        Newcomer::Moved(stream, session, entry) => welcome(worker, stream, session, entry),
+        Newcomer::Accepted(socket, entry, entrance) => admit(worker, socket, entry, entrance),
+        Newcomer::Moved(socket, session, entry) => welcome(worker, socket, session, entry),
+        Newcomer::Negotiated(arrival) => enter(worker, *arrival),
         Newcomer::Nobody(waiting) => drop(waiting),
         Newcomer::Script(script) => script.run(worker),
     }
@@ -119,10 +126,10 @@ fn serve(worker: &Rc<Worker>, newcomer: Newcomer) {
 
 /// Continues to serve a connection from another worker. Its next turn notices if it was ended
 /// meanwhile.
-fn welcome(worker: &Rc<Worker>, stream: TcpStream, session: Session, entry: Entry) {
+fn welcome(worker: &Rc<Worker>, socket: Socket, session: Session, entry: Entry) {
     entry.transfer(worker.index);
     worker.metrics().connections_moved.add(1);
-    Connection::new(stream, worker.clone(), session, entry).begin();
+    Connection::new(socket, worker.clone(), session, entry).begin();
 }
 
 /// The worker to which a connection that may move now should go.
@@ -138,11 +145,11 @@ pub(crate) fn target(worker: &Worker) -> Option<usize> {
 pub(crate) fn hand_over(
     worker: &Rc<Worker>,
     to: usize,
-    stream: TcpStream,
+    socket: Socket,
     session: Session,
     entry: Entry,
 ) {
-    let newcomer = Newcomer::Moved(stream, session, entry);
+    let newcomer = Newcomer::Moved(socket, session, entry);
     if let Err(newcomer) = worker.shared.inboxes.send(to, newcomer) {
         serve(worker, newcomer);
     }

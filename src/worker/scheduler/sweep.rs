@@ -1,5 +1,5 @@
-//! Ends connections that exceed a time limit. A check each second replaces timers for each command.
-//! The same timer frees the unused memory of scripts. Knows no command.
+//! Ends connections that exceed a time limit or whose address is no longer allowed. A check each
+//! second replaces timers for each command. The same timer frees the unused memory of scripts.
 
 use crate::clock;
 use crate::dispatch::Settings;
@@ -25,8 +25,23 @@ pub(crate) async fn sweep(worker: Rc<Worker>) {
         for (client, reason) in late {
             close(&worker, &client, reason, now);
         }
+        close_denied(&worker);
         lease.check(&worker);
         worker.scripts.maintain(&worker.shared.scripting);
+    }
+}
+
+/// Closes the connections that a change of the address lists has excluded.
+fn close_denied(worker: &Worker) {
+    let (guard, clients) = (&worker.shared.guard, &worker.shared.clients);
+    let rules = guard.addresses.rules();
+    if rules.allows_all() {
+        return;
+    }
+    let judge = |client: &Client| rules.check(client.peer.ip(), client.is_proxied()).err();
+    for (client, refusal) in clients.late(worker.index, judge) {
+        guard.report_refusal(&refusal);
+        client.abort();
     }
 }
 
