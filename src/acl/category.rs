@@ -1,6 +1,7 @@
 //! The command categories that rules can name: those of Redis, `@observe` and `@operate`. COMMAND
 //! shows only Redis's.
 
+use crate::command::session::SessionOp;
 use crate::command::spec::{self, Category, Spec};
 
 /// What a monitoring tool or a read-only dashboard needs. None of these reveals a key.
@@ -47,7 +48,11 @@ pub fn category_names() -> impl Iterator<Item = &'static str> {
 pub fn category_members(name: &[u8]) -> Option<Vec<&'static Spec>> {
     let all = spec::all().iter();
     if let Some(category) = Category::named(name) {
-        return Some(all.filter(|spec| spec.categories.contains(category)).collect());
+        // The table marks scripts as reading or writing, but these categories must not allow them.
+        let is_data = matches!(category, Category::Read | Category::Write);
+        let is_script = |spec: &Spec| matches!(spec.session_op(), Some(SessionOp::Run(_)));
+        let members = all.filter(|spec| spec.categories.contains(category));
+        return Some(members.filter(|spec| !(is_data && is_script(spec))).collect());
     }
     let (_, names) = OWN.iter().find(|(own, _)| own.as_bytes().eq_ignore_ascii_case(name))?;
     Some(all.filter(|spec| names.contains(&spec.name)).collect())

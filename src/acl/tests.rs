@@ -1,3 +1,5 @@
+//! Tests of rules, checks and the table of users.
+
 use super::{Acl, Definitions, Edit, Password, Reason, Request, User, UserId};
 use crate::command::parse::{Action, parse};
 use crate::command::{Arg, Args, Time};
@@ -97,6 +99,14 @@ fn an_option_cannot_hide_a_key() {
 fn parse_fails(line: &str) -> bool {
     let words: Vec<Arg> = line.split(' ').map(|word| Arg::Shared(word.to_owned().into())).collect();
     parse(Args::new(&[], &words), Time(0), 0).is_err()
+}
+
+#[test]
+fn scripts_need_their_own_category() {
+    for line in ["EVAL x 0", "EVAL_RO x 0", "FCALL f 0"] {
+        assert_eq!(reason("+@read +@write ~*", line), Some(Reason::Command), "{line}");
+        assert_eq!(reason("+@scripting", line), None, "{line}");
+    }
 }
 
 #[test]

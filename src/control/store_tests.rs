@@ -7,8 +7,8 @@ use super::log::Log;
 use super::machine::{Applied, Machine, Watcher, decoded, encoded};
 use super::types::{Entry, Group, LogId, MemberStore, StorageError, Vote};
 use cluster::control::{
-    ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Settings,
-    Source,
+    ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, LoginKey,
+    Rules, Settings, Source, USERS_PROTOCOL, UsersChange,
 };
 use cluster::database::DATABASES_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
@@ -304,6 +304,26 @@ fn pinned_databases_have_a_format_of_their_own() {
     });
     let (_, held, _) = Disk::open(folder(dir.path()), 7).unwrap();
     assert_eq!(held.log, [(5, b"\x05\x01\x07\x05\x01\x0b\xfb\x02\x04\x01\x02".to_vec())]);
+}
+
+#[test]
+fn users_have_a_format_of_their_own() {
+    let protocol = Protocols { min: 1, max: USERS_PROTOCOL };
+    let nodes = vec![Registration { protocol, ..Registration::new(NodeId::new(1).unwrap(), 1) }];
+    let mut state = ControlState::blank();
+    state.apply(&ControlCommand::Form {
+        cluster: ClusterId(7),
+        settings: Settings::default(),
+        nodes,
+    });
+    assert_eq!(encoded(&state).unwrap()[0], 5, "a cluster without users keeps its format");
+    let rules = BTreeMap::from([("app".into(), Some(Rules("on +get".into())))]);
+    let change = UsersChange { rules, login_key: Some(LoginKey([9; 32])) };
+    state.apply(&ControlCommand::Users { at: 0, change });
+    let stored = include_bytes!("../../tests/data/control_state_6.bin");
+    assert_eq!(stored[0], 6, "older versions refuse it by its format");
+    assert_eq!(decoded(stored).unwrap(), state);
+    assert_eq!(encoded(&state).unwrap(), stored);
 }
 
 #[test]

@@ -35,12 +35,14 @@ const CALL: &str = "return redis.pcall(unpack(ARGV))";
 const LIBRARY: &str = "#!lua name=test\n\
     redis.register_function('call', function(_, args) return redis.pcall(unpack(args)) end)";
 
-/// Commands without keys that would disturb the test. Subscriptions and MONITOR have their own.
+/// Commands without keys that would disturb the test, or only print the command table. Subscriptions
+/// and MONITOR have their own test.
 const SKIPPED: &str = "acl|setuser acl|deluser auth hello quit reset shutdown monitor select multi \
     subscribe psubscribe ssubscribe client|kill client|pause client|reply client|routing \
     client|tracking config|set function|flush function|delete function|restore wait waitaof \
     slowlog|reset readonly save bgsave bgrewriteaof crabcache|drain crabcache|remove \
-    crabcache|forget crabcache|failover crabcache|move crabcache|movedb crabcache|form";
+    crabcache|forget crabcache|failover crabcache|move crabcache|movedb crabcache|form \
+    command command|docs command|info";
 
 fn standalone(nodes: &Nodes, number: u16) -> Client {
     Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, nodes.standalone_port(number))).unwrap())
@@ -90,6 +92,8 @@ fn words_of(spec: &'static Spec) -> Vec<&'static str> {
         // It takes either one key or a list.
         words.truncate(6);
     }
+    // Some commands need one of their optional arguments.
+    words.resize(words.len().max(spec.arity.unsigned_abs().into()), "1");
     words
 }
 
@@ -126,10 +130,13 @@ fn no_command_reaches_or_names_another_key() {
             for at in keys {
                 let mut words = words.clone();
                 words[at] = OTHERS[denied % OTHERS.len()];
-                for reply in in_all_forms(&mut app, &words) {
-                    let is_refused =
-                        ["NOPERM", "not allowed from script"].map(|it| reply.contains(it));
-                    assert!(is_refused.contains(&true), "{words:?}: {reply}");
+                let [alone, queued, script, function] = in_all_forms(&mut app, &words);
+                assert!(alone.starts_with("-NOPERM"), "{words:?}: {alone}");
+                assert!(queued.contains("-NOPERM"), "{words:?}: {queued}");
+                for reply in [script, function] {
+                    // A node redirects the script before it runs.
+                    let errors = ["-NOPERM", "-MOVED", "-ERR This Redis command is not allowed"];
+                    assert!(errors.iter().any(|it| reply.starts_with(it)), "{words:?}: {reply}");
                 }
                 denied += 1;
             }

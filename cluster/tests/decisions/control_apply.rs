@@ -2,8 +2,8 @@
 
 use cluster::control::{
     Change, ControlCommand, ControlState, Credential, FUNCTIONS_BYTES_MAX,
-    FUNCTIONS_CHANGE_BYTES_MAX, FunctionsChange, GroupChange, GroupConfig, Outcome, Rejection,
-    Settings, Source, Token,
+    FUNCTIONS_CHANGE_BYTES_MAX, FunctionsChange, GroupChange, GroupConfig, LoginKey, Outcome,
+    Rejection, Rules, Settings, Source, Token, USERS_BYTES_MAX, USERS_PROTOCOL, UsersChange,
 };
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Phase, Protocols, Registration};
 use cluster::record::Epoch;
@@ -295,6 +295,26 @@ fn libraries_are_bounded_each_time_and_together() {
     assert_eq!(add("e", 1), refused);
     assert_eq!(add("a", 1), Outcome::Done);
     assert_eq!(add("e", 1), Outcome::Done);
+}
+
+#[test]
+fn users_change_from_the_version_that_was_seen() {
+    let mut state = formed(1);
+    let set = |at, bytes, key| {
+        let rules = [("a".into(), Some(Rules("x".repeat(bytes))))].into();
+        ControlCommand::Users {
+            at,
+            change: UsersChange { rules, login_key: Some(LoginKey([key; 32])) },
+        }
+    };
+    assert_eq!(state.apply(&set(0, 1, 1)), Outcome::Rejected(Rejection::Protocol));
+    let protocol = Protocols { min: 1, max: USERS_PROTOCOL };
+    state.apply(&ControlCommand::Register(Registration { protocol, ..registration(1, 2, true) }));
+    assert_eq!(state.apply(&set(0, 1, 1)), Outcome::Done);
+    assert_eq!(state.apply(&set(0, 2, 2)), Outcome::Rejected(Rejection::Revision));
+    assert_eq!(state.apply(&set(1, USERS_BYTES_MAX, 2)), Outcome::Rejected(Rejection::Users));
+    assert_eq!(state.apply(&set(1, 2, 2)), Outcome::Done);
+    assert_eq!((state.users.version, state.users.login_key), (2, Some(LoginKey([1; 32]))));
 }
 
 fn any_change() -> impl Strategy<Value = Change> {
