@@ -12,7 +12,7 @@ pub const PROXY_HEADER_BYTES_MAX: usize = 4096;
 pub const HANDSHAKE_MS_MAX: u64 = 5000;
 /// Most TLS handshakes in progress. Further connections wait, and hold no memory meanwhile.
 pub const HANDSHAKES_MAX: usize = 256;
-/// Time after which a handshake in progress makes way for a waiting connection.
+/// Time after which a handshake without a complete hello makes way for a waiting connection.
 pub const HANDSHAKE_PROTECTED_MS: u64 = 1000;
 /// Most connections in or before their handshake. Beyond it the oldest one is closed.
 pub const HANDSHAKES_PENDING_MAX: usize = 4096;
@@ -29,6 +29,8 @@ pub const FILES_OF_HANDSHAKES: u64 = 2 + HANDSHAKES_SPARE as u64;
 pub const TLS_RECORD_BYTES: usize = 16 * 1024;
 /// Most bytes of an incomplete record or handshake message that a connection keeps.
 pub const TLS_INPUT_BYTES_MAX: usize = 20 * 1024;
+/// Most consecutive full reads of a socket that yield no plaintext. A record needs at most two.
+pub const TLS_EMPTY_READS_MAX: usize = 4;
 /// Encrypted bytes after which a long reply is written to the socket.
 pub const TLS_WRITE_BYTES: usize = 64 * 1024;
 /// Size of a thread's buffer for encrypted bytes, and the most unsent ones of a connection.

@@ -161,18 +161,24 @@ impl Queue {
     fn begin_newest(&mut self, now_ms: u64) -> bool {
         let Some(&newest) = self.waiting.last() else { return false };
         if self.begun.len() >= HANDSHAKES_MAX {
-            // Otherwise a few clients that stall could keep all others out.
-            match self.begun.iter().min_by_key(|(_, since_ms)| **since_ms) {
-                Some((&id, since_ms)) if now_ms >= since_ms + HANDSHAKE_PROTECTED_MS => {
-                    self.fail(id, Failure::Invalid(BUSY.into()));
-                }
-                _ => return false,
-            }
+            let Some(stalled) = self.find_stalled(now_ms) else { return false };
+            self.fail(stalled, Failure::Invalid(BUSY.into()));
         }
         self.waiting.remove(&newest);
         self.begun.insert(newest, now_ms);
         self.advance(newest, true);
         true
+    }
+
+    /// A handshake whose client has sent only a part of its hello for long. Those that are further
+    /// along keep their place: some clients open all their connections before they complete any.
+    fn find_stalled(&self, now_ms: u64) -> Option<usize> {
+        let is_stalled = |(id, since_ms): &(&usize, &u64)| {
+            let tls = self.pending.get(*id).and_then(|(arrival, _)| arrival.tls.as_ref());
+            now_ms >= **since_ms + HANDSHAKE_PROTECTED_MS
+                && !tls.is_some_and(|it| it.has_answered())
+        };
+        self.begun.iter().find(is_stalled).map(|(id, _)| *id)
     }
 
     fn advance(&mut self, id: usize, may_begin: bool) {

@@ -4,7 +4,7 @@
 use super::tcp::Tcp;
 use crate::limits::READ_BYTES;
 use crate::limits::connections::{
-    TLS_BUFFER_BYTES, TLS_INPUT_BYTES_MAX, TLS_RECORD_BYTES, TLS_WRITE_BYTES,
+    TLS_BUFFER_BYTES, TLS_EMPTY_READS_MAX, TLS_INPUT_BYTES_MAX, TLS_RECORD_BYTES, TLS_WRITE_BYTES,
 };
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
@@ -82,6 +82,11 @@ impl TlsSession {
         }
     }
 
+    /// Whether the client's hello was received whole and answered.
+    pub(super) fn has_answered(&self) -> bool {
+        self.connection.negotiated_cipher_suite().is_some()
+    }
+
     /// The client's verified certificate, if it has presented one.
     pub(super) fn client_certificate(&self) -> Option<&CertificateDer<'static>> {
         self.connection.peer_certificates()?.first()
@@ -101,17 +106,19 @@ impl TlsSession {
         mut sink: impl FnMut(&[u8]),
     ) -> Poll<io::Result<usize>> {
         let mut len = 0;
-        // This ends, since rustls limits the number of consecutive records without data.
-        while len == 0 {
+        // One more attempt finds that a socket without further input is pending.
+        for _ in 0..=TLS_EMPTY_READS_MAX {
             let mut count = |plaintext: &[u8]| {
                 len += plaintext.len();
                 sink(plaintext);
             };
-            if !ready!(self.receive(tcp, wanted, &mut count))? {
-                break;
+            if !ready!(self.receive(tcp, wanted, &mut count))? || len > 0 {
+                return Poll::Ready(Ok(len));
             }
         }
-        Poll::Ready(Ok(len))
+        // A flood of protocol messages would otherwise keep the worker here.
+        self.has_failed = true;
+        Poll::Ready(Err(invalid("too many records without data")))
     }
 
     /// Reads from the socket once and processes all complete records. Returns false at the end.
