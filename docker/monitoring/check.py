@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Makes the trouble of every alert with real nodes and waits for the alert, and sends every query
 of the Grafana dashboard to Prometheus. Takes six minutes. Needs root and Debian's packages
-`prometheus`, `prometheus-alertmanager`, `strace` and `faketime`.
+`prometheus`, `prometheus-alertmanager`, `strace`, `faketime` and `openssl`.
 
     docker/monitoring/check.py [target/release/crabcache]
 """
@@ -108,6 +108,13 @@ def single(folder, port, group=None, **settings):
     node = run(PROGRAM, *sets, cwd=folder, preexec_fn=enter)
     within(30, "a node starts", lambda: "PONG" in ask(port, "PING"))
     return node.pid
+
+
+def certify(folder, days):
+    """Writes tls.crt and tls.key."""
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", str(days),
+                    "-subj", "/CN=localhost", "-keyout", "tls.key", "-out", "tls.crt"],
+                   cwd=folder, check=True, capture_output=True)
 
 
 def delay(process, thread, call, seconds):
@@ -227,7 +234,10 @@ def main():
 def story(folder, disk, group):
     cluster = Cluster(folder, 21000, "--memory", "64MiB")
     small = {"memory.max_memory": "8MiB"}
-    single(folder, 21050, **small, **{"memory.policy": "noeviction", "server.max_clients": 40})
+    certify(folder, 90)
+    tls = {"tls.port": 21052, "tls.cert": "tls.crt", "tls.key": "tls.key"}
+    secure = single(folder, 21050, **small, **tls,
+                    **{"memory.policy": "noeviction", "server.max_clients": 40})
     log = {"data.dir": disk, "wal.policy": "async", "wal.segment_bytes": "8MiB"}
     logs = single(folder, 21060, **small, **log)
     single(folder, 21070, group and group[0], **{"memory.max_memory": "96MiB"})
@@ -246,6 +256,12 @@ def story(folder, disk, group):
     print("every query of the Grafana dashboard has data", flush=True)
     if early := firing():
         sys.exit(f"FAILED: without any trouble {early} fire")
+
+    certify(folder, 1)
+    os.kill(secure, signal.SIGHUP)
+    fires("CrabCertificateExpires")
+    (folder / "tls.key").write_text("")
+    fires("CrabCertificateInvalid")
 
     # Nodes without a cluster: too much data and too many clients, and a full disk.
     load(21050, lambda i: command("SET", f"k{i}", long))
