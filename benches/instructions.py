@@ -1,6 +1,8 @@
-"""Counts the instructions per request of a node's worker thread with callgrind.
+"""Counts the instructions with which a node's worker serves a request, using callgrind.
 
-Usage: instructions.py BINARY [BINARY ...]
+Usage: instructions.py [--restricted] BINARY [BINARY ...]
+
+With --restricted, the client's user may access only keys with one prefix.
 """
 
 import hashlib
@@ -65,14 +67,16 @@ def drive(client: socket.socket, workload: str, rounds: int) -> None:
     client.sendall(command("SHUTDOWN", "NOSAVE"))
 
 
-def instructions(binary: str, workload: str, rounds: int) -> int:
+def instructions(binary: str, workload: str, rounds: int, more: list[str]) -> int:
     """Returns the instructions of the thread that executed the requests."""
     with tempfile.TemporaryDirectory() as directory:
         args = ["valgrind", "--tool=callgrind", "--separate-threads=yes"]
+        # Maintenance and waiting are left out, since they depend on time.
+        args += ["--toggle-collect=crabcache::worker::scheduler::event_loop::round"]
         args += [f"--callgrind-out-file={directory}/out", binary, "server"]
         settings = ["server.port=0", "http.port=0", "server.workers=1", "memory.max_memory=256MiB"]
         # Everything is slow under valgrind.
-        for setting in [*settings, "slowlog.threshold=off"]:
+        for setting in [*settings, *more, "slowlog.threshold=off"]:
             args += ["--set", setting]
         pipe, both = subprocess.PIPE, subprocess.STDOUT
         with subprocess.Popen(args, stdout=pipe, stderr=both, text=True) as node:
@@ -83,15 +87,20 @@ def instructions(binary: str, workload: str, rounds: int) -> int:
             finally:
                 node.kill()
         profiles = [path.read_text() for path in Path(directory).glob("out-*")]
-    worker = next(profile for profile in profiles if "crabcache::worker::run" in profile)
-    return int(worker.rsplit("totals:", 1)[1].split()[0])
+    totals = [profile.rsplit("totals:", 1)[1] for profile in profiles if "totals:" in profile]
+    count = sum(int(total.split()[0]) for total in totals)
+    if count == 0:
+        raise RuntimeError("the binary has no symbol for event_loop::round")
+    return count
 
 
-def main(binaries: list[str]) -> None:
+def main(words: list[str]) -> None:
+    binaries = [word for word in words if word != "--restricted"]
+    more = ["server.users=default on nopass ~key:* +@all"] if binaries != words else []
     print("workload", *binaries, sep="\t")
     requests = (ROUNDS[1] - ROUNDS[0]) * PIPELINE
     for workload in WORKLOADS:
-        runs = [[instructions(binary, workload, n) for n in ROUNDS] for binary in binaries]
+        runs = [[instructions(binary, workload, n, more) for n in ROUNDS] for binary in binaries]
         print(workload, *(f"{(long - short) / requests:.0f}" for short, long in runs), sep="\t")
 
 
