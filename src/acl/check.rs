@@ -131,6 +131,11 @@ impl User {
         Err(worst)
     }
 
+    /// Whether one selector allows all that a command uses, whether or not it allows the command.
+    pub fn may_access_all_of(&self, request: &Request<'_, '_>) -> bool {
+        self.all_selectors().any(|selector| selector.check_arguments(request).is_ok())
+    }
+
     /// Whether it may run a command, whatever the arguments need.
     pub fn may_run(&self, command: CommandId) -> bool {
         self.all_selectors().any(|selector| selector.allows_command(command))
@@ -197,6 +202,11 @@ impl Selector {
         if !self.allows_command(spec.id) && !self.allows_first_arg(spec, args.get(1)) {
             return Err(Denial::new(Reason::Command, spec.name.as_bytes()));
         }
+        self.check_arguments(request)
+    }
+
+    fn check_arguments<'a>(&self, request: &Request<'_, 'a>) -> Checked<'a> {
+        let Request { spec, args, .. } = *request;
         if changes_guarded_setting(spec, args) && !self.allows_command(SETUSER) {
             return Err(Denial::new(Reason::Command, spec::by_id(SETUSER).name.as_bytes()));
         }

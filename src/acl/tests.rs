@@ -149,6 +149,16 @@ fn a_certificate_is_no_password() {
 }
 
 #[test]
+fn logins_become_doubtful_when_a_credential_is_gone() {
+    let earlier = user("on >a cert:x");
+    assert!(user("on >b >a cert:x +get").accepts_logins_of(&earlier));
+    for rules in ["off >a cert:x", "on >b cert:x", "on >a"] {
+        assert!(!user(rules).accepts_logins_of(&earlier), "{rules}");
+    }
+    assert!(!user("on >a").accepts_logins_of(&user("on nopass")));
+}
+
+#[test]
 fn users_keep_their_id_until_they_are_deleted() {
     let first = Definitions::default().edited(&set("app", "on >pw")).unwrap();
     let acl = Acl::new(first.clone(), false, false);

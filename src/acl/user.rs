@@ -192,6 +192,15 @@ impl User {
         matches.inspect(|known| known.note_use(now_ms)).count() > 0 || self.is_open()
     }
 
+    /// Whether every login that an earlier form of the user accepted is still valid.
+    pub fn accepts_logins_of(&self, earlier: &User) -> bool {
+        let has_passwords = !earlier.needs_no_password
+            && earlier.passwords.iter().all(|password| self.passwords.contains(password));
+        self.is_on
+            && (self.needs_no_password || has_passwords)
+            && earlier.certificates.iter().all(|name| self.certificates.contains(name))
+    }
+
     /// Whether anyone may log in as this user.
     pub fn is_open(&self) -> bool {
         self.is_on && self.needs_no_password

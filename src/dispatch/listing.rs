@@ -1,12 +1,14 @@
 //! SCAN, KEYS and RANDOMKEY for a user who may not see all keys. The engine's replies are collected
-//! in steps and filtered, so that the engine knows no users.
+//! in steps and filtered, so that the engine knows no users. Patterns are matched after the filter:
+//! the error for a costly one would reveal whether a hidden name matches its start.
 
 use super::{Answer, Dispatch};
 use crate::acl::User;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::{Command, ScanOp, SpaceOp};
-use crate::limits::acl::{RANDOM_KEY_DRAWS_MAX, SCAN_STEP_KEYS};
-use crate::resp::{Output, Version, number, replay, split_command, value_end};
+use crate::engine::Glob;
+use crate::limits::acl::{RANDOM_KEY_DRAWS_MAX, RANDOM_KEY_STEPS_MAX, SCAN_STEP_KEYS};
+use crate::resp::{Output, Version, number, split_command, value_end};
 use cluster::database::Database;
 
 /// A command that returns names of keys, and the user for whom they are filtered.
@@ -40,28 +42,32 @@ impl Listing<'_, '_> {
         match self.op {
             SpaceOp::Keys { pattern } => self.keys(pattern, run, out),
             SpaceOp::RandomKey { chance } => self.random_key(chance, run, out),
-            op => {
-                let reply = step(&op, out.room(), run)?;
-                match self.page(&reply) {
-                    Some((cursor, names)) => {
-                        out.array(2);
-                        out.bulk(itoa::Buffer::new().format(cursor).as_bytes());
-                        out.array(names.len());
-                        names.iter().for_each(|name| out.bulk(name));
-                    }
-                    None => pass_error(&reply, out),
-                }
-                Ok(())
-            }
+            SpaceOp::Scan(op) => self.scan(op, run, out),
+            _ => unreachable!("other commands return no names"),
         }
+    }
+
+    fn scan<E>(&self, op: ScanOp<'_>, run: Run<'_, E>, out: &mut dyn ReplyWriter) -> Result<(), E> {
+        let reply = step(&SpaceOp::Scan(ScanOp { pattern: None, ..op }), out.room(), run)?;
+        match self.page(&reply, &mut Glob::new(op.pattern)) {
+            Some((cursor, names)) => {
+                out.array(2);
+                out.bulk(itoa::Buffer::new().format(cursor).as_bytes());
+                out.array(names.len());
+                names.iter().for_each(|name| out.bulk(name));
+            }
+            None => out.error(errors::COSTLY_PATTERN),
+        }
+        Ok(())
     }
 
     fn keys<E>(&self, pattern: &[u8], run: Run<'_, E>, out: &mut dyn ReplyWriter) -> Result<(), E> {
         let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, 0);
+        let mut glob = Glob::new(Some(pattern));
         loop {
-            let reply = step(&scan(cursor, Some(pattern)), out.room(), run)?;
-            let Some((next, names)) = self.page(&reply) else {
-                pass_error(&reply, out);
+            let reply = step(&scan(cursor), out.room(), run)?;
+            let Some((next, names)) = self.page(&reply, &mut glob) else {
+                out.error(errors::COSTLY_PATTERN);
                 return Ok(());
             };
             bytes += names.iter().map(|name| name.len() + size_of::<Vec<u8>>()).sum::<usize>();
@@ -79,7 +85,7 @@ impl Listing<'_, '_> {
         }
     }
 
-    /// Draws keys, and falls back to a scan if the user's keys are rare.
+    /// Draws keys, and falls back to a limited scan if the user's keys are rare.
     fn random_key<E>(
         &self,
         chance: u64,
@@ -99,34 +105,39 @@ impl Listing<'_, '_> {
             }
         }
         let mut cursor = 0;
-        loop {
-            let reply = step(&scan(cursor, None), out.room(), run)?;
-            match self.page(&reply) {
-                Some((_, names)) if !names.is_empty() => {
-                    out.bulk(names[(chance % names.len() as u64) as usize]);
-                }
-                Some((0, _)) | None => out.null(),
-                Some((next, _)) => {
-                    cursor = next;
-                    continue;
-                }
+        for _ in 0..RANDOM_KEY_STEPS_MAX {
+            let reply = step(&scan(cursor), out.room(), run)?;
+            let (next, names) = self.page(&reply, &mut Glob::new(None)).unwrap_or_default();
+            if !names.is_empty() {
+                out.bulk(names[(chance % names.len() as u64) as usize]);
+                return Ok(());
             }
-            return Ok(());
+            cursor = next;
+            if cursor == 0 {
+                break;
+            }
         }
+        out.null();
+        Ok(())
     }
 
-    /// The cursor and the permitted names in a reply to SCAN; `None` if it is an error.
-    fn page<'r>(&self, reply: &'r [u8]) -> Option<(u64, Vec<&'r [u8]>)> {
+    /// The cursor and the permitted, matching names in a reply to SCAN without a pattern. `None` if
+    /// the pattern is too costly.
+    fn page<'r>(&self, reply: &'r [u8], glob: &mut Glob<'_>) -> Option<(u64, Vec<&'r [u8]>)> {
         let (_, at) = number(reply, 0, b'*')?;
         let cursor = str::from_utf8(bulk(reply, at)?).ok()?.parse().ok()?;
-        let mut names = split_command(&reply[value_end(reply, at)?..]).unwrap_or_default();
-        names.retain(|name| self.user.may_list(self.database, name));
+        let mut names = Vec::new();
+        for name in split_command(&reply[value_end(reply, at)?..]).unwrap_or_default() {
+            if self.user.may_list(self.database, name) && glob.matches(name).ok()? {
+                names.push(name);
+            }
+        }
         Some((cursor, names))
     }
 }
 
-fn scan(cursor: u64, pattern: Option<&[u8]>) -> SpaceOp<'_> {
-    SpaceOp::Scan(ScanOp { cursor, pattern, count: SCAN_STEP_KEYS, type_name: None })
+fn scan(cursor: u64) -> SpaceOp<'static> {
+    SpaceOp::Scan(ScanOp { cursor, pattern: None, count: SCAN_STEP_KEYS, type_name: None })
 }
 
 /// The reply to a step in RESP2, of about `room` bytes at most.
@@ -140,9 +151,4 @@ fn step<E>(op: &SpaceOp<'_>, room: usize, run: Run<'_, E>) -> Result<Vec<u8>, E>
 fn bulk(reply: &[u8], at: usize) -> Option<&[u8]> {
     let (len, from) = number(reply, at, b'$')?;
     reply.get(from..)?.get(..usize::try_from(len).ok()?)
-}
-
-fn pass_error(reply: &[u8], out: &mut dyn ReplyWriter) {
-    debug_assert!(reply.starts_with(b"-"));
-    replay(reply, out);
 }

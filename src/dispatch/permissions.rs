@@ -7,12 +7,9 @@ use crate::command::parse::{self, Action};
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Command};
 
-/// Forwarding replaces the second command of each pair by the first.
-const FORWARDED_AS: [(CommandId, CommandId); 3] = [
-    (spec::id_of("eval"), spec::id_of("evalsha")),
-    (spec::id_of("eval_ro"), spec::id_of("evalsha_ro")),
-    (spec::id_of("scan"), spec::id_of("keys")),
-];
+const EVAL: CommandId = spec::id_of("eval");
+const EVAL_RO: CommandId = spec::id_of("eval_ro");
+const SCAN: CommandId = spec::id_of("scan");
 
 impl Dispatch<'_> {
     /// The refusal of a command that a restricted user may not run. `action` is `None` if its
@@ -33,12 +30,17 @@ impl Dispatch<'_> {
         let (database, numbering) = (self.caller.database, self.caller.numbering);
         let request = Request { spec, args, command, database, numbering };
         let denial = user.check(&request).err()?;
-        let mut originals = FORWARDED_AS.iter().filter(|(sent, _)| *sent == spec.id);
-        let is_allowed = |id| user.check(&Request { spec: spec::by_id(id), ..request }).is_ok();
-        if self.caller.origin != Origin::Client && originals.any(|(_, id)| is_allowed(*id)) {
+        if self.may_be_rewritten(spec) && user.may_access_all_of(&request) {
             return None;
         }
         Some(Refusal { spec: Some(spec), text: denial.error(user).into(), denial: Some(denial) })
+    }
+
+    /// Whether a command may stand for another, which the client's node has allowed: forwarding
+    /// turns EVALSHA into EVAL, and KEYS into SCAN. Neither form can come from a script.
+    fn may_be_rewritten(&self, spec: &Spec) -> bool {
+        self.caller.origin != Origin::Client
+            && ([EVAL, EVAL_RO].contains(&spec.id) || spec.id == SCAN && self.scope.is_some())
     }
 
     /// Whether a restricted user's command needs no further check.

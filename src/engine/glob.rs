@@ -16,23 +16,23 @@ pub fn glob_match(pattern: &[u8], text: &[u8]) -> bool {
 
 /// A command has used up its steps for matching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TooCostly;
+pub(crate) struct TooCostly;
 
 /// The pattern of a command, with one budget of steps for all names. Each name adds to the budget
 /// what an ordinary pattern needs for it.
-pub(super) struct Glob<'p> {
+pub(crate) struct Glob<'p> {
     pattern: &'p [u8],
     steps_left: usize,
 }
 
 impl<'p> Glob<'p> {
     /// Without a pattern, all names match.
-    pub(super) fn new(pattern: Option<&'p [u8]>) -> Glob<'p> {
+    pub(crate) fn new(pattern: Option<&'p [u8]>) -> Glob<'p> {
         Glob { pattern: pattern.unwrap_or(b"*"), steps_left: GLOB_COMMAND_STEPS_MAX }
     }
 
     /// Whether a name matches.
-    pub(super) fn matches(&mut self, name: &[u8]) -> Result<bool, TooCostly> {
+    pub(crate) fn matches(&mut self, name: &[u8]) -> Result<bool, TooCostly> {
         let budget = self.steps_left + (name.len() + 1) * GLOB_STEPS_PER_BYTE;
         let (is_match, steps) = compare(self.pattern, name, budget);
         // Cheap names must not save up steps for a long stall.

@@ -43,6 +43,7 @@ mod watch;
 pub use apply::{ApplyError, Payload, Refused};
 pub use execute::Access;
 pub use extents::BigBuffer;
+pub(crate) use glob::Glob;
 pub use glob::glob_match;
 pub use key::{HashSeed, Key};
 pub use keys::When;

@@ -30,5 +30,7 @@ pub const SPREAD_POLL_MS: u64 = 5;
 pub const RETRY_MS: u64 = 1000;
 /// Random keys that RANDOMKEY tries for a restricted user, before it scans for a permitted one.
 pub const RANDOM_KEY_DRAWS_MAX: u64 = 32;
+/// Steps of that scan, after which RANDOMKEY returns null.
+pub const RANDOM_KEY_STEPS_MAX: usize = 16;
 /// Keys that KEYS and RANDOMKEY examine in one step for a restricted user.
 pub const SCAN_STEP_KEYS: u64 = 1024;

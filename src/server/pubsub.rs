@@ -2,6 +2,7 @@
 
 use super::Server;
 use super::acl::may_keep;
+use crate::acl::User;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::MessageOp;
 use crate::command::{Args, parse};
@@ -121,7 +122,7 @@ impl Server {
         let mut found = self.shared.channels.find(&survey);
         let (user, kind) = (session.client.restricted_user(), survey.kind);
         let write = move |mut found: Subscribers, out: &mut dyn ReplyWriter| {
-            found.0.retain(|name, _| user.as_ref().is_none_or(|user| may_keep(user, kind, name)));
+            found.0.retain(|name, _| user.as_ref().is_none_or(|user| may_list(user, kind, name)));
             write(&found, out);
         };
         let asks_all = session.forwards && call.may_wait;
@@ -212,6 +213,13 @@ impl Server {
         }
         session.client.set_subscriber(is_subscribed(subscriber));
     }
+}
+
+/// Whether PUBSUB shows a channel to a user. That of a keyspace notification names a key.
+fn may_list(user: &User, kind: Kind, name: &[u8]) -> bool {
+    let of_key = name.strip_prefix(b"__keyspace@");
+    let key = of_key.and_then(|rest| rest.splitn(2, |byte| *byte == b':').nth(1));
+    may_keep(user, kind, name) && key.is_none_or(|key| user.may_read(None, key))
 }
 
 /// Ends these subscriptions, or all of this kind if there are no names.

@@ -113,7 +113,9 @@ fn no_command_reaches_or_names_another_key() {
     let nodes = cluster();
     let before = contents(&nodes);
     let mut subscriber = nodes.plain(2);
-    ask(&mut subscriber, "SUBSCRIBE s3cret");
+    for channel in ["s3cret", "__keyspace@0__:s3cret"] {
+        call(&mut subscriber, &["SUBSCRIBE", channel]);
+    }
     let ports = [1, 2].map(|n| [nodes.client(n), nodes.plain(n), standalone(&nodes, n)]);
     let mut denied = 0;
     for client in ports.into_iter().flatten() {

@@ -81,7 +81,7 @@ fn revocation_reaches_all_nodes() {
 fn forwarding_needs_no_rights_beyond_the_command() {
     let nodes = Nodes::start(2, &[]);
     let mut admin = nodes.plain(1);
-    ok(&mut admin, "ACL SETUSER app on >pw ~app:* +keys +evalsha +xread +get +script|load");
+    ok(&mut admin, "ACL SETUSER app on >pw ~app:* +keys|* +evalsha +xread +get +script|load");
     ok(&mut admin, "MSET app:a 1 other 2");
     for number in 1..=2 {
         let mut app = as_user(nodes.plain(number), "app");

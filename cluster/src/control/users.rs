@@ -18,6 +18,9 @@ pub struct Users {
     pub version: u64,
     /// Their rules by name.
     pub rules: BTreeMap<String, Rules>,
+    /// The version at which each was created. A node that skips versions can so tell that a user
+    /// was deleted and created again.
+    pub created: BTreeMap<String, u64>,
     /// Signs dashboard logins, so that every node accepts them.
     pub login_key: Option<LoginKey>,
 }
@@ -45,13 +48,25 @@ impl Users {
         let mut next = Users { version: self.version + 1, ..self.clone() };
         next.login_key = self.login_key.or(change.login_key);
         for (name, rules) in &change.rules {
-            match rules {
-                Some(rules) => next.rules.insert(name.clone(), rules.clone()),
-                None => next.rules.remove(name),
-            };
+            if let Some(rules) = rules {
+                next.rules.insert(name.clone(), rules.clone());
+                next.created.entry(name.clone()).or_insert(next.version);
+            } else {
+                next.rules.remove(name);
+                next.created.remove(name);
+            }
         }
         let bytes: usize = next.rules.iter().map(|(name, rules)| name.len() + rules.0.len()).sum();
         (bytes <= USERS_BYTES_MAX).then_some(next)
+    }
+
+    /// The users of an earlier version that were deleted since and then created again.
+    pub fn recreated_since<'a>(&'a self, earlier: &'a Users) -> impl Iterator<Item = &'a str> {
+        let is_newer = |name, version| earlier.created.get(name).is_some_and(|old| old != version);
+        self.created
+            .iter()
+            .filter(move |(name, at)| is_newer(*name, *at))
+            .map(|(name, _)| &name[..])
     }
 
     /// Whether a change would leave everything as it is.

@@ -315,6 +315,13 @@ fn users_change_from_the_version_that_was_seen() {
     assert_eq!(state.apply(&set(1, USERS_BYTES_MAX, 2)), Outcome::Rejected(Rejection::Users));
     assert_eq!(state.apply(&set(1, 2, 2)), Outcome::Done);
     assert_eq!((state.users.version, state.users.login_key), (2, Some(LoginKey([1; 32]))));
+    let earlier = state.users.clone();
+    assert_eq!(state.apply(&set(2, 3, 2)), Outcome::Done);
+    assert_eq!(state.users.recreated_since(&earlier).count(), 0);
+    let change = UsersChange { rules: [("a".into(), None)].into(), login_key: None };
+    state.apply(&ControlCommand::Users { at: 3, change });
+    state.apply(&set(4, 2, 2));
+    assert!(state.users.recreated_since(&earlier).eq(["a"]));
 }
 
 fn any_change() -> impl Strategy<Value = Change> {

@@ -4,7 +4,7 @@
 //! configured users imports them. A node keeps a copy in its data directory, because it accepts
 //! connections before it has caught up with Raft.
 
-use crate::acl::{Definitions, Edit, UserId};
+use crate::acl::{Definitions, Edit, User};
 use crate::clock;
 use crate::config::{self, Config};
 use crate::limits::acl::{CHANGE_ATTEMPTS_MAX, RETRY_MS, SPREAD_MS_MAX, SPREAD_POLL_MS};
@@ -97,7 +97,7 @@ impl Server {
         if applied.as_ref().is_some_and(|applied| applied.version >= users.version) {
             return;
         }
-        let (is_first, was_open) = (applied.is_none(), self.shared.acl.is_open());
+        let (is_first, before) = (applied.is_none(), self.shared.acl.users());
         let definitions = own.effective(users);
         if is_first && own.configured != definitions && own.configured != Definitions::default() {
             tracing::warn!(
@@ -105,13 +105,21 @@ impl Server {
                  ignored: change users with ACL SETUSER or ACL LOAD"
             );
         }
+        let recreated = applied.iter().flat_map(|applied| users.recreated_since(applied));
+        let recreated: Vec<_> = recreated.map(Vec::from).collect();
+        if !recreated.is_empty()
+            && let Ok(without) = definitions.edited(&Edit::Delete(recreated))
+        {
+            self.install_users(without);
+        }
         self.install_users(definitions);
-        if is_first && was_open && !self.shared.acl.is_open() {
-            // They got in only because this node did not know the password yet.
-            let is_default = |id| id == UserId::DEFAULT;
+        if is_first {
+            // They may have got in only because this node did not know the users yet.
+            let is_doubtful = |user: Arc<User>| {
+                before.by_id(user.id()).is_some_and(|old| !user.accepts_logins_of(old))
+            };
             let clients = self.shared.clients.all().into_iter();
-            let clients = clients.filter(|it| it.user().is_some_and(|user| is_default(user.id())));
-            clients.for_each(|client| client.abort());
+            clients.filter(|it| it.user().is_some_and(is_doubtful)).for_each(|it| it.abort());
         }
         *applied = Some(users.clone());
         own.changed.notify_one();
