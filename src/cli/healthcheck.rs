@@ -1,12 +1,14 @@
-//! `crabcache healthcheck`: asks a node over HTTP whether it is well, with nothing but a socket, so
-//! that images without a shell can check themselves. Knows three paths and what a status line is.
+//! `crabcache healthcheck`: asks a node over HTTP or HTTPS whether it is well, so that images
+//! without a shell can check themselves. Knows three paths and what a status line is.
 
-use super::Settings;
-use crate::config::Config;
+use super::client::{Endpoint, Stream, Tls, TlsOptions};
+use super::{Settings, WRONG_USE};
+use crate::config::{Config, Port};
 use crate::limits;
 use clap::Args;
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,6 +22,13 @@ pub(super) struct HealthOptions {
     /// restart can continue with the next node.
     #[arg(long, conflicts_with = "ready")]
     pub(super) settled: bool,
+    /// For HTTPS: CA certificates (PEM) that verify the node if it has another certificate than
+    /// the one in tls.cert, as during a rotation [default: CRABCACHE_CACERT, or the system's].
+    #[arg(long, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// Name for which that certificate must be valid [default: CRABCACHE_SNI, or the address].
+    #[arg(long, value_name = "NAME")]
+    sni: Option<String>,
     #[command(flatten)]
     pub(super) settings: Settings,
 }
@@ -36,13 +45,24 @@ pub(super) fn run(config: &Config, options: &HealthOptions) -> ExitCode {
         (_, true) => "/health/settled",
         _ => "/health",
     };
-    match ask(address, path) {
+    let (cacert, sni) = (options.cacert.clone(), options.sni.clone());
+    let load =
+        || Tls::trusting(&config.tls.cert, &TlsOptions { cacert, sni, ..TlsOptions::default() });
+    let tls = match config.tls.is_enabled_on(Port::Http).then(load).transpose() {
+        Ok(tls) => tls,
+        Err(reason) => {
+            eprintln!("crabcache: {reason}");
+            return ExitCode::from(WRONG_USE);
+        }
+    };
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    match ask(address, tls, path) {
         Ok(answer) => {
             println!("{}", answer.body);
             if answer.status == 200 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => {
-            eprintln!("crabcache: no response from http://{address}: {error}");
+            eprintln!("crabcache: no response from {scheme}://{address}: {error}");
             ExitCode::FAILURE
         }
     }
@@ -63,12 +83,12 @@ struct Answer {
     body: String,
 }
 
-fn ask(address: SocketAddr, path: &str) -> std::io::Result<Answer> {
+fn ask(address: SocketAddr, tls: Option<Tls>, path: &str) -> std::io::Result<Answer> {
     let timeout = Duration::from_millis(limits::HEALTHCHECK_MS_MAX);
-    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+    let mut stream = Stream::connect(&Endpoint::http(address, tls), &[address], timeout)?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    stream.flush()?;
     let mut text = Vec::new();
     stream.take(limits::HEALTHCHECK_BYTES_MAX).read_to_end(&mut text)?;
     read(&String::from_utf8_lossy(&text)).ok_or_else(|| {
@@ -119,7 +139,7 @@ mod tests {
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nwell").expect("sent");
             head
         });
-        let answer = ask(address, "/ready").expect("an answer");
+        let answer = ask(address, None, "/ready").expect("an answer");
         assert_eq!(answer, Answer { status: 200, body: "well".into() });
         assert_eq!(node.join().expect("the node ends")[0], "GET /ready HTTP/1.1");
     }

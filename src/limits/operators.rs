@@ -56,7 +56,7 @@ pub const CLIENT_REPLY_DEPTH_MAX: u32 = 8;
 pub const CLIENT_TLS_PENDING_BYTES_MAX: usize = 32 * 1024;
 const _: () = assert!(4 * CLIENT_TLS_PENDING_BYTES_MAX <= super::BENCH_READ_BYTES);
 /// Threads that open the connections of `crabcache bench --connect-rate`, each one at a time.
-pub const BENCH_CONNECT_THREADS: usize = 4;
+pub const BENCH_CONNECT_THREADS: usize = 32;
 /// Longest wait of `crabcache backup` and `crabcache migrate` for a connection or a reply.
 pub const TRANSFER_CALL_MS_MAX: u64 = 30_000;
 /// Longest reply that they accept.

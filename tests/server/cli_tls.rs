@@ -1,7 +1,7 @@
 //! Our own commands as TLS clients and as named users, against a node and against Redis.
 
-use crate::common::eventually;
-use crate::import::support::{Action, Redis, Run, proxy, start_node};
+use crate::common::{Node, eventually};
+use crate::import::support::{Action, Connection, Redis, Run, migrate, noise, proxy, start_node};
 use crate::ports::free_port;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::fs;
@@ -55,6 +55,18 @@ impl Files {
         Run::with_environment(&line.split_whitespace().collect::<Vec<_>>(), &variables)
     }
 
+    /// Starts a node with a TLS port, which it returns.
+    fn node(&self, settings: &str) -> (Node, u16) {
+        let port = free_port();
+        let all = format!("tls.port={port} tls.cert=$server.crt tls.key=$server.key {settings}");
+        let node = Node::start(&self.expand(&all).split_whitespace().collect::<Vec<_>>());
+        node.until("a reply", |client| {
+            client.send_command(&["PING"]);
+            !client.line().starts_with("-LOADING")
+        });
+        (node, port)
+    }
+
     /// Starts a Redis with a TLS port that requires a client certificate.
     fn redis(&self, options: &str) -> Option<(Redis, u16)> {
         let port = free_port();
@@ -64,7 +76,32 @@ impl Files {
     }
 }
 
+const CLIENT: &str = "--cacert $ca.crt --cert $client.crt --key $client.key";
 const SOURCE: &str = "--from-cacert $ca.crt --from-cert $client.crt --from-key $client.key";
+const MUTUAL: &str = "tls.ca=$ca.crt tls.clients=required";
+
+#[test]
+fn every_command_explains_failed_connections() {
+    let files = Files::new();
+    let (node, port) = files.node(MUTUAL);
+    let (_other, other, _) = start_node(&[]);
+    let (url, plain) = (format!("rediss://:hunter2@localhost:{port}"), node.address());
+    let stranger = "--cacert $ca.crt --cert $other-client.crt --key $other-client.key";
+    let migrate = format!("migrate --from {other} --to");
+    for command in ["cluster status -a", "backup --to $b --address", "bench -n 9 -a", &migrate] {
+        for (arguments, texts) in [
+            (format!("{url} --cacert $other-ca.crt"), ["unknown CA", "--cacert FILE"]),
+            (format!("127.0.0.1:{port} {CLIENT}"), ["wrong host name", "--sni NAME"]),
+            (format!("{url} {CLIENT} --sni elsewhere"), ["wrong host name", "localhost"]),
+            (format!("{url} --cacert $ca.crt"), ["requires a client certificate", "--cert FILE"]),
+            (format!("{url} {stranger}"), ["refused the client certificate", "the server"]),
+            (format!("localhost:{port}"), ["TLS", "use --tls or a rediss:// URL"]),
+            (format!("{plain} {CLIENT}"), ["not speak TLS", "leave out rediss://"]),
+        ] {
+            files.run(&format!("{command} {arguments}")).expect(1, &texts).expect_no("hunter2");
+        }
+    }
+}
 
 #[test]
 fn wrong_files_are_named_before_connecting() {
@@ -98,6 +135,75 @@ fn password_is_not_sent_to_a_port_that_may_need_tls() {
 }
 
 #[test]
+fn bench_and_backup_move_data_over_tls() {
+    let files = Files::new();
+    let (node, port) = files.node(MUTUAL);
+    let bench = format!("bench -a rediss://localhost:{port} {CLIENT} --json --fill -r 0.5");
+    // Many replies in a record, and replies and pipelines that fill the socket's buffers.
+    for load in ["-k 500 -n 4000 -c 3 -P 16", "-k 16 -d 300000 -n 200 -c 2 -P 50"] {
+        let run = files.run(&format!("{bench} {load}")).expect(0, &["\"tls\": true"]);
+        let report: serde_json::Value = serde_json::from_str(&run.output).expect("JSON");
+        let all = &report["phases"][1]["all"];
+        assert!(load.contains(&format!("-n {} ", all["requests"])), "{all}");
+        assert_eq!((&all["errors"], &all["misses"]), (&0.into(), &0.into()));
+    }
+    let variables = "CRABCACHE_TLS=true CRABCACHE_CACERT=$ca.crt CRABCACHE_SNI=localhost \
+        CRABCACHE_CERT=$client.crt CRABCACHE_KEY=$client.key";
+    let backup = "backup --to $backup --replace --address";
+    files.run_with(&format!("{backup} 127.0.0.1:{port}"), variables).expect(0, &["500 items"]);
+    // Files in the environment do not ask for TLS.
+    let plain = format!("{backup} {}", node.address());
+    files.run_with(&plain, "CRABCACHE_CACERT=$ca.crt").expect(0, &["500 items"]);
+    // The system's CAs are the default.
+    let line = format!("{backup} rediss://localhost:{port} --cert $client.crt --key $client.key");
+    files.run_with(&line, "SSL_CERT_FILE=$ca.crt").expect(0, &["500 items"]);
+    files.run_with(&line, "SSL_CERT_FILE=$missing").expect(1, &["no CA certificates"]);
+}
+
+#[test]
+fn bench_opens_connections_beside_its_load() {
+    let files = Files::new();
+    let (node, port) = files.node("");
+    let mut plain = Connection::to(&node.address().to_string());
+    let load = "--json -c 1 -k 9 -s 0.3 --warmup 0 --rate 100 --connect-rate 50";
+    let line = format!("bench -a localhost:{port} --cacert $ca.crt {load}");
+    eventually("several new connections", || {
+        let before = plain.info("total_connections_received");
+        let report: serde_json::Value =
+            serde_json::from_str(&files.run(&line).expect(0, &[]).output).expect("JSON");
+        let new = &report["phases"][0]["new_connections"];
+        let opened = new["opened"].as_u64().expect("a number");
+        assert_eq!(new["failed"], 0, "{new}");
+        assert!(plain.info("total_connections_received") >= before + opened);
+        opened > 4
+    });
+}
+
+#[test]
+fn migrate_has_tls_and_a_user_for_each_side() {
+    let files = Files::new();
+    let users = "--user app on >hunter2 ~* +@all --user idle on >hunter2 +ping";
+    let Some((redis, from)) = files.redis(users) else { return };
+    let (node, to) = files.node("tls.ca=$other-ca.crt tls.clients=required");
+    let mut source = redis.connect();
+    source.run(["SET a 1", "RPUSH b 1 2"]);
+    source.get_with::<()>("SET large", &[&noise(3 << 20)]);
+    let target = "--cacert $ca.crt --cert $other-client.crt --key $other-client.key";
+    let run = |login: &str, options: &str| {
+        let sides = format!("--from rediss://{login}@localhost:{from} --to localhost:{to}");
+        files.run(&format!("migrate {sides} {target} {options}")).expect_no("hunter")
+    };
+    run("app:hunter2", "--from-cacert $other-ca.crt").expect(1, &["the source", "--from-cacert"]);
+    run("app:hunter2", "--from-cacert $ca.crt").expect(1, &["--from-cert FILE"]);
+    run("app:hunter3", SOURCE).expect(1, &["WRONGPASS", "--from-password-file"]);
+    run("idle:hunter2", SOURCE).expect(1, &["NOPERM"]);
+    run("app:hunter2", SOURCE).expect(0, &["copied: 3 keys"]);
+    source.assert_same(&mut Connection::to(&node.address().to_string()));
+    let to = node.address().to_string();
+    migrate(&format!("127.0.0.1:{from}"), &to, &[]).expect(1, &["use --from-tls"]);
+}
+
+#[test]
 fn migrate_verifies_the_nodes_that_a_cluster_announces() {
     let files = Files::new();
     let cluster =
@@ -117,4 +223,46 @@ fn migrate_verifies_the_nodes_that_a_cluster_announces() {
     let line = format!("migrate --from rediss://localhost:{port} {SOURCE} --to {to}");
     files.run(&line).expect(1, &["the source 127.0.0.1:", "wrong host name", "--from-sni"]);
     files.run(&format!("{line} --from-sni localhost")).expect(0, &["copied: 2 keys"]);
+}
+
+#[test]
+fn commands_log_in_as_a_user() {
+    let files = Files::new();
+    let (node, port) = files.node("");
+    Connection::to(&node.address().to_string()).run([
+        "ACL SETUSER admin on >hunter2 ~* &* +@all",
+        "ACL SETUSER idle on nopass +ping",
+        "ACL SETUSER default off",
+    ]);
+    fs::write(files.path("password"), "hunter2\n").expect("written");
+    let at = format!("localhost:{port} --cacert $ca.crt");
+    for command in ["backup --replace --to $b --address", "bench -n 1 -c 1 --flush -a"] {
+        let run = |login: &str, options: &str, variables: &str| {
+            let line = format!("{command} rediss://{login}{at} {options}");
+            files.run_with(&line, variables).expect_no("hunter")
+        };
+        run("admin:hunter2@", "", "").expect(0, &[]);
+        run("admin@", "", "CRABCACHE_TOKEN=hunter2").expect(0, &[]);
+        run("", "--token-file $password", "CRABCACHE_USER=admin").expect(0, &[]);
+        run("idle:no@", "--user admin --token-file $password", "").expect(0, &[]);
+        run("", "", "").expect(1, &["NOAUTH", "--user NAME"]);
+        run("admin:hunter3@", "", "").expect(1, &["WRONGPASS", "Check the user"]);
+        run("", "--user idle", "").expect(1, &["NOPERM", "ACL SETUSER"]);
+    }
+}
+
+#[test]
+fn healthcheck_follows_the_node_to_https() {
+    let files = Files::new();
+    let http = format!("http.port={} tls.enable_on=http", free_port());
+    let _node = files.node(&http);
+    let check = |name: &str, options: &str| {
+        let sets = format!("{http} tls.cert=${name}.crt tls.key=${name}.key");
+        files.run(&format!("healthcheck --set {} {options}", sets.replace(' ', " --set ")))
+    };
+    eventually("a healthy node", || check("server", "").is_success());
+    // After a rotation, the file has another certificate than the node for a moment.
+    check("client", "--cacert $other-ca.crt").expect(1, &["https://", "unknown CA"]);
+    check("client", "--cacert $ca.crt").expect(1, &["wrong host name"]);
+    check("client", "--cacert $ca.crt --sni localhost").expect(0, &[]);
 }

@@ -16,6 +16,8 @@ use std::time::Duration;
 /// The connections that were tried after the warm-up.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct NewConnections {
+    /// The requested rate.
+    pub(super) rate: f64,
     pub(super) opened: u64,
     pub(super) failed: u64,
     /// Why one of them failed.
@@ -26,6 +28,7 @@ pub(super) struct NewConnections {
 pub(super) struct Churn {
     threads: Vec<JoinHandle<NewConnections>>,
     stop: Arc<AtomicBool>,
+    rate: f64,
 }
 
 impl Churn {
@@ -35,7 +38,7 @@ impl Churn {
         rate: f64,
         measure_from: u64,
     ) -> Result<Churn, BenchError> {
-        let mut churn = Churn { threads: Vec::new(), stop: Arc::default() };
+        let mut churn = Churn { threads: Vec::new(), stop: Arc::default(), rate };
         let (start, count) = (monotonic_nanos(), BENCH_CONNECT_THREADS as f64);
         for number in 0..BENCH_CONNECT_THREADS {
             let offset = number as f64 / count;
@@ -52,7 +55,7 @@ impl Churn {
     /// Stops, and adds up what the threads counted.
     pub(super) fn finish(mut self) -> NewConnections {
         self.interrupt();
-        let mut sum = NewConnections::default();
+        let mut sum = NewConnections { rate: self.rate, ..NewConnections::default() };
         for part in self.threads.drain(..).filter_map(|thread| thread.join().ok()) {
             sum.opened += part.opened;
             sum.failed += part.failed;

@@ -15,6 +15,8 @@ use serde::Serialize;
 const BUSY_SECONDS_MIN: f64 = 0.5;
 /// A generator busier than this share of its threads may be what limits the result.
 const BUSY_SHARE: f64 = 0.9;
+/// A smaller share of `--connect-rate` gets a warning.
+const CONNECT_RATE_SHARE_MIN: f64 = 0.9;
 
 /// A whole benchmark.
 #[derive(Debug, Serialize)]
@@ -170,6 +172,13 @@ impl PhaseReport {
         }
         if let Some(NewConnections { failed, failure: Some(why), .. }) = &self.new_connections {
             warnings.push(format!("{failed} new connections failed: {why}"));
+        }
+        let is_slow = |new: &NewConnections| {
+            let tried = (new.opened + new.failed + 1) as f64;
+            tried < new.rate * self.seconds * CONNECT_RATE_SHARE_MIN
+        };
+        if self.new_connections.as_ref().is_some_and(is_slow) {
+            warnings.push("new connections took too long to reach --connect-rate".to_owned());
         }
         if self.name == "run"
             && self.get.as_ref().is_some_and(|get| get.misses + get.errors == get.requests)

@@ -27,7 +27,7 @@ impl OptionNames {
         match error {
             Error::InvalidCertificate(error) => self.bad_certificate(error),
             Error::InvalidMessage(_) => {
-                format!("the server does not speak TLS on this port: {}", self.use_tls_port())
+                format!("the server does not speak TLS on this port: {}", self.tls_off)
             }
             Error::AlertReceived(
                 alert @ (AlertDescription::CertificateRequired
@@ -84,7 +84,7 @@ impl OptionNames {
 
     /// Explains a handshake that ended without a TLS error.
     pub(super) fn no_handshake(self, event: &str) -> String {
-        format!("{event}. If this port does not speak TLS, {}", self.use_tls_port())
+        format!("{event}. If this port does not speak TLS, {}", self.tls_off)
     }
 
     /// Explains a TLS connection that ended before its first reply.
@@ -99,15 +99,8 @@ impl OptionNames {
 
     /// Explains a plain connection that got no RESP at all.
     pub(super) fn maybe_tls(self) -> String {
-        format!(
-            "the server closed the connection without a reply. If this is a TLS port, use {}tls or \
-             a rediss:// URL",
-            self.flag
-        )
-    }
-
-    fn use_tls_port(self) -> String {
-        format!("use the server's TLS port, or leave out rediss:// and {}tls", self.flag)
+        let event = "the server closed the connection without a reply";
+        format!("{event}. If this is a TLS port, {}", self.tls_on)
     }
 
     fn pass_certificate(self) -> String {

@@ -59,6 +59,12 @@ impl Endpoint {
         Ok(Endpoint { address, tls: None, user, password, database, names })
     }
 
+    /// The HTTP port of a node.
+    pub(in crate::cli) fn http(address: SocketAddr, tls: Option<Tls>) -> Endpoint {
+        let (address, names) = (address.to_string(), OptionNames::HTTP);
+        Endpoint { address, tls, user: None, password: None, database: None, names }
+    }
+
     /// The host of the address.
     pub(in crate::cli) fn host(&self) -> &str {
         self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)

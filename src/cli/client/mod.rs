@@ -5,6 +5,7 @@
 mod advice;
 mod endpoint;
 mod options;
+mod pinned;
 mod reply;
 mod stream;
 mod target;
@@ -17,6 +18,7 @@ pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
 pub(super) use reply::Reply;
 pub(super) use stream::Stream;
 pub(super) use target::{CallError, Target, address_or_default};
+pub(super) use tls::Tls;
 pub(super) use url::Url;
 
 use crate::limits::operators::{

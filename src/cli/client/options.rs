@@ -43,6 +43,9 @@ pub(in crate::cli) struct ConnectOptions {
 pub(in crate::cli) struct OptionNames {
     /// The start of each option, such as `--`.
     pub(super) flag: &'static str,
+    /// How to turn TLS on, and how to turn it off.
+    pub(super) tls_on: &'static str,
+    pub(super) tls_off: &'static str,
     /// The start of each environment variable.
     pub(super) variable: &'static str,
     pub(super) password_flag: &'static str,
@@ -53,6 +56,8 @@ impl OptionNames {
     /// For every server except the source of a migration.
     pub(in crate::cli) const USUAL: OptionNames = OptionNames {
         flag: "--",
+        tls_on: "use --tls or a rediss:// URL",
+        tls_off: "use the server's TLS port, or leave out rediss:// and --tls",
         variable: "CRABCACHE_",
         password_flag: "--token-file",
         password_variable: "CRABCACHE_TOKEN",
@@ -61,9 +66,18 @@ impl OptionNames {
     /// For the source of a migration.
     pub(in crate::cli) const SOURCE: OptionNames = OptionNames {
         flag: "--from-",
+        tls_on: "use --from-tls or a rediss:// URL",
+        tls_off: "use the server's TLS port, or leave out rediss:// and --from-tls",
         variable: "CRABCACHE_FROM_",
         password_flag: "--from-password-file",
         password_variable: "CRABCACHE_FROM_PASSWORD",
+    };
+
+    /// For the HTTP port, where the node's settings decide about TLS.
+    pub(super) const HTTP: OptionNames = OptionNames {
+        tls_on: "pass the node's tls.enable_on with --config or --set",
+        tls_off: "remove \"http\" from tls.enable_on",
+        ..OptionNames::USUAL
     };
 
     /// The value of the variable whose name ends in `name`, unless it is empty.

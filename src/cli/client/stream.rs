@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The start of a TLS alert, with which some TLS servers answer plain text.
 const TLS_ALERT: &[u8] = &[0x15, 0x03];
+/// What a CrabCache node answers instead.
+const TLS_REQUIRED: &[u8] = b"-ERR this port requires TLS";
 
 /// A connection. With TLS, written bytes may stay buffered until [`Write::flush`] succeeds.
 pub(in crate::cli) struct Stream {
@@ -92,10 +94,12 @@ impl Stream {
 
     #[cold]
     fn check_read(&mut self, read: io::Result<usize>, buffer: &[u8]) -> io::Result<usize> {
-        let is_alert = |count: usize| self.tls.is_none() && buffer[..count].starts_with(TLS_ALERT);
+        let is_refusal =
+            |bytes: &[u8]| bytes.starts_with(TLS_ALERT) || bytes.starts_with(TLS_REQUIRED);
         match read {
-            Ok(count) if !self.has_reply && (count == 0 || is_alert(count)) => {
-                Err(self.explain(ErrorKind::UnexpectedEof.into()))
+            Ok(0) if !self.has_reply => Err(self.explain(ErrorKind::UnexpectedEof.into())),
+            Ok(count) if !self.has_reply && is_refusal(&buffer[..count]) => {
+                Err(Explained::error(format!("this port requires TLS: {}", self.names.tls_on)))
             }
             Ok(count) => {
                 self.has_reply = true;

@@ -2,6 +2,7 @@
 
 use super::advice::Explained;
 use super::options::{OptionNames, TlsOptions};
+use super::pinned::PinnedVerifier;
 use crate::config::{Text, without_brackets};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -28,6 +29,21 @@ impl Tls {
         let flag = names.flag;
         let none = || format!("this system has no CA certificates: pass {flag}cacert FILE");
         Tls::new(&options, ca_verifier(&options, flag)?.ok_or_else(none)?, flag)
+    }
+
+    /// Like [`Tls::load`] without a client certificate, but also accepts a server that has the
+    /// certificate in the file `own`, whatever its issuer and names.
+    pub(in crate::cli) fn trusting(own: &Path, options: &TlsOptions) -> Result<Tls, String> {
+        let OptionNames { flag, .. } = OptionNames::USUAL;
+        let options =
+            TlsOptions { cert: None, key: None, ..options.or_environment(OptionNames::USUAL) };
+        let verifier = PinnedVerifier {
+            // The file may be unreadable while it is replaced, or for this user.
+            pinned: certificates(own).ok().and_then(|chain| chain.into_iter().next()),
+            others: ca_verifier(&options, flag)?,
+            algorithms: provider().signature_verification_algorithms,
+        };
+        Tls::new(&options, Arc::new(verifier), flag)
     }
 
     fn new(

@@ -10,8 +10,10 @@ use crate::cli::client::{CallError, Target};
 use crate::clock;
 use crate::config::{parse_duration, plural};
 use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_POLL_MS};
+use ::cluster::control::Settings as ClusterSettings;
 use clap::{Args, Subcommand};
 use cluster::database::PINNED_DATABASES;
+use std::time::Duration;
 
 /// A node, and how to wait for it.
 #[derive(Args, Clone, Debug)]
@@ -301,8 +303,16 @@ pub(super) fn remove(options: &Remove) -> CallResult {
 /// Waits while a removed node still serves clients: until they are gone, or for the time in
 /// `linger`.
 fn linger(watch: &mut Watch<'_>, target: &Target, id: u64) -> CallResult {
-    let settings: Settings = read(&watch.ask(&["SETTINGS"])?)?;
-    let linger = settings.settings.get("linger").and_then(|text| parse_duration(text));
+    let linger = match watch.ask(&["SETTINGS"]) {
+        // `@operate` may remove a node, but not read the settings.
+        Err(CallError::Refused(why)) if why.starts_with("NOPERM") => {
+            Some(Duration::from_millis(ClusterSettings::default().linger_ms))
+        }
+        answer => {
+            let settings: Settings = read(&answer?)?;
+            settings.settings.get("linger").and_then(|text| parse_duration(text))
+        }
+    };
     let now_ms = || clock::monotonic_nanos() / 1_000_000;
     let until = now_ms() + linger.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(0));
     watch.until(|status| {

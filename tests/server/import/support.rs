@@ -218,6 +218,10 @@ impl Run {
         Run { code: out.status.code(), output }
     }
 
+    pub(crate) fn is_success(&self) -> bool {
+        self.code == Some(0)
+    }
+
     /// Asserts the exit code, and that the output contains all of `texts`.
     #[track_caller]
     pub(crate) fn expect(self, code: i32, texts: &[&str]) -> Run {
