@@ -2,6 +2,7 @@
 //! and query nodes, not how they work.
 
 mod add;
+mod certificates;
 mod nodes;
 mod told;
 
@@ -40,6 +41,9 @@ pub(super) struct DemoOptions {
     /// Keep the directory on exit, so that the next demo continues with the same data.
     #[arg(long)]
     keep: bool,
+    /// Also serve clients over TLS, with throw-away certificates for the nodes and for a client.
+    #[arg(long)]
+    tls: bool,
 }
 
 fn node_count() -> clap::builder::RangedU64ValueParser {
@@ -60,8 +64,8 @@ struct DemoSite {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Base port. Node i uses PORT+i for clients, PORT+200+i for forwarding, PORT+400+i as
-    /// standalone port, PORT+500+i for Sentinel, PORT+100+i and PORT+300+i (UDP) for cluster
-    /// traffic, and PORT+2089+i for HTTP.
+    /// standalone port, PORT+500+i for Sentinel, PORT+600+i for TLS, PORT+100+i and PORT+300+i
+    /// (UDP) for cluster traffic, and PORT+2089+i for HTTP.
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     port_base: u16,
 }
@@ -72,9 +76,10 @@ impl DemoSite {
         self.dir.clone().unwrap_or_else(usual)
     }
 
-    fn ports(&self, i: u64) -> Result<Ports, CallError> {
+    fn ports(&self, i: u64, has_tls: bool) -> Result<Ports, CallError> {
         let none = || CallError::Other(format!("--port-base {} is too large", self.port_base));
-        Ports::of(self.port_base, i).ok_or_else(none)
+        let ports = Ports::of(self.port_base, i).ok_or_else(none)?;
+        Ok(if has_tls { ports } else { Ports { tls: 0, ..ports } })
     }
 }
 
@@ -95,11 +100,12 @@ pub(super) fn run(options: &DemoOptions) -> ExitCode {
 
 fn demo(options: &DemoOptions) -> Result<(), CallError> {
     let place = &options.place;
+    let dir = place.dir();
+    let has_tls = options.tls || was_kept(&dir) && uses_tls(&dir);
     let mut ids = Vec::new();
     for number in 1..=options.nodes {
-        ids.push((number, nodes::check_ports(number, place.ports(number)?)?));
+        ids.push((number, nodes::check_ports(number, place.ports(number, has_tls)?)?));
     }
-    let dir = place.dir();
     let keep = options.keep || place.dir.is_some() || was_kept(&dir);
     prepare(&dir, keep)?;
     let _folder = Folder { dir: dir.clone(), keep };
@@ -107,8 +113,11 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
         return Err(CallError::Other(reason));
     }
     ids.retain(|(number, _)| !was_removed(&dir, *number));
-    let added = added(place, &dir, options.nodes)?;
-    let made = make(options, &dir, &ids, keep)?;
+    let added = added(place, &dir, options.nodes, has_tls)?;
+    if has_tls {
+        certificates::create(&dir)?;
+    }
+    let made = make(options, &dir, &ids, keep, has_tls)?;
     let ending = Ending::new()?;
     let mut running = Nodes::default();
     ids.extend(added.iter().map(|(number, ports, _)| (*number, *ports)));
@@ -145,6 +154,9 @@ fn differs(dir: &Path, options: &DemoOptions) -> Option<String> {
              `crabcache demo add` to add a node while it runs"
         ));
     }
+    if options.tls && !table.contains_key("tls") {
+        return Some(format!("the demo in {dir} was started without --tls: choose another --dir"));
+    }
     let factor = setting("cluster", "replication_factor").and_then(toml::Value::as_integer);
     if options.factor.is_some_and(|wanted| Some(i64::from(wanted)) != factor) {
         return Some(format!(
@@ -157,6 +169,12 @@ fn differs(dir: &Path, options: &DemoOptions) -> Option<String> {
     differs.then(|| {
         format!("the demo in {dir} has a different memory limit: see memory.max_memory in {path}")
     })
+}
+
+/// Whether the demo in this folder was started with `--tls`.
+fn uses_tls(dir: &Path) -> bool {
+    let text = fs::read_to_string(dir.join("node-1").join(NODE_FILE)).unwrap_or_default();
+    text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("tls"))
 }
 
 /// Marks the folders of nodes that were removed from the cluster, so that the next demo does not
@@ -189,12 +207,13 @@ fn added(
     place: &DemoSite,
     dir: &Path,
     first: u64,
+    has_tls: bool,
 ) -> Result<Vec<(u64, Ports, PathBuf)>, CallError> {
     let mut found = Vec::new();
     for number in first + 1..=DEMO_NODES_MAX {
         let path = dir.join(format!("node-{number}")).join(NODE_FILE);
         if path.exists() && !was_removed(dir, number) {
-            let ports = nodes::check_ports(number, place.ports(number)?)?;
+            let ports = nodes::check_ports(number, place.ports(number, has_tls)?)?;
             found.push((number, ports, path));
         }
     }
@@ -262,6 +281,7 @@ fn make(
     dir: &Path,
     ids: &[(u64, Ports)],
     durable: bool,
+    has_tls: bool,
 ) -> Result<Vec<(u64, PathBuf)>, CallError> {
     let authority = Authority::load_or_init(&dir.join("ca"))
         .map_err(|error| CallError::Other(error.to_string()))?;
@@ -277,7 +297,8 @@ fn make(
             clients_token: None,
             protected: true,
             // All of them, also those that another program has today.
-            ports: options.place.ports(*number)?,
+            ports: options.place.ports(*number, has_tls)?,
+            tls: if has_tls { certificates::settings(dir) } else { Vec::new() },
             sentinel: Sentinel::default(),
             seeds: seeds.clone(),
             zone: String::new(),
@@ -298,7 +319,15 @@ mod tests {
 
     fn options() -> DemoOptions {
         let place = DemoSite { dir: None, port_base: 7000 };
-        DemoOptions { more: None, nodes: 3, place, memory: None, factor: None, keep: false }
+        DemoOptions {
+            more: None,
+            nodes: 3,
+            place,
+            memory: None,
+            factor: None,
+            keep: false,
+            tls: false,
+        }
     }
 
     #[test]
@@ -341,6 +370,7 @@ mod tests {
         for (other, reason) in [
             (DemoOptions { place, ..options() }, "uses other ports: --port-base 7000"),
             (DemoOptions { nodes: 4, ..options() }, "--nodes 3;"),
+            (DemoOptions { tls: true, ..options() }, "without --tls"),
             (DemoOptions { factor: Some(2), ..options() }, "set replication_factor=N"),
             (DemoOptions { memory: Some("64MiB".into()), ..options() }, "memory.max_memory in "),
         ] {

@@ -20,6 +20,7 @@ mod database_commands;
 mod database_scenarios;
 mod databases;
 mod demo;
+mod demo_tls;
 #[path = "../support/demo_world.rs"]
 mod demo_world;
 mod forward;

@@ -19,6 +19,8 @@ pub struct Demo {
     child: Child,
     pub base: u16,
     pub dir: PathBuf,
+    /// What it printed when it was ready.
+    pub output: Vec<String>,
     /// Nodes that were started beside it.
     others: BTreeMap<u16, Child>,
     _lock: ClusterLock,
@@ -26,7 +28,8 @@ pub struct Demo {
 
 /// Reserves the ports of a demo with up to four nodes.
 fn free_base() -> u16 {
-    let offsets = (1..=4).flat_map(|i| [0, 100, 200, 300, 400, 500, 2089].map(|offset| offset + i));
+    let offsets =
+        (1..=4).flat_map(|i| [0, 100, 200, 300, 400, 500, 600, 2089].map(|offset| offset + i));
     ports::reserve(&offsets.collect::<Vec<_>>())
 }
 
@@ -70,12 +73,31 @@ impl Demo {
 
     /// The same with these ports: the nodes that were there before.
     pub fn start_at(dir: &Path, base: u16) -> Demo {
+        Demo::start_with(dir, base, &[])
+    }
+
+    /// Three [`STEADY`] nodes with TLS ports.
+    pub fn with_tls(dir: &Path) -> Demo {
+        let demo = Demo::start_with(dir, free_base(), &["--tls"]);
+        demo.text(STEADY);
+        demo
+    }
+
+    fn start_with(dir: &Path, base: u16, options: &[&str]) -> Demo {
         let (name, port) = (dir.to_str().expect("a name"), base.to_string());
         let words = ["demo", "--dir", name, "--port-base", &port, "--memory", "32MiB"];
         let lock = ClusterLock::acquire();
-        let (child, told) = told(crabcache(&words), "Ctrl-C").expect("a demo that starts");
+        let (child, told) =
+            told(crabcache(&[&words, options].concat()), "Ctrl-C").expect("a demo that starts");
         assert!(told.iter().any(|line| line.contains(" nodes is ready")), "{told:#?}");
-        Demo { child, base, dir: dir.to_owned(), others: BTreeMap::new(), _lock: lock }
+        Demo {
+            child,
+            base,
+            dir: dir.to_owned(),
+            output: told,
+            others: BTreeMap::new(),
+            _lock: lock,
+        }
     }
 
     /// A connection to a node, as of a client that knows clusters.

@@ -3,13 +3,13 @@
 
 use super::change::{say, until_balanced};
 use super::document::{Node, Status};
-use super::node_file::{NODE_FILE, NewNode, Ports, certified};
+use super::node_file::{NODE_FILE, NewNode, Ports, TlsSettings, certified};
 use super::ports::{NodePorts, host};
 use super::wait::{Progress, Watch};
 use super::{CallResult, Waiting, print};
 use crate::cli::Settings;
 use crate::cli::client::{CallError, Target};
-use crate::config::{Config, host_and_port};
+use crate::config::{Config, Secret, host_and_port};
 use crate::security::{Authority, JoinToken, check_listeners};
 use ::cluster::node::NodeId;
 use clap::Args;
@@ -104,7 +104,8 @@ pub(super) fn run(options: &AddOptions) -> CallResult {
         return Err(CallError::Other(format!("{}: {error}", program.display())));
     }
     if !options.target.json {
-        print(&told(&node, &path, &out, obstacle));
+        let has_own_token = options.target.token()?.is_some();
+        print(&told(&node, &path, &out, has_own_token, obstacle));
     }
     wait(options, id)
 }
@@ -214,10 +215,12 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
     let NodePorts { host, bind, mut ports } = place;
     // The nodes of a cluster should be alike.
     let theirs = listener_settings(&options.target)?;
+    let (tls_port, tls) = tls_settings(&options.target)?;
     let is_usual = ports == Ports::USUAL;
     for (port, of_target) in [
         (&mut ports.standalone, theirs.server.standalone_port),
         (&mut ports.sentinel, theirs.server.sentinel_port),
+        (&mut ports.tls, tls_port),
     ] {
         if is_usual || of_target == 0 {
             *port = of_target;
@@ -231,7 +234,8 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
         host,
         bind,
         ports,
-        clients_token: options.target.token()?,
+        tls,
+        clients_token: clients_token(&options.target)?,
         protected: protected.as_deref() != Some("false"),
         sentinel: theirs.sentinel,
         seeds: status.nodes.iter().map(|node| node.control.clone()).collect(),
@@ -241,6 +245,32 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
         policy: policy.filter(|policy| policy != "none"),
         token: None,
     })
+}
+
+/// The operator's token. If the target has tokens and the operator used none, a random one, since
+/// a node without tokens would let anyone in.
+fn clients_token(target: &Target) -> Result<Option<Secret>, CallError> {
+    let own = target.token()?;
+    if own.is_some() || target.setting("server.tokens")?.is_none_or(|shown| shown.is_empty()) {
+        return Ok(own);
+    }
+    let random = JoinToken::new().map_err(|error| CallError::Other(error.to_string()))?;
+    Ok(Some(Secret::new(random.expose())))
+}
+
+/// The target's TLS port, and the rest of its section `tls` if it has a certificate.
+fn tls_settings(target: &Target) -> Result<(u16, TlsSettings), CallError> {
+    let setting = |name: &str| -> Result<Option<String>, CallError> {
+        Ok(target.setting(&format!("tls.{name}"))?.filter(|value| !value.is_empty()))
+    };
+    let mut settings = TlsSettings::new();
+    for name in ["cert", "key", "ca", "clients", "users", "enable_on"] {
+        match setting(name)? {
+            None if name == "cert" => return Ok((0, settings)),
+            value => settings.extend(value.map(|value| (name, value))),
+        }
+    }
+    Ok((setting("port")?.and_then(|port| port.parse().ok()).unwrap_or(0), settings))
 }
 
 /// The target's settings of the standalone and Sentinel ports. Those that it does not know, and all
@@ -267,18 +297,40 @@ fn obstacle(path: &Path) -> Option<String> {
 }
 
 /// Instructions for starting the new node.
-fn told(node: &NewNode, path: &Path, out: &Path, obstacle: Option<String>) -> String {
+fn told(
+    node: &NewNode,
+    path: &Path,
+    out: &Path,
+    has_own_token: bool,
+    obstacle: Option<String>,
+) -> String {
     let id = node.id.number();
     let tokens = match node.clients_token {
-        Some(_) => "clients need a token: yours is in the configuration file; add others there\n",
+        Some(_) if has_own_token => {
+            "clients need a token: yours is in the configuration file; add others there\n"
+        }
+        Some(_) => {
+            "clients need a token: the configuration file has a random one; replace it with the \
+             other nodes' server.tokens\n"
+        }
         None => "",
     };
+    let tls = node.tls.first().map_or(String::new(), |(_, cert)| {
+        let port = match node.ports.tls {
+            0 => String::new(),
+            port => format!(" on port {port}"),
+        };
+        format!(
+            "TLS{port} uses the same paths as the other nodes: {cert} must be valid for {}\n",
+            node.host
+        )
+    });
     let obstacle = obstacle.map(|why| format!("\nthe node cannot start yet: {why}\n"));
     format!(
         "node {id}: certificate, key, join token and configuration are in {}; the token can \
          be\nused once, within 10 minutes\nclients on {}, forwarding {}, control {}/udp, data \
-         {}/udp\n{tokens}to run it on another host, move that directory there and update the paths \
-         in the configuration\n\nstart it:  crabcache server --config {}\n{}",
+         {}/udp\n{tokens}{tls}to run it on another host, move that directory there and update the \
+         paths in the configuration\n\nstart it:  crabcache server --config {}\n{}",
         out.display(),
         host_and_port(&node.host, node.ports.clients),
         node.ports.forward,

@@ -16,6 +16,9 @@ use std::path::{Path, PathBuf};
 /// Name of the settings file.
 pub(in crate::cli) const NODE_FILE: &str = "crabcache.toml";
 
+/// Names and values of section `tls`, except the port.
+pub(in crate::cli) type TlsSettings = Vec<(&'static str, String)>;
+
 /// A node that does not exist yet.
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct NewNode {
@@ -25,6 +28,8 @@ pub(in crate::cli) struct NewNode {
     /// Address that it listens on.
     pub(in crate::cli) bind: IpAddr,
     pub(in crate::cli) ports: Ports,
+    /// Empty if it has no certificate for clients.
+    pub(in crate::cli) tls: TlsSettings,
     /// A token for its clients, if the cluster uses tokens.
     pub(in crate::cli) clients_token: Option<Secret>,
     /// Whether it refuses to listen on other addresses than loopback without tokens
@@ -52,6 +57,8 @@ pub(in crate::cli) struct Ports {
     pub(in crate::cli) standalone: u16,
     /// 0: none.
     pub(in crate::cli) sentinel: u16,
+    /// 0: none.
+    pub(in crate::cli) tls: u16,
     pub(in crate::cli) control: u16,
     pub(in crate::cli) data: u16,
     pub(in crate::cli) http: u16,
@@ -64,6 +71,7 @@ impl Ports {
         forward: 7201,
         standalone: 7401,
         sentinel: 26379,
+        tls: 0,
         control: 7101,
         data: 7301,
         http: 9090,
@@ -80,6 +88,7 @@ impl Ports {
             forward: port(200)?,
             standalone: port(400)?,
             sentinel: port(500)?,
+            tls: port(600)?,
             control: port(100)?,
             data: port(300)?,
             http: port(2089)?,
@@ -87,13 +96,15 @@ impl Ports {
     }
 
     /// The required ports of a node, with their purpose, and whether they use UDP.
-    pub(in crate::cli) fn required(self) -> [(&'static str, u16, bool); 4] {
-        [
+    pub(in crate::cli) fn required(self) -> impl Iterator<Item = (&'static str, u16, bool)> {
+        let all = [
             ("clients", self.clients, false),
             ("forwarding", self.forward, false),
+            ("TLS clients", self.tls, false),
             ("control", self.control, true),
             ("data", self.data, true),
-        ]
+        ];
+        all.into_iter().filter(|(_, port, _)| *port != 0)
     }
 }
 
@@ -189,6 +200,16 @@ impl NewNode {
             let _ = writeln!(text, "\n[sentinel]\nmasters = [{}]", masters.join(", "));
             let _ = writeln!(text, "require_auth = {require_auth}");
         }
+        if !self.tls.is_empty() {
+            let _ = writeln!(text, "\n[tls]\nport = {}", ports.tls);
+            for (name, value) in &self.tls {
+                let value = match *name {
+                    "enable_on" => toml::Value::from(value.split(',').collect::<Vec<_>>()),
+                    _ => toml::Value::from(value.as_str()),
+                };
+                let _ = writeln!(text, "{name} = {value}");
+            }
+        }
         let _ = writeln!(text, "\n[http]\nport = {}", ports.http);
         if let Some(most) = &self.max_memory {
             let _ = writeln!(text, "\n[memory]\nmax_memory = {}", quoted(most));
@@ -249,6 +270,7 @@ mod tests {
             bind: Ipv4Addr::LOCALHOST.into(),
             clients_token: Some(Secret::new("a \"b\"")),
             protected: false,
+            tls: Vec::new(),
             ports: Ports::of(7000, 4).unwrap(),
             sentinel: Sentinel { require_auth: false, ..Sentinel::default() },
             seeds: vec!["127.0.0.1:7101".into(), "127.0.0.1:7102".into()],

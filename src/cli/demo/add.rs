@@ -1,7 +1,7 @@
 //! `crabcache demo add`: adds a node to a running demo, in the foreground.
 
 use super::nodes::{Ending, Nodes, check_ports, outside, target};
-use super::{DemoSite, MARK};
+use super::{DemoSite, MARK, certificates, uses_tls};
 use crate::cli::client::CallError;
 use crate::cli::cluster::add::token;
 use crate::cli::cluster::document::Status;
@@ -31,7 +31,8 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
     let number = known.max().unwrap_or(0) + 1;
     let none = || CallError::Other("no node ID is available".into());
     let id = NodeId::new(number).ok_or_else(none)?;
-    let ports = place.ports(number)?;
+    let has_tls = uses_tls(&dir);
+    let ports = place.ports(number, has_tls)?;
     let free = check_ports(number, ports)?;
     let authority = Authority::load(&dir.join("ca"));
     let authority = authority.map_err(|error| CallError::Other(error.to_string()))?;
@@ -43,6 +44,7 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
         clients_token: None,
         protected: true,
         ports,
+        tls: if has_tls { certificates::settings(&dir) } else { Vec::new() },
         sentinel: Sentinel::default(),
         seeds: status.nodes.iter().map(|node| node.control.clone()).collect(),
         zone: String::new(),
@@ -75,7 +77,7 @@ fn who_answers(place: &DemoSite, dir: &Path) -> Result<(u16, Status), CallError>
         if !dir.join(format!("node-{number}")).join(NODE_FILE).exists() {
             continue;
         }
-        let port = place.ports(number)?.clients;
+        let port = place.ports(number, false)?.clients;
         match Status::of(&target(port)) {
             Ok(status) if status.lease => return Ok((port, status)),
             Ok(_) => {}

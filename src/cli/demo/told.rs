@@ -1,8 +1,33 @@
 //! The text that a demo prints when it is ready: addresses, and commands to try. Pure.
 
+use super::certificates::{self, CA_CERT, CLIENT_CERT, CLIENT_KEY};
 use super::{DemoSite, Ports};
 use std::fmt::Write;
 use std::path::Path;
+
+/// The TLS ports and commands to try on them; empty without TLS.
+fn tls(dir: &Path, ids: &[(u64, Ports)]) -> String {
+    let ports: Vec<u16> = ids.iter().map(|(_, ports)| ports.tls).collect();
+    let Some(port) = ports.first().filter(|port| **port != 0) else { return String::new() };
+    let all = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
+    let [ca, cert, key] = [CA_CERT, CLIENT_CERT, CLIENT_KEY]
+        .map(|name| shell_word(&certificates::directory(dir).join(name).display().to_string()));
+    format!(
+        "\ntry TLS, on ports {all}\n  \
+         redis-cli -c -p {port} --tls --cacert {ca} set hello world\n  \
+         crabcache cluster status -a rediss://localhost:{port} --cacert {ca}\n\
+         with a client certificate, which is optional\n  \
+         redis-cli -c -p {port} --tls --cacert {ca} --cert {cert} --key {key} get hello\n"
+    )
+}
+
+/// Quotes a word for the shell, if it needs that.
+fn shell_word(word: &str) -> String {
+    match word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
+}
 
 /// The text; `process` is the process ID of the last node.
 pub(super) fn ready(
@@ -47,7 +72,7 @@ pub(super) fn ready(
         base => format!(" --port-base {base}"),
     };
     let of_dir = match &place.dir {
-        Some(dir) => format!(" --dir {}", dir.display()),
+        Some(dir) => format!(" --dir {}", shell_word(&dir.display().to_string())),
         None => String::new(),
     };
     let add = format!("crabcache demo add{base}{of_dir}");
@@ -74,6 +99,7 @@ pub(super) fn ready(
     for (command, why) in rows {
         let _ = writeln!(text, "  {command:<width$}   {why}");
     }
+    text.push_str(&tls(dir, ids));
     let end = if keep { "are kept" } else { "are removed on exit" };
     let _ = writeln!(
         text,
