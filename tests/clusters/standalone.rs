@@ -7,15 +7,15 @@ use crate::database_scenarios::check;
 use std::net::{Ipv4Addr, TcpStream};
 
 /// A cluster of three nodes, by their roles for the standalone port's database 0.
-struct Cluster {
-    nodes: Nodes,
-    primary: u16,
-    replica: u16,
-    other: u16,
+pub(crate) struct Cluster {
+    pub(crate) nodes: Nodes,
+    pub(crate) primary: u16,
+    pub(crate) replica: u16,
+    pub(crate) other: u16,
 }
 
 impl Cluster {
-    fn start() -> Cluster {
+    pub(crate) fn start() -> Cluster {
         let nodes = Nodes::steady();
         // The status lists only databases that have keys.
         check(&mut nodes.plain(1), "SELECT 16|SET key value", "+OK|+OK");
@@ -29,7 +29,7 @@ impl Cluster {
         Cluster { nodes, primary, replica, other: 6 - primary - replica }
     }
 
-    fn connect(&self, number: u16) -> Client {
+    pub(crate) fn connect(&self, number: u16) -> Client {
         let address = (Ipv4Addr::LOCALHOST, self.nodes.standalone_port(number));
         Client::new(TcpStream::connect(address).expect("the node listens"))
     }
@@ -46,7 +46,7 @@ fn setting(client: &mut Client, name: &str) -> String {
     client.line()
 }
 
-fn info(client: &mut Client, field: &str) -> String {
+pub(crate) fn info(client: &mut Client, field: &str) -> String {
     let text = client.text(&["INFO", "everything"]);
     let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
     value.unwrap_or_default().to_owned()
@@ -163,8 +163,10 @@ fn a_busy_script_can_be_killed(cluster: &Cluster) {
     check(client, "CONFIG SET lua-time-limit 100", "+OK");
     runner.send_command(&["FUNCTION", "LOAD", SPIN]);
     runner.expect("$4\r\nspin\r\n");
-    let runs =
-        [("SCRIPT", ["EVAL", "while true do end", "0"]), ("FUNCTION", ["FCALL", "spin", "0"])];
+    let runs = [
+        ("SCRIPT", ["EVAL", "while true do redis.status_reply('a') end", "0"]),
+        ("FUNCTION", ["FCALL", "spin", "0"]),
+    ];
     for (kind, run) in runs {
         check_error(client, &[kind, "KILL"], "-NOTBUSY ");
         runner.send_command(&run);
@@ -177,7 +179,8 @@ fn a_busy_script_can_be_killed(cluster: &Cluster) {
         check_error(client, &["GET", "a"], "-BUSY ");
         check_error(client, &["EXEC"], "-EXECABORT Transaction discarded because of: BUSY ");
         client.check(&[kind, "KILL"], "+OK\r\n");
-        assert!(runner.line().contains("killed by user"));
+        let error = runner.line();
+        assert!(error.contains("killed by user") && error.contains(", on @user_"), "{error}");
         check(client, "PING", "+PONG");
     }
 }

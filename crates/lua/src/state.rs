@@ -107,13 +107,16 @@ impl State {
     }
 }
 
-/// The source and line that a script executes.
+/// The source and line that a script executes, outside the prelude.
 fn place(lua: &Lua) -> Option<String> {
     (0..)
         .map_while(|level| {
             lua.inspect_stack(level, |frame| {
                 let source = frame.source().short_src.unwrap_or_default().into_owned();
-                frame.current_line().map(|line| format!("{source}:{line}"))
+                frame
+                    .current_line()
+                    .filter(|_| source != "prelude")
+                    .map(|line| format!("{source}:{line}"))
             })
         })
         .flatten()
