@@ -9,7 +9,7 @@ use crate::config::WalPolicy;
 use crate::dispatch::{Answer, encoded};
 use crate::metrics::SaveFacts;
 use crate::wal::snapshotter::{Busy, Purpose, Snapshotter};
-use crate::worker::{Pause, Session, Shared};
+use crate::worker::{Client, Pause, Session, Shared};
 use bytes::Bytes;
 use cluster::record::Seq;
 use cluster::slot::Group;
@@ -52,6 +52,12 @@ async fn leave(shared: &Shared) {
     if let Some(copies) = shared.others.copies.get() {
         copies.leave().await;
     }
+}
+
+/// Like [`shed`], without the client that sent SHUTDOWN, which cannot close while it waits.
+async fn shed_others(shared: &Shared, sender: &Client) {
+    sender.set_closes_in_outage(false);
+    shed(shared).await;
 }
 
 /// On a node of a cluster, sends standalone and Sentinel clients to the other nodes.
@@ -141,6 +147,7 @@ impl Server {
         let (snapshots, ending) = (snapshots.clone(), self.ending.clone());
         let (version, shared) = (session.version, self.shared.clone());
         let begun = (then == Then::Answer).then(|| snapshots.begin_next(Purpose::Save));
+        let client = session.client.clone();
         let saved = async move {
             // Keep holding writes until the result is known.
             let (_held, saved) = match begun {
@@ -160,7 +167,7 @@ impl Server {
                     if let Err(error) = saved {
                         ending.note_unsaved(&error);
                     }
-                    shed(&shared).await;
+                    shed_others(&shared, &client).await;
                     // The connection closes with all others, without a reply.
                     ending.end();
                     Bytes::new()
@@ -205,9 +212,10 @@ impl Server {
     /// Stops the node after other nodes have taken over its groups.
     pub(super) fn end_later(&self, session: &mut Session) -> Option<Pause> {
         let (shared, ending) = (self.shared.clone(), self.ending.clone());
+        let client = session.client.clone();
         session.answer_later(async move {
             leave(&shared).await;
-            shed(&shared).await;
+            shed_others(&shared, &client).await;
             // The connection closes with all others, without a reply.
             ending.end();
             Bytes::new()
