@@ -6,6 +6,7 @@ mod certificates;
 mod cluster;
 mod copies;
 mod error;
+mod feed;
 mod files;
 pub mod forward;
 mod functions;

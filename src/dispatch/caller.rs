@@ -28,10 +28,26 @@ pub enum Origin {
     Loopback,
 }
 
+/// What the node that executes a client's forwarded commands reports to the client's node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reports {
+    /// That the client is the writer of a change, for NOLOOP.
+    pub writer: bool,
+    /// The keys that its scripts read, for client-side caching.
+    pub reads: bool,
+    /// The commands that its scripts call, for MONITOR.
+    pub calls: bool,
+}
+
+impl Reports {
+    /// Nothing.
+    pub const NONE: Reports = Reports { writer: false, reads: false, calls: false };
+}
+
 /// The sender of a command. A forwarded request carries it to the node that executes the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The ID of the client; 0 if the command was forwarded.
+    /// The ID of the client. In a forwarded request it is 0, unless `reports` needs it.
     pub id: u64,
     /// How its commands reach this node.
     pub origin: Origin,
@@ -49,6 +65,8 @@ pub struct Caller {
     pub only_subscribes: bool,
     /// Whether it uses the Sentinel port, which has only a few commands.
     pub is_sentinel: bool,
+    /// What other nodes report about its commands.
+    pub reports: Reports,
     /// Whether it has sent MULTI.
     pub in_transaction: bool,
     /// Whether commands for other nodes are forwarded instead of redirected.
@@ -79,6 +97,7 @@ impl Caller {
             no_touch,
             only_subscribes: false,
             is_sentinel: false,
+            reports: Reports::NONE,
             in_transaction: false,
             forwards: true,
             entrance: 0,
@@ -107,6 +126,21 @@ pub(crate) trait ClientSession {
 
     /// Its client-side caching state, if tracking is on.
     fn tracked(&self) -> Option<&Tracked>;
+
+    /// Receives each command that a script is about to execute.
+    fn note_call(&self, spec: &Spec, args: Args<'_>) {
+        let _ = (spec, args);
+    }
+
+    /// Receives the duration of a script's command that uses no data, and whether it has failed.
+    fn count_call(&mut self, spec: &Spec, nanos: u64, has_failed: bool) {
+        let _ = (spec, nanos, has_failed);
+    }
+
+    /// Receives each error that a script's command gets.
+    fn count_error(&mut self, text: &str) {
+        let _ = text;
+    }
 
     /// Records a write to a group, for WAIT.
     fn note_write(&mut self, group: Group);

@@ -43,7 +43,7 @@ pub(crate) use admission::{Admission, ExecutedAt};
 pub(crate) use answer::is_outage;
 pub use answer::{Answer, encoded};
 pub use buffers::{Buffers, Left};
-pub use caller::{Caller, Origin};
+pub use caller::{Caller, Origin, Reports};
 pub(crate) use caller::{ClientSession, NoSession, SessionCommand};
 pub(crate) use check::{KeyRule, Plan, Refusal, Rules};
 pub use commit::ReplyCondition;

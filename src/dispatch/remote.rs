@@ -12,10 +12,11 @@
 use super::caller::NOT_FORWARDED;
 use super::{
     Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, NodeContext,
-    NotExecuted, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts,
+    NotExecuted, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts,
     exec_aborted, has_woken_clients,
 };
 use crate::clock;
+use crate::command::parse::parse;
 use crate::command::reply::ReplyWriter;
 use crate::command::{Arg, Args, Command, SpaceOp, Time};
 use crate::engine::Engine;
@@ -23,8 +24,9 @@ use crate::limits::{
     FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, SHARED_VALUE_BYTES_MIN,
     VALUE_BYTES_MAX_RELAXED,
 };
-use crate::resp::{DecodeLimits, Decoder, Output, Step, split_command};
+use crate::resp::{DecodeLimits, Decoder, Output, Step, Version, split_command};
 use bytes::Bytes;
+use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
 
@@ -112,6 +114,17 @@ impl RemoteRequest<'_> {
         let ended = clock::monotonic_nanos();
         let (condition, nanos) = (dispatch.commit(ended), ended.saturating_sub(began));
         Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take(), nanos })
+    }
+}
+
+impl NodeContext {
+    /// Shows MONITOR clients a command that a script has called on another node.
+    pub(crate) fn show_script_call(&self, database: Database, args: Args<'_>) {
+        let Ok(request) = parse(args, clock::now(), 0) else { return };
+        let caller = Caller::remote(Origin::Peer, Version::Resp2, false, false);
+        let caller = (Caller { database, ..caller }, Rules::current(self), None);
+        let (mut tally, now) = (Tally::default(), clock::monotonic_nanos());
+        Dispatch::new(self, None, caller, None, &mut tally, now).show(&"lua", request.spec, args);
     }
 }
 

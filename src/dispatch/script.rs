@@ -64,6 +64,10 @@ impl Commands for ScriptCalls<'_> {
     fn call(&mut self, args: Args<'_>, run: &mut ScriptRun<'_, '_>, out: &mut impl CallReply) {
         let plan = self.dispatch.check_in_script(args, run);
         self.dispatch.observe(&plan, args, Some(&"lua"), self.client);
+        if let Plan::Key { spec, .. } | Plan::Data { spec, .. } | Plan::Session { spec, .. } = &plan
+        {
+            self.client.note_call(spec, args);
+        }
         let began = clock::monotonic_nanos();
         let done = match &plan {
             Plan::Key { spec, key, .. } => {
@@ -92,20 +96,22 @@ impl Commands for ScriptCalls<'_> {
         };
         match done {
             Ok(spec) => {
-                self.metrics.calls(
-                    command_index(spec),
-                    1,
-                    clock::monotonic_nanos().saturating_sub(began),
-                );
-                if let Some(text) = out.failure() {
+                let nanos = clock::monotonic_nanos().saturating_sub(began);
+                self.metrics.calls(command_index(spec), 1, nanos);
+                if let Plan::Session { .. } = plan {
+                    self.client.count_call(spec, nanos, out.failure().is_some());
+                }
+                if let Some(text) = out.failure().map(String::from_utf8_lossy) {
                     self.metrics.failed(command_index(spec));
-                    self.metrics.error(&String::from_utf8_lossy(text));
+                    self.metrics.error(&text);
+                    self.client.count_error(&text);
                 }
             }
             Err(text) => {
                 out.error(text);
                 self.metrics.rejected(plan.spec().map(command_index));
                 self.metrics.error(text);
+                self.client.count_error(text);
             }
         }
     }

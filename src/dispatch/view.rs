@@ -138,6 +138,14 @@ impl Lease {
 }
 
 impl Views {
+    /// Returns when a node is not known to be up.
+    pub async fn until_down(&self, node: NodeId) {
+        while self.get().is_some_and(|view| view.is_up(node)) {
+            tokio::time::sleep(std::time::Duration::from_millis(crate::limits::NODE_DOWN_CHECK_MS))
+                .await;
+        }
+    }
+
     /// Replaces the view; `None` for a node without a cluster.
     pub fn publish(&self, view: Option<Arc<ClusterView>>) {
         let is_on = view.is_some();

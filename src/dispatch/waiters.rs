@@ -23,6 +23,8 @@ struct Queues {
     /// By database, and then by name.
     by_key: [BTreeMap<Box<[u8]>, Queue>; DATABASES],
     by_client: BTreeMap<u64, Arc<Ticket>>,
+    /// What clients of this node wait for on other nodes. Only INFO needs it.
+    elsewhere: BTreeMap<u64, WaitKeys>,
     /// Receives the engine's changes. Registered only while a client is blocked.
     listener: Option<Arc<dyn Listener>>,
 }
@@ -202,6 +204,7 @@ impl Waiters {
             && queues.by_client.get(&client).is_some_and(is_same)
         {
             queues.by_client.remove(&client);
+            queues.elsewhere.remove(&client);
         }
         // Clients that have woken it now wait for those behind it.
         let _serving = ticket.wakers.serve();
@@ -233,10 +236,25 @@ impl Waiters {
         self.queues.lock().by_key.iter().map(BTreeMap::len).sum()
     }
 
-    /// Number of keys that XREADGROUP waits for.
-    pub fn keys_of_groups(&self) -> usize {
-        let has_group = |queue: &&Queue| queue.iter().any(|ticket| ticket.keys.by_group);
-        self.queues.lock().by_key.iter().flat_map(BTreeMap::values).filter(has_group).count()
+    /// Records the keys of other nodes that a client waits for, until it leaves.
+    pub(crate) fn note_elsewhere(&self, client: u64, keys: WaitKeys) {
+        self.queues.lock().elsewhere.insert(client, keys);
+    }
+
+    /// Like [`Waiters::keys`], including the keys that this node's clients wait for elsewhere.
+    /// With `only_groups`, counts only the keys that XREADGROUP waits for.
+    pub fn keys_anywhere(&self, only_groups: bool) -> usize {
+        let (queues, counts) =
+            (self.queues.lock(), |keys: &WaitKeys| keys.by_group || !only_groups);
+        let is_counted = |queue: &Queue| queue.iter().any(|ticket| counts(&ticket.keys));
+        let mut elsewhere = BTreeSet::new();
+        for WaitKeys { database, names, .. } in queues.elsewhere.values().filter(|it| counts(it)) {
+            let here = &queues.by_key[database.index()];
+            let names = names.iter().filter(|name| !here.get(*name).is_some_and(is_counted));
+            elsewhere.extend(names.map(|name| (database, name)));
+        }
+        let here = queues.by_key.iter().flat_map(BTreeMap::values);
+        here.filter(|queue| is_counted(queue)).count() + elsewhere.len()
     }
 
     /// Executes CLIENT UNBLOCK, and returns whether the client was blocked.

@@ -64,8 +64,16 @@ pub trait Listener: fmt::Debug + Send + Sync {
             self.changed(key, change);
         }
     }
+    /// A replica has repeated a change of its primary.
+    fn changed_in_replica(&self, database: Database, key: &[u8], change: Change) {
+        self.changed_in(database, key, change);
+    }
     /// All keys of a group were deleted, or dropped because the group is served elsewhere.
     fn emptied(&self, group: Group);
+    /// A replica has repeated a flush of its primary. By default, this is ignored.
+    fn emptied_replica(&self, group: Group) {
+        let _ = group;
+    }
 }
 
 /// Who receives the changes of an engine; all its shards share it. Whoever begins to listen and
@@ -128,6 +136,9 @@ impl Store {
         let names =
             if matches!(change, Change::Value | Change::Deleted) { self.naming } else { &[] };
         let (listeners, database) = (self.listeners.all.load(), self.database());
+        if self.has_replicas() && self.role(database.group_of(key)) == Role::Replica {
+            return listeners.iter().for_each(|it| it.changed_in_replica(database, key, change));
+        }
         for change in names.iter().map(|name| Change::Named(name)).chain([change]) {
             listeners.iter().for_each(|listener| listener.changed_in(database, key, change));
         }
@@ -153,6 +164,13 @@ impl Store {
             let key = self.name_at(offset);
             let is_copy = self.role(self.database().group_of(key)) == Role::Replica;
             self.tell_all(key, if is_copy { Change::Dropped } else { change });
+        }
+    }
+
+    /// Reports that a group was flushed, if it is a replica.
+    pub(in crate::engine) fn tell_replica_flushed(&self, group: Group) {
+        if self.listeners.any() && self.role(group) == Role::Replica {
+            self.listeners.all.load().iter().for_each(|listener| listener.emptied_replica(group));
         }
     }
 

@@ -4,6 +4,7 @@
 
 use super::keys::{BrokenOff, Values};
 use super::queue::{LOG_FULL, NodeQueue, Ticket, undone, unsent};
+use super::reports::put_header;
 use super::server::{ForwardServer, put};
 use super::space::Names;
 use super::waiters::WaitClient;
@@ -13,7 +14,7 @@ use crate::clock;
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
     CALLER_PROTOCOL, Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait,
-    ReplyCondition, WakeupBudget, needs_worker,
+    ReplyCondition, Reports, WakeupBudget, needs_worker,
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
@@ -193,9 +194,16 @@ impl Exchange {
             request: &unit.request,
         };
         let mut message = Vec::with_capacity(unit.request.len() + 64);
+        let Caller { id, reports, .. } = unit.caller;
+        if reports != Reports::NONE
+            && view.protocol() >= USERS_PROTOCOL
+            && let Some(feeds) = self.server.feeds.get()
+        {
+            put_header(feeds.remote_id(id), reports, &mut message);
+        }
         put(&Message::Forward(forward), &mut message);
         let is_script = needs_worker(&unit.request, unit.is_transaction);
-        match self.queue(owner, is_script).push(message) {
+        match self.queue(owner, is_script).push(message, reports.reads.then_some(id)) {
             Some(ticket) => Sent::Away(owner, ticket),
             None => Sent::Over(Err(NotDone::failed(TOO_MUCH))),
         }
@@ -203,7 +211,10 @@ impl Exchange {
 
     fn queue(&self, node: NodeId, is_script: bool) -> Arc<NodeQueue> {
         let mut queues = self.queues.lock();
-        let new = || Arc::new(NodeQueue::new(node, self.endpoint.clone(), self.runtime.clone()));
+        let new = || {
+            let feeds = self.server.feeds.get().cloned();
+            Arc::new(NodeQueue::new(node, self.endpoint.clone(), self.runtime.clone(), feeds))
+        };
         queues.entry((node, is_script)).or_insert_with(new).clone()
     }
 
@@ -223,7 +234,7 @@ impl Exchange {
                 groups: unit.on_all_keys.then_some(&unit.groups),
                 is_transaction: unit.is_transaction,
             };
-            match self.server.execute(request, &mut budget).await {
+            match self.server.execute(request, None, &mut budget).await {
                 Ok(RemoteReplies { replies, condition: its_condition, .. }) => {
                     condition.merge(its_condition);
                     *sent = Sent::Over(Ok(replies.into()));

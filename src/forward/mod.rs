@@ -5,18 +5,21 @@
 mod client;
 mod keys;
 mod queue;
+mod reports;
 mod server;
 mod space;
 mod waiters;
 
 pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
+pub use reports::Feeds;
 pub use server::{Executed, ForwardServer};
 pub use waiters::WAITERS_CALL;
 
-use crate::dispatch::{Caller, NodeContext, Origin};
+use crate::dispatch::{Caller, NodeContext, Origin, Reports};
 use crate::resp::Forwarding;
 use bytes::Bytes;
+use cluster::node::NodeId;
 use futures_util::future::BoxFuture;
 use std::ops::{Deref, DerefMut};
 
@@ -88,8 +91,14 @@ pub trait ClusterAccess: Send + Sync + 'static {
     /// The state that commands depend on.
     fn node(&self) -> &NodeContext;
 
-    /// Has a worker execute a script, a function or a transaction with scripts.
-    fn run_script(&self, caller: Caller, commands: Vec<u8>) -> BoxFuture<'_, Executed>;
+    /// Has a worker execute a script, a function or a transaction with scripts. `from` is the node
+    /// of the client, unless that is this one.
+    fn run_script(
+        &self,
+        caller: Caller,
+        from: Option<NodeId>,
+        commands: Vec<u8>,
+    ) -> BoxFuture<'_, Executed>;
 
     /// Reports how long forwarded commands, in RESP2, ran on this node, for the slow log.
     fn note_duration(&self, commands: &[u8], nanos: u64) {
@@ -113,7 +122,9 @@ impl Request {
     fn loopback_caller(&self) -> Caller {
         let Caller { user, no_touch, database, numbering, .. } = self.caller;
         let caller = Caller::remote(Origin::Loopback, self.version, self.readonly, no_touch);
-        Caller { user, database, numbering, ..caller }
+        let reports = self.caller.reports;
+        let id = if reports == Reports::NONE { 0 } else { self.caller.id };
+        Caller { id, user, reports, database, numbering, ..caller }
     }
 }
 

@@ -3,14 +3,14 @@
 //! groups nor replies.
 
 use super::server::take;
-use super::{FORWARD_CALL, NotDone, Outcome};
+use super::{FORWARD_CALL, Feeds, NotDone, Outcome};
 use crate::command::reply::errors::HANDED_OVER;
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALLS_MAX, FORWARD_QUEUE_BYTES_MAX,
     FORWARD_QUICK_CALLS_MAX, FORWARD_QUICK_MS,
 };
 use crate::peer::Endpoint;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use cluster::message::{Forwarded, Message, Undone};
 use cluster::node::NodeId;
 use parking_lot::Mutex;
@@ -28,6 +28,7 @@ pub(super) struct NodeQueue {
     node: NodeId,
     endpoint: Endpoint,
     runtime: Handle,
+    feeds: Option<Arc<dyn Feeds>>,
     queue: Mutex<Queue>,
 }
 
@@ -57,6 +58,8 @@ impl Queue {
 struct Item {
     /// The message, preceded by its length.
     message: Vec<u8>,
+    /// The client that needs a report of the keys that its script reads.
+    reader: Option<u64>,
     state: Arc<AtomicU8>,
     outcome: oneshot::Sender<Outcome>,
 }
@@ -87,12 +90,21 @@ fn turn(state: &AtomicU8, to: u8) -> bool {
 
 impl NodeQueue {
     /// Creates the queue for this node. Calls run on `runtime`.
-    pub(super) fn new(node: NodeId, endpoint: Endpoint, runtime: Handle) -> NodeQueue {
-        NodeQueue { node, endpoint, runtime, queue: Mutex::default() }
+    pub(super) fn new(
+        node: NodeId,
+        endpoint: Endpoint,
+        runtime: Handle,
+        feeds: Option<Arc<dyn Feeds>>,
+    ) -> NodeQueue {
+        NodeQueue { node, endpoint, runtime, feeds, queue: Mutex::default() }
     }
 
     /// Queues a message with its length; `None` if the queue is full.
-    pub(super) fn push(self: &Arc<NodeQueue>, message: Vec<u8>) -> Option<Ticket> {
+    pub(super) fn push(
+        self: &Arc<NodeQueue>,
+        message: Vec<u8>,
+        reader: Option<u64>,
+    ) -> Option<Ticket> {
         let (sender, outcome) = oneshot::channel();
         let state = Arc::new(AtomicU8::new(QUEUED));
         let mut queue = self.queue.lock();
@@ -101,7 +113,7 @@ impl NodeQueue {
             return None;
         }
         queue.bytes += message.len();
-        queue.items.push_back(Item { message, state: state.clone(), outcome: sender });
+        queue.items.push_back(Item { message, reader, state: state.clone(), outcome: sender });
         let hires = queue.hires();
         drop(queue);
         if hires {
@@ -176,6 +188,7 @@ impl NodeQueue {
         self.queue.lock().bytes -= bytes;
         match answer {
             Ok(mut answer) => {
+                self.receive_reports(&items, answer.clone());
                 for item in items {
                     let message = take(&mut answer);
                     let _ = item.outcome.send(outcome(message.as_ref()));
@@ -188,6 +201,18 @@ impl NodeQueue {
                     let _ = item.outcome.send(Err(not_done.clone()));
                 }
             }
+        }
+    }
+
+    /// Applies the reports behind the replies, before any client receives these.
+    fn receive_reports(&self, items: &[Item], mut answer: Bytes) {
+        let Some(feeds) = &self.feeds else { return };
+        for _ in items {
+            let len = answer.try_get_u32_le().map_or(0, |len| len as usize);
+            answer.advance(len.min(answer.len()));
+        }
+        if answer.is_empty() || !feeds.receive(self.node, answer) {
+            items.iter().filter_map(|item| item.reader).for_each(|it| feeds.invalidate_all(it));
         }
     }
 }

@@ -4,8 +4,11 @@
 //! ```text
 //! call, reply  (length u32 | message)*      Forward and Forwarded of `cluster::message`, in order
 //! ```
+//!
+//! See `reports` for what may precede and follow these.
 
 use super::ClusterAccess;
+use super::reports::{Feeds, take_header};
 use super::waiters::WaitServer;
 use crate::acl::UserId;
 use crate::dispatch::{
@@ -13,8 +16,8 @@ use crate::dispatch::{
     WakeupBudget, needs_worker,
 };
 use crate::limits::{
-    FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, FORWARD_WAIT_MS_MAX,
-    PEER_DATA_MESSAGE_BYTES_MAX,
+    FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX, FORWARD_REPLY_BYTES_MAX,
+    FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, FORWARD_WAIT_MS_MAX, PEER_DATA_MESSAGE_BYTES_MAX,
 };
 use crate::resp::{Version, outcomes, value_end};
 use crate::{clock, peer};
@@ -22,7 +25,7 @@ use bytes::{Buf, Bytes};
 use cluster::database::{Database, Numbering};
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::node::NodeId;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -37,13 +40,20 @@ pub struct ForwardServer {
     /// Limits the commands on all keys that run at the same time.
     all_keys: Semaphore,
     waiters: Arc<WaitServer>,
+    pub(super) feeds: OnceLock<Arc<dyn Feeds>>,
 }
 
 impl ForwardServer {
     /// Creates the server of a node.
     pub fn new(access: Arc<dyn ClusterAccess>) -> ForwardServer {
         let waiters = Arc::new(WaitServer::new(access.clone()));
-        ForwardServer { access, all_keys: Semaphore::new(FORWARD_SPACES_MAX), waiters }
+        let all_keys = Semaphore::new(FORWARD_SPACES_MAX);
+        ForwardServer { access, all_keys, waiters, feeds: OnceLock::new() }
+    }
+
+    /// Lets requests and replies carry reports. Call it before commands are forwarded.
+    pub fn set_feeds(&self, feeds: Arc<dyn Feeds>) {
+        let _ = self.feeds.set(feeds);
     }
 
     /// Answers a call of [`WAITERS_CALL`](super::WAITERS_CALL). Never waits long for a shard.
@@ -58,16 +68,29 @@ impl ForwardServer {
     /// Answers a call of [`FORWARD_CALL`](super::FORWARD_CALL) on the data plane's thread, in turns
     /// that let other work run. There is no reply if it is unknown whether the writes are valid.
     pub fn answer(self: &Arc<ForwardServer>, body: Bytes) -> peer::Answer {
-        Box::pin(self.clone().serve(body))
+        Box::pin(self.clone().serve(None, body))
     }
 
-    async fn serve(self: Arc<ForwardServer>, mut body: Bytes) -> Option<Bytes> {
+    /// Like [`ForwardServer::answer`], with reports for the node that has called.
+    pub fn answer_node(self: &Arc<ForwardServer>, from: NodeId, body: Bytes) -> peer::Answer {
+        Box::pin(self.clone().serve(Some(from), body))
+    }
+
+    async fn serve(
+        self: Arc<ForwardServer>,
+        from: Option<NodeId>,
+        mut body: Bytes,
+    ) -> Option<Bytes> {
+        let feed = from.zip(self.feeds.get());
+        let position = || feed.map(|(node, feeds)| feeds.position(node));
+        let (before, mut has_reads) = (position(), false);
         let log_has_space = self.wait_for_log_space().await;
         let mut turn = clock::monotonic_nanos();
         let (mut out, mut condition) = (Vec::new(), ReplyCondition::new(turn));
         let mut budget = WakeupBudget::default();
         while !body.is_empty() {
-            let bytes = take(&mut body)?;
+            let ((id, reports), bytes) = (take_header(&mut body)?, take(&mut body)?);
+            has_reads |= reports.reads;
             let forward = decode(&bytes)?;
             let executed = match (self.user(&forward), &forward.groups) {
                 _ if !log_has_space => Err(Undone::Full),
@@ -75,7 +98,11 @@ impl ForwardServer {
                 // The user is gone, or so new that the sender's next attempt will find it.
                 (None, _) => Err(Undone::Refused),
                 (Some(user), Some(_)) => self.execute_on_all_keys(bytes.clone(), user).await?,
-                (Some(user), None) => self.execute(request(&forward, user)?, &mut budget).await,
+                (Some(user), None) => {
+                    let mut request = request(&forward, user)?;
+                    (request.caller.id, request.caller.reports) = (id, reports);
+                    self.execute(request, from, &mut budget).await
+                }
             };
             match executed {
                 Ok(RemoteReplies { mut replies, condition: its_condition, .. }) => {
@@ -92,7 +119,19 @@ impl ForwardServer {
                 turn = clock::monotonic_nanos();
             }
         }
-        condition.wait(self.node()).await.then(|| out.into())
+        if !condition.wait(self.node()).await {
+            return None;
+        }
+        match feed {
+            Some((node, feeds)) if has_reads => {
+                feeds.attach(node, FEED_ATTACHED_READS_BYTES_MAX, &mut out)
+            }
+            Some((node, feeds)) if position() != before => {
+                feeds.attach(node, FEED_ATTACHED_BYTES_MAX, &mut out)
+            }
+            Some(_) | None => {}
+        }
+        Some(out.into())
     }
 
     /// The user whose rules apply to a message. Senders name only restricted users.
@@ -108,9 +147,10 @@ impl ForwardServer {
     pub(super) async fn execute(
         &self,
         mut request: RemoteRequest<'_>,
+        sender: Option<NodeId>,
         budget: &mut WakeupBudget,
     ) -> Executed {
-        let mut all = self.execute_part(request).await?;
+        let mut all = self.execute_part(request, sender).await?;
         let mut from = 0;
         while let Some(wakeup) = all.wakeup.take() {
             wakeup.served_within(budget).await;
@@ -122,7 +162,7 @@ impl ForwardServer {
             let Some(at) = at.filter(|at| *at < request.commands.len()) else { break };
             (request.commands, from) = (&request.commands[at..], all.replies.len());
             // The sender repeats the commands that have no reply.
-            let Ok(mut part) = self.execute_part(request).await else { break };
+            let Ok(mut part) = self.execute_part(request, sender).await else { break };
             all.replies.append(&mut part.replies);
             all.condition.merge(part.condition);
             all.wakeup = part.wakeup;
@@ -131,11 +171,12 @@ impl ForwardServer {
     }
 
     /// Executes the first commands of a request on this thread, or on a worker if it has scripts.
-    async fn execute_part(&self, request: RemoteRequest<'_>) -> Executed {
+    async fn execute_part(&self, request: RemoteRequest<'_>, sender: Option<NodeId>) -> Executed {
         if !needs_worker(request.commands, request.is_transaction) {
             return self.execute_on_this_thread(request);
         }
-        let executed = self.access.run_script(request.caller, request.commands.to_vec()).await;
+        let executed =
+            self.access.run_script(request.caller, sender, request.commands.to_vec()).await;
         executed.inspect(|done| self.access.note_duration(request.commands, done.nanos))
     }
 

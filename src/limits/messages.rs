@@ -14,13 +14,21 @@ pub const MESSAGES_CALL_MS_MAX: u64 = 5000;
 pub const MESSAGES_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Wait before a node that missed changes of keys is told so again.
 pub const MESSAGES_RETRY_MS: u64 = 100;
-/// Interval at which a read that waits for the registration of its key looks whether the node that
-/// has the key is still up.
-pub const TRACK_LOOK_MS: u64 = 50;
+/// Interval at which a call checks whether the node that it waits for is still up.
+pub const NODE_DOWN_CHECK_MS: u64 = 20;
 /// Longest wait for what another node's clients have subscribed to.
 pub const SUBSCRIBERS_CALL_MS_MAX: u64 = 1000;
 /// Keys that one message to a client in BCAST mode names.
 pub const BROADCAST_KEYS_MAX: usize = 1024;
+/// Most invalidations that wait for the reply to a blocking command. Further ones are sent at once.
+pub const HELD_MESSAGES_MAX: usize = 256;
+/// Most bytes of a feed that are attached to the replies to forwarded commands. A longer backlog
+/// may arrive after them.
+pub const FEED_ATTACHED_BYTES_MAX: usize = 16 * 1024;
+/// The same if a script has reported its reads. With more, its client's whole cache is invalidated.
+pub const FEED_ATTACHED_READS_BYTES_MAX: usize = 1024 * 1024;
+/// Backlog of a feed above which commands for MONITOR are dropped.
+pub const FEED_MONITOR_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Interval at which a node asks the others again to relay events and changes.
 pub const RELAY_RENEW_MS: u64 = 250;
 /// Longest wait for their answers.
@@ -32,3 +40,4 @@ pub const RELAY_PREFIX_BYTES_MAX: usize = 16 * 1024;
 
 const _: () = assert!(4 * (RELAY_RENEW_MS + RELAY_CALL_MS_MAX) < RELAY_KEPT_MS);
 const _: () = assert!(MESSAGES_CALL_BYTES_MAX < MESSAGES_QUEUE_BYTES_MAX);
+const _: () = assert!(FEED_MONITOR_BYTES_MAX < MESSAGES_QUEUE_BYTES_MAX);

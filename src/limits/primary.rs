@@ -3,8 +3,9 @@
 
 /// A longer command, which can only be SCRIPT LOAD, is executed by the client's node alone.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;
-/// Interval at which a node checks whether the node it waits for is still up, and at which it
-/// repeats a CONFIG SET that a script has delayed.
+/// A longer query is not examined for whether it kills a script.
+pub const URGENT_QUERY_BYTES_MAX: usize = 128;
+/// Interval at which a node repeats a CONFIG SET that a script has delayed.
 pub const STEP_MS: u64 = 20;
 /// Longest time for which such a CONFIG SET is repeated.
 pub const CONFIG_WAIT_MS_MAX: u64 = 10_000;

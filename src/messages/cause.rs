@@ -9,7 +9,8 @@ use std::cell::Cell;
 /// The command that is executing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cause {
-    /// ID of the client that sent it; 0: another node's client.
+    /// ID of the client that sent it. That of another node's client is 0, or has the bit
+    /// [`REMOTE_CLIENT`](super::REMOTE_CLIENT).
     pub client: u64,
     /// Its name in lower case, or `""`.
     pub command: &'static str,
@@ -43,7 +44,7 @@ impl Drop for InForce {
 }
 
 impl Cause {
-    /// A command of a client, or of another node's client if `client` is 0.
+    /// A command of the client with this ID.
     pub fn new(client: u64, spec: &Spec, op: Option<&KeyOp<'_>>) -> Cause {
         let sets_deadline = match op {
             Some(KeyOp::Set(op)) => matches!(op.expiry, SetExpiry::At(_)),

@@ -14,7 +14,9 @@ pub use channels::{Audience, Channels, Full, Kind, Subscriber};
 pub use events::{Events, Relay, Relayed};
 pub use message::{Message, Parts};
 pub use survey::{Selection, Subscribers, Survey, put, take};
-pub use tracking::{Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who};
+pub use tracking::{
+    Hold, REMOTE_CLIENT, Remote, Target, Tracked, Tracker, Tracking, TrackingOptions, Who,
+};
 
 use crate::acl::User;
 use cluster::database::Numbering;

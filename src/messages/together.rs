@@ -3,15 +3,19 @@
 
 use super::tracking::Tracker;
 use crate::limits::BROADCAST_KEYS_MAX;
+use cluster::database::Database;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// What the keys of a message have in common: the index of their prefix, their database, and the ID
+/// of their writer.
+type Subject = (usize, Database, u64);
+
 /// Keys that a client will be told of.
 struct Waiting {
     tracker: Arc<Tracker>,
-    /// Which of its prefixes they have.
-    prefix: usize,
+    subject: Subject,
     keys: BTreeSet<Box<[u8]>>,
 }
 
@@ -21,12 +25,12 @@ thread_local! {
 }
 
 /// Adds a key to the next message of a client.
-pub(super) fn add(tracker: &Arc<Tracker>, prefix: usize, key: &[u8]) {
+pub(super) fn add(tracker: &Arc<Tracker>, subject: Subject, key: &[u8]) {
     WAITING.with_borrow_mut(|all| {
         IS_EMPTY.set(false);
-        let is_it = |one: &Waiting| one.prefix == prefix && Arc::ptr_eq(&one.tracker, tracker);
+        let is_it = |one: &Waiting| one.subject == subject && Arc::ptr_eq(&one.tracker, tracker);
         let at = all.iter().position(is_it).unwrap_or_else(|| {
-            all.push(Waiting { tracker: tracker.clone(), prefix, keys: BTreeSet::new() });
+            all.push(Waiting { tracker: tracker.clone(), subject, keys: BTreeSet::new() });
             all.len() - 1
         });
         all[at].keys.insert(key.into());
@@ -48,6 +52,7 @@ impl Waiting {
     #[cold]
     fn send(self) {
         let keys: Vec<&[u8]> = self.keys.iter().map(|key| &**key).collect();
-        self.tracker.forget_names(&keys);
+        let (_, database, writer) = self.subject;
+        self.tracker.forget_keys(database, &keys, writer);
     }
 }

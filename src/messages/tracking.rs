@@ -5,6 +5,11 @@
 //! Keys are registered before they are read, and messages follow complete replies. So a client that
 //! reads an old value always receives the invalidation after it.
 
+mod elsewhere;
+mod hold;
+
+pub use hold::Hold;
+
 use super::cause::Cause;
 use super::{Inbox, Message, together};
 use crate::engine::{Change, Engine, Listener};
@@ -17,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+
+/// This bit is set in the IDs that stand for clients of other nodes.
+pub const REMOTE_CLIENT: u64 = 1 << 63;
 
 /// Who keeps copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,8 +57,8 @@ pub struct TrackingOptions {
 
 /// Receives the keys that other nodes have registered.
 pub trait Remote: fmt::Debug + Send + Sync {
-    /// These keys of a database have changed.
-    fn forget(&self, database: Database, keys: &[&[u8]]);
+    /// These keys of a database have changed. `writer` is the ID of the client that did it, or 0.
+    fn forget(&self, database: Database, keys: &[&[u8]], writer: u64);
     /// All keys may have changed.
     fn forget_all(&self);
 }
@@ -80,6 +88,19 @@ pub struct Tracker {
     /// What the client asked for.
     pub options: TrackingOptions,
     target: Target,
+    /// Whether the client has used READONLY while tracking.
+    reads_replicas: AtomicBool,
+    /// Messages that wait for a reply; see [`Hold`].
+    held: Mutex<Option<Vec<Message>>>,
+}
+
+/// What has changed a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Writer {
+    /// The client with this ID; 0 if it is unknown or there is none.
+    Client(u64),
+    /// The primary, whose change a replica has repeated.
+    Primary,
 }
 
 /// A tracker in force: tracking ends when this is dropped. Registered keys are forgotten when they
@@ -120,6 +141,16 @@ impl Tracked {
         keys.get(key).is_some_and(|all| all.contains(&self.tracker.who))
     }
 
+    /// Whether the client may have cached values of a replica.
+    pub fn reads_replicas(&self) -> bool {
+        self.tracker.reads_replicas.load(Ordering::Relaxed)
+    }
+
+    /// Has changes of replicas reported too. Call it before the client reads from one.
+    pub fn follow_replicas(&self) {
+        self.tracker.reads_replicas.store(true, Ordering::Relaxed);
+    }
+
     /// See [`Tracker::is_broken`].
     pub fn is_broken(&self) -> bool {
         self.tracker.is_broken()
@@ -135,7 +166,7 @@ impl Tracked {
         let tracker = self.tracker.clone();
         move || {
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-            tracker.forget_names(&keys);
+            tracker.forget_keys(Database::SPREAD, &keys, 0);
         }
     }
 
@@ -165,13 +196,6 @@ pub struct Tracking {
 struct Trackers {
     all: BTreeMap<Who, Arc<Tracker>>,
     broadcast: Vec<Arc<Tracker>>,
-}
-
-impl Trackers {
-    /// The clients in BCAST mode that forward commands.
-    fn forwarding(&self) -> impl Iterator<Item = &Tracker> {
-        self.broadcast.iter().map(|one| &**one).filter(|one| one.options.forwards)
-    }
 }
 
 type Keys = HashMap<Box<[u8]>, Vec<Who>>;
@@ -216,9 +240,8 @@ impl Tracking {
         prefixes.flatten().collect::<BTreeSet<_>>().len()
     }
 
-    /// Notes that these keys were taken out of the table.
-    fn count_taken<'k>(&self, taken: impl Iterator<Item = &'k Vec<Who>>) {
-        let (keys, items) = taken.fold((0, 0), |(keys, items), who| (keys + 1, items + who.len()));
+    /// Notes that this many keys and registrations were taken out of the table.
+    fn count_taken(&self, keys: usize, items: usize) {
         self.keys.fetch_sub(keys, Ordering::Relaxed);
         self.items.fetch_sub(items, Ordering::Relaxed);
     }
@@ -230,7 +253,8 @@ impl Tracking {
         options: TrackingOptions,
         target: Target,
     ) -> Tracked {
-        let tracker = Arc::new(Tracker { who, options, target });
+        let (reads_replicas, held) = Default::default();
+        let tracker = Arc::new(Tracker { who, options, target, reads_replicas, held });
         let tracked = Tracked { tracking: self.clone(), tracker: tracker.clone(), caching: None };
         let mut trackers = self.trackers.write();
         if tracker.options.broadcast.is_some() {
@@ -295,7 +319,7 @@ impl Tracking {
     /// Forgets a key of a group, and returns whether there was one.
     fn evict_from(&self, group: Group) -> bool {
         let key = self.keys_of(group).lock().keys().next().cloned();
-        key.inspect(|key| self.invalidate(group.database(), key, 0)).is_some()
+        key.inspect(|key| self.invalidate(group.database(), key, Writer::Client(0))).is_some()
     }
 
     fn keys_of(&self, group: Group) -> &Mutex<Keys> {
@@ -306,127 +330,99 @@ impl Tracking {
         self.groups.get_or_init(|| Group::with_pinned().map(|_| Mutex::default()).collect())
     }
 
-    /// Reports a change to those who have registered the key. `client` has changed it.
-    fn invalidate(&self, database: Database, key: &[u8], client: u64) {
-        let changer = Who::Client(client);
-        let is_told = !self.trackers.read().all.get(&changer).is_some_and(|t| t.options.no_loop);
-        let mut keys = self.keys_of(database.group_of(key)).lock();
-        let who = keys.remove(key);
-        // It may have sent a read of the key behind this change, so it stays registered.
-        let stays = !is_told && who.as_ref().is_some_and(|who| who.contains(&changer));
-        if stays {
-            keys.insert(key.into(), vec![changer]);
-            self.keys.fetch_add(1, Ordering::Relaxed);
-            self.items.fetch_add(1, Ordering::Relaxed);
-        }
-        drop(keys);
-        self.count_taken(who.iter());
-        self.tell(&who.unwrap_or_default(), database, key, client);
-    }
-
-    fn tell(&self, who: &[Who], database: Database, key: &[u8], client: u64) {
+    /// Reports a change to those who have registered the key, and to those in BCAST mode.
+    fn invalidate(&self, database: Database, key: &[u8], writer: Writer) {
         let trackers = self.trackers.read();
-        if who.is_empty() && trackers.broadcast.is_empty() {
+        let registered = self.unregister(&trackers, database, key, writer);
+        if registered.is_empty() && trackers.broadcast.is_empty() {
             return;
         }
-        let registered = who.iter().filter_map(|who| trackers.all.get(who));
-        let registered = registered.filter(|tracker| tracker.options.broadcast.is_none());
-        let message = Message::invalidation(Some(&[key]));
-        let hears = |tracker: &&Arc<Tracker>| {
-            (!tracker.options.no_loop || tracker.who != Who::Client(client))
-                && tracker.target.may_know(Some(database), key)
-        };
-        registered
-            .filter(hears)
-            .for_each(|tracker| tracker.target.forget(database, &[key], &message));
-        for tracker in trackers.broadcast.iter().filter(hears) {
-            match tracker.prefix_of(key) {
-                Some(prefix) if Cause::is_known() => together::add(tracker, prefix, key),
-                Some(_) => tracker.target.forget(database, &[key], &message),
+        let (message, id) = (Message::invalidation(Some(&[key])), writer.id());
+        registered.iter().for_each(|tracker| tracker.forget(database, &[key], id, &message));
+        for tracker in trackers.broadcast.iter().filter(|tracker| tracker.hears(writer)) {
+            // Only other nodes are told the database.
+            let named = if let Who::Relay(_) = tracker.who { database } else { Database::SPREAD };
+            match tracker.prefix_of(key).filter(|_| tracker.may_know(Some(database), key)) {
+                Some(prefix) if Cause::is_known() => {
+                    together::add(tracker, (prefix, named, id), key)
+                }
+                Some(_) => tracker.forget(database, &[key], id, &message),
                 None => {}
             }
         }
     }
 
-    /// Reports that a key of another node has changed.
-    pub fn changed_elsewhere(&self, database: Database, key: &[u8]) {
-        self.invalidate(database, key, 0);
-    }
-
-    /// The prefixes for which clients in BCAST mode need the changes of other nodes.
-    pub fn prefixes_elsewhere(&self) -> BTreeSet<Bytes> {
-        let trackers = self.trackers.read();
-        trackers
-            .forwarding()
-            .flat_map(|one| one.options.broadcast.iter().flatten())
-            .cloned()
-            .collect()
-    }
-
-    /// Tells these clients that a key of another node has changed; `None`: any may have.
-    pub fn broadcast_elsewhere(&self, key: Option<&[u8]>) {
-        let keys = key.as_ref().map(std::slice::from_ref);
-        let (trackers, message) = (self.trackers.read(), Message::invalidation(keys));
-        let wants = |one: &&Tracker| key.is_none_or(|key| one.prefix_of(key).is_some());
-        for one in trackers.forwarding().filter(wants) {
-            match key {
-                Some(key) if !one.target.may_know(None, key) => {}
-                _ => one.target.send(&message),
+    /// Removes the registrations that a change uses up, and returns the trackers to be told.
+    ///
+    /// A writer with NOLOOP may have sent a read of the key behind its change, so it stays
+    /// registered. If it is a client of another node, nodes stay registered for the same reason.
+    fn unregister<'t>(
+        &self,
+        trackers: &'t Trackers,
+        database: Database,
+        key: &[u8],
+        writer: Writer,
+    ) -> Vec<&'t Tracker> {
+        let (mut keys, mut told) = (self.keys_of(database.group_of(key)).lock(), Vec::new());
+        let Some(all) = keys.get_mut(key) else { return told };
+        let before = all.len();
+        all.retain(|who| match trackers.all.get(who) {
+            Some(tracker) if tracker.hears(writer) => {
+                if tracker.options.broadcast.is_none() && tracker.may_know(Some(database), key) {
+                    told.push(&**tracker);
+                }
+                writer.id() & REMOTE_CLIENT != 0 && matches!(who, Who::Node(_))
             }
+            tracker => tracker.is_some(),
+        });
+        self.count_taken(usize::from(all.is_empty()), before - all.len());
+        if all.is_empty() {
+            keys.remove(key);
         }
-    }
-
-    /// Reports that all keys of other nodes may have changed. Only clients are told: nodes that
-    /// told each other would never end.
-    pub fn all_changed_elsewhere(&self) {
-        let (mut gone, mut items) = (0, 0);
-        for group in self.groups.get().into_iter().flat_map(|table| table.iter()) {
-            group.lock().retain(|_, who| {
-                items += who.len();
-                who.retain(|who| matches!(who, Who::Node(_)));
-                items -= who.len();
-                gone += usize::from(who.is_empty());
-                !who.is_empty()
-            });
-        }
-        self.keys.fetch_sub(gone, Ordering::Relaxed);
-        self.items.fetch_sub(items, Ordering::Relaxed);
-        let trackers = self.trackers.read();
-        let clients = trackers.all.values().filter(|one| matches!(one.who, Who::Client(_)));
-        clients.for_each(|tracker| tracker.target.forget_all());
+        told
     }
 
     /// Reports that all keys of these groups may have changed.
     pub fn forget_groups(&self, groups: impl IntoIterator<Item = Group>) {
-        if self.trackers.read().all.is_empty() {
+        self.invalidate_groups(groups, Writer::Client(0));
+    }
+
+    fn invalidate_groups(&self, groups: impl IntoIterator<Item = Group>, writer: Writer) {
+        let (trackers, mut groups) = (self.trackers.read(), groups.into_iter().peekable());
+        if groups.peek().is_none() || !trackers.all.values().any(|one| one.hears(writer)) {
             return;
         }
-        let table = self.table();
-        let mut groups = groups.into_iter().peekable();
-        if groups.peek().is_none() {
-            return;
+        let mut by_who: BTreeMap<(Who, Database), Vec<Box<[u8]>>> = BTreeMap::new();
+        for group in groups {
+            self.retain(self.keys_of(group), |key, who| {
+                let Some(tracker) = trackers.all.get(&who) else { return false };
+                if tracker.hears(writer) && tracker.may_know(Some(group.database()), key) {
+                    by_who.entry((who, group.database())).or_default().push(key.into());
+                }
+                !tracker.hears(writer)
+            });
         }
-        let taken = groups.map(|group| {
-            let keys = std::mem::take(&mut *table[usize::from(group.number())].lock());
-            self.count_taken(keys.values());
-            (group.database(), keys)
+        for ((who, database), keys) in by_who {
+            let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).collect();
+            if let Some(tracker) = trackers.all.get(&who) {
+                tracker.forget_keys(database, &keys, 0);
+            }
+        }
+        trackers.broadcast.iter().filter(|one| one.hears(writer)).for_each(|one| one.forget_all());
+    }
+
+    /// Removes the registrations of a group that `keeps` rejects.
+    fn retain(&self, group: &Mutex<Keys>, mut keeps: impl FnMut(&[u8], Who) -> bool) {
+        let (mut keys, mut items) = (group.lock(), 0);
+        let before = keys.len();
+        keys.retain(|key, all| {
+            items += all.len();
+            all.retain(|who| keeps(key, *who));
+            items -= all.len();
+            !all.is_empty()
         });
-        let taken: Vec<(Database, Keys)> = taken.collect();
-        let mut by_who: BTreeMap<(Who, Database), Vec<&[u8]>> = BTreeMap::new();
-        for (database, keys) in &taken {
-            for (key, who) in keys {
-                who.iter().for_each(|who| by_who.entry((*who, *database)).or_default().push(key));
-            }
-        }
-        let trackers = self.trackers.read();
-        for ((who, database), mut keys) in by_who {
-            let Some(tracker) = trackers.all.get(&who) else { continue };
-            keys.retain(|key| tracker.target.may_know(Some(database), key));
-            if !keys.is_empty() {
-                tracker.target.forget(database, &keys, &Message::invalidation(Some(&keys)));
-            }
-        }
-        trackers.broadcast.iter().for_each(|tracker| tracker.target.forget_all());
+        keys.shrink_to_fit();
+        self.count_taken(before - keys.len(), items);
     }
 
     /// Notes whether the node has a lease. Once it has none, others may change what its clients
@@ -441,9 +437,9 @@ impl Tracking {
     pub fn forget_all(&self) {
         for group in self.groups.get().into_iter().flat_map(|table| table.iter()) {
             let keys = std::mem::take(&mut *group.lock());
-            self.count_taken(keys.values());
+            self.count_taken(keys.len(), keys.values().map(Vec::len).sum());
         }
-        self.trackers.read().all.values().for_each(|tracker| tracker.target.forget_all());
+        self.trackers.read().all.values().for_each(|tracker| tracker.forget_all());
     }
 }
 
@@ -459,9 +455,22 @@ impl Listener for Tracking {
     }
 
     fn changed_in(&self, database: Database, key: &[u8], change: Change) {
-        if change.is_of_value() {
-            self.invalidate(database, key, Cause::current().client);
+        // NOLOOP does not hide an expiry or eviction that happens during the client's command.
+        if matches!(change, Change::Expired | Change::Evicted) {
+            self.invalidate(database, key, Writer::Client(0));
+        } else if change.is_of_value() {
+            self.invalidate(database, key, Writer::Client(Cause::current().client));
         }
+    }
+
+    fn changed_in_replica(&self, database: Database, key: &[u8], change: Change) {
+        if change.is_of_value() {
+            self.invalidate(database, key, Writer::Primary);
+        }
+    }
+
+    fn emptied_replica(&self, group: Group) {
+        self.invalidate_groups([group], Writer::Primary);
     }
 
     fn emptied(&self, group: Group) {
@@ -472,7 +481,30 @@ impl Listener for Tracking {
     }
 }
 
+impl Writer {
+    fn id(self) -> u64 {
+        match self {
+            Writer::Client(id) => id,
+            Writer::Primary => 0,
+        }
+    }
+}
+
 impl Tracker {
+    /// Whether it is told of this writer's changes. A replica repeats them late, so it tells only
+    /// those who read from it or do not hear from the primary.
+    fn hears(&self, writer: Writer) -> bool {
+        match (writer, self.who) {
+            (Writer::Client(id), who) => !self.options.no_loop || who != Who::Client(id),
+            (Writer::Primary, Who::Client(_)) => {
+                self.reads_replicas.load(Ordering::Relaxed)
+                    || self.options.broadcast.is_some() && !self.options.forwards
+            }
+            (Writer::Primary, Who::Node(_)) => true,
+            (Writer::Primary, Who::Relay(_)) => false,
+        }
+    }
+
     fn registers(&self, caching: Option<bool>) -> bool {
         let TrackingOptions { broadcast, opt_in, opt_out, .. } = &self.options;
         broadcast.is_none()
@@ -490,44 +522,7 @@ impl Tracker {
 
     /// Tells the client that none of its copies is valid.
     pub fn forget_all(&self) {
-        self.target.forget_all();
-    }
-
-    /// Which of its prefixes a key has, if any.
-    fn prefix_of(&self, key: &[u8]) -> Option<usize> {
-        self.options.broadcast.as_deref()?.iter().position(|prefix| key.starts_with(prefix))
-    }
-
-    /// Reports that keys with these names have changed, to a client or in BCAST mode. Neither is
-    /// told the database.
-    pub(super) fn forget_names(&self, keys: &[&[u8]]) {
-        self.target.forget(Database::SPREAD, keys, &Message::invalidation(Some(keys)));
-    }
-}
-
-impl Target {
-    /// Whether both the tracking client and the recipient may read a key. Without a database, they
-    /// must be allowed to in all of them.
-    fn may_know(&self, database: Option<Database>, key: &[u8]) -> bool {
-        let may_read = |inbox: &Arc<dyn Inbox>| {
-            inbox.restricted_user().is_none_or(|user| user.may_read(database, key))
-        };
-        match self {
-            Target::Client(inbox) => may_read(inbox),
-            Target::Redirected { to, from, .. } => may_read(to) && may_read(from),
-            Target::Node(_) => true,
-        }
-    }
-
-    fn forget(&self, database: Database, keys: &[&[u8]], message: &Message) {
-        match self {
-            Target::Client(_) | Target::Redirected { .. } => self.send(message),
-            Target::Node(node) => node.forget(database, keys),
-        }
-    }
-
-    fn forget_all(&self) {
-        match self {
+        match &self.target {
             Target::Client(_) | Target::Redirected { .. } => {
                 self.send(&Message::invalidation(None));
             }
@@ -535,9 +530,40 @@ impl Target {
         }
     }
 
+    /// Which of its prefixes a key has, if any.
+    fn prefix_of(&self, key: &[u8]) -> Option<usize> {
+        self.options.broadcast.as_deref()?.iter().position(|prefix| key.starts_with(prefix))
+    }
+
+    /// Whether both the tracking client and the recipient may read a key. Without a database, they
+    /// must be allowed to in all of them.
+    fn may_know(&self, database: Option<Database>, key: &[u8]) -> bool {
+        let may_read = |inbox: &Arc<dyn Inbox>| {
+            inbox.restricted_user().is_none_or(|user| user.may_read(database, key))
+        };
+        match &self.target {
+            Target::Client(inbox) => may_read(inbox),
+            Target::Redirected { to, from, .. } => may_read(to) && may_read(from),
+            Target::Node(_) => true,
+        }
+    }
+
+    /// Reports that these keys have changed. Only other nodes are told the database and writer.
+    pub(super) fn forget_keys(&self, database: Database, keys: &[&[u8]], writer: u64) {
+        self.forget(database, keys, writer, &Message::invalidation(Some(keys)));
+    }
+
+    fn forget(&self, database: Database, keys: &[&[u8]], writer: u64, message: &Message) {
+        match &self.target {
+            Target::Client(_) | Target::Redirected { .. } => self.send(message),
+            Target::Node(node) => node.forget(database, keys, writer),
+        }
+    }
+
     /// Sends a message to a client.
     fn send(&self, message: &Message) {
-        match self {
+        match &self.target {
+            Target::Client(_) if self.hold_back(message) => {}
             Target::Client(inbox) => inbox.push(message),
             Target::Redirected { to, .. } if to.is_open() => to.push(message),
             Target::Redirected { id, from, .. } => from.push(&Message::broken_redirection(*id)),

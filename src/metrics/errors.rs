@@ -38,19 +38,7 @@ pub(super) struct ErrorCodes(Mutex<BTreeMap<Box<str>, u64>>);
 impl ErrorCodes {
     /// Counts an error; `text` is its code, or begins with it.
     pub(super) fn count(&self, text: &str) {
-        let code = text.split([' ', '\r', '\n']).next().unwrap_or_default();
-        let usable = !code.is_empty()
-            && code.len() <= ERROR_CODE_BYTES_MAX
-            && code.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
-        let code = if usable { code } else { OTHER };
-        let mut codes = self.0.lock();
-        if let Some(count) = codes.get_mut(code) {
-            *count += 1;
-        } else if codes.len() < ERROR_CODES_MAX {
-            codes.insert(code.into(), 1);
-        } else {
-            *codes.entry(OTHER.into()).or_default() += 1;
-        }
+        count_code(&mut self.0.lock(), text);
     }
 
     /// Adds these counts to `sums`.
@@ -58,6 +46,22 @@ impl ErrorCodes {
         for (code, count) in self.0.lock().iter() {
             *sums.entry(code.clone()).or_default() += count;
         }
+    }
+}
+
+/// Counts an error under its code, or under `OTHER` if that is invalid or there are too many.
+pub(super) fn count_code(codes: &mut BTreeMap<Box<str>, u64>, text: &str) {
+    let code = text.split([' ', '\r', '\n']).next().unwrap_or_default();
+    let usable = !code.is_empty()
+        && code.len() <= ERROR_CODE_BYTES_MAX
+        && code.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+    let code = if usable { code } else { OTHER };
+    if let Some(count) = codes.get_mut(code) {
+        *count += 1;
+    } else if codes.len() < ERROR_CODES_MAX {
+        codes.insert(code.into(), 1);
+    } else {
+        *codes.entry(OTHER.into()).or_default() += 1;
     }
 }
 

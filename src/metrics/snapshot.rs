@@ -170,6 +170,12 @@ impl Snapshot {
         rest
     }
 
+    /// The totals of the command with this name.
+    pub(super) fn command_mut(&mut self, name: &str) -> Option<&mut CommandTotals> {
+        let at = self.indexed().position(|(i, _)| (self.table.name)(i) == name)?;
+        self.commands.get_mut(at)
+    }
+
     /// Commands with counts, with their names, in the order of the command table.
     pub fn used_commands(&self) -> impl Iterator<Item = (&'static str, &CommandTotals)> {
         self.indexed().filter(|(_, c)| c.is_used()).map(|(i, c)| ((self.table.name)(i), c))

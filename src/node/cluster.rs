@@ -4,6 +4,7 @@
 use super::admin::Admin;
 use super::call_thread::CallThread;
 use super::copies::{self, COPIES_CALL, FAREWELL_CALL, Heard, Known, LAGS_CALL};
+use super::feed::FEED_CALL;
 use super::forward;
 use super::functions::{FUNCTIONS_CALL, Functions};
 use super::handovers::{self, Handovers, VIEW_CALL};
@@ -251,6 +252,7 @@ fn opening(
 ) -> Box<dyn FnOnce(peer::Endpoint) + Send> {
     Box::new(move |endpoint| {
         post.open(endpoint.clone());
+        here.set_feeds(post.feeds.clone());
         forward::start(&shared, here, endpoint);
     })
 }
@@ -267,7 +269,7 @@ fn calls(
     let (control, shared, functions) = (control.clone(), shared.clone(), functions.clone());
     let board = neighbours::Answerer::new(Arc::downgrade(server));
     Arc::new(move |from, kind, body| match kind {
-        FORWARD_CALL => call_thread.run(here.answer(body)),
+        FORWARD_CALL => call_thread.run(here.answer_node(from, body)),
         WAITERS_CALL => here.answer_waiters(from, body),
         COPIES_CALL => copies::answer(shared.clone(), followers.clone(), body),
         LAGS_CALL => heard.take(from, body),
@@ -284,6 +286,7 @@ fn calls(
         }
         MESSAGES_CALL => post.receive(body),
         SUBSCRIBERS_CALL => post.answer(body),
+        FEED_CALL => post.feeds.answer(from, body),
         TRACK_CALL => post.track(from, body),
         RELAY_CALL => post.relay(from, body),
         VIEW_CALL => handovers::answer(shared.clone(), body),

@@ -5,6 +5,7 @@ use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer};
 use crate::peer::Endpoint;
 use crate::resp::Forwarding;
 use crate::worker::{Forwarder, Later, Shared};
+use cluster::node::NodeId;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use std::sync::Arc;
@@ -46,8 +47,13 @@ impl ClusterAccess for Shared {
         &self.node
     }
 
-    fn run_script(&self, caller: Caller, commands: Vec<u8>) -> BoxFuture<'_, Executed> {
-        Box::pin(self.run_forwarded_script(caller, commands))
+    fn run_script(
+        &self,
+        caller: Caller,
+        from: Option<NodeId>,
+        commands: Vec<u8>,
+    ) -> BoxFuture<'_, Executed> {
+        Box::pin(self.run_forwarded_script(caller, from, commands))
     }
 
     fn note_duration(&self, commands: &[u8], nanos: u64) {

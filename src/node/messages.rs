@@ -1,7 +1,8 @@
 //! Carries published messages to the subscribers of other nodes, and changes of keys to nodes whose
 //! clients keep copies. Each node has a queue, whose messages travel in one call after the other,
 //! so that they stay in order. They are not repeated: a node that cannot be reached misses
-//! messages, and then forgets all copies. Nodes of protocol 1 receive none.
+//! messages, and then forgets all copies. Nodes of protocol 1 receive none. From protocol 7 on,
+//! changes of keys travel in a `feed` instead.
 //!
 //! ```text
 //! MESSAGES_CALL      (message)*, with an empty answer; word: length u32 | bytes
@@ -17,6 +18,7 @@
 //!                    those of a pinned database follow 0xFFFFFFFF u32 | database u8
 //! ```
 
+use super::feed::{self, Feed, NodeFeeds};
 use super::relay::{self, Relays};
 use crate::clock;
 use crate::command::Value;
@@ -24,7 +26,7 @@ use crate::dispatch::NodeContext;
 use crate::engine::Engine;
 use crate::limits::{
     MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX, MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS,
-    SHARED_VALUE_BYTES_MIN, SUBSCRIBERS_CALL_MS_MAX, TRACK_LOOK_MS,
+    SHARED_VALUE_BYTES_MIN, SUBSCRIBERS_CALL_MS_MAX,
 };
 use crate::messages::{
     Kind, Relay, Remote, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put, take,
@@ -36,6 +38,7 @@ use cluster::database::Database;
 use cluster::node::NodeId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
@@ -75,6 +78,7 @@ pub(super) struct Post {
     /// Nodes that have registered keys here.
     tracked: Mutex<BTreeMap<NodeId, Tracked>>,
     pub(super) relays: Relays,
+    pub(super) feeds: Arc<NodeFeeds>,
 }
 
 /// The post as the workers know it.
@@ -83,6 +87,7 @@ struct Outgoing(Arc<Post>);
 /// The queue of a node as tracked keys and events know it.
 pub(super) struct Line {
     queue: Arc<Queue>,
+    feed: Arc<Feed>,
     /// Whether changes are for clients in BCAST mode.
     is_broadcast: bool,
 }
@@ -113,7 +118,8 @@ struct Waiting {
 impl Post {
     pub(super) fn new(shared: &Arc<Shared>) -> Arc<Post> {
         let (queues, tracked, relays) = Default::default();
-        Arc::new(Post { shared: shared.clone(), line: OnceLock::new(), queues, tracked, relays })
+        let (line, feeds) = (OnceLock::new(), NodeFeeds::new(shared));
+        Arc::new(Post { shared: shared.clone(), line, queues, tracked, relays, feeds })
     }
 
     /// Lets the workers publish over `endpoint`. Call it within the endpoint's runtime.
@@ -132,7 +138,7 @@ impl Post {
     pub(super) fn line(&self, node: NodeId, is_broadcast: bool) -> Option<Arc<Line>> {
         let queue = self.queue(node)?;
         queue.waiting.lock().tracks = true;
-        Some(Arc::new(Line { queue, is_broadcast }))
+        Some(Arc::new(Line { queue, feed: self.feed(node)?, is_broadcast }))
     }
 
     /// Delivers messages of another node.
@@ -153,13 +159,13 @@ impl Post {
             first = body.try_get_u8().ok()?;
         }
         if first == CHANGED {
-            tracking.changed_elsewhere(database, &take(body)?);
+            tracking.changed_elsewhere(database, &take(body)?, 0);
         } else if first == ALL_CHANGED[0] {
             tracking.all_changed_elsewhere();
         } else if first == BROADCAST {
-            tracking.broadcast_elsewhere(Some(&take(body)?));
+            tracking.broadcast_elsewhere(None, &[take(body)?], 0);
         } else if first == ALL_BROADCAST[0] {
-            tracking.broadcast_elsewhere(None);
+            tracking.broadcast_all_elsewhere();
         } else if first == EVENT {
             events.happened_elsewhere(
                 database,
@@ -177,24 +183,32 @@ impl Post {
         Some(())
     }
 
-    /// Registers keys for another node.
+    /// Answers a [`TRACK_CALL`].
     pub(super) fn track(&self, node: NodeId, mut keys: Bytes) -> Answer {
-        let (Some(line), Some(database)) = (self.line(node, false), take_database(&mut keys))
-        else {
-            return Box::pin(async { None });
-        };
-        let mut tracked = self.tracked.lock();
-        let tracked = tracked.entry(node).or_insert_with(|| {
-            self.shared.tracking.begin(
-                Who::Node(node),
-                TrackingOptions::default(),
-                Target::Node(line),
-            )
+        let done = take_database(&mut keys).and_then(|database| {
+            self.register(node, database, std::iter::from_fn(|| take(&mut keys)))
         });
-        while let Some(key) = take(&mut keys) {
-            tracked.remember(database, &key);
-        }
-        Box::pin(async { Some(Bytes::new()) })
+        Box::pin(async move { done.map(|()| Bytes::new()) })
+    }
+
+    /// Registers keys for another node; `None` before the data plane is there.
+    fn register(
+        &self,
+        node: NodeId,
+        database: Database,
+        keys: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) -> Option<()> {
+        let mut tracked = self.tracked.lock();
+        let tracked = match tracked.entry(node) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let (options, target) =
+                    (TrackingOptions::default(), Target::Node(self.line(node, false)?));
+                new.insert(self.shared.tracking.begin(Who::Node(node), options, target))
+            }
+        };
+        keys.for_each(|key| tracked.remember(database, key.as_ref()));
+        Some(())
     }
 
     /// Answers the question of another node about subscriptions.
@@ -212,6 +226,10 @@ impl Post {
             **id != view.me() && knows && view.is_up(**id)
         });
         takes.map(|(id, _)| *id).collect()
+    }
+
+    fn feed(&self, node: NodeId) -> Option<Arc<Feed>> {
+        Some(self.feeds.to(node, self.line.get()?))
     }
 
     fn queue(&self, node: NodeId) -> Option<Arc<Queue>> {
@@ -244,13 +262,6 @@ fn put_kind(kind: u8, database: Database, message: &mut Vec<u8>) {
         message.extend([IN_DATABASE, database.number()]);
     }
     message.push(kind);
-}
-
-/// Returns when a node is down.
-async fn is_down(shared: &Shared, node: NodeId) {
-    while shared.views.get().is_some_and(|view| view.is_up(node)) {
-        tokio::time::sleep(Duration::from_millis(TRACK_LOOK_MS)).await;
-    }
 }
 
 /// Copies a large value to a buffer of the engine, in whose account it is; `None` without memory.
@@ -303,7 +314,7 @@ impl Messenger for Outgoing {
                 let is_registered = tokio::select! {
                     called = call => called.is_ok(),
                     // The read waits for this, and a new primary can answer it soon.
-                    () = is_down(&shared, node) => false,
+                    () = shared.views.until_down(node) => false,
                 };
                 (!is_registered).then_some(keys)
             }
@@ -314,10 +325,22 @@ impl Messenger for Outgoing {
             for mut keys in calls.await.into_iter().flatten() {
                 take_database(&mut keys);
                 while let Some(key) = take(&mut keys) {
-                    tracking.changed_elsewhere(database, &key);
+                    tracking.changed_elsewhere(database, &key, 0);
                 }
             }
         })
+    }
+
+    fn report_reads(&self, node: NodeId, client: u64, database: Database, keys: &[&[u8]]) {
+        if let Some(feed) = self.0.feed(node).filter(|_| !keys.is_empty()) {
+            // In this order, so that the change that uses up a registration follows the report.
+            feed.add(feed::Kind::Read, database, client, keys);
+            self.0.register(node, database, keys.iter());
+        }
+    }
+
+    fn report_call(&self, node: NodeId, database: Database, words: &[&[u8]]) {
+        self.0.feed(node).inspect(|feed| feed.add_call(database, words));
     }
 
     fn relay(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
@@ -352,7 +375,11 @@ impl fmt::Debug for Line {
 }
 
 impl Remote for Line {
-    fn forget(&self, database: Database, keys: &[&[u8]]) {
+    fn forget(&self, database: Database, keys: &[&[u8]], writer: u64) {
+        if self.feed.is_supported() {
+            let kind = if self.is_broadcast { feed::Kind::Broadcast } else { feed::Kind::Changed };
+            return self.feed.add(kind, database, writer, keys);
+        }
         let mut message = Vec::new();
         for key in keys {
             put_kind(if self.is_broadcast { BROADCAST } else { CHANGED }, database, &mut message);
@@ -362,6 +389,11 @@ impl Remote for Line {
     }
 
     fn forget_all(&self) {
+        if self.feed.is_supported() {
+            let kind =
+                if self.is_broadcast { feed::Kind::AllBroadcast } else { feed::Kind::AllChanged };
+            return self.feed.add(kind, Database::SPREAD, 0, &[]);
+        }
         let message = if self.is_broadcast { ALL_BROADCAST } else { ALL_CHANGED };
         self.queue.add(Bytes::from_static(message));
     }

@@ -33,17 +33,20 @@ pub(super) struct Answerer {
     server: Weak<Server>,
     /// Held by the thread that answers, so that there is at most one.
     turn: Arc<Mutex<()>>,
+    /// The same for SCRIPT KILL and FUNCTION KILL, which overtake other queries.
+    urgent_turn: Arc<Mutex<()>>,
 }
 
 impl Answerer {
     pub(super) fn new(server: Weak<Server>) -> Answerer {
-        Answerer { server, turn: Arc::default() }
+        Answerer { server, turn: Arc::default(), urgent_turn: Arc::default() }
     }
 
     /// Answers on another thread: listing many clients takes too long for the thread that drives
     /// the links to other nodes. There is no reply to a question of a later version.
     pub(super) fn answer(&self, question: Bytes) -> Answer {
-        let (server, turn) = (self.server.clone(), self.turn.clone());
+        let turn = if Server::is_urgent(&question) { &self.urgent_turn } else { &self.turn };
+        let (server, turn) = (self.server.clone(), turn.clone());
         Box::pin(async move {
             let longest = Duration::from_millis(NEIGHBOURS_CALL_MS_MAX);
             let turn = timeout(longest, turn.lock_owned()).await.ok()?;

@@ -143,7 +143,7 @@ impl Post {
             };
         }
         if has_gap && !asked.wish.prefixes.is_empty() {
-            self.shared.tracking.broadcast_elsewhere(None);
+            self.shared.tracking.broadcast_all_elsewhere();
         }
         *self.relays.known.lock() = Some(wish.clone());
         *asked = Asked { wish, silent };

@@ -4,7 +4,7 @@ use super::Server;
 use super::facts::VERSION;
 use super::info;
 use super::keyspace::{self, NodeKeys};
-use super::primary::{self, PeerCommand};
+use super::primary::{self, PeerCommand, Primary};
 use super::saving::Then;
 use super::stats;
 use crate::clock;
@@ -17,7 +17,7 @@ use crate::resp::{Version, number};
 use crate::worker::{Call, Pause, Session};
 use bytes::Bytes;
 use cluster::database::Database;
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join3};
 
 const CRAB: &str = "
     _~^~^~_
@@ -67,7 +67,8 @@ impl Server {
     pub(super) fn info_reading(&self, database: Database) -> Reading {
         let mut reading = self.statistics.reading(self.facts());
         reading.facts.policy = self.config.lock().policy_of(database).name();
-        reading.facts.group_blocking_keys = self.shared.waiters.keys_of_groups() as u64;
+        reading.facts.blocking_keys = self.shared.waiters.keys_anywhere(false) as u64;
+        reading.facts.group_blocking_keys = self.shared.waiters.keys_anywhere(true) as u64;
         reading.facts.watching_clients = self.shared.clients.watching() as u64;
         reading.facts.watched_keys = self.shared.engine.watched_keys() as u64;
         if let Some(thread) = self.first_worker.get() {
@@ -85,7 +86,10 @@ impl Server {
         reading.facts.numbering = session.numbering;
         let (asks_all, remote) =
             (info::has_keyspace(sections.iter()), self.remote_info(sections, session.database));
-        let asks = session.forwards && call.may_wait && (asks_all || remote.is_some());
+        let calls = self.primary_of(session.database).filter(|primary| !primary.is_here());
+        let calls = calls.filter(|_| info::has_counts(sections.iter())).map(Primary::script_calls);
+        let asks =
+            session.forwards && call.may_wait && (asks_all || remote.is_some() || calls.is_some());
         if !asks || peers.up().is_empty() {
             out.verbatim(&info::render(&reading, sections.iter()));
             return None;
@@ -94,12 +98,14 @@ impl Server {
         let sections: Vec<Vec<u8>> = sections.iter().map(<[u8]>::to_vec).collect();
         session.answer_later(async move {
             let keys = OptionFuture::from(own.map(|own| keyspace::of_cluster(&peers, own)));
-            let (keys, remote) = join(keys, OptionFuture::from(remote)).await;
+            let (keys, remote, calls) =
+                join3(keys, OptionFuture::from(remote), OptionFuture::from(calls)).await;
             let remote = remote.flatten().unwrap_or_default();
             if primary::is_error(&remote) {
                 return remote;
             }
             reading.facts.cluster_keyspace = keys;
+            calls.unwrap_or_default().add_to(&mut reading.counted);
             let text = info::render(&reading, sections.iter().map(Vec::as_slice));
             let text = info::merge(&text, bulk_text(&remote).unwrap_or_default());
             encoded(version, |out| out.verbatim(&text))

@@ -62,6 +62,12 @@ pub(super) fn has_keyspace<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
     SECTIONS.iter().zip(wanted(names)).any(|(section, wanted)| wanted && section.name == "keyspace")
 }
 
+/// Whether these names select a section that counts commands or errors.
+pub(super) fn has_counts<'n>(names: impl Iterator<Item = &'n [u8]>) -> bool {
+    let mut wanted = SECTIONS.iter().zip(wanted(names)).filter(|(_, wanted)| *wanted);
+    wanted.any(|(section, _)| matches!(section.name, "stats" | "commandstats" | "errorstats"))
+}
+
 /// Of the sections that these names select, those in which a database's primary has a part.
 pub(super) fn of_primary<'n>(names: impl Iterator<Item = &'n [u8]>) -> Vec<&'static str> {
     let wanted = SECTIONS.iter().zip(wanted(names)).filter(|(_, wanted)| *wanted);
@@ -198,7 +204,7 @@ fn memory(text: &mut Text, reading: &Reading) {
     text.field("used_memory_peak_perc", percent(used, reading.memory_peak_bytes));
     text.fields(reading, "used_memory_overhead used_memory_startup:0 used_memory_dataset");
     text.field("used_memory_dataset_perc", percent(dataset, used));
-    text.fields(reading, "allocator_allocated");
+    text.field("allocator_allocated", reading.allocated_bytes().max(1));
     text.field("allocator_active", reading.process.resident_bytes);
     text.field("allocator_resident", reading.process.resident_bytes);
     text.fields(reading, "total_system_memory+");

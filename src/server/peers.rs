@@ -7,16 +7,14 @@ use super::board::Others;
 use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
 use super::{Server, keyspace};
-use crate::limits::primary::STEP_MS;
-use crate::worker::Shared;
+use crate::limits::primary::URGENT_QUERY_BYTES_MAX;
+use crate::worker::{Shared, Source};
 use bytes::Bytes;
 use cluster::node::NodeId;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A query about the node that receives it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,6 +46,10 @@ pub(super) enum PeerQuery {
     Refusal(String),
     /// The version of the cluster's users that is in force on it.
     UsersVersion,
+    /// Its latency events, before it deletes those of these sources.
+    Latency { reset: Vec<Source> },
+    /// What it has counted for forwarded scripts.
+    ScriptCalls,
 }
 
 /// Sends queries to the other nodes.
@@ -60,6 +62,12 @@ pub(super) struct Peers {
 impl Server {
     pub(super) fn peers(&self) -> Peers {
         Peers { shared: self.shared.clone(), channel: self.board.others.clone() }
+    }
+
+    /// Whether another node's query kills a script, and so must not wait for earlier queries.
+    pub fn is_urgent(query: &[u8]) -> bool {
+        query.len() <= URGENT_QUERY_BYTES_MAX
+            && matches!(serde_json::from_slice(query), Ok(PeerQuery::Command(it)) if it.is_kill())
     }
 
     /// Replies to another node. Only CONFIG SET locks shards, and not while a script holds one.
@@ -79,6 +87,10 @@ impl Server {
             PeerQuery::Save(number) => serde_json::to_vec(&self.save_for_peer(*number)),
             PeerQuery::Refusal(name) => serde_json::to_vec(&self.refusal_for_peer(name)),
             PeerQuery::UsersVersion => serde_json::to_vec(&self.cluster_users.version()),
+            PeerQuery::Latency { reset } => {
+                serde_json::to_vec(&self.shared.latency.read_and_reset(reset))
+            }
+            PeerQuery::ScriptCalls => serde_json::to_vec(&*self.shared.metrics.script_calls.lock()),
             PeerQuery::Refusing => {
                 self.refusal_notice.renew();
                 serde_json::to_vec(&())
@@ -104,14 +116,11 @@ impl Peers {
 
     /// Queries one node. Waits as long as a call may last, unless the node is found to be down.
     pub(super) async fn ask_while_up(&self, node: NodeId, query: &PeerQuery) -> Option<Bytes> {
-        let mut asked = pin!(self.channel.ask_patiently(node.number(), query));
-        while self.shared.views.get()?.is_up(node) {
-            let step = Duration::from_millis(STEP_MS);
-            if let Ok(reply) = tokio::time::timeout(step, &mut asked).await {
-                return reply;
-            }
+        tokio::select! {
+            biased;
+            () = self.shared.views.until_down(node) => None,
+            reply = self.channel.ask_patiently(node.number(), query) => reply,
         }
-        None
     }
 
     /// Queries all other nodes that are up, and returns the replies that arrive in time.

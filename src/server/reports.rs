@@ -49,6 +49,61 @@ fn graph(source: Source, spikes: &Spikes, now_seconds: u64) -> String {
     text
 }
 
+fn is_named(source: Source, args: Args<'_>) -> bool {
+    args.iter().any(|name| name.eq_ignore_ascii_case(source.name().as_bytes()))
+}
+
+/// The sources whose events a subcommand of LATENCY deletes.
+pub(super) fn sources_to_reset(op: LatencyOp, args: Args<'_>) -> Vec<Source> {
+    let resets =
+        |source: &Source| op == LatencyOp::Reset && (args.is_empty() || is_named(*source, args));
+    Source::ALL.into_iter().filter(resets).collect()
+}
+
+/// Replies to a subcommand of LATENCY other than HISTOGRAM, given the events before it.
+pub(super) fn latency_events(
+    op: LatencyOp,
+    args: Args<'_>,
+    all: &BTreeMap<Source, Spikes>,
+    out: &mut impl ReplyWriter,
+) {
+    let named = all.iter().find(|(source, _)| is_named(**source, args));
+    match op {
+        LatencyOp::Reset => {
+            let sources = sources_to_reset(op, args);
+            out.integer(sources.iter().filter(|source| all.contains_key(source)).count() as i64);
+        }
+        LatencyOp::Histogram => unreachable!("histograms are not made of events"),
+        LatencyOp::Doctor => out.verbatim(&doctor(all)),
+        LatencyOp::Graph => match named {
+            Some((source, spikes)) => out.verbatim(&graph(*source, spikes, clock::now().0 / 1000)),
+            None => {
+                let event = String::from_utf8_lossy(args.get(0));
+                out.error(&format!("ERR No samples available for event '{event}'"));
+            }
+        },
+        LatencyOp::Latest => {
+            out.array(all.len());
+            for (source, Spikes { latest, longest_millis }) in all {
+                let last = latest.back().copied().unwrap_or_default();
+                out.array(4);
+                out.bulk(source.name().as_bytes());
+                out.integer(last.unix_seconds as i64);
+                out.integer(last.millis as i64);
+                out.integer(*longest_millis as i64);
+            }
+        }
+        LatencyOp::History => {
+            out.array(named.map_or(0, |(_, spikes)| spikes.latest.len()));
+            for spike in named.into_iter().flat_map(|(_, spikes)| &spikes.latest) {
+                out.array(2);
+                out.integer(spike.unix_seconds as i64);
+                out.integer(spike.millis as i64);
+            }
+        }
+    }
+}
+
 /// MEMORY MALLOC-STATS. Items are stored in the shards' own segments, so these say more than the
 /// statistics of the general allocator would.
 fn allocator_report(reading: &Reading) -> String {
@@ -112,47 +167,11 @@ impl Server {
     /// Executes a subcommand of LATENCY. Histograms are always available, single events if
     /// latency-monitor-threshold is set.
     pub(super) fn latency(&self, op: LatencyOp, args: Args<'_>, out: &mut Answer<'_>) {
-        let latency = &self.shared.latency;
-        let is_named = |source: Source| {
-            args.iter().any(|name| name.eq_ignore_ascii_case(source.name().as_bytes()))
-        };
         match op {
-            LatencyOp::Reset => {
-                let count = latency.forget(|source| args.is_empty() || is_named(source));
-                out.integer(count as i64);
-            }
             LatencyOp::Histogram => self.histogram(args, out),
-            LatencyOp::Doctor => out.verbatim(&doctor(&latency.all())),
-            LatencyOp::Graph => match latency.all().iter().find(|(source, _)| is_named(**source)) {
-                Some((source, spikes)) => {
-                    out.verbatim(&graph(*source, spikes, clock::now().0 / 1000))
-                }
-                None => {
-                    let event = String::from_utf8_lossy(args.get(0));
-                    out.error(&format!("ERR No samples available for event '{event}'"));
-                }
-            },
-            LatencyOp::Latest => {
-                let all = latency.all();
-                out.array(all.len());
-                for (source, Spikes { latest, longest_millis }) in &all {
-                    let last = latest.back().copied().unwrap_or_default();
-                    out.array(4);
-                    out.bulk(source.name().as_bytes());
-                    out.integer(last.unix_seconds as i64);
-                    out.integer(last.millis as i64);
-                    out.integer(*longest_millis as i64);
-                }
-            }
-            LatencyOp::History => {
-                let all = latency.all().into_iter().find(|(source, _)| is_named(*source));
-                let latest = all.map(|(_, spikes)| spikes.latest).unwrap_or_default();
-                out.array(latest.len());
-                for spike in latest {
-                    out.array(2);
-                    out.integer(spike.unix_seconds as i64);
-                    out.integer(spike.millis as i64);
-                }
+            _ => {
+                let all = self.shared.latency.read_and_reset(&sources_to_reset(op, args));
+                latency_events(op, args, &all, out);
             }
         }
     }

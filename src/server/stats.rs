@@ -48,6 +48,7 @@ impl Statistics {
     pub fn reset(&self) {
         let (counted, shards) = (self.metrics.snapshot(), self.engine.all_shards());
         let expired_fields = self.engine.expired_fields();
+        *self.metrics.script_calls.lock() = crate::metrics::ScriptCalls::default();
         *self.baseline.lock() = Some(Baseline { counted, shards, expired_fields });
     }
 

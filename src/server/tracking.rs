@@ -68,8 +68,12 @@ impl Server {
             None => Target::Client(to),
             Some(id) => Target::Redirected { to, id, from: session.client.mail(&self.shared) },
         };
-        session.tracked = None;
-        session.tracked = Some(Box::new(self.shared.tracking.begin(who, options, target)));
+        let has_read_replicas = session.tracked.take().is_some_and(|old| old.reads_replicas());
+        let tracked = self.shared.tracking.begin(who, options, target);
+        if has_read_replicas || session.readonly {
+            tracked.follow_replicas();
+        }
+        session.tracked = Some(Box::new(tracked));
         Ok(())
     }
 

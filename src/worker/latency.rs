@@ -3,12 +3,15 @@
 
 use crate::limits::LATENCY_EVENTS_MAX;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// What can take long, by the names of Redis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Source {
     /// A command.
     Command,
@@ -19,6 +22,9 @@ pub enum Source {
 }
 
 impl Source {
+    /// All sources.
+    pub const ALL: [Source; 3] = [Source::Command, Source::FastCommand, Source::ExpireCycle];
+
     /// Its name.
     pub fn name(self) -> &'static str {
         match self {
@@ -30,7 +36,7 @@ impl Source {
 }
 
 /// The longest event of a second.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spike {
     /// The second, since the Unix epoch.
     pub unix_seconds: u64,
@@ -39,12 +45,23 @@ pub struct Spike {
 }
 
 /// The latest events of a source.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Spikes {
     /// The longest of each second, oldest first.
     pub latest: VecDeque<Spike>,
     /// Duration of the longest since the last reset, in milliseconds.
     pub longest_millis: u64,
+}
+
+impl Spikes {
+    /// Adds the events of another node.
+    pub fn merge(&mut self, other: Spikes) {
+        let mut all: Vec<Spike> = self.latest.drain(..).chain(other.latest).collect();
+        all.sort_by_key(|spike| (spike.unix_seconds, Reverse(spike.millis)));
+        all.dedup_by_key(|spike| spike.unix_seconds);
+        self.latest = all.split_off(all.len().saturating_sub(LATENCY_EVENTS_MAX)).into();
+        self.longest_millis = self.longest_millis.max(other.longest_millis);
+    }
 }
 
 /// The events of a node.
@@ -99,18 +116,18 @@ impl Latency {
         self.all.lock().clone()
     }
 
-    /// Forgets the events of the sources that `wanted` selects, and returns how many had any.
-    pub fn forget(&self, wanted: impl Fn(Source) -> bool) -> usize {
+    /// Like [`Latency::all`], and then forgets the events of these sources.
+    pub fn read_and_reset(&self, sources: &[Source]) -> BTreeMap<Source, Spikes> {
         let mut all = self.all.lock();
-        let before = all.len();
-        all.retain(|source, _| !wanted(*source));
-        before - all.len()
+        let before = all.clone();
+        all.retain(|source, _| !sources.contains(source));
+        before
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Latency, Source, Spike};
+    use super::{Latency, Source, Spike, Spikes};
     use crate::limits::LATENCY_EVENTS_MAX;
     use std::time::Duration;
 
@@ -128,10 +145,14 @@ mod tests {
         let spike = |unix_seconds, millis| Spike { unix_seconds, millis };
         assert_eq!(spikes.latest, [spike(1, 30), spike(2, 15)]);
         assert_eq!(spikes.longest_millis, 30);
+        let mut merged = spikes.clone();
+        merged.merge(Spikes { latest: [spike(0, 40), spike(2, 16)].into(), longest_millis: 40 });
+        assert_eq!(merged.latest, [spike(0, 40), spike(1, 30), spike(2, 16)]);
+        assert_eq!(merged.longest_millis, 40);
         (0..500).for_each(|second| note(10, second * 1000));
         assert_eq!(latency.all()[&Source::Command].latest.len(), LATENCY_EVENTS_MAX);
-        assert_eq!(latency.forget(|source| source == Source::ExpireCycle), 0);
-        assert_eq!(latency.forget(|_| true), 1);
+        assert_eq!(latency.read_and_reset(&[Source::ExpireCycle]).len(), 1);
+        assert_eq!(latency.read_and_reset(&Source::ALL).len(), 1);
         assert!(latency.all().is_empty());
     }
 }

@@ -51,6 +51,12 @@ pub trait Messenger: Send + Sync {
         keys: Vec<Bytes>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
+    /// Registers keys that a script is about to read for a client of another node, here and there.
+    fn report_reads(&self, node: NodeId, client: u64, database: Database, keys: &[&[u8]]);
+
+    /// Sends another node a command that a script of its client calls, for MONITOR.
+    fn report_call(&self, node: NodeId, database: Database, words: &[&[u8]]);
+
     /// Has the other nodes relay the events and changes that clients of this one need now, within a
     /// limited time. `None` if they do so already.
     fn relay(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;

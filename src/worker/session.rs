@@ -11,7 +11,7 @@ use crate::clock;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::{Args, Time};
-use crate::dispatch::{Answer, Caller, ClientSession, Origin, SessionCommand};
+use crate::dispatch::{Answer, Caller, ClientSession, Origin, Reports, SessionCommand};
 use crate::limits::UNHEARD_MS_MAX;
 use crate::messages::Tracked;
 use crate::metrics::{CommandIndex, WorkerMetrics};
@@ -173,6 +173,7 @@ impl Session {
             no_touch: self.client.is_no_touch(),
             only_subscribes: self.only_subscribes(),
             is_sentinel,
+            reports: Reports::NONE,
             in_transaction: self.is_queueing(),
             forwards: self.forwards,
             entrance: self.entrance,

@@ -45,6 +45,7 @@ mod ports;
 mod replies;
 mod sentinel;
 mod standalone;
+mod standalone_reports;
 mod tls;
 #[cfg(feature = "scripts")]
 mod user_isolation;

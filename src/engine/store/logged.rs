@@ -130,8 +130,9 @@ impl Store {
         }
     }
 
-    /// Empties a group without telling listeners. Walks receive this, also those of a replica.
+    /// Empties a group, and tells listeners only if it is a replica. Walks receive this too.
     pub(in crate::engine) fn repeat_flush(&mut self, group: Group) {
+        self.tell_replica_flushed(group);
         let local = self.local(group);
         if let Some(journal) = &mut self.journal {
             journal.record(local, &Effect::Flush, Scope::Group);

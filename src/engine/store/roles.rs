@@ -127,6 +127,11 @@ impl Store {
         self.roles.groups[self.local(group)].role
     }
 
+    /// Whether any of its groups is a replica.
+    pub(in crate::engine) fn has_replicas(&self) -> bool {
+        self.roles.replicas > 0
+    }
+
     /// Whether commands on the group are executed here now.
     #[inline]
     pub(in crate::engine) fn serves(&self, group: Group) -> bool {

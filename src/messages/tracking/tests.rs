@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 struct Counter(AtomicUsize);
 
 impl Remote for Counter {
-    fn forget(&self, _: Database, keys: &[&[u8]]) {
+    fn forget(&self, _: Database, keys: &[&[u8]], _: u64) {
         self.0.fetch_add(keys.len(), Ordering::Relaxed);
     }
     fn forget_all(&self) {
@@ -44,7 +44,7 @@ fn flush_from_another_node_invalidates_only_local_clients() {
     let counts = || [&client, &node].map(|counter| counter.0.load(Ordering::Relaxed));
     assert_eq!((counts(), tracking.keys(), tracking.items()), ([1, 0], 1, 1));
     // The other node's registration is still in effect.
-    tracking.changed_elsewhere(Database::SPREAD, b"b");
+    tracking.changed_elsewhere(Database::SPREAD, b"b", 0);
     assert_eq!((counts(), tracking.keys(), tracking.items()), ([1, 1], 0, 0));
     tracking.forget_all();
     assert_eq!(counts(), [2, 1001]);

@@ -49,6 +49,11 @@ impl PeerCommand {
         if self.resp3 { Version::Resp3 } else { Version::Resp2 }
     }
 
+    /// Whether it is SCRIPT KILL or FUNCTION KILL.
+    pub(in crate::server) fn is_kill(&self) -> bool {
+        matches!(&self.words[..], [_, second] if second.eq_ignore_ascii_case("kill"))
+    }
+
     /// Calls `read` with the words of the command.
     pub(super) fn with_args<T>(&self, read: impl FnOnce(Args<'_>) -> T) -> T {
         let bytes = |word: &String| Arg::Shared(word.chars().map(|byte| byte as u8).collect());
@@ -109,7 +114,8 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use super::{COMMAND_BYTES_MAX, Database, PeerCommand, Version};
+    use super::{COMMAND_BYTES_MAX, Database, PeerCommand, Server, Version};
+    use crate::server::peers::PeerQuery;
 
     fn command(word: &[u8]) -> Option<PeerCommand> {
         PeerCommand::new(Database::STANDALONE, Version::Resp2, [word].into_iter())
@@ -122,5 +128,15 @@ mod tests {
         let received: PeerCommand = serde_json::from_slice(&json).unwrap();
         received.with_args(|args| assert_eq!(args.get(0), word));
         assert!(command(&vec![0; COMMAND_BYTES_MAX]).is_none());
+    }
+
+    #[test]
+    fn only_kill_is_urgent() {
+        for (second, is_urgent) in [("Kill", true), ("FLUSH", false)] {
+            let words = ["FUNCTION", second].into_iter().map(str::as_bytes);
+            let command = PeerCommand::new(Database::STANDALONE, Version::Resp2, words).unwrap();
+            let query = serde_json::to_vec(&PeerQuery::Command(command)).unwrap();
+            assert_eq!(Server::is_urgent(&query), is_urgent);
+        }
     }
 }

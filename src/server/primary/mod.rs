@@ -10,6 +10,7 @@ mod command;
 mod refusals;
 mod save;
 mod settings;
+mod statistics;
 
 pub(super) use command::PeerCommand;
 pub(super) use refusals::RefusalNotice;
@@ -18,7 +19,7 @@ use super::Server;
 use super::peers::PeerQuery;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{
-    ConfigOp, ConnectionOp, FunctionOp, MemoryOp, SaveOp, ScriptOp, SessionOp,
+    ConfigOp, ConnectionOp, FunctionOp, LatencyOp, MemoryOp, SaveOp, ScriptOp, SessionOp,
 };
 use crate::dispatch::{Answer, encoded};
 use crate::worker::{Call, Pause, Session};
@@ -74,6 +75,7 @@ impl Server {
                 self.statistics.reset();
                 primary.run(command).boxed()
             }
+            SessionOp::Latency(op) => primary.latency(op, command).boxed(),
             SessionOp::Script(ScriptOp::Load) => primary.run_on_both(command).boxed(),
             SessionOp::Save(SaveOp::Save) => primary.save(session.version).boxed(),
             SessionOp::Script(ScriptOp::Exists) => primary.scripts_exist(command).boxed(),
@@ -98,6 +100,7 @@ impl Server {
             | SessionOp::Save(_)
             | SessionOp::Script(ScriptOp::Load | ScriptOp::Flush)
             | SessionOp::Function(FunctionOp::Stats) => true,
+            SessionOp::Latency(op) => op != LatencyOp::Histogram,
             // This node's own script comes first, since it makes the node reply BUSY.
             SessionOp::Script(ScriptOp::Kill) | SessionOp::Function(FunctionOp::Kill) => {
                 !self.shared.status.flags().is_busy()

@@ -41,7 +41,8 @@ impl Scope {
                 | "databases.policy"
                 | "databases.max_memory"
                 | "server.script_time"
-                | "server.validation",
+                | "server.validation"
+                | "slowlog.latency",
             ) => Scope::All,
             Some("server.keyspace_events") => Scope::AllConnected,
             Some(_) | None => Scope::Connected,

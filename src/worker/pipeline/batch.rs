@@ -275,7 +275,8 @@ fn run_batch(
     let mut planned: Vec<Plan<'_>> = std::mem::take(plans);
     make_plans(&dispatch, state, commands, &mut planned);
     let keeps_copies = state.session.tracked.is_some();
-    let tracked = keeps_copies.then(|| tracked::begin(&mut state.session, &planned, commands));
+    let tracked = keeps_copies
+        .then(|| tracked::begin(&mut state.session, &mut dispatch.caller, &planned, commands));
     let mark = out.mark();
     let room = worker.shared.buffers_left().for_answers();
     let output_max = state.output_max.min(room);

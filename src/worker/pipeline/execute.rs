@@ -39,6 +39,8 @@ pub(crate) struct Progress {
     pub(crate) rest: Option<Rest>,
     /// Whether it ends a transaction of a kind that may arrive whole.
     pub(crate) may_be_whole: bool,
+    /// Whether it waits for keys of another node.
+    pub(crate) waits_elsewhere: bool,
     /// Whether EXEC executes it.
     pub(crate) is_in_exec: bool,
     /// Whether it or an earlier one is a script.
@@ -233,8 +235,8 @@ impl Batch<'_> {
         }
         if nanos > slow_nanos {
             // A blocked command is logged only when it has been served.
-            let blocked = usize::from(matches!(last.rest, Some(Rest::Waits(_))));
-            let plans = &plans[..plans.len() - blocked];
+            let is_blocked = last.waits_elsewhere || matches!(last.rest, Some(Rest::Waits(_)));
+            let plans = &plans[..plans.len() - usize::from(is_blocked)];
             slow::note(worker, session, now, nanos, plans, |i| commands.args(i));
         }
         (dispatch.commit(ended), last)

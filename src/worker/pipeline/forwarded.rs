@@ -5,7 +5,7 @@ use super::batch::Commands;
 use super::execute::Batch;
 use super::forwarded_wait;
 use super::pause::Pause;
-use super::{script_hashes, tracked};
+use super::{script_hashes, slow, tracked};
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args};
@@ -80,6 +80,13 @@ impl Batch<'_> {
         let answer = forwarded_wait::answer(shared, caller, (spec, args), scope, blank);
         let Some(answer) = answer else { return false };
         let answer = tracked::unkept(session, spec, args, answer);
+        let answer = slow::note_when_served(
+            (self.worker, session),
+            self.dispatch.began,
+            (spec, args),
+            answer,
+        );
+        self.last.waits_elsewhere = true;
         self.count(spec);
         if spec.is_write() {
             session.note_writes(concerned(session.database, scope, spec, args));

@@ -2,14 +2,23 @@
 //! such a request between two turns of its connections.
 
 use super::script_hashes;
+use crate::acl::{Context, Denial};
 use crate::clock;
-use crate::dispatch::{Caller, RemoteReplies, RemoteRequest, ReplyCondition};
+use crate::command::spec::{Flag, Spec};
+use crate::command::{Args, Time};
+use crate::dispatch::{
+    Answer, Caller, ClientSession, RemoteReplies, RemoteRequest, ReplyCondition, SessionCommand,
+};
 use crate::limits::FORWARD_WAIT_MS_MAX;
+use crate::messages::Tracked;
 use crate::worker::clients::Client;
 use crate::worker::scheduler::handover::Newcomer;
-use crate::worker::session::Session;
+use crate::worker::session::{LocalClient, Session};
 use crate::worker::{Shared, Worker};
 use cluster::message::Undone;
+use cluster::node::NodeId;
+use cluster::slot::Group;
+use std::net::SocketAddr;
 use tokio::sync::oneshot;
 
 type Outcome = Result<RemoteReplies, Undone>;
@@ -18,6 +27,8 @@ type Outcome = Result<RemoteReplies, Undone>;
 #[derive(Debug)]
 pub(crate) struct ForwardedScript {
     caller: Caller,
+    /// The node of the client, unless that is this one.
+    from: Option<NodeId>,
     /// The commands in RESP2.
     commands: Vec<u8>,
     /// When it arrived, in monotonic nanoseconds.
@@ -30,9 +41,14 @@ impl Shared {
     ///
     /// # Errors
     /// When nothing was executed.
-    pub async fn run_forwarded_script(&self, caller: Caller, commands: Vec<u8>) -> Outcome {
+    pub async fn run_forwarded_script(
+        &self,
+        caller: Caller,
+        from: Option<NodeId>,
+        commands: Vec<u8>,
+    ) -> Outcome {
         let ((done, outcome), since) = (oneshot::channel(), clock::monotonic_nanos());
-        let script = ForwardedScript { caller, commands, since, done };
+        let script = ForwardedScript { caller, from, commands, since, done };
         let active = self.load.active().max(1) as u64;
         let worker = (clock::random_u64() % active) as usize;
         self.inboxes.send(worker, Newcomer::Script(script)).map_err(|_| Undone::Refused)?;
@@ -66,6 +82,85 @@ impl ForwardedScript {
         session.client.set_user(worker.shared.acl.user(caller.user));
         session.user = caller.user;
         let request = RemoteRequest { caller, commands, groups: None, is_transaction: true };
-        request.execute(&worker.shared, Some(worker.parts()), &mut worker.client(&mut session))
+        let local = worker.client(&mut session);
+        let mut client = ScriptClient { local, script: self, worker, last_error: None };
+        let done = request.execute(&worker.shared, Some(worker.parts()), &mut client);
+        // The client's node counts the error that a script returns.
+        let returned = done.as_ref().ok().and_then(|done| done.replies.strip_prefix(b"-"));
+        client
+            .last_error
+            .take_if(|last| returned.is_some_and(|it| it.starts_with(last.as_bytes())));
+        client.count_last_error();
+        done
+    }
+}
+
+/// Stands in for the client of a forwarded script, and sends the reports that it has requested.
+struct ScriptClient<'a> {
+    local: LocalClient<'a>,
+    script: &'a ForwardedScript,
+    worker: &'a Worker,
+    /// The error of the last failed command, if it has not been counted.
+    last_error: Option<String>,
+}
+
+impl ScriptClient<'_> {
+    fn count_last_error(&mut self) {
+        if let Some(text) = self.last_error.take() {
+            self.worker.shared.metrics.script_calls.lock().error(&text);
+        }
+    }
+}
+
+impl ClientSession for ScriptClient<'_> {
+    fn address(&self) -> Option<SocketAddr> {
+        self.local.address()
+    }
+
+    fn tracked(&self) -> Option<&Tracked> {
+        None
+    }
+
+    fn note_call(&self, spec: &Spec, args: Args<'_>) {
+        let (Caller { id, database, reports, .. }, shared) =
+            (&self.script.caller, &self.worker.shared);
+        let remote = || self.script.from.zip(shared.others.messenger.get());
+        if reports.calls
+            && let Some((node, messenger)) = remote()
+        {
+            messenger.report_call(node, *database, &args.iter().collect::<Vec<_>>());
+        }
+        if reports.reads && spec.flags.contains(Flag::ReadOnly) {
+            let keys: Vec<&[u8]> = spec.key_positions(args).map(|at| args.get(at)).collect();
+            match remote() {
+                Some((node, messenger)) => messenger.report_reads(node, *id, *database, &keys),
+                None => {
+                    keys.iter().for_each(|key| shared.tracking.read_elsewhere(*id, *database, key))
+                }
+            }
+        }
+    }
+
+    fn count_call(&mut self, spec: &Spec, nanos: u64, has_failed: bool) {
+        if self.script.from.is_some() {
+            self.worker.shared.metrics.script_calls.lock().command(spec.name, nanos, has_failed);
+        }
+    }
+
+    fn count_error(&mut self, text: &str) {
+        self.count_last_error();
+        self.last_error = self.script.from.map(|_| text.into());
+    }
+
+    fn note_write(&mut self, group: Group) {
+        self.local.note_write(group);
+    }
+
+    fn note_denial(&mut self, spec: &Spec, denial: &Denial<'_>, context: Context) {
+        self.local.note_denial(spec, denial, context);
+    }
+
+    fn run(&mut self, command: SessionCommand<'_>, now: Time, out: &mut Answer<'_>) -> bool {
+        self.local.run(command, now, out)
     }
 }

@@ -118,11 +118,19 @@ pub(crate) fn answer(
         Scope::Everywhere => return None,
     };
     let blocked = Blocked::begin(shared, caller.id, WaitKeys::none(), timeout_ms);
+    let (names, database) = (names.into_iter().map(Box::from).collect(), caller.database);
+    let by_group = matches!(wants, Wants::Deliveries(_));
+    shared.waiters.note_elsewhere(caller.id, WaitKeys { database, names, wants, by_group });
     let waiting = Waiting { spec, requests, ends, blocked };
     let sender = Sender { shared: shared.clone(), caller };
     let all = stream::once(waiting.found(sender, blank))
         .flat_map(|(first, rest)| stream::iter(first).chain(rest));
     Some(Box::pin(all))
+}
+
+/// Whether a blocking command with this reply has found nothing.
+pub(super) fn is_nothing(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
 /// What the words of a command say about its wait.
@@ -202,8 +210,10 @@ impl Waiting {
                 let request = &self.requests[i];
                 let words = request.words.iter().map(|word| &word[..]);
                 let mut later = sender.send(&blank, (self.spec, request.scope()), words);
+                let hold = sender.shared.tracking.hold(sender.caller.id);
                 let first = later.next().await;
-                if !matches!(first.as_deref(), Some(b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")) {
+                drop(hold);
+                if !first.as_deref().is_some_and(is_nothing) {
                     return (first, later);
                 }
                 if let Break(reply) = self.cut_short(&blank) {

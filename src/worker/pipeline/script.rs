@@ -38,7 +38,14 @@ impl Batch<'_> {
             return None;
         }
         self.show_forwarded(session, spec, args);
-        let read = tracked::note_forwarded(self.worker, session, spec, args, false);
+        tracked::request_reports(&mut self.dispatch, session, false);
+        let read = tracked::note_forwarded(
+            (self.worker, &self.dispatch.caller),
+            session,
+            spec,
+            args,
+            false,
+        );
         session.forget_caching();
         let forwarding = Forwarding::new(session.version, session.readonly);
         if !self.forward_reading(session, forwarding.of_transaction(spec, scope, request), read) {

@@ -1,6 +1,6 @@
 //! Selects the command of a slow batch for the slow log. Cold path.
 
-use super::script_hashes;
+use super::{forwarded_wait, script_hashes};
 use crate::clock;
 use crate::command::parse::{self, Action};
 use crate::command::secrets::redacted;
@@ -11,7 +11,8 @@ use crate::dispatch::{Plan, is_slow};
 use crate::worker::latency::Source;
 use crate::worker::session::Session;
 use crate::worker::slowlog::{SlowEntry, shortened};
-use crate::worker::{Shared, Worker};
+use crate::worker::{Later, Shared, Worker};
+use futures_util::StreamExt;
 
 /// Records the command of a batch that probably took longest: one that is known to be slow, or else
 /// the first.
@@ -33,15 +34,39 @@ pub(crate) fn note<'a>(
     if spec.flags.contains(Flag::SkipSlowlog) && known.is_none() {
         return;
     }
-    let client = &session.client;
-    worker.shared.slowlog.push(SlowEntry {
+    worker.shared.slowlog.push(entry(session, now, nanos, spec, args(i)));
+}
+
+/// Returns the reply to a forwarded blocking command. If the command has been slow on this node
+/// since `began`, it is recorded once it is served, as a local one is.
+pub(crate) fn note_when_served(
+    (worker, session): (&Worker, &Session),
+    began: u64,
+    (spec, args): (&Spec, Args<'_>),
+    reply: Later,
+) -> Later {
+    let nanos = clock::monotonic_nanos().saturating_sub(began);
+    if nanos <= worker.shared.status.settings().slow_nanos {
+        return reply;
+    }
+    let (shared, mut slow) =
+        (worker.shared.clone(), Some(entry(session, Time(0), nanos, spec, args)));
+    Box::pin(reply.inspect(move |part| {
+        if let Some(slow) = slow.take().filter(|_| !forwarded_wait::is_nothing(part)) {
+            shared.slowlog.push(SlowEntry { unix_seconds: clock::now().0 / 1000, ..slow });
+        }
+    }))
+}
+
+fn entry(session: &Session, now: Time, nanos: u64, spec: &Spec, args: Args<'_>) -> SlowEntry {
+    SlowEntry {
         id: 0,
         unix_seconds: now.0 / 1000,
         micros: nanos / 1000,
-        args: logged_words(spec, args(i)),
-        peer: client.peer.to_string(),
-        name: client.names.lock().name.clone(),
-    });
+        args: logged_words(spec, args),
+        peer: session.client.peer.to_string(),
+        name: session.client.names.lock().name.clone(),
+    }
 }
 
 impl Shared {

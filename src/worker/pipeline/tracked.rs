@@ -5,12 +5,13 @@ use super::batch::Commands;
 use crate::command::Args;
 use crate::command::session::{SessionOp, TransactionOp};
 use crate::command::spec::{Flag, Spec};
-use crate::dispatch::Plan;
-use crate::messages::{Cause, InForce};
+use crate::dispatch::{Caller, Dispatch, Plan};
+use crate::messages::{Cause, InForce, Tracked};
 use crate::worker::Later;
 use crate::worker::Worker;
 use crate::worker::session::Session;
 use bytes::Bytes;
+use cluster::control::USERS_PROTOCOL;
 use futures_util::{StreamExt, stream};
 
 /// A batch of a tracking client. Its own changes are known as such.
@@ -22,7 +23,18 @@ pub(crate) struct Batch {
 
 /// Registers the keys that these plans read.
 #[cold]
-pub(crate) fn begin(session: &mut Session, plans: &[Plan<'_>], commands: Commands<'_>) -> Batch {
+pub(crate) fn begin(
+    session: &mut Session,
+    caller: &mut Caller,
+    plans: &[Plan<'_>],
+    commands: Commands<'_>,
+) -> Batch {
+    if let Some(tracked) = &session.tracked {
+        caller.reports.writer = tracked.options().no_loop;
+        if session.readonly {
+            tracked.follow_replicas();
+        }
+    }
     // A transaction registers its keys itself, when it is executed.
     let begins = matches!(
         plans.first(),
@@ -60,15 +72,31 @@ fn runs_script(spec: &Spec) -> bool {
     matches!(spec.session_op(), Some(SessionOp::Run(_)))
 }
 
-/// Registers and returns the keys that a command is about to read on another node; those of a
-/// script are all that it declares. `anyway`: whatever CLIENT CACHING says.
+/// Requests reports about the scripts that are about to be forwarded. `anyway`: whatever CLIENT
+/// CACHING says.
+pub(crate) fn request_reports(dispatch: &mut Dispatch<'_>, session: &Session, anyway: bool) {
+    let registers = |tracked: &Tracked| {
+        tracked.registers(tracked.caching) || anyway && tracked.options().broadcast.is_none()
+    };
+    if dispatch.view.is_some_and(|view| view.protocol() >= USERS_PROTOCOL) {
+        dispatch.caller.reports.reads = session.tracked.as_deref().is_some_and(registers);
+        dispatch.caller.reports.calls = dispatch.is_monitored();
+    }
+}
+
+/// Registers and returns the keys that a command is about to read on another node. Those of a
+/// script are all that it declares, unless that node reports them. `anyway`: whatever CLIENT
+/// CACHING says.
 pub(crate) fn note_forwarded(
-    worker: &Worker,
+    (worker, caller): (&Worker, &Caller),
     session: &Session,
     spec: &Spec,
     args: Args<'_>,
     anyway: bool,
 ) -> Vec<Bytes> {
+    if caller.reports.reads && runs_script(spec) {
+        return Vec::new();
+    }
     let is_read = spec.flags.contains(Flag::ReadOnly) || runs_script(spec);
     let Some(tracked) = session.tracked.as_ref().filter(|_| is_read) else { return Vec::new() };
     let registers = tracked.registers(tracked.caching);

@@ -101,14 +101,23 @@ impl Batch<'_> {
             self.refuse(spec, TOO_LONG);
             return None;
         };
+        // A CLIENT CACHING among the commands is executed after them.
+        let anyway = queue.changes_tracking;
+        if has_scripts {
+            tracked::request_reports(&mut self.dispatch, session, anyway);
+        }
         let (mut read, mut others) = (Vec::new(), GroupSet::default());
         for args in queue.commands() {
             if let Ok(Request { spec, .. }) = parse::parse(args, self.dispatch.now, 0) {
                 self.show_forwarded(session, spec, args);
                 others = others.union(&self.dispatch.groups_across_databases(spec, args));
-                // A CLIENT CACHING among the commands is executed after them.
-                let anyway = queue.changes_tracking;
-                read.extend(tracked::note_forwarded(self.worker, session, spec, args, anyway));
+                read.extend(tracked::note_forwarded(
+                    (self.worker, &self.dispatch.caller),
+                    session,
+                    spec,
+                    args,
+                    anyway,
+                ));
             }
         }
         session.note_writes(others.iter());

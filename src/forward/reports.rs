@@ -1,0 +1,71 @@
+//! Requests reports about forwarded commands, and attaches them to the replies.
+//!
+//! Invalidations travel in a feed from node to node, apart from replies. A reply carries a copy of
+//! the part of the feed that may not have arrived yet, so that it cannot overtake the invalidations
+//! that its commands have caused. Only nodes that speak protocol 7 receive either.
+//!
+//! ```text
+//! before a message of a call   0xFFFFFFFF u32 | client u64 | flags u8: 1 writer, 2 reads, 4 calls
+//! after the last of a reply    a segment of the feed
+//! ```
+
+use crate::dispatch::Reports;
+use bytes::{Buf, BufMut, Bytes};
+use cluster::node::NodeId;
+
+/// The start of a header: a length that no message has.
+const HEADER: &[u8] = &[0xFF; 4];
+
+/// The feeds between this node and the others.
+pub trait Feeds: Send + Sync {
+    /// The ID by which other nodes know a client of this one.
+    fn remote_id(&self, client: u64) -> u64;
+
+    /// The number of bytes that were added to the feed for a node.
+    fn position(&self, to: NodeId) -> u64;
+
+    /// Appends all that a node has not acknowledged, unless that is more than `bytes_max`.
+    fn attach(&self, to: NodeId, bytes_max: usize, reply: &mut Vec<u8>);
+
+    /// Applies a segment of another node's feed, and returns whether it is valid.
+    fn receive(&self, from: NodeId, segment: Bytes) -> bool;
+
+    /// Invalidates the whole cache of a client, because it is unknown what its script has read.
+    fn invalidate_all(&self, client: u64);
+}
+
+/// Requests reports about the next message of a call.
+pub(super) fn put_header(client: u64, reports: Reports, out: &mut Vec<u8>) {
+    let Reports { writer, reads, calls } = reports;
+    out.extend_from_slice(HEADER);
+    out.put_u64_le(client);
+    out.put_u8(u8::from(writer) | u8::from(reads) << 1 | u8::from(calls) << 2);
+}
+
+/// Takes the client and its reports for the next message; `None` if the header is invalid.
+pub(super) fn take_header(body: &mut Bytes) -> Option<(u64, Reports)> {
+    if !body.starts_with(HEADER) {
+        return Some((0, Reports::NONE));
+    }
+    body.advance(HEADER.len());
+    let (client, flags) = (body.try_get_u64_le().ok()?, body.try_get_u8().ok()?);
+    let reports = Reports { writer: flags & 1 != 0, reads: flags & 2 != 0, calls: flags & 4 != 0 };
+    (flags < 8).then_some((client, reports))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Bytes, Reports, put_header, take_header};
+
+    #[test]
+    fn the_header_is_optional() {
+        let (mut call, reports) = (Vec::new(), Reports { reads: true, ..Reports::NONE });
+        put_header(7, reports, &mut call);
+        assert_eq!(call, b"\xFF\xFF\xFF\xFF\x07\0\0\0\0\0\0\0\x02");
+        assert_eq!(take_header(&mut Bytes::copy_from_slice(&call[..12])), None);
+        call.extend_from_slice(b"\x01\0\0\0x");
+        let mut call = Bytes::from(call);
+        assert_eq!(take_header(&mut call), Some((7, reports)));
+        assert_eq!((take_header(&mut call), call.len()), (Some((0, Reports::NONE)), 5));
+    }
+}
