@@ -118,6 +118,17 @@ impl RemoteRequest<'_> {
 }
 
 impl NodeContext {
+    /// The error for a command that the caller may not run by this node's present ACL rules.
+    pub(crate) fn denial_of(&self, caller: Caller, words: &[Bytes]) -> Option<String> {
+        let user = self.acl.restricted_user(caller.user).ok()??;
+        let words: Vec<Arg> = words.iter().cloned().map(Arg::Shared).collect();
+        let (args, rules) = (Args::new(&[], &words), Rules::current(self));
+        let request = parse(args, clock::now(), 0).ok()?;
+        let (mut tally, now) = (Tally::default(), clock::monotonic_nanos());
+        let dispatch = Dispatch::new(self, None, (caller, rules, None), None, &mut tally, now);
+        Some(dispatch.denial(&user, (request.spec, args), Some(&request.action))?.text.into())
+    }
+
     /// Shows MONITOR clients a command that a script has called on another node.
     pub(crate) fn show_script_call(&self, database: Database, args: Args<'_>) {
         let Ok(request) = parse(args, clock::now(), 0) else { return };

@@ -7,9 +7,12 @@
 use super::blocked::{Blocked, wants_of};
 use crate::acl::UserId;
 use crate::command::parse::{self, Action};
+use crate::command::reply::ReplyWriter;
 use crate::command::types::{SeveralOp, streams::ReadOp};
 use crate::command::{Args, Command, KeysOp, Time, spec};
-use crate::dispatch::{Caller, Notice, Registration, RemoteWait, Shedding, WaitKeys, Wants};
+use crate::dispatch::{
+    Caller, Notice, Registration, RemoteWait, Shedding, WaitKeys, Wants, encoded,
+};
 use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope};
 use crate::worker::Later;
@@ -218,6 +221,10 @@ impl Waiting {
                 }
                 if let Break(reply) = self.cut_short(&blank) {
                     return whole(reply);
+                }
+                // The primary may not have received a change of the users yet.
+                if let Some(text) = sender.shared.denial_of(sender.caller, &request.words) {
+                    return whole(Some(encoded(blank.version, |out| out.error(&text))));
                 }
                 if let Some(registration) = &request.registration {
                     registration.renew();
