@@ -269,9 +269,11 @@ pub const BATCH_QUEUED_MAX: u16 = 16;
 pub const EMPTY_COMMANDS_MAX: usize = 1024;
 /// Unsent reply bytes at which a connection without authentication is no longer read.
 pub const OUTPUT_BYTES_MAX_UNAUTHENTICATED: usize = 1024;
-/// Most unexecuted input of a connection without authentication.
+/// Most bytes of one read from a connection without authentication.
+pub const READ_BYTES_UNAUTHENTICATED: usize = 4096;
+/// Most unexecuted input of such a connection: enough for a login with the longest password.
 pub const QUERY_BYTES_MAX_UNAUTHENTICATED: usize =
-    (ARGS_MAX_UNAUTHENTICATED + 1) * (BULK_BYTES_MAX_UNAUTHENTICATED + 32) + READ_BYTES;
+    BULK_BYTES_MAX_UNAUTHENTICATED + READ_BYTES_UNAUTHENTICATED;
 /// Most log lines per second about the connections of a worker.
 pub const LOG_LINES_PER_SECOND_MAX: u32 = 10;
 /// Interval of the search for connections that exceed a timeout.

@@ -2,6 +2,7 @@
 //! neither Raft nor other nodes, and no command.
 
 use crate::clock;
+use crate::config::is_tls_listener;
 use crate::limits::ANNOUNCED_NODES_MAX;
 use crate::resp::Version;
 use arc_swap::{ArcSwapOption, Guard};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use cluster::control::ControlState;
 use cluster::database::Numbering;
 use cluster::group_set::GroupSet;
-use cluster::node::{Node, NodeId};
+use cluster::node::{ClientAddress, Node, NodeId};
 use cluster::published::Published;
 use cluster::slot::Group;
 use cluster::topology::Topology;
@@ -335,8 +336,11 @@ fn reached(parts: &ViewParts) -> BTreeMap<NodeId, Vec<Option<Reached>>> {
         let clients = &node.addresses.clients;
         let of_entrance = |entrance: &Entrance| {
             let same = clients.iter().find(|address| address.listener == entrance.name);
-            let alike = || clients.iter().find(|address| address.forward == entrance.forwards);
-            let found = same.or_else(alike)?;
+            let is_alike = |address: &&ClientAddress| {
+                address.forward == entrance.forwards
+                    && is_tls_listener(&address.listener) == is_tls_listener(&entrance.name)
+            };
+            let found = same.or_else(|| clients.iter().find(is_alike))?;
             Some(Reached { host: found.host.clone(), port: found.port })
         };
         (*id, parts.entrances.iter().map(of_entrance).collect())

@@ -71,6 +71,12 @@ fn strangers_get_little() {
     client.send("*2\r\n$4\r\nAUTH\r\n$16385\r\n");
     client.expect("-ERR Protocol error: unauthenticated bulk length\r\n");
     client.expect_end();
+    let mut client = node.connect();
+    let word = "x".repeat(16_000);
+    client.send(&resp(&["AUTH", &word, &word])[..25_000]);
+    assert!(client.line_or_end().is_none_or(|line| line.starts_with("-ERR")));
+    client.expect_end();
+    node.connect().check(&["AUTH", &word], WRONGPASS);
     // Who never reads is not read any more: answers do not pile up.
     let before = node.resident_bytes();
     let mut deaf = node.connect();

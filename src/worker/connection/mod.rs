@@ -149,6 +149,7 @@ impl Connection {
         let shared = &self.worker.shared;
         let busy = self.ready
             || !self.rest.is_empty()
+            || !self.state.session.authenticated
             || self.big.is_some()
             || self.held.is_some()
             || self.sender.is_behind()
@@ -358,7 +359,11 @@ impl Connection {
             return self.read_long(desk);
         }
         desk.read[..kept].copy_from_slice(&self.rest);
-        let n = received(self.socket.read(&mut desk.read[kept..]))?;
+        let end = match self.state.session.authenticated {
+            true => desk.read.len(),
+            false => kept + limits::READ_BYTES_UNAUTHENTICATED,
+        };
+        let n = received(self.socket.read(&mut desk.read[kept..end]))?;
         self.heard(n);
         let Desk { read, tools, out } = desk;
         let buffer = &read[..kept + n];

@@ -141,6 +141,9 @@ impl ConnectionState {
 
     /// Most bytes of a command, and the setting they come from.
     pub(crate) fn command_limit(&self) -> (usize, &'static str) {
+        if !self.session.authenticated {
+            return (limits::QUERY_BYTES_MAX_UNAUTHENTICATED, "before authentication");
+        }
         let Settings { query_bytes_max, validation, .. } = *self.settings;
         let value_bytes_max = validation.value_bytes_max();
         if query_bytes_max < value_bytes_max {
