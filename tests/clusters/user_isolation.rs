@@ -35,8 +35,8 @@ const CALL: &str = "return redis.pcall(unpack(ARGV))";
 const LIBRARY: &str = "#!lua name=test\n\
     redis.register_function('call', function(_, args) return redis.pcall(unpack(args)) end)";
 
-/// Commands without keys that would disturb the test, or only print the command table. Subscriptions
-/// and MONITOR have their own test.
+/// Commands without keys that would disturb the test, or only print the command table.
+/// Subscriptions and MONITOR have their own test.
 const SKIPPED: &str = "acl|setuser acl|deluser auth hello quit reset shutdown monitor select multi \
     subscribe psubscribe ssubscribe client|kill client|pause client|reply client|routing \
     client|tracking config|set function|flush function|delete function|restore wait waitaof \
