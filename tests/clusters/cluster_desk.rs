@@ -74,10 +74,12 @@ impl Fake {
             let learner = config.learners.first().and_then(|node| state.member(*node));
             let change = match learner {
                 Some(add) => Change::Expand { by, add, clear: true },
-                None => match config.in_sync(*first).filter(|to| *to != by) {
-                    Some(to) => Change::Handover { by, to, clear: true },
-                    None => continue,
-                },
+                None => {
+                    match config.in_sync(*first).filter(|to| *to != by && self.up.contains(first)) {
+                        Some(to) => Change::Handover { by, to, clear: true },
+                        None => continue,
+                    }
+                }
             };
             changes.push(GroupChange { group, version: config.version, change });
         }
