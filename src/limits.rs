@@ -2,6 +2,7 @@
 //! Holds numbers only.
 
 pub mod acl;
+pub mod audit;
 pub mod board;
 mod buffers;
 pub mod commands;

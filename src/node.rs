@@ -138,6 +138,8 @@ pub fn run_with(
     let acl = users(&config, clustered)?;
     let shared = Arc::new(share(&config, workers, ports, hash_seed, acl));
     certificates::keep_current(&runtime, &shared.certificates)?;
+    shared.audit.configure(&config.audit).map_err(NodeError::Audit)?;
+    let _audit = shared.audit.start()?;
     let ready = Arc::new(AtomicBool::new(false));
     prepared(&shared, &addresses);
     let storage = Storage::open(&config, files)?.map(Arc::new);
@@ -370,6 +372,7 @@ fn share(config: &Config, workers: usize, ports: Ports, hash_seed: u64, acl: Acl
         watch_tickets: WatchTickets::new(),
         scripting,
         acl,
+        audit: Arc::default(),
     };
     Shared {
         node,

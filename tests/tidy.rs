@@ -22,6 +22,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("messages", &["acl", "engine", "resp", "command", "limits"]),
     ("script", &["engine", "command", "clock", "folder", "limits"]),
     ("config", &["acl", "engine", "folder", "limits"]),
+    ("audit", &["config", "clock", "limits"]),
     ("wal", &["config", "engine", "command", "metrics", "clock", "folder", "limits"]),
     ("guard", &["config", "clock", "limits"]),
     ("security", &["config", "clock", "folder"]),
@@ -45,6 +46,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "dispatch",
         &[
             "acl",
+            "audit",
             "wal",
             "config",
             "messages",
@@ -62,15 +64,15 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "worker",
         &[
-            "acl", "dispatch", "wal", "security", "config", "messages", "script", "engine", "resp",
-            "command", "metrics", "clock", "spare", "limits", "guard",
+            "acl", "audit", "dispatch", "wal", "security", "config", "messages", "script",
+            "engine", "resp", "command", "metrics", "clock", "spare", "limits", "guard",
         ],
     ),
     (
         "server",
         &[
-            "acl", "worker", "dispatch", "wal", "security", "config", "messages", "engine", "resp",
-            "command", "vitals", "metrics", "clock", "limits",
+            "acl", "audit", "worker", "dispatch", "wal", "security", "config", "messages",
+            "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
         ],
     ),
     (

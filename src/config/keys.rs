@@ -167,6 +167,8 @@ pub static KEYS: &[Key] = &[
     key!(guard.deny, Live, Networks, ()),
     key!(guard.connections_per_address, Live, Number, 0..=limits::CLIENTS_MAX as u64),
     key!(guard.trusted_proxies, Live, Networks, ()),
+    key!(guard.audit in audit, Live, Word, ()),
+    key!(guard.audit_file in audit, Live, Folder, ()),
     key!(http.bind, AtStart, Address, ()),
     key!(http.port, AtStart, Number, 0..=65535),
     key!(memory.max_memory, Live, Size, limits::MAX_MEMORY_BYTES_MIN..=u64::MAX),

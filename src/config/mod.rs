@@ -1,6 +1,7 @@
 //! Settings: plain values with defaults, read from a TOML file, the environment and `--set`, and
 //! changed by CONFIG SET. Knows which values are allowed, not what they do.
 
+mod audit;
 mod cluster;
 mod databases;
 mod error;
@@ -20,6 +21,7 @@ mod value;
 mod wal;
 
 pub use ::cluster::control::{Join, Replication};
+pub use audit::{Audit, AuditLevel};
 pub use cluster::{Cluster, host_and_port, without_brackets};
 pub use databases::Databases;
 pub use error::{ConfigError, Place};
@@ -58,6 +60,8 @@ pub struct Config {
     pub tls: Tls,
     /// Section `guard`: limits on clients by their address.
     pub guard: Guard,
+    /// Part of section `guard`: the audit log.
+    pub audit: Audit,
     /// Section `http`: metrics and health.
     pub http: Http,
     /// Section `memory`: memory limit and eviction.

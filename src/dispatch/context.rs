@@ -5,6 +5,7 @@ use super::{
     Buffers, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets, WriteDelay,
 };
 use crate::acl::Acl;
+use crate::audit::Audit;
 use crate::clock;
 use crate::command::spec::Spec;
 use crate::engine::Engine;
@@ -45,6 +46,8 @@ pub struct NodeContext {
     pub scripting: Scripting,
     /// Users and their permissions.
     pub acl: Acl,
+    /// The audit log.
+    pub audit: Arc<Audit>,
 }
 
 impl NodeContext {

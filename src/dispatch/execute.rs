@@ -1,6 +1,9 @@
 //! Executes checked commands on the engine, under the shard locks they need.
 
-use super::{Answer, ClientSession, Dispatch, Elsewhere, NOT_IN_CLUSTER, Plan, has_woken_clients};
+use super::{
+    Answer, ClientSession, Dispatch, Elsewhere, NOT_IN_CLUSTER, Plan, has_woken_clients, is_flush,
+};
+use crate::audit::{OK, Via};
 use crate::clock;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::ReplyWriter;
@@ -175,6 +178,9 @@ impl<'a> Dispatch<'a> {
         // A flush that fails may have emptied some groups.
         self.invalidate_if_flush(command);
         let rest = done?;
+        if is_flush(spec) {
+            self.audit_flush(spec, Via::Resp, client, OK);
+        }
         // A client that stays blocked has no reply, and must not miss a wakeup while the log syncs.
         if !(self.is_unblocking && matches!(rest, Some(Rest::Waits(_)))) {
             self.touch_command(command, spec.is_write(), client);

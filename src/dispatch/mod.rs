@@ -13,6 +13,7 @@
 
 mod admission;
 mod answer;
+mod audit;
 mod buffers;
 mod caller;
 mod check;
@@ -42,6 +43,7 @@ mod watch_tickets;
 pub(crate) use admission::{Admission, ExecutedAt};
 pub(crate) use answer::is_outage;
 pub use answer::{Answer, encoded};
+pub(crate) use audit::{audited_name, is_flush, outcome_of};
 pub use buffers::{Buffers, Left};
 pub use caller::{Caller, Origin, Reports};
 pub(crate) use caller::{ClientSession, NoSession, SessionCommand};

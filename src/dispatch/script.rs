@@ -3,8 +3,9 @@
 use super::check::NOT_IN_SCRIPT;
 use super::stats::command_index;
 use super::transaction::Running;
-use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand};
+use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand, is_flush};
 use crate::acl::Context;
+use crate::audit::{OK, Via};
 use crate::clock;
 use crate::command::Args;
 use crate::command::session::{NodeOp, RunOp, SessionOp};
@@ -76,7 +77,12 @@ impl Commands for ScriptCalls<'_> {
             }
             Plan::Data { spec, command, .. } => {
                 self.dispatch.add_groups(command, &mut self.used);
-                self.execute_on_data(spec, &plan, run, out)
+                let done = self.execute_on_data(spec, &plan, run, out);
+                if is_flush(spec) && done.is_ok() {
+                    let outcome = out.failure().map_or(OK.into(), String::from_utf8_lossy);
+                    self.dispatch.audit_flush(spec, Via::Script, self.client, &outcome);
+                }
+                done
             }
             Plan::Session { spec, op, .. } => {
                 // Statistics are read without locks, so they would miss the script's own shards.

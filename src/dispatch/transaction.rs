@@ -1,7 +1,11 @@
 //! Executes transactions: all commands under one set of shard locks, as one record per group.
 
 use super::long_transaction::has_long_replies;
-use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, SessionCommand};
+use super::{
+    Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, SessionCommand, is_flush,
+    outcome_of,
+};
+use crate::audit::Via;
 use crate::clock;
 use crate::command::parse::{Action, Request, parse};
 use crate::command::reply::ReplyWriter;
@@ -237,6 +241,13 @@ impl Dispatch<'_> {
                 } = plan
                 {
                     self.add_groups(command, &mut running.used);
+                    if is_flush(spec) {
+                        let transaction = &mut *running.transaction;
+                        let reply = out
+                            .capture(|out| self.execute_queued_data(spec, plan, transaction, out));
+                        self.audit_flush(spec, Via::Transaction, client, outcome_of(&reply));
+                        return out.raw(&reply);
+                    }
                 }
                 self.execute_queued_data(spec, plan, running.transaction, out);
             }

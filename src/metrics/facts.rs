@@ -207,6 +207,8 @@ pub struct NodeFacts {
     pub scripts: ScriptFacts,
     /// Refused connections and certificates.
     pub access: AccessFacts,
+    /// Events that the audit log has dropped.
+    pub audit_dropped: u64,
     /// The cluster at the last look; `None` without one.
     pub seen: Option<SeenCluster>,
     /// Findings for operators, as codes and levels.

@@ -147,6 +147,8 @@ pub static METRICS: &[Metric] = &[
     counter("crabcache_acl_denied_channels_total", "Commands denied for a channel.")
         .whole(|r| r.counted.totals.denied_channels)
         .info("acl_access_denied_channel"),
+    counter("crabcache_audit_dropped_total", "Events that were too many for the audit log.")
+        .whole(|r| r.facts.audit_dropped),
     gauge("crabcache_connection_buffer_bytes", "Bytes in connection buffers.")
         .whole(|r| r.counted.buffer_bytes)
         .redis(&["redis_mem_clients_normal"])

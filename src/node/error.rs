@@ -62,6 +62,9 @@ pub enum NodeError {
     /// The users cannot be read, for this reason.
     #[error("cannot read the users: {0}")]
     Users(String),
+    /// The audit file cannot be opened, for this reason.
+    #[error("guard.audit_file: {0}")]
+    Audit(String),
     /// The data folder cannot be used, for this reason.
     #[error("cannot use data.dir {dir}: {1}", dir = .0.display())]
     Data(PathBuf, String),

@@ -176,6 +176,7 @@ impl Server {
             messages: self.message_facts(),
             scripts: self.script_facts(),
             access: self.access_facts(),
+            audit_dropped: self.shared.audit.dropped(),
             slowlog_len: self.shared.slowlog.len() as u64,
             slowlog_last_id: latest.as_ref().map_or(0, |entry| entry.id),
             slowlog_last_micros: latest.as_ref().map_or(0, |entry| entry.micros),

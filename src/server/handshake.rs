@@ -2,6 +2,7 @@
 
 use super::Server;
 use crate::acl::{Context, DEFAULT_USER, Password, User, UserId, quoted};
+use crate::audit::OK;
 use crate::clock;
 use crate::command::Args;
 use crate::command::parse::number;
@@ -178,8 +179,10 @@ impl Server {
         let acl = &self.shared.acl;
         if self.authenticate(user, password).is_some_and(|it| session.log_in(acl, it.id()).is_ok())
         {
+            self.audit_login(call, user, session, OK);
             return Ok(());
         }
+        self.audit_login(call, user, session, WRONG_PASSWORD);
         self.shared.metrics.worker(call.worker).auth_failures.add(1);
         self.log_denial(("auth", Context::TopLevel), "AUTH".into(), quoted(user), session);
         let second = clock::monotonic_nanos() / 1_000_000_000;

@@ -4,6 +4,7 @@
 mod acl;
 mod admin;
 mod admin_cluster;
+mod audit;
 mod backup;
 mod board;
 mod client;
@@ -32,6 +33,7 @@ pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};
 
+use crate::audit::Kind;
 use crate::command::introspect;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{ConfigOp, SessionOp};
@@ -160,10 +162,14 @@ impl Server {
     pub fn end(&self) {
         self.ending.end();
     }
-}
 
-impl Sessions for Server {
-    fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+    /// Executes a command; see [`Sessions::run`].
+    fn execute(
+        &self,
+        call: &Call<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
         if call.op == SessionOp::Config(ConfigOp::Set) && self.sets_password(call.args.from(2)) {
             return self.set_password(call.args.from(2), session, out);
         }
@@ -215,8 +221,20 @@ impl Sessions for Server {
         }
         None
     }
+}
+
+impl Sessions for Server {
+    fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+        // A change may turn the audit log on.
+        let is_audited = |kind: &Kind| *kind == Kind::Change || self.shared.audit.records(*kind);
+        match audit::kind_of(call).filter(is_audited) {
+            Some(kind) => self.run_audited(kind, call, session, out),
+            None => self.execute(call, session, out),
+        }
+    }
 
     fn note_denial(&self, denied: &Denied<'_>, session: &Session) {
+        self.audit_denial(denied, session);
         self.record_denial(denied, session);
     }
 

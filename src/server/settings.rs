@@ -77,7 +77,8 @@ impl Server {
     fn config_set(&self, args: Args<'_>, database: Database, out: &mut Answer<'_>) {
         let mut changed = self.changed_settings.lock();
         let config = &self.config.lock().clone();
-        match self.changed_config(config, args, database) {
+        let next = self.changed_config(config, args, database);
+        match next.and_then(|next| self.configure_audit(config, &next).map(|()| next)) {
             Ok(next) => {
                 for key in KEYS.iter().filter(|key| key.get(config) != key.get(&next)) {
                     if !changed.iter().any(|known| known.name == key.name) {

@@ -3,6 +3,7 @@
 //! [`Sessions`].
 
 mod admin;
+mod audited;
 mod clients;
 mod connection;
 mod hot;
@@ -16,6 +17,7 @@ mod shedding;
 mod slowlog;
 
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
+pub(crate) use audited::Audited;
 pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
 pub use connection::arrival::Transport;

@@ -5,6 +5,7 @@ mod acl;
 mod addresses;
 mod admin;
 mod answers;
+mod audit;
 mod auth;
 mod backup;
 mod bench_load;

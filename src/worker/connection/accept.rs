@@ -4,7 +4,7 @@ use super::Connection;
 use super::arrival::{Arrival, Transport};
 use super::handshakes::Handshakes;
 use super::socket::Socket as ClientSocket;
-use crate::acl::Acl;
+use crate::audit::{Event, Kind, OK, Via};
 use crate::clock;
 use crate::limits;
 use crate::spare::Accepted;
@@ -164,7 +164,7 @@ pub(crate) fn admit(worker: &Rc<Worker>, socket: ClientSocket, entry: Entry, ent
         let _ = SockRef::from(socket.stream()).set_tcp_keepalive(&keepalive(idle));
     }
     let mut session = Session::new(entry.client().clone(), entrance, &worker.shared);
-    log_in_by_certificate(&mut session, &worker.shared.acl);
+    log_in_by_certificate(&mut session, worker);
     if session.client.is_shed(worker.shared.status.flags()) {
         return;
     }
@@ -172,11 +172,22 @@ pub(crate) fn admit(worker: &Rc<Worker>, socket: ClientSocket, entry: Entry, ent
 }
 
 /// Logs a client in as the user that has the rule `cert:<name>` for a name in its certificate.
-fn log_in_by_certificate(session: &mut Session, acl: &Acl) {
-    let mut names = session.client.certificate_names().iter();
-    if let Some(user) = names.find_map(|name| Some(acl.users().by_certificate(name)?.id())) {
-        // If the user was deleted meanwhile, the client has to authenticate like any other.
-        let _ = session.log_in(acl, user);
+fn log_in_by_certificate(session: &mut Session, worker: &Worker) {
+    let (acl, mut names) = (&worker.shared.acl, session.client.certificate_names().iter());
+    let Some(user) = names.find_map(|name| acl.users().by_certificate(name).cloned()) else {
+        return;
+    };
+    // If the user was deleted meanwhile, the client has to authenticate like any other.
+    if session.log_in(acl, user.id()).is_ok() {
+        worker.shared.record(&Event {
+            kind: Kind::Login,
+            user: Some(user.name()),
+            address: Some(session.client.peer),
+            via: Via::Certificate,
+            command: "connect",
+            object: None,
+            outcome: OK,
+        });
     }
 }
 

@@ -6,13 +6,15 @@ use super::execute::Batch;
 use super::forwarded_wait;
 use super::pause::Pause;
 use super::{script_hashes, slow, tracked};
+use crate::audit::Via;
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args};
-use crate::dispatch::{Elsewhere, Plan, command_index};
+use crate::dispatch::{Elsewhere, Plan, command_index, is_flush};
 use crate::limits::{FORWARD_VALUES_KEYS_MIN, PEER_DATA_MESSAGE_BYTES_MAX};
 use crate::messages::Tracked;
 use crate::resp::{Forwarding, HangUp, Routed, Scope, split_command};
+use crate::worker::Audited;
 use crate::worker::session::Session;
 use bytes::Bytes;
 use cluster::database::Database;
@@ -52,6 +54,9 @@ impl Batch<'_> {
                 let mut forwarding = Forwarding::new(session.version, session.readonly);
                 forwarding.add(spec, *scope, args.iter());
                 if self.forward(session, forwarding) {
+                    if let Some(flush) = self.forwarded_flush(session, spec, Via::Resp) {
+                        flush.end_later(session);
+                    }
                     if spec.is_write() {
                         session.note_writes(concerned(session.database, *scope, spec, args));
                         session
@@ -63,6 +68,16 @@ impl Batch<'_> {
             }
         }
         None
+    }
+
+    /// Begins to audit a forwarded command, if it is a flush.
+    pub(crate) fn forwarded_flush(
+        &self,
+        session: &Session,
+        spec: &Spec,
+        via: Via,
+    ) -> Option<Audited> {
+        Audited::flush((&self.worker.shared, &self.dispatch), session, spec, via)
     }
 
     /// Forwards a command that may wait for a key, and returns whether it does.
@@ -124,7 +139,8 @@ impl Batch<'_> {
                     break;
                 }
             };
-            if spec.flags.contains(Flag::Blocking) || spec.session_op().is_some() {
+            if spec.flags.contains(Flag::Blocking) || spec.session_op().is_some() || is_flush(spec)
+            {
                 break;
             }
             if spec.is_write() {

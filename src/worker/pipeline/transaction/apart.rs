@@ -3,6 +3,7 @@
 //! Nothing makes them atomic.
 
 use super::Transaction;
+use crate::audit::Via;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{MessageOp, SessionOp};
 use crate::command::spec::Spec;
@@ -12,20 +13,20 @@ use crate::limits::{FORWARD_CALL_BYTES_MAX, FORWARD_VALUES_KEYS_MIN};
 use crate::messages::Kind;
 use crate::metrics::CommandIndex;
 use crate::resp::{Forwarding, Scope};
-use crate::worker::Later;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, concerned};
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::tracked;
 use crate::worker::session::{Call, Session};
+use crate::worker::{Audited, Later};
 use bytes::Bytes;
 use cluster::slot::Slot;
 use futures_util::{FutureExt, StreamExt, stream};
 
 /// What happens to a command.
 enum Step {
-    /// Other nodes, or this one, execute it.
-    Forwarded(&'static Spec, Scope),
+    /// Other nodes, or this one, execute it. A flush is audited.
+    Forwarded(&'static Spec, Scope, Option<Box<Audited>>),
     /// It publishes a message on channels of this kind.
     Published(Kind),
     /// It was not understood or needs no other node, and this is its reply.
@@ -39,7 +40,7 @@ enum Part {
     /// The message with this value is published in this channel first.
     Published(Kind, Bytes, Bytes),
     /// Nodes are asked for it once the client has the parts before.
-    Asked(Forwarding),
+    Asked(Forwarding, Option<Box<Audited>>),
 }
 
 /// Commands that are sent part by part.
@@ -58,12 +59,12 @@ impl Iterator for Parts {
 
     /// The next commands that travel together: neighbours that are on one group each.
     fn next(&mut self) -> Option<Part> {
-        let mut part = self.blank.clone();
-        while let Some(step) = self.steps.get(self.taken) {
+        let (mut part, mut flush) = (self.blank.clone(), None);
+        while let Some(step) = self.steps.get_mut(self.taken) {
             let is_first = part.commands.is_empty();
             let args = self.queue.command(self.taken);
-            let (spec, scope) = match step {
-                Step::Forwarded(spec, scope) => (*spec, *scope),
+            let (spec, scope, audited) = match step {
+                Step::Forwarded(spec, scope, audited) => (*spec, *scope, audited),
                 Step::Answered(_) | Step::Published(_) if !is_first => break,
                 Step::Answered(reply) => {
                     self.taken += 1;
@@ -81,12 +82,14 @@ impl Iterator for Parts {
                 break;
             }
             part.add(spec, scope, args.iter());
+            // A flush concerns all groups, so it travels alone.
+            flush = audited.take();
             self.taken += 1;
             if is_alone {
                 break;
             }
         }
-        (!part.commands.is_empty()).then_some(Part::Asked(part))
+        (!part.commands.is_empty()).then_some(Part::Asked(part, flush))
     }
 }
 
@@ -123,8 +126,14 @@ impl Batch<'_> {
         let (version, caller) = (session.version, self.dispatch.caller);
         let replies = stream::iter(parts).flat_map(move |part| -> Later {
             let reply = match part {
-                Part::Asked(forwarding) => match shared.others.forwarder.get() {
-                    Some(forwarder) => return forwarder.forward(caller, forwarding),
+                Part::Asked(forwarding, flush) => match shared.others.forwarder.get() {
+                    Some(forwarder) => {
+                        let reply = forwarder.forward(caller, forwarding);
+                        return match flush {
+                            Some(flush) => flush.end_with(reply),
+                            None => reply,
+                        };
+                    }
                     None => Bytes::new(),
                 },
                 Part::Published(kind, channel, value) => {
@@ -195,7 +204,8 @@ impl Batch<'_> {
             session.note_writes(concerned(session.database, scope, spec, args));
             session.note_writes(self.dispatch.groups_across_databases(spec, args).iter());
         }
-        (Step::Forwarded(spec, scope), index)
+        let flush = self.forwarded_flush(session, spec, Via::Transaction).map(Box::new);
+        (Step::Forwarded(spec, scope, flush), index)
     }
 }
 

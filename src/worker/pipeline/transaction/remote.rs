@@ -3,12 +3,13 @@
 //! command waits for its reply, and is then executed again.
 
 use super::Transaction;
+use crate::audit::Via;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{RunOp, ScriptOp, SessionOp};
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Time};
-use crate::dispatch::{COLLECTIONS_PROTOCOL, Queue};
+use crate::dispatch::{COLLECTIONS_PROTOCOL, Queue, outcome_of};
 use crate::resp::{Forwarding, Scope, number, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::pipeline::execute::Batch;
@@ -177,6 +178,9 @@ impl Batch<'_> {
         session.forget_caching();
         let (queue, reply) = (queue?, asked?.get().cloned().unwrap_or_default());
         let elements = number(&reply, 0, b'*').filter(|(count, _)| *count >= 0);
+        if queue.writes {
+            self.audit_flushes(session, &queue, &reply);
+        }
         let Some((_, from)) = elements.filter(|_| queue.has_session) else {
             self.reply(&reply);
             return None;
@@ -199,6 +203,27 @@ impl Batch<'_> {
             tracked.forget_all();
         }
         pause
+    }
+
+    /// Records the flushes of a queue to which another node has sent this reply.
+    fn audit_flushes(&self, session: &Session, queue: &Queue, reply: &[u8]) {
+        let mut at = match number(reply, 0, b'*') {
+            Some((0.., from)) => Some(from),
+            // An error may leave it open whether the transaction has run.
+            _ if reply.is_empty() || reply.starts_with(b"-") => None,
+            _ => return,
+        };
+        for args in queue.commands().filter(|args| queue.travels(*args)) {
+            let flush = |spec| self.forwarded_flush(session, spec, Via::Transaction);
+            if let Some(flush) = spec::lookup(args.get(0)).and_then(flush) {
+                flush.end(if reply.is_empty() {
+                    LOST
+                } else {
+                    outcome_of(&reply[at.unwrap_or(0)..])
+                });
+            }
+            at = at.map(|at| value_end(reply, at).unwrap_or(at));
+        }
     }
 
     /// Writes an encoded reply of another node.
