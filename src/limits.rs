@@ -17,6 +17,7 @@ pub mod migrate;
 pub mod operators;
 mod peer;
 pub mod primary;
+pub mod rates;
 mod replication;
 mod room;
 mod scripts;

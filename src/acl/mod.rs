@@ -6,6 +6,7 @@
 
 mod category;
 mod check;
+mod connections;
 mod definitions;
 mod log;
 mod password;
@@ -16,6 +17,7 @@ mod user;
 
 pub use category::{category_members, category_names};
 pub use check::{Denial, Reason, Request};
+pub use connections::{ConnectionPermit, TooManyConnections};
 pub use definitions::{Definitions, Edit};
 pub use log::{Context, DenialLog, LogEntry};
 pub use password::{Password, hex};

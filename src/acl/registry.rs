@@ -168,6 +168,7 @@ fn inherit(user: &mut User, earlier: Option<&User>, last_id: &mut u32) {
             UserId(*last_id)
         }
     };
+    user.open = earlier.map(|earlier| earlier.open.clone()).unwrap_or_default();
     let known = earlier.map_or(&[][..], User::passwords);
     for password in &mut user.passwords {
         if let Some(same) = known.iter().find(|known| *known == password) {

@@ -6,6 +6,8 @@ use super::selector::{SYNTAX, Selector, TOO_MANY, joined};
 use crate::limits::acl::{ENTRIES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX, SELECTORS_MAX};
 use std::borrow::Cow;
 use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 /// The user of connections that name no other.
 pub const DEFAULT_USER: &str = "default";
@@ -42,6 +44,8 @@ pub struct User {
     certificates: Vec<String>,
     rate: Option<NonZeroU32>,
     connections: Option<NonZeroU32>,
+    /// Its connections on this node; shared with its earlier and later forms.
+    pub(super) open: Arc<AtomicU32>,
     pub(super) root: Selector,
     selectors: Vec<Selector>,
     is_unrestricted: bool,
@@ -60,6 +64,7 @@ impl User {
             certificates: Vec::new(),
             rate: None,
             connections: None,
+            open: Arc::default(),
             root: Selector::default(),
             selectors: Vec::new(),
             is_unrestricted: false,

@@ -167,6 +167,8 @@ pub static KEYS: &[Key] = &[
     key!(guard.deny, Live, Networks, ()),
     key!(guard.connections_per_address, Live, Number, 0..=limits::CLIENTS_MAX as u64),
     key!(guard.trusted_proxies, Live, Networks, ()),
+    key!(guard.rate_per_address in rates, Live, Number, 0..=u64::from(u32::MAX)),
+    key!(guard.wait in rates, Live, Time, ()),
     key!(guard.audit in audit, Live, Word, ()),
     key!(guard.audit_file in audit, Live, Folder, ()),
     key!(http.bind, AtStart, Address, ()),

@@ -10,6 +10,7 @@ mod keys;
 mod layers;
 mod listeners;
 pub mod machine;
+mod rates;
 pub mod redis;
 mod rewrite;
 mod secret;
@@ -29,6 +30,7 @@ pub use guard::Guard;
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
 pub use listeners::{Advertised, Clients, Listener, Routing, Service, is_tls_listener};
+pub use rates::Rates;
 pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;
 pub use sentinel::{Master, Sentinel};
@@ -60,6 +62,8 @@ pub struct Config {
     pub tls: Tls,
     /// Section `guard`: limits on clients by their address.
     pub guard: Guard,
+    /// Part of section `guard`: rate limits.
+    pub rates: Rates,
     /// Part of section `guard`: the audit log.
     pub audit: Audit,
     /// Section `http`: metrics and health.

@@ -3,6 +3,7 @@
 
 use crate::config::{Config, Routing, Validation};
 use parking_lot::Mutex;
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -36,6 +37,10 @@ pub struct Settings {
     pub forwards: bool,
     /// Longest time that the node waits at its end until others have copies of what it has.
     pub leave: Duration,
+    /// Most commands per second from one address.
+    pub rate_per_address: Option<NonZeroU32>,
+    /// Longest delay of a command that is over a rate limit.
+    pub throttle_wait: Duration,
 }
 
 impl Settings {
@@ -57,6 +62,13 @@ impl Settings {
             slow_nanos: config.slowlog.threshold.map_or(u64::MAX, nanos),
             forwards: config.clients.routing == Routing::Forward,
             leave: config.cluster.leave_wait,
+            rate_per_address: config
+                .rates
+                .rate_per_address
+                .try_into()
+                .ok()
+                .and_then(NonZeroU32::new),
+            throttle_wait: config.rates.wait,
         }
     }
 }

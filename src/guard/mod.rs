@@ -1,12 +1,16 @@
-//! Protects a node from its clients: address lists, connection limits and the PROXY protocol.
-//! Decides and counts, but knows no socket.
+//! Protects a node from its clients: address lists, connection and rate limits, and the PROXY
+//! protocol. Decides and counts, but knows no socket.
 
 mod addresses;
+mod bucket;
 mod log_limiter;
 pub mod proxy;
+mod throttle;
 
 pub use addresses::{AddressPermit, AddressRefusal, AddressRules, Addresses, address_group};
+pub use bucket::{Bucket, Buckets, Subject};
 pub(crate) use log_limiter::LogLimiter;
+pub use throttle::{Shortage, Throttle, Verdict};
 
 use crate::{clock, config};
 use parking_lot::Mutex;
@@ -18,6 +22,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Guard {
     /// Who may connect, and how often.
     pub addresses: Arc<Addresses>,
+    /// The token buckets of users and addresses.
+    pub buckets: Buckets,
     failed_handshakes: AtomicU64,
     log_limiter: Mutex<LogLimiter>,
 }

@@ -33,6 +33,12 @@ const _: () = assert!(NEIGHBOURS_MS_MAX < NEIGHBOURS_ASK_MS);
 
 // From when on something is a finding.
 
+/// A client with most of the commands, if the 99th percentile is this many times its median.
+pub const NOISY_P99_FACTOR: f32 = 5.0;
+/// Points that this median needs.
+pub const NOISY_POINTS_MIN: usize = 6;
+/// Commands that this client must have sent in the last [`PULSE_MS`].
+pub const NOISY_COMMANDS_MIN: u64 = 1000;
 /// Replicas that are further behind, in milliseconds.
 pub const COPIES_BEHIND_MS_MAX: u64 = 5000;
 /// Syncs of the log that take longer, for a minute.

@@ -25,6 +25,12 @@ const fn expiry(purpose: &'static str) -> Metric {
     gauge("crabcache_certificate_expiry_timestamp_seconds", HELP).label("purpose", purpose)
 }
 
+/// Commands or logins that this limit has refused.
+const fn refused(limit: &'static str) -> Metric {
+    const HELP: &str = "Commands refused by a rate limit, and logins by a connection limit.";
+    counter("crabcache_guard_refused_total", HELP).label("limit", limit)
+}
+
 /// Memory of the data that holds this.
 const fn memory(kind: &'static str) -> Metric {
     const HELP: &str = "Memory used by data, by kind; kinds overlap.";
@@ -147,6 +153,11 @@ pub static METRICS: &[Metric] = &[
     counter("crabcache_acl_denied_channels_total", "Commands denied for a channel.")
         .whole(|r| r.counted.totals.denied_channels)
         .info("acl_access_denied_channel"),
+    counter("crabcache_guard_delayed_seconds_total", "Time that connections were throttled.")
+        .real(|r| r.counted.totals.throttled_nanos as f64 / 1e9),
+    refused("user_rate").whole(|r| r.counted.totals.throttled_by_user),
+    refused("address_rate").whole(|r| r.counted.totals.throttled_by_address),
+    refused("user_connections").whole(|r| r.counted.totals.logins_over_limit),
     counter("crabcache_audit_dropped_total", "Events that were too many for the audit log.")
         .whole(|r| r.facts.audit_dropped),
     gauge("crabcache_connection_buffer_bytes", "Bytes in connection buffers.")

@@ -75,6 +75,14 @@ counters! {
     denied_keys,
     /// Commands on a channel that their user may not access.
     denied_channels,
+    /// Nanoseconds for which rate limits have suspended connections.
+    throttled_nanos,
+    /// Commands refused by their user's rate limit.
+    throttled_by_user,
+    /// Commands refused by their address's rate limit.
+    throttled_by_address,
+    /// Logins refused by their user's connection limit.
+    logins_over_limit,
     /// Maintenance steps.
     upkeep_steps,
 }

@@ -11,7 +11,7 @@ use crate::command::session::ConnectionOp;
 use crate::dispatch::{Answer, DATABASE_IS_FIXED, NOT_UPGRADED};
 use crate::limits;
 use crate::resp::Version;
-use crate::worker::{Call, Pause, Replies, Session};
+use crate::worker::{Call, LoginError, Pause, Replies, Session};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,12 +28,14 @@ const HELLO_FIRST: &str = "NOAUTH HELLO must be called with the client already a
                            same time";
 
 /// Why authentication failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Denied {
     /// The token is wrong.
     Wrong,
     /// The token is wrong, after many others from the same address.
     TooMany,
+    /// The user has too many connections; with the error.
+    OverLimit(String),
 }
 
 impl Denied {
@@ -41,6 +43,10 @@ impl Denied {
         match self {
             Denied::Wrong => {
                 out.error(WRONG_PASSWORD);
+                None
+            }
+            Denied::OverLimit(text) => {
+                out.error(&text);
                 None
             }
             Denied::TooMany => {
@@ -177,10 +183,18 @@ impl Server {
         session: &mut Session,
     ) -> Result<(), Denied> {
         let acl = &self.shared.acl;
-        if self.authenticate(user, password).is_some_and(|it| session.log_in(acl, it.id()).is_ok())
-        {
-            self.audit_login(call, user, session, OK);
-            return Ok(());
+        match self.authenticate(user, password).map(|it| session.log_in(acl, it.id())) {
+            Some(Ok(())) => {
+                self.audit_login(call, user, session, OK);
+                return Ok(());
+            }
+            Some(Err(LoginError::OverLimit(error))) => {
+                let text = error.to_string();
+                self.shared.metrics.worker(call.worker).logins_over_limit.add(1);
+                self.audit_login(call, user, session, &text);
+                return Err(Denied::OverLimit(text));
+            }
+            Some(Err(LoginError::Deleted)) | None => {}
         }
         self.audit_login(call, user, session, WRONG_PASSWORD);
         self.shared.metrics.worker(call.worker).auth_failures.add(1);
@@ -216,8 +230,9 @@ impl Server {
             return denied.answer(out);
         }
         if !session.client.is_authenticated() {
-            out.error(HELLO_FIRST);
-            return None;
+            let refusal = session.take_login_refusal(&self.shared, call.worker);
+            out.error(refusal.as_deref().unwrap_or(HELLO_FIRST));
+            return refusal.map(|_| Pause::Close);
         }
         if let Some(name) = wanted.name {
             session.client.names.lock().name = name.to_vec();

@@ -17,6 +17,7 @@ mod handshake;
 pub mod info;
 mod keyspace;
 mod migrate;
+mod noisy;
 mod open_files;
 mod peers;
 mod primary;
@@ -44,6 +45,7 @@ use crate::engine::{StatsReader, glob_match};
 use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
+use crate::vitals::NoisyClients;
 use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{Call, Denied, LaterRefusal, Pause, Session, Sessions, Shared};
 use backup::Backups;
@@ -83,6 +85,7 @@ pub struct Server {
     migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
+    noisy_clients: Mutex<NoisyClients>,
     /// Set in a cluster, for commands that continue after other nodes have replied.
     itself: OnceLock<Weak<Server>>,
     refusal_notice: primary::RefusalNotice,
@@ -137,6 +140,7 @@ impl Server {
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
+            noisy_clients: Mutex::default(),
             itself: OnceLock::new(),
             refusal_notice: primary::RefusalNotice::default(),
             first_worker: OnceLock::new(),

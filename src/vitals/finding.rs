@@ -32,7 +32,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 25] = [
+pub const CODES: [(&str, Level); 26] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("groups_unserved", Level::Bad),
@@ -56,6 +56,7 @@ pub const CODES: [(&str, Level); 25] = [
     ("clocks_differ", Level::Attention),
     ("policies_differ", Level::Attention),
     ("one_copy", Level::Attention),
+    ("noisy_client", Level::Notice),
     ("moving", Level::Notice),
     ("loading", Level::Notice),
 ];

@@ -212,6 +212,11 @@ impl Client {
         Arc::new(Client::new(0, opening))
     }
 
+    /// Whether it stands for a client of another node.
+    pub(super) fn is_of_other_node(&self) -> bool {
+        self.id == 0
+    }
+
     /// Enough replicas have everything that the connection wrote.
     pub(super) fn forget_writes(&self) {
         let words = self.wrote.get().into_iter().flat_map(|words| words.iter());
@@ -398,6 +403,7 @@ impl Drop for Entry {
             mail.close();
         }
         drop(self.client.permit.lock().take());
+        self.client.release_user();
         self.clients.close(&self.client);
     }
 }

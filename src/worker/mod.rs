@@ -25,6 +25,7 @@ pub use connection::handshakes::Handshakes;
 pub use connection::mail::Mail;
 pub use hot::HotKeys;
 pub use latency::{Latency, Source, Spikes};
+pub use login::LoginError;
 pub use pipeline::pause::Pause;
 pub use pipeline::transaction::Transaction;
 pub use scheduler::demand::DemandMeter;

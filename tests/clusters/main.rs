@@ -4,6 +4,7 @@
 #[path = "../support/acl.rs"]
 mod acl;
 mod add;
+mod audit;
 #[path = "../support/certificates.rs"]
 mod certificates;
 mod cli;

@@ -42,6 +42,7 @@ mod ports;
 #[cfg(feature = "scripts")]
 mod probes;
 mod protocol;
+mod rate_limits;
 mod rdb;
 #[path = "../parts/engine_ops/redis.rs"]
 #[allow(dead_code, unreachable_pub, reason = "each test program uses its part")]

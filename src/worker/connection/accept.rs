@@ -4,7 +4,6 @@ use super::Connection;
 use super::arrival::{Arrival, Transport};
 use super::handshakes::Handshakes;
 use super::socket::Socket as ClientSocket;
-use crate::audit::{Event, Kind, OK, Via};
 use crate::clock;
 use crate::limits;
 use crate::spare::Accepted;
@@ -164,31 +163,11 @@ pub(crate) fn admit(worker: &Rc<Worker>, socket: ClientSocket, entry: Entry, ent
         let _ = SockRef::from(socket.stream()).set_tcp_keepalive(&keepalive(idle));
     }
     let mut session = Session::new(entry.client().clone(), entrance, &worker.shared);
-    log_in_by_certificate(&mut session, worker);
+    session.log_in_by_certificate(&worker.shared);
     if session.client.is_shed(worker.shared.status.flags()) {
         return;
     }
     Connection::new(socket, worker.clone(), session, entry).begin();
-}
-
-/// Logs a client in as the user that has the rule `cert:<name>` for a name in its certificate.
-fn log_in_by_certificate(session: &mut Session, worker: &Worker) {
-    let (acl, mut names) = (&worker.shared.acl, session.client.certificate_names().iter());
-    let Some(user) = names.find_map(|name| acl.users().by_certificate(name).cloned()) else {
-        return;
-    };
-    // If the user was deleted meanwhile, the client has to authenticate like any other.
-    if session.log_in(acl, user.id()).is_ok() {
-        worker.shared.record(&Event {
-            kind: Kind::Login,
-            user: Some(user.name()),
-            address: Some(session.client.peer),
-            via: Via::Certificate,
-            command: "connect",
-            object: None,
-            outcome: OK,
-        });
-    }
 }
 
 /// Probes as Redis sends them: three, each a third of the idle time after the one before, so that

@@ -8,6 +8,7 @@ use crate::resp::{DecodeLimits, Decoder};
 use crate::worker::Worker;
 use crate::worker::pipeline::no_primary::Patience;
 use crate::worker::pipeline::postponed::Postponed;
+use crate::worker::pipeline::throttled::RateLimits;
 use crate::worker::session::{Replies, Session};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,8 +24,8 @@ pub(crate) struct ConnectionState {
     pub(crate) patience: Patience,
     /// The last observed flags of [`NodeStatus`](crate::dispatch::NodeStatus).
     pub(crate) node_flags: NodeFlags,
-    /// In a box, because few turns use them and connections should be small.
-    settings: Box<Settings>,
+    /// In a box, because few turns use it and connections should be small.
+    pub(crate) rare: Box<RareState>,
     /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
     /// `Arc` causes no traffic between cores.
     pub(crate) user: Option<Rc<Arc<User>>>,
@@ -44,6 +45,15 @@ pub(crate) struct ConnectionState {
     pub(crate) locked_out_ms: u8,
     /// Whether the command that is held back is one that waits for something to take.
     pub(crate) holds_taker: bool,
+    /// Whether its user or its address has a rate limit.
+    pub(crate) is_limited: bool,
+}
+
+/// The part of a connection's state that the hot path does not read.
+pub(crate) struct RareState {
+    pub(crate) settings: Settings,
+    /// Set by the first command that has a rate limit.
+    pub(crate) rate_limits: Option<Box<RateLimits>>,
 }
 
 impl ConnectionState {
@@ -56,7 +66,7 @@ impl ConnectionState {
             postponed: None,
             patience: Patience::default(),
             node_flags: NodeFlags::default(),
-            settings: Box::new(settings),
+            rare: Box::new(RareState { settings, rate_limits: None }),
             user: None,
             slow_nanos: settings.slow_nanos,
             rule: KeyRule::new(settings.validation),
@@ -65,6 +75,7 @@ impl ConnectionState {
             commands_max: 1,
             locked_out_ms: 1,
             holds_taker: false,
+            is_limited: false,
         };
         state.renew();
         state
@@ -84,11 +95,15 @@ impl ConnectionState {
         if user.as_ref().map(Arc::as_ptr) != self.user.as_deref().map(Arc::as_ptr) {
             self.user = user.map(Rc::new);
         }
-        self.rule = KeyRule::new(self.settings.validation);
-        self.slow_nanos = self.settings.slow_nanos;
+        self.is_limited = session.client.rate().or(self.rare.settings.rate_per_address).is_some();
+        if !self.is_limited {
+            self.rare.rate_limits = None;
+        }
+        self.rule = KeyRule::new(self.rare.settings.validation);
+        self.slow_nanos = self.rare.settings.slow_nanos;
         let (decode, output_max) = if session.authenticated {
-            let value_bytes_max = self.settings.validation.value_bytes_max();
-            (DecodeLimits::authenticated(value_bytes_max), self.settings.output_bytes_max)
+            let value_bytes_max = self.rare.settings.validation.value_bytes_max();
+            (DecodeLimits::authenticated(value_bytes_max), self.rare.settings.output_bytes_max)
         } else {
             (DecodeLimits::UNAUTHENTICATED, limits::OUTPUT_BYTES_MAX_UNAUTHENTICATED)
         };
@@ -131,12 +146,12 @@ impl ConnectionState {
         // A single value of the largest size is always accepted.
         let decode = self.decoder.limits();
         let command_max = decode.bulk_bytes_max.max(decode.inline_bytes_max);
-        self.settings.query_bytes_max.max(command_max) + 2 * limits::READ_BYTES
+        self.rare.settings.query_bytes_max.max(command_max) + 2 * limits::READ_BYTES
     }
 
     /// Most bytes of commands that may be read while answers wait for the client.
     pub(crate) fn backlog_max(&self) -> usize {
-        if self.session.authenticated { self.settings.query_bytes_max } else { 0 }
+        if self.session.authenticated { self.rare.settings.query_bytes_max } else { 0 }
     }
 
     /// Most bytes of a command, and the setting they come from.
@@ -144,7 +159,7 @@ impl ConnectionState {
         if !self.session.authenticated {
             return (limits::QUERY_BYTES_MAX_UNAUTHENTICATED, "before authentication");
         }
-        let Settings { query_bytes_max, validation, .. } = *self.settings;
+        let Settings { query_bytes_max, validation, .. } = self.rare.settings;
         let value_bytes_max = validation.value_bytes_max();
         if query_bytes_max < value_bytes_max {
             (value_bytes_max, "server.validation")
@@ -165,7 +180,7 @@ impl ConnectionState {
         let flags = worker.shared.status.flags();
         if flags != self.node_flags {
             (self.node_flags, self.locked_out_ms) = (flags, 1);
-            *self.settings = worker.shared.status.settings();
+            self.rare.settings = worker.shared.status.settings();
             self.renew();
         }
     }

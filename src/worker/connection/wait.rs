@@ -57,7 +57,7 @@ impl Connection {
     /// next turn.
     pub(crate) async fn between(&mut self, pause: Pause) -> bool {
         match pause {
-            Pause::Resume | Pause::Primary => {
+            Pause::Resume | Pause::Primary | Pause::Throttled => {
                 if !self.hold_back(pause).await {
                     return false;
                 }
@@ -126,9 +126,10 @@ impl Connection {
     /// Waits while the next command cannot be executed. Returns whether the connection continues:
     /// what a command such as BLPOP takes for a client that has hung up meanwhile would be lost.
     async fn hold_back(&mut self, pause: Pause) -> bool {
-        match pause == Pause::Primary {
-            true => self.wait_for_primary().await,
-            false => self.wait_for_resume().await,
+        match pause {
+            Pause::Primary => self.wait_for_primary().await,
+            Pause::Throttled => self.wait_for_tokens().await,
+            _ => self.wait_for_resume().await,
         }
         let is_left = std::mem::take(&mut self.state.holds_taker) && self.socket.has_ended_by_now();
         if is_left {
@@ -291,7 +292,7 @@ impl Connection {
 
     /// Keeps sending waiting replies, and with `sends_mail` the messages that arrive, until the
     /// client cannot be served any more.
-    async fn until_gone(&mut self, sends_mail: bool) -> Gone {
+    pub(crate) async fn until_gone(&mut self, sends_mail: bool) -> Gone {
         self.until_ended(sends_mail, |connection, _| connection.socket.is_ended()).await
     }
 

@@ -8,6 +8,7 @@ use super::long;
 use super::monitored;
 use super::pause::{Next, Pause};
 use super::postponed::Postponed;
+use super::throttled::{self, Admitted};
 use super::tracked;
 use super::transaction::Piece;
 use crate::clock;
@@ -72,6 +73,18 @@ impl<'a> Commands<'a> {
     pub(crate) fn args(self, i: usize) -> Args<'a> {
         let nothing = Args::new(self.buffer, &[]);
         self.spans.get(i).map_or(nothing, |span| self.args_of(*span))
+    }
+
+    /// Their number.
+    pub(super) fn len(self) -> usize {
+        self.spans.len()
+    }
+
+    /// Whether a value of the first command is stored separately, so that its bytes cannot be
+    /// decoded again.
+    pub(super) fn has_separate_value(self) -> bool {
+        self.first()
+            .is_some_and(|(_, args, _)| args.iter().any(|arg| matches!(arg, Arg::Shared(_))))
     }
 
     /// The commands from the `i`-th on.
@@ -148,11 +161,18 @@ pub(crate) fn process(
             return Processed::paused(at, Pause::Close);
         }
         let mut end = decode(state, tools, buffer, at);
+        if state.is_limited {
+            (at, end) = limit_rate(worker, tools, state, (buffer, at), out, end);
+        }
         if !tools.spans.is_empty() {
             let done = run_batch(worker, tools, state, (buffer, at), out, batch_began);
             batch_began = done.ended_nanos;
             at = done.at;
             if !done.is_complete || done.pause.is_some() {
+                if state.is_limited {
+                    let left = tools.spans.iter().filter(|span| span.end > at).count();
+                    throttled::refund(state, left);
+                }
                 state.rewind();
                 end = done.pause.map(|pause| Processed::paused(at, pause));
             }
@@ -164,6 +184,36 @@ pub(crate) fn process(
             return Processed::paused(at, Pause::Yield);
         }
     }
+}
+
+/// Leaves only those decoded commands that the rate limits admit. Returns the position of the first
+/// of them, and what replaces the result of `decode`.
+#[inline(never)]
+fn limit_rate(
+    worker: &Worker,
+    tools: &mut Tools,
+    state: &mut ConnectionState,
+    (buffer, at): (&[u8], usize),
+    out: &mut Output,
+    end: Option<Processed>,
+) -> (usize, Option<Processed>) {
+    if tools.spans.is_empty() {
+        return (
+            at,
+            end.map(|end| Processed { next: throttled::catch_up(state, end.next), ..end }),
+        );
+    }
+    let commands = Commands { buffer, args: &tools.args, at, spans: &tools.spans };
+    let (done, admitted, pause) = match throttled::admit(worker, state, commands, out) {
+        Admitted::All => return (at, end),
+        Admitted::First(count) => (0, count, None),
+        Admitted::Refused(count) => (count, 0, None),
+        Admitted::Suspended(count) => (count, 0, Some(Pause::Throttled)),
+    };
+    let at = commands.end(done);
+    tools.spans.truncate(admitted);
+    state.rewind();
+    (at, pause.map(|pause| Processed::paused(at, pause)))
 }
 
 /// Executes the command that was postponed, if there is one.

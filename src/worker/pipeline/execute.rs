@@ -137,10 +137,7 @@ impl Batch<'_> {
             Plan::Elsewhere { spec, args, elsewhere } => {
                 return self.go_elsewhere(session, spec, *args, elsewhere);
             }
-            Plan::Refused(refusal) => {
-                self.refuse_plan(session, refusal);
-                return None;
-            }
+            Plan::Refused(refusal) => return self.refuse_plan(session, refusal),
         };
         match self.dispatch.execute(plan, &mut self.worker.client(session), &mut self.answer) {
             Ok(rest) => self.last.rest = rest,
@@ -153,9 +150,15 @@ impl Batch<'_> {
     }
 
     #[cold]
-    fn refuse_plan(&mut self, session: &mut Session, refusal: &Refusal<'_>) {
+    fn refuse_plan(&mut self, session: &mut Session, refusal: &Refusal<'_>) -> Option<Pause> {
         if let Some(spec) = refusal.spec {
             session.client.set_last_command(spec.id);
+        }
+        if refusal.text.starts_with("NOAUTH")
+            && let Some(text) = session.take_login_refusal(&self.worker.shared, self.worker.index)
+        {
+            self.dispatch.reject(refusal.spec, &text, &mut self.answer);
+            return Some(Pause::Close);
         }
         let client = &mut self.worker.client(session);
         if refusal.spec.is_some_and(|spec| spec.id == EXEC) {
@@ -164,6 +167,7 @@ impl Batch<'_> {
         } else {
             self.dispatch.refuse(refusal, client, &mut self.answer);
         }
+        None
     }
 
     /// Executes a command for the session, or about its transaction.

@@ -17,5 +17,6 @@ pub(crate) mod prefetch;
 pub(crate) mod script;
 pub(crate) mod script_hashes;
 pub(crate) mod slow;
+pub(crate) mod throttled;
 pub(crate) mod tracked;
 pub(crate) mod transaction;

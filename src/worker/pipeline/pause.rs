@@ -19,6 +19,8 @@ pub enum Pause {
     Resume,
     /// A primary for the group of the next command.
     Primary,
+    /// The tokens of a rate limit.
+    Throttled,
     /// Replicas that lack too many of the last writes.
     Replicas,
     /// A key that its command can take something from.
@@ -53,6 +55,7 @@ impl Pause {
             Pause::Event
             | Pause::Yield
             | Pause::Reply
+            | Pause::Throttled
             | Pause::Replicas
             | Pause::Keys
             | Pause::Woken

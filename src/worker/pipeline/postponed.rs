@@ -33,9 +33,7 @@ impl Postponed {
     /// Copies the first of these commands if a value of it is stored separately, so that its bytes
     /// cannot be decoded again.
     pub(crate) fn with_value(commands: Commands<'_>) -> Option<Postponed> {
-        let (_, args, _) = commands.first()?;
-        let is_apart = args.iter().any(|arg| matches!(arg, Arg::Shared(_)));
-        if is_apart { Postponed::new(commands, None) } else { None }
+        if commands.has_separate_value() { Postponed::new(commands, None) } else { None }
     }
 
     /// The same with its wait.

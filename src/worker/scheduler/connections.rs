@@ -292,6 +292,7 @@ impl Connections {
             | Pause::Answer
             | Pause::Resume
             | Pause::Primary
+            | Pause::Throttled
             | Pause::Replicas
             | Pause::Keys
             | Pause::Woken

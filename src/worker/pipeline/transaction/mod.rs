@@ -90,6 +90,13 @@ impl Transaction {
     }
 }
 
+impl Session {
+    /// Makes EXEC refuse the queued commands. Returns false outside of a transaction.
+    pub(crate) fn abort_queue(&mut self) -> bool {
+        self.transaction.as_mut().and_then(|it| it.queue.as_mut()).map(Queue::abort).is_some()
+    }
+}
+
 /// Whether a command between MULTI and EXEC is queued or refused, and not executed at once.
 pub(crate) fn is_queued(plan: &Plan<'_>) -> bool {
     use TransactionOp::{Discard, Exec, Multi, Watch};
