@@ -1,6 +1,7 @@
 //! The HTTP listener's thread, with a limited number of connections and limited waits. Knows no
 //! page.
 
+use super::board::Peer;
 use super::connections::{OpenConnections, Taken};
 use super::{HttpAccess, HttpState, router};
 use crate::limits::{
@@ -171,7 +172,9 @@ async fn connection(
     };
     let Some(stream) = stream else { return };
     let pages = TowerToHyperService::new(router);
-    let service = service_fn(|request| {
+    let client = Peer { address: peer, is_tls: access.tls.is_some() };
+    let service = service_fn(|mut request: hyper::Request<_>| {
+        request.extensions_mut().insert(client);
         activity.begin();
         let answer = pages.call(request);
         async move {

@@ -1,5 +1,5 @@
 //! The HTTP listener for /metrics, /health, /ready and the dashboard. It has a thread of its own,
-//! so that it answers while all workers are busy. Only reads; knows neither sessions nor workers.
+//! so that it answers while all workers are busy. Knows neither sessions nor workers.
 
 mod access;
 mod board;

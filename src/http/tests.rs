@@ -4,7 +4,7 @@ use super::{HttpServer, HttpState, serve};
 use crate::engine::{Engine, EngineOptions, StatsReader};
 use crate::limits::{HTTP_CONNECTIONS_MAX, HTTP_HEAD_BYTES_MAX};
 use crate::metrics::{CommandIndex, Commands, FollowerFacts, Metrics, NodeFacts};
-use crate::vitals::{Board, Later, Question, Reply};
+use crate::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -25,17 +25,21 @@ struct Desk {
 }
 
 impl Board for Desk {
-    fn ask(&self, question: Question) -> Later<Reply> {
-        Box::pin(async move {
-            match question {
-                Question::Node(7) => Reply::Nothing("node 7 does not answer".into()),
-                question => Reply::Json(serde_json::json!({ "asked": question }).to_string()),
+    fn serve(&self, visitor: Visitor, request: Request) -> Later<Reply> {
+        let token = visitor.credentials.map(|(_, token)| token);
+        let reply = match request {
+            _ if !self.is_open() && token.as_deref() != self.token => {
+                Reply::Refused(Refusal::LoginRequired, "log in".into())
             }
-        })
+            Request::Ask(Question::Node(7)) => Reply::Nothing("node 7 does not answer".into()),
+            Request::Ask(asked) => Reply::Json(serde_json::json!({ "asked": asked }).to_string()),
+            _ => Reply::Json("{}".into()),
+        };
+        Box::pin(async move { reply })
     }
 
-    fn admits(&self, token: Option<&[u8]>) -> bool {
-        self.token.is_none() || token == self.token
+    fn is_open(&self) -> bool {
+        self.token.is_none()
     }
 }
 

@@ -26,6 +26,18 @@ pub const EVENTS_MAX: usize = 128;
 pub const ROWS_MAX: usize = 50;
 /// Characters of a name or an argument that a page shows.
 pub const NAME_CHARS_MAX: usize = 160;
+/// Bytes of a value that the key page shows.
+pub const VALUE_BYTES_MAX: usize = 4096;
+/// Digits of a password's digest that the list of users shows.
+pub const DIGEST_CHARS_SHOWN: usize = 8;
+/// Lifetime of a login cookie.
+pub const LOGIN_SECONDS: u64 = 8 * 3600;
+/// Longest wait for the cluster to store its login key; then the node signs with its own.
+pub const LOGIN_KEY_MS_MAX: u64 = 3000;
+/// Largest body of a request.
+pub const BODY_BYTES_MAX: usize = 16 * 1024;
+/// Longest wait for it. Meanwhile the connection does not make way for health checks.
+pub const BODY_MS_MAX: u64 = 1000;
 
 const _: () = assert!(PULSE_MS * (PULSES_PER_POINT * POINTS_MAX) as u64 == 600_000);
 const _: () = assert!(POINTS_PER_DAY_POINT * DAY_POINTS_MAX * 10 == 86_400);

@@ -66,7 +66,7 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// Counts a wrong token, and returns whether there were only few in this second.
-    fn wrong(&self, address: IpAddr, second: u64) -> bool {
+    pub(super) fn wrong(&self, address: IpAddr, second: u64) -> bool {
         let mut by_address = self.by_address.lock();
         if by_address.len() >= limits::AUTH_ADDRESSES_MAX {
             by_address.retain(|_, (when, _)| *when == second);

@@ -248,7 +248,7 @@ impl Server {
 }
 
 /// Leaves only the name of a slow command, unless a user may see its arguments.
-fn hide_arguments(entry: &mut SlowEntry, user: &User) {
+pub(super) fn hide_arguments(entry: &mut SlowEntry, user: &User) {
     let words: Vec<_> = entry.args.iter().map(|word| Arg::Shared(word.clone().into())).collect();
     let args = Args::new(&[], &words);
     let spec = parse::parse(args, Time(0), 0).map_or_else(|it| it.spec, |it| Some(it.spec));

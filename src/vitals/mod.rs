@@ -2,6 +2,7 @@
 //! Whether all is well is decided here and nowhere else. Pure: knows no clock, socket or page.
 
 mod cluster;
+mod dashboard;
 mod data_limit;
 mod finding;
 mod history;
@@ -13,11 +14,12 @@ mod signs;
 
 pub use crate::metrics::Groups;
 pub use cluster::{ClusterFacts, Member, policies_differ, replicas_do_not_fit};
+pub use dashboard::{Board, Refusal, Reply, Request, Visitor};
 pub use data_limit::DataLimit;
 pub use finding::{CODES, Finding, Level, REPLICAS_DO_NOT_FIT, Since, headline};
 pub use history::{History, Pulse, Series, Totals};
 pub use node::{Lines, Overview, Row, Vitals, overview};
 pub use noisy::{NoisyClients, Sender};
 pub use overhead::{MemorySample, Overhead};
-pub use question::{Board, Later, Neighbours, Question, Reply};
+pub use question::{Later, Neighbours, Question};
 pub use signs::{CgroupMemory, Disk, Signs};

@@ -1,4 +1,4 @@
-//! What the dashboard asks, and who answers. Nodes send each other the same questions.
+//! What the dashboard asks about metrics and keys. Nodes send each other the same questions.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -35,26 +35,8 @@ impl Question {
     }
 }
 
-/// An answer in JSON.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// The answer.
-    Json(String),
-    /// There is no such thing.
-    Nothing(String),
-}
-
 /// A reply that may have to wait for other nodes, for a bounded time.
 pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-/// Answers the dashboard.
-pub trait Board: Send + Sync {
-    /// Answers a question.
-    fn ask(&self, question: Question) -> Later<Reply>;
-
-    /// Whether this token may see the answers; `None`: no token was given.
-    fn admits(&self, token: Option<&[u8]>) -> bool;
-}
 
 /// Asks other nodes.
 pub trait Neighbours: Send + Sync {

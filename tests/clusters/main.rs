@@ -16,6 +16,9 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod conformance;
+#[path = "../support/dashboard.rs"]
+mod dashboard;
+mod dashboard_access;
 mod database_commands;
 #[path = "../support/database_scenarios.rs"]
 mod database_scenarios;

@@ -20,6 +20,9 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod compatibility;
+#[path = "../support/dashboard.rs"]
+mod dashboard;
+mod dashboard_access;
 mod database_memory;
 #[path = "../support/database_scenarios.rs"]
 mod database_scenarios;

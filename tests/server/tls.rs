@@ -299,6 +299,9 @@ fn https_needs_no_client_certificate() {
     ] {
         assert!(page.contains(line), "{line} is missing in {page}");
     }
+    let logout = "POST /v1/logout HTTP/1.1\r\nCrab-Request: 1\r\nConnection: close\r\n\r\n";
+    let response = pki.connect(http, None).exchange(logout).expect("a response");
+    assert!(response.contains("SameSite=Strict; Secure\r\n"), "{response}");
 }
 
 #[test]

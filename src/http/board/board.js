@@ -1,5 +1,7 @@
 // The dashboard of a node. Asks only this node, every two seconds, and not while the page is
 // hidden. Everything it shows is set as text: names and values of users are never markup.
+import * as admin from './admin.js';
+export { ask, bytes, card, clock, draw, first, h, none, patch, plural, row, said, span, table, td, th };
 const PERIOD = 2000, POINTS = 60;
 // A cluster with more than ROWS_MAX nodes has ROWS_FEW rows, the worst first, and a badge for each other node.
 const ROWS_MAX = 30, ROWS_FEW = 12;
@@ -284,11 +286,11 @@ const topClients = (data, ops, most) => card('Top clients', data[0]?.ops ? [tabl
 async function clients() {
   const data = await ask('/v1/clients');
   return [card('Top clients', data.length ? [keysHint(data), table([th('', 'client'), th('wide', 'node'), th('number', 'ops/s'), th('', 'last command'),
-    th('number wide', 'output buffer'), th('number wide', 'age'), th('number wide', 'idle')], data.map(client => row(
+    th('number wide', 'output buffer'), th('number wide', 'age'), th('number wide', 'idle'), admin.killHead()], data.map(client => row(
     td('long', who(client), client.library && h('span', { class: 'quiet wide' }, ' ', said(client.library)),
       client.unread > 0 && h('span', { class: 'narrow' }, ` ${bytes(client.unread)} unread`)), td('wide', client.node || '–'),
     td('number', short(client.ops)), td('command', h('code', {}, client.command.replace('|', ' ') || '–')),
-    td('number wide', client.unread ? bytes(client.unread) : '–'), td('number wide', span(client.age_s)), td('number wide', span(client.idle_s)))))]
+    td('number wide', client.unread ? bytes(client.unread) : '–'), td('number wide', span(client.age_s)), td('number wide', span(client.idle_s)), admin.killCell(client))))]
     : none('No clients are connected.'))];
 }
 
@@ -304,12 +306,12 @@ async function key(name) {
   const kids = [h('h2', {}, 'Key lookup'), form];
   if (view.key) {
     const found = await ask(`/v1/key?name=${encodeURIComponent(view.key)}&db=${view.db ?? 0}`).catch(error => ({ error: error.message }));
-    const facts = found.error ? [['Not found', found.error]] : [['Key', h('code', {}, said(view.key))],
+    const facts = found.error ? [['Error', found.error]] : [['Key', h('code', {}, said(view.key))],
       ['Exists', found.exists ? 'yes' : 'no'], found.slot === null ? ['Database', view.db] : ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this node'],
       ...(found.exists ? [['Memory', bytes(found.bytes)], ['TTL', found.ttl_ms < 0 ? 'none' : span(found.ttl_ms / 1000)]] : [])];
-    kids.push(h('br'), h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])));
+    kids.push(h('br'), h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])), found.exists && admin.revealButton(view.key, view.db));
   }
-  return [h('section', { class: 'card' }, ...kids), none('The value is not shown. A lookup does not count as an access for eviction.')];
+  return [h('section', { class: 'card' }, ...kids), none('A lookup does not count as an access for eviction.')];
 }
 
 // The part of the playbook about one finding.
@@ -330,20 +332,23 @@ const PAGES = {
     return [banner(data), tiles(data), nodes(data), databases(pinned, Boolean(data.cluster)),
       h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, ops, 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
   },
-  node, traffic, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50)],
+  node, traffic, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50), await admin.audit()],
+  login: admin.login, actions: admin.actions, users: admin.users,
 };
 
-async function ask(path) {
+async function ask(path, body) {
   // A relative URL would inherit the page's user and password, which fetch rejects.
-  const answer = await fetch(location.origin + path, { signal: AbortSignal.timeout(5000) });
+  const answer = await fetch(location.origin + path, { signal: AbortSignal.timeout(body ? 20000 : 5000), headers: { 'Crab-Request': 1 },
+    ...body && { method: 'POST', body: JSON.stringify(body) } });
   const data = await answer.json();
-  if (!answer.ok) throw new Error(data.error ?? answer.statusText);
+  if (!answer.ok) throw Object.assign(new Error(data.error ?? answer.statusText), { status: answer.status });
   heard = Date.now();
   return data;
 }
 
 // The node does not answer: say so, and where the others are.
 function lost(error) {
+  if (error.status === 401 || error.status === 403) return show(admin.login(error));
   const others = (last?.nodes ?? []).filter(node => node.page && node.id !== last.asked);
   show(h('section', { class: 'banner bad' }, h('h1', {}, '▲ This node is not responding'),
     h('p', {}, heard ? `Last response at ${clock(heard)}. ` : '', String(error.message ?? error)),
@@ -357,6 +362,7 @@ async function draw() {
     if (is) link.setAttribute('aria-current', 'page'); else link.removeAttribute('aria-current');
   }
   try {
+    await admin.refreshSession();
     const kids = await (PAGES[page] ?? PAGES[''])(...rest);
     if (mine !== round) return;
     show(...kids);

@@ -20,6 +20,12 @@ pub(in crate::server) struct NodeMemory {
     data_bytes: u64,
     /// Memory for new replicas; `None` if the node can always make space.
     free_bytes: Option<u64>,
+    /// Size of all items in database 0; older versions do not report it.
+    #[serde(default)]
+    pub(super) spread_bytes: u64,
+    /// The same for the pinned databases.
+    #[serde(default)]
+    pub(super) pinned_bytes: u64,
 }
 
 impl NodeMemory {
@@ -40,7 +46,17 @@ impl NodeMemory {
             u64::try_from(kept / u128::from(items.max(1))).unwrap_or(bytes)
         };
         let data_bytes = Database::all().zip(&databases).map(kept_bytes).sum();
-        NodeMemory { data_bytes, free_bytes: capacity.map(Capacity::free_bytes) }
+        let live_bytes = |is_pinned: bool| {
+            let all = Database::all().zip(&databases);
+            let matching = all.filter(|(database, _)| database.is_pinned() == is_pinned);
+            matching.flat_map(|(_, (shards, _))| shards).map(|shard| shard.live_bytes).sum()
+        };
+        NodeMemory {
+            data_bytes,
+            free_bytes: capacity.map(Capacity::free_bytes),
+            spread_bytes: live_bytes(false),
+            pinned_bytes: live_bytes(true),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod changes;
 pub(super) mod databases;
 pub(super) mod memory;
 mod plan;
+mod preview;
 mod settings;
 pub(super) mod status;
 

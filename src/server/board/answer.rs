@@ -2,22 +2,17 @@
 
 use super::super::Server;
 use super::super::admin_cluster::status::Seen;
+use super::remote::Query;
 use super::{clients, databases, traffic};
-use crate::acl::DEFAULT_USER;
+use crate::acl::User;
 use crate::clock;
 use crate::limits::board::ROWS_MAX;
-use crate::vitals::{
-    Board, Finding, Later, Neighbours, Overview, Question, Reply, Row, Vitals, overview,
-};
+use crate::vitals::{Finding, Neighbours, Overview, Question, Reply, Row, Vitals, overview};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
-
-/// The dashboard of a node.
-#[derive(Clone)]
-pub struct Dashboard(pub Arc<Server>);
 
 /// Something that began or ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,12 +47,15 @@ impl Server {
         if let Ok(query) = serde_json::from_slice(question) {
             return self.answer_peer(&query);
         }
+        if let Ok(query) = serde_json::from_slice(question) {
+            return self.answer_query(query);
+        }
         let answer = match serde_json::from_slice(question).ok()? {
             Question::Overview | Question::Findings => serde_json::to_vec(&self.vitals()),
             Question::Events => serde_json::to_vec(&self.board.inner.lock().events),
             Question::Node(_) => serde_json::to_vec(&self.detail()),
             Question::Clients => serde_json::to_vec(&self.busiest_clients()),
-            Question::Traffic => serde_json::to_vec(&self.traffic()),
+            Question::Traffic => serde_json::to_vec(&self.traffic(None)),
             Question::Key(name) => serde_json::to_vec(&self.found(0, &name)?),
             Question::KeyIn(database, name) => serde_json::to_vec(&self.found(database, &name)?),
             Question::Databases => serde_json::to_vec(&self.stored_databases()),
@@ -139,72 +137,65 @@ fn reply(value: &impl Serialize) -> Reply {
     Reply::Json(serde_json::to_string(value).unwrap_or_default())
 }
 
-impl Board for Dashboard {
-    fn ask(&self, question: Question) -> Later<Reply> {
-        let server = self.0.clone();
-        Box::pin(async move {
-            match question {
-                Question::Overview => reply(&server.overview().await),
-                Question::Findings => {
-                    let seen = server.seen();
-                    reply(&server.findings(seen.as_ref()).await)
-                }
-                Question::Events => {
-                    let seen = server.seen();
-                    let others = server.ask_others::<Vec<Event>>(seen.as_ref(), Question::Events);
-                    drop(seen);
-                    let mut events: Vec<Event> = others.await.into_iter().flatten().collect();
-                    // All nodes see the same cluster: what is about it is taken from this one.
-                    events.retain(|event| event.what.node.is_some());
-                    events.extend(server.board.inner.lock().events.iter().cloned());
-                    events.sort_by_key(|event| std::cmp::Reverse(event.at_ms));
-                    events.truncate(ROWS_MAX);
-                    reply(&events)
-                }
-                Question::Node(node) if server.number().unwrap_or(0) == node => {
-                    reply(&server.detail())
-                }
-                Question::Node(node) => {
-                    let answer = server.board.others.ask_one(node, &Question::Node(node)).await;
-                    let text = answer.and_then(|answer| String::from_utf8(answer.into()).ok());
-                    match text {
-                        Some(text) => Reply::Json(text),
-                        None => Reply::Nothing(format!("node {node} is not responding")),
-                    }
-                }
-                Question::Clients => {
-                    let seen = server.seen();
-                    let others =
-                        server.ask_others::<Vec<clients::Row>>(seen.as_ref(), Question::Clients);
-                    drop(seen);
-                    let own = server.busiest_clients();
-                    reply(&clients::busiest(others.await.into_iter().flatten().chain(own)))
-                }
-                Question::Traffic => {
-                    let seen = server.seen();
-                    let others =
-                        server.ask_others::<traffic::Traffic>(seen.as_ref(), Question::Traffic);
-                    drop(seen);
-                    let own = server.traffic();
-                    reply(&traffic::joined(others.await.into_iter().chain([own])))
-                }
-                Question::Key(name) => server.find_key(0, name).await,
-                Question::KeyIn(database, name) => server.find_key(database, name).await,
-                Question::Databases => {
-                    let seen = server.seen();
-                    let others = server
-                        .ask_others::<Vec<databases::Stored>>(seen.as_ref(), Question::Databases);
-                    drop(seen);
-                    let mut reports = others.await.concat();
-                    reports.extend(server.stored_databases());
-                    reply(&server.database_rows(&reports))
+impl Server {
+    /// Answers a question of the dashboard for a user who may ask it.
+    pub(super) async fn answer(&self, question: Question, user: &User) -> Reply {
+        match question {
+            Question::Overview => reply(&self.overview().await),
+            Question::Findings => {
+                let seen = self.seen();
+                reply(&self.findings(seen.as_ref()).await)
+            }
+            Question::Events => {
+                let seen = self.seen();
+                let others = self.ask_others::<Vec<Event>>(seen.as_ref(), Question::Events);
+                drop(seen);
+                let mut events: Vec<Event> = others.await.into_iter().flatten().collect();
+                // All nodes see the same cluster: what is about it is taken from this one.
+                events.retain(|event| event.what.node.is_some());
+                events.extend(self.board.inner.lock().events.iter().cloned());
+                events.sort_by_key(|event| std::cmp::Reverse(event.at_ms));
+                events.truncate(ROWS_MAX);
+                reply(&events)
+            }
+            Question::Node(node) if self.number().unwrap_or(0) == node => reply(&self.detail()),
+            Question::Node(node) => {
+                let answer = self.board.others.ask_one(node, &Question::Node(node)).await;
+                let text = answer.and_then(|answer| String::from_utf8(answer.into()).ok());
+                match text {
+                    Some(text) => Reply::Json(text),
+                    None => Reply::Nothing(format!("node {node} is not responding")),
                 }
             }
-        })
-    }
-
-    fn admits(&self, token: Option<&[u8]>) -> bool {
-        let user = self.0.authenticate(DEFAULT_USER.as_bytes(), token.unwrap_or_default());
-        user.is_some_and(|user| user.is_unrestricted())
+            Question::Clients => {
+                let seen = self.seen();
+                let others = self.ask_others::<Vec<clients::Row>>(seen.as_ref(), Question::Clients);
+                drop(seen);
+                let own = self.busiest_clients();
+                reply(&clients::busiest(others.await.into_iter().flatten().chain(own)))
+            }
+            Question::Traffic if !user.sees_everything() => {
+                let others = self.query_others(&Query::TrafficFor(user.name().into())).await;
+                reply(&traffic::joined(others.into_iter().chain([self.traffic(Some(user))])))
+            }
+            Question::Traffic => {
+                let seen = self.seen();
+                let others = self.ask_others::<traffic::Traffic>(seen.as_ref(), Question::Traffic);
+                drop(seen);
+                let own = self.traffic(None);
+                reply(&traffic::joined(others.await.into_iter().chain([own])))
+            }
+            Question::Key(name) => self.find_key(0, name).await,
+            Question::KeyIn(database, name) => self.find_key(database, name).await,
+            Question::Databases => {
+                let seen = self.seen();
+                let others =
+                    self.ask_others::<Vec<databases::Stored>>(seen.as_ref(), Question::Databases);
+                drop(seen);
+                let mut reports = others.await.concat();
+                reports.extend(self.stored_databases());
+                reply(&self.database_rows(&reports))
+            }
+        }
     }
 }

@@ -1,32 +1,41 @@
-//! Answers the dashboard: notes this node's numbers, and joins them with those of other nodes.
-//! Knows no HTTP.
+//! Serves the dashboard: notes this node's numbers, joins them with those of other nodes, logs
+//! users in and performs their actions. Knows no HTTP.
 
+mod access;
+mod actions;
 mod answer;
+mod audit;
 mod clients;
+mod cookie;
 mod databases;
 mod key;
+mod login;
 mod others;
 mod pulse;
+mod remote;
 mod traffic;
+mod users;
 
-pub use answer::Dashboard;
+pub use access::Dashboard;
 pub(super) use others::Others;
 
 use super::Server;
 use super::admin_cluster::status::Seen;
 use super::peers::PeerQuery;
 use crate::clock;
+use crate::config::Port;
 use crate::limits::board::NAME_CHARS_MAX;
 use crate::metrics::{Groups, SeenCluster};
 use crate::vitals::{
     DataLimit, Finding, History, Lines, Since, Vitals, headline, policies_differ,
     replicas_do_not_fit,
 };
+use cluster::control::LoginKey;
 use parking_lot::Mutex;
 use pulse::Counted;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 /// What a node remembers for its operators.
 #[derive(Default)]
@@ -36,6 +45,8 @@ pub(super) struct Notes {
     /// Whether the engine has yet to receive a change of `data_limit`.
     is_data_limit_due: AtomicBool,
     pub(super) others: Arc<Others>,
+    /// Signs login cookies while there is no key of a cluster. Created by the first such login.
+    login_key: OnceLock<Option<LoginKey>>,
 }
 
 #[derive(Default)]
@@ -170,6 +181,13 @@ fn brief(name: &[u8]) -> String {
     }
 }
 
+/// What is shown of a key that a user may not read: the part before its first digit, which is
+/// usually shared by many keys, or nothing if it has no digit.
+fn masked(key: &[u8]) -> String {
+    let prefix = brief(&key[..key.iter().position(u8::is_ascii_digit).unwrap_or(0)]);
+    format!("{}…", prefix.trim_end_matches('…'))
+}
+
 /// Findings about the cluster of which a node without a majority can be sure.
 const UNLEASED: [&str; 4] = ["no_cluster", "no_majority", "no_leader", "trouble"];
 
@@ -177,9 +195,10 @@ const UNLEASED: [&str; 4] = ["no_cluster", "no_majority", "no_leader", "trouble"
 fn page(config: &crate::config::Config) -> String {
     let (bind, port) = (config.http.bind, config.http.port);
     let host = if bind.is_unspecified() { config.cluster.host() } else { bind.to_string() };
+    let scheme = if config.tls.is_enabled_on(Port::Http) { "https" } else { "http" };
     match port {
         0 => String::new(),
-        port => format!("http://{}/", crate::config::host_and_port(&host, port)),
+        port => format!("{scheme}://{}/", crate::config::host_and_port(&host, port)),
     }
 }
 
@@ -197,7 +216,13 @@ fn seen_cluster(seen: &Seen, groups: Groups) -> SeenCluster {
 
 #[cfg(test)]
 mod tests {
-    use super::brief;
+    use super::{brief, masked};
+
+    #[test]
+    fn unreadable_keys_keep_only_the_part_before_a_digit() {
+        let keys = ["user:42:mail", "secret", "7up", ""];
+        assert_eq!(keys.map(|key| masked(key.as_bytes())), ["user:…", "…", "…", "…"]);
+    }
 
     #[test]
     fn long_names_are_cut() {

@@ -1,7 +1,9 @@
 //! What clients ask of the nodes: commands, errors, slow commands, most wanted keys and groups.
 
 use super::super::Server;
-use super::brief;
+use super::super::reports::hide_arguments;
+use super::{brief, masked};
+use crate::acl::User;
 use crate::clock;
 use crate::command::{Arg, Args, spec};
 use crate::limits::board::{HOT_KEY_BYTES_MAX, ROWS_MAX};
@@ -86,16 +88,26 @@ impl Rates {
 }
 
 impl Server {
-    /// This node's traffic. From now on some commands are counted by key, for a while.
-    pub(super) fn traffic(&self) -> Traffic {
+    /// This node's traffic, without the names that a restricted user may not see. From now on some
+    /// commands are counted by key, for a while.
+    pub(super) fn traffic(&self, restricted: Option<&User>) -> Traffic {
         let node = self.number().unwrap_or(0);
         let counts = self.shared.hot.look(clock::monotonic_nanos());
         let rates = self.board.inner.lock().traffic.clone();
         let ops: f64 = rates.commands.values().map(|(calls, _)| calls).sum();
         let share = |count: u64| count as f64 / counts.total.max(1) as f64;
-        let cut = |key: &[u8]| if key.len() < HOT_KEY_BYTES_MAX { "" } else { "…" };
-        let name = |key: &[u8]| brief(key) + cut(key);
-        let slow = self.shared.slowlog.latest(ROWS_MAX);
+        let name = |key: &[u8]| {
+            // Samples have no database, and a key that was cut may match other patterns.
+            let is_whole = key.len() < HOT_KEY_BYTES_MAX;
+            match restricted {
+                Some(user) if !is_whole || !user.may_read(None, key) => masked(key),
+                _ => brief(key) + if is_whole { "" } else { "…" },
+            }
+        };
+        let mut slow = self.shared.slowlog.latest(ROWS_MAX);
+        if let Some(user) = restricted {
+            slow.iter_mut().for_each(|entry| hide_arguments(entry, user));
+        }
         Traffic {
             rates,
             slow: slow.iter().map(|entry| Slow::new(entry, node)).collect(),

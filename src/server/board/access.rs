@@ -1,0 +1,156 @@
+//! The entry point for the dashboard's requests: checks the user's current permissions and passes
+//! each request on.
+
+use super::super::Server;
+use super::actions::ACTIONS;
+use super::login::{Viewer, login_required};
+use crate::acl::{self, User, UserId, category_members};
+use crate::audit::Kind;
+use crate::command::spec::{self, Spec};
+use crate::command::{Arg, Args};
+use crate::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
+use cluster::database::{Database, Numbering};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use std::sync::{Arc, LazyLock};
+
+const VIEW_ONLY: &str = "without a password, this is allowed only from the node's own machine \
+                         (server.protected): log in as a user that has one";
+
+/// Parts of the page other than actions, and the commands that a user needs for them.
+const FEATURES: [(&str, &str); 3] =
+    [("users", "acl|getuser"), ("audit", "acl|log"), ("value", "get")];
+
+static OBSERVE: LazyLock<Vec<&'static Spec>> =
+    LazyLock::new(|| category_members(b"observe").unwrap_or_default());
+
+/// The dashboard of a node.
+#[derive(Clone)]
+pub struct Dashboard(pub Arc<Server>);
+
+impl Board for Dashboard {
+    fn serve(&self, visitor: Visitor, request: Request) -> Later<Reply> {
+        let server = self.0.clone();
+        Box::pin(async move { serve(server, visitor, request).await.unwrap_or_else(|reply| reply) })
+    }
+
+    fn is_open(&self) -> bool {
+        self.0.shared.acl.is_open()
+    }
+}
+
+async fn serve(server: Arc<Server>, visitor: Visitor, request: Request) -> Result<Reply, Reply> {
+    let viewer = || {
+        let viewer = server.identify(&visitor)?;
+        // A visitor who has not tried to log in is asked to, and is not recorded.
+        let is_anonymous = !viewer.has_cookie && viewer.user.is_open();
+        if is_anonymous && viewer.user.id() == UserId::DEFAULT && lacking(&viewer.user).is_some() {
+            return Err(login_required());
+        }
+        server.check_observes(&viewer).map(|()| viewer)
+    };
+    match request {
+        Request::Login(body) => server.log_in(&visitor, &body).await,
+        Request::Session => Ok(session(&viewer()?)),
+        Request::Ask(question) => {
+            let viewer = viewer()?;
+            match &question {
+                Question::Key(name) => server.check_reads(&viewer, 0, name)?,
+                Question::KeyIn(database, name) => server.check_reads(&viewer, *database, name)?,
+                _ => {}
+            }
+            Ok(server.answer(question, &viewer.user).await)
+        }
+        Request::Users => {
+            server.check_command(&viewer()?, Database::SPREAD, &["ACL", "GETUSER", "*"])?;
+            Ok(server.user_rows().await)
+        }
+        Request::Audit => {
+            let viewer = viewer()?;
+            server.check_command(&viewer, Database::SPREAD, &["ACL", "LOG"])?;
+            Ok(server.audit_rows(&viewer.user).await)
+        }
+        Request::Value(body) => server.reveal(&viewer()?, parse(&body)?).await,
+        Request::Plan(body) => server.plan_action(&viewer()?, &parse(&body)?).await,
+        Request::Act(body) => {
+            let (viewer, action) = (viewer()?, parse(&body)?);
+            // A task of its own completes and records the action even if the browser disconnects.
+            let task = tokio::spawn(async move { server.perform_action(viewer, &action).await });
+            task.await
+                .map_err(|_| Reply::Refused(Refusal::Conflict, "the node is stopping".into()))?
+        }
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Reply> {
+    serde_json::from_slice(body)
+        .map_err(|error| Reply::Refused(Refusal::Invalid, format!("invalid request: {error}")))
+}
+
+/// A command of `@observe` that a user may not run.
+fn lacking(user: &User) -> Option<&'static str> {
+    OBSERVE.iter().find(|spec| !user.may_run(spec.id)).map(|spec| spec.name)
+}
+
+/// The user's name, and the buttons and pages to show to it.
+fn session(viewer: &Viewer) -> Reply {
+    let may_run = |command: &str| {
+        spec::lookup_full(command.as_bytes()).is_some_and(|spec| viewer.user.may_run(spec.id))
+    };
+    let allowed = ACTIONS.into_iter().chain(FEATURES);
+    let allowed = allowed.filter(|(_, command)| !viewer.is_view_only && may_run(command));
+    let allowed: Vec<&str> = allowed.map(|(name, _)| name).collect();
+    let (user, has_cookie) = (viewer.user.name(), viewer.has_cookie);
+    Reply::Json(json!({ "user": user, "logged_in": has_cookie, "allowed": allowed }).to_string())
+}
+
+impl Server {
+    /// Checks that the user may run all commands of `@observe`.
+    pub(super) fn check_observes(&self, viewer: &Viewer) -> Result<(), Reply> {
+        let Some(command) = lacking(&viewer.user) else { return Ok(()) };
+        let name = viewer.user.name();
+        let reason =
+            format!("the dashboard requires +@observe, but {name} may not run '{command}'");
+        Err(self.forbid(viewer, "VIEW", reason))
+    }
+
+    fn check_reads(&self, viewer: &Viewer, database: u8, key: &[u8]) -> Result<(), Reply> {
+        // A database that does not exist gets its own error later.
+        if Database::new(database).is_none_or(|it| viewer.user.may_read(Some(it), key)) {
+            return Ok(());
+        }
+        let name = viewer.user.name();
+        let reason =
+            format!("User {name} has no permissions to read this key in database {database}");
+        Err(self.forbid(viewer, "LOOKUP", reason))
+    }
+
+    /// Checks that the user may run the command that a request stands for.
+    pub(super) fn check_command(
+        &self,
+        viewer: &Viewer,
+        database: Database,
+        words: &[impl AsRef<str>],
+    ) -> Result<&'static Spec, Reply> {
+        let shared = |word: &str| Arg::Shared(word.as_bytes().to_vec().into());
+        let list: Vec<Arg> = words.iter().map(|word| shared(word.as_ref())).collect();
+        let args = Args::new(&[], &list);
+        let Some(command) = spec::lookup(args.get(0)) else {
+            return Err(Reply::Refused(Refusal::Invalid, "unknown command".into()));
+        };
+        let spec = spec::subcommand(command, args.get(1)).unwrap_or(command);
+        let request =
+            acl::Request { spec, args, command: None, database, numbering: Numbering::default() };
+        let reason = match viewer.user.check(&request) {
+            Ok(()) if !viewer.is_view_only => return Ok(spec),
+            Ok(()) => VIEW_ONLY.into(),
+            Err(denial) => denial.explain(&viewer.user),
+        };
+        Err(self.forbid(viewer, &spec.name.replace('|', " ").to_uppercase(), reason))
+    }
+
+    fn forbid(&self, viewer: &Viewer, command: &str, reason: String) -> Reply {
+        self.record(Kind::Denial, viewer, command, &format!("NOPERM {reason}"));
+        Reply::Refused(Refusal::Forbidden, reason)
+    }
+}
