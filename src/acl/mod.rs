@@ -23,7 +23,7 @@ pub use log::{Context, DenialLog, LogEntry};
 pub use password::{Password, hex};
 pub use registry::{Acl, Deleted, Users};
 pub use selector::Selector;
-pub use user::{DEFAULT_USER, User, UserId};
+pub use user::{DEFAULT_USER, User, UserId, UserIdCell};
 
 use crate::limits::acl::QUOTED_BYTES_MAX;
 

@@ -7,7 +7,7 @@ use crate::limits::acl::{ENTRIES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX, SELECTORS
 use std::borrow::Cow;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The user of connections that name no other.
 pub const DEFAULT_USER: &str = "default";
@@ -29,6 +29,23 @@ impl UserId {
     pub const NODE: UserId = UserId(0);
     /// The user [`DEFAULT_USER`].
     pub const DEFAULT: UserId = UserId(1);
+}
+
+/// A [`UserId`] that can be changed through a shared reference; at first [`UserId::NODE`].
+#[derive(Debug, Default)]
+pub struct UserIdCell(AtomicU32);
+
+impl UserIdCell {
+    /// The ID.
+    #[inline]
+    pub fn get(&self) -> UserId {
+        UserId(self.0.load(Ordering::Relaxed))
+    }
+
+    /// Replaces the ID.
+    pub fn set(&self, id: UserId) {
+        self.0.store(id.0, Ordering::Relaxed);
+    }
 }
 
 /// A user. A change creates a new value with the same ID.

@@ -1,7 +1,7 @@
 //! The user of a connection: how it logs in, and how it follows changes of the users.
 
 use super::{Client, Session, Shared};
-use crate::acl::{Acl, ConnectionPermit, Deleted, TooManyConnections, User, UserId};
+use crate::acl::{Acl, ConnectionPermit, Deleted, TooManyConnections, User, UserId, UserIdCell};
 use crate::audit::{Event, Kind, OK, Via};
 use parking_lot::Mutex;
 use std::num::NonZeroU32;
@@ -14,6 +14,8 @@ pub(super) struct Login {
     /// `None` before the client has logged in. The users are read under this lock, and a change
     /// takes it after they are replaced, so that no client keeps an outdated user.
     user: Mutex<Option<Arc<User>>>,
+    /// The ID of that user; `default` before the client has logged in.
+    id: UserIdCell,
     is_restricted: AtomicBool,
     /// The user's rate limit; 0: none.
     rate: AtomicU32,
@@ -36,6 +38,12 @@ impl Client {
     /// Its user; `None` before it has logged in.
     pub fn user(&self) -> Option<Arc<User>> {
         self.login.user.lock().clone()
+    }
+
+    /// The ID of its user.
+    #[inline]
+    pub(super) fn user_id(&self) -> UserId {
+        self.login.id.get()
     }
 
     /// Its user, if its commands must be checked.
@@ -77,6 +85,7 @@ impl Client {
         self.login.is_restricted.store(user.as_ref().is_some_and(is_restricted), Ordering::Release);
         let rate = user.as_ref().and_then(|user| user.rate());
         self.login.rate.store(rate.map_or(0, u32::from), Ordering::Release);
+        self.login.id.set(user.as_ref().map_or(UserId::DEFAULT, |user| user.id()));
         *slot = user;
     }
 }
@@ -94,7 +103,7 @@ impl Session {
         }
         client.store_user(&mut slot, Some(user));
         *client.login.refused.lock() = None;
-        (self.user, self.authenticated) = (id, true);
+        self.authenticated = true;
         client.set_authenticated(true);
         Ok(())
     }
@@ -138,7 +147,7 @@ impl Session {
         self.client.set_user(None);
         self.client.release_user();
         *self.client.login.refused.lock() = refused.map(Box::new);
-        (self.user, self.authenticated) = (UserId::DEFAULT, false);
+        self.authenticated = false;
         self.client.set_authenticated(false);
     }
 

@@ -6,7 +6,7 @@ use super::pipeline::pause::Pause;
 use super::pipeline::transaction::Transaction;
 use super::services::Later;
 use super::{Shared, Worker};
-use crate::acl::{Context, Denial, UserId};
+use crate::acl::{Context, Denial};
 use crate::clock;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
@@ -37,8 +37,6 @@ pub struct Session {
     pub version: Version,
     /// Whether the client has authenticated, or need not.
     pub authenticated: bool,
-    /// The user that it is logged in as.
-    pub user: UserId,
     /// Which replies it receives.
     pub replies: Replies,
     /// What it has queued and watches.
@@ -127,7 +125,6 @@ impl Session {
             client,
             version: Version::Resp2,
             authenticated: false,
-            user: UserId::DEFAULT,
             replies: Replies::On,
             transaction: None,
             tracked: None,
@@ -168,7 +165,7 @@ impl Session {
             origin: Origin::Client,
             version: self.version,
             authenticated: self.authenticated || is_sentinel && self.client.is_authenticated(),
-            user: self.user,
+            user: self.client.user_id(),
             readonly: self.readonly,
             no_touch: self.client.is_no_touch(),
             only_subscribes: self.only_subscribes(),

@@ -26,9 +26,6 @@ pub(crate) struct ConnectionState {
     pub(crate) node_flags: NodeFlags,
     /// In a box, because few turns use it and connections should be small.
     pub(crate) rare: Box<RareState>,
-    /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
-    /// `Arc` causes no traffic between cores.
-    pub(crate) user: Option<Rc<Arc<User>>>,
     /// Commands that take longer are recorded.
     pub(crate) slow_nanos: u64,
     /// Which keys are accepted.
@@ -47,11 +44,16 @@ pub(crate) struct ConnectionState {
     pub(crate) holds_taker: bool,
     /// Whether its user or its address has a rate limit.
     pub(crate) is_limited: bool,
+    /// Whether `rare` has a user.
+    is_restricted: bool,
 }
 
 /// The part of a connection's state that the hot path does not read.
 pub(crate) struct RareState {
     pub(crate) settings: Settings,
+    /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
+    /// `Arc` causes no traffic between cores.
+    user: Option<Rc<Arc<User>>>,
     /// Set by the first command that has a rate limit.
     pub(crate) rate_limits: Option<Box<RateLimits>>,
 }
@@ -66,8 +68,7 @@ impl ConnectionState {
             postponed: None,
             patience: Patience::default(),
             node_flags: NodeFlags::default(),
-            rare: Box::new(RareState { settings, rate_limits: None }),
-            user: None,
+            rare: Box::new(RareState { settings, user: None, rate_limits: None }),
             slow_nanos: settings.slow_nanos,
             rule: KeyRule::new(settings.validation),
             output_max: 0,
@@ -76,9 +77,16 @@ impl ConnectionState {
             locked_out_ms: 1,
             holds_taker: false,
             is_limited: false,
+            is_restricted: false,
         };
         state.renew();
         state
+    }
+
+    /// Its user, unless that is unrestricted.
+    #[inline]
+    pub(crate) fn restricted_user(&self) -> Option<Rc<Arc<User>>> {
+        if self.is_restricted { self.rare.user.clone() } else { None }
     }
 
     /// The sender of its next commands, and the rules for checking them.
@@ -92,8 +100,9 @@ impl ConnectionState {
     pub(crate) fn renew(&mut self) {
         let session = &self.session;
         let user = session.client.restricted_user();
-        if user.as_ref().map(Arc::as_ptr) != self.user.as_deref().map(Arc::as_ptr) {
-            self.user = user.map(Rc::new);
+        if user.as_ref().map(Arc::as_ptr) != self.rare.user.as_deref().map(Arc::as_ptr) {
+            self.is_restricted = user.is_some();
+            self.rare.user = user.map(Rc::new);
         }
         self.is_limited = session.client.rate().or(self.rare.settings.rate_per_address).is_some();
         if !self.is_limited {

@@ -316,7 +316,7 @@ fn run_batch(
     let commands = Commands { buffer, args, at, spans };
     let view = worker.shared.views.load();
     let view = view.as_ref().and_then(|view| view.as_deref());
-    let user = state.user.clone();
+    let user = state.restricted_user();
     let caller = state.caller(user.as_deref().map(|user| &**user));
     let mut dispatch =
         Dispatch::new(&worker.shared, Some(worker.parts()), caller, view, tally, began);

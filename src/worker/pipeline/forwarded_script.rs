@@ -80,7 +80,6 @@ impl ForwardedScript {
         (session.readonly, session.version) = (caller.readonly, caller.version);
         (session.database, session.numbering) = (caller.database, caller.numbering);
         session.client.set_user(worker.shared.acl.user(caller.user));
-        session.user = caller.user;
         let request = RemoteRequest { caller, commands, groups: None, is_transaction: true };
         let local = worker.client(&mut session);
         let mut client = ScriptClient { local, script: self, worker, last_error: None };

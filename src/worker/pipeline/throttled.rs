@@ -93,7 +93,7 @@ pub(super) fn refund(state: &mut ConnectionState, count: usize) {
 fn throttle<'s>(worker: &Worker, state: &'s mut ConnectionState, now: u64) -> &'s mut Throttle {
     let (client, rare) = (&state.session.client, &mut *state.rare);
     let rates @ [of_user, of_address] = [client.rate(), rare.settings.rate_per_address];
-    let basis = (state.session.user, rates);
+    let basis = (state.session.client.user_id(), rates);
     rare.rate_limits.take_if(|limits| limits.basis != basis);
     let create = || {
         let user = client.user().map(|user| Subject::User(user.name().into()));
