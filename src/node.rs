@@ -158,17 +158,13 @@ pub fn run_with(
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
-    runtime.spawn(note_numbers(server.clone()));
-    runtime.spawn(server.clone().announce_masters());
-    runtime.spawn(server.clone().maintain_users());
+    spawn_tasks(&runtime, &server);
     let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
     let meter = meter(&config, &server, numbers.iter().take(threads.len()).collect());
     announce(&config, address, http.as_ref(), workers, shared.status.flags().is_loading());
-    if !config.server.bind.is_loopback() && shared.acl.is_open() {
-        tracing::warn!("anyone who can reach {address} can read and change all data");
-    }
+    warn_if_open(&config, &shared.acl, address);
     listen::announce(&shared.entrances, &addresses);
     let Restored { log, damaged } = match storage.as_ref().zip(snapshots.as_ref()) {
         Some((storage, snapshots)) => {
@@ -199,6 +195,19 @@ pub fn run_with(
     drop(maintenance);
     Parts { threads, http, cluster, snapshots, log }.stop(lost)?;
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
+}
+
+/// Starts the server's periodic work on the main thread.
+fn spawn_tasks(runtime: &runtime::Runtime, server: &Arc<Server>) {
+    runtime.spawn(note_numbers(server.clone()));
+    runtime.spawn(server.clone().announce_masters());
+    runtime.spawn(server.clone().maintain_users());
+}
+
+fn warn_if_open(config: &Config, acl: &Acl, address: SocketAddr) {
+    if !config.server.bind.is_loopback() && acl.is_open() {
+        tracing::warn!("anyone who can reach {address} can read and change all data");
+    }
 }
 
 /// Runs the main thread's tasks until `task` ends. They handle signals, so none may block.

@@ -7,7 +7,9 @@ use serde_json::Value;
 use std::net::{Ipv4Addr, TcpStream};
 
 fn forwarding(nodes: &Nodes, number: u16) -> Client {
-    Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, nodes.forward_port(number))).unwrap())
+    Client::new(
+        TcpStream::connect((Ipv4Addr::LOCALHOST, nodes.forward_port(number))).expect("a node"),
+    )
 }
 
 #[test]

@@ -45,7 +45,9 @@ const SKIPPED: &str = "acl|setuser acl|deluser auth hello quit reset shutdown mo
     command command|docs command|info";
 
 fn standalone(nodes: &Nodes, number: u16) -> Client {
-    Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, nodes.standalone_port(number))).unwrap())
+    Client::new(
+        TcpStream::connect((Ipv4Addr::LOCALHOST, nodes.standalone_port(number))).expect("a node"),
+    )
 }
 
 fn cluster() -> Nodes {

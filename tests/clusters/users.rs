@@ -11,7 +11,7 @@ fn connect(port: u16) -> Client {
         stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok();
         stream.is_some()
     });
-    Client::new(stream.unwrap())
+    Client::new(stream.expect("a connection"))
 }
 
 /// Repeats a command while the cluster is unavailable.

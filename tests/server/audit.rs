@@ -10,16 +10,16 @@ use std::process::Command;
 use tempfile::TempDir;
 
 fn start(sets: &[&str]) -> (Node, PathBuf, TempDir) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("audit.log");
     let file = format!("guard.audit_file={}", path.display());
     (Node::start(&[&[&file[..]], sets].concat()), path, folder)
 }
 
 fn entries(path: &Path) -> Vec<Value> {
-    let text = fs::read_to_string(path).unwrap();
+    let text = fs::read_to_string(path).expect("the audit file");
     let complete = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-    complete.map(|line| serde_json::from_str(line).unwrap()).collect()
+    complete.map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
 /// Each entry as `user via command: outcome`.
@@ -34,7 +34,7 @@ fn lines(path: &Path) -> Vec<String> {
 
 fn total(path: &Path, kind: &str) -> u64 {
     let of_kind = entries(path).into_iter().filter(|entry| entry["kind"] == kind);
-    of_kind.map(|entry| entry["count"].as_u64().unwrap()).sum()
+    of_kind.map(|entry| entry["count"].as_u64().expect("a count")).sum()
 }
 
 #[test]

@@ -4,8 +4,8 @@ use crate::acl::{as_user, ask, call, next, ok};
 use crate::certificates::Pki;
 use crate::common::{Client, Node, eventually, resp};
 use crate::ports::free_port;
+use crabcache::clock::monotonic_nanos;
 use std::net::{Ipv4Addr, TcpStream};
-use std::time::Instant;
 
 const OVER_LIMIT: &str = "-ERR max number of connections reached for user app (connections:1)";
 
@@ -30,10 +30,17 @@ impl Setup {
     }
 
     fn metric(&self, name: &str) -> f64 {
-        let mut client = Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, self.http)).unwrap());
+        let mut client = Client::new(
+            TcpStream::connect((Ipv4Addr::LOCALHOST, self.http)).expect("the HTTP port"),
+        );
         client.send("GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        let page = String::from_utf8(client.rest()).unwrap();
-        page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
+        let page = String::from_utf8(client.rest()).expect("text");
+        page.lines()
+            .find_map(|line| line.strip_prefix(name))
+            .expect("the metric")
+            .trim()
+            .parse()
+            .expect("the metric")
     }
 
     fn refused(&self, limit: &str) -> usize {
@@ -54,14 +61,14 @@ fn is_throttled(reply: &str) -> bool {
 #[test]
 fn connections_of_a_user_share_its_rate_and_are_delayed() {
     let setup = Setup::new("60s", "rate:1000/s");
-    let (mut clients, began) = ([setup.app(), setup.app(), setup.app()], Instant::now());
+    let (mut clients, began) = ([setup.app(), setup.app(), setup.app()], monotonic_nanos());
     for (i, client) in clients.iter_mut().enumerate() {
         client.send(format!("INCR n{i}\r\nPING\r\n").repeat(250));
     }
     for client in &mut clients {
         (1..=250).for_each(|n| client.expect(format!(":{n}\r\n+PONG\r\n")));
     }
-    assert!(began.elapsed().as_millis() >= 490, "500 commands were beyond the burst");
+    assert!(monotonic_nanos() - began >= 490_000_000, "500 commands were beyond the burst");
     assert_eq!(setup.refused("user_rate"), 0);
 }
 

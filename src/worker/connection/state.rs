@@ -53,6 +53,7 @@ pub(crate) struct RareState {
     pub(crate) settings: Settings,
     /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
     /// `Arc` causes no traffic between cores.
+    #[expect(clippy::redundant_allocation, reason = "the count of the `Rc` is not shared")]
     user: Option<Rc<Arc<User>>>,
     /// Set by the first command that has a rate limit.
     pub(crate) rate_limits: Option<Box<RateLimits>>,
@@ -85,6 +86,7 @@ impl ConnectionState {
 
     /// Its user, unless that is unrestricted.
     #[inline]
+    #[expect(clippy::redundant_allocation, reason = "the count of the `Rc` is not shared")]
     pub(crate) fn restricted_user(&self) -> Option<Rc<Arc<User>>> {
         if self.is_restricted { self.rare.user.clone() } else { None }
     }
