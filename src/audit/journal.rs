@@ -102,7 +102,10 @@ impl Journal {
 
     fn push(&mut self, entry: Entry) {
         if self.recent.len() >= RECENT_MAX {
-            self.recent.pop_front();
+            // Any client can cause denials, so changes keep half of the places.
+            let changes = self.recent.iter().filter(|it| it.kind == Kind::Change).count();
+            let may_go = |it: &Entry| it.kind != Kind::Change || changes > RECENT_MAX / 2;
+            self.recent.remove(self.recent.iter().position(may_go).unwrap_or(0));
         }
         self.recent.push_back(entry.clone());
         self.queued.push(entry);

@@ -299,6 +299,7 @@ fn make(
             // All of them, also those that another program has today.
             ports: options.place.ports(*number, has_tls)?,
             tls: if has_tls { certificates::settings(dir) } else { Vec::new() },
+            guard: Vec::new(),
             sentinel: Sentinel::default(),
             seeds: seeds.clone(),
             zone: String::new(),

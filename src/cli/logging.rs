@@ -48,6 +48,8 @@ fn filter(level: Level) -> Targets {
     };
     let targets =
         Targets::new().with_default(own).with_target("openraft", own.min(LevelFilter::WARN));
+    // The audit log has a setting of its own.
+    let targets = targets.with_target("audit", LevelFilter::INFO);
     if !quiet {
         return targets;
     }

@@ -6,8 +6,8 @@ use super::{Args, migrate};
 
 /// What is shown in place of a secret.
 pub(crate) const REDACTED: &[u8] = b"(redacted)";
-const SECRET_SETTINGS: [&str; 4] =
-    ["requirepass", "server.requirepass", "server.tokens", "server.users"];
+/// Parts of the names of secret settings, including those that only Redis has.
+const SECRET_SETTINGS: [&str; 5] = ["pas", "masterauth", "primaryauth", "token", "users"];
 
 /// The arguments of a command, including its names, with secrets replaced by [`REDACTED`].
 pub(crate) fn redacted<'a>(
@@ -17,8 +17,11 @@ pub(crate) fn redacted<'a>(
     let op = spec.session_op();
     let of_migrate =
         if op == Some(SessionOp::Migrate) { migrate::secrets(args) } else { Vec::new() };
-    let is_secret_name =
-        |word: &[u8]| SECRET_SETTINGS.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+    let is_secret_name = |word: &[u8]| {
+        let is_in_word =
+            |part: &[u8]| word.windows(part.len()).any(|it| it.eq_ignore_ascii_case(part));
+        SECRET_SETTINGS.iter().any(|part| is_in_word(part.as_bytes()))
+    };
     // A password can look like any other word, so nothing after the first secret is shown.
     let first_secret = match op {
         Some(SessionOp::Connection(ConnectionOp::Auth)) => Some(1),
@@ -33,7 +36,11 @@ pub(crate) fn redacted<'a>(
         let word = args.get(i);
         let is_secret = match op {
             Some(SessionOp::Migrate) => of_migrate.get(i) == Some(&true),
-            Some(SessionOp::Acl(AclOp::SetUser)) => i >= 3 && may_be_password(word),
+            Some(SessionOp::Acl(AclOp::SetUser)) => match i {
+                // The name may have been forgotten.
+                ..3 => word.first().is_some_and(|byte| b"<>#!".contains(byte)),
+                _ => may_be_password(word),
+            },
             Some(SessionOp::Crabcache(CrabcacheOp::Token)) => i == 2,
             _ => first_secret.is_some_and(|first| i >= first),
         };
@@ -66,6 +73,8 @@ mod tests {
             ("CONFIG SET hz 10 RequirePass pw", "CONFIG SET hz 10 RequirePass ?"),
             ("ACL SETUSER app on >pw pw ~a:* +get", "ACL SETUSER app on ? ? ~a:* +get"),
             ("MIGRATE h 1 k 0 5 AUTH pw", "MIGRATE h 1 k 0 5 AUTH ?"),
+            ("CONFIG SET masterauth pw", "CONFIG SET masterauth ?"),
+            ("ACL SETUSER >pw", "ACL SETUSER ?"),
             ("SET auth pw", "SET auth pw"),
         ] {
             let words: Vec<_> = line.split(' ').map(|word| Arg::Shared(word.into())).collect();

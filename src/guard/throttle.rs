@@ -103,6 +103,11 @@ impl Throttle {
         self.unpaid += count;
     }
 
+    /// The commands without a token since the last pause.
+    pub fn unpaid(&self) -> usize {
+        self.unpaid
+    }
+
     /// Whether [`Throttle::catch_up`] must be called once all received commands are answered.
     pub fn is_behind(&self) -> bool {
         self.waited_nanos > 0 || self.unpaid > 0

@@ -52,7 +52,13 @@ impl HttpAccess {
         peer: SocketAddr,
     ) -> Option<Box<dyn Stream>> {
         let opened = timeout(Duration::from_millis(HANDSHAKE_MS_MAX), self.handshake(stream));
-        let opened = opened.await.ok()?;
+        let opened = match opened.await {
+            Ok(opened) => opened,
+            Err(_) if self.tls.is_some() => {
+                Err("timeout while waiting for the TLS handshake".into())
+            }
+            Err(_) => return None,
+        };
         opened.inspect_err(|reason| self.guard.report_handshake(peer, reason)).ok()?
     }
 

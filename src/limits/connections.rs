@@ -12,7 +12,7 @@ pub const PROXY_HEADER_BYTES_MAX: usize = 4096;
 pub const HANDSHAKE_MS_MAX: u64 = 5000;
 /// Most TLS handshakes in progress. Further connections wait, and hold no memory meanwhile.
 pub const HANDSHAKES_MAX: usize = 256;
-/// Time after which a handshake without a complete hello makes way for a waiting connection.
+/// Time after which a handshake gives up its place to a waiting connection.
 pub const HANDSHAKE_PROTECTED_MS: u64 = 1000;
 /// Most connections in or before their handshake. Beyond it the oldest one is closed.
 pub const HANDSHAKES_PENDING_MAX: usize = 4096;

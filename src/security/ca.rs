@@ -173,6 +173,7 @@ impl Authority {
         } else if found != name {
             return Err(wrong(SecurityError::OtherNode { found, expected: name }));
         }
+        old.check_signature().map_err(wrong)?;
         let mut params = node_params(name)?;
         let renews = renewal_name(old.fingerprint(), self.cluster).try_into();
         params.subject_alt_names.push(SanType::DnsName(renews.map_err(|error| make(&error))?));

@@ -106,7 +106,18 @@ impl Identity {
     /// # Errors
     /// That it does not, and why.
     pub fn check(&self) -> Result<(), SecurityError> {
-        let now = UnixTime::since_unix_epoch(Duration::from_millis(clock::now().0));
+        self.check_at(Duration::from_millis(clock::now().0))
+    }
+
+    /// Like [`Identity::check`], but an expired certificate passes if it was valid at its end.
+    pub(super) fn check_signature(&self) -> Result<(), SecurityError> {
+        let now = clock::now().0 / 1000;
+        let end = x509::first_expiry(&self.credentials.load().key.cert).unwrap_or(now);
+        self.check_at(Duration::from_secs(now.min(end)))
+    }
+
+    fn check_at(&self, since_epoch: Duration) -> Result<(), SecurityError> {
+        let now = UnixTime::since_unix_epoch(since_epoch);
         let (verifier, current) = (tls::Verifier::new(self), self.credentials.load());
         let (first, rest) = current.key.cert.split_first().ok_or(SecurityError::NoCertificate)?;
         verifier

@@ -46,6 +46,15 @@ fn tokens_and_passwords_are_accepted_in_headers() {
 }
 
 #[test]
+fn a_wrong_password_fails_although_default_needs_none() {
+    let (_node, mut admin, browser) = start(&[]);
+    ok(&mut admin, "ACL SETUSER ops on >ops-pw +@observe");
+    // ops:no
+    browser.with("Authorization", "Basic b3BzOm5v").get("/v1/session").assert_refused(401, "wrong");
+    assert_eq!(browser.get("/v1/session").json()["user"], "default");
+}
+
+#[test]
 fn a_cookie_ends_with_its_user_or_password() {
     let (_node, mut admin, browser) = start(&["server.tokens=pw"]);
     assert_eq!(browser.login("", "pw").get("/v1/session").json()["user"], "default");

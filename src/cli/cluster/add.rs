@@ -9,7 +9,7 @@ use super::wait::{Progress, Watch};
 use super::{CallResult, Waiting, print};
 use crate::cli::Settings;
 use crate::cli::client::{CallError, Target};
-use crate::config::{Config, Secret, host_and_port};
+use crate::config::{Config, KEYS, Secret, host_and_port};
 use crate::security::{Authority, JoinToken, check_listeners};
 use ::cluster::node::NodeId;
 use clap::Args;
@@ -235,6 +235,7 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
         bind,
         ports,
         tls,
+        guard: guard_settings(&options.target)?,
         clients_token: clients_token(&options.target)?,
         protected: protected.as_deref() != Some("false"),
         sentinel: theirs.sentinel,
@@ -247,15 +248,28 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
     })
 }
 
-/// The operator's token. If the target has tokens and the operator used none, a random one, since
-/// a node without tokens would let anyone in.
+/// The operator's token, if the target has tokens. Otherwise a random one if the target needs a
+/// login, since a node without tokens lets anyone in until it has joined. A password must not
+/// become a token: it could never be rotated.
 fn clients_token(target: &Target) -> Result<Option<Secret>, CallError> {
     let own = target.token()?;
-    if own.is_some() || target.setting("server.tokens")?.is_none_or(|shown| shown.is_empty()) {
+    let has_tokens = target.setting("server.tokens")?.is_some_and(|shown| !shown.is_empty());
+    if own.is_some() == has_tokens {
         return Ok(own);
     }
     let random = JoinToken::new().map_err(|error| CallError::Other(error.to_string()))?;
     Ok(Some(Secret::new(random.expose())))
+}
+
+/// The target's settings of section `guard` that differ from the defaults. Its audit file is its own.
+fn guard_settings(target: &Target) -> Result<Vec<(&'static str, String)>, CallError> {
+    let (mut settings, defaults) = (Vec::new(), Config::default());
+    for key in KEYS.iter().filter(|key| key.name != "guard.audit_file") {
+        let Some(name) = key.name.strip_prefix("guard.") else { continue };
+        let value = target.setting(key.name)?.filter(|value| *value != key.get(&defaults).plain());
+        settings.extend(value.map(|value| (name, value)));
+    }
+    Ok(settings)
 }
 
 /// The target's TLS port, and the rest of its section `tls` if it has a certificate.

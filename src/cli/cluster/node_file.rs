@@ -30,6 +30,8 @@ pub(in crate::cli) struct NewNode {
     pub(in crate::cli) ports: Ports,
     /// Empty if it has no certificate for clients.
     pub(in crate::cli) tls: TlsSettings,
+    /// Names and values of section `guard`.
+    pub(in crate::cli) guard: Vec<(&'static str, String)>,
     /// A token for its clients, if the cluster uses tokens.
     pub(in crate::cli) clients_token: Option<Secret>,
     /// Whether it refuses to listen on other addresses than loopback without tokens
@@ -106,6 +108,14 @@ impl Ports {
         ];
         all.into_iter().filter(|(_, port, _)| *port != 0)
     }
+}
+
+/// A section with these names and values; nothing without any.
+fn section(title: &str, settings: &[(&str, String)]) -> String {
+    let line =
+        |(name, value): &(&str, String)| format!("{name} = {}\n", toml::Value::from(&**value));
+    let lines: String = settings.iter().map(line).collect();
+    if lines.is_empty() { lines } else { format!("\n[{title}]\n{lines}") }
 }
 
 impl NewNode {
@@ -210,6 +220,7 @@ impl NewNode {
                 let _ = writeln!(text, "{name} = {value}");
             }
         }
+        text += &section("guard", &self.guard);
         let _ = writeln!(text, "\n[http]\nport = {}", ports.http);
         if let Some(most) = &self.max_memory {
             let _ = writeln!(text, "\n[memory]\nmax_memory = {}", quoted(most));
@@ -271,6 +282,7 @@ mod tests {
             clients_token: Some(Secret::new("a \"b\"")),
             protected: false,
             tls: Vec::new(),
+            guard: Vec::new(),
             ports: Ports::of(7000, 4).unwrap(),
             sentinel: Sentinel { require_auth: false, ..Sentinel::default() },
             seeds: vec!["127.0.0.1:7101".into(), "127.0.0.1:7102".into()],

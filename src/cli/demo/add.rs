@@ -45,6 +45,7 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
         protected: true,
         ports,
         tls: if has_tls { certificates::settings(&dir) } else { Vec::new() },
+        guard: Vec::new(),
         sentinel: Sentinel::default(),
         seeds: status.nodes.iter().map(|node| node.control.clone()).collect(),
         zone: String::new(),

@@ -29,13 +29,15 @@ pub(super) struct Row {
     outcome: String,
     /// The number of equal events that it stands for.
     count: u64,
+    is_change: bool,
 }
 
 impl Row {
     fn new(entry: Entry) -> Row {
+        let is_change = entry.kind == Kind::Change;
         let Entry { at_ms, node, user, address, via, command, object, outcome, count, .. } = entry;
         let (user, via) = (user.unwrap_or_default(), json!(via));
-        Row { at_ms, node, user, address, via, command, object, outcome, count }
+        Row { at_ms, node, user, address, via, command, object, outcome, count, is_change }
     }
 
     /// Removes everything that could name a key or channel. Changes of the cluster name none.
@@ -53,6 +55,16 @@ impl Row {
         }
         self.outcome.truncate(self.outcome.find(' ').unwrap_or(self.outcome.len()));
     }
+}
+
+/// The newest rows first. Changes keep half of the places, since any client can cause denials.
+fn newest(mut rows: Vec<Row>) -> Vec<Row> {
+    rows.sort_by_key(|row| Reverse(row.at_ms));
+    let changes = rows.iter().filter(|row| row.is_change).count();
+    let mut others = 0..ROWS_MAX - changes.min(ROWS_MAX / 2);
+    rows.retain(|row| row.is_change || others.next().is_some());
+    rows.truncate(ROWS_MAX);
+    rows
 }
 
 impl Server {
@@ -75,16 +87,13 @@ impl Server {
 
     /// This node's latest entries, newest first.
     pub(super) fn own_audit_rows(&self) -> Vec<Row> {
-        self.audit_entries().into_iter().rev().take(ROWS_MAX).map(Row::new).collect()
+        newest(self.audit_entries().into_iter().rev().map(Row::new).collect())
     }
 
     /// The latest entries of all nodes, as a user may see them.
     pub(super) async fn audit_rows(&self, user: &User) -> Reply {
         let others: Vec<Vec<Row>> = self.query_others(&Query::Audit).await;
-        let mut rows: Vec<Row> =
-            others.into_iter().flatten().chain(self.own_audit_rows()).collect();
-        rows.sort_by_key(|row| Reverse(row.at_ms));
-        rows.truncate(ROWS_MAX);
+        let mut rows = newest(others.into_iter().flatten().chain(self.own_audit_rows()).collect());
         if !user.sees_everything() {
             rows.iter_mut().for_each(Row::redact);
         }

@@ -81,9 +81,12 @@ impl Server {
         Ok(Viewer { user, peer: visitor.peer, has_cookie, is_view_only })
     }
 
-    /// The password of `default`, and any token, is valid with every user name.
+    /// The password of `default`, and any token, is valid with every user name. Without a password,
+    /// `default` must not hide wrong guesses of another user's.
     fn authorization_user(&self, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
         let default = self.authenticate(DEFAULT_USER.as_bytes(), password);
+        let is_known = self.shared.acl.users().by_name(name).is_some();
+        let default = default.filter(|default| !(default.is_open() && is_known));
         match self.tokens.check(password) {
             true => default.or_else(|| self.authenticate(name, password)),
             false => self.authenticate(name, password).or(default),

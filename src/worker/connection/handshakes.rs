@@ -162,7 +162,14 @@ impl Queue {
         let Some(&newest) = self.waiting.last() else { return false };
         if self.begun.len() >= HANDSHAKES_MAX {
             let Some(stalled) = self.find_stalled(now_ms) else { return false };
-            self.fail(stalled, Failure::Invalid(BUSY.into()));
+            let tls = self.pending.get(&stalled).and_then(|(arrival, _)| arrival.tls.as_ref());
+            if tls.is_some_and(|it| it.has_answered()) {
+                // It keeps its time: some clients open all their connections before they complete
+                // any. Only its place goes, or silent clients could keep all others out.
+                self.begun.remove(&stalled);
+            } else {
+                self.fail(stalled, Failure::Invalid(BUSY.into()));
+            }
         }
         self.waiting.remove(&newest);
         self.begun.insert(newest, now_ms);
@@ -170,15 +177,12 @@ impl Queue {
         true
     }
 
-    /// A handshake whose client has sent only a part of its hello for long. Those that are further
-    /// along keep their place: some clients open all their connections before they complete any.
+    /// A handshake that has held its place for long.
     fn find_stalled(&self, now_ms: u64) -> Option<usize> {
-        let is_stalled = |(id, since_ms): &(&usize, &u64)| {
-            let tls = self.pending.get(*id).and_then(|(arrival, _)| arrival.tls.as_ref());
-            now_ms >= **since_ms + HANDSHAKE_PROTECTED_MS
-                && !tls.is_some_and(|it| it.has_answered())
-        };
-        self.begun.iter().find(is_stalled).map(|(id, _)| *id)
+        let mut places = self.begun.iter();
+        places
+            .find(|(_, since_ms)| now_ms >= **since_ms + HANDSHAKE_PROTECTED_MS)
+            .map(|(id, _)| *id)
     }
 
     fn advance(&mut self, id: usize, may_begin: bool) {

@@ -94,14 +94,18 @@ fn throttle<'s>(worker: &Worker, state: &'s mut ConnectionState, now: u64) -> &'
     let (client, rare) = (&state.session.client, &mut *state.rare);
     let rates @ [of_user, of_address] = [client.rate(), rare.settings.rate_per_address];
     let basis = (state.session.client.user_id(), rates);
-    rare.rate_limits.take_if(|limits| limits.basis != basis);
+    // Switching users must not spare a client the pause for its unpaid commands.
+    let replaced = rare.rate_limits.take_if(|limits| limits.basis != basis);
+    let unpaid = replaced.map_or(0, |limits| limits.throttle.unpaid());
     let create = || {
         let user = client.user().map(|user| Subject::User(user.name().into()));
         let address = Some(Subject::Address(address_group(client.peer.ip())));
         let limits = user.zip(of_user).into_iter().chain(address.zip(of_address));
         let buckets =
             limits.map(|(subject, rate)| worker.shared.guard.buckets.get(subject, rate, now));
-        Box::new(RateLimits { basis, throttle: Throttle::new(buckets.collect()) })
+        let mut throttle = Throttle::new(buckets.collect());
+        throttle.note_unpaid(unpaid);
+        Box::new(RateLimits { basis, throttle })
     };
     &mut rare.rate_limits.get_or_insert_with(create).throttle
 }
