@@ -53,7 +53,8 @@ impl Key {
 
     /// Whether the value must never be shown.
     pub(super) fn is_secret(&self) -> bool {
-        matches!(self.get(&Config::default()), Setting::Hidden(_))
+        self.name == "server.requirepass"
+            || matches!(self.get(&Config::default()), Setting::Hidden(_))
     }
 
     pub(super) fn set(&self, config: &mut Config, raw: &Raw) -> Result<(), Expected> {

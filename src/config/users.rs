@@ -39,13 +39,12 @@ impl Kind<Option<Secret>> for Password {
     fn read(raw: &Raw, (): ()) -> Result<Option<Secret>, Expected> {
         match raw {
             Raw::Text(text) => Ok((!text.is_empty()).then(|| Secret::new(text))),
-            Raw::List(list) if list.is_empty() => Ok(None),
             _ => Err("a password in quotes".into()),
         }
     }
 
     fn show(value: &Option<Secret>) -> Setting {
-        Setting::Hidden(value.iter().count())
+        if value.is_some() { Setting::Hidden(1) } else { Setting::Text(String::new()) }
     }
 }
 
