@@ -207,8 +207,7 @@ impl Connection {
             || self.state.session.transaction.as_ref().is_some_and(|it| it.has_asked());
         let _forwarding = is_forwarded.then(|| Forwarding::new(&self.worker));
         loop {
-            // A client that only waits for another node's reply is not blocked.
-            let waiting = Waiting::new(self, !matches!(pending.on_hang_up, OnHangUp::Continue));
+            let waiting = self.waiting();
             let part = tokio::select! {
                 biased;
                 // First, so that the command knows of a hang-up before it sends another request.
@@ -475,7 +474,7 @@ impl Connection {
 
     /// Counts the connection as waiting until the returned value is dropped.
     pub(crate) fn waiting(&self) -> Waiting {
-        Waiting::new(self, true)
+        Waiting::new(self)
     }
 
     fn log_close(&self, reason: &str) {
@@ -492,26 +491,20 @@ impl Connection {
 pub(crate) struct Waiting {
     worker: Rc<Worker>,
     client: Arc<Client>,
-    /// Whether it counts in `blocked_clients`.
-    is_blocked: bool,
 }
 
 impl Waiting {
-    fn new(connection: &Connection, is_blocked: bool) -> Waiting {
+    fn new(connection: &Connection) -> Waiting {
         connection.client().set_waiting(true);
-        connection.metrics().connections_blocked.add(u64::from(is_blocked));
-        Waiting {
-            worker: connection.worker.clone(),
-            client: connection.client().clone(),
-            is_blocked,
-        }
+        connection.metrics().connections_blocked.add(1);
+        Waiting { worker: connection.worker.clone(), client: connection.client().clone() }
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
         self.client.set_waiting(false);
-        self.worker.metrics().connections_blocked.sub(u64::from(self.is_blocked));
+        self.worker.metrics().connections_blocked.sub(1);
     }
 }
 
