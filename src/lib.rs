@@ -22,6 +22,8 @@ pub mod resp;
 #[doc(hidden)]
 pub mod acl;
 #[doc(hidden)]
+pub mod api;
+#[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
 pub mod clock;

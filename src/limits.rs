@@ -2,6 +2,7 @@
 //! Holds numbers only.
 
 pub mod acl;
+pub mod api;
 pub mod board;
 mod buffers;
 pub mod commands;

@@ -88,9 +88,17 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "api",
+        &[
+            "acl", "http", "worker", "guard", "security", "config", "resp", "command", "clock",
+            "spare", "limits",
+        ],
+    ),
+    (
         "node",
         &[
             "acl",
+            "api",
             "control",
             "guard",
             "http",

@@ -12,6 +12,7 @@ mod process;
 mod pulse;
 mod rates;
 mod reading;
+mod requests;
 mod snapshot;
 mod table;
 mod worker;
@@ -29,6 +30,7 @@ pub use process::{Process, system_memory_bytes, system_name, thread_cpu_seconds}
 pub use pulse::PulseTotals;
 pub use rates::{Rates, Sample};
 pub use reading::Reading;
+pub use requests::RequestCounts;
 pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
 pub use table::METRICS;
 pub use worker::{Totals, WorkerCounters, WorkerMetrics};
@@ -63,6 +65,8 @@ pub struct Metrics {
     memory_peak_bytes: AtomicU64,
     /// Progress of loading.
     pub load: LoadMeter,
+    /// Requests of the REST API.
+    pub requests: RequestCounts,
 }
 
 impl Metrics {
@@ -75,6 +79,7 @@ impl Metrics {
             sampler: Sampler::default(),
             memory_peak_bytes: AtomicU64::new(0),
             load: LoadMeter::default(),
+            requests: RequestCounts::default(),
         }
     }
 

@@ -60,8 +60,8 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
         let mut open = || open_one(&listener, config.server.tcp_backlog, &mut by_worker);
         let address = match config.is_optional(&listener) {
             false => Some(open()?),
-            // The listener for HTTP is opened later.
-            true if listener.address.port() == config.http.port => None,
+            // The listeners for HTTP are opened later.
+            true if [config.http.port, config.api.port].contains(&listener.address.port()) => None,
             true => open().ok(),
         };
         let Some(address) = address else {

@@ -20,6 +20,7 @@ pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
 pub use connection::arrival::Transport;
 pub use connection::handshakes::Handshakes;
+pub use connection::local::RemoteClient;
 pub use connection::mail::Mail;
 pub use hot::HotKeys;
 pub use latency::{Latency, Source, Spikes};

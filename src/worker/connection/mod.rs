@@ -9,6 +9,7 @@ pub(crate) mod gate;
 pub(crate) mod handshakes;
 pub(crate) mod incoming_value;
 mod large;
+pub(crate) mod local;
 pub(crate) mod mail;
 pub(crate) mod outage;
 pub(crate) mod send;
