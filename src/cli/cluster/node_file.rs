@@ -55,6 +55,8 @@ pub(in crate::cli) struct Ports {
     pub(in crate::cli) control: u16,
     pub(in crate::cli) data: u16,
     pub(in crate::cli) http: u16,
+    /// The REST API; 0: none. Only a demo has it.
+    pub(in crate::cli) api: u16,
 }
 
 impl Ports {
@@ -67,6 +69,7 @@ impl Ports {
         control: 7101,
         data: 7301,
         http: 9090,
+        api: 0,
     };
 
     /// Ports of node `i` of several on one machine; `None` if they would exceed 65535.
@@ -83,6 +86,7 @@ impl Ports {
             control: port(100)?,
             data: port(300)?,
             http: port(2089)?,
+            api: port(600)?,
         })
     }
 

@@ -85,7 +85,7 @@ pub(super) fn check_ports(number: u64, mut ports: Ports) -> Result<Ports, CallEr
             )));
         }
     }
-    for port in [&mut ports.standalone, &mut ports.sentinel, &mut ports.http] {
+    for port in [&mut ports.standalone, &mut ports.sentinel, &mut ports.http, &mut ports.api] {
         if TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err() {
             *port = 0;
         }
@@ -124,6 +124,7 @@ impl Nodes {
             command.args(["--set", "http.port=0"]);
         }
         // The settings of a kept demo may lack these.
+        command.args(["--set", &format!("api.port={}", ports.api)]);
         command.args(["--set", &format!("server.standalone_port={}", ports.standalone)]);
         command.args(["--set", &format!("server.sentinel_port={}", ports.sentinel)]);
         let of_output = file.try_clone().map_err(|error| failed(&log, &error))?;
