@@ -24,6 +24,8 @@ pub mod acl;
 #[doc(hidden)]
 pub mod api;
 #[doc(hidden)]
+pub mod audit;
+#[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
 pub mod clock;

@@ -3,6 +3,7 @@
 
 pub mod acl;
 pub mod api;
+pub mod audit;
 pub mod board;
 mod buffers;
 pub mod commands;
@@ -17,6 +18,7 @@ pub mod migrate;
 pub mod operators;
 mod peer;
 pub mod primary;
+pub mod rates;
 mod replication;
 mod room;
 mod scripts;
@@ -62,10 +64,11 @@ pub use log::{
     WAL_BUFFER_BYTES_LEAST, WAL_BUFFER_PART,
 };
 pub use messages::{
-    BROADCAST_KEYS_MAX, MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX, MESSAGES_PIECE_BYTES,
-    MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS, RELAY_CALL_MS_MAX, RELAY_KEPT_MS,
-    RELAY_PREFIX_BYTES_MAX, RELAY_RENEW_MS, SUBSCRIBERS_CALL_MS_MAX, SUBSCRIPTION_BYTES,
-    SUBSCRIPTIONS_PART, TRACK_LOOK_MS,
+    BROADCAST_KEYS_MAX, FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX,
+    FEED_MONITOR_BYTES_MAX, HELD_MESSAGES_MAX, MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX,
+    MESSAGES_PIECE_BYTES, MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS, NODE_DOWN_CHECK_MS,
+    RELAY_CALL_MS_MAX, RELAY_KEPT_MS, RELAY_PREFIX_BYTES_MAX, RELAY_RENEW_MS,
+    SUBSCRIBERS_CALL_MS_MAX, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_PART,
 };
 pub use peer::{
     PEER_CALLS_MAX, PEER_CHUNKS_PER_READ, PEER_CLOSE_MS_MAX, PEER_CONNECTION_WINDOW_BYTES,
@@ -269,9 +272,11 @@ pub const BATCH_QUEUED_MAX: u16 = 16;
 pub const EMPTY_COMMANDS_MAX: usize = 1024;
 /// Unsent reply bytes at which a connection without authentication is no longer read.
 pub const OUTPUT_BYTES_MAX_UNAUTHENTICATED: usize = 1024;
-/// Most unexecuted input of a connection without authentication.
+/// Most bytes of one read from a connection without authentication.
+pub const READ_BYTES_UNAUTHENTICATED: usize = 4096;
+/// Most unexecuted input of such a connection: enough for a login with the longest password.
 pub const QUERY_BYTES_MAX_UNAUTHENTICATED: usize =
-    (ARGS_MAX_UNAUTHENTICATED + 1) * (BULK_BYTES_MAX_UNAUTHENTICATED + 32) + READ_BYTES;
+    BULK_BYTES_MAX_UNAUTHENTICATED + READ_BYTES_UNAUTHENTICATED;
 /// Most log lines per second about the connections of a worker.
 pub const LOG_LINES_PER_SECOND_MAX: u32 = 10;
 /// Interval of the search for connections that exceed a timeout.

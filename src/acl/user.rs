@@ -6,6 +6,8 @@ use super::selector::{SYNTAX, Selector, TOO_MANY, joined};
 use crate::limits::acl::{ENTRIES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX, SELECTORS_MAX};
 use std::borrow::Cow;
 use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 /// The user of connections that name no other.
 pub const DEFAULT_USER: &str = "default";
@@ -42,6 +44,8 @@ pub struct User {
     certificates: Vec<String>,
     rate: Option<NonZeroU32>,
     connections: Option<NonZeroU32>,
+    /// Its connections on this node; shared with its earlier and later forms.
+    pub(super) open: Arc<AtomicU32>,
     pub(super) root: Selector,
     selectors: Vec<Selector>,
     is_unrestricted: bool,
@@ -60,6 +64,7 @@ impl User {
             certificates: Vec::new(),
             rate: None,
             connections: None,
+            open: Arc::default(),
             root: Selector::default(),
             selectors: Vec::new(),
             is_unrestricted: false,
@@ -190,6 +195,15 @@ impl User {
     pub fn accepts(&self, candidate: &Password, now_ms: u64) -> bool {
         let matches = self.passwords.iter().filter(|known| *known == candidate && self.is_on);
         matches.inspect(|known| known.note_use(now_ms)).count() > 0 || self.is_open()
+    }
+
+    /// Whether every login that an earlier form of the user accepted is still valid.
+    pub fn accepts_logins_of(&self, earlier: &User) -> bool {
+        let has_passwords = !earlier.needs_no_password
+            && earlier.passwords.iter().all(|password| self.passwords.contains(password));
+        self.is_on
+            && (self.needs_no_password || has_passwords)
+            && earlier.certificates.iter().all(|name| self.certificates.contains(name))
     }
 
     /// Whether anyone may log in as this user.

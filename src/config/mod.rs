@@ -2,6 +2,7 @@
 //! changed by CONFIG SET. Knows which values are allowed, not what they do.
 
 mod api;
+mod audit;
 mod cluster;
 mod databases;
 mod error;
@@ -10,6 +11,7 @@ mod keys;
 mod layers;
 mod listeners;
 pub mod machine;
+mod rates;
 pub mod redis;
 mod rewrite;
 mod secret;
@@ -22,6 +24,7 @@ mod wal;
 
 pub use ::cluster::control::{Join, Replication};
 pub use api::Api;
+pub use audit::{Audit, AuditLevel};
 pub use cluster::{Cluster, host_and_port, without_brackets};
 pub use databases::Databases;
 pub use error::{ConfigError, Place};
@@ -29,6 +32,7 @@ pub use guard::Guard;
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
 pub use listeners::{Advertised, Clients, Listener, Routing, Service, is_tls_listener};
+pub use rates::Rates;
 pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;
 pub use sentinel::{Master, Sentinel};
@@ -60,6 +64,10 @@ pub struct Config {
     pub tls: Tls,
     /// Section `guard`: limits on clients by their address.
     pub guard: Guard,
+    /// Part of section `guard`: rate limits.
+    pub rates: Rates,
+    /// Part of section `guard`: the audit log.
+    pub audit: Audit,
     /// Section `http`: metrics and health.
     pub http: Http,
     /// Section `api`: the REST API.

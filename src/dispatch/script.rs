@@ -3,8 +3,9 @@
 use super::check::NOT_IN_SCRIPT;
 use super::stats::command_index;
 use super::transaction::Running;
-use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand};
+use super::{Answer, ClientSession, Dispatch, Plan, Retry, SessionCommand, is_flush};
 use crate::acl::Context;
+use crate::audit::{OK, Via};
 use crate::clock;
 use crate::command::Args;
 use crate::command::session::{NodeOp, RunOp, SessionOp};
@@ -64,6 +65,10 @@ impl Commands for ScriptCalls<'_> {
     fn call(&mut self, args: Args<'_>, run: &mut ScriptRun<'_, '_>, out: &mut impl CallReply) {
         let plan = self.dispatch.check_in_script(args, run);
         self.dispatch.observe(&plan, args, Some(&"lua"), self.client);
+        if let Plan::Key { spec, .. } | Plan::Data { spec, .. } | Plan::Session { spec, .. } = &plan
+        {
+            self.client.note_call(spec, args);
+        }
         let began = clock::monotonic_nanos();
         let done = match &plan {
             Plan::Key { spec, key, .. } => {
@@ -72,7 +77,12 @@ impl Commands for ScriptCalls<'_> {
             }
             Plan::Data { spec, command, .. } => {
                 self.dispatch.add_groups(command, &mut self.used);
-                self.execute_on_data(spec, &plan, run, out)
+                let done = self.execute_on_data(spec, &plan, run, out);
+                if is_flush(spec) && done.is_ok() {
+                    let outcome = out.failure().map_or(OK.into(), String::from_utf8_lossy);
+                    self.dispatch.audit_flush(spec, Via::Script, self.client, &outcome);
+                }
+                done
             }
             Plan::Session { spec, op, .. } => {
                 // Statistics are read without locks, so they would miss the script's own shards.
@@ -92,20 +102,22 @@ impl Commands for ScriptCalls<'_> {
         };
         match done {
             Ok(spec) => {
-                self.metrics.calls(
-                    command_index(spec),
-                    1,
-                    clock::monotonic_nanos().saturating_sub(began),
-                );
-                if let Some(text) = out.failure() {
+                let nanos = clock::monotonic_nanos().saturating_sub(began);
+                self.metrics.calls(command_index(spec), 1, nanos);
+                if let Plan::Session { .. } = plan {
+                    self.client.count_call(spec, nanos, out.failure().is_some());
+                }
+                if let Some(text) = out.failure().map(String::from_utf8_lossy) {
                     self.metrics.failed(command_index(spec));
-                    self.metrics.error(&String::from_utf8_lossy(text));
+                    self.metrics.error(&text);
+                    self.client.count_error(&text);
                 }
             }
             Err(text) => {
                 out.error(text);
                 self.metrics.rejected(plan.spec().map(command_index));
                 self.metrics.error(text);
+                self.client.count_error(text);
             }
         }
     }

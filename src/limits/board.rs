@@ -26,6 +26,18 @@ pub const EVENTS_MAX: usize = 128;
 pub const ROWS_MAX: usize = 50;
 /// Characters of a name or an argument that a page shows.
 pub const NAME_CHARS_MAX: usize = 160;
+/// Bytes of a value that the key page shows.
+pub const VALUE_BYTES_MAX: usize = 4096;
+/// Digits of a password's digest that the list of users shows.
+pub const DIGEST_CHARS_SHOWN: usize = 8;
+/// Lifetime of a login cookie.
+pub const LOGIN_SECONDS: u64 = 8 * 3600;
+/// Longest wait for the cluster to store its login key; then the node signs with its own.
+pub const LOGIN_KEY_MS_MAX: u64 = 3000;
+/// Largest body of a request.
+pub const BODY_BYTES_MAX: usize = 16 * 1024;
+/// Longest wait for it. Meanwhile the connection does not make way for health checks.
+pub const BODY_MS_MAX: u64 = 1000;
 
 const _: () = assert!(PULSE_MS * (PULSES_PER_POINT * POINTS_MAX) as u64 == 600_000);
 const _: () = assert!(POINTS_PER_DAY_POINT * DAY_POINTS_MAX * 10 == 86_400);
@@ -33,6 +45,12 @@ const _: () = assert!(NEIGHBOURS_MS_MAX < NEIGHBOURS_ASK_MS);
 
 // From when on something is a finding.
 
+/// A client with most of the commands, if the 99th percentile is this many times its median.
+pub const NOISY_P99_FACTOR: f32 = 5.0;
+/// Points that this median needs.
+pub const NOISY_POINTS_MIN: usize = 6;
+/// Commands that this client must have sent in the last [`PULSE_MS`].
+pub const NOISY_COMMANDS_MIN: u64 = 1000;
 /// Replicas that are further behind, in milliseconds.
 pub const COPIES_BEHIND_MS_MAX: u64 = 5000;
 /// Syncs of the log that take longer, for a minute.

@@ -13,6 +13,7 @@ mod pulse;
 mod rates;
 mod reading;
 mod requests;
+mod script_calls;
 mod snapshot;
 mod table;
 mod worker;
@@ -31,6 +32,7 @@ pub use pulse::PulseTotals;
 pub use rates::{Rates, Sample};
 pub use reading::Reading;
 pub use requests::RequestCounts;
+pub use script_calls::ScriptCalls;
 pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
 pub use table::METRICS;
 pub use worker::{Totals, WorkerCounters, WorkerMetrics};
@@ -67,6 +69,8 @@ pub struct Metrics {
     pub load: LoadMeter,
     /// Requests of the REST API.
     pub requests: RequestCounts,
+    /// What scripts of other nodes have called here.
+    pub script_calls: Mutex<ScriptCalls>,
 }
 
 impl Metrics {
@@ -80,6 +84,7 @@ impl Metrics {
             memory_peak_bytes: AtomicU64::new(0),
             load: LoadMeter::default(),
             requests: RequestCounts::default(),
+            script_calls: Mutex::default(),
         }
     }
 

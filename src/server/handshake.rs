@@ -2,6 +2,7 @@
 
 use super::Server;
 use crate::acl::{Context, DEFAULT_USER, Password, User, UserId, quoted};
+use crate::audit::OK;
 use crate::clock;
 use crate::command::Args;
 use crate::command::parse::number;
@@ -10,7 +11,7 @@ use crate::command::session::ConnectionOp;
 use crate::dispatch::{Answer, DATABASE_IS_FIXED, NOT_UPGRADED};
 use crate::limits;
 use crate::resp::Version;
-use crate::worker::{Call, Pause, Replies, Session};
+use crate::worker::{Call, LoginError, Pause, Replies, Session};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,12 +28,14 @@ const HELLO_FIRST: &str = "NOAUTH HELLO must be called with the client already a
                            same time";
 
 /// Why authentication failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Denied {
     /// The token is wrong.
     Wrong,
     /// The token is wrong, after many others from the same address.
     TooMany,
+    /// The user has too many connections; with the error.
+    OverLimit(String),
 }
 
 impl Denied {
@@ -40,6 +43,10 @@ impl Denied {
         match self {
             Denied::Wrong => {
                 out.error(WRONG_PASSWORD);
+                None
+            }
+            Denied::OverLimit(text) => {
+                out.error(&text);
                 None
             }
             Denied::TooMany => {
@@ -59,7 +66,7 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// Counts a wrong token, and returns whether there were only few in this second.
-    fn wrong(&self, address: IpAddr, second: u64) -> bool {
+    pub(super) fn wrong(&self, address: IpAddr, second: u64) -> bool {
         let mut by_address = self.by_address.lock();
         if by_address.len() >= limits::AUTH_ADDRESSES_MAX {
             by_address.retain(|_, (when, _)| *when == second);
@@ -176,10 +183,20 @@ impl Server {
         session: &mut Session,
     ) -> Result<(), Denied> {
         let acl = &self.shared.acl;
-        if self.authenticate(user, password).is_some_and(|it| session.log_in(acl, it.id()).is_ok())
-        {
-            return Ok(());
+        match self.authenticate(user, password).map(|it| session.log_in(acl, it.id())) {
+            Some(Ok(())) => {
+                self.audit_login(call, user, session, OK);
+                return Ok(());
+            }
+            Some(Err(LoginError::OverLimit(error))) => {
+                let text = error.to_string();
+                self.shared.metrics.worker(call.worker).logins_over_limit.add(1);
+                self.audit_login(call, user, session, &text);
+                return Err(Denied::OverLimit(text));
+            }
+            Some(Err(LoginError::Deleted)) | None => {}
         }
+        self.audit_login(call, user, session, WRONG_PASSWORD);
         self.shared.metrics.worker(call.worker).auth_failures.add(1);
         self.log_denial(("auth", Context::TopLevel), "AUTH".into(), quoted(user), session);
         let second = clock::monotonic_nanos() / 1_000_000_000;
@@ -213,8 +230,9 @@ impl Server {
             return denied.answer(out);
         }
         if !session.client.is_authenticated() {
-            out.error(HELLO_FIRST);
-            return None;
+            let refusal = session.take_login_refusal(&self.shared, call.worker);
+            out.error(refusal.as_deref().unwrap_or(HELLO_FIRST));
+            return refusal.map(|_| Pause::Close);
         }
         if let Some(name) = wanted.name {
             session.client.names.lock().name = name.to_vec();

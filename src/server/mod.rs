@@ -4,6 +4,7 @@
 mod acl;
 mod admin;
 mod admin_cluster;
+mod audit;
 mod backup;
 mod board;
 mod client;
@@ -16,6 +17,7 @@ mod handshake;
 pub mod info;
 mod keyspace;
 mod migrate;
+mod noisy;
 mod open_files;
 mod peers;
 mod primary;
@@ -32,6 +34,7 @@ pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};
 
+use crate::audit::Kind;
 use crate::command::introspect;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{ConfigOp, SessionOp};
@@ -42,6 +45,7 @@ use crate::engine::{StatsReader, glob_match};
 use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
+use crate::vitals::NoisyClients;
 use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{Call, Denied, LaterRefusal, Pause, Session, Sessions, Shared};
 use backup::Backups;
@@ -81,6 +85,7 @@ pub struct Server {
     migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
+    noisy_clients: Mutex<NoisyClients>,
     /// Set in a cluster, for commands that continue after other nodes have replied.
     itself: OnceLock<Weak<Server>>,
     refusal_notice: primary::RefusalNotice,
@@ -135,6 +140,7 @@ impl Server {
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
+            noisy_clients: Mutex::default(),
             itself: OnceLock::new(),
             refusal_notice: primary::RefusalNotice::default(),
             first_worker: OnceLock::new(),
@@ -160,10 +166,14 @@ impl Server {
     pub fn end(&self) {
         self.ending.end();
     }
-}
 
-impl Sessions for Server {
-    fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+    /// Executes a command; see [`Sessions::run`].
+    fn execute(
+        &self,
+        call: &Call<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
         if call.op == SessionOp::Config(ConfigOp::Set) && self.sets_password(call.args.from(2)) {
             return self.set_password(call.args.from(2), session, out);
         }
@@ -215,8 +225,20 @@ impl Sessions for Server {
         }
         None
     }
+}
+
+impl Sessions for Server {
+    fn run(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
+        // A change may turn the audit log on.
+        let is_audited = |kind: &Kind| *kind == Kind::Change || self.shared.audit.records(*kind);
+        match audit::kind_of(call).filter(is_audited) {
+            Some(kind) => self.run_audited(kind, call, session, out),
+            None => self.execute(call, session, out),
+        }
+    }
 
     fn note_denial(&self, denied: &Denied<'_>, session: &Session) {
+        self.audit_denial(denied, session);
         self.record_denial(denied, session);
     }
 

@@ -4,6 +4,7 @@
 #[path = "../support/acl.rs"]
 mod acl;
 mod add;
+mod audit;
 #[path = "../support/certificates.rs"]
 mod certificates;
 mod cli;
@@ -15,11 +16,15 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod conformance;
+#[path = "../support/dashboard.rs"]
+mod dashboard;
+mod dashboard_access;
 mod database_commands;
 #[path = "../support/database_scenarios.rs"]
 mod database_scenarios;
 mod databases;
 mod demo;
+mod demo_tls;
 #[path = "../support/demo_world.rs"]
 mod demo_world;
 mod forward;
@@ -44,6 +49,7 @@ mod ports;
 mod replies;
 mod sentinel;
 mod standalone;
+mod standalone_reports;
 mod tls;
 #[cfg(feature = "scripts")]
 mod user_isolation;

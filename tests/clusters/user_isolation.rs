@@ -35,8 +35,8 @@ const CALL: &str = "return redis.pcall(unpack(ARGV))";
 const LIBRARY: &str = "#!lua name=test\n\
     redis.register_function('call', function(_, args) return redis.pcall(unpack(args)) end)";
 
-/// Commands without keys that would disturb the test, or only print the command table. Subscriptions
-/// and MONITOR have their own test.
+/// Commands without keys that would disturb the test, or only print the command table.
+/// Subscriptions and MONITOR have their own test.
 const SKIPPED: &str = "acl|setuser acl|deluser auth hello quit reset shutdown monitor select multi \
     subscribe psubscribe ssubscribe client|kill client|pause client|reply client|routing \
     client|tracking config|set function|flush function|delete function|restore wait waitaof \
@@ -113,7 +113,9 @@ fn no_command_reaches_or_names_another_key() {
     let nodes = cluster();
     let before = contents(&nodes);
     let mut subscriber = nodes.plain(2);
-    ask(&mut subscriber, "SUBSCRIBE s3cret");
+    for channel in ["s3cret", "__keyspace@0__:s3cret"] {
+        call(&mut subscriber, &["SUBSCRIBE", channel]);
+    }
     let ports = [1, 2].map(|n| [nodes.client(n), nodes.plain(n), standalone(&nodes, n)]);
     let mut denied = 0;
     for client in ports.into_iter().flatten() {

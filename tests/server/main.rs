@@ -5,6 +5,7 @@ mod acl;
 mod addresses;
 mod admin;
 mod answers;
+mod audit;
 mod auth;
 mod backup;
 mod bench_load;
@@ -19,6 +20,9 @@ mod collections;
 #[path = "../support/common.rs"]
 mod common;
 mod compatibility;
+#[path = "../support/dashboard.rs"]
+mod dashboard;
+mod dashboard_access;
 mod database_memory;
 #[path = "../support/database_scenarios.rs"]
 mod database_scenarios;
@@ -41,6 +45,7 @@ mod ports;
 #[cfg(feature = "scripts")]
 mod probes;
 mod protocol;
+mod rate_limits;
 mod rdb;
 #[path = "../parts/engine_ops/redis.rs"]
 #[allow(dead_code, unreachable_pub, reason = "each test program uses its part")]

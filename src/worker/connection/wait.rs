@@ -57,7 +57,7 @@ impl Connection {
     /// next turn.
     pub(crate) async fn between(&mut self, pause: Pause) -> bool {
         match pause {
-            Pause::Resume | Pause::Primary => {
+            Pause::Resume | Pause::Primary | Pause::Throttled => {
                 if !self.hold_back(pause).await {
                     return false;
                 }
@@ -126,9 +126,10 @@ impl Connection {
     /// Waits while the next command cannot be executed. Returns whether the connection continues:
     /// what a command such as BLPOP takes for a client that has hung up meanwhile would be lost.
     async fn hold_back(&mut self, pause: Pause) -> bool {
-        match pause == Pause::Primary {
-            true => self.wait_for_primary().await,
-            false => self.wait_for_resume().await,
+        match pause {
+            Pause::Primary => self.wait_for_primary().await,
+            Pause::Throttled => self.wait_for_tokens().await,
+            _ => self.wait_for_resume().await,
         }
         let is_left = std::mem::take(&mut self.state.holds_taker) && self.socket.has_ended_by_now();
         if is_left {
@@ -206,7 +207,8 @@ impl Connection {
             || self.state.session.transaction.as_ref().is_some_and(|it| it.has_asked());
         let _forwarding = is_forwarded.then(|| Forwarding::new(&self.worker));
         loop {
-            let waiting = self.waiting();
+            // A client that only waits for another node's reply is not blocked.
+            let waiting = Waiting::new(self, !matches!(pending.on_hang_up, OnHangUp::Continue));
             let part = tokio::select! {
                 biased;
                 // First, so that the command knows of a hang-up before it sends another request.
@@ -290,7 +292,7 @@ impl Connection {
 
     /// Keeps sending waiting replies, and with `sends_mail` the messages that arrive, until the
     /// client cannot be served any more.
-    async fn until_gone(&mut self, sends_mail: bool) -> Gone {
+    pub(crate) async fn until_gone(&mut self, sends_mail: bool) -> Gone {
         self.until_ended(sends_mail, |connection, _| connection.socket.is_ended()).await
     }
 
@@ -473,7 +475,7 @@ impl Connection {
 
     /// Counts the connection as waiting until the returned value is dropped.
     pub(crate) fn waiting(&self) -> Waiting {
-        Waiting::new(self)
+        Waiting::new(self, true)
     }
 
     fn log_close(&self, reason: &str) {
@@ -490,20 +492,26 @@ impl Connection {
 pub(crate) struct Waiting {
     worker: Rc<Worker>,
     client: Arc<Client>,
+    /// Whether it counts in `blocked_clients`.
+    is_blocked: bool,
 }
 
 impl Waiting {
-    fn new(connection: &Connection) -> Waiting {
+    fn new(connection: &Connection, is_blocked: bool) -> Waiting {
         connection.client().set_waiting(true);
-        connection.metrics().connections_blocked.add(1);
-        Waiting { worker: connection.worker.clone(), client: connection.client().clone() }
+        connection.metrics().connections_blocked.add(u64::from(is_blocked));
+        Waiting {
+            worker: connection.worker.clone(),
+            client: connection.client().clone(),
+            is_blocked,
+        }
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
         self.client.set_waiting(false);
-        self.worker.metrics().connections_blocked.sub(1);
+        self.worker.metrics().connections_blocked.sub(u64::from(self.is_blocked));
     }
 }
 

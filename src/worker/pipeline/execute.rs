@@ -39,6 +39,8 @@ pub(crate) struct Progress {
     pub(crate) rest: Option<Rest>,
     /// Whether it ends a transaction of a kind that may arrive whole.
     pub(crate) may_be_whole: bool,
+    /// Whether it waits for keys of another node.
+    pub(crate) waits_elsewhere: bool,
     /// Whether EXEC executes it.
     pub(crate) is_in_exec: bool,
     /// Whether it or an earlier one is a script.
@@ -135,10 +137,7 @@ impl Batch<'_> {
             Plan::Elsewhere { spec, args, elsewhere } => {
                 return self.go_elsewhere(session, spec, *args, elsewhere);
             }
-            Plan::Refused(refusal) => {
-                self.refuse_plan(session, refusal);
-                return None;
-            }
+            Plan::Refused(refusal) => return self.refuse_plan(session, refusal),
         };
         match self.dispatch.execute(plan, &mut self.worker.client(session), &mut self.answer) {
             Ok(rest) => self.last.rest = rest,
@@ -151,9 +150,15 @@ impl Batch<'_> {
     }
 
     #[cold]
-    fn refuse_plan(&mut self, session: &mut Session, refusal: &Refusal<'_>) {
+    fn refuse_plan(&mut self, session: &mut Session, refusal: &Refusal<'_>) -> Option<Pause> {
         if let Some(spec) = refusal.spec {
             session.client.set_last_command(spec.id);
+        }
+        if refusal.text.starts_with("NOAUTH")
+            && let Some(text) = session.take_login_refusal(&self.worker.shared, self.worker.index)
+        {
+            self.dispatch.reject(refusal.spec, &text, &mut self.answer);
+            return Some(Pause::Close);
         }
         let client = &mut self.worker.client(session);
         if refusal.spec.is_some_and(|spec| spec.id == EXEC) {
@@ -162,6 +167,7 @@ impl Batch<'_> {
         } else {
             self.dispatch.refuse(refusal, client, &mut self.answer);
         }
+        None
     }
 
     /// Executes a command for the session, or about its transaction.
@@ -233,8 +239,8 @@ impl Batch<'_> {
         }
         if nanos > slow_nanos {
             // A blocked command is logged only when it has been served.
-            let blocked = usize::from(matches!(last.rest, Some(Rest::Waits(_))));
-            let plans = &plans[..plans.len() - blocked];
+            let is_blocked = last.waits_elsewhere || matches!(last.rest, Some(Rest::Waits(_)));
+            let plans = &plans[..plans.len() - usize::from(is_blocked)];
             slow::note(worker, session, now, nanos, plans, |i| commands.args(i));
         }
         (dispatch.commit(ended), last)

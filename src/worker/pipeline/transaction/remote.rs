@@ -3,12 +3,13 @@
 //! command waits for its reply, and is then executed again.
 
 use super::Transaction;
+use crate::audit::Via;
 use crate::command::parse::{self, Action, Request};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{RunOp, ScriptOp, SessionOp};
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Time};
-use crate::dispatch::{COLLECTIONS_PROTOCOL, Queue};
+use crate::dispatch::{COLLECTIONS_PROTOCOL, Queue, outcome_of};
 use crate::resp::{Forwarding, Scope, number, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::pipeline::execute::Batch;
@@ -101,14 +102,23 @@ impl Batch<'_> {
             self.refuse(spec, TOO_LONG);
             return None;
         };
+        // A CLIENT CACHING among the commands is executed after them.
+        let anyway = queue.changes_tracking;
+        if has_scripts {
+            tracked::request_reports(&mut self.dispatch, session, anyway);
+        }
         let (mut read, mut others) = (Vec::new(), GroupSet::default());
         for args in queue.commands() {
             if let Ok(Request { spec, .. }) = parse::parse(args, self.dispatch.now, 0) {
                 self.show_forwarded(session, spec, args);
                 others = others.union(&self.dispatch.groups_across_databases(spec, args));
-                // A CLIENT CACHING among the commands is executed after them.
-                let anyway = queue.changes_tracking;
-                read.extend(tracked::note_forwarded(self.worker, session, spec, args, anyway));
+                read.extend(tracked::note_forwarded(
+                    (self.worker, &self.dispatch.caller),
+                    session,
+                    spec,
+                    args,
+                    anyway,
+                ));
             }
         }
         session.note_writes(others.iter());
@@ -168,6 +178,9 @@ impl Batch<'_> {
         session.forget_caching();
         let (queue, reply) = (queue?, asked?.get().cloned().unwrap_or_default());
         let elements = number(&reply, 0, b'*').filter(|(count, _)| *count >= 0);
+        if queue.writes {
+            self.audit_flushes(session, &queue, &reply);
+        }
         let Some((_, from)) = elements.filter(|_| queue.has_session) else {
             self.reply(&reply);
             return None;
@@ -190,6 +203,27 @@ impl Batch<'_> {
             tracked.forget_all();
         }
         pause
+    }
+
+    /// Records the flushes of a queue to which another node has sent this reply.
+    fn audit_flushes(&self, session: &Session, queue: &Queue, reply: &[u8]) {
+        let mut at = match number(reply, 0, b'*') {
+            Some((0.., from)) => Some(from),
+            // An error may leave it open whether the transaction has run.
+            _ if reply.is_empty() || reply.starts_with(b"-") => None,
+            _ => return,
+        };
+        for args in queue.commands().filter(|args| queue.travels(*args)) {
+            let flush = |spec| self.forwarded_flush(session, spec, Via::Transaction);
+            if let Some(flush) = spec::lookup(args.get(0)).and_then(flush) {
+                flush.end(if reply.is_empty() {
+                    LOST
+                } else {
+                    outcome_of(&reply[at.unwrap_or(0)..])
+                });
+            }
+            at = at.map(|at| value_end(reply, at).unwrap_or(at));
+        }
     }
 
     /// Writes an encoded reply of another node.
