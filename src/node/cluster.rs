@@ -16,7 +16,7 @@ use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
 use crate::control::{self, Control, ControlOptions, Published, Store, quic};
-use crate::dispatch::{ClusterView, Entrance, Lease, ViewParts};
+use crate::dispatch::{ClusterView, Entrance, Lease, MEMCACHED_PROTOCOL, ViewParts};
 use crate::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
 use crate::limits;
 use crate::nonblocking::NonBlocking;
@@ -28,9 +28,7 @@ use crate::wal::log::LogState;
 use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
-use cluster::control::{
-    ControlCommand, GroupChange, Position, Settings, TokenHash, USERS_PROTOCOL,
-};
+use cluster::control::{ControlCommand, GroupChange, Position, Settings, TokenHash};
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
@@ -48,7 +46,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// Versions of the protocol between nodes that this program supports.
-pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: USERS_PROTOCOL };
+pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: MEMCACHED_PROTOCOL };
 /// The first protocol in which replicas know the effects Patch and Copy.
 const PATCHES_PROTOCOL: u16 = 4;
 /// Purpose of the secret from which the hash seed is derived.
