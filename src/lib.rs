@@ -44,6 +44,8 @@ pub mod http;
 #[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
+pub mod memcached;
+#[doc(hidden)]
 pub mod messages;
 #[doc(hidden)]
 pub mod metrics;

@@ -13,6 +13,7 @@ pub mod files;
 mod forward;
 mod listeners;
 pub mod log;
+pub mod memcached;
 mod messages;
 pub mod migrate;
 pub mod operators;

@@ -35,6 +35,7 @@ pub(super) fn open(
         forwards: true,
         numbering: Numbering::default(),
         is_sentinel: false,
+        is_memcached: false,
         is_open: false,
     };
     *entrances = entrances.iter().cloned().chain([own]).collect();

@@ -74,13 +74,17 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
             continue;
         };
         addresses.push(address);
-        announced.push(listener.registered(address.port()));
+        // Memcached clients are never redirected, and no Redis client may be sent there.
+        if !listener.memcached {
+            announced.push(listener.registered(address.port()));
+        }
         transports.push(Transport { proxy: listener.proxy, tls: listener.tls });
         entrances.push(Entrance {
             name: listener.registered_name(),
             forwards: listener.forward,
             numbering: listener.service.numbering(),
             is_sentinel,
+            is_memcached: listener.memcached,
             is_open: is_sentinel && !config.sentinel.require_auth,
         });
     }

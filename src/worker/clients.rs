@@ -4,6 +4,7 @@
 
 use super::connection::mail::Mail;
 use super::login::Login;
+use super::pipeline::memcached::Translation;
 use super::pipeline::transaction::Transaction;
 use super::scheduler::connections::Bell;
 use super::session::Pending;
@@ -72,6 +73,8 @@ pub struct Client {
     pub(super) pending: Mutex<Option<Box<Pending>>>,
     /// Blocked clients that its last command has woken. Stored here for the same reason.
     pub(super) wakeup: Mutex<Option<Wakeup>>,
+    /// Its state as a memcached client, if it is one. Only its worker locks it.
+    pub(super) translation: Mutex<Option<Box<Translation>>>,
     /// Groups that the connection wrote to and that no WAIT has confirmed yet, one bit for each.
     /// Stored here for the same reason, and only written by its worker.
     pub(super) wrote: OnceLock<Box<[AtomicU64; GroupSet::WORDS]>>,
@@ -198,6 +201,7 @@ impl Client {
             subscriber: Mutex::default(),
             pending: Mutex::default(),
             wakeup: Mutex::default(),
+            translation: Mutex::default(),
             wrote: OnceLock::new(),
             wrote_nanos: AtomicU64::new(0),
         }

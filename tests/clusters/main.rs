@@ -37,6 +37,9 @@ mod functions;
 mod held_shards;
 mod job_queues;
 mod large_groups;
+mod memcached;
+#[path = "../support/memcached.rs"]
+mod memcached_client;
 mod messages;
 mod migrate;
 mod one_node;

@@ -36,6 +36,9 @@ mod full_node;
 mod import;
 mod introspection;
 mod limits;
+mod memcached;
+#[path = "../support/memcached.rs"]
+mod memcached_client;
 mod messages;
 #[path = "../support/mount.rs"]
 mod mount;
