@@ -94,6 +94,10 @@ pub(super) fn ready(
     if let Some(api) = apis.first() {
         rows.insert(2, (format!("curl {api}/v1/keys/hello"), "the REST API, on any node"));
     }
+    if first.memcached != 0 {
+        let get = format!("echo get hello | nc -q1 127.0.0.1 {}", first.memcached);
+        rows.insert(rows.len() - 2, (get, "a memcached client, on any node"));
+    }
     // Each item has two replicas, as long as there are two nodes.
     if ids.len() > 2 {
         let remove = format!("crabcache cluster remove {last}{at}");
