@@ -2,6 +2,7 @@
 # docker-compose 1.29; .env beside it names the project.
 #   docker/build.sh && docker compose -f docker/compose.yaml up -d
 #   redis-cli -c -p 17001      from this machine, by the outer listeners
+#   curl localhost:18001/v1/keys/hello      the REST API; crab1:8000 for containers
 #   redis-cli -p 17201         the same for clients that know no cluster
 #   redis-cli -p 17401         a standalone Redis, for job queues; 17501 is its Sentinel port
 #   nc localhost 17701         memcached's protocols
@@ -27,6 +28,8 @@ x-settings: &settings
   CRABCACHE_SERVER__PROTECTED: "false"
   CRABCACHE_SERVER__SENTINEL_PORT: "26379"
   CRABCACHE_HTTP__BIND: 0.0.0.0
+  CRABCACHE_API__BIND: 0.0.0.0
+  CRABCACHE_API__PORT: "8000"
   CRABCACHE_MEMORY__MAX_MEMORY: 192MiB
   CRABCACHE_DATA__DIR: /data
   CRABCACHE_WAL__POLICY: async
@@ -57,6 +60,7 @@ services:
       - "127.0.0.1:17501:17501"
       - "127.0.0.1:17701:11211"
       - "127.0.0.1:19090:9090"
+      - "127.0.0.1:18001:8000"
     volumes: ["pki:/pki:ro", "crab1:/data"]
     environment:
       <<: *settings
@@ -84,6 +88,7 @@ services:
       - "127.0.0.1:17502:17502"
       - "127.0.0.1:17702:11211"
       - "127.0.0.1:19091:9090"
+      - "127.0.0.1:18002:8000"
     volumes: ["pki:/pki:ro", "crab2:/data"]
     environment:
       <<: *settings
@@ -111,6 +116,7 @@ services:
       - "127.0.0.1:17503:17503"
       - "127.0.0.1:17703:11211"
       - "127.0.0.1:19092:9090"
+      - "127.0.0.1:18003:8000"
     volumes: ["pki:/pki:ro", "crab3:/data"]
     environment:
       <<: *settings
@@ -139,6 +145,7 @@ services:
       - "127.0.0.1:17504:17504"
       - "127.0.0.1:17704:11211"
       - "127.0.0.1:19093:9090"
+      - "127.0.0.1:18004:8000"
     volumes: ["pki:/pki:ro", "crab4:/data"]
     environment:
       <<: *settings

@@ -50,6 +50,9 @@ mod parts;
 mod ports;
 #[path = "../support/replies.rs"]
 mod replies;
+#[path = "../support/rest.rs"]
+mod rest;
+mod rest_api;
 mod sentinel;
 mod standalone;
 mod standalone_reports;

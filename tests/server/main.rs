@@ -56,6 +56,10 @@ mod redis;
 #[path = "../support/replies.rs"]
 mod replies;
 mod reply_bounds;
+#[path = "../support/rest.rs"]
+mod rest;
+mod rest_access;
+mod rest_api;
 #[cfg(feature = "scripts")]
 mod script_memory;
 #[cfg(feature = "scripts")]
