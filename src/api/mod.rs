@@ -17,6 +17,7 @@ mod link;
 mod listen;
 mod openapi;
 mod operation;
+mod operators;
 mod problem;
 mod reply;
 mod request;

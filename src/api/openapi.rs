@@ -29,12 +29,14 @@ fn build() -> Value {
     for endpoint in ENDPOINTS {
         paths[endpoint.path][endpoint.method.to_lowercase()] = operation(endpoint);
     }
+    super::operators::describe(&mut paths);
     json!({
         "openapi": "3.1.0",
         "info": {
             "title": "CrabCache",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Operations with the tag `application` are served on `api.port`.",
+            "description": "Operations with the tag `application` are served on `api.port`, and \
+                those with the tag `operator` on `http.port`.",
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },
         // A node without passwords needs no credentials.
@@ -44,7 +46,7 @@ fn build() -> Value {
     })
 }
 
-fn reference(kind: &str, name: &str) -> Value {
+pub(super) fn reference(kind: &str, name: &str) -> Value {
     json!({ "$ref": format!("#/components/{kind}/{name}") })
 }
 

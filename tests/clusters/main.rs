@@ -45,6 +45,7 @@ mod migrate;
 mod one_node;
 mod one_node_clients;
 mod one_node_forward;
+mod operator_api;
 mod parts;
 #[path = "../support/ports.rs"]
 mod ports;
