@@ -1,6 +1,6 @@
 //! `/v1/batch`: operations on several keys in one request.
 
-use super::json::{self, List, Object, Ttl, Word};
+use super::json::{self, Integer, List, Object, Ttl, Word};
 use super::operation::{Operation, Outcome, digest};
 use super::problem::Problem;
 use super::reply::Commands;
@@ -22,7 +22,7 @@ struct Entry {
     #[serde(default, deserialize_with = "json::present")]
     ttl: Option<Option<Ttl>>,
     #[serde(default, deserialize_with = "json::present")]
-    by: Option<i64>,
+    by: Option<Integer>,
 }
 
 const OPERATIONS: &str = "expected `op` get or delete; put with `value` and optionally `ttl`; \
@@ -40,7 +40,7 @@ fn parse(body: &[u8]) -> Result<Vec<(Vec<u8>, Operation)>, Problem> {
             }
             ("expire", None, Some(ttl), None) => Operation::Expire(ttl),
             ("increment", None, ttl, by) => {
-                Operation::Increment { by: by.unwrap_or(1), ttl: ttl.flatten() }
+                Operation::Increment { by: by.map_or(1, |by| by.0), ttl: ttl.flatten() }
             }
             _ => return Err(Problem::invalid(format!("operation at index {index}: {OPERATIONS}"))),
         };

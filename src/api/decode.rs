@@ -76,7 +76,8 @@ pub fn tags(header: &[u8]) -> Option<Tags> {
         return Some(Tags::Any);
     }
     let mut digests = Vec::new();
-    for (index, tag) in header.split(|byte| *byte == b',').map(<[u8]>::trim_ascii).enumerate() {
+    let elements = header.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
+    for (index, tag) in elements.filter(|tag| !tag.is_empty()).enumerate() {
         let tag = tag.strip_prefix(b"W/").unwrap_or(tag);
         let tag = tag.strip_prefix(b"\"")?.strip_suffix(b"\"").filter(|_| index < ETAGS_MAX)?;
         let digest = <[u8; 16]>::try_from(tag.strip_suffix(GZIP_SUFFIX.as_bytes()).unwrap_or(tag));
@@ -144,7 +145,8 @@ mod tests {
         assert_eq!([credentials(b"Basic YW5h"), credentials(b"Digest x")], [None, None]);
         let digests = Tags::Digests(vec![*b"0123456789abcdef"]);
         assert_eq!(tags(br#""other", W/"0123456789abcdef-gzip""#), Some(digests));
-        assert_eq!([tags(b"0123456789abcdef"), tags(b"\""), tags(b"")], [None, None, None]);
+        assert_eq!([tags(b"0123456789abcdef"), tags(b"\"")], [None, None]);
+        assert_eq!(tags(b""), Some(Tags::Digests(Vec::new())));
         assert!(accepts_gzip(b"br, GZIP;q=0.5") && !accepts_gzip(b"gzip; q=0, br"));
         assert!(is_local_host(b"[::1]:8000") && !is_local_host(b"127.0.0.1.site.example:8000"));
     }

@@ -84,6 +84,20 @@ impl<'de> Deserialize<'de> for Ttl {
     }
 }
 
+/// An integer, which JSON may also write as `2.0`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Integer(pub(super) i64);
+
+impl<'de> Deserialize<'de> for Integer {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Integer, D::Error> {
+        let number = serde_json::Number::deserialize(input)?;
+        // A larger float may have been rounded.
+        let is_exact = |float: &f64| float.fract() == 0.0 && float.abs() < (1_u64 << 53) as f64;
+        let integer = number.as_i64().or(number.as_f64().filter(is_exact).map(|it| it as i64));
+        integer.map(Integer).ok_or_else(|| de::Error::custom("expected a 64-bit integer"))
+    }
+}
+
 /// For an optional member: tells one that is absent from one that is `null`.
 pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     input: D,

@@ -1,7 +1,7 @@
 //! The endpoints for one key: values, TTLs and counters.
 
 use super::decode::{self, GZIP_SUFFIX, Tags};
-use super::json::{self, INVALID_TTL, Object, Ttl};
+use super::json::{self, INVALID_TTL, Integer, Object, Ttl};
 use super::operation::{Condition, Operation, Outcome, condition_failed, digest};
 use super::problem::Problem;
 use super::reply::Commands;
@@ -116,7 +116,7 @@ pub(super) async fn delete(request: &mut Request) -> Result<Response, Problem> {
 #[serde(deny_unknown_fields)]
 struct Increment {
     #[serde(default, deserialize_with = "json::present")]
-    by: Option<i64>,
+    by: Option<Integer>,
     ttl: Option<Ttl>,
 }
 
@@ -125,13 +125,13 @@ pub(super) async fn increment(request: &mut Request) -> Result<Response, Problem
     let body = request.body(SMALL_JSON_BYTES_MAX).await?;
     let Object(Increment { by, ttl }) =
         if body.is_empty() { Object(Increment::default()) } else { json::parse(&body)? };
-    perform(request, &Operation::Increment { by: by.unwrap_or(1), ttl }).await.map(respond)
+    perform(request, &Operation::Increment { by: by.map_or(1, |by| by.0), ttl }).await.map(respond)
 }
 
 async fn perform(request: &mut Request, operation: &Operation) -> Result<Outcome, Problem> {
     let (user, mut commands) = (request.log_in().await?, Commands::default());
     operation.encode(&request.parameter, Some(&user), &mut commands);
-    let replies = request.execute_within(&commands, VALUE_BYTES_MAX_RELAXED + READ_BYTES_MIN);
+    let replies = request.execute_up_to(&commands, VALUE_BYTES_MAX_RELAXED + READ_BYTES_MIN);
     let outcome = operation.outcome(replies.await?);
     if outcome.is_err() && operation.has_transaction() {
         request.disconnect();

@@ -92,7 +92,7 @@ impl Link {
 
 /// Why the worker has not accepted a new connection, if its first reply says so.
 fn refusal(replies: &Replies) -> Option<Problem> {
-    let starts: [&[u8]; 2] = [b"-DENIED ", b"-ERR max number of clients"];
+    let starts: [&[u8]; 2] = [b"-DENIED ", b"-ERR max number of "];
     let is_refusal = starts.iter().any(|start| replies.0.starts_with(start));
     is_refusal.then(|| replies.clone().next_ok().err())?
 }

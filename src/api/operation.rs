@@ -111,19 +111,16 @@ impl Operation {
             Operation::Delete(Some(Tags::Digests(digests))) => {
                 digests.iter().for_each(|digest| out.push(&[b"DELEX", key, b"IFDEQ", digest]));
             }
-            Operation::Increment { by, ttl } => {
-                // Otherwise the key could expire between the two commands, and lose its TTL.
-                let is_atomic = ttl.is_some() && TRANSACTION.into_iter().all(may_run);
-                if is_atomic {
-                    out.push(&[b"MULTI"]);
-                }
-                if let Some(ttl) = ttl {
-                    out.push(&[b"SET", key, b"0", b"NX", b"PX", ms.format(ttl.0).as_bytes()]);
-                }
+            Operation::Increment { by, ttl: None } => {
                 out.push(&[b"INCRBY", key, number.format(*by).as_bytes()]);
-                if is_atomic {
-                    out.push(&[b"EXEC"]);
-                }
+            }
+            // If MULTI were denied, the commands behind it would run on their own.
+            Operation::Increment { .. } if !TRANSACTION.into_iter().all(may_run) => {}
+            Operation::Increment { by, ttl: Some(ttl) } => {
+                out.push(&[b"MULTI"]);
+                out.push(&[b"SET", key, b"0", b"NX", b"PX", ms.format(ttl.0).as_bytes()]);
+                out.push(&[b"INCRBY", key, number.format(*by).as_bytes()]);
+                out.push(&[b"EXEC"]);
             }
         }
         out.count - before
@@ -161,6 +158,9 @@ impl Operation {
                 let is_deleted = any_succeeded(replies).map_err(as_conflict)?;
                 is_deleted.then_some(Outcome::Done).ok_or_else(condition_failed)
             }
+            Operation::Increment { .. } if replies.0.is_empty() => Err(Problem::of_reply(
+                "NOPERM a counter with a ttl needs the commands MULTI and EXEC: allow +multi +exec",
+            )),
             Operation::Increment { .. } => counter(replies).map_err(as_conflict),
         }
     }

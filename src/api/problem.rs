@@ -57,6 +57,7 @@ impl Problem {
             "UNCERTAIN" => StatusCode::GATEWAY_TIMEOUT,
             "OOM" => StatusCode::INSUFFICIENT_STORAGE,
             "ERR" if detail.starts_with("max number of clients") => StatusCode::SERVICE_UNAVAILABLE,
+            "ERR" if detail.starts_with("max number of conn") => StatusCode::TOO_MANY_REQUESTS,
             "ERR" if detail.starts_with("too many failed AUTH") => StatusCode::TOO_MANY_REQUESTS,
             _ => StatusCode::BAD_REQUEST,
         };

@@ -113,11 +113,11 @@ impl Request {
     /// Executes commands as the request's user, in the database that `db` names. They must leave
     /// the connection as it was, or [`Request::disconnect`] must follow.
     pub(super) async fn execute(&mut self, commands: &Commands) -> Result<Replies, Problem> {
-        self.execute_within(commands, JSON_REPLY_BYTES_MAX).await
+        self.execute_up_to(commands, JSON_REPLY_BYTES_MAX).await
     }
 
     /// Like [`Request::execute`], with another limit on the bytes of the replies.
-    pub(super) async fn execute_within(
+    pub(super) async fn execute_up_to(
         &mut self,
         commands: &Commands,
         bytes_max: usize,

@@ -54,6 +54,7 @@ pub struct Client {
     prefers_forwarding: AtomicBool,
     closes_in_outage: AtomicBool,
     proxied: AtomicBool,
+    stateless: AtomicBool,
     /// Counts the connection for its address, until it closes.
     permit: Mutex<Option<AddressPermit>>,
     certificate_names: OnceLock<Box<[String]>>,
@@ -191,6 +192,7 @@ impl Client {
             prefers_forwarding: AtomicBool::new(false),
             closes_in_outage: AtomicBool::new(false),
             proxied: AtomicBool::new(false),
+            stateless: AtomicBool::new(false),
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
             database: AtomicU8::new(0),
@@ -236,6 +238,7 @@ impl Client {
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
+    flag!(is_stateless, set_stateless, stateless, "it carries unrelated HTTP requests");
     flag!(is_sentinel, set_sentinel, sentinel, "its listener is a Sentinel port");
     flag!(always_forwards, set_always_forwards, always_forwards, "its listener always forwards");
     flag!(

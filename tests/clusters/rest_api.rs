@@ -8,7 +8,7 @@ use serde_json::json;
 fn every_node_of_the_demo_serves_every_key() {
     let dir = tempfile::tempdir().expect("a directory");
     let demo = Demo::start(dir.path());
-    let mut nodes = [1, 2, 3].map(|node| Http::connect(demo.base + 600 + node));
+    let mut nodes = [1, 2, 3].map(|node| Http::connect(demo.base + 800 + node));
     for query in ["", "?db=5"] {
         for (count, http) in (1..).zip(&mut nodes) {
             let entry = |key| json!({ "op": "increment", "key": key, "ttl": "1h" });

@@ -23,7 +23,8 @@ fn each_request_has_its_own_user() {
     assert_eq!(http.status("GET /v1/keys/other", &["Authorization: Bearer wrong"], ""), 401);
     assert_eq!(http.status("PUT /v1/keys/app:a", &[APP], "1"), 204);
     assert_eq!(http.status("GET /v1/keys/app:a", &[APP], ""), 200);
-    assert_eq!(http.status("POST /v1/counters/app:n", &[APP], r#"{"ttl":"1h"}"#), 200);
+    assert_eq!(http.status("POST /v1/counters/app:n", &[APP], r#"{"ttl":"1h"}"#), 403);
+    assert_eq!(http.call("POST /v1/counters/app:n", &[APP], "").json()["value"], 1);
     let mut admin = Http::connect(port);
     let log = admin.command(&[TOKEN], &["ACL", "LOG"]).json();
     assert_eq!(log["result"].as_array().map(Vec::len), Some(1), "only the wrong token: {log}");
@@ -34,6 +35,18 @@ fn each_request_has_its_own_user() {
     assert_eq!(http.call("GET /v1/keys/app:a", &[APP], "").body, b"1");
     assert_eq!(admin.command(&[TOKEN], &["ACL", "SETUSER", "app", "<secret"]).status, 200);
     assert_eq!(http.status("GET /v1/keys/app:a", &[APP], ""), 401);
+}
+
+#[test]
+fn limits_of_a_user_apply() {
+    let (_node, port) = start(&[&format!("{USER} rate:2/s connections:1"), "guard.wait=0s"]);
+    let mut http = Http::connect(port);
+    assert_eq!(http.status("GET /v1/keys/app:a", &[APP], ""), 404);
+    assert_eq!(Http::connect(port).status("GET /v1/keys/app:a", &[APP], ""), 429);
+    let mut responses = (0..1000).map(|_| http.call("GET /v1/keys/app:a", &[APP], ""));
+    let throttled = responses.find(|response| response.status == 429).expect("a refusal");
+    assert_eq!(throttled.json()["code"], "THROTTLED");
+    assert_eq!(throttled.header("retry-after"), Some("1"));
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn a_counter_gets_its_ttl_on_creation_only() {
         let read = http.call("GET /v1/keys/n", &[], "");
         read.header("crab-ttl-ms").map(|ms| ms.parse::<u64>().expect("a number"))
     };
-    for (body, value) in [(r#"{"ttl":"1h"}"#, 1), (r#"{"by":-3,"ttl":"9d"}"#, -2), ("", -1)] {
+    for (body, value) in [(r#"{"ttl":"1h"}"#, 1), (r#"{"by":-3.0,"ttl":"9d"}"#, -2), ("", -1)] {
         assert_eq!(http.call("POST /v1/counters/n", &[], body).json(), json!({ "value": value }));
         assert!(ttl(&mut http).is_some_and(|ms| ms <= 3_600_000));
     }

@@ -117,6 +117,7 @@ pub(crate) fn enter(worker: &Rc<Worker>, arrival: Arrival) {
     let Some(entry) = register(worker, &arrival) else {
         return turn_away(worker, arrival, FULL);
     };
+    entry.client().set_stateless(arrival.local.is_some());
     let Arrival { tcp, tls, entrance, transport, permit, certificate_names, .. } = arrival;
     entry.set_origin(permit, transport.proxy, certificate_names);
     let socket = ClientSocket::new(tcp, tls);
