@@ -23,6 +23,7 @@ pub mod rates;
 mod replication;
 mod room;
 mod scripts;
+pub mod streams;
 pub mod sync;
 pub mod waiters;
 

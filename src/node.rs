@@ -25,6 +25,7 @@ mod returned;
 mod shares;
 mod signals;
 mod storage;
+mod streams;
 mod vote;
 
 use crate::acl::Acl;
@@ -160,6 +161,7 @@ pub fn run_with(
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
+    streams::start(&runtime, &shared, membership.is_some());
     runtime.spawn(note_numbers(server.clone()));
     runtime.spawn(server.clone().announce_masters());
     runtime.spawn(server.clone().maintain_users());
@@ -388,6 +390,7 @@ fn share(config: &Config, workers: usize, ports: Ports, hash_seed: u64, acl: Acl
         handshakes: Handshakes::new(ports.transports),
         certificates: Arc::new(ports.certificates),
         guard: Arc::new(Guard::new(&config.guard)),
+        streams: streams::new(),
         others: Others::default(),
     }
 }

@@ -12,6 +12,7 @@ use super::messages::{MESSAGES_CALL, Post, SUBSCRIBERS_CALL, TRACK_CALL};
 use super::neighbours::{self, BOARD_CALL, Neighbourhood};
 use super::relay::RELAY_CALL;
 use super::returned::{self, Returned};
+use super::streams::{self, STREAMS_CALL};
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
@@ -287,6 +288,7 @@ fn calls(
         FEED_CALL => post.feeds.answer(from, body),
         TRACK_CALL => post.track(from, body),
         RELAY_CALL => post.relay(from, body),
+        STREAMS_CALL => streams::answer(shared.clone(), from, body),
         VIEW_CALL => handovers::answer(shared.clone(), body),
         BOARD_CALL => board.answer(body),
         FUNCTIONS_CALL => functions.answer(body),
@@ -525,6 +527,7 @@ impl Glue {
             entrances,
             announce_replicas: self.announce_replicas,
         }))));
+        streams::follow_view(&self.shared);
         self.told_index.set(published.applied_index);
         self.look_at_copies(published);
     }
