@@ -108,8 +108,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "api",
         &[
-            "acl", "http", "worker", "guard", "security", "config", "resp", "command", "clock",
-            "spare", "limits",
+            "acl", "messages", "http", "worker", "guard", "security", "config", "resp", "command",
+            "clock", "spare", "limits",
         ],
     ),
     (

@@ -3,7 +3,7 @@
 use super::problem::Problem;
 use super::request::Request;
 use super::response::Response;
-use super::{batch, commands, keys, openapi};
+use super::{batch, commands, events, keys, openapi};
 use futures_util::future::BoxFuture;
 
 /// Serves a request.
@@ -54,6 +54,20 @@ const COMMAND: Endpoint = Endpoint {
     body: Some("Command"),
     responses: &[(200, "Result")],
     handler: |request| Box::pin(commands::single(request)),
+};
+
+/// Its handler logs the client in unless that has a ticket.
+const STREAM: Endpoint = Endpoint {
+    name: "stream_channel",
+    method: "GET",
+    path: "/v1/channels/{name}/events",
+    summary: "Receive the messages of a channel as server-sent events",
+    needs_login: false,
+    query: &["last", "ticket"],
+    headers: &["Last-Event-ID"],
+    body: None,
+    responses: &[(200, "Events")],
+    handler: |request| Box::pin(events::stream_one(request)),
 };
 
 pub(super) static ENDPOINTS: &[Endpoint] = &[
@@ -137,6 +151,39 @@ pub(super) static ENDPOINTS: &[Endpoint] = &[
         responses: &[(200, "Results")],
         handler: |request| Box::pin(commands::transaction(request)),
         ..COMMAND
+    },
+    Endpoint {
+        name: "publish",
+        method: "POST",
+        path: "/v1/channels/{name}",
+        summary: "Publish a message",
+        needs_login: true,
+        query: &[],
+        headers: &[],
+        body: Some("Message"),
+        responses: &[(202, "Published")],
+        handler: |request| Box::pin(events::publish(request)),
+    },
+    STREAM,
+    Endpoint {
+        name: "stream_channels",
+        path: "/v1/events",
+        summary: "Receive the messages of several channels as server-sent events",
+        query: &["channel", "last", "ticket"],
+        handler: |request| Box::pin(events::stream_many(request)),
+        ..STREAM
+    },
+    Endpoint {
+        name: "issue_ticket",
+        method: "POST",
+        path: "/v1/tickets",
+        summary: "Request a ticket that opens one stream without credentials",
+        needs_login: true,
+        query: &[],
+        headers: &[],
+        body: Some("Ticket"),
+        responses: &[(201, "Ticket")],
+        handler: |request| Box::pin(events::issue_ticket(request)),
     },
     Endpoint {
         name: "openapi",

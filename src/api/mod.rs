@@ -10,6 +10,7 @@ mod buffers;
 mod commands;
 pub mod decode;
 mod endpoints;
+mod events;
 mod headers;
 mod json;
 mod keys;

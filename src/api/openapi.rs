@@ -71,7 +71,7 @@ fn operation(endpoint: &Endpoint) -> Value {
     if let Some(body) = endpoint.body {
         operation["requestBody"] = reference("requestBodies", body);
     }
-    if !endpoint.needs_login {
+    if !endpoint.needs_login && !endpoint.query.contains(&"ticket") {
         operation["security"] = json!([]);
     }
     operation

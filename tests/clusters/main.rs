@@ -27,6 +27,8 @@ mod demo;
 mod demo_tls;
 #[path = "../support/demo_world.rs"]
 mod demo_world;
+#[path = "../support/event_streams.rs"]
+mod event_streams;
 mod forward;
 mod forward_replies;
 mod forward_scripts;
@@ -55,6 +57,7 @@ mod replies;
 mod rest;
 mod rest_api;
 mod sentinel;
+mod server_sent_events;
 mod standalone;
 mod standalone_reports;
 mod tls;

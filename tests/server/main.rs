@@ -28,6 +28,8 @@ mod database_memory;
 mod database_scenarios;
 mod databases;
 mod elastic;
+#[path = "../support/event_streams.rs"]
+mod event_streams;
 mod events;
 mod faults;
 mod final_save;
@@ -66,6 +68,7 @@ mod script_memory;
 mod script_transactions;
 #[cfg(feature = "scripts")]
 mod scripts;
+mod server_sent_events;
 mod signals;
 mod stopping;
 mod stored_databases;
