@@ -103,7 +103,8 @@ impl Request {
         }
     }
 
-    fn database(&self) -> Result<u8, Problem> {
+    /// The database that `db` names.
+    pub(super) fn database(&self) -> Result<u8, Problem> {
         let Some(text) = self.query_value("db")? else { return Ok(0) };
         let number = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
         let number = number.filter(|number| Database::new(*number).is_some());

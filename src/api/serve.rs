@@ -94,6 +94,7 @@ async fn handle(
         let known = endpoint.query;
         return Err(Problem::invalid(format!("unknown parameter {name:?}: expected {known:?}")));
     }
+    request.database()?;
     // Ignoring a condition would turn a guarded write into an unguarded one.
     for name in ["If-Match", "If-None-Match"] {
         let is_ignored = || endpoint.method != "GET" && !endpoint.headers.contains(&name);
