@@ -261,7 +261,7 @@ fn clients_token(target: &Target) -> Result<Option<Secret>, CallError> {
     Ok(Some(Secret::new(random.expose())))
 }
 
-/// The target's settings of section `guard` that differ from the defaults. Its audit file is its own.
+/// The target's settings of section `guard` that are not the defaults, except its audit file.
 fn guard_settings(target: &Target) -> Result<Vec<(&'static str, String)>, CallError> {
     let (mut settings, defaults) = (Vec::new(), Config::default());
     for key in KEYS.iter().filter(|key| key.name != "guard.audit_file") {
