@@ -1,21 +1,19 @@
 //! TLS for clients: loads the files of section `tls`, and replaces the configuration when they
 //! change. Connections keep the one with which they began.
 
+use super::pem::{PemFile, invalid};
 use super::token::digest;
-use super::{SecurityError, files, x509};
+use super::{SecurityError, x509};
 use crate::clock;
 use crate::config::{CertificateUsers, ClientCertificates, Tls};
 use arc_swap::ArcSwap;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::SingleCertAndKey;
 use rustls::{CipherSuite, RootCertStore, ServerConfig};
-use std::path::Path;
 use std::sync::Arc;
-use zeroize::Zeroizing;
 
 /// The TLS configuration of the ports for clients.
 #[derive(Debug)]
@@ -38,10 +36,10 @@ struct Loaded {
 
 /// The contents of the files.
 struct Texts {
-    cert: String,
-    key: Zeroizing<String>,
-    /// Empty if clients are not asked for certificates.
-    ca: String,
+    cert: PemFile,
+    key: PemFile,
+    /// `None` if clients are not asked for certificates.
+    ca: Option<PemFile>,
 }
 
 impl ClientTls {
@@ -103,29 +101,30 @@ impl Texts {
     fn read(settings: &Tls) -> Result<Texts, SecurityError> {
         let verifies = settings.clients != ClientCertificates::None;
         Ok(Texts {
-            cert: files::read(&settings.cert)?,
-            key: Zeroizing::new(files::read(&settings.key)?),
-            ca: if verifies { files::read(&settings.ca)? } else { String::new() },
+            cert: PemFile::read(&settings.cert)?,
+            key: PemFile::read(&settings.key)?,
+            ca: verifies.then(|| PemFile::read(&settings.ca)).transpose()?,
         })
     }
 
     fn digest(&self) -> [u8; 32] {
-        digest(&[self.cert.as_bytes(), &[0], self.key.as_bytes(), &[0], self.ca.as_bytes()])
+        let ca = self.ca.as_ref().map_or("", PemFile::text);
+        digest(&[self.cert.text(), "\0", self.key.text(), "\0", ca].map(str::as_bytes))
     }
 }
 
 impl Loaded {
     fn new(settings: &Tls, texts: &Texts) -> Result<Loaded, SecurityError> {
         let provider = Arc::new(provider());
-        let chain = certificates(&settings.cert, &texts.cert)?;
+        let chain = texts.cert.certificates()?;
         let validity = x509::validity(&chain[0]);
         let validity = validity.ok_or_else(|| invalid(&settings.cert, "invalid certificate"))?;
         if validity.not_after < now_seconds() {
             return Err(invalid(&settings.cert, "the certificate has expired"));
         }
         let expiry = x509::first_expiry(&chain).unwrap_or(validity.not_after);
-        let key = Arc::new(certified_key(settings, chain, &texts.key, &provider)?);
-        let (verifier, ca_expiry) = verifier(settings, &texts.ca, &provider)?;
+        let key = Arc::new(texts.cert.with_key(&texts.key, &provider)?);
+        let (verifier, ca_expiry) = verifier(settings, texts.ca.as_ref(), &provider)?;
         let config = |verifier| {
             let mut config = ServerConfig::builder_with_provider(provider.clone())
                 .with_safe_default_protocol_versions()
@@ -161,58 +160,14 @@ fn provider() -> CryptoProvider {
     provider
 }
 
-/// The certificates in a file; at least one.
-fn certificates(path: &Path, pem: &str) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
-    match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(invalid(path, "no certificate in PEM format (BEGIN CERTIFICATE) found")),
-        Err(_) => Err(invalid(path, "a PEM section is incomplete or damaged")),
-    }
-}
-
-fn certified_key(
-    settings: &Tls,
-    chain: Vec<CertificateDer<'static>>,
-    pem: &str,
-    provider: &CryptoProvider,
-) -> Result<CertifiedKey, SecurityError> {
-    // The parser's own error could quote the key.
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| {
-        let reason = match pem.contains("ENCRYPTED") {
-            true => "the private key is encrypted; remove the passphrase with `openssl pkey`",
-            false => "no private key in PEM format (BEGIN PRIVATE KEY) found",
-        };
-        invalid(&settings.key, reason)
-    })?;
-    let key = provider.key_provider.load_private_key(key).map_err(|_| {
-        let reason = "unsupported private key; use ECDSA P-256 or P-384, Ed25519, or RSA with \
-            2048 to 4096 bits";
-        invalid(&settings.key, reason)
-    })?;
-    let certified = CertifiedKey::new(chain, key);
-    match certified.keys_match() {
-        Ok(()) => Ok(certified),
-        Err(rustls::Error::InconsistentKeys(_)) => {
-            let cert = settings.cert.display();
-            let reason = format!("the private key does not match the first certificate in {cert}");
-            Err(invalid(&settings.key, reason))
-        }
-        Err(error) => {
-            Err(invalid(&settings.cert, format!("not a valid X.509 v3 certificate ({error})")))
-        }
-    }
-}
-
 /// The verifier of client certificates, and when its first authority expires.
 fn verifier(
     settings: &Tls,
-    pem: &str,
+    ca: Option<&PemFile>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<(Arc<dyn ClientCertVerifier>, Option<u64>), SecurityError> {
-    if settings.clients == ClientCertificates::None {
-        return Ok((WebPkiClientVerifier::no_client_auth(), None));
-    }
-    let authorities = certificates(&settings.ca, pem)?;
+    let Some(ca) = ca else { return Ok((WebPkiClientVerifier::no_client_auth(), None)) };
+    let authorities = ca.certificates()?;
     let expiry = x509::first_expiry(&authorities);
     let mut roots = RootCertStore::empty();
     for (number, authority) in (1..).zip(authorities) {
@@ -228,8 +183,4 @@ fn verifier(
 
 fn now_seconds() -> u64 {
     clock::now().0 / 1000
-}
-
-fn invalid(path: &Path, reason: impl std::fmt::Display) -> SecurityError {
-    SecurityError::File { path: path.to_owned(), reason: reason.to_string() }
 }

@@ -4,7 +4,7 @@
 use super::name::renewed_fingerprint;
 use super::tls::Credentials;
 use super::token::digest;
-use super::{ClusterId, NodeName, SecurityError, files, tls, x509};
+use super::{ClusterId, NodeName, PemFile, SecurityError, tls, x509};
 use crate::clock;
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
@@ -13,7 +13,6 @@ use rustls::sign::CertifiedKey;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use zeroize::Zeroizing;
 
 /// A node's certificate and private key, and its cluster's authority. The key is never shown.
 pub struct Identity {
@@ -42,9 +41,10 @@ impl Identity {
     /// # Errors
     /// Which file is wrong, and how.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Identity, SecurityError> {
-        let (ca_pem, cert_pem) = (files::read(ca)?, files::read(cert)?);
-        let key_pem = Zeroizing::new(files::read(key)?);
-        Identity::from_pem(&ca_pem, &cert_pem, &key_pem).map_err(|error| {
+        let authorities = PemFile::read(ca)?.certificates()?;
+        let chain = PemFile::read(cert)?.certificates()?;
+        let key = PemFile::read(key)?.private_key()?;
+        Identity::from_der(authorities, chain, key).map_err(|error| {
             let reason = error.to_string();
             SecurityError::File { path: cert.to_owned(), reason }
         })
@@ -88,11 +88,19 @@ impl Identity {
     /// What does not fit.
     pub fn from_pem(ca: &str, cert: &str, key: &str) -> Result<Identity, SecurityError> {
         let chain = certificates(cert)?;
-        let name = NodeName::of_certificate(chain.first().ok_or(SecurityError::NoCertificate)?)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
             SecurityError::Untrusted("the key file is not a valid private key".into())
         })?;
-        let authorities = certificates(ca)?;
+        Identity::from_der(certificates(ca)?, chain, key)
+    }
+
+    /// Both lists have at least one certificate.
+    fn from_der(
+        authorities: Vec<CertificateDer<'static>>,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Identity, SecurityError> {
+        let name = NodeName::of_certificate(&chain[0])?;
         let authority = digest(&[&authorities[0]]);
         let certified = CertifiedKey::from_der(chain, key.clone_key(), &tls::provider())
             .map_err(|_| SecurityError::OtherKey)?;

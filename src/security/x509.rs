@@ -62,6 +62,11 @@ fn fields_from_validity(der: &[u8]) -> Option<Values<'_>> {
     Some(fields)
 }
 
+/// Whether the bytes have the outline of a certificate, and as many bytes as it declares.
+pub(super) fn is_whole(der: &[u8]) -> bool {
+    fields_from_validity(der).is_some()
+}
+
 /// The validity period; `None` if the bytes are not a certificate.
 pub(super) fn validity(der: &[u8]) -> Option<Validity> {
     let mut times = fields_from_validity(der)?.enter(SEQUENCE)?;

@@ -108,14 +108,14 @@ fn wrong_files_are_named_before_connecting() {
     let files = Files::new();
     for (options, text) in [
         ("--cacert $missing", "missing: No such file"),
-        ("--cacert $client.key", "client.key: expected certificates in PEM format"),
-        ("--cacert $ca.crt --cert $client.crt", "no unencrypted private key"),
+        ("--cacert $client.key", "client.key: no certificate in PEM format"),
+        ("--cacert $ca.crt --cert $client.crt", "without --key: $client.crt: no private key"),
         ("--cacert $ca.crt --key $client.key", "--key needs --cert"),
-        ("--cacert $ca.crt --cert $client.crt --key $server.key", "cannot use --cert"),
+        ("--cacert $ca.crt --cert $client.crt --key $server.key", "the private key does not match"),
         ("--cacert $ca.crt --sni a/b", "--sni: \"a/b\" is not a valid host name"),
     ] {
         let line = format!("bench --port {} {options}", free_port());
-        files.run(&line).expect(2, &[text]).expect_no("PRIVATE KEY");
+        files.run(&line).expect(2, &[&files.expand(text)]).expect_no("PRIVATE KEY-----");
     }
     let line = format!("bench --port {}", free_port());
     files.run_with(&line, "CRABCACHE_TLS=maybe").expect(2, &["CRABCACHE_TLS: expected true"]);

@@ -305,14 +305,30 @@ fn https_needs_no_client_certificate() {
 }
 
 #[test]
+fn files_joined_without_a_line_break_keep_all_sections() {
+    let (pki, other) = (Pki::new(), Pki::new());
+    let joined = |first: Vec<u8>, second: Vec<u8>| [first.trim_ascii_end(), &second].concat();
+    pki.write("both.crt", joined(other.read("ca.crt"), pki.read("ca.crt")));
+    pki.write("server.pem", joined(pki.read("server.key"), pki.read("server.crt")));
+    let files = [("ca", "both.crt"), ("cert", "server.pem"), ("key", "server.pem")];
+    let [ca, cert, key] = files.map(|(key, file)| format!("tls.{key}={}", pki.path(file)));
+    let (_node, port) = start(&pki, &[&ca, &cert, &key, "tls.clients=required"]);
+    pki.connect(port, Some("app")).check(&["PING"], PONG);
+}
+
+#[test]
 fn wrong_files_are_refused_with_file_and_reason() {
     let pki = Pki::new();
     pki.issue("old", 2020);
     pki.write("cut.crt", &pki.read("server.crt")[..100]);
+    pki.write("reversed.crt", [pki.read("ca.crt"), pki.read("server.crt")].concat());
+    pki.write("server.der", CertificateDer::from_pem_slice(&pki.read("server.crt")).unwrap());
     for (key, file, reason) in [
         ("cert", "missing.crt", "No such file"),
         ("cert", "server.key", "no certificate in PEM format"),
-        ("cert", "cut.crt", "a PEM section is incomplete"),
+        ("cert", "cut.crt", "line 1: a PEM section is incomplete"),
+        ("cert", "reversed.crt", "the chain is in the wrong order"),
+        ("cert", "server.der", "this is a binary file"),
         ("cert", "old.crt", "the certificate has expired"),
         ("key", "server.crt", "no private key in PEM format"),
         ("key", "app.key", "the private key does not match"),

@@ -3,12 +3,13 @@
 use super::advice::Explained;
 use super::options::{OptionNames, TlsOptions};
 use super::pinned::PinnedVerifier;
-use crate::config::{Text, without_brackets};
+use crate::config::without_brackets;
+use crate::security::{PemFile, SecurityError};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use std::io;
 use std::path::Path;
@@ -60,13 +61,8 @@ impl Tls {
             (None, None) => builder.with_no_client_auth(),
             (None, Some(_)) => return Err(format!("{flag}key needs {flag}cert FILE")),
             (Some(cert), key) => {
-                let chain = certificates(cert).map_err(|why| format!("{flag}cert {why}"))?;
-                let key = key.as_ref().unwrap_or(cert);
-                let config = builder.with_client_auth_cert(chain, private_key(key, flag)?);
-                config.map_err(|error| {
-                    let (cert, key) = (cert.display(), key.display());
-                    format!("cannot use {flag}cert {cert} with {flag}key {key}: {error}")
-                })?
+                let certified = certified_key(cert, key.as_deref(), flag)?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
         };
         // `bench --connect-rate` is meant to cause full handshakes.
@@ -117,18 +113,15 @@ fn ca_verifier(
 }
 
 /// The certificates of a PEM file; at least one.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = Text::read(path).map_err(|error| format!("{}: {error}", path.display()))?.text;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let all = all.ok().filter(|all| !all.is_empty());
-    all.ok_or_else(|| format!("{}: expected certificates in PEM format", path.display()))
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+    PemFile::read(path)?.certificates()
 }
 
-fn private_key(path: &Path, flag: &str) -> Result<PrivateKeyDer<'static>, String> {
-    let name = path.display();
-    let text = Text::read(path).map_err(|error| format!("{flag}key {name}: {error}"))?.text;
-    // The parser's own errors may quote the file.
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
-        format!("{name} has no unencrypted private key in PEM format: pass one with {flag}key FILE")
+/// The client certificate with its key, which may be in the same file.
+fn certified_key(cert: &Path, key: Option<&Path>, flag: &str) -> Result<CertifiedKey, String> {
+    let load = || PemFile::read(cert)?.with_key(&PemFile::read(key.unwrap_or(cert))?, &provider());
+    load().map_err(|error| match key {
+        Some(_) => format!("cannot use {flag}cert with {flag}key: {error}"),
+        None => format!("cannot use {flag}cert without {flag}key: {error}"),
     })
 }
