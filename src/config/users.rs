@@ -1,5 +1,6 @@
 //! The settings that define users, and the ACL file.
 
+use super::text::lookalike;
 use super::value::{Expected, Kind, Raw, Setting, toml_list};
 use super::{Config, Secret, Text};
 use crate::acl::{Definitions, Edit};
@@ -78,5 +79,12 @@ impl Config {
 pub fn read_acl_file(path: &Path) -> Result<Definitions, String> {
     let name = path.display();
     let text = Text::read(path).map_err(|error| format!("cannot read {name}: {error}"))?;
-    Definitions::parse_file(&text.text).map_err(|(line, reason)| format!("{name}:{line}: {reason}"))
+    // If a lone carriage return ended no line, a comment at the top would hide all users.
+    let text = text.text.replace("\r\n", "\n").replace('\r', "\n");
+    Definitions::parse_file(&text).map_err(|(line, reason)| {
+        match text.lines().nth(line.saturating_sub(1)).and_then(lookalike) {
+            Some(cause) => format!("{name}:{line}: {cause} ({reason})"),
+            None => format!("{name}:{line}: {reason}"),
+        }
+    })
 }

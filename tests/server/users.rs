@@ -153,6 +153,27 @@ fn the_acl_file_is_saved_and_loaded() {
 }
 
 #[test]
+fn acl_files_of_other_programs_are_read() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "# ours\ruser app on >pw +ping\ruser second off").unwrap();
+    let node = Node::start(&[&format!("server.acl_file={}", file.path().display())]);
+    let mut admin = node.connect();
+    fs::write(&file, "# pasted\r\nuser\u{a0}third on\r\n").unwrap();
+    assert!(ask(&mut admin, "ACL LOAD").contains(":2: column 5 has a no-break space"));
+    assert_eq!(ask(&mut admin, "ACL USERS"), "[app default second]");
+
+    // As ACL SAVE of Redis 8 writes them.
+    let saved = "user blank off sanitize-payload resetchannels -@all\n\
+        user default on nopass sanitize-payload ~* &* +@all\n\
+        user reader on nopass skip-sanitize-payload %R~ro:* resetchannels &news:* -@all +select|0 \
+        +config|get (~x:* resetchannels -@all +get)\n";
+    fs::write(&file, saved).unwrap();
+    ok(&mut admin, "ACL LOAD");
+    assert_eq!(ask(&mut admin, "ACL USERS"), "[blank default reader]");
+    ok(&mut admin, "ACL DRYRUN reader GET x:1");
+}
+
+#[test]
 fn config_rewrite_stores_users_and_the_password() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.toml");
