@@ -103,6 +103,19 @@ const STANDALONE_PORT: &str = "server.standalone_port";
 const SERVICE_MARK: char = '@';
 /// Follows the name of a TLS listener in its registered name. No configured name contains it.
 const TLS_MARK: &str = "+tls";
+/// Precedes the registered name of a listener with the option `proxy`. No configured name has it.
+const PROXY_MARK: &str = "proxy:";
+
+/// Whether a registered listener accepts connections from proxies only.
+pub fn is_proxy_listener(address: &ClientAddress) -> bool {
+    address.listener.starts_with(PROXY_MARK)
+}
+
+/// The [registered name](Listener::registered_name) of a registered listener. The option `proxy`
+/// is not part of it, so that nodes can get that option one by one.
+pub fn listener_name(address: &ClientAddress) -> &str {
+    address.listener.strip_prefix(PROXY_MARK).unwrap_or(&address.listener)
+}
 
 /// Whether the listener with this [registered name](Listener::registered_name) speaks TLS.
 pub fn is_tls_listener(registered_name: &str) -> bool {
@@ -132,7 +145,8 @@ impl Listener {
         // A node that finds no listener of the same name takes the first one with the same flag.
         // Without the flag that is never this one, since the listener of `server.port` comes first.
         let forward = self.forward && self.service == Service::Cluster;
-        ClientAddress { listener: self.registered_name(), host, port, forward }
+        let mark = if self.proxy { PROXY_MARK } else { "" };
+        ClientAddress { listener: format!("{mark}{}", self.registered_name()), host, port, forward }
     }
 
     /// The address advertised to clients when the listener is bound to `port`.

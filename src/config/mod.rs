@@ -29,7 +29,10 @@ pub use error::{ConfigError, Place};
 pub use guard::Guard;
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
-pub use listeners::{Advertised, Clients, Listener, Routing, Service, is_tls_listener};
+pub use listeners::{
+    Advertised, Clients, Listener, Routing, Service, is_proxy_listener, is_tls_listener,
+    listener_name,
+};
 pub use rates::Rates;
 pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;

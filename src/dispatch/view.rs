@@ -2,7 +2,7 @@
 //! neither Raft nor other nodes, and no command.
 
 use crate::clock;
-use crate::config::is_tls_listener;
+use crate::config::{is_proxy_listener, is_tls_listener, listener_name};
 use crate::limits::ANNOUNCED_NODES_MAX;
 use crate::resp::Version;
 use arc_swap::{ArcSwapOption, Guard};
@@ -329,15 +329,16 @@ impl fmt::Debug for ClusterView {
 }
 
 /// Addresses of each node for clients of each listener: those of the listener with the same name,
-/// or else of the first one of the same kind. A node may have none for some of them.
+/// or else of the first one of the same kind that needs no proxy. A node may have none for some.
 fn reached(parts: &ViewParts) -> BTreeMap<NodeId, Vec<Option<Reached>>> {
     let members = parts.published.state.nodes.iter().filter(|(_, node)| node.is_member());
     let by_entrance = |(id, node): (&NodeId, &Node)| {
         let clients = &node.addresses.clients;
         let of_entrance = |entrance: &Entrance| {
-            let same = clients.iter().find(|address| address.listener == entrance.name);
+            let same = clients.iter().find(|address| listener_name(address) == entrance.name);
             let is_alike = |address: &&ClientAddress| {
                 address.forward == entrance.forwards
+                    && !is_proxy_listener(address)
                     && is_tls_listener(&address.listener) == is_tls_listener(&entrance.name)
             };
             let found = same.or_else(|| clients.iter().find(is_alike))?;

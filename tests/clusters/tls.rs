@@ -1,7 +1,8 @@
 //! TLS on every port of a real cluster, and the renewal of node certificates.
 
 use crate::certificates::Pki;
-use crate::cluster_nodes::{Nodes, check_answered, within};
+use crate::cluster_nodes::{Nodes, check_answered, may_try_again, within};
+use crate::demo_world::crabcache;
 use crate::ports::free_port;
 use redis::Commands;
 use redis::cluster::ClusterClientBuilder;
@@ -92,4 +93,29 @@ fn renewed_node_certificate_is_accepted_without_a_restart() {
         check_answered(&mut nodes.plain(1), &["SET", &key.to_string(), "1"], "+OK\r\n");
     }
     assert!(!nodes.said(1).contains("cannot reload"), "{}", nodes.said(1));
+}
+
+#[test]
+fn our_commands_avoid_proxy_listeners() {
+    let pki = Pki::new();
+    // It is registered before `tls.port`.
+    let sets = [
+        "server.listeners=balanced 127.0.0.1:0 tls proxy",
+        "guard.trusted_proxies=10.0.5.0/24",
+        "server.protected=false",
+    ];
+    let (nodes, ports) = start(&pki, &sets);
+    nodes.hurry();
+    let listener = &nodes.status(1).expect("a status")["nodes"][2]["clients"][2];
+    assert!(listener["listener"] == "balanced+tls" && listener["proxy"] == true, "{listener}");
+    // `remove` connects to the node to count its clients.
+    let url = format!("rediss://127.0.0.1:{}", ports[0]);
+    let words = ["cluster", "remove", "3", "-a", &url, "--cacert", &pki.path("ca.crt")];
+    within("the removal", || {
+        let output = crabcache(&words).output().expect("the binary runs");
+        assert!(output.status.success() || may_try_again(&output), "{output:?}");
+        output.status.success()
+    });
+    let none_refused = "crabcache_connections_closed_total{reason=\"address\"} 0\n";
+    assert!(nodes.page(3, "/metrics").contains(none_refused));
 }

@@ -94,6 +94,9 @@ pub(in crate::cli) struct Client {
     /// Earlier versions have no TLS.
     #[serde(default)]
     tls: bool,
+    /// Whether it accepts connections from proxies only.
+    #[serde(default)]
+    proxy: bool,
     #[serde(default)]
     listener: String,
 }
@@ -200,10 +203,11 @@ impl Node {
         first.map(|client| client.address.as_str())
     }
 
-    /// An address for commands to this node, with or without TLS.
+    /// An address for direct connections to this node, with or without TLS.
     pub(in crate::cli) fn address_for(&self, is_tls: bool) -> Option<&str> {
-        let fits =
-            |client: &&Client| client.tls == is_tls && !client.listener.ends_with("@sentinel");
+        let fits = |client: &&Client| {
+            client.tls == is_tls && !client.proxy && !client.listener.ends_with("@sentinel")
+        };
         let best = self.clients.iter().filter(fits).min_by_key(|client| client.forward);
         best.map(|client| client.address.as_str())
     }

@@ -186,7 +186,8 @@ fn node(
     let kept = kept.copied().unwrap_or_default();
     let client = |address: &ClientAddress| {
         json!({
-            "listener": address.listener,
+            "listener": crate::config::listener_name(address),
+            "proxy": crate::config::is_proxy_listener(address),
             "tls": crate::config::is_tls_listener(&address.listener),
             "address": host_and_port(&address.host, address.port),
             "forward": address.forward || matches!(Service::of(address), Service::Standalone(_)),

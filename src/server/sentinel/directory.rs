@@ -1,6 +1,6 @@
 //! Finds the addresses that a Sentinel listener reports, in one view of the cluster. Pure.
 
-use crate::config::{Service, is_tls_listener};
+use crate::config::{Service, is_tls_listener, listener_name};
 use crate::dispatch::ClusterView;
 use cluster::database::Database;
 use cluster::node::{ClientAddress, NodeId};
@@ -59,11 +59,11 @@ impl<'a> Directory<'a> {
     /// node's Sentinel listener of this name.
     fn listener_of(&self, node: NodeId, service: Service) -> Option<&'a ClientAddress> {
         let all = &self.view.state().nodes.get(&node)?.addresses.clients;
-        let sentinel = all.iter().find(|address| address.listener == self.listener);
+        let sentinel = all.iter().find(|address| listener_name(address) == self.listener);
         let distance = |address: &&ClientAddress| {
             let is_near = sentinel.is_some_and(|sentinel| sentinel.host == address.host);
             let is_alike = is_tls_listener(&address.listener) == is_tls_listener(self.listener);
-            (address.listener != self.listener, !is_alike, !is_near)
+            (listener_name(address) != self.listener, !is_alike, !is_near)
         };
         // The standalone port is the last listener, and wins a tie.
         let offered = all.iter().rev().filter(|address| Service::of(address) == service);
