@@ -3,6 +3,7 @@
 
 mod add;
 mod certificates;
+mod login;
 mod nodes;
 mod told;
 
@@ -14,6 +15,7 @@ use crate::limits::operators::{DEMO_NODES_MAX, DEMO_START_MS_MAX};
 use crate::security::Authority;
 use ::cluster::node::NodeId;
 use clap::{Args, Subcommand};
+use login::{Login, Observer};
 use nodes::{Ending, Nodes};
 use std::fs;
 use std::net::Ipv4Addr;
@@ -44,7 +46,12 @@ pub(super) struct DemoOptions {
     /// Also serve clients over TLS, with throw-away certificates for the nodes and for a client.
     #[arg(long)]
     tls: bool,
+    #[command(flatten)]
+    login: Login,
 }
+
+/// What to do if a port of a new demo is in use.
+const OTHER_PORTS: &str = "If another demo is running, choose other ports with --port-base PORT";
 
 fn node_count() -> clap::builder::RangedU64ValueParser {
     clap::value_parser!(u64).range(1..=DEMO_NODES_MAX)
@@ -53,7 +60,12 @@ fn node_count() -> clap::builder::RangedU64ValueParser {
 #[derive(Clone, Debug, Subcommand)]
 enum More {
     /// Add a node to a running demo.
-    Add(DemoSite),
+    Add {
+        #[command(flatten)]
+        place: DemoSite,
+        #[command(flatten)]
+        login: Login,
+    },
 }
 
 /// Identifies a demo by folder and ports.
@@ -86,7 +98,9 @@ impl DemoSite {
 /// Runs the demo until a signal ends it.
 pub(super) fn run(options: &DemoOptions) -> ExitCode {
     let done = match &options.more {
-        Some(More::Add(place)) => add::run(place),
+        Some(More::Add { place, login }) => {
+            add::run(place, login).map_err(login::without_address_advice)
+        }
         None => demo(options),
     };
     match done {
@@ -102,9 +116,10 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
     let place = &options.place;
     let dir = place.dir();
     let has_tls = options.tls || was_kept(&dir) && uses_tls(&dir);
+    let observer = Observer::new(options.login.target(place.ports(1, false)?.clients)?);
     let mut ids = Vec::new();
     for number in 1..=options.nodes {
-        ids.push((number, nodes::check_ports(number, place.ports(number, has_tls)?)?));
+        ids.push((number, nodes::check_ports(number, place.ports(number, has_tls)?, OTHER_PORTS)?));
     }
     let keep = options.keep || place.dir.is_some() || was_kept(&dir);
     prepare(&dir, keep)?;
@@ -125,13 +140,12 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
     for ((number, ports), path) in ids.iter().zip(paths) {
         running.start(*number, path, *ports)?;
     }
-    let asked: Vec<(u64, u16)> =
-        ids.iter().map(|(number, ports)| (*number, ports.clients)).collect();
-    let Some(ms) = running.wait_healthy(&asked, &ending, DEMO_START_MS_MAX)? else {
+    let Some(ms) = running.wait_healthy(&observer, &ids, &ending, DEMO_START_MS_MAX)? else {
         return Ok(());
     };
     print(&told::ready(&dir, &ids, ms, keep, &options.place, running.last_process()));
-    running.watch(&ending, &dir, || mark_removed(&dir, &asked));
+    print(&observer.advice());
+    running.watch(&ending, &dir, || mark_removed(&dir, &observer, &ids));
     print("stopping\n");
     Ok(())
 }
@@ -179,8 +193,9 @@ fn uses_tls(dir: &Path) -> bool {
 
 /// Marks the folders of nodes that were removed from the cluster, so that the next demo does not
 /// start them.
-fn mark_removed(dir: &Path, asked: &[(u64, u16)]) {
-    let Some(removed) = asked.iter().find_map(|(_, port)| nodes::removed(*port)) else { return };
+fn mark_removed(dir: &Path, observer: &Observer, ids: &[(u64, Ports)]) {
+    let removed = ids.iter().find_map(|(_, ports)| nodes::removed(observer, ports.clients));
+    let Some(removed) = removed else { return };
     for number in 1..=DEMO_NODES_MAX {
         let folder = dir.join(format!("node-{number}"));
         let is_marked = was_removed(dir, number);
@@ -213,7 +228,7 @@ fn added(
     for number in first + 1..=DEMO_NODES_MAX {
         let path = dir.join(format!("node-{number}")).join(NODE_FILE);
         if path.exists() && !was_removed(dir, number) {
-            let ports = nodes::check_ports(number, place.ports(number, has_tls)?)?;
+            let ports = nodes::check_ports(number, place.ports(number, has_tls)?, OTHER_PORTS)?;
             found.push((number, ports, path));
         }
     }
@@ -315,7 +330,7 @@ fn make(
 
 #[cfg(test)]
 mod tests {
-    use super::{DemoOptions, DemoSite, Folder, NODE_FILE, differs, prepare, was_kept};
+    use super::{DemoOptions, DemoSite, Folder, Login, NODE_FILE, differs, prepare, was_kept};
     use std::fs;
 
     fn options() -> DemoOptions {
@@ -328,6 +343,7 @@ mod tests {
             factor: None,
             keep: false,
             tls: false,
+            login: Login::default(),
         }
     }
 

@@ -77,13 +77,15 @@ fn reachable(bind: IpAddr) -> IpAddr {
     }
 }
 
+/// An HTTP response.
 #[derive(Debug, PartialEq)]
-struct Answer {
-    status: u16,
-    body: String,
+pub(super) struct Answer {
+    pub(super) status: u16,
+    pub(super) body: String,
 }
 
-fn ask(address: SocketAddr, tls: Option<Tls>, path: &str) -> std::io::Result<Answer> {
+/// Sends a GET request for `path`.
+pub(super) fn ask(address: SocketAddr, tls: Option<Tls>, path: &str) -> std::io::Result<Answer> {
     let timeout = Duration::from_millis(limits::HEALTHCHECK_MS_MAX);
     let mut stream = Stream::connect(&Endpoint::http(address, tls), &[address], timeout)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");

@@ -3,9 +3,13 @@
 use crate::cluster_nodes::{HURRY, answered};
 use crate::common;
 use crate::demo_world;
+use crate::ports::ClusterLock;
+use std::io::{BufRead, BufReader, Lines};
+use std::net::TcpStream;
+use std::process::{Child, ChildStdout, Command, Stdio};
 
 use common::eventually;
-use demo_world::{Demo, crabcache, within_patience};
+use demo_world::{Demo, crabcache, free_base, within_patience};
 
 /// Writes where it belongs, following redirections.
 fn set(demo: &Demo, key: &str, value: &str) -> u16 {
@@ -76,4 +80,91 @@ fn three_processes_are_one_cache() {
     assert!(set(&demo, "hello", "again") < 3);
     demo.stop();
     assert!(dir.path().join("node-1/log").exists());
+}
+
+/// A process whose output is read, and which is stopped on drop.
+struct Watched(Child, Lines<BufReader<ChildStdout>>);
+
+impl Watched {
+    fn start(command: &mut Command) -> Watched {
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("the program runs");
+        let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        Watched(child, lines)
+    }
+
+    /// Reads up to a line with these words.
+    #[track_caller]
+    fn expect(&mut self, words: &str) {
+        let found = self.1.by_ref().map_while(Result::ok).any(|line| line.contains(words));
+        assert!(found, "the output ended without {words:?}");
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) {
+            let _ = Command::new("kill").arg(self.0.id().to_string()).status();
+            let _ = self.0.wait();
+        }
+    }
+}
+
+fn connect(port: u16) -> common::Client {
+    common::Client::new(TcpStream::connect(("127.0.0.1", port)).expect("a node"))
+}
+
+#[test]
+fn demo_without_the_default_user_starts_and_takes_a_login() {
+    let (_lock, dir, base) = (ClusterLock::acquire(), tempfile::tempdir().unwrap(), free_base());
+    let (name, port) = (dir.path().to_str().unwrap(), base.to_string());
+    let demo = |words: &[&str]| {
+        crabcache(&[&["demo"], words, &["--dir", name, "--port-base", &port]].concat())
+    };
+    let error_of_add = || String::from_utf8(demo(&["add"]).output().unwrap().stderr).unwrap();
+    let mut first = Watched::start(&mut demo(&["--nodes", "1"]));
+    first.expect("Ctrl-C");
+    let mut client = connect(base + 1);
+    for rules in [&["ops", "on", ">pw", "~*", "+@all"][..], &["default", "off"]] {
+        assert_eq!(answered(&mut client, &[&["ACL", "SETUSER"], rules].concat()), "+OK");
+    }
+    drop((client, first));
+    let error = error_of_add();
+    assert!(error.contains("the demo is running") && !error.contains("--address"), "{error}");
+
+    let mut second = Watched::start(&mut demo(&["--nodes", "1"]));
+    for words in ["a node is ready", "cannot log in", "NOAUTH", "ACL SETUSER default on"] {
+        second.expect(words);
+    }
+    let error = error_of_add();
+    assert!(error.contains("--token-file FILE") && error.contains("--user NAME"), "{error}");
+    let password = format!("{name}/password");
+    std::fs::write(&password, "pw\n").unwrap();
+    let mut added = Watched::start(&mut demo(&["add", "--user", "ops", "--token-file", &password]));
+    added.expect("node 2 joined");
+    connect(base + 2).check(&["AUTH", "ops", "pw"], "+OK\r\n");
+}
+
+#[test]
+fn demo_stops_with_its_shell_unless_it_runs_under_nohup() {
+    let _lock = ClusterLock::acquire();
+    for prefix in ["", "nohup"] {
+        let (dir, base) = (tempfile::tempdir().unwrap(), free_base());
+        let line =
+            format!("{prefix} \"$0\" demo --nodes 1 --dir \"$1\" --port-base {base} & read x");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &line, env!("CARGO_BIN_EXE_crabcache")]).arg(dir.path());
+        let mut demo = Watched::start(shell.stdin(Stdio::piped()));
+        demo.expect("Ctrl-C");
+        // This closes the shell's input, which ends it.
+        demo.0.wait().unwrap();
+        if prefix == "nohup" {
+            let info = connect(base + 1).text(&["INFO", "server"]);
+            let node = info.lines().find_map(|line| line.strip_prefix("process_id:")).unwrap();
+            assert!(Command::new("kill").args(["-9", node.trim()]).status().unwrap().success());
+            demo.expect("node 1 exited");
+        }
+        demo.expect("stopping");
+        assert_eq!(demo.1.by_ref().count(), 0);
+        assert!(TcpStream::connect(("127.0.0.1", base + 1)).is_err());
+    }
 }

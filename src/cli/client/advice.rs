@@ -104,7 +104,10 @@ impl OptionNames {
     }
 
     fn pass_certificate(self) -> String {
-        format!("pass {0}cert FILE and {0}key FILE", self.flag)
+        match self.takes_certificate {
+            true => format!("pass {0}cert FILE and {0}key FILE", self.flag),
+            false => "check the port, since this command cannot present one".to_owned(),
+        }
     }
 
     /// An error reply, followed by what to do if it is about the login or its permissions.
@@ -161,6 +164,9 @@ mod tests {
         ] {
             let text = OptionNames::SOURCE.tls_failure(&error, has_certificate);
             assert!(text.contains(advice), "{text}");
+        }
+        for text in [OptionNames::HTTP.closed("closed", false), OptionNames::DEMO.maybe_tls()] {
+            assert!(!text.contains("--"), "{text}");
         }
         let text = OptionNames::USUAL.explain("NOAUTH Authentication required.");
         assert!(text.contains("required. Pass the token or password with --token-file"), "{text}");

@@ -46,6 +46,8 @@ pub(in crate::cli) struct OptionNames {
     /// How to turn TLS on, and how to turn it off.
     pub(super) tls_on: &'static str,
     pub(super) tls_off: &'static str,
+    /// Whether there are options for a client certificate.
+    pub(super) takes_certificate: bool,
     /// The start of each environment variable.
     pub(super) variable: &'static str,
     pub(super) password_flag: &'static str,
@@ -58,6 +60,7 @@ impl OptionNames {
         flag: "--",
         tls_on: "use --tls or a rediss:// URL",
         tls_off: "use the server's TLS port, or leave out rediss:// and --tls",
+        takes_certificate: true,
         variable: "CRABCACHE_",
         password_flag: "--token-file",
         password_variable: "CRABCACHE_TOKEN",
@@ -68,6 +71,7 @@ impl OptionNames {
         flag: "--from-",
         tls_on: "use --from-tls or a rediss:// URL",
         tls_off: "use the server's TLS port, or leave out rediss:// and --from-tls",
+        takes_certificate: true,
         variable: "CRABCACHE_FROM_",
         password_flag: "--from-password-file",
         password_variable: "CRABCACHE_FROM_PASSWORD",
@@ -77,6 +81,14 @@ impl OptionNames {
     pub(super) const HTTP: OptionNames = OptionNames {
         tls_on: "pass the node's tls.enable_on with --config or --set",
         tls_off: "remove \"http\" from tls.enable_on",
+        takes_certificate: false,
+        ..OptionNames::USUAL
+    };
+
+    /// For the nodes of a demo, which it reaches in plain text.
+    pub(super) const DEMO: OptionNames = OptionNames {
+        tls_on: "remove \"main\" from the node's tls.enable_on, since a demo needs a plain port",
+        takes_certificate: false,
         ..OptionNames::USUAL
     };
 

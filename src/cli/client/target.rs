@@ -72,11 +72,10 @@ impl Target {
         Target { address, connect, json: true, endpoint: OnceLock::new() }
     }
 
-    /// The node on a port of this machine that is known not to use TLS.
-    pub(in crate::cli) fn plain(port: u16) -> Target {
+    /// The node on a port of this machine that belongs to a demo, and so does not use TLS.
+    pub(in crate::cli) fn plain(port: u16, connect: ConnectOptions) -> Target {
         let url = Url { host: "127.0.0.1".into(), port: Some(port), ..Url::default() };
-        let connect = ConnectOptions::default();
-        let endpoint = Endpoint::without_tls(url, &connect, OptionNames::USUAL).into();
+        let endpoint = Endpoint::without_tls(url, &connect, OptionNames::DEMO).into();
         Target { address: None, connect, json: true, endpoint }
     }
 

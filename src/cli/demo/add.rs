@@ -1,6 +1,7 @@
 //! `crabcache demo add`: adds a node to a running demo, in the foreground.
 
-use super::nodes::{Ending, Nodes, check_ports, outside, target};
+use super::login::{Login, Observer};
+use super::nodes::{Ending, Nodes, check_ports, outside};
 use super::{DemoSite, MARK, certificates, uses_tls};
 use crate::cli::client::CallError;
 use crate::cli::cluster::add::token;
@@ -16,7 +17,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 /// Starts the node, waits until it has joined, and runs it until it or the demo ends.
-pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
+pub(super) fn run(place: &DemoSite, login: &Login) -> Result<(), CallError> {
     let dir = place.dir();
     if !dir.join(MARK).exists() {
         let dir = dir.display();
@@ -25,15 +26,15 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
              --port-base of the running one"
         )));
     }
-    let (first, status) = who_answers(place, &dir)?;
-    let target = target(first);
+    let (first, status) = who_answers(place, login, &dir)?;
+    let target = login.target(first)?;
     let known = status.nodes.iter().map(|node| node.id).chain(status.gone.iter().copied());
     let number = known.max().unwrap_or(0) + 1;
     let none = || CallError::Other("no node ID is available".into());
     let id = NodeId::new(number).ok_or_else(none)?;
     let has_tls = uses_tls(&dir);
     let ports = place.ports(number, has_tls)?;
-    let free = check_ports(number, ports)?;
+    let free = check_ports(number, ports, "Stop the program that uses it")?;
     let authority = Authority::load(&dir.join("ca"));
     let authority = authority.map_err(|error| CallError::Other(error.to_string()))?;
     let (max_memory, durable) = as_first(&dir.join("node-1").join(NODE_FILE));
@@ -58,7 +59,11 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
     let ending = Ending::new()?;
     let mut running = Nodes::default();
     running.start(number, &path, free)?;
-    let joined = || outside(number, ports.clients);
+    // The node refuses the cluster's users until it has joined, so an earlier node is asked too.
+    let observer = Observer::new(target.clone());
+    let is_unknown = || Status::of(&target).is_ok_and(|status| status.node(number).is_none());
+    let unknown = || is_unknown().then(|| format!("node {number} has not joined yet"));
+    let joined = || outside(&observer, number, free).or_else(unknown);
     let Some(ms) = running.wait(&ending, DEMO_START_MS_MAX, joined)? else { return Ok(()) };
     print(&format!(
         "node {number} joined after {ms} ms and is receiving its slots:\n  crabcache cluster \
@@ -72,16 +77,18 @@ pub(super) fn run(place: &DemoSite) -> Result<(), CallError> {
 }
 
 /// The first of the demo's nodes that has a majority: its port and its status.
-fn who_answers(place: &DemoSite, dir: &Path) -> Result<(u16, Status), CallError> {
+fn who_answers(place: &DemoSite, login: &Login, dir: &Path) -> Result<(u16, Status), CallError> {
     let mut why = None;
     for number in 1..=DEMO_NODES_MAX {
         if !dir.join(format!("node-{number}")).join(NODE_FILE).exists() {
             continue;
         }
         let port = place.ports(number, false)?.clients;
-        match Status::of(&target(port)) {
+        match Status::of(&login.target(port)?) {
             Ok(status) if status.lease => return Ok((port, status)),
             Ok(_) => {}
+            // A refusal says more than a node that is down.
+            Err(error @ CallError::Refused(_)) => why = Some(error),
             Err(error) => why = why.or(Some(error)),
         }
     }

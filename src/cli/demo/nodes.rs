@@ -1,5 +1,6 @@
 //! Nodes as child processes that end with this one: how to start, watch and stop them.
 
+use super::login::{Observer, unready};
 use crate::cli::client::{CallError, Target};
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::{Ports, failed};
@@ -72,7 +73,7 @@ fn ignores_hangup() -> bool {
 
 /// The ports of a node; fails when another program has a required one. The others become 0 if they
 /// are in use, and the node does without them: 9090 is the usual port of Prometheus too.
-pub(super) fn check_ports(number: u64, mut ports: Ports) -> Result<Ports, CallError> {
+pub(super) fn check_ports(number: u64, mut ports: Ports, advice: &str) -> Result<Ports, CallError> {
     for (what, port, udp) in ports.required() {
         let at = (Ipv4Addr::LOCALHOST, port);
         let bound =
@@ -80,8 +81,7 @@ pub(super) fn check_ports(number: u64, mut ports: Ports) -> Result<Ports, CallEr
         if let Err(error) = bound {
             let kind = if udp { "UDP" } else { "TCP" };
             return Err(CallError::Other(format!(
-                "node {number} needs {kind} port {port} for {what}: {error}. If another demo is \
-                 running, choose other ports with --port-base PORT"
+                "node {number} needs {kind} port {port} for {what}: {error}. {advice}"
             )));
         }
     }
@@ -154,11 +154,12 @@ impl Nodes {
     /// `None` if the demo was ended first.
     pub(super) fn wait_healthy(
         &mut self,
-        asked: &[(u64, u16)],
+        observer: &Observer,
+        all: &[(u64, Ports)],
         ending: &Ending,
         ms_max: u64,
     ) -> Result<Option<u64>, CallError> {
-        let unwell = || asked.iter().find_map(|(number, port)| unwell(*number, *port, asked.len()));
+        let unwell = || all.iter().find_map(|node| unwell(observer, *node, all.len()));
         self.wait(ending, ms_max, unwell)
     }
 
@@ -246,18 +247,18 @@ impl Drop for Nodes {
 
 /// The nodes that were removed from the cluster, according to the node on this port. `None` if it
 /// has no lease.
-pub(super) fn removed(port: u16) -> Option<Vec<u64>> {
-    Status::of(&target(port)).ok().filter(|status| status.lease).map(|status| status.gone)
+pub(super) fn removed(observer: &Observer, port: u16) -> Option<Vec<u64>> {
+    observer.status(port).ok()?.filter(|status| status.lease).map(|status| status.gone)
 }
 
-/// The node on this port of this machine.
-pub(super) fn target(port: u16) -> Target {
-    Target::plain(port)
+/// The node on this port of this machine, with the credentials of `other`.
+pub(super) fn target(other: &Target, port: u16) -> Target {
+    other.at(&format!("127.0.0.1:{port}"))
 }
 
 /// Why a node's cluster is not healthy, if the node reports a problem.
-fn unwell(number: u64, port: u16, nodes: usize) -> Option<String> {
-    amiss(number, port, |status| {
+fn unwell(observer: &Observer, node: (u64, Ports), nodes: usize) -> Option<String> {
+    amiss(observer, node, |status| {
         let up = status.nodes.iter().filter(|node| node.up).count();
         let lacking = status.groups.under_replicated;
         let well = status.is_healthy() && up >= nodes;
@@ -268,17 +269,22 @@ fn unwell(number: u64, port: u16, nodes: usize) -> Option<String> {
 }
 
 /// Why a node has not joined its cluster yet. Problems of other nodes do not count.
-pub(super) fn outside(number: u64, port: u16) -> Option<String> {
-    amiss(number, port, |status| {
+pub(super) fn outside(observer: &Observer, number: u64, ports: Ports) -> Option<String> {
+    amiss(observer, (number, ports), |status| {
         let inside = status.lease && status.nodes.iter().any(|node| node.id == number);
         (!inside).then(|| "has not joined yet".to_owned())
     })
 }
 
 /// The problem that a node reports, or else the one that `find` sees in its status.
-fn amiss(number: u64, port: u16, find: impl FnOnce(&Status) -> Option<String>) -> Option<String> {
-    match Status::of(&target(port)) {
-        Ok(status) => {
+fn amiss(
+    observer: &Observer,
+    (number, ports): (u64, Ports),
+    find: impl FnOnce(&Status) -> Option<String>,
+) -> Option<String> {
+    match observer.status(ports.clients) {
+        Ok(None) => unready(ports).map(|reason| format!("node {number} {reason}")),
+        Ok(Some(status)) => {
             let found = find(&status)?;
             Some(match status.trouble {
                 Some(trouble) => format!("node {number}: {trouble}"),
