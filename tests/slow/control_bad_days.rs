@@ -78,34 +78,34 @@ fn a_majority_that_lost_its_disks_is_no_cluster_of_its_own() {
 
 #[test]
 fn a_cut_in_one_direction_stops_nobody_else() {
-    [true, false].into_iter().for_each(only_the_deaf_loses_groups);
+    [true, false].into_iter().for_each(only_the_cut_node_loses_groups);
 }
 
-/// Cuts the way from the leader to another node, or the way back. Only a node that does not hear
-/// the leader may lose groups, for longer than it takes to declare a node dead.
-fn only_the_deaf_loses_groups(leader_sends: bool) {
+/// Cuts the link from the leader to a follower, or the reverse direction. Either way the follower
+/// falls behind the control log and loses its lease, so the other two must take over its groups.
+fn only_the_cut_node_loses_groups(leader_sends: bool) {
     let world = World::formed_with(3, control_world::steady());
-    let owners = |number| {
-        let topology = world.published(number).topology.clone();
-        Group::all().map(|group| topology.owner(group)).collect::<Vec<_>>()
-    };
     let leader = world.leader(&ALL);
-    let (deaf, third) = (others(leader)[0], others(leader)[1]);
-    let before = owners(third);
+    let (cut, third) = (others(leader)[0], others(leader)[1]);
+    let before = world.published(third).topology.clone();
     if leader_sends {
-        world.network.cut(node(leader), node(deaf));
+        world.network.cut(node(leader), node(cut));
     } else {
-        world.network.cut(node(deaf), node(leader));
+        world.network.cut(node(cut), node(leader));
     }
-    // Who does not hear the leader cannot follow the cluster, and others take its groups.
-    let keeps = |(before, now): (&Option<NodeId>, &Option<NodeId>)| {
-        now.is_some() && (before == now || leader_sends && *before == Some(node(deaf)))
-    };
-    let until = monotonic_nanos() + 15 * u64::from(world.settings.heartbeat_ms) * 1_000_000;
-    for other in (100..200).cycle().take_while(|_| monotonic_nanos() < until) {
-        world.set_moves(third, other);
-        let are_kept = before.iter().zip(&owners(third)).all(keeps);
-        assert!(are_kept, "another node was declared dead; the leader is cut: {leader_sends}");
+    let until = monotonic_nanos() + control_world::PATIENCE.as_secs() * 1_000_000_000;
+    for moves_max in (100..200).cycle() {
+        world.set_moves(third, moves_max);
+        let now = world.published(third);
+        for group in Group::all().filter(|group| before.owner(*group) != Some(node(cut))) {
+            let (was, is) = (before.owner(group), now.topology.owner(group));
+            assert_eq!(was, is, "{group:?} has moved; the leader sends: {leader_sends}");
+        }
+        // A stall of the machine can elect the third node, from which the follower catches up.
+        if served_by_others(&now, cut) || now.leader.is_some_and(|it| it != node(leader)) {
+            break;
+        }
+        assert!(monotonic_nanos() < until, "no failover; the leader sends: {leader_sends}");
     }
     world.set_moves(third, 21);
     world.network.heal();

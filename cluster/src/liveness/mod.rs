@@ -194,17 +194,17 @@ impl Liveness {
         heard.map(|peer| peer.round_trip_ms).max().unwrap_or(0)
     }
 
-    /// Whether the node is alive, as far as this one can judge. A node is dead if it is silent both
-    /// here and at another reachable node (one broken link is not enough), or if it keeps reporting
-    /// that it has no lease. This node decides alone if there is no third node, or if it is the
-    /// only voter and reaches no other node, since then no other can have a lease.
+    /// Whether the node is alive, as far as this one can judge. A node is dead if it keeps
+    /// reporting that it has no lease, or if it is silent here and another reachable node finds it
+    /// silent or without a lease (one broken link is not enough). This node decides alone if there
+    /// is no third node, or if it is the only voter and reaches no other node, since then no other
+    /// can have a lease.
     pub fn is_up(&self, node: NodeId, now: Millis) -> bool {
         if node == self.me.node {
             return true;
         }
         let Some(peer) = self.peers.get(&node) else { return false };
-        let is_leaseless = peer.leaseless.is_some_and(|since| now.since(since) >= self.silent_ms());
-        if is_leaseless {
+        if self.is_leaseless(peer, now) {
             return false;
         }
         if !self.is_silent(peer, now) {
@@ -250,6 +250,10 @@ impl Liveness {
     fn is_silent(&self, peer: &PeerHealth, now: Millis) -> bool {
         let heartbeats = if peer.is_met { SILENT_HEARTBEATS } else { UNHEARD_HEARTBEATS };
         now.since(peer.heard) >= self.heartbeat_ms * heartbeats
+    }
+
+    fn is_leaseless(&self, peer: &PeerHealth, now: Millis) -> bool {
+        peer.leaseless.is_some_and(|since| now.since(since) >= self.silent_ms())
     }
 
     fn tick(&mut self, now: Millis) {
@@ -298,8 +302,11 @@ impl Liveness {
 
     fn beat(&mut self, now: Millis) {
         self.accused = self.silent(now).collect();
-        let silent: Vec<NodeId> =
-            self.accused.iter().copied().take(crate::message::NODES_MAX).collect();
+        // A node that the leader cannot hear falls behind the control log and loses its lease. The
+        // leader learns of that only from this list.
+        let failed = |peer| self.is_silent(peer, now) || self.is_leaseless(peer, now);
+        let failed = self.peers.iter().filter(|(_, peer)| failed(peer)).map(|(node, _)| *node);
+        let silent: Vec<NodeId> = failed.take(crate::message::NODES_MAX).collect();
         let (lease_ok, answer_ms) = (self.lease_ok(now), self.silent_ms());
         for (&node, peer) in &self.peers {
             let heartbeat = Heartbeat {

@@ -178,6 +178,22 @@ fn a_node_that_says_it_has_no_lease_is_down_after_a_while() {
 }
 
 #[test]
+fn a_node_without_a_lease_is_reported_until_it_has_one() {
+    let mut it = met(3, 3);
+    for now in (0..=700).step_by(100) {
+        while it.poll().is_some() {}
+        beat(&mut it, 3, &[], now >= 600, now);
+        beat(&mut it, 2, &[], true, now);
+        let reported = std::iter::from_fn(|| it.poll()).find_map(|output| match output {
+            Output::Heartbeat(_, heartbeat) => Some(heartbeat.silent),
+            Output::Ack(..) => None,
+        });
+        let expected = if (400..600).contains(&now) { vec![id(3)] } else { Vec::new() };
+        assert!(now == 0 || reported == Some(expected), "{reported:?} at {now}");
+    }
+}
+
+#[test]
 fn who_slept_accuses_nobody() {
     let mut it = liveness(2, 2);
     beat(&mut it, 2, &[], true, 0);

@@ -43,7 +43,7 @@ pub struct Heartbeat {
     pub lease_ok: bool,
     /// Whether the sender cannot take another replica.
     pub refuses_replicas: bool,
-    /// The nodes that the sender considers silent.
+    /// The nodes that the sender considers silent, or that keep reporting that they have no lease.
     pub silent: Vec<NodeId>,
 }
 
