@@ -24,9 +24,10 @@ pub const SENTINEL_LOOK_MS: u64 = 100;
 pub const SHED_GRACE_MS: u64 = 250;
 /// Longest wait for the connections of one stage of shedding to close.
 pub const SHED_STAGE_MS_MAX: u64 = 500;
-/// Time without a command after which a connection counts as idle meanwhile.
+/// Time without input after which a connection is closed meanwhile. Its last replies are held back
+/// for that long, which the system allows for up to 200 ms.
 pub const SHED_IDLE_MS: u64 = 100;
-/// Interval at which idle connections are closed.
+/// Interval at which shedding looks for open connections.
 pub const SHED_STEP_MS: u64 = 10;
 /// Longest time until a node notices that it is being removed and stores nothing.
 pub const SHED_LOOK_MS: u64 = 1000;

@@ -8,11 +8,11 @@
 
 use super::Shared;
 use super::clients::Client;
+use super::pipeline::pause::Pause;
 use super::session::Session;
-use crate::clock;
 use crate::command::spec::{self, Flag};
 use crate::dispatch::{NodeFlags, Shedding};
-use crate::limits::{SHED_GRACE_MS, SHED_IDLE_MS, SHED_STAGE_MS_MAX, SHED_STEP_MS};
+use crate::limits::{SHED_GRACE_MS, SHED_STAGE_MS_MAX, SHED_STEP_MS};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -30,8 +30,7 @@ impl Shared {
         }
     }
 
-    /// Gives a turn to the idle connections that are due, until all have closed. A busy one closes
-    /// together with its next reply, when no command of it can be under way.
+    /// Gives a turn to the connections that are due, until all have closed.
     async fn close_shed(&self) {
         loop {
             let (mut due, flags) = (self.clients.all(), self.status.flags());
@@ -39,9 +38,6 @@ impl Shared {
             if due.is_empty() {
                 return;
             }
-            let busy_since = clock::monotonic_nanos().saturating_sub(SHED_IDLE_MS * 1_000_000);
-            let is_all = flags.shedding() == Shedding::All;
-            due.retain(|client| is_all || client.heard_nanos.get() < busy_since);
             due.into_iter().for_each(|client| client.ring());
             sleep(Duration::from_millis(SHED_STEP_MS)).await;
         }
@@ -66,17 +62,19 @@ impl Client {
 }
 
 impl Session {
-    /// Whether the connection closes instead of executing another command. `has_input` is whether
-    /// one has been received.
+    /// How the connection closes instead of executing another command, if it does. `has_input` is
+    /// whether one has been received.
     #[cold]
-    pub(super) fn must_close(&self, flags: NodeFlags, has_input: bool) -> bool {
+    pub(super) fn closing(&self, flags: NodeFlags, has_input: bool) -> Option<Pause> {
         // Another node has executed the transaction, and the next command writes its reply. A
         // client that did not get it would send the transaction again.
         if has_input && self.transaction.as_ref().is_some_and(|it| it.has_asked()) {
-            return false;
+            return None;
         }
-        let is_at_rest = !has_input && self.transaction.is_none();
-        flags.is_ending()
-            || self.client.is_shed(flags) && (is_at_rest || flags.shedding() == Shedding::All)
+        let is_shed = self.client.is_shed(flags);
+        if flags.is_ending() || is_shed && flags.shedding() == Shedding::All {
+            return Some(Pause::Close);
+        }
+        (is_shed && !has_input && self.transaction.is_none()).then_some(Pause::Shed)
     }
 }

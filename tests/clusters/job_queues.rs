@@ -4,6 +4,8 @@
 
 use crate::cluster_nodes::{Nodes, within};
 use crate::common::resp;
+use crabcache::clock::monotonic_nanos;
+use crabcache::limits::SHED_IDLE_MS;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::Mutex;
@@ -241,4 +243,44 @@ fn restarts_and_a_removal_deliver_every_job_once() {
     });
     assert_eq!((subscriber.line(), idle.line()), (None, None));
     assert!(!nodes.is(primary, "--ready"));
+}
+
+/// redis-rb writes the commands of a pipeline one by one, and repeats it only if it got no reply.
+#[test]
+fn a_stopping_node_answers_a_pipeline_completely_or_not_at_all() {
+    let mut nodes = Nodes::steady();
+    nodes.hurry();
+    let port = nodes.standalone_port(1);
+    let pushed = AtomicUsize::new(0);
+    // Returns whether the connection closed within a pipeline, and the pause in that pipeline.
+    let produce = |interval_ms| {
+        let mut connection = Connection::open(port).expect("a node");
+        connection.0.get_ref().set_nodelay(true).expect("a socket");
+        for _ in 0..10_000 {
+            thread::park_timeout(Duration::from_millis(interval_ms));
+            let began = monotonic_nanos();
+            connection.call(&[&["SADD", "queues", "jobs"]], 0);
+            thread::park_timeout(Duration::from_millis(10));
+            connection.call(&[&["LPUSH", "jobs", "job"]], 0);
+            let pause_ms = (monotonic_nanos() - began) / 1_000_000;
+            match [connection.line(), connection.line()] {
+                [Some(_), Some(_)] => pushed.fetch_add(1, SeqCst),
+                [first, _] => return (first.is_some(), pause_ms),
+            };
+        }
+        panic!("the connection stays open")
+    };
+    thread::scope(|scope| {
+        let producers: Vec<_> =
+            (20..60).step_by(5).map(|ms| scope.spawn(move || produce(ms))).collect();
+        within("jobs", || pushed.load(SeqCst) > 50);
+        nodes.stop(1);
+        for producer in producers {
+            let (is_torn, pause_ms) = producer.join().expect("no panic");
+            // A client that was suspended for that long counts as idle.
+            assert!(!is_torn || pause_ms >= SHED_IDLE_MS, "closed after {pause_ms} ms");
+        }
+    });
+    let mut other = Connection::open(nodes.standalone_port(2)).expect("a node");
+    assert_eq!(other.call(&[&["LLEN", "jobs"]], 1), Some(format!(":{}", pushed.into_inner())));
 }

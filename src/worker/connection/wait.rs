@@ -83,6 +83,7 @@ impl Connection {
                 return false;
             }
             Pause::Move(_) => return false,
+            Pause::Shed => return self.close_when_idle().await,
             Pause::Close => {
                 self.close().await;
                 return false;
@@ -367,6 +368,25 @@ impl Connection {
         if self.answer(|out| out.error(&format!("ERR {error}"))).is_ok() {
             self.goodbye(linger).await;
         }
+    }
+
+    /// Ends the connection unless more input arrives soon. Returns whether it continues.
+    ///
+    /// Replies are held back meanwhile, so only a client that pipelines sends more. redis-rb writes
+    /// each command of a pipeline separately, and cannot repeat one that was partly answered.
+    async fn close_when_idle(&mut self) -> bool {
+        self.socket.send_with_end();
+        let input = poll_fn(|cx| {
+            self.note(self.worker.connections.poll_ready(self.index(), cx));
+            if self.socket.is_readable() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let idle = Duration::from_millis(limits::SHED_IDLE_MS);
+        if tokio::time::timeout(idle, input).await.is_ok() || self.socket.has_input_by_now() {
+            return true;
+        }
+        self.receive_no_more();
+        self.close().await;
+        false
     }
 
     /// Ends the connection after its replies. Shedding waits for that, so it does not linger then.

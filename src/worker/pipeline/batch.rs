@@ -157,8 +157,10 @@ pub(crate) fn process(
     loop {
         state.look(worker);
         let flags = state.node_flags;
-        if flags.may_close_connections() && state.session.must_close(flags, at < buffer.len()) {
-            return Processed::paused(at, Pause::Close);
+        if flags.may_close_connections()
+            && let Some(pause) = state.session.closing(flags, at < buffer.len())
+        {
+            return Processed::paused(at, pause);
         }
         let mut end = decode(state, tools, buffer, at);
         if state.is_limited {

@@ -32,6 +32,8 @@ pub enum Pause {
     NoRoom,
     /// Another worker, which serves it from now on.
     Move(usize),
+    /// It ends because its node sheds clients, unless the client is still writing a pipeline.
+    Shed,
     /// It ends after it has sent its replies.
     Close,
     /// It ends at once: the socket failed, or nobody may see its replies.
@@ -60,6 +62,7 @@ impl Pause {
             | Pause::Keys
             | Pause::Woken
             | Pause::Move(_)
+            | Pause::Shed
             | Pause::Close
             | Pause::Gone
             | Pause::Broken(_)

@@ -296,6 +296,7 @@ impl Connections {
             | Pause::Replicas
             | Pause::Keys
             | Pause::Woken
+            | Pause::Shed
             | Pause::Close
             | Pause::Broken(_)
             | Pause::TooLong
