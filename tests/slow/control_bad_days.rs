@@ -97,9 +97,10 @@ fn only_the_cut_node_loses_groups(leader_sends: bool) {
     for moves_max in (100..200).cycle() {
         world.set_moves(third, moves_max);
         let now = world.published(third);
-        for group in Group::all().filter(|group| before.owner(*group) != Some(node(cut))) {
+        for group in Group::all() {
             let (was, is) = (before.owner(group), now.topology.owner(group));
-            assert_eq!(was, is, "{group:?} has moved; the leader sends: {leader_sends}");
+            let is_right = is.is_some() && (is == was || was == Some(node(cut)));
+            assert!(is_right, "{group:?}: {was:?} to {is:?}; the leader sends: {leader_sends}");
         }
         // A stall of the machine can elect the third node, from which the follower catches up.
         if served_by_others(&now, cut) || now.leader.is_some_and(|it| it != node(leader)) {
