@@ -22,6 +22,8 @@ pub const SUBSCRIBERS_CALL_MS_MAX: u64 = 1000;
 pub const BROADCAST_KEYS_MAX: usize = 1024;
 /// Most invalidations that wait for the reply to a blocking command. Further ones are sent at once.
 pub const HELD_MESSAGES_MAX: usize = 256;
+/// Longest time for which they wait.
+pub const HELD_MS_MAX: u64 = 500;
 /// Most bytes of a feed that are attached to the replies to forwarded commands. A longer backlog
 /// may arrive after them.
 pub const FEED_ATTACHED_BYTES_MAX: usize = 16 * 1024;

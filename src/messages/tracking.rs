@@ -51,8 +51,6 @@ pub struct TrackingOptions {
     pub no_loop: bool,
     /// REDIRECT: the client that receives the messages.
     pub redirect: Option<u64>,
-    /// Whether the client forwards commands, so that BCAST covers the keys of all nodes.
-    pub forwards: bool,
 }
 
 /// Receives the keys that other nodes have registered.
@@ -90,6 +88,8 @@ pub struct Tracker {
     target: Target,
     /// Whether the client has used READONLY while tracking.
     reads_replicas: AtomicBool,
+    /// Whether the client has forwarded commands while tracking, so that BCAST covers all nodes.
+    reads_other_nodes: AtomicBool,
     /// Messages that wait for a reply; see [`Hold`].
     held: Mutex<Option<Vec<Message>>>,
 }
@@ -149,6 +149,16 @@ impl Tracked {
     /// Has changes of replicas reported too. Call it before the client reads from one.
     pub fn follow_replicas(&self) {
         self.tracker.reads_replicas.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the client may have cached values of other nodes.
+    pub fn reads_other_nodes(&self) -> bool {
+        self.tracker.reads_other_nodes()
+    }
+
+    /// Extends BCAST to the keys of all nodes. Call it before the client forwards a read.
+    pub fn follow_other_nodes(&self) {
+        self.tracker.reads_other_nodes.store(true, Ordering::Relaxed);
     }
 
     /// See [`Tracker::is_broken`].
@@ -253,8 +263,9 @@ impl Tracking {
         options: TrackingOptions,
         target: Target,
     ) -> Tracked {
-        let (reads_replicas, held) = Default::default();
-        let tracker = Arc::new(Tracker { who, options, target, reads_replicas, held });
+        let (reads_replicas, reads_other_nodes, held) = Default::default();
+        let tracker =
+            Arc::new(Tracker { who, options, target, reads_replicas, reads_other_nodes, held });
         let tracked = Tracked { tracking: self.clone(), tracker: tracker.clone(), caching: None };
         let mut trackers = self.trackers.write();
         if tracker.options.broadcast.is_some() {
@@ -491,6 +502,10 @@ impl Writer {
 }
 
 impl Tracker {
+    fn reads_other_nodes(&self) -> bool {
+        self.reads_other_nodes.load(Ordering::Relaxed)
+    }
+
     /// Whether it is told of this writer's changes. A replica repeats them late, so it tells only
     /// those who read from it or do not hear from the primary.
     fn hears(&self, writer: Writer) -> bool {
@@ -498,7 +513,7 @@ impl Tracker {
             (Writer::Client(id), who) => !self.options.no_loop || who != Who::Client(id),
             (Writer::Primary, Who::Client(_)) => {
                 self.reads_replicas.load(Ordering::Relaxed)
-                    || self.options.broadcast.is_some() && !self.options.forwards
+                    || self.options.broadcast.is_some() && !self.reads_other_nodes()
             }
             (Writer::Primary, Who::Node(_)) => true,
             (Writer::Primary, Who::Relay(_)) => false,

@@ -49,7 +49,10 @@ impl Server {
             }
             ClientOp::NoEvict => switch(args.get(0), out, |on| session.client.set_no_evict(on)),
             ClientOp::NoTouch => switch(args.get(0), out, |on| session.client.set_no_touch(on)),
-            ClientOp::Routing => routing(args.get(0), session, out),
+            ClientOp::Routing => match routing(args.get(0), session) {
+                Ok(()) => return self.confirm_tracking_scope(call.may_wait, session, out),
+                Err(text) => out.error(text),
+            },
             ClientOp::Reply => reply(args.get(0), session, out),
             ClientOp::Unblock => self.unblock(call.args, out),
             ClientOp::Tracking => return self.tracking(args, call.may_wait, session, out),
@@ -272,15 +275,14 @@ pub(super) fn line(client: &Client, tracking: &Tracking, now: u64) -> String {
 }
 
 /// CLIENT ROUTING: how the connection handles commands for other nodes.
-fn routing(word: &[u8], session: &mut Session, out: &mut Answer<'_>) {
-    if word.eq_ignore_ascii_case(b"forward") {
-        session.prefer_forwarding(true);
-    } else if !word.eq_ignore_ascii_case(b"redirect") {
-        return out.error(errors::SYNTAX);
-    } else if session.client.always_forwards() {
-        return out.error("ERR routing cannot be changed on a forwarding port");
-    } else {
-        session.prefer_forwarding(false);
+fn routing(word: &[u8], session: &mut Session) -> Result<(), &'static str> {
+    let forwards = word.eq_ignore_ascii_case(b"forward");
+    if !forwards && !word.eq_ignore_ascii_case(b"redirect") {
+        return Err(errors::SYNTAX);
     }
-    out.simple("OK");
+    if !forwards && session.client.always_forwards() {
+        return Err("ERR routing cannot be changed on a forwarding port");
+    }
+    session.prefer_forwarding(forwards);
+    Ok(())
 }

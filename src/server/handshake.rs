@@ -124,6 +124,7 @@ impl Server {
             }
             (ConnectionOp::Auth, _) => out.error(errors::SYNTAX),
             (ConnectionOp::Select, _) => match self.select(call, session) {
+                Ok(()) if call.may_wait => return self.confirm_tracking_scope(true, session, out),
                 Ok(()) => out.simple("OK"),
                 Err(text) => out.error(text),
             },

@@ -17,8 +17,7 @@ const OTHER_MODE: &str = "before disabling tracking for this client, and then re
                           a different mode.";
 
 impl Server {
-    /// CLIENT TRACKING. A client in BCAST mode that sees the whole cluster misses no change after
-    /// the reply, so that may have to wait for the other nodes.
+    /// CLIENT TRACKING.
     pub(super) fn tracking(
         &self,
         args: Args<'_>,
@@ -30,8 +29,20 @@ impl Server {
             out.error(&text);
             return None;
         }
-        let options = session.tracked.as_deref().map(Tracked::options);
-        let needs_others = options.is_some_and(|it| it.forwards && it.broadcast.is_some());
+        self.confirm_tracking_scope(may_wait, session, out)
+    }
+
+    /// Replies OK to a command that changes tracking or routing. A forwarding client in BCAST mode
+    /// misses no change after the reply, so that may have to wait for the other nodes.
+    pub(super) fn confirm_tracking_scope(
+        &self,
+        may_wait: bool,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let tracked = session.tracked.as_deref().filter(|_| session.forwards);
+        let tracked = tracked.inspect(|tracked| tracked.follow_other_nodes());
+        let needs_others = tracked.is_some_and(|it| it.options().broadcast.is_some());
         if needs_others && may_wait {
             return self.answer_when_relayed(out.capture(|out| out.simple("OK")), session, out);
         }
@@ -49,7 +60,7 @@ impl Server {
 
     fn set_tracking(&self, args: Args<'_>, session: &mut Session) -> Result<(), String> {
         let is = |word: &[u8]| args.get(0).eq_ignore_ascii_case(word);
-        let options = TrackingOptions { forwards: session.forwards, ..self.options(args.from(1))? };
+        let options = self.options(args.from(1))?;
         if is(b"off") {
             session.tracked = None;
             return Ok(());
@@ -68,10 +79,14 @@ impl Server {
             None => Target::Client(to),
             Some(id) => Target::Redirected { to, id, from: session.client.mail(&self.shared) },
         };
+        let has_read_others = session.tracked.as_deref().is_some_and(Tracked::reads_other_nodes);
         let has_read_replicas = session.tracked.take().is_some_and(|old| old.reads_replicas());
         let tracked = self.shared.tracking.begin(who, options, target);
         if has_read_replicas || session.readonly {
             tracked.follow_replicas();
+        }
+        if has_read_others {
+            tracked.follow_other_nodes();
         }
         session.tracked = Some(Box::new(tracked));
         Ok(())

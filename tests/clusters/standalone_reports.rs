@@ -10,7 +10,10 @@ const ROUNDS: usize = 20;
 
 /// A RESP3 client that has sent CLIENT TRACKING ON with these options.
 fn tracking(cluster: &Cluster, node: u16, options: &str) -> Client {
-    let mut client = cluster.connect(node);
+    with_tracking(cluster.connect(node), options)
+}
+
+fn with_tracking(mut client: Client, options: &str) -> Client {
     client.send("HELLO 3\r\nECHO ready\r\n");
     while client.line() != "ready" {}
     check(&mut client, &format!("CLIENT TRACKING ON {options}"), "+OK");
@@ -165,6 +168,41 @@ fn invalidations_are_those_of_a_single_node() {
         reader.send("ECHO done\r\n");
         while reader.line() != "done" {}
     }
+}
+
+#[test]
+fn broadcasts_follow_select_and_pass_a_frozen_primary() {
+    let cluster = Cluster::start();
+    let writer = &mut cluster.connect(cluster.other);
+    for (prefix, command) in [("a:", "SELECT 16"), ("b:", "CLIENT ROUTING FORWARD")] {
+        let redirecting = cluster.nodes.client(cluster.other);
+        let reader = &mut with_tracking(redirecting, &format!("BCAST PREFIX {prefix}"));
+        // The client keeps its cached values when it stops forwarding.
+        for command in [command, "SELECT 0"] {
+            check(reader, command, "+OK");
+            check(writer, &format!("SET {prefix} 1"), "+OK");
+            check_invalidated(reader, &[&[prefix]]);
+        }
+    }
+
+    let local = &mut cluster.nodes.client(cluster.other);
+    let mut keys = (0..1000).map(|i| format!("local:{i}"));
+    let key = keys.find(|key| {
+        local.send_command(&["EXISTS", key]);
+        local.line() == ":0"
+    });
+    let key = key.expect("a key of this node");
+    let reader = &mut with_tracking(cluster.nodes.client(cluster.other), "");
+    check(reader, &format!("GET {key}|SELECT 16"), "_|+OK");
+    // Unlike a stopped process, a paused primary causes no election.
+    let primary = &mut cluster.nodes.client(cluster.primary);
+    check(primary, "CLIENT PAUSE 600000 WRITE", "+OK");
+    reader.send("BLPOP jobs 0\r\n");
+    within("the blocked client", || info(local, "blocked_clients") == "1");
+    check(local, &format!("SET {key} 1"), "+OK");
+    reader.expect(format!("{}|", invalidation(&[&key])).replace('|', "\r\n"));
+    check(primary, "CLIENT UNPAUSE|SELECT 16|RPUSH jobs a", "+OK|+OK|:1");
+    reader.expect("*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
 }
 
 fn a_blocked_command_is_counted_and_logged_when_served(cluster: &Cluster) {

@@ -97,6 +97,19 @@ fn assert_all_stored(nodes: &Nodes, number: u16, keys: &[String]) {
     }
 }
 
+/// Checks that a tracking client of one node is told of writes through another, on all nodes' keys.
+fn assert_tracking_works(nodes: &Nodes, reader: u16, writer: u16) {
+    let mut writer = nodes.plain(writer);
+    for (i, mode) in ["", "BCAST PREFIX cached:"].iter().cycle().take(24).enumerate() {
+        let (mut reader, key) = (nodes.plain(reader), format!("cached:{i}"));
+        reader.send(format!("HELLO 3\r\nCLIENT TRACKING ON {mode}\r\nGET {key}\r\nECHO read\r\n"));
+        while reader.line() != "read" {}
+        check_answered(&mut writer, &["SET", &key, "new"], "+OK\r\n");
+        // A null invalidates all keys.
+        while ![&key, "_"].contains(&&*reader.line()) {}
+    }
+}
+
 /// Writes through each node to a pinned database, and reads the result through the next.
 fn assert_databases_work(nodes: &Nodes) {
     within("the groups of the pinned databases", || {
@@ -154,6 +167,8 @@ fn rolling_upgrade_under_load_loses_no_key() {
             // The upgraded node gets its share of primaries, so that the others forward to it.
             nodes.operate(number, &["rebalance"]);
             write_more();
+            assert_tracking_works(&nodes, 1, 3);
+            assert_tracking_works(&nodes, 3, 1);
         }
         let newest = Environment::new(&Config::default()).protocols.max;
         within("the newest protocol", || {

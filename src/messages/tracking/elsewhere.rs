@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 impl Trackers {
     /// The clients in BCAST mode that forward commands.
     fn forwarding(&self) -> impl Iterator<Item = &Tracker> {
-        self.broadcast.iter().map(|one| &**one).filter(|one| one.options.forwards)
+        self.broadcast.iter().map(|one| &**one).filter(|one| one.reads_other_nodes())
     }
 }
 

@@ -13,7 +13,7 @@ use crate::command::{Args, Command, KeysOp, Time, spec};
 use crate::dispatch::{
     Caller, Notice, Registration, RemoteWait, Shedding, WaitKeys, Wants, encoded,
 };
-use crate::limits::{WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
+use crate::limits::{HELD_MS_MAX, WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope};
 use crate::worker::Later;
 use crate::worker::Shared;
@@ -26,6 +26,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// A command that waits.
 struct Waiting {
@@ -213,9 +214,7 @@ impl Waiting {
                 let request = &self.requests[i];
                 let words = request.words.iter().map(|word| &word[..]);
                 let mut later = sender.send(&blank, (self.spec, request.scope()), words);
-                let hold = sender.shared.tracking.hold(sender.caller.id);
-                let first = later.next().await;
-                drop(hold);
+                let first = sender.first_part(&mut later).await;
                 if !first.as_deref().is_some_and(is_nothing) {
                     return (first, later);
                 }
@@ -292,6 +291,17 @@ impl Sender {
     fn gets_no_jobs(&self) -> bool {
         self.caller.numbering.zero.is_pinned()
             && self.shared.status.flags().shedding() >= Shedding::NoJobs
+    }
+
+    /// Waits for the start of a reply. The client's invalidations stay behind it, unless the
+    /// primary is so slow that the client would keep using stale values.
+    async fn first_part(&self, reply: &mut Later) -> Option<Bytes> {
+        if let Some(_hold) = self.shared.tracking.hold(self.caller.id)
+            && let Ok(part) = timeout(Duration::from_millis(HELD_MS_MAX), reply.next()).await
+        {
+            return part;
+        }
+        reply.next().await
     }
 
     fn send<'w>(
