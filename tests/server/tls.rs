@@ -98,6 +98,19 @@ fn partial_records_and_key_updates_survive_moves_between_workers() {
 }
 
 #[test]
+fn a_partial_record_has_the_timeout_of_a_partial_command() {
+    let pki = Pki::new();
+    let (node, port) = start(&pki, &["server.partial_timeout=1s"]);
+    let [mut idle, mut stalled] = [(); 2].map(|()| pki.connect(port, None));
+    idle.check(&["PING"], PONG);
+    stalled.check(&["PING"], PONG);
+    stalled.0.sock.write_all(b"\x17\x03\x03\x10\x00half").expect("the node reads");
+    node.logged("timeout in the middle of a command");
+    assert!(!matches!(stalled.0.read(&mut [0]), Ok(1..)));
+    idle.check(&["PING"], PONG);
+}
+
+#[test]
 fn blocked_clients_and_subscribers_are_served() {
     let pki = Pki::new();
     let (mut node, port) = start(&pki, &[]);

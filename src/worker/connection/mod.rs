@@ -29,6 +29,7 @@ use super::pipeline::pause::{Next, Pause};
 use super::scheduler::handover;
 use super::session::Session;
 use super::{Desk, Worker};
+use crate::clock;
 use crate::dispatch::{ReplyCondition, ReplyState};
 use crate::limits;
 use crate::metrics::WorkerMetrics;
@@ -189,15 +190,31 @@ impl Connection {
             drop(desk);
             return self.turn();
         }
+        if self.socket.partial_bytes() > 0 {
+            self.note_partial_record();
+        }
         Pause::Event
     }
 
     /// Reads, executes and sends until the connection must pause, or others are to have a turn.
     pub(crate) fn turn(&mut self) -> Pause {
-        match self.work() {
-            Continue(()) => Pause::Yield,
-            Break(pause) => pause,
+        let pause = self.work().break_value().unwrap_or(Pause::Yield);
+        if self.socket.partial_bytes() > 0 {
+            self.note_partial_record();
+        } else if self.place.holds() {
+            // A record without plaintext may have been completed.
+            self.note_buffers();
         }
+        pause
+    }
+
+    /// Gives the start of a TLS record the time limit of an incomplete command.
+    #[cold]
+    fn note_partial_record(&mut self) {
+        if self.client().query_bytes.get() == 0 {
+            self.client().heard_nanos.set(clock::monotonic_nanos());
+        }
+        self.note_buffers();
     }
 
     fn work(&mut self) -> ControlFlow<Pause> {
@@ -437,7 +454,7 @@ impl Connection {
     /// Tells administrators and metrics how large the buffers are.
     #[cold]
     pub(crate) fn note_buffers(&mut self) {
-        let early = self.socket.early_bytes();
+        let early = self.socket.early_bytes() + self.socket.partial_bytes();
         let (query, output) = ((self.query_bytes() + early) as u64, self.sender.len() as u64);
         let client = &self.state.session.client;
         client.query_bytes.set(query);

@@ -111,7 +111,14 @@ impl Socket {
         self.layers.as_ref().map_or(0, |layers| layers.backlog.len())
     }
 
-    /// Gives them up.
+    /// Bytes of a TLS record that has not arrived whole.
+    #[inline]
+    pub(crate) fn partial_bytes(&self) -> usize {
+        let tls = self.layers.as_ref().and_then(|layers| layers.tls.as_ref());
+        tls.map_or(0, |tls| tls.partial_bytes())
+    }
+
+    /// Discards the bytes that were read early.
     pub(crate) fn drop_early(&mut self) {
         match &mut self.layers {
             Some(layers) if layers.tls.is_some() => layers.backlog = Backlog::default(),

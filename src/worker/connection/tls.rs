@@ -92,6 +92,11 @@ impl TlsSession {
         self.connection.peer_certificates()?.first()
     }
 
+    /// Bytes of a record that has not arrived whole.
+    pub(super) fn partial_bytes(&self) -> usize {
+        self.incoming.len()
+    }
+
     /// Takes the plaintext that arrived together with the end of the handshake.
     pub(super) fn take_first_input(&mut self) -> Vec<u8> {
         mem::take(&mut self.first_input)
