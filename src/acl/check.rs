@@ -113,6 +113,16 @@ impl User {
             && root.allows_key(key, needed)
     }
 
+    /// Like [`User::allows_plainly`], for a command that runs a script or function.
+    pub fn allows_script_plainly(&self, spec: &Spec, args: Args<'_>, database: Database) -> bool {
+        let (root, keys) = (&self.root, args.from(3).iter());
+        root.allows_command(spec.id)
+            && root.allows_database(Some(database))
+            && number::unsigned(args.get(2)).is_some_and(|count| {
+                keys.take(count as usize).all(|key| root.allows_key(key, Access::BOTH))
+            })
+    }
+
     /// Checks a command.
     ///
     /// # Errors
@@ -137,8 +147,10 @@ impl User {
     }
 
     /// Whether it may run a command, whatever the arguments need.
+    #[inline]
     pub fn may_run(&self, command: CommandId) -> bool {
-        self.all_selectors().any(|selector| selector.allows_command(command))
+        self.root.allows_command(command)
+            || self.selectors().iter().any(|selector| selector.allows_command(command))
     }
 
     /// Whether it may read a key. Without a database, it must be allowed to in all of them.

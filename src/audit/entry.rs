@@ -161,7 +161,8 @@ fn write_time<S: Serializer>(at_ms: &u64, out: S) -> Result<S::Ok, S::Error> {
     out.serialize_str(&rfc3339(*at_ms))
 }
 
-fn rfc3339(at_ms: u64) -> String {
+/// Formats milliseconds since the Unix epoch as entries show them.
+pub fn rfc3339(at_ms: u64) -> String {
     // Years begin in March here, so that the leap day is the last day of a year.
     let days = at_ms / 86_400_000 + 719_468;
     let (era, day) = (days / 146_097, days % 146_097);

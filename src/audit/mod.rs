@@ -8,11 +8,11 @@ mod entry;
 mod journal;
 mod sink;
 
-pub use entry::{Entry, Event, Kind, OK, Stamp, Via, command_text};
+pub use entry::{Entry, Event, Kind, OK, Stamp, Via, command_text, rfc3339};
 
 use crate::clock;
 use crate::config::{self, AuditLevel};
-use crate::limits::audit::REPORT_MS;
+use crate::limits::audit::{QUEUED_MAX, REPORT_MS};
 use journal::Journal;
 use parking_lot::{Condvar, Mutex};
 use sink::Sink;
@@ -103,6 +103,23 @@ impl Audit {
         }
     }
 
+    /// Records a change without waiting for the file, for a caller that holds shards. It calls
+    /// [`Audit::flush`] before it replies. Only a full queue is written at once.
+    pub fn defer(&self, event: &Event<'_>, stamp: Stamp) {
+        let mut state = self.state.lock();
+        state.journal.add(event, stamp, false);
+        let is_full = state.journal.queued.len() >= QUEUED_MAX;
+        drop(state);
+        if is_full {
+            self.flush();
+        }
+    }
+
+    /// Returns when all entries so far are written.
+    pub fn flush(&self) {
+        self.write_queued(&mut self.sinks.lock());
+    }
+
     /// The latest entries, oldest first. Never waits for the file.
     pub fn recent(&self) -> Vec<Entry> {
         self.state.lock().journal.recent.iter().cloned().collect()
@@ -133,7 +150,7 @@ impl Audit {
                 report_ms = now_ms.saturating_add(REPORT_MS);
             }
             drop(state);
-            self.write_queued(&mut self.sinks.lock());
+            self.flush();
         }
     }
 }

@@ -63,6 +63,7 @@ impl Dispatch<'_> {
     }
 
     /// Records a flush. The node of a client records those that it forwards, except in scripts.
+    /// The entry is written when the batch is committed.
     #[cold]
     pub(crate) fn audit_flush(
         &self,
@@ -77,15 +78,28 @@ impl Dispatch<'_> {
             Origin::Peer => (Via::Peer, None),
             Origin::Loopback => return,
         };
-        let user = self.node.acl.user(self.caller.user);
-        self.node.record(&Event {
+        if !self.node.audit.records(Kind::Change) {
+            return;
+        }
+        let (user, object) = (self.node.acl.user(self.caller.user), self.flushed_database(spec));
+        let event = Event {
             kind: Kind::Change,
             user: user.as_ref().map(|user| user.name()),
             address,
             via,
             command: &audited_name(spec),
-            object: self.flushed_database(spec).as_deref(),
+            object: object.as_deref(),
             outcome,
-        });
+        };
+        self.node.audit.defer(&event, self.node.audit_stamp());
+        self.has_audit_entries.set(true);
+    }
+
+    /// Writes the recorded flushes. Call it when no shard is locked, since it waits for the file.
+    #[inline]
+    pub(super) fn write_audit_entries(&self) {
+        if self.has_audit_entries.get() {
+            self.node.audit.flush();
+        }
     }
 }

@@ -136,10 +136,11 @@ impl Dispatch<'_> {
     /// Like [`Dispatch::check`], but builds the plan at the end of a batch, which saves copying it.
     #[inline(always)]
     pub(crate) fn check_into<'c>(&self, args: Args<'c>, chance: u64, plans: &mut Vec<Plan<'c>>) {
-        plans.push(self.check_rules(args, chance));
-        if (self.view.is_some() || self.is_restricted)
+        plans.push(self.validate(args, chance));
+        if self.has_further_checks
             && let Some(plan) = plans.last_mut()
         {
+            self.authorize(plan, args);
             self.route_and_admit(plan, args);
         }
     }
@@ -158,18 +159,20 @@ impl Dispatch<'_> {
     /// transaction or script get only this check, because these are routed and admitted as a whole.
     #[inline(always)]
     pub(crate) fn check_rules<'c>(&self, args: Args<'c>, chance: u64) -> Plan<'c> {
+        let mut plan = self.validate(args, chance);
+        self.authorize(&mut plan, args);
+        plan
+    }
+
+    /// The part of [`Dispatch::check_rules`] that is the same for all users.
+    #[inline(always)]
+    fn validate<'c>(&self, args: Args<'c>, chance: u64) -> Plan<'c> {
         let Request { spec, action } = match parse::parse(args, self.now, chance) {
             Ok(request) => request,
             // The decoder skips a command, leaving no arguments, if there is no memory for a value.
             Err(_) if args.is_empty() => return refused(None, errors::OUT_OF_MEMORY),
-            Err(refusal) => return self.refuse_arguments(refusal, args),
+            Err(refusal) => return refused(refusal.spec, refusal.text),
         };
-        if let Some(user) = self.user
-            && !self.is_plainly_allowed(user, spec, &action)
-            && let Some(refusal) = self.denial(user, (spec, args), Some(&{ action }))
-        {
-            return Plan::Refused(refusal);
-        }
         let _checked = Checked(());
         match action {
             Action::Data(Command::Key(name, op)) => {
@@ -188,15 +191,6 @@ impl Dispatch<'_> {
                 Ok(()) => Plan::Session { spec, op, args, _checked },
                 Err(text) => refused(Some(spec), text),
             },
-        }
-    }
-
-    #[cold]
-    fn refuse_arguments<'c>(&self, refusal: parse::Refusal, args: Args<'c>) -> Plan<'c> {
-        let denied = |(user, spec)| self.denial(user, (spec, args), None);
-        match self.user.zip(refusal.spec).and_then(denied) {
-            Some(denied) => Plan::Refused(denied),
-            None => refused(refusal.spec, refusal.text),
         }
     }
 

@@ -38,6 +38,7 @@ impl Dispatch<'_> {
     #[inline]
     pub(crate) fn commit(mut self, ended_nanos: u64) -> ReplyCondition {
         self.publish_stats(ended_nanos);
+        self.write_audit_entries();
         self.condition
     }
 

@@ -78,6 +78,7 @@ use crate::metrics::WorkerMetrics;
 use crate::script::Runner;
 use crate::wal::log::Log;
 use cluster::group_set::GroupSet;
+use std::cell::Cell;
 
 /// What only a worker thread has. Other threads execute no scripts.
 #[derive(Clone, Copy)]
@@ -98,6 +99,10 @@ pub(crate) struct Dispatch<'a> {
     rules: Rules,
     /// Whether the state of the node or the caller may keep a command from running.
     is_restricted: bool,
+    /// Whether a valid command still has to be authorized, routed or admitted.
+    has_further_checks: bool,
+    /// Whether audit entries wait to be written until the shards are unlocked.
+    has_audit_entries: Cell<bool>,
     /// The cluster, if there is one.
     pub(crate) view: Option<&'a ClusterView>,
     /// Whether the node had its lease when the batch began. Always true without a cluster.
@@ -127,6 +132,7 @@ impl<'a> Dispatch<'a> {
         tally: &'a mut Tally,
         began: u64,
     ) -> Dispatch<'a> {
+        let is_restricted = rules.flags.restricts_commands() || caller.is_restricted();
         Dispatch {
             node,
             engine: node.engine.database(caller.database),
@@ -134,7 +140,9 @@ impl<'a> Dispatch<'a> {
             caller,
             user,
             rules,
-            is_restricted: rules.flags.restricts_commands() || caller.is_restricted(),
+            is_restricted,
+            has_further_checks: is_restricted || user.is_some() || view.is_some(),
+            has_audit_entries: Cell::new(false),
             view,
             is_leased: view.is_none_or(|view| view.is_leased_at(began)),
             scope: None,

@@ -1,20 +1,50 @@
 //! Applies the caller's ACL rules to its commands, and reports denials.
 
 use super::check::Refusal;
-use super::{Answer, ClientSession, Dispatch, Origin, Queue};
+use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue};
 use crate::acl::{Context, Request, User};
+use crate::command::Args;
 use crate::command::parse::{self, Action};
+use crate::command::session::SessionOp;
+use crate::command::session::TransactionOp::{Exec, Multi};
 use crate::command::spec::{self, CommandId, Spec};
-use crate::command::{Args, Command};
 
 const EVAL: CommandId = spec::id_of("eval");
 const EVAL_RO: CommandId = spec::id_of("eval_ro");
 const SCAN: CommandId = spec::id_of("scan");
 
 impl Dispatch<'_> {
+    /// Replaces a plan with a refusal if the caller may not run it.
+    #[inline(always)]
+    pub(super) fn authorize<'c>(&self, plan: &mut Plan<'c>, args: Args<'c>) {
+        let Some(user) = self.user else { return };
+        let database = self.caller.database;
+        let is_plainly_allowed = match plan {
+            Plan::Key { spec, key, .. } => user.allows_plainly(spec, key.bytes, database),
+            Plan::Session { spec, op: SessionOp::Transaction(Multi | Exec), .. } => {
+                user.may_run(spec.id)
+            }
+            Plan::Session { spec, op: SessionOp::Run(_), .. } => {
+                user.allows_script_plainly(spec, args, database)
+            }
+            _ => false,
+        };
+        if !is_plainly_allowed && let Some(refusal) = self.denial_of_args(user, args) {
+            *plan = Plan::Refused(refusal);
+        }
+    }
+
+    /// Parses a command again, because a plan no longer has the client's database numbers.
+    #[inline(never)]
+    fn denial_of_args<'c>(&self, user: &User, args: Args<'c>) -> Option<Refusal<'c>> {
+        match parse::parse(args, self.now, 0) {
+            Ok(parsed) => self.denial(user, (parsed.spec, args), Some(&parsed.action)),
+            Err(refusal) => self.denial(user, (refusal.spec?, args), None),
+        }
+    }
+
     /// The refusal of a command that a restricted user may not run. `action` is `None` if its
     /// arguments are invalid: as in Redis, a denial is reported first.
-    #[inline(never)]
     pub(super) fn denial<'c>(
         &self,
         user: &User,
@@ -41,13 +71,6 @@ impl Dispatch<'_> {
     fn may_be_rewritten(&self, spec: &Spec) -> bool {
         self.caller.origin != Origin::Client
             && ([EVAL, EVAL_RO].contains(&spec.id) || spec.id == SCAN && self.scope.is_some())
-    }
-
-    /// Whether a restricted user's command needs no further check.
-    #[inline(always)]
-    pub(super) fn is_plainly_allowed(&self, user: &User, spec: &Spec, action: &Action<'_>) -> bool {
-        matches!(action, Action::Data(Command::Key(key, _))
-            if user.allows_plainly(spec, key, self.caller.database))
     }
 
     /// The refusal of the first queued command that the caller may no longer run.
