@@ -178,7 +178,10 @@ fn actions_need_the_permission_for_their_command() {
     plan("move").assert_refused(400, "slots");
 
     browser.try_login("ops", "wrong-pw").assert_refused(401, "wrong");
-    let entries = browser.login("", "pw").get("/v1/audit").json();
+    let entries = browser.with("Authorization", "Bearer pw").get("/v1/audit").json();
+    let login = &entries[0];
+    assert!(login["command"] == "AUTHORIZATION" && login["kind"] == "login", "{login}");
+    assert!(login["at"].as_str().is_some_and(|at| at.ends_with('Z')), "{login}");
     assert!(!entries.to_string().contains("wrong-pw"));
     for (command, outcome) in
         [("LOGIN", "ok"), ("LOGIN", "WRONGPASS"), ("BGSAVE", "NOPERM"), ("BGSAVE", "ok")]

@@ -4,7 +4,7 @@ use super::super::Server;
 use super::login::Viewer;
 use super::remote::Query;
 use crate::acl::User;
-use crate::audit::{Entry, Kind};
+use crate::audit::{Entry, Kind, rfc3339};
 use crate::command::spec;
 use crate::limits::board::ROWS_MAX;
 use crate::vitals::Reply;
@@ -18,8 +18,11 @@ use std::sync::Arc;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Row {
+    at: String,
     at_ms: u64,
     node: Option<u64>,
+    revision: Option<u64>,
+    kind: serde_json::Value,
     user: String,
     address: Option<SocketAddr>,
     via: serde_json::Value,
@@ -35,9 +38,24 @@ pub(super) struct Row {
 impl Row {
     fn new(entry: Entry) -> Row {
         let is_change = entry.kind == Kind::Change;
+        let (at, kind, revision) = (rfc3339(entry.at_ms), json!(entry.kind), entry.revision);
         let Entry { at_ms, node, user, address, via, command, object, outcome, count, .. } = entry;
         let (user, via) = (user.unwrap_or_default(), json!(via));
-        Row { at_ms, node, user, address, via, command, object, outcome, count, is_change }
+        Row {
+            at,
+            at_ms,
+            node,
+            revision,
+            kind,
+            user,
+            address,
+            via,
+            command,
+            object,
+            outcome,
+            count,
+            is_change,
+        }
     }
 
     /// Removes everything that could name a key or channel. Changes of the cluster name none.

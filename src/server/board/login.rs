@@ -54,7 +54,9 @@ impl Server {
         let (user, has_cookie) = match &visitor.credentials {
             Some((name, password)) => {
                 let user = self.authorization_user(name, password);
-                (user.ok_or_else(|| self.wrong_password(name, visitor.peer))?, false)
+                let user = user.ok_or_else(|| self.wrong_password(name, visitor.peer))?;
+                self.audit_dashboard(Kind::Login, (user.name(), visitor.peer), "AUTHORIZATION", OK);
+                (user, false)
             }
             None => match visitor.cookie.as_deref().and_then(|it| self.cookie_user(it)) {
                 Some(user) => (user, true),
