@@ -2,9 +2,11 @@
 # docker-compose 1.29; .env beside it names the project.
 #   docker/build.sh && docker compose -f docker/compose.yaml up -d
 #   redis-cli -c -p 17001      from this machine, by the outer listeners
+#   curl localhost:18001/v1/keys/hello      the REST API; crab1:8000 for containers
 #   redis-cli -p 17201         the same for clients that know no cluster
 #   redis-cli -p 17401         a standalone Redis, for job queues; 17501 is its Sentinel port
-# Containers of this network use the inner ones: crab1:7001, 7201, 7401 and 26379.
+#   nc localhost 17701         memcached's protocols
+# Containers of this network use the inner ones: crab1:7001, 7201, 7401, 26379 and 11211.
 
 x-node: &node
   image: ${CRABCACHE_IMAGE:-crabcache:latest}
@@ -26,6 +28,8 @@ x-settings: &settings
   CRABCACHE_SERVER__PROTECTED: "false"
   CRABCACHE_SERVER__SENTINEL_PORT: "26379"
   CRABCACHE_HTTP__BIND: 0.0.0.0
+  CRABCACHE_API__BIND: 0.0.0.0
+  CRABCACHE_API__PORT: "8000"
   CRABCACHE_MEMORY__MAX_MEMORY: 192MiB
   CRABCACHE_DATA__DIR: /data
   CRABCACHE_WAL__POLICY: async
@@ -54,7 +58,9 @@ services:
       - "127.0.0.1:17201:17201"
       - "127.0.0.1:17401:17401"
       - "127.0.0.1:17501:17501"
+      - "127.0.0.1:17701:11211"
       - "127.0.0.1:19090:9090"
+      - "127.0.0.1:18001:8000"
     volumes: ["pki:/pki:ro", "crab1:/data"]
     environment:
       <<: *settings
@@ -64,7 +70,8 @@ services:
         outer 0.0.0.0:17001 advertise localhost:17001,
         outer-plain 0.0.0.0:17201 advertise localhost:17201 forward,
         outer-standalone 0.0.0.0:17401 advertise localhost:17401 database 16,
-        outer-sentinel 0.0.0.0:17501 advertise localhost:17501 sentinel
+        outer-sentinel 0.0.0.0:17501 advertise localhost:17501 sentinel,
+        memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab1
       CRABCACHE_CLUSTER__CA: /pki/node-1/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-1/node.crt
@@ -79,7 +86,9 @@ services:
       - "127.0.0.1:17202:17202"
       - "127.0.0.1:17402:17402"
       - "127.0.0.1:17502:17502"
+      - "127.0.0.1:17702:11211"
       - "127.0.0.1:19091:9090"
+      - "127.0.0.1:18002:8000"
     volumes: ["pki:/pki:ro", "crab2:/data"]
     environment:
       <<: *settings
@@ -89,7 +98,8 @@ services:
         outer 0.0.0.0:17002 advertise localhost:17002,
         outer-plain 0.0.0.0:17202 advertise localhost:17202 forward,
         outer-standalone 0.0.0.0:17402 advertise localhost:17402 database 16,
-        outer-sentinel 0.0.0.0:17502 advertise localhost:17502 sentinel
+        outer-sentinel 0.0.0.0:17502 advertise localhost:17502 sentinel,
+        memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab2
       CRABCACHE_CLUSTER__CA: /pki/node-2/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-2/node.crt
@@ -104,7 +114,9 @@ services:
       - "127.0.0.1:17203:17203"
       - "127.0.0.1:17403:17403"
       - "127.0.0.1:17503:17503"
+      - "127.0.0.1:17703:11211"
       - "127.0.0.1:19092:9090"
+      - "127.0.0.1:18003:8000"
     volumes: ["pki:/pki:ro", "crab3:/data"]
     environment:
       <<: *settings
@@ -114,7 +126,8 @@ services:
         outer 0.0.0.0:17003 advertise localhost:17003,
         outer-plain 0.0.0.0:17203 advertise localhost:17203 forward,
         outer-standalone 0.0.0.0:17403 advertise localhost:17403 database 16,
-        outer-sentinel 0.0.0.0:17503 advertise localhost:17503 sentinel
+        outer-sentinel 0.0.0.0:17503 advertise localhost:17503 sentinel,
+        memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab3
       CRABCACHE_CLUSTER__CA: /pki/node-3/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-3/node.crt
@@ -130,7 +143,9 @@ services:
       - "127.0.0.1:17204:17204"
       - "127.0.0.1:17404:17404"
       - "127.0.0.1:17504:17504"
+      - "127.0.0.1:17704:11211"
       - "127.0.0.1:19093:9090"
+      - "127.0.0.1:18004:8000"
     volumes: ["pki:/pki:ro", "crab4:/data"]
     environment:
       <<: *settings
@@ -140,7 +155,8 @@ services:
         outer 0.0.0.0:17004 advertise localhost:17004,
         outer-plain 0.0.0.0:17204 advertise localhost:17204 forward,
         outer-standalone 0.0.0.0:17404 advertise localhost:17404 database 16,
-        outer-sentinel 0.0.0.0:17504 advertise localhost:17504 sentinel
+        outer-sentinel 0.0.0.0:17504 advertise localhost:17504 sentinel,
+        memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab4
       CRABCACHE_CLUSTER__CA: /pki/node-4/ca.crt
       CRABCACHE_CLUSTER__CERT: /pki/node-4/node.crt

@@ -22,6 +22,8 @@ pub mod resp;
 #[doc(hidden)]
 pub mod acl;
 #[doc(hidden)]
+pub mod api;
+#[doc(hidden)]
 pub mod audit;
 #[doc(hidden)]
 pub mod cli;
@@ -41,6 +43,8 @@ pub mod guard;
 pub mod http;
 #[doc(hidden)]
 pub mod limits;
+#[doc(hidden)]
+pub mod memcached;
 #[doc(hidden)]
 pub mod messages;
 #[doc(hidden)]

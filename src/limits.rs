@@ -2,6 +2,7 @@
 //! Holds numbers only.
 
 pub mod acl;
+pub mod api;
 pub mod audit;
 pub mod board;
 mod buffers;
@@ -12,6 +13,7 @@ pub mod files;
 mod forward;
 mod listeners;
 pub mod log;
+pub mod memcached;
 mod messages;
 pub mod migrate;
 pub mod operators;
@@ -21,6 +23,7 @@ pub mod rates;
 mod replication;
 mod room;
 mod scripts;
+pub mod streams;
 pub mod sync;
 pub mod waiters;
 

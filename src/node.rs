@@ -1,6 +1,7 @@
 //! Builds a node from its parts, starts it and stops it. Nothing else knows all parts.
 
 mod admin;
+mod api;
 mod call_thread;
 mod certificates;
 mod cluster;
@@ -24,6 +25,7 @@ mod returned;
 mod shares;
 mod signals;
 mod storage;
+mod streams;
 mod vote;
 
 use crate::acl::Acl;
@@ -128,6 +130,7 @@ pub fn run_with(
     let budget = files::divide(&mut config, clustered, workers)?;
     let Doors { by_worker, addresses, mut ports, announced } =
         listen::open(&config, clustered, workers)?;
+    let api = api::open(&config, &mut ports.entrances)?;
     let address = addresses.first().copied().unwrap_or((config.server.bind, 0).into());
 
     // Signals are ours before anybody can know that the node is there.
@@ -158,6 +161,7 @@ pub fn run_with(
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
+    streams::start(&runtime, &shared, membership.is_some());
     spawn_tasks(&runtime, &server);
     let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
@@ -166,6 +170,7 @@ pub fn run_with(
     announce(&config, address, http.as_ref(), workers, shared.status.flags().is_loading());
     warn_if_open(&config, &shared.acl, address);
     listen::announce(&shared.entrances, &addresses);
+    let api = api.map(|port| port.serve(&config, &shared)).transpose()?;
     let Restored { log, damaged } = match storage.as_ref().zip(snapshots.as_ref()) {
         Some((storage, snapshots)) => {
             let loading =
@@ -193,7 +198,7 @@ pub fn run_with(
     ready.store(false, Ordering::Release);
     server.end();
     drop(maintenance);
-    Parts { threads, http, cluster, snapshots, log }.stop(lost)?;
+    Parts { threads, http, api, cluster, snapshots, log }.stop(lost)?;
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
 }
 
@@ -234,6 +239,7 @@ fn serve_alone(ready: &AtomicBool, loaded: bool) {
 struct Parts {
     threads: Vec<Thread>,
     http: Option<HttpServer>,
+    api: Option<HttpServer>,
     cluster: Option<Cluster>,
     snapshots: Option<Arc<Snapshotter>>,
     log: Option<Running>,
@@ -245,9 +251,7 @@ impl Parts {
     fn stop(self, lost: Option<usize>) -> Result<(), NodeError> {
         let threads = self.threads.into_iter();
         let crashed = threads.map(JoinHandle::join).position(|ended| !matches!(ended, Ok(Ok(()))));
-        if let Some(http) = self.http {
-            http.stop();
-        }
+        self.api.into_iter().chain(self.http).for_each(HttpServer::stop);
         // A control plane whose disk is slow may take long to end: the data is closed beside it.
         let control = self.cluster.map(Cluster::stop_data);
         self.log.iter().for_each(Running::cancel_waits);
@@ -395,6 +399,7 @@ fn share(config: &Config, workers: usize, ports: Ports, hash_seed: u64, acl: Acl
         handshakes: Handshakes::new(ports.transports),
         certificates: Arc::new(ports.certificates),
         guard: Arc::new(Guard::new(&config.guard)),
+        streams: streams::new(),
         others: Others::default(),
     }
 }
@@ -426,6 +431,7 @@ fn start_http(
         ready: ready.clone(),
         redis_compat: config.metrics.redis_compat,
         board,
+        openapi: crate::api::openapi,
     };
     let tls = shared.certificates.client().filter(|_| config.tls.is_enabled_on(Port::Http));
     let access = HttpAccess { guard: shared.guard.clone(), tls: tls.cloned() };

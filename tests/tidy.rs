@@ -19,6 +19,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("metrics", &["engine", "limits"]),
     ("vitals", &["metrics", "limits"]),
     ("resp", &["command", "limits"]),
+    ("memcached", &["resp", "command", "limits"]),
     ("messages", &["acl", "engine", "resp", "command", "limits"]),
     ("script", &["engine", "command", "clock", "folder", "limits"]),
     ("config", &["acl", "engine", "folder", "limits"]),
@@ -64,8 +65,23 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "worker",
         &[
-            "acl", "audit", "dispatch", "wal", "security", "config", "messages", "script",
-            "engine", "resp", "command", "metrics", "clock", "spare", "limits", "guard",
+            "acl",
+            "audit",
+            "dispatch",
+            "wal",
+            "security",
+            "config",
+            "messages",
+            "script",
+            "engine",
+            "resp",
+            "command",
+            "metrics",
+            "clock",
+            "spare",
+            "limits",
+            "guard",
+            "memcached",
         ],
     ),
     (
@@ -90,9 +106,17 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "api",
+        &[
+            "acl", "messages", "http", "worker", "guard", "security", "config", "resp", "command",
+            "clock", "spare", "limits",
+        ],
+    ),
+    (
         "node",
         &[
             "acl",
+            "api",
             "control",
             "guard",
             "http",
@@ -126,6 +150,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 const PURE: &[&str] = &[
     "src/engine",
     "src/resp",
+    "src/memcached",
     "src/command",
     "cluster/src",
     "crates/rdb/src",

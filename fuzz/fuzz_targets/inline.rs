@@ -13,7 +13,7 @@ use resp_stream::Stream;
 const LIMITS: DecodeLimits = DecodeLimits::authenticated(1 << 20);
 
 fuzz_target!(|input: &[u8]| {
-    if matches!(input.first(), None | Some(b'*' | 0xCC)) || input.contains(&b'\n') {
+    if matches!(input.first(), None | Some(b'*' | 0x80)) || input.contains(&b'\n') {
         return;
     }
     let line = [input, b"\n"].concat();

@@ -1,7 +1,7 @@
 //! What a command did, as a deterministic change: `execute` produces effects and `apply` replays
 //! them. Encodes and decodes a record's payload; its frame belongs to `cluster::record`.
 
-use super::Time;
+use super::{Metadata, Time};
 use crate::limits::VALUE_BYTES_MAX_RELAXED;
 use values::{Kind, Packed, decode};
 
@@ -16,6 +16,17 @@ pub enum Effect<'a> {
         value: &'a [u8],
         /// When the key expires.
         deadline: Option<Time>,
+    },
+    /// The key now has this value, deadline and metadata.
+    SetWith {
+        /// Name of the key.
+        key: &'a [u8],
+        /// The whole value.
+        value: &'a [u8],
+        /// When the key expires.
+        deadline: Option<Time>,
+        /// What a memcached client has stored beside the value.
+        metadata: Metadata,
     },
     /// The key now has this collection and deadline.
     Put {
@@ -129,7 +140,7 @@ pub enum EffectError {
     UnknownKind(u8),
     /// Elements or changes of a collection that no encoder writes.
     Collection,
-    /// A length in more bytes than necessary, or a patch beyond the longest value.
+    /// A length or metadata in more bytes than necessary, or a patch beyond the longest value.
     Overlong,
 }
 
@@ -145,10 +156,27 @@ const CHANGE: u8 = 9;
 const PATCH: u8 = 10;
 const MOVE: u8 = 11;
 const COPY: u8 = 12;
+/// The metadata precedes the key, so that the kind alone says what follows the value.
+const SET_WITH: u8 = 13;
+const SET_WITH_UNTIL: u8 = 14;
 /// Added to the type of a collection whose key has a deadline.
 const UNTIL: u8 = 0x10;
 
 impl<'a> Effect<'a> {
+    /// The effect that stores a string.
+    #[inline]
+    pub fn of_string(
+        key: &'a [u8],
+        value: &'a [u8],
+        deadline: Option<Time>,
+        metadata: Option<&Metadata>,
+    ) -> Effect<'a> {
+        match metadata {
+            None => Effect::Set { key, value, deadline },
+            Some(&metadata) => Effect::SetWith { key, value, deadline, metadata },
+        }
+    }
+
     /// Appends the effect's bytes: kind, then fields. Lengths are LEB128, times 8 bytes
     /// little-endian.
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -161,6 +189,12 @@ impl<'a> Effect<'a> {
                 if let Some(Time(t)) = deadline {
                     out.extend_from_slice(&t.to_le_bytes());
                 }
+            }
+            Effect::SetWith { key, value, deadline, ref metadata } => {
+                put_metadata(out, metadata, deadline);
+                put_bytes(out, key);
+                put_bytes(out, value);
+                out.extend(deadline.iter().flat_map(|time| time.0.to_le_bytes()));
             }
             Effect::Put { kind, key, run, deadline } => {
                 out.push(PUT);
@@ -212,6 +246,10 @@ impl<'a> Effect<'a> {
             Effect::Set { key, value, deadline } => {
                 1 + sized(key) + sized(value) + if deadline.is_some() { 8 } else { 0 }
             }
+            Effect::SetWith { key, value, deadline, ref metadata } => {
+                let head = 1 + Metadata::encoded_bytes(metadata.descriptor());
+                head + sized(key) + sized(value) + if deadline.is_some() { 8 } else { 0 }
+            }
             Effect::Put { key, run, deadline, .. } => {
                 2 + sized(key) + sized(run) + if deadline.is_some() { 8 } else { 0 }
             }
@@ -230,11 +268,16 @@ impl<'a> Effect<'a> {
     /// Like [`Effect::encode`], but leaves out the bytes of the value, which are stored elsewhere.
     /// Returns the position in `out` where they belong.
     pub fn encode_around(&self, out: &mut Vec<u8>) -> usize {
-        let Effect::Set { key, value, deadline } = *self else {
+        let (Effect::Set { key, value, deadline } | Effect::SetWith { key, value, deadline, .. }) =
+            *self
+        else {
             self.encode(out);
             return out.len();
         };
-        out.push(if deadline.is_some() { SET_UNTIL } else { SET });
+        match self {
+            Effect::SetWith { metadata, .. } => put_metadata(out, metadata, deadline),
+            _ => out.push(if deadline.is_some() { SET_UNTIL } else { SET }),
+        }
         put_bytes(out, key);
         put_len(out, value.len());
         let at = out.len();
@@ -247,13 +290,14 @@ impl<'a> Effect<'a> {
     /// Number of bytes after the value in an effect that begins with this byte, for callers that
     /// store the value elsewhere.
     pub fn bytes_behind_value(first: u8) -> usize {
-        if first == SET_UNTIL { size_of::<u64>() } else { 0 }
+        if matches!(first, SET_UNTIL | SET_WITH_UNTIL) { size_of::<u64>() } else { 0 }
     }
 
     /// The key that changed, or `None` if the effect is about the whole group.
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
             Effect::Set { key, .. }
+            | Effect::SetWith { key, .. }
             | Effect::Put { key, .. }
             | Effect::Change { key, .. }
             | Effect::Patch { key, .. }
@@ -280,6 +324,12 @@ impl<'a> Effect<'a> {
                 let (key, value) = (take_bytes(bytes)?, take_bytes(bytes)?);
                 Effect::Set { key, value, deadline: Some(take_time(bytes)?) }
             }
+            SET_WITH | SET_WITH_UNTIL => {
+                let metadata = take_metadata(bytes)?;
+                let (key, value) = (take_bytes(bytes)?, take_bytes(bytes)?);
+                let deadline = if kind == SET_WITH { None } else { Some(take_time(bytes)?) };
+                Effect::SetWith { key, value, deadline, metadata }
+            }
             DELETE => Effect::Delete { key: take_bytes(bytes)? },
             DEADLINE => {
                 let key = take_bytes(bytes)?;
@@ -304,6 +354,24 @@ impl<'a> Effect<'a> {
             other => return Err(EffectError::UnknownKind(other)),
         })
     }
+}
+
+/// Appends the kind of an effect with metadata, and that.
+#[inline(never)]
+fn put_metadata(out: &mut Vec<u8>, metadata: &Metadata, deadline: Option<Time>) {
+    out.push(if deadline.is_some() { SET_WITH_UNTIL } else { SET_WITH });
+    let at = out.len();
+    out.resize(at + Metadata::encoded_bytes(metadata.descriptor()), 0);
+    metadata.write(&mut out[at..]);
+}
+
+fn take_metadata(bytes: &mut &[u8]) -> Result<Metadata, EffectError> {
+    let metadata = Metadata::read(bytes).ok_or(EffectError::Truncated)?;
+    if bytes[0] != metadata.descriptor() {
+        return Err(EffectError::Overlong);
+    }
+    *bytes = &bytes[Metadata::encoded_bytes(bytes[0])..];
+    Ok(metadata)
 }
 
 fn take_kind(bytes: &mut &[u8]) -> Result<(Kind, bool), EffectError> {
@@ -390,7 +458,7 @@ fn take_time(bytes: &mut &[u8]) -> Result<Time, EffectError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Effect, EffectError, Kind, Patches, Time, VALUE_BYTES_MAX_RELAXED};
+    use super::{Effect, EffectError, Kind, Metadata, Patches, Time, VALUE_BYTES_MAX_RELAXED};
 
     #[test]
     fn what_could_not_be_applied_is_refused() {
@@ -410,7 +478,10 @@ mod tests {
     #[test]
     fn what_is_written_is_read() {
         let long = vec![7u8; 300];
+        let metadata = Metadata { flags: 300, cas: 7, is_stale: true, is_claimed: false };
         let effects = [
+            Effect::SetWith { key: b"k", value: &long, deadline: None, metadata },
+            Effect::SetWith { key: b"k", value: b"", deadline: Some(Time(9)), metadata },
             Effect::Set { key: b"k", value: &long, deadline: None },
             Effect::Set { key: b"", value: b"v", deadline: Some(Time(9)) },
             Effect::Put { kind: Kind::Set, key: b"k", run: &[1, 1, b'm'], deadline: Some(Time(8)) },
@@ -431,7 +502,8 @@ mod tests {
             let (mut whole, mut around) = (Vec::new(), Vec::new());
             e.encode(&mut whole);
             let at = e.encode_around(&mut around);
-            if let Effect::Set { value, .. } = e {
+            if let Effect::Set { value, .. } | Effect::SetWith { value, .. } = e {
+                assert_eq!(around.len() - at, Effect::bytes_behind_value(around[0]));
                 around.splice(at..at, value.iter().copied());
             }
             assert_eq!(around, whole);

@@ -4,6 +4,8 @@
 pub mod effect;
 pub mod introspect;
 mod long_double;
+pub mod memcached;
+pub(crate) mod metadata;
 pub mod migrate;
 pub mod parse;
 pub mod reply;
@@ -14,9 +16,11 @@ mod table;
 pub mod types;
 
 pub use long_double::LongDouble;
+pub use metadata::Metadata;
 
 use crate::limits;
 use bytes::Bytes;
+use memcached::MemcachedOp;
 use types::{SeveralOp, TypedOp};
 
 /// Milliseconds since the Unix epoch. All deadlines are absolute.
@@ -209,6 +213,8 @@ pub enum KeyOp<'a> {
     MemoryUsage,
     /// A command on a collection.
     Typed(TypedOp<'a>),
+    /// A command of a memcached client.
+    Memcached(MemcachedOp<'a>),
 }
 
 impl<'a> KeyOp<'a> {
@@ -241,6 +247,7 @@ impl<'a> KeyOp<'a> {
             KeyOp::Set(op) => Stores::Value(op.value),
             KeyOp::GetSet(value) | KeyOp::SetNx(value) => Stores::Value(*value),
             KeyOp::Append(_) | KeyOp::SetRange { .. } => Stores::Part,
+            KeyOp::Memcached(op) => op.stores(),
             KeyOp::Get
             | KeyOp::GetEx(_)
             | KeyOp::GetDel
@@ -267,7 +274,9 @@ impl<'a> KeyOp<'a> {
     /// Size of the value after APPEND or SETRANGE on an existing value of `len` bytes; `len` for
     /// other operations.
     pub fn grown_bytes(&self, len: u64) -> u64 {
-        if let KeyOp::Append(more) = self {
+        if let KeyOp::Append(more) | KeyOp::Memcached(MemcachedOp { value: more, .. }) = self
+            && self.grows()
+        {
             len.saturating_add(more.bytes().len() as u64)
         } else if let KeyOp::SetRange { offset, value } = self
             && !value.is_empty()

@@ -2,6 +2,7 @@
 //! environment, `--set`, CONFIG GET and CONFIG SET all use it.
 
 use super::Config;
+use super::api::Origins;
 use super::cluster::{Hosts, Name};
 use super::databases::ByDatabase;
 use super::guard::Networks;
@@ -174,6 +175,10 @@ pub static KEYS: &[Key] = &[
     key!(guard.audit_file in audit, Live, Folder, ()),
     key!(http.bind, AtStart, Address, ()),
     key!(http.port, AtStart, Number, 0..=65535),
+    key!(api.bind, AtStart, Address, ()),
+    key!(api.port, AtStart, Number, 0..=65535),
+    key!(api.origins, AtStart, Origins, ()),
+    key!(api.max_connections, AtStart, Number, 1..=limits::CLIENTS_MAX as u64),
     key!(memory.max_memory, Live, Size, limits::MAX_MEMORY_BYTES_MIN..=u64::MAX),
     key!(memory.max_items, Live, Number, 0..=u64::MAX),
     key!(memory.policy, Live, Word, ()),

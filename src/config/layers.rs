@@ -33,6 +33,7 @@ pub(super) fn load(
     config.check_tls()?;
     config.check_guard()?;
     config.check_listeners()?;
+    config.check_api()?;
     config.users().map_err(|reason| ConfigError::Together { reason })?;
     Ok(config)
 }

@@ -34,6 +34,8 @@ pub struct Listener {
     pub forward: bool,
     /// What it offers.
     pub service: Service,
+    /// Whether its connections speak memcached's protocols instead of RESP.
+    pub memcached: bool,
     /// Whether its connections speak TLS.
     pub tls: bool,
     /// Whether its connections come from proxies and begin with a PROXY header.
@@ -172,6 +174,7 @@ impl Config {
             advertise,
             forward: name != MAIN,
             service,
+            memcached: false,
             tls: self.is_tls(setting),
             proxy: false,
             setting,
@@ -255,7 +258,8 @@ pub(super) struct Listeners;
 const ENDPOINT: &str = "a host, or host:port, such as \"cache1.example\" or \"127.0.0.1:7001\"";
 const LISTENER: &str = "strings such as \"outer 0.0.0.0:17001 advertise localhost:17001\" (name, \
     address and port; optionally advertise and host:port; optionally one of forward, sentinel, \
-    or database and a number from 1 to 16; optionally tls; optionally proxy)";
+    or database and a number from 1 to 16; optionally memcached, except with sentinel; \
+    optionally tls; optionally proxy)";
 
 /// Whether the text can be announced as a host name or address.
 fn is_host(text: &str) -> bool {
@@ -303,6 +307,7 @@ impl Listener {
             advertise: Advertised::default(),
             forward: false,
             service: Service::Cluster,
+            memcached: false,
             tls: false,
             proxy: false,
             setting: "server.listeners",
@@ -316,13 +321,14 @@ impl Listener {
                 "sentinel" if is_plain => listener.service = Service::Sentinel,
                 "advertise" => listener.advertise = Advertised::parse(words.next()?)?,
                 "forward" => listener.forward = true,
+                "memcached" => listener.memcached = true,
                 "tls" => listener.tls = true,
                 "proxy" => listener.proxy = true,
                 _ => return None,
             }
         }
-        listener.forward |= listener.service != Service::Cluster;
-        Some(listener)
+        listener.forward |= listener.service != Service::Cluster || listener.memcached;
+        (!listener.memcached || listener.service != Service::Sentinel).then_some(listener)
     }
 }
 
@@ -333,10 +339,12 @@ impl fmt::Display for Listener {
             write!(f, " advertise {}", self.advertise)?;
         }
         match self.service {
-            Service::Cluster => f.write_str(if self.forward { " forward" } else { "" }),
+            Service::Cluster if self.forward && !self.memcached => f.write_str(" forward"),
+            Service::Cluster => Ok(()),
             Service::Standalone(database) => write!(f, " database {database}"),
             Service::Sentinel => f.write_str(" sentinel"),
         }?;
+        f.write_str(if self.memcached { " memcached" } else { "" })?;
         f.write_str(if self.tls { " tls" } else { "" })?;
         f.write_str(if self.proxy { " proxy" } else { "" })
     }

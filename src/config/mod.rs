@@ -1,6 +1,7 @@
 //! Settings: plain values with defaults, read from a TOML file, the environment and `--set`, and
 //! changed by CONFIG SET. Knows which values are allowed, not what they do.
 
+mod api;
 mod audit;
 mod cluster;
 mod databases;
@@ -22,6 +23,7 @@ mod value;
 mod wal;
 
 pub use ::cluster::control::{Join, Replication};
+pub use api::Api;
 pub use audit::{Audit, AuditLevel};
 pub use cluster::{Cluster, host_and_port, without_brackets};
 pub use databases::Databases;
@@ -71,6 +73,8 @@ pub struct Config {
     pub audit: Audit,
     /// Section `http`: metrics and health.
     pub http: Http,
+    /// Section `api`: the REST API.
+    pub api: Api,
     /// Section `memory`: memory limit and eviction.
     pub memory: Memory,
     /// Section `databases`: policies and quotas of the pinned databases.

@@ -438,7 +438,7 @@ mod tests {
         assert_eq!(names(&["Server.Port"]), ["Server.Port"]);
         assert_eq!(
             names(&["http.*", "*.port"]),
-            ["server.port", "tls.port", "http.bind", "http.port", "cluster.port"]
+            ["server.port", "tls.port", "http.bind", "http.port", "api.port", "cluster.port"]
         );
         assert_eq!(names(&["*"]).len(), NAMES.len() + crate::config::KEYS.len());
     }

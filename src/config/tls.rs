@@ -38,6 +38,8 @@ pub enum Port {
     Sentinel,
     /// `http.port`.
     Http,
+    /// `api.port`.
+    Api,
 }
 
 /// Whether clients present a certificate.
@@ -110,6 +112,7 @@ impl Words for Port {
         ("standalone", Port::Standalone),
         ("sentinel", Port::Sentinel),
         ("http", Port::Http),
+        ("api", Port::Api),
     ];
 }
 

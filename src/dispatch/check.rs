@@ -179,6 +179,11 @@ impl Dispatch<'_> {
                 if let Err(text) = self.check_key(name, KeyUse::Data) {
                     return refused(Some(spec), text);
                 }
+                if let KeyOp::Memcached(_) = op
+                    && let Some(refusal) = self.memcached_refusal(spec, args)
+                {
+                    return Plan::Refused(refusal);
+                }
                 let engine = self.engine;
                 let key = engine.key(name);
                 Plan::Key { spec, shard: engine.shard_of(&key), key, op, _checked }
@@ -246,7 +251,8 @@ impl Dispatch<'_> {
         args: Args<'_>,
         run: &mut ScriptRun<'_, '_>,
     ) -> Option<&'static str> {
-        let Some(spec) = plan.spec() else {
+        let is_memcached = matches!(plan, Plan::Key { op: KeyOp::Memcached(_), .. });
+        let Some(spec) = plan.spec().filter(|_| !is_memcached) else {
             return Some("ERR Unknown Redis command called from script");
         };
         if let Plan::Refused(_) = plan {

@@ -24,6 +24,7 @@ mod execute;
 mod listing;
 mod locks;
 mod long_transaction;
+mod memcached;
 mod monitor;
 mod node_status;
 mod permissions;
@@ -53,6 +54,7 @@ pub(crate) use commit::ReplyState;
 pub use context::NodeContext;
 pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
 pub(crate) use execute::{Retry, is_slow};
+pub use memcached::MEMCACHED_PROTOCOL;
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings, Shedding};
 pub use pressure::WriteDelay;
 pub(crate) use queue::Queue;
@@ -117,6 +119,8 @@ pub(crate) struct Dispatch<'a> {
     pub(crate) began: u64,
     /// Whether the command was blocked and is looking at its keys again.
     pub(crate) is_unblocking: bool,
+    /// Whether the commands were translated from a memcached client's requests.
+    pub(crate) is_memcached: bool,
     tally: &'a mut Tally,
     condition: ReplyCondition,
 }
@@ -150,6 +154,7 @@ impl<'a> Dispatch<'a> {
             now: clock::at(began),
             began,
             is_unblocking: false,
+            is_memcached: false,
             tally,
             condition: ReplyCondition::new(began),
         }

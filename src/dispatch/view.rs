@@ -31,6 +31,8 @@ pub struct Entrance {
     pub numbering: Numbering,
     /// Whether it answers like a Redis Sentinel, and offers no data.
     pub is_sentinel: bool,
+    /// Whether it speaks memcached's protocols instead of RESP.
+    pub is_memcached: bool,
     /// Whether its clients need no token. Only a Sentinel listener can be open.
     pub is_open: bool,
 }

@@ -180,7 +180,9 @@ impl Engine {
         now: Time,
     ) -> Result<(), Refused> {
         let value_bytes = match effect {
-            Effect::Set { value, .. } | Effect::Put { run: value, .. } => value.len(),
+            Effect::Set { value, .. }
+            | Effect::SetWith { value, .. }
+            | Effect::Put { run: value, .. } => value.len(),
             Effect::Change { edits, .. } => edits.len(),
             Effect::Patch { patches, .. } => patches.end(),
             _ => 0,
@@ -237,6 +239,7 @@ pub(super) fn apply_one(
             // By the clock of the node that wrote it, which may have been wrong.
             Effect::ExpireUpTo { .. } => {}
             Effect::Set { .. }
+            | Effect::SetWith { .. }
             | Effect::Put { .. }
             | Effect::Change { .. }
             | Effect::Patch { .. }
@@ -250,6 +253,10 @@ pub(super) fn apply_one(
         Effect::Set { value, deadline, .. } => {
             let value = large.map_or(Value::Slice(value), Value::Shared);
             store.set(key, value, deadline, now)
+        }
+        Effect::SetWith { value, deadline, ref metadata, .. } => {
+            let value = large.map_or(Value::Slice(value), Value::Shared);
+            store.set_with(key, value, (deadline, false), metadata, now)
         }
         Effect::Put { kind, run, deadline, .. } => store.put_run(key, kind, run, deadline, now),
         Effect::Change { kind, edits, .. } => store.repeat_change(key, kind, edits, now),

@@ -4,6 +4,7 @@
 mod change;
 mod counter;
 mod held;
+mod memcached;
 mod number;
 mod object;
 pub(super) mod prepared;
@@ -22,7 +23,7 @@ use super::store::Origin;
 use super::{Full, Item, ItemValue, Key, Store, types};
 use crate::command::effect::Patches;
 use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{KeyOp, Time, Value};
+use crate::command::{KeyOp, Metadata, Time, Value};
 
 /// Executes `op` on `key` and writes exactly one reply.
 #[inline]
@@ -61,6 +62,7 @@ pub(super) fn execute<W: ReplyWriter>(
         KeyOp::ObjectRefCount => object::ref_count(&at, out),
         KeyOp::MemoryUsage => object::memory_usage(&at, out),
         KeyOp::Typed(ref op) => types::execute(&mut at, op, out),
+        KeyOp::Memcached(ref op) => memcached::execute(&mut at, op, out),
     }
 }
 
@@ -131,16 +133,44 @@ impl Target<'_> {
         }
     }
 
+    /// Like [`Target::put_as`], with metadata.
+    #[inline]
+    pub(super) fn put_with(
+        &mut self,
+        value: Value<'_>,
+        deadline: Option<Time>,
+        edited: bool,
+        metadata: &Metadata,
+    ) -> Result<(), Full> {
+        let Target { key, now, access, .. } = *self;
+        if metadata.stored().is_none() || deadline.is_some_and(|d| d <= now) {
+            return self.put_as(value, deadline, edited);
+        }
+        let set = |store: &mut Store| store.set_with(key, value, (deadline, edited), metadata, now);
+        match access {
+            Access::Counted => set(self.store),
+            Access::Untouched => self.store.untouched(set),
+        }
+    }
+
+    /// The metadata of an item that was just found.
+    #[inline]
+    pub(super) fn metadata(&self) -> Metadata {
+        self.store.metadata(self.key)
+    }
+
     /// Stores the value of another key, of any type.
     pub(super) fn put_held(
         &mut self,
         held: &Held,
         origin: Origin<'_>,
         deadline: Option<Time>,
-        edited: bool,
+        (edited, metadata): (bool, Metadata),
     ) -> Result<(), Full> {
         match held {
-            Held::Small(_) | Held::Shared(_) => self.put_as(held.value(), deadline, edited),
+            Held::Small(_) | Held::Shared(_) => {
+                self.put_with(held.value(), deadline, edited, &metadata)
+            }
             Held::Elements(all) => self.store.put_collection_from(
                 Some(origin),
                 self.key,
@@ -157,11 +187,11 @@ impl Target<'_> {
         value: &Held,
         origin: Origin<'_>,
         deadline: Option<Time>,
-        edited: bool,
+        marks: (bool, Metadata),
     ) -> Result<(), Full> {
         let Target { key, now, access, .. } = *self;
         self.store.moving_in(|store| {
-            Target { store, key, now, access }.put_held(value, origin, deadline, edited)
+            Target { store, key, now, access }.put_held(value, origin, deadline, marks)
         })
     }
 
@@ -183,7 +213,9 @@ impl Target<'_> {
         let patches = Patches::new(patches, &mut buffer);
         let Target { key, now, .. } = *self;
         match (self.peek(), self.access) {
-            (None, _) => self.store.set_patched(key, Vec::new(), patches, None, now),
+            (None, _) => {
+                self.store.set_patched(key, Vec::new(), patches, (None, Metadata::NONE), now)
+            }
             (Some(_), Access::Counted) => self.store.patch_with(key, patches, patched, now),
             (Some(_), Access::Untouched) => {
                 self.store.untouched(|store| store.patch_with(key, patches, patched, now))
@@ -194,6 +226,11 @@ impl Target<'_> {
     /// Whether the value results from changing a part of another one.
     pub(super) fn is_edited(&self) -> bool {
         self.store.is_edited(self.key)
+    }
+
+    /// What goes along with the value to another key: whether it is edited, and the client flags.
+    pub(super) fn marks(&self) -> (bool, Metadata) {
+        (self.is_edited(), self.metadata().after_change())
     }
 
     /// Removes the item and returns whether it existed.

@@ -302,7 +302,7 @@ fn rename_key<W: ReplyWriter>(
         return out.error(errors::NO_SUCH_KEY);
     };
     let (value, deadline) = item;
-    let edited = locked.at(0).is_edited();
+    let marks = locked.at(0).marks();
     if if_absent && !free {
         return out.integer(0);
     }
@@ -312,11 +312,11 @@ fn rename_key<W: ReplyWriter>(
         let is_paid = origin.key.group().database() == locked.keys[1].group().database();
         let done = match is_paid && locked.is_large() {
             // Store it like any other value if there is space.
-            false => locked.at(1).put_held(&value, origin, deadline, edited),
+            false => locked.at(1).put_held(&value, origin, deadline, marks),
             true => Err(Full),
         };
         if done.is_err()
-            && (!is_paid || locked.at(1).move_in(&value, origin, deadline, edited).is_err())
+            && (!is_paid || locked.at(1).move_in(&value, origin, deadline, marks).is_err())
         {
             return out.error(locked.at(1).store.out_of_memory());
         }
@@ -345,9 +345,9 @@ fn copy<W: ReplyWriter>(locked: &mut Locked<'_, '_>, replace: bool, out: &mut W)
     {
         return out.error(locked.at(1).store.out_of_memory());
     }
-    let edited = locked.at(0).is_edited();
+    let marks = locked.at(0).marks();
     let origin = Origin { key: locked.keys[0], is_move: false };
-    match locked.at(1).put_held(&item.0, origin, item.1, edited) {
+    match locked.at(1).put_held(&item.0, origin, item.1, marks) {
         Ok(()) => out.integer(1),
         Err(Full) => out.error(locked.at(1).store.out_of_memory()),
     }

@@ -272,7 +272,9 @@ impl Engine {
             let effect = Effect::decode(&mut rest).map_err(bad)?;
             let key = self.key_of_effect(&effect, group).map_err(FollowError::Payload)?;
             let large = match effect {
-                Effect::Set { value, .. } if value.len() >= SHARED_VALUE_BYTES_MIN => {
+                Effect::Set { value, .. } | Effect::SetWith { value, .. }
+                    if value.len() >= SHARED_VALUE_BYTES_MIN =>
+                {
                     let mut buffer = self.buffer(value.len()).ok_or(FollowError::Memory)?;
                     self.pool
                         .share(group.database())
@@ -281,6 +283,7 @@ impl Engine {
                     Some(buffer.freeze())
                 }
                 Effect::Set { .. }
+                | Effect::SetWith { .. }
                 | Effect::Put { .. }
                 | Effect::Change { .. }
                 | Effect::Patch { .. }

@@ -6,8 +6,8 @@
 use super::export::{Export, export_small};
 use super::journal::Scope;
 use super::{Engine, Item, ItemValue, Key};
-use crate::command::Time;
 use crate::command::effect::Effect;
+use crate::command::{Metadata, Time};
 use crate::limits::{
     WALK_ADDED_FEW, WALK_ADDED_MAX, WALK_FORWARD_BYTES_MAX, WALK_HELD_PART, WALK_ITEMS_PER_LOCK,
 };
@@ -177,8 +177,11 @@ impl Walk {
         if self.overrun || position.is_some_and(|position| self.is_ahead(position)) {
             return;
         }
-        if let Effect::Delete { .. } | Effect::Set { .. } | Effect::Put { .. } | Effect::Flush =
-            effect
+        if let Effect::Delete { .. }
+        | Effect::Set { .. }
+        | Effect::SetWith { .. }
+        | Effect::Put { .. }
+        | Effect::Flush = effect
         {
             self.cancel(effect.key());
         }
@@ -239,11 +242,12 @@ impl Walk {
 }
 
 /// Writes an item, unless it is a large collection, which is returned.
-fn visit(key: &[u8], item: &Item<'_>, out: &mut WalkChunk) -> Option<Large> {
+fn visit(key: &[u8], item: &Item<'_>, metadata: Metadata, out: &mut WalkChunk) -> Option<Large> {
     let deadline = item.deadline;
+    let set = |value| Effect::of_string(key, value, deadline, metadata.stored());
     match item.value {
-        ItemValue::Inline(value) => out.push(&Effect::Set { key, value, deadline }, None),
-        ItemValue::Shared(value) => out.push(&Effect::Set { key, value, deadline }, Some(value)),
+        ItemValue::Inline(value) => out.push(&set(value), None),
+        ItemValue::Shared(value) => out.push(&set(value), Some(value)),
         ItemValue::Elements(view) => match view.as_large() {
             Some(large) => return Some(large.clone()),
             None => export_small(view, key, deadline, |effect| out.push(effect, None)),
@@ -291,13 +295,13 @@ impl Engine {
         }
         let (from, is_through) = (walk.next, walk.is_through);
         let mut larges = Vec::new();
+        let each = |key: &[u8], item: Item<'_>, metadata| {
+            let large = visit(key, &item, metadata, out);
+            larges.extend(large.map(|large| (key.to_vec(), large, item.deadline)));
+        };
         let next = match is_through {
             true => None,
-            false => store.walk(group, from, WALK_ITEMS_PER_LOCK, now, |key, item| {
-                larges.extend(
-                    visit(key, &item, out).map(|large| (key.to_vec(), large, item.deadline)),
-                );
-            }),
+            false => store.walk_with_metadata(group, from, WALK_ITEMS_PER_LOCK, now, each),
         };
         let inner = larges.into_iter().map(|(key, large, deadline)| {
             let export = Export::new(&key, store.lend_large(large), deadline);

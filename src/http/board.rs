@@ -5,6 +5,7 @@
 //! names that no stranger can point at this address are served. Otherwise any website could use the
 //! dashboard of a node on loopback through DNS rebinding.
 
+mod operators;
 mod visitor;
 
 pub(super) use visitor::Peer;
@@ -55,7 +56,7 @@ pub(super) fn routes() -> Router<Pages> {
     let with_body = |request: fn(Bytes) -> Request| {
         post(move |visit: Visit, body: Body| visit.serve_body(body, request))
     };
-    Router::new()
+    operators::routes()
         .route("/", get(file))
         .route("/dashboard", get(file))
         .route("/dashboard/board.css", get(file))
@@ -66,7 +67,6 @@ pub(super) fn routes() -> Router<Pages> {
         .route("/v1/findings", ask(Question::Findings))
         .route("/v1/clients", ask(Question::Clients))
         .route("/v1/traffic", ask(Question::Traffic))
-        .route("/v1/events", ask(Question::Events))
         .route("/v1/databases", ask(Question::Databases))
         .route("/v1/nodes/{node}", get(node))
         .route("/v1/key", get(key))
@@ -149,20 +149,19 @@ impl FromRequestParts<Pages> for Visit {
 
 impl Visit {
     async fn serve_body(self, body: Body, request: fn(Bytes) -> Request) -> Response {
-        let read = timeout(Duration::from_millis(BODY_MS_MAX), to_bytes(body, BODY_BYTES_MAX));
-        match read.await {
-            Ok(Ok(body)) => self.serve(request(body)).await,
-            Ok(Err(_)) => {
-                let reason = format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes");
-                error(StatusCode::PAYLOAD_TOO_LARGE, &reason)
-            }
-            Err(_) => error(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time"),
+        match read_body(body).await {
+            Ok(body) => self.serve(request(body)).await,
+            Err((status, reason)) => error(status, &reason),
         }
     }
 
     async fn serve(self, request: Request) -> Response {
         let visitor = visitor::visitor(&self.headers, self.peer);
-        match self.pages.state.board.serve(visitor, request).await {
+        self.respond(self.pages.state.board.serve(visitor, request).await).await
+    }
+
+    async fn respond(&self, reply: Reply) -> Response {
+        match reply {
             Reply::Json(text) => json_response(StatusCode::OK, text),
             Reply::Nothing(reason) => error(StatusCode::NOT_FOUND, &reason),
             Reply::Cookie(value) => self.with_cookie(Some(&value)),
@@ -197,6 +196,17 @@ impl Visit {
             Refusal::Forbidden => error(StatusCode::FORBIDDEN, reason),
             Refusal::Conflict => error(StatusCode::CONFLICT, reason),
         }
+    }
+}
+
+async fn read_body(body: Body) -> Result<Bytes, (StatusCode, String)> {
+    match timeout(Duration::from_millis(BODY_MS_MAX), to_bytes(body, BODY_BYTES_MAX)).await {
+        Ok(Ok(body)) => Ok(body),
+        Ok(Err(_)) => {
+            let reason = format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes");
+            Err((StatusCode::PAYLOAD_TOO_LARGE, reason))
+        }
+        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".into())),
     }
 }
 

@@ -5,7 +5,7 @@
 use super::HttpState;
 use super::compat;
 use super::families::Families;
-use crate::metrics::{CommandTotals, LogHealth, METRICS, Reading};
+use crate::metrics::{CommandTotals, LogHealth, METRICS, Reading, RequestCounts};
 use crate::vitals::CODES;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{MetricFamily, MetricType};
@@ -39,8 +39,19 @@ impl Collector for NodeCollector {
     fn collect(&self) -> Vec<MetricFamily> {
         let HttpState { stats, metrics, facts, ready, redis_compat, .. } = &self.state;
         let reading = Reading::now(stats, metrics, facts());
-        families(&reading, ready.load(Ordering::Acquire), *redis_compat)
+        let mut all = families(&reading, ready.load(Ordering::Acquire), *redis_compat);
+        all.extend(requests(&metrics.requests));
+        all
     }
+}
+
+fn requests(counts: &RequestCounts) -> Vec<MetricFamily> {
+    let (mut out, help) = (Families::default(), "Requests of the REST API.");
+    for ((endpoint, status), count) in counts.all() {
+        let labels = [("endpoint", endpoint), ("status", &status.to_string())];
+        out.add("crabcache_http_requests_total", help, true, &labels, count as f64);
+    }
+    out.into_vec()
 }
 
 /// All metrics, with those of redis_exporter if `redis_compat`.

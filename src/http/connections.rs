@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 /// The open connections.
 #[derive(Debug, Default)]
-pub(super) struct OpenConnections {
+pub(crate) struct OpenConnections {
     list: Mutex<BTreeMap<u64, Arc<OpenConnection>>>,
     /// Counts activities of all connections, to order them by their last one.
     deeds: AtomicU64,
@@ -17,7 +17,7 @@ pub(super) struct OpenConnections {
 
 /// An open connection.
 #[derive(Debug)]
-pub(super) struct OpenConnection {
+pub(crate) struct OpenConnection {
     open: Arc<OpenConnections>,
     number: u64,
     /// Number of its last activity; [`BUSY`] while a request is being answered.
@@ -29,11 +29,11 @@ const BUSY: u64 = u64::MAX;
 
 /// A connection's hold on its place, which is released on drop.
 #[derive(Debug)]
-pub(super) struct Taken(pub(super) Arc<OpenConnection>);
+pub(crate) struct Taken(pub(crate) Arc<OpenConnection>);
 
 impl OpenConnections {
     /// Takes a place for a new connection.
-    pub(super) fn take(self: &Arc<Self>) -> Taken {
+    pub(crate) fn take(self: &Arc<Self>) -> Taken {
         let number = self.next();
         let newest = AtomicU64::new(number);
         let activity =
@@ -43,7 +43,7 @@ impl OpenConnections {
     }
 
     /// Asks the connection that has been idle longest to close, unless all are busy.
-    pub(super) fn ask_idlest_to_leave(&self) {
+    pub(crate) fn ask_idlest_to_leave(&self) {
         let mut list = self.list.lock();
         let newest = |activity: &OpenConnection| activity.newest.load(Ordering::Relaxed);
         let idle = list.values().filter(|activity| newest(activity) != BUSY);
@@ -62,17 +62,17 @@ impl OpenConnections {
 
 impl OpenConnection {
     /// A request has arrived.
-    pub(super) fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.newest.store(BUSY, Ordering::Relaxed);
     }
 
     /// The reply is complete.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.newest.store(self.open.next(), Ordering::Relaxed);
     }
 
     /// Returns when the connection must close.
-    pub(super) async fn left(&self) {
+    pub(crate) async fn left(&self) {
         self.leave.notified().await;
     }
 }

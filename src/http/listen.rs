@@ -33,6 +33,27 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
+    /// Runs `serve` on a new thread. It must return soon after its receiver has changed.
+    pub(crate) fn spawn<F: Future<Output = io::Result<()>>>(
+        name: &'static str,
+        listener: TcpListener,
+        serve: impl FnOnce(TcpListener, watch::Receiver<bool>) -> F + Send + 'static,
+    ) -> io::Result<HttpServer> {
+        let address = listener.local_addr()?;
+        listener.set_nonblocking(true)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (stop, stopped) = watch::channel(false);
+        let thread = thread::Builder::new().name(name.into()).spawn(move || {
+            let _nonblocking = NonBlocking::enter();
+            if let Err(error) = runtime.block_on(serve(listener, stopped)) {
+                tracing::error!(%error, name, "the HTTP listener stopped");
+            }
+            // Connections that are still open belong to clients that do not read.
+            runtime.shutdown_background();
+        })?;
+        Ok(HttpServer { address, stop, thread: Some(thread) })
+    }
+
     /// Address on which it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -79,24 +100,12 @@ pub fn serve_at_most(
     connections: usize,
     access: HttpAccess,
 ) -> io::Result<HttpServer> {
-    let address = listener.local_addr()?;
-    listener.set_nonblocking(true)?;
     let router = router(state).map_err(io::Error::other)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (stop, stopped) = watch::channel(false);
     // A node whose health nobody can ask for is taken for a dead one.
     let spare = Spare::new();
-    let thread = thread::Builder::new().name("http".into()).spawn(move || {
-        let _nonblocking = NonBlocking::enter();
-        let result =
-            runtime.block_on(accept(listener, spare, router, stopped, connections, access));
-        if let Err(error) = result {
-            tracing::error!(%error, "the HTTP listener stopped");
-        }
-        // Connections that are still open belong to clients that do not read.
-        runtime.shutdown_background();
-    })?;
-    Ok(HttpServer { address, stop, thread: Some(thread) })
+    HttpServer::spawn("http", listener, move |listener, stopped| {
+        accept(listener, spare, router, stopped, connections, access)
+    })
 }
 
 /// Accepts connections until stopped, then waits for them to end.

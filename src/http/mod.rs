@@ -12,6 +12,7 @@ mod health;
 mod listen;
 
 pub use access::HttpAccess;
+pub(crate) use connections::{OpenConnection, OpenConnections};
 pub use listen::{HttpServer, serve, serve_at_most};
 
 use crate::engine::StatsReader;
@@ -43,6 +44,8 @@ pub struct HttpState {
     pub redis_compat: bool,
     /// Answers the dashboard.
     pub board: Arc<dyn Board>,
+    /// Returns the OpenAPI document.
+    pub openapi: fn() -> &'static str,
 }
 
 impl HttpState {
@@ -73,6 +76,7 @@ fn router(state: HttpState) -> Result<Router, prometheus::Error> {
         .route("/health/ready", get(ready))
         .route("/health/settled", get(settled))
         .route("/ready", get(ready))
+        .route("/v1/openapi.json", get(openapi))
         .with_state(Pages { state, registry }))
 }
 
@@ -84,6 +88,10 @@ async fn metrics(State(pages): State<Pages>) -> Response {
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }
+}
+
+async fn openapi(State(pages): State<Pages>) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], (pages.state.openapi)()).into_response()
 }
 
 async fn health(State(pages): State<Pages>) -> Response {

@@ -96,6 +96,7 @@ impl Node {
             facts: Arc::new(facts),
             ready: Arc::clone(&ready),
             redis_compat,
+            openapi: || "{}",
             board: Arc::new(desk),
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -100,3 +100,6 @@ pub const HOT_HALF_NANOS: u64 = 10_000_000_000;
 
 /// How quickly a disk fills up is measured over this time.
 pub const DISK_RATE_NANOS: u64 = 300_000_000_000;
+
+/// How often a stream of `/v1/events` looks for new events.
+pub const EVENTS_POLL_MS: u64 = 1_000;

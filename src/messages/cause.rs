@@ -50,6 +50,7 @@ impl Cause {
             Some(KeyOp::Set(op)) => matches!(op.expiry, SetExpiry::At(_)),
             Some(KeyOp::GetEx(change)) => matches!(change, ExpiryChange::At(_)),
             Some(KeyOp::Expire { .. }) => true,
+            Some(KeyOp::Memcached(op)) => op.sets_deadline(),
             Some(_) | None => false,
         };
         Cause { client, command: spec.name, sets_deadline }

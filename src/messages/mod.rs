@@ -5,6 +5,7 @@ mod cause;
 mod channels;
 mod events;
 mod message;
+pub mod streams;
 mod survey;
 mod together;
 mod tracking;

@@ -72,6 +72,8 @@ pub struct MessageFacts {
     pub tracked_items: u64,
     /// Prefixes whose keys are reported without registration.
     pub tracking_prefixes: u64,
+    /// Open streams of server-sent events.
+    pub event_streams: u64,
 }
 
 /// Connections that were refused before their first command, and the state of certificates.

@@ -12,6 +12,7 @@ mod process;
 mod pulse;
 mod rates;
 mod reading;
+mod requests;
 mod script_calls;
 mod snapshot;
 mod table;
@@ -30,6 +31,7 @@ pub use process::{Process, system_memory_bytes, system_name, thread_cpu_seconds}
 pub use pulse::PulseTotals;
 pub use rates::{Rates, Sample};
 pub use reading::Reading;
+pub use requests::RequestCounts;
 pub use script_calls::ScriptCalls;
 pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
 pub use table::METRICS;
@@ -65,6 +67,8 @@ pub struct Metrics {
     memory_peak_bytes: AtomicU64,
     /// Progress of loading.
     pub load: LoadMeter,
+    /// Requests of the REST API.
+    pub requests: RequestCounts,
     /// What scripts of other nodes have called here.
     pub script_calls: Mutex<ScriptCalls>,
 }
@@ -79,6 +83,7 @@ impl Metrics {
             sampler: Sampler::default(),
             memory_peak_bytes: AtomicU64::new(0),
             load: LoadMeter::default(),
+            requests: RequestCounts::default(),
             script_calls: Mutex::default(),
         }
     }

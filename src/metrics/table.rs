@@ -510,6 +510,8 @@ pub static METRICS: &[Metric] = &[
     gauge("redis_pubsub_patterns", "Patterns with subscribers.")
         .whole(|r| r.facts.messages.patterns)
         .info("pubsub_patterns"),
+    gauge("crabcache_event_streams", "Open streams of server-sent events.")
+        .whole(|r| r.facts.messages.event_streams),
 ];
 
 fn has_majority(reading: &Reading) -> bool {

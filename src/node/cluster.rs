@@ -12,11 +12,12 @@ use super::messages::{MESSAGES_CALL, Post, SUBSCRIBERS_CALL, TRACK_CALL};
 use super::neighbours::{self, BOARD_CALL, Neighbourhood};
 use super::relay::RELAY_CALL;
 use super::returned::{self, Returned};
+use super::streams::{self, STREAMS_CALL};
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
 use crate::control::{self, Control, ControlOptions, Published, Store, quic};
-use crate::dispatch::{ClusterView, Entrance, Lease, ViewParts};
+use crate::dispatch::{ClusterView, Entrance, Lease, MEMCACHED_PROTOCOL, ViewParts};
 use crate::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
 use crate::limits;
 use crate::nonblocking::NonBlocking;
@@ -28,9 +29,7 @@ use crate::wal::log::LogState;
 use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
-use cluster::control::{
-    ControlCommand, GroupChange, Position, Settings, TokenHash, USERS_PROTOCOL,
-};
+use cluster::control::{ControlCommand, GroupChange, Position, Settings, TokenHash};
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
@@ -48,7 +47,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// Versions of the protocol between nodes that this program supports.
-pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: USERS_PROTOCOL };
+pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: MEMCACHED_PROTOCOL };
 /// The first protocol in which replicas know the effects Patch and Copy.
 const PATCHES_PROTOCOL: u16 = 4;
 /// Purpose of the secret from which the hash seed is derived.
@@ -289,6 +288,7 @@ fn calls(
         FEED_CALL => post.feeds.answer(from, body),
         TRACK_CALL => post.track(from, body),
         RELAY_CALL => post.relay(from, body),
+        STREAMS_CALL => streams::answer(shared.clone(), from, body),
         VIEW_CALL => handovers::answer(shared.clone(), body),
         BOARD_CALL => board.answer(body),
         FUNCTIONS_CALL => functions.answer(body),
@@ -527,6 +527,7 @@ impl Glue {
             entrances,
             announce_replicas: self.announce_replicas,
         }))));
+        streams::follow_view(&self.shared);
         self.told_index.set(published.applied_index);
         self.look_at_copies(published);
     }

@@ -3,6 +3,7 @@
 
 use super::NodeError;
 use crate::config::Config;
+use crate::limits::api::{FILES_OF_API, FILES_PER_CONNECTION, LINKS_MAX};
 use crate::limits::connections::FILES_OF_HANDSHAKES;
 use crate::metrics::Process;
 use crate::server::{FileBudget, FileUse, raise_open_files};
@@ -18,7 +19,7 @@ pub(super) fn divide(
     workers: usize,
 ) -> Result<FileBudget, NodeError> {
     let has_handshakes = config.listeners(clustered).iter().any(|it| it.tls || it.proxy);
-    let files = FileUse {
+    let mut files = FileUse {
         open: Process::now().open_files + if has_handshakes { FILES_OF_HANDSHAKES } else { 0 },
         workers: workers as u64,
         listeners: config.listeners(clustered).len() as u64,
@@ -27,7 +28,10 @@ pub(super) fn divide(
         clustered,
     };
     let wanted = config.server.max_clients;
-    let allowed = raise_open_files(FileBudget::new(&files, u64::MAX).files(wanted));
+    let others = FileBudget::new(&files, u64::MAX).files(wanted);
+    let allowed = raise_open_files(others + api_files(config));
+    fit_api(config, allowed, others);
+    files.open += api_files(config);
     let budget = FileBudget::new(&files, allowed);
     let clients = budget.clients(allowed);
     if clients == 0 {
@@ -42,4 +46,24 @@ pub(super) fn divide(
         config.server.max_clients = clients;
     }
     Ok(budget)
+}
+
+/// The open files of the REST API: its connections, and its ends of those to workers.
+fn api_files(config: &Config) -> u64 {
+    let connections = config.api.max_connections;
+    let files = FILES_OF_API + (connections + connections.min(LINKS_MAX)) as u64;
+    if config.api.port == 0 { 0 } else { files }
+}
+
+/// Limits the API to its share if `allowed` files are too few for it and the `others`.
+fn fit_api(config: &mut Config, allowed: u64, others: u64) {
+    let share = usize::try_from(allowed / FILES_PER_CONNECTION).unwrap_or(usize::MAX).max(1);
+    let wanted = config.api.max_connections;
+    if config.api.port != 0 && allowed < others + api_files(config) && share < wanted {
+        tracing::warn!(
+            "the open file limit of {allowed} lowers api.max_connections from {wanted} to {share}; \
+             for more, raise the limit (ulimit -n, systemd's LimitNOFILE)"
+        );
+        config.api.max_connections = share;
+    }
 }

@@ -60,8 +60,8 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
         let mut open = || open_one(&listener, config.server.tcp_backlog, &mut by_worker);
         let address = match config.is_optional(&listener) {
             false => Some(open()?),
-            // The listener for HTTP is opened later.
-            true if listener.address.port() == config.http.port => None,
+            // The listeners for HTTP are opened later.
+            true if [config.http.port, config.api.port].contains(&listener.address.port()) => None,
             true => open().ok(),
         };
         let Some(address) = address else {
@@ -74,13 +74,17 @@ pub(super) fn open(config: &Config, clustered: bool, workers: usize) -> Result<D
             continue;
         };
         addresses.push(address);
-        announced.push(listener.registered(address.port()));
+        // Memcached clients are never redirected, and no Redis client may be sent there.
+        if !listener.memcached {
+            announced.push(listener.registered(address.port()));
+        }
         transports.push(Transport { proxy: listener.proxy, tls: listener.tls });
         entrances.push(Entrance {
             name: listener.registered_name(),
             forwards: listener.forward,
             numbering: listener.service.numbering(),
             is_sentinel,
+            is_memcached: listener.memcached,
             is_open: is_sentinel && !config.sentinel.require_auth,
         });
     }

@@ -20,6 +20,7 @@
 
 use super::feed::{self, Feed, NodeFeeds};
 use super::relay::{self, Relays};
+use super::streams;
 use crate::clock;
 use crate::command::Value;
 use crate::dispatch::NodeContext;
@@ -28,6 +29,7 @@ use crate::limits::{
     MESSAGES_CALL_BYTES_MAX, MESSAGES_CALL_MS_MAX, MESSAGES_QUEUE_BYTES_MAX, MESSAGES_RETRY_MS,
     SHARED_VALUE_BYTES_MIN, SUBSCRIBERS_CALL_MS_MAX,
 };
+use crate::messages::streams::Streams;
 use crate::messages::{
     Kind, Relay, Remote, Subscribers, Survey, Target, Tracked, TrackingOptions, Who, put, take,
 };
@@ -98,6 +100,8 @@ struct Queue {
     endpoint: Endpoint,
     runtime: Handle,
     waiting: Mutex<Waiting>,
+    /// Learn of every message that may be lost.
+    streams: Arc<Streams>,
 }
 
 #[derive(Default)]
@@ -126,6 +130,7 @@ impl Post {
     pub(super) fn open(self: &Arc<Post>, endpoint: Endpoint) {
         let _ = self.line.set((endpoint, Handle::current()));
         let _ = self.shared.others.messenger.set(Box::new(Outgoing(self.clone())));
+        streams::connect(&self.shared, self.endpoint().cloned());
         tokio::spawn(relay::renew(Arc::downgrade(self)));
     }
 
@@ -152,7 +157,7 @@ impl Post {
     }
 
     fn deliver(&self, body: &mut Bytes) -> Option<()> {
-        let NodeContext { channels, tracking, events, engine, .. } = &self.shared.node;
+        let NodeContext { tracking, events, engine, .. } = &self.shared.node;
         let (mut first, mut database) = (body.try_get_u8().ok()?, Database::SPREAD);
         if first == IN_DATABASE {
             database = Database::new(body.try_get_u8().ok()?)?;
@@ -178,7 +183,7 @@ impl Post {
             let is_large = value.len() > SHARED_VALUE_BYTES_MIN;
             let large = is_large.then(|| counted(engine, &value)).flatten();
             let value = large.as_ref().map_or(Value::Slice(&value), Value::Shared);
-            channels.publish(kind, &channel, value);
+            self.shared.deliver(kind, &channel, value);
         }
         Some(())
     }
@@ -234,7 +239,10 @@ impl Post {
 
     fn queue(&self, node: NodeId) -> Option<Arc<Queue>> {
         let (endpoint, runtime) = self.line.get()?.clone();
-        let new = || Arc::new(Queue { node, endpoint, runtime, waiting: Mutex::default() });
+        let new = || {
+            let (waiting, streams) = (Mutex::default(), self.shared.streams.clone());
+            Arc::new(Queue { node, endpoint, runtime, waiting, streams })
+        };
         Some(self.queues.lock().entry(node).or_insert_with(new).clone())
     }
 }
@@ -416,6 +424,7 @@ impl Queue {
         let mut waiting = self.waiting.lock();
         // An empty queue accepts any message.
         if waiting.bytes > 0 && waiting.bytes + message.len() > MESSAGES_QUEUE_BYTES_MAX {
+            self.streams.note_dropped(self.node.number());
             waiting.lost = waiting.tracks;
             if !std::mem::replace(&mut waiting.is_over, true) {
                 tracing::warn!(node = %self.node, "the pub/sub queue for a node is full: dropping \
@@ -445,6 +454,7 @@ impl Queue {
     /// Notes that messages were lost, and returns whether the node must be told.
     fn lose(&self, error: &PeerError) -> bool {
         tracing::debug!(node = %self.node, %error, "pub/sub messages for a node were lost");
+        self.streams.note_dropped(self.node.number());
         let mut waiting = self.waiting.lock();
         // A node that left the cluster keeps no copies.
         waiting.lost = waiting.tracks && !matches!(error, PeerError::Unknown(_));

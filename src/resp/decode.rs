@@ -9,8 +9,8 @@ use super::length::{self, Line};
 use crate::command::Arg;
 use crate::limits;
 
-/// The first byte of the binary protocol.
-const BINARY: u8 = 0xCC;
+/// The first byte of memcached's binary protocol.
+const BINARY: u8 = 0x80;
 
 /// Replaces the count of payload bytes if a payload of the unfinished command was refused. A
 /// separate field would enlarge every connection.

@@ -39,9 +39,8 @@ pub enum ProtocolError {
     /// More unfinished bytes than a decoder can address.
     #[error("Protocol error: too big request")]
     TooLong,
-    /// The first byte of the binary protocol, which this version does not speak, or a TLS handshake
-    /// on a plain port.
-    #[error("Protocol error: the binary protocol is not supported")]
+    /// The first byte of memcached's binary protocol, or a TLS handshake on a plain port.
+    #[error("Protocol error: binary data in place of a command")]
     Binary,
     /// A browser or another HTTP client, perhaps redirected here by an attacker. It gets no reply.
     #[error("Protocol error: HTTP request on the RESP port")]

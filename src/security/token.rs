@@ -54,7 +54,7 @@ pub fn check_listeners(config: &Config, clustered: bool) -> Result<(), String> {
             listener.name
         ));
     }
-    let mut addresses = listeners.iter().map(|listener| listener.address.ip());
+    let mut addresses = listeners.iter().map(|it| it.address.ip()).chain(api_address(config));
     addresses.try_for_each(|address| check_bind(address, has_password, *protected))
 }
 
@@ -63,7 +63,13 @@ pub fn check_listeners(config: &Config, clustered: bool) -> Result<(), String> {
 pub fn requires_password(config: &Config, clustered: bool) -> bool {
     let Server { tokens, protected, .. } = &config.server;
     let is_exposed = |listener: &Listener| listener.proxy || !listener.address.ip().is_loopback();
-    !tokens.is_empty() || *protected && config.listeners(clustered).iter().any(is_exposed)
+    let is_exposed = config.listeners(clustered).iter().any(is_exposed)
+        || api_address(config).is_some_and(|address| !address.is_loopback());
+    !tokens.is_empty() || *protected && is_exposed
+}
+
+fn api_address(config: &Config) -> Option<IpAddr> {
+    (config.api.port != 0).then_some(config.api.bind)
 }
 
 /// Checks that a node may listen for clients on `address`: anywhere with tokens, otherwise on

@@ -101,6 +101,7 @@ impl Server {
             tracked_keys: tracking.keys() as u64,
             tracked_items: tracking.items() as u64,
             tracking_prefixes: tracking.prefixes() as u64,
+            event_streams: self.shared.streams.count() as u64,
         }
     }
 

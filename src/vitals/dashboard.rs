@@ -33,6 +33,8 @@ pub enum Request {
     Ask(Question),
     /// The visitor's user and what it may do.
     Session,
+    /// The reply to CRABCACHE STATUS.
+    Cluster,
     /// The users, and when their passwords were last used.
     Users,
     /// The latest entries of the audit log.

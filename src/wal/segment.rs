@@ -14,8 +14,8 @@ use cluster::record::Salt;
 pub const FOLDER: &str = "wal";
 /// Offset of the first frame.
 pub const HEADER_BYTES: usize = WAL_BLOCK_BYTES;
-/// Format version that is written.
-pub const VERSION: u32 = 4;
+/// Format version that is written. Version 5 may contain strings with metadata.
+pub const VERSION: u32 = 5;
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.

@@ -4,6 +4,7 @@
 
 use super::connection::mail::Mail;
 use super::login::Login;
+use super::pipeline::memcached::Translation;
 use super::pipeline::transaction::Transaction;
 use super::scheduler::connections::Bell;
 use super::session::Pending;
@@ -53,6 +54,7 @@ pub struct Client {
     prefers_forwarding: AtomicBool,
     closes_in_outage: AtomicBool,
     proxied: AtomicBool,
+    stateless: AtomicBool,
     /// Counts the connection for its address, until it closes.
     permit: Mutex<Option<AddressPermit>>,
     certificate_names: OnceLock<Box<[String]>>,
@@ -72,6 +74,8 @@ pub struct Client {
     pub(super) pending: Mutex<Option<Box<Pending>>>,
     /// Blocked clients that its last command has woken. Stored here for the same reason.
     pub(super) wakeup: Mutex<Option<Wakeup>>,
+    /// Its state as a memcached client, if it is one. Only its worker locks it.
+    pub(super) translation: Mutex<Option<Box<Translation>>>,
     /// Groups that the connection wrote to and that no WAIT has confirmed yet, one bit for each.
     /// Stored here for the same reason, and only written by its worker.
     pub(super) wrote: OnceLock<Box<[AtomicU64; GroupSet::WORDS]>>,
@@ -188,6 +192,7 @@ impl Client {
             prefers_forwarding: AtomicBool::new(false),
             closes_in_outage: AtomicBool::new(false),
             proxied: AtomicBool::new(false),
+            stateless: AtomicBool::new(false),
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
             database: AtomicU8::new(0),
@@ -198,6 +203,7 @@ impl Client {
             subscriber: Mutex::default(),
             pending: Mutex::default(),
             wakeup: Mutex::default(),
+            translation: Mutex::default(),
             wrote: OnceLock::new(),
             wrote_nanos: AtomicU64::new(0),
         }
@@ -232,6 +238,7 @@ impl Client {
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
+    flag!(is_stateless, set_stateless, stateless, "it carries unrelated HTTP requests");
     flag!(is_sentinel, set_sentinel, sentinel, "its listener is a Sentinel port");
     flag!(always_forwards, set_always_forwards, always_forwards, "its listener always forwards");
     flag!(

@@ -22,6 +22,7 @@ pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};
 pub use connection::arrival::Transport;
 pub use connection::handshakes::Handshakes;
+pub use connection::local::RemoteClient;
 pub use connection::mail::Mail;
 pub use hot::HotKeys;
 pub use latency::{Latency, Source, Spikes};
@@ -41,6 +42,7 @@ use crate::dispatch::{Entrance, NodeContext, WorkerParts};
 use crate::guard::{Guard, LogLimiter};
 use crate::limits;
 use crate::messages::Kind;
+use crate::messages::streams::Streams;
 use crate::metrics::WorkerMetrics;
 use crate::resp::Output;
 use crate::script::{Lateness, Runner};
@@ -88,6 +90,8 @@ pub struct Shared {
     pub certificates: Arc<Certificates>,
     /// Limits on clients by their address.
     pub guard: Arc<Guard>,
+    /// Event streams, and the channels that this node numbers for them.
+    pub streams: Arc<Streams>,
     /// Services of other nodes.
     pub others: Others,
 }
@@ -106,6 +110,16 @@ impl Shared {
     pub fn publish(&self, kind: Kind, channel: &[u8], value: Value<'_>) -> usize {
         if let Some(messenger) = self.others.messenger.get() {
             messenger.publish(kind, channel, value.bytes());
+        }
+        self.deliver(kind, channel, value)
+    }
+
+    /// Passes a message of any node to the streams and subscribers of this one, and returns the
+    /// number of subscribers.
+    #[inline]
+    pub fn deliver(&self, kind: Kind, channel: &[u8], value: Value<'_>) -> usize {
+        if kind == Kind::Channel {
+            self.streams.record(channel, value.bytes());
         }
         self.channels.publish(kind, channel, value)
     }

@@ -121,6 +121,9 @@ impl Session {
         client.set_sentinel(listener.is_some_and(|listener| listener.is_sentinel));
         client.set_always_forwards(always);
         client.set_prefers_forwarding(always || shared.status.settings().forwards);
+        if listener.is_some_and(|listener| listener.is_memcached) {
+            client.speak_memcached();
+        }
         let mut session = Session {
             client,
             version: Version::Resp2,

@@ -7,7 +7,10 @@
 use crate::cluster_world::{Value, World, ask, reply};
 use crate::common::{Client, eventually, resp};
 use crate::forward::{Link, PLAIN, link};
+use crate::ports;
+use crate::rest::Http;
 use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
+use serde_json::json;
 use std::sync::Arc;
 use tempfile::TempDir;
 
@@ -184,7 +187,15 @@ fn messages(listener: &mut Client, admin: &mut Client) -> Vec<Value> {
     all.take_while(|message| message.list()[1].text() != "end").collect()
 }
 
-fn effects(world: &World, entry: Entry, (prepare, command): (&str, &str)) -> Effects {
+fn effects(world: &World, entry: Entry, commands: (&str, &str)) -> Effects {
+    effects_of(world, commands, |command| entry.run(&mut entry.connect(world), command))
+}
+
+fn effects_of(
+    world: &World,
+    (prepare, command): (&str, &str),
+    run: impl FnOnce(&[&str]) -> Value,
+) -> Effects {
     let (mut admin, mut tracker) = (world.connect(OWNER), world.connect(OWNER));
     let (mut listener, id) = listener(world);
     ask(&mut admin, &["DEL", KEY, "{foo}b"]);
@@ -195,7 +206,7 @@ fn effects(world: &World, entry: Entry, (prepare, command): (&str, &str)) -> Eff
 
     let command = words(command);
     let before = counts(&mut admin, command[0]);
-    let reply = entry.run(&mut entry.connect(world), &command);
+    let reply = run(&command);
     let after = counts(&mut admin, command[0]);
     let mut messages = messages(&mut listener, &mut admin);
     // The order of a notification and an invalidation is not defined.
@@ -217,6 +228,53 @@ fn replies_and_side_effects_are_the_same() {
             for entry in entries() {
                 assert_eq!(effects(&world, entry, *command), expected, "{entry:?} {command:?}");
             }
+        }
+    }
+}
+
+/// Executes a command at one of the REST API's endpoints.
+fn over_http(port: u16, endpoint: &str, command: &[&str]) -> Value {
+    fn convert(json: &serde_json::Value) -> Value {
+        match json {
+            serde_json::Value::String(text) if text == "OK" => Value::Simple(text.clone()),
+            serde_json::Value::String(text) => Value::Bulk(text.clone()),
+            serde_json::Value::Array(elements) => {
+                Value::Array(elements.iter().map(convert).collect())
+            }
+            other => other.as_i64().map_or(Value::Null, Value::Integer),
+        }
+    }
+    let body = if endpoint.is_empty() { json!(command) } else { json!([command]) };
+    let line = format!("POST /v1/commands{endpoint}");
+    let json = Http::connect(port).call(&line, &[], body.to_string()).json();
+    let json = json.get(0).unwrap_or(&json);
+    json["error"].as_str().map_or_else(|| convert(&json["result"]), |it| Value::Error(it.into()))
+}
+
+#[test]
+fn the_rest_api_has_the_same_rules_replies_and_side_effects() {
+    // `{node}` replaces the last digit of the port.
+    let tens = ports::reserve(&Vec::from_iter(0..11)).div_ceil(10);
+    let (world, _links) =
+        cluster(&[&format!("api.port={tens}{{node}}"), "server.keyspace_events=KA"]);
+    let entries = [OWNER, OTHER].into_iter().flat_map(|node| {
+        ["", "/pipeline", "/multi-exec"].map(|endpoint| (tens * 10 + node as u16, endpoint))
+    });
+    for command in COMMANDS {
+        let expected = effects(&world, Entry(Form::Alone, Port::Direct), *command);
+        for (port, endpoint) in entries.clone() {
+            let found = effects_of(&world, *command, |words| over_http(port, endpoint, words));
+            assert_eq!(found, expected, "{port} {endpoint} {command:?}");
+        }
+    }
+    world.connect(OWNER).check(&["CONFIG", "SET", "server.validation", "strict"], "+OK\r\n");
+    world.nodes[OWNER].shared.status.set_full(true);
+    for (port, endpoint) in entries {
+        for (command, error) in [(["GETDEL", "{foo}\u{1}"], "not allowed"), (["INCR", KEY], "OOM")]
+        {
+            let refusal = over_http(port, endpoint, &command);
+            let Value::Error(text) = &refusal else { panic!("{port} {endpoint}: {refusal:?}") };
+            assert!(text.contains(error) || text.starts_with("EXECABORT"), "{endpoint}: {text}");
         }
     }
 }

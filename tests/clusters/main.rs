@@ -27,6 +27,8 @@ mod demo;
 mod demo_tls;
 #[path = "../support/demo_world.rs"]
 mod demo_world;
+#[path = "../support/event_streams.rs"]
+mod event_streams;
 mod forward;
 mod forward_replies;
 mod forward_scripts;
@@ -37,17 +39,25 @@ mod functions;
 mod held_shards;
 mod job_queues;
 mod large_groups;
+mod memcached;
+#[path = "../support/memcached.rs"]
+mod memcached_client;
 mod messages;
 mod migrate;
 mod one_node;
 mod one_node_clients;
 mod one_node_forward;
+mod operator_api;
 mod parts;
 #[path = "../support/ports.rs"]
 mod ports;
 #[path = "../support/replies.rs"]
 mod replies;
+#[path = "../support/rest.rs"]
+mod rest;
+mod rest_api;
 mod sentinel;
+mod server_sent_events;
 mod standalone;
 mod standalone_reports;
 mod tls;

@@ -2,6 +2,7 @@
 //! and say that they speak other protocols than this program does.
 
 use crate::cluster_nodes;
+use crate::event_streams;
 use crate::ports;
 
 use cluster::node::Protocols;
@@ -138,4 +139,18 @@ fn two_versions_are_one_cluster_until_the_last_node_has_the_newer() {
     world.stop(1);
     world.until_followed(1);
     world.check("by 2");
+}
+
+#[test]
+fn event_streams_are_refused_while_a_node_is_older() {
+    let port = ports::free_port();
+    let nodes = Nodes::prepare(3, &[], (1, &format!("api.port={port}")));
+    let mut world = World { nodes, running: BTreeMap::new() };
+    for (number, max) in [(1, 8), (2, 8), (3, 7)] {
+        world.start(number, 1, max);
+    }
+    world.until_well(7);
+    assert_eq!(event_streams::get(port, "/v1/channels/a/events", "").status, 503);
+    let (status, problem) = event_streams::post(port, "/v1/channels/a", "", b"1");
+    assert!(status == 503 && problem.to_string().contains("upgrade"), "{problem}");
 }

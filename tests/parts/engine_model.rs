@@ -155,6 +155,7 @@ impl Pair {
         let names: Vec<Vec<u8>> = self.model.items.keys().cloned().collect();
         for name in names {
             self.command(&vec![b"get".to_vec(), name.clone()]);
+            self.command(&vec![b"mc get v w".to_vec(), name.clone()]);
             self.command(&vec![b"pexpiretime".to_vec(), name]);
         }
         for line in ["dbsize", "keys *", "scan 0 count 3", "scan 0 count 1000", "flushall"] {

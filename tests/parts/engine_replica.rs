@@ -95,8 +95,9 @@ impl Pair {
                 let shard = usize::from(group.number()) % engine.shard_count();
                 while let Some(at) = from {
                     let mut guard = engine.lock(shard);
-                    from = guard.store().walk(group, at, 64, Time(self.now), |key, item| {
-                        let value = item.value.bytes().to_vec();
+                    let store = &*guard.store();
+                    from = store.walk(group, at, 64, Time(self.now), |key, item| {
+                        let value = engine_ops::stored(engine, store, key, &item);
                         items.push((key.to_vec(), value, item.deadline));
                     });
                 }

@@ -33,8 +33,10 @@ fn items(engine: &Engine, now: Time) -> Items {
         let mut guard = engine.lock(usize::from(group.number()) % engine.shard_count());
         let mut from = Some(0);
         while let Some(at) = from {
-            from = guard.store().walk(group, at, 64, now, |key, item| {
-                all.insert(key.to_vec(), (item.value.bytes().to_vec(), item.deadline));
+            let store = &*guard.store();
+            from = store.walk(group, at, 64, now, |key, item| {
+                let value = engine_ops::stored(engine, store, key, &item);
+                all.insert(key.to_vec(), (value, item.deadline));
             });
         }
     }

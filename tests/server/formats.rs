@@ -3,6 +3,7 @@
 //! table in docs/upgrades.md names for it.
 
 use crate::common::{Client, Node, eventually};
+use crate::memcached_client::{GET, call};
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -161,6 +162,30 @@ fn what_version_4_stored_opens_whole() {
             ("PEXPIRETIME far", ":4102444800000\r\n"),
         ] {
             client.check(&command.split(' ').collect::<Vec<_>>(), answer);
+        }
+    });
+}
+
+/// Its snapshot and its log both have client flags and stored CAS tokens of memcached clients.
+#[test]
+fn what_version_5_stored_opens_whole() {
+    each(5, |client| {
+        holds_keys(client, 9);
+        client.check(&["PEXPIRETIME", "log:far"], ":4102444800000\r\n");
+        client.check(&["PEXPIRETIME", "snapshot:far"], ":4102444800000\r\n");
+        client.reconnect();
+        for part in ["snapshot", "log"] {
+            // The last two tokens are computed, and clients may hold them across an upgrade.
+            for (name, flags, cas, value) in [
+                ("far", 300u32, 77, "far".into()),
+                ("large", u32::MAX, 78, "0123456789abcdef".repeat(1280)),
+                ("small", 1, 6_297_337_225_664_358_925, "small".into()),
+                ("patched", 2, 1_977_221_796_430_783_658, format!("{}!", "p".repeat(100))),
+            ] {
+                let found = call(client, GET, [b"", format!("{part}:{name}").as_bytes(), b""]);
+                assert_eq!(found.parts, [flags.to_be_bytes().into(), vec![], value.into_bytes()]);
+                assert_eq!(found.cas, cas, "{name}");
+            }
         }
     });
 }

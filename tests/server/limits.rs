@@ -26,7 +26,6 @@ fn malformed_commands() {
     refused(&node, "*1\r\nPING\r\n", "expected '$', got 'P'");
     refused(&node, "*1\r\n$-5\r\n", "invalid bulk length");
     refused(&node, "SET a \"b\r\n", "unbalanced quotes in request");
-    refused(&node, b"\xCC\x01\x02", "the binary protocol is not supported");
     // What came before is answered first.
     let mut client = node.connect();
     client.send("SET a 1\r\nGET a\r\n*1\r\n!\r\nGET a\r\n");

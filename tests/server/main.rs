@@ -28,6 +28,8 @@ mod database_memory;
 mod database_scenarios;
 mod databases;
 mod elastic;
+#[path = "../support/event_streams.rs"]
+mod event_streams;
 mod events;
 mod faults;
 mod final_save;
@@ -36,6 +38,9 @@ mod full_node;
 mod import;
 mod introspection;
 mod limits;
+mod memcached;
+#[path = "../support/memcached.rs"]
+mod memcached_client;
 mod messages;
 #[path = "../support/mount.rs"]
 mod mount;
@@ -53,12 +58,17 @@ mod redis;
 #[path = "../support/replies.rs"]
 mod replies;
 mod reply_bounds;
+#[path = "../support/rest.rs"]
+mod rest;
+mod rest_access;
+mod rest_api;
 #[cfg(feature = "scripts")]
 mod script_memory;
 #[cfg(feature = "scripts")]
 mod script_transactions;
 #[cfg(feature = "scripts")]
 mod scripts;
+mod server_sent_events;
 mod signals;
 mod stopping;
 mod stored_databases;

@@ -1,6 +1,6 @@
-//! docs/tutorial.md works as printed: its `console` blocks are typed in and what comes back is
-//! compared, with `...` for anything. What needs a program that is not installed is left out, and
-//! said so.
+//! docs/tutorial.md and docs/rest-api.md work as printed: their `console` blocks are typed in and
+//! what comes back is compared, with `...` for anything. What needs a program that is not installed
+//! is left out, and said so.
 #![allow(clippy::unwrap_used)]
 
 use crate::ports;
@@ -32,7 +32,16 @@ const CLIENTS: [(&str, &str, &str); 6] = [
 
 #[test]
 fn the_tutorial_works_as_printed() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/tutorial.md");
+    check_page("docs/tutorial.md");
+}
+
+#[test]
+fn the_rest_examples_work_as_printed() {
+    check_page("docs/rest-api.md");
+}
+
+fn check_page(page: &str) {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
     let steps = steps(&std::fs::read_to_string(page).unwrap());
     assert!(!steps.is_empty());
     let node = Node::start();
@@ -84,6 +93,7 @@ struct Node {
     process: Child,
     port: u16,
     http_port: u16,
+    api_port: u16,
     directory: tempfile::TempDir,
     path: OsString,
 }
@@ -95,13 +105,15 @@ impl Node {
         let mut server = Command::new(&binary);
         server.args(["server", "--set", &format!("server.port={port}")]);
         server.args(["--set", &format!("http.port={http_port}")]);
+        let api_port = ports::free_port();
+        server.args(["--set", &format!("api.port={api_port}")]);
         let process = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let inherited = std::env::var_os("PATH").unwrap_or_default();
         let own = [binary.parent().unwrap().to_owned()];
         let path = own.into_iter().chain(std::env::split_paths(&inherited));
         let path = std::env::join_paths(path).unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let mut node = Node { process, port, http_port, directory, path };
+        let mut node = Node { process, port, http_port, api_port, directory, path };
         node.wait_until_ready();
         node
     }
@@ -170,11 +182,14 @@ impl Node {
         let text = printed.recv_timeout(WAIT);
         shell.kill().unwrap();
         shell.wait().unwrap();
-        text.unwrap_or_else(|_| panic!("docs/tutorial.md:{}: does not end", step.line)).unwrap()
+        text.unwrap_or_else(|_| panic!("line {}: does not end", step.line)).unwrap()
     }
 
     /// A line of the page with this node's ports.
     fn at_home(&self, line: &str) -> String {
+        if line.contains("localhost:8000") {
+            return line.replace("localhost:8000", &format!("localhost:{}", self.api_port));
+        }
         line.replace("7001", &self.port.to_string()).replace("9090", &self.http_port.to_string())
     }
 }

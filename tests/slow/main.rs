@@ -28,6 +28,7 @@ mod half_sent;
 mod jepsen;
 #[cfg(feature = "scripts")]
 mod long_scripts;
+mod memcached;
 mod memory_model;
 #[path = "../support/mount.rs"]
 mod mount;

@@ -28,8 +28,8 @@ pub struct Demo {
 
 /// Reserves the ports of a demo with up to four nodes.
 pub fn free_base() -> u16 {
-    let offsets =
-        (1..=4).flat_map(|i| [0, 100, 200, 300, 400, 500, 600, 2089].map(|offset| offset + i));
+    let offsets = (1..=4)
+        .flat_map(|i| [0, 100, 200, 300, 400, 500, 600, 700, 800, 2089].map(|offset| offset + i));
     ports::reserve(&offsets.collect::<Vec<_>>())
 }
 

@@ -61,9 +61,13 @@ pub(in crate::cli) struct Ports {
     pub(in crate::cli) sentinel: u16,
     /// 0: none.
     pub(in crate::cli) tls: u16,
+    /// 0: none. Only a demo has it.
+    pub(in crate::cli) memcached: u16,
     pub(in crate::cli) control: u16,
     pub(in crate::cli) data: u16,
     pub(in crate::cli) http: u16,
+    /// The REST API; 0: none. Only a demo has it.
+    pub(in crate::cli) api: u16,
 }
 
 impl Ports {
@@ -74,9 +78,11 @@ impl Ports {
         standalone: 7401,
         sentinel: 26379,
         tls: 0,
+        memcached: 0,
         control: 7101,
         data: 7301,
         http: 9090,
+        api: 0,
     };
 
     /// Ports of node `i` of several on one machine; `None` if they would exceed 65535.
@@ -91,9 +97,11 @@ impl Ports {
             standalone: port(400)?,
             sentinel: port(500)?,
             tls: port(600)?,
+            memcached: port(700)?,
             control: port(100)?,
             data: port(300)?,
             http: port(2089)?,
+            api: port(800)?,
         })
     }
 

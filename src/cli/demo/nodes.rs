@@ -85,7 +85,8 @@ pub(super) fn check_ports(number: u64, mut ports: Ports, advice: &str) -> Result
             )));
         }
     }
-    for port in [&mut ports.standalone, &mut ports.sentinel, &mut ports.http] {
+    let Ports { standalone, sentinel, memcached, http, api, .. } = &mut ports;
+    for port in [standalone, sentinel, memcached, http, api] {
         if TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err() {
             *port = 0;
         }
@@ -124,8 +125,15 @@ impl Nodes {
             command.args(["--set", "http.port=0"]);
         }
         // The settings of a kept demo may lack these.
+        command.args(["--set", &format!("api.port={}", ports.api)]);
         command.args(["--set", &format!("server.standalone_port={}", ports.standalone)]);
         command.args(["--set", &format!("server.sentinel_port={}", ports.sentinel)]);
+        // Listeners that somebody has added to a kept demo take precedence.
+        let has_listeners = |text: String| text.lines().any(|line| line.starts_with("listeners"));
+        if ports.memcached != 0 && !std::fs::read_to_string(path).is_ok_and(has_listeners) {
+            let listener = format!("memcached 127.0.0.1:{} memcached", ports.memcached);
+            command.args(["--set", &format!("server.listeners={listener}")]);
+        }
         let of_output = file.try_clone().map_err(|error| failed(&log, &error))?;
         command.stdout(of_output).stderr(file);
         // Ctrl-C is for this process, which ends the nodes.

@@ -45,6 +45,11 @@ pub(super) fn ready(
     if let Some((_, ports)) = ids.iter().find(|(_, ports)| ports.http != 0) {
         let _ = writeln!(text, "  dashboard  http://127.0.0.1:{}/\n", ports.http);
     }
+    let apis = ids.iter().filter(|(_, ports)| ports.api != 0);
+    let apis: Vec<_> = apis.map(|(_, ports)| format!("http://127.0.0.1:{}", ports.api)).collect();
+    if !apis.is_empty() {
+        let _ = writeln!(text, "  REST API   {}\n", apis.join("  "));
+    }
     text.push_str(
         "  node  clients         forwarding      standalone      sentinel        metrics\n",
     );
@@ -85,6 +90,13 @@ pub(super) fn ready(
     if first.standalone != 0 {
         let push = format!("redis-cli -p {} rpush jobs one", first.standalone);
         rows.insert(2, (push, "an application written for one Redis"));
+    }
+    if let Some(api) = apis.first() {
+        rows.insert(2, (format!("curl {api}/v1/keys/hello"), "the REST API, on any node"));
+    }
+    if first.memcached != 0 {
+        let get = format!("echo get hello | nc -q1 127.0.0.1 {}", first.memcached);
+        rows.insert(rows.len() - 2, (get, "a memcached client, on any node"));
     }
     // Each item has two replicas, as long as there are two nodes.
     if ids.len() > 2 {

@@ -13,7 +13,7 @@ mod tests;
 
 use super::session::SessionOp;
 use super::spec::{self, Executor, Spec};
-use super::{Args, Command, KeyOp, SetCondition, SetExpiry, SetOp, Time};
+use super::{Args, Command, KeyOp, SetCondition, SetExpiry, SetOp, Time, memcached};
 use std::borrow::Cow;
 
 /// A parsed request.
@@ -85,7 +85,11 @@ fn set(args: Args<'_>) -> Request<'_> {
 }
 
 fn parse_any<'a>(args: Args<'a>, now: Time, chance: u64) -> Result<Request<'a>, Refusal> {
-    let spec = find(args)?;
+    let Some(command) = spec::lookup(args.get(0)) else {
+        let unknown = || Refusal { spec: None, text: unknown_command(args).into() };
+        return memcached::parse(args, chance).ok_or_else(unknown);
+    };
+    let spec = find(command, args)?;
     let refuse = |text| Refusal { spec: Some(spec), text };
     let call = Call { spec, args, now, chance };
     if !spec.takes(args.len()) {
@@ -99,10 +103,8 @@ fn parse_any<'a>(args: Args<'a>, now: Time, chance: u64) -> Result<Request<'a>, 
     Ok(Request { spec, action })
 }
 
-fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
-    let Some(command) = spec::lookup(args.get(0)) else {
-        return Err(Refusal { spec: None, text: unknown_command(args).into() });
-    };
+/// The row of a command, or of its subcommand.
+fn find(command: &'static Spec, args: Args<'_>) -> Result<&'static Spec, Refusal> {
     if command.subcommands().is_empty() || args.len() < 2 {
         return Ok(command);
     }

@@ -1,6 +1,7 @@
 //! Computes the values that APPEND and SETRANGE create. Pure.
 
 use crate::command::KeyOp;
+use crate::command::memcached::{MemcachedOp, Verb};
 use crate::engine::ItemValue;
 use crate::limits::SHARED_VALUE_BYTES_MIN;
 use crate::limits::commands::PATCH_PART;
@@ -16,7 +17,9 @@ pub(in crate::engine) struct Change<'a> {
 impl<'a> Change<'a> {
     /// The change that a command makes, if it is one of these.
     pub(in crate::engine) fn of(op: &KeyOp<'a>) -> Option<Change<'a>> {
-        if let KeyOp::Append(more) = *op {
+        if let KeyOp::Append(more)
+        | KeyOp::Memcached(MemcachedOp { verb: Verb::Append, value: more, .. }) = *op
+        {
             Some(Change::append(more.bytes()))
         } else if let KeyOp::SetRange { offset, value } = *op {
             Some(Change::set_range(offset, value))

@@ -1,9 +1,10 @@
-//! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT. A missing key counts as 0; the deadline is kept.
+//! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT. A missing key counts as 0; the deadline and the
+//! client flags are kept.
 
 use super::number;
-use super::{Held, Item, ItemValue, Target, write_count};
+use super::{Full, Held, Item, ItemValue, Target, write_count};
 use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{LongDouble, Value};
+use crate::command::{LongDouble, Time, Value};
 
 /// INCR, DECR, INCRBY, DECRBY.
 pub(super) fn incr_by<W: ReplyWriter>(at: &mut Target<'_>, by: i64, out: &mut W) {
@@ -16,7 +17,7 @@ pub(super) fn incr_by<W: ReplyWriter>(at: &mut Target<'_>, by: i64, out: &mut W)
     let Some(new) = old.checked_add(by) else { return out.error(errors::OVERFLOW) };
     let mut digits = itoa::Buffer::new();
     let value = Value::Slice(digits.format(new).as_bytes());
-    write_count(at.put(value, deadline), new, at, out);
+    write_count(put(at, value, deadline), new, at, out);
 }
 
 /// INCRBYFLOAT. The reply is the text that is stored.
@@ -29,8 +30,18 @@ pub(super) fn incr_by_float<W: ReplyWriter>(at: &mut Target<'_>, by: LongDouble,
     let Some(old) = old else { return out.error(errors::NOT_A_FLOAT) };
     let Some(sum) = old.plus(by) else { return out.error(errors::NAN) };
     let new = Held::small(|buffer| sum.write(buffer));
-    match at.put(new.value(), deadline) {
+    match put(at, new.value(), deadline) {
         Ok(()) => new.write(out),
         Err(_) => out.error(at.store.out_of_memory()),
     }
+}
+
+#[inline]
+fn put(at: &mut Target<'_>, value: Value<'_>, deadline: Option<Time>) -> Result<(), Full> {
+    let metadata = at.metadata().after_change();
+    // An item that has expired has no flags to keep.
+    if metadata.stored().is_none() || at.peek().is_none() {
+        return at.put(value, deadline);
+    }
+    at.put_with(value, deadline, false, &metadata)
 }

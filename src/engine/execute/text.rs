@@ -1,10 +1,10 @@
 //! Commands on values as bytes: STRLEN, GETRANGE, APPEND and SETRANGE. The last two keep the
-//! deadline.
+//! deadline and the client flags.
 
 use super::change::Change;
 use super::{Full, Held, Item, ItemValue, Target, prepared, write_count};
 use crate::command::reply::{ReplyWriter, errors};
-use crate::command::{Time, Value};
+use crate::command::{Metadata, Time, Value};
 use crate::limits::SHARED_VALUE_BYTES_MIN;
 
 /// STRLEN.
@@ -35,59 +35,75 @@ pub(super) fn set_range<W: ReplyWriter>(
 }
 
 /// Changes a value and replies its new length.
-fn write_changed<W: ReplyWriter>(at: &mut Target<'_>, change: Change<'_>, out: &mut W) {
+fn write_changed<W: ReplyWriter>(at: &mut Target<'_>, how: Change<'_>, out: &mut W) {
+    match change(at, how) {
+        Ok(len) => out.integer(len as i64),
+        Err(text) => out.error(text),
+    }
+}
+
+/// Changes a value and returns its new length, or the error to reply.
+pub(super) fn change(at: &mut Target<'_>, change: Change<'_>) -> Result<usize, &'static str> {
     let item = at.peek();
-    let old = item.map_or(Some(&[][..]), |item| item.value.string());
-    let Some(old) = old else { return out.error(errors::WRONG_TYPE) };
+    let old = item.map_or(Some(&[][..]), |item| item.value.string()).ok_or(errors::WRONG_TYPE)?;
     if change.is_nothing() {
-        return out.integer(old.len() as i64);
+        return Ok(old.len());
     }
     let len = change.len(old.len());
     if len > at.store.value_bytes_max() {
-        return out.error(errors::TOO_LONG);
+        return Err(errors::TOO_LONG);
     }
     let prepared = if len < SHARED_VALUE_BYTES_MIN {
         None
     } else {
         prepared::take(item.map(|item| item.value), change)
     };
-    if item.is_some_and(|item| change.is_patch_of(item.value)) {
+    let done = if item.is_some_and(|item| change.is_patch_of(item.value)) {
         let patch = (change.offset(old.len()) as usize, change.bytes());
-        let done = prepared.transpose().and_then(|patched| at.patch_with([patch], patched));
-        return write_count(done, len as i64, at, out);
-    }
-    let kept = Kept::of(item, len);
-    let new = match prepared {
-        Some(new) => new.map(|new| Held::Shared(new.value())),
-        None => Held::changed(at.store, old, change),
+        prepared.transpose().and_then(|patched| at.patch_with([patch], patched))
+    } else {
+        let kept = Kept::of(at, item, len);
+        let new = match prepared {
+            Some(new) => new.map(|new| Held::Shared(new.value())),
+            None => Held::changed(at.store, old, change),
+        };
+        let metadata = kept.metadata.after_change();
+        put_changed(at, new, kept, &metadata)
     };
-    write_count(put_changed(at, new, kept), len as i64, at, out);
+    done.map(|()| len).map_err(|Full| at.store.out_of_memory())
 }
 
 /// Properties of an item whose value is being changed.
-struct Kept {
+pub(super) struct Kept {
     deadline: Option<Time>,
+    metadata: Metadata,
     /// The old value, if the new one is so large that the old one may be evicted first.
     value: Option<Held>,
 }
 
 impl Kept {
-    fn of(item: Option<Item<'_>>, new_len: usize) -> Kept {
+    pub(super) fn of(at: &Target<'_>, item: Option<Item<'_>>, new_len: usize) -> Kept {
         let is_large = new_len >= SHARED_VALUE_BYTES_MIN;
         let value = item.filter(|_| is_large).map(|item| Held::of(item.value));
-        Kept { deadline: item.and_then(|item| item.deadline), value }
+        let metadata = item.map_or(Metadata::NONE, |_| at.metadata());
+        Kept { deadline: item.and_then(|item| item.deadline), metadata, value }
     }
 }
 
 /// Stores a changed value and keeps the deadline. If there is no space, the old value stays.
-fn put_changed(at: &mut Target<'_>, new: Result<Held, Full>, kept: Kept) -> Result<(), Full> {
-    let done = new.and_then(|new| at.put_as(new.value(), kept.deadline, true));
+pub(super) fn put_changed(
+    at: &mut Target<'_>,
+    new: Result<Held, Full>,
+    kept: Kept,
+    metadata: &Metadata,
+) -> Result<(), Full> {
+    let done = new.and_then(|new| at.put_with(new.value(), kept.deadline, true, metadata));
     if let (Err(_), Some(old)) = (done, kept.value)
         && at.peek().is_none()
     {
         // The old value was evicted to make space, but without success. It fits again, unless the
         // policy wants to evict it.
-        let _ = at.put(old.value(), kept.deadline);
+        let _ = at.put_with(old.value(), kept.deadline, false, &kept.metadata);
     }
     done
 }

@@ -110,6 +110,9 @@ impl Engine {
             drop(locked);
             return self.make_room_for_value(coming, *value);
         }
+        if let (None, KeyOp::Memcached(_)) = (old, op) {
+            return None;
+        }
         if let Some(old) = old.filter(|old| change.is_patch_of(*old)) {
             let old_len = old.bytes().len();
             return self.patch_ahead(coming, locked, change, old_len);

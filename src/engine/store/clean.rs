@@ -263,7 +263,9 @@ impl Store {
         let (key, value) = bytes.split_at(raw.key.len());
         let (kind, big) = (raw.kind(), raw.outside().is_some());
         let (edited, deadline) = (raw.is_edited(), raw.deadline);
-        let draft = Draft { key, value, kind, big, edited, deadline };
+        let metadata = self.metadata_at(offset);
+        let metadata = metadata.stored();
+        let draft = Draft { key, value, kind, big, edited, deadline, metadata };
         let moved = self.segments.append(region, &draft, now);
         if let Some(to) = moved {
             let word = self.index.get(at).at(to);

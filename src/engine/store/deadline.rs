@@ -22,18 +22,21 @@ impl Store {
         }
         let (kind, big, outside) = (raw.kind(), raw.big(), raw.outside().is_some());
         let (edited, old) = (raw.is_edited(), raw.deadline);
+        let metadata = self.metadata_at(word.offset());
+        let metadata = metadata.stored();
         let mut value = std::mem::take(&mut self.scratch);
         value.clear();
         value.extend_from_slice(raw.value);
-        let draft = Draft { key: key.bytes, value: &value, kind, big: outside, edited, deadline };
+        let draft =
+            Draft { key: key.bytes, value: &value, kind, big: outside, edited, deadline, metadata };
         let result = self.rewrite(key, &draft, now);
         if result == Ok(true) {
             // Making room may have evicted it.
             let whole = self.may_lack_elsewhere(key, old) && self.find(key).is_some();
             match (big, kind) {
                 (_, Some(_)) if whole => self.log_collection(key, deadline, None),
-                (Some(id), _) if whole => self.log_set_big(key, id, deadline),
-                (None, _) if whole => self.log_set(key, &value, deadline),
+                (Some(id), _) if whole => self.log_set_big(key, id, deadline, metadata),
+                (None, _) if whole => self.log_set(key, &value, deadline, metadata),
                 (Some(_) | None, _) => self.log_deadline(key, deadline),
             }
         }

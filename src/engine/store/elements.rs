@@ -322,7 +322,15 @@ impl Store {
             pad(&mut run, self.segments.item(self.index.get(at).offset()).value);
         }
         let (kind, edited) = (Some(packed.kind()), found.is_some_and(|found| found.edited));
-        let draft = Draft { key: key.bytes, value: &run, kind, big: false, edited, deadline };
+        let draft = Draft {
+            key: key.bytes,
+            value: &run,
+            kind,
+            big: false,
+            edited,
+            deadline,
+            metadata: None,
+        };
         let done = self.write(key, &draft, now);
         self.run = run;
         done
@@ -339,7 +347,15 @@ impl Store {
         self.make_room_to_grow(key, bytes, now)?;
         let id = self.larges.insert(large);
         let stub = item::stub(id, bytes);
-        let draft = Draft { key: key.bytes, value: &stub, kind, big: true, edited: true, deadline };
+        let draft = Draft {
+            key: key.bytes,
+            value: &stub,
+            kind,
+            big: true,
+            edited: true,
+            deadline,
+            metadata: None,
+        };
         let done = self.write(key, &draft, now);
         if done.is_err() {
             self.larges.remove(id);
@@ -368,7 +384,15 @@ impl Store {
         let raw = self.segments.item(self.index.get(&at).offset());
         let (kind, edited, deadline) = (raw.kind(), raw.is_edited(), raw.deadline);
         let stub = item::stub(id, bytes);
-        let draft = Draft { key: key.bytes, value: &stub, kind, big: true, edited, deadline };
+        let draft = Draft {
+            key: key.bytes,
+            value: &stub,
+            kind,
+            big: true,
+            edited,
+            deadline,
+            metadata: None,
+        };
         // Without room for a new item, the old size stays until the next change.
         let _ = self.moving_in(|store| store.rewrite(key, &draft, now));
     }

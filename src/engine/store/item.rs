@@ -1,7 +1,8 @@
 //! The bytes of an item in a segment: `flags | key_len varint | key | value_len varint | value |
-//! [deadline]`, packed. Knows neither segments nor index.
+//! [metadata] | [deadline]`, packed. Knows neither segments nor index.
 
-use crate::command::Time;
+use crate::command::metadata::OWNER_MASK;
+use crate::command::{Metadata, Time};
 use values::Kind;
 
 /// The item is dead: overwritten, deleted or moved. Set in place.
@@ -19,6 +20,9 @@ const DEADLINE_NONE: u8 = 0;
 const DEADLINE_SHORT: u8 = 1;
 /// The deadline has eight bytes: milliseconds since the Unix epoch.
 const DEADLINE_LONG: u8 = 2;
+/// [`Metadata`] follows the value, and its descriptor has the kind of the deadline.
+const HAS_METADATA: u8 = 3;
+const _: () = assert!(DEADLINE_MASK == OWNER_MASK);
 /// 2020-01-01T00:00:00Z; five bytes are enough until 2054.
 const DEADLINE_EPOCH_MS: u64 = 1_577_836_800_000;
 
@@ -83,6 +87,7 @@ impl Raw<'_> {
     /// Whether a draft without a deadline can replace the item in place; see [`overwrite`].
     pub(super) fn has_place_for(&self, draft: &Draft<'_>) -> bool {
         let of_strings = draft.kind.is_none() && draft.deadline.is_none() && !draft.big;
+        debug_assert!(draft.metadata.is_none());
         let plain = self.flags & !EDITED == DEADLINE_NONE && of_strings;
         plain && self.value.len() == draft.value.len()
     }
@@ -132,6 +137,8 @@ pub(super) struct Draft<'a> {
     pub(super) edited: bool,
     /// When the item expires.
     pub(super) deadline: Option<Time>,
+    /// What a memcached client stores beside a string.
+    pub(super) metadata: Option<&'a Metadata>,
 }
 
 impl Draft<'_> {
@@ -149,6 +156,7 @@ impl Draft<'_> {
             + varint_len(self.value.len())
             + self.value.len()
             + deadline_len(deadline_kind(self.deadline))
+            + self.metadata.map_or(0, metadata_len)
     }
 
     #[inline]
@@ -165,6 +173,9 @@ impl Draft<'_> {
         let mut at = 1;
         at = put(out, at, self.key);
         at = put(out, at, self.value);
+        if let Some(metadata) = self.metadata {
+            at = put_metadata(out, at, metadata, kind);
+        }
         if let Some(deadline) = self.deadline {
             put_deadline(&mut out[at..], kind, deadline);
         }
@@ -184,8 +195,49 @@ pub(super) fn parse(bytes: &[u8]) -> Raw<'_> {
     if kind == DEADLINE_NONE {
         return Raw { flags, key, value, deadline: None, len: at };
     }
-    let deadline = Some(take_deadline(&bytes[at..], kind));
+    let (kind, at) = match kind {
+        HAS_METADATA => (bytes[at] & DEADLINE_MASK, at + Metadata::encoded_bytes(bytes[at])),
+        _ => (kind, at),
+    };
+    let deadline = (kind != DEADLINE_NONE).then(|| take_deadline(&bytes[at..], kind));
     Raw { flags, key, value, deadline, len: at + deadline_len(kind) }
+}
+
+/// The metadata of the item at the start of `bytes`.
+#[inline]
+pub(super) fn metadata(bytes: &[u8]) -> Metadata {
+    metadata_position(bytes).and_then(|at| Metadata::read(&bytes[at..])).unwrap_or_default()
+}
+
+/// Drops the metadata that a change of the value outdates, in the item at the start of `bytes`.
+#[inline]
+pub(super) fn outdate_metadata(bytes: &mut [u8]) {
+    if let Some(at) = metadata_position(bytes) {
+        Metadata::change_in_place(&mut bytes[at..]);
+    }
+}
+
+#[inline]
+fn metadata_position(bytes: &[u8]) -> Option<usize> {
+    (bytes[0] & DEADLINE_MASK == HAS_METADATA).then(|| {
+        let (key_len, at) = varint(bytes, 1);
+        let (value_len, at) = varint(bytes, at + key_len);
+        at + value_len
+    })
+}
+
+#[cold]
+fn metadata_len(metadata: &Metadata) -> usize {
+    Metadata::encoded_bytes(metadata.descriptor())
+}
+
+/// Writes metadata at `at` of an item with this kind of deadline, and returns where it ends.
+#[cold]
+fn put_metadata(item: &mut [u8], at: usize, metadata: &Metadata, kind: u8) -> usize {
+    let len = metadata.write(&mut item[at..]);
+    item[0] |= HAS_METADATA;
+    item[at] |= kind;
+    at + len
 }
 
 /// Whether the item at the start of `bytes` has this key.
@@ -213,6 +265,9 @@ pub(super) fn edit(bytes: &mut [u8]) -> &mut [u8] {
 /// and returns whether they are.
 #[inline]
 pub(super) fn overwrite(bytes: &mut [u8], draft: &Draft<'_>) -> bool {
+    if let Some(metadata) = draft.metadata {
+        return overwrite_with_metadata(bytes, draft, metadata);
+    }
     let kind = deadline_kind(draft.deadline);
     let flags = draft.flags(kind);
     if (bytes[0] ^ flags) & !EDITED != 0 {
@@ -229,6 +284,18 @@ pub(super) fn overwrite(bytes: &mut [u8], draft: &Draft<'_>) -> bool {
         put_deadline(&mut bytes[at + value_len..], kind, deadline);
     }
     true
+}
+
+#[cold]
+fn overwrite_with_metadata(bytes: &mut [u8], draft: &Draft<'_>, metadata: &Metadata) -> bool {
+    let descriptor = metadata.descriptor() | deadline_kind(draft.deadline);
+    let fits = (bytes[0] ^ draft.flags(HAS_METADATA)) & !EDITED == 0
+        && metadata_position(bytes).is_some_and(|at| bytes[at] == descriptor)
+        && parse(bytes).value.len() == draft.value.len();
+    if fits {
+        draft.write(bytes);
+    }
+    fits
 }
 
 #[inline]
@@ -319,17 +386,20 @@ const _: () = assert!(crate::limits::SHARED_VALUE_BYTES_MIN <= FIELD_BYTES_MAX);
 #[cfg(test)]
 mod tests {
     use super::{DEADLINE_EPOCH_MS, Draft, has_key, kill, overwrite, parse};
-    use crate::command::Time;
+    use crate::command::{Metadata, Time};
 
     #[test]
     fn what_is_written_is_read() {
         let long = vec![b'x'; 20_000];
         let times = [None, Some(Time(DEADLINE_EPOCH_MS + 5)), Some(Time(3)), Some(Time(u64::MAX))];
+        let flags = Metadata { flags: 1, ..Metadata::NONE };
+        let full = Metadata { flags: u32::MAX, cas: 9, is_stale: true, is_claimed: true };
+        let all = [None, Some(&flags), Some(&full)];
         for key in [&b""[..], b"k", &long[..127], &long[..128], &long[..16384]] {
             for value in [&b""[..], b"v", &long[..300], &long] {
-                for deadline in times {
-                    let draft =
-                        Draft { key, value, kind: None, big: false, edited: false, deadline };
+                for (deadline, metadata) in times.iter().flat_map(|it| all.map(|one| (*it, one))) {
+                    let (kind, big, edited) = (None, false, false);
+                    let draft = Draft { key, value, kind, big, edited, deadline, metadata };
                     let mut bytes = vec![0u8; draft.len() + 3];
                     draft.write(&mut bytes);
                     let raw = parse(&bytes);
@@ -337,7 +407,11 @@ mod tests {
                     assert_eq!((raw.deadline, raw.len), (deadline, draft.len()));
                     assert!(has_key(&bytes, key) && !has_key(&bytes, b"other"));
                     assert!(!raw.is_dead() && raw.big().is_none());
-                    assert!(overwrite(&mut bytes, &draft));
+                    for other in all {
+                        let changed = Draft { metadata: other, ..draft };
+                        assert_eq!(overwrite(&mut bytes, &changed), other == metadata);
+                    }
+                    assert_eq!(super::metadata(&bytes).stored(), metadata);
                     kill(&mut bytes);
                     assert!(parse(&bytes).is_dead());
                 }
@@ -348,7 +422,7 @@ mod tests {
     #[test]
     fn overwriting_needs_the_same_sizes() {
         let (kind, big, edited, deadline) = (None, false, false, None);
-        let draft = Draft { key: b"k", value: b"abc", kind, big, edited, deadline };
+        let draft = Draft { key: b"k", value: b"abc", kind, big, edited, deadline, metadata: None };
         let mut bytes = vec![0u8; draft.len()];
         draft.write(&mut bytes);
         assert!(!overwrite(&mut bytes, &Draft { value: b"ab", ..draft }));

@@ -1,8 +1,8 @@
 //! Reports changes of the store to the log. Does not know how they are encoded.
 
 use super::Store;
-use crate::command::Time;
 use crate::command::effect::Effect;
+use crate::command::{Metadata, Time};
 use crate::engine::journal::{Journal, Scope};
 use crate::engine::{Change, Key};
 use cluster::slot::Group;
@@ -40,22 +40,34 @@ impl Store {
 
     /// An item was stored.
     #[inline]
-    pub(super) fn log_set(&mut self, key: &Key<'_>, value: &[u8], deadline: Option<Time>) {
+    pub(super) fn log_set(
+        &mut self,
+        key: &Key<'_>,
+        value: &[u8],
+        deadline: Option<Time>,
+        metadata: Option<&Metadata>,
+    ) {
         self.tell(key.bytes, Change::Value);
         let local = self.local(key.group());
         if let Some(journal) = &mut self.journal {
-            let effect = Effect::Set { key: key.bytes, value, deadline };
+            let effect = Effect::of_string(key.bytes, value, deadline, metadata);
             journal.record(local, &effect, Scope::Item(key.position()));
         }
     }
 
     /// An item was stored whose value has a buffer of its own.
-    pub(super) fn log_set_big(&mut self, key: &Key<'_>, id: u32, deadline: Option<Time>) {
+    pub(super) fn log_set_big(
+        &mut self,
+        key: &Key<'_>,
+        id: u32,
+        deadline: Option<Time>,
+        metadata: Option<&Metadata>,
+    ) {
         self.tell(key.bytes, Change::Value);
         let local = self.local(key.group());
         if let Some(journal) = &mut self.journal {
             let value = self.bigs.get(id);
-            let effect = Effect::Set { key: key.bytes, value, deadline };
+            let effect = Effect::of_string(key.bytes, value, deadline, metadata);
             journal.record(local, &effect, Scope::Shared(key.position(), value));
         }
     }

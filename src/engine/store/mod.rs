@@ -17,6 +17,7 @@ mod index;
 mod item;
 mod larges;
 mod logged;
+mod metadata;
 mod padding;
 mod patch;
 mod quota;
@@ -27,6 +28,7 @@ mod segments;
 mod several;
 mod sketch;
 mod stats;
+mod strings;
 mod view;
 mod volatile;
 mod walk;
@@ -49,15 +51,15 @@ pub(super) use repay::Source;
 pub(super) use roles::Led;
 pub(super) use several::{Needs, SeveralRoom};
 
-use super::extents::{BigBuffer, Extents};
+use super::extents::Extents;
 use super::journal::Journal;
 use super::layout::{Layout, ShardGroups};
 use super::listen::{Listeners, Names};
 use super::pool::{NO_LIMIT, Pool};
 use super::published::Published;
 use super::{Change, EngineOptions, HashSeed, Key, Policy, Rows};
-use crate::command::{Time, Value};
-use crate::limits::{SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX};
+use crate::command::Time;
+use crate::limits::VALUE_BYTES_MAX;
 use admission::Admission;
 use big::Bigs;
 use bytes::Bytes;
@@ -115,6 +117,8 @@ pub struct Store {
     is_editing: bool,
     /// Whether the account must be settled when the shard is unlocked.
     is_unsettled: bool,
+    /// Whether any item may have metadata. If not, commands need not look for it.
+    has_metadata: bool,
     pub(in crate::engine) unit: Unit,
     index: Index,
     segments: Segments,
@@ -172,6 +176,7 @@ impl Store {
             limit_items: u64::MAX,
             is_editing: false,
             is_unsettled: false,
+            has_metadata: false,
             unit: Unit::None,
             unlimited: false,
             replaying: false,
@@ -275,6 +280,12 @@ impl Store {
     /// Reads an item, counting a hit or a miss, and an access.
     #[inline]
     pub fn get(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
+        let offset = self.find_counted(key, now)?;
+        Some(self.view(offset))
+    }
+
+    #[inline(always)]
+    fn find_counted(&mut self, key: &Key<'_>, now: Time) -> Option<u64> {
         let Some((at, word)) = self.find_live(key, now) else {
             self.counters.misses += 1;
             self.tell(key.bytes, Change::Missed);
@@ -287,7 +298,7 @@ impl Store {
         if self.tracking {
             self.touch(&at, word, key.hash, true);
         }
-        Some(self.view(word.offset()))
+        Some(word.offset())
     }
 
     /// Reads an item, counting a hit or a miss but no access.
@@ -359,86 +370,6 @@ impl Store {
         {
             self.touch(&at, self.index.get(&at), key.hash, false);
         }
-    }
-
-    /// Stores an item, replacing one of that name. A command whose deadline has passed removes the
-    /// item instead; a record of a log is carried out as it is.
-    ///
-    /// # Errors
-    /// [`Full`] when there is no room; an old item of that name is still there then.
-    #[inline]
-    pub fn set(
-        &mut self,
-        key: &Key<'_>,
-        value: Value<'_>,
-        deadline: Option<Time>,
-        now: Time,
-    ) -> Result<(), Full> {
-        self.set_as(key, value, deadline, false, now)
-    }
-
-    /// Like [`Store::set`]; `edited` means that the value results from changing a part of another
-    /// one.
-    #[inline]
-    pub(in crate::engine) fn set_as(
-        &mut self,
-        key: &Key<'_>,
-        value: Value<'_>,
-        deadline: Option<Time>,
-        edited: bool,
-        now: Time,
-    ) -> Result<(), Full> {
-        let bytes = value.bytes();
-        if bytes.len() > self.inline_max() {
-            return self.set_big(key, value, deadline, now);
-        }
-        let draft =
-            Draft { key: key.bytes, value: bytes, kind: None, big: false, edited, deadline };
-        self.write(key, &draft, now)?;
-        self.log_set(key, bytes, deadline);
-        Ok(())
-    }
-
-    /// Allocates a buffer for a large value.
-    pub(in crate::engine) fn buffer(&self, len: usize) -> Result<BigBuffer, Full> {
-        self.extents.buffer(len).ok_or(Full)
-    }
-
-    /// Longest value that is stored in a segment.
-    fn inline_max(&self) -> usize {
-        (SHARED_VALUE_BYTES_MIN - 1).min(self.arena.block_bytes() / 4)
-    }
-
-    #[cold]
-    fn set_big(
-        &mut self,
-        key: &Key<'_>,
-        value: Value<'_>,
-        deadline: Option<Time>,
-        now: Time,
-    ) -> Result<(), Full> {
-        let bytes = self.bigs.bytes_of(value.bytes().len());
-        let owned = match value {
-            Value::Shared(owned) if self.extents.owns(owned) => Some(owned.clone()),
-            Value::Shared(_) | Value::Slice(_) => None,
-        };
-        // The pool counts a value that was received into a buffer, unless another key has it too.
-        let counted = if owned.is_some() { bytes.min(self.extents.loose_bytes()) } else { 0 };
-        if counted < bytes {
-            self.make_room_outside(self.local(key.group()), bytes - counted, now)?;
-        }
-        let shared = owned.or_else(|| self.extents.copy(value.bytes())).ok_or(Full)?;
-        let id = self.bigs.insert(shared);
-        let stub = item::stub(id, self.bigs.bytes_of(self.bigs.get(id).len()));
-        let (kind, big, edited) = (None, true, false);
-        let draft = Draft { key: key.bytes, value: &stub, kind, big, edited, deadline };
-        let result = self.adopt_value(self.local(key.group()), counted, now);
-        let result = result.and_then(|()| self.write(key, &draft, now));
-        match result {
-            Ok(()) => self.log_set_big(key, id, deadline),
-            Err(Full) => self.garbage.extend(self.bigs.remove(id)),
-        }
-        result
     }
 
     /// Writes an item in place, or at the end of an open segment.

@@ -3,13 +3,13 @@
 use super::item::{self, Draft};
 use super::{Full, Key, Store};
 use crate::command::effect::{Effect, Patches};
-use crate::command::{Time, Value};
+use crate::command::{Metadata, Time, Value};
 use crate::engine::extents::Editable;
 use crate::engine::journal::Scope;
 use crate::engine::{Change, ItemValue};
 
 impl Store {
-    /// Patches the string of a key, if it has one. The deadline stays.
+    /// Patches the string of a key, if it has one. The deadline and the client flags stay.
     ///
     /// # Errors
     /// [`Full`] when the string would grow and there is no room; nothing has changed then.
@@ -32,17 +32,22 @@ impl Store {
     ) -> Result<(), Full> {
         let Some((_, word)) = self.find_live(key, now) else { return Ok(()) };
         let raw = self.segments.item(word.offset());
-        let deadline = raw.deadline;
+        let kept = (raw.deadline, self.metadata_at(word.offset()).after_change());
         match raw.big() {
-            Some(id) => self.patch_big(key, id, (patches, patched), deadline, now)?,
+            Some(id) => self.patch_big(key, id, (patches, patched), kept, now)?,
             None if !raw.is_plain() => return Ok(()),
             None if patches.end() <= raw.value.len() => {
                 patches.write(item::edit(self.segments.bytes_mut(word.offset())));
             }
             None if patches.end() <= self.inline_max() => {
-                return self.grow_small(key, raw.value.to_vec(), patches, deadline, now);
+                return self.grow_small(key, raw.value.to_vec(), patches, kept, now);
             }
-            None => return self.set_patched(key, raw.value.to_vec(), patches, deadline, now),
+            None => return self.set_patched(key, raw.value.to_vec(), patches, kept, now),
+        }
+        if self.has_metadata
+            && let Some(at) = self.find(key)
+        {
+            item::outdate_metadata(self.segments.bytes_mut(self.index.get(&at).offset()));
         }
         self.touch_key(key);
         self.log_patch(key, patches);
@@ -62,20 +67,20 @@ impl Store {
         key: &Key<'_>,
         mut value: Vec<u8>,
         patches: Patches<'_>,
-        deadline: Option<Time>,
+        (deadline, metadata): (Option<Time>, Metadata),
         now: Time,
     ) -> Result<(), Full> {
         value.resize(patches.end(), 0);
         patches.write(&mut value);
-        let draft =
-            Draft { key: key.bytes, value: &value, kind: None, big: false, edited: true, deadline };
+        let (kind, big, edited, metadata) = (None, false, true, metadata.stored());
+        let draft = Draft { key: key.bytes, value: &value, kind, big, edited, deadline, metadata };
         self.make_room(self.local(key.group()), &draft, false, now)?;
         let found = self.find(key);
         self.append(key, &draft, found, now)?;
         match found {
             Some(_) => self.log_patch(key, patches),
             // Making room has evicted the old item, so the log has nothing left to patch.
-            None => self.log_set(key, &value, deadline),
+            None => self.log_set(key, &value, deadline, metadata),
         }
         Ok(())
     }
@@ -89,20 +94,20 @@ impl Store {
         key: &Key<'_>,
         mut old: Vec<u8>,
         patches: Patches<'_>,
-        deadline: Option<Time>,
+        (deadline, metadata): (Option<Time>, Metadata),
         now: Time,
     ) -> Result<(), Full> {
         let len = patches.end();
         if len <= self.inline_max() {
             old.resize(len, 0);
             patches.write(&mut old);
-            return self.set_as(key, Value::Slice(&old), deadline, true, now);
+            return self.set_with(key, Value::Slice(&old), (deadline, true), &metadata, now);
         }
         self.make_room_to_grow(key, self.bigs.bytes_of(len), now)?;
         let mut buffer = self.buffer(len)?;
         buffer[..old.len()].copy_from_slice(&old);
         patches.write(&mut buffer);
-        self.set_big(key, Value::Shared(&buffer.freeze()), deadline, now)
+        self.set_with(key, Value::Shared(&buffer.freeze()), (deadline, false), &metadata, now)
     }
 
     fn patch_big(
@@ -110,7 +115,7 @@ impl Store {
         key: &Key<'_>,
         id: u32,
         (patches, patched): (Patches<'_>, Option<Editable>),
-        deadline: Option<Time>,
+        (deadline, metadata): (Option<Time>, Metadata),
         now: Time,
     ) -> Result<(), Full> {
         let before = self.bigs.bytes_of(self.bigs.get(id).len());
@@ -130,6 +135,7 @@ impl Store {
                 big: true,
                 edited: false,
                 deadline,
+                metadata: metadata.stored(),
             };
             self.moving_in(|store| store.rewrite(key, &draft, now))?;
             if self.find(key).is_none() {
@@ -148,7 +154,8 @@ impl Store {
         let may_be_missing = self.may_lack_elsewhere(key, deadline);
         let Some(mut journal) = self.journal.take() else { return };
         let (item, position) = (self.view(self.index.get(&at).offset()), key.position());
-        let whole = Effect::Set { key: key.bytes, value: item.value.bytes(), deadline };
+        let metadata = self.metadata_at(self.index.get(&at).offset());
+        let whole = Effect::of_string(key.bytes, item.value.bytes(), deadline, metadata.stored());
         let (effect, scope) = match (may_be_missing || journal.needs_whole_values(), item.value) {
             (false, _) => (Effect::Patch { key: key.bytes, patches }, Scope::Item(position)),
             (true, ItemValue::Shared(value)) => (whole, Scope::Shared(position, value)),

@@ -96,7 +96,8 @@ impl Store {
             needs.take(bytes, bytes);
         }
         let value = if big { &stub } else { value.bytes() };
-        let draft = Draft { key: key.bytes, value, kind: None, big, edited: false, deadline: None };
+        let (kind, edited, deadline, metadata) = (None, false, None, None);
+        let draft = Draft { key: key.bytes, value, kind, big, edited, deadline, metadata };
         let again = !needs.seen.insert(key.hash);
         let found = self.find(key).map(|at| self.index.get(&at).offset());
         if found.is_some_and(|at| !again && self.segments.item(at).has_place_for(&draft)) {

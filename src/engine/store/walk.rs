@@ -1,7 +1,7 @@
 //! Reads many items: walks a group in hash order, or selects random items.
 
 use super::{Item, Key, Store, index, prefetch};
-use crate::command::Time;
+use crate::command::{Metadata, Time};
 use cluster::slot::Group;
 
 /// Groups that `random` tries before it examines all of them.
@@ -30,7 +30,19 @@ impl Store {
         from: u32,
         want: usize,
         now: Time,
-        visit: impl FnMut(&[u8], Item<'_>),
+        mut visit: impl FnMut(&[u8], Item<'_>),
+    ) -> Option<u32> {
+        self.walk_with_metadata(group, from, want, now, |key, item, _| visit(key, item))
+    }
+
+    /// Like [`Store::walk`], with the metadata of each item.
+    pub(in crate::engine) fn walk_with_metadata(
+        &self,
+        group: Group,
+        from: u32,
+        want: usize,
+        now: Time,
+        visit: impl FnMut(&[u8], Item<'_>, Metadata),
     ) -> Option<u32> {
         // To begin in the middle of a leaf, all of its items must be examined.
         let bounds = Bounds { enough: want.div_ceil(2), most: want };
@@ -46,10 +58,10 @@ impl Store {
         want: usize,
         now: Time,
         seen: &mut usize,
-        visit: impl FnMut(&[u8], Item<'_>),
+        mut visit: impl FnMut(&[u8], Item<'_>),
     ) -> Option<u32> {
         let bounds = Bounds { enough: want, most: want };
-        self.walk_within(group, from, bounds, now, seen, visit)
+        self.walk_within(group, from, bounds, now, seen, |key, item, _| visit(key, item))
     }
 
     fn walk_within(
@@ -59,7 +71,7 @@ impl Store {
         Bounds { enough, most }: Bounds,
         now: Time,
         seen: &mut usize,
-        mut visit: impl FnMut(&[u8], Item<'_>),
+        mut visit: impl FnMut(&[u8], Item<'_>, Metadata),
     ) -> Option<u32> {
         let mut position = from;
         let (mut words, mut order) = (Vec::new(), Vec::new());
@@ -89,7 +101,7 @@ impl Store {
                 *seen += 1;
                 let item = self.view(offset);
                 if item.deadline.is_none_or(|d| d > now) {
-                    visit(self.segments.item(offset).key, item);
+                    visit(self.segments.item(offset).key, item, self.metadata_at(offset));
                 }
             }
             position = u32::try_from(next).ok()?;

@@ -72,7 +72,7 @@ fn malformed_commands_are_refused() {
     refused("set \"a\n", ProtocolError::UnbalancedQuotes);
     refused("POST / HTTP/1.1\r\n", ProtocolError::Http);
     refused(&"x".repeat(limits::INLINE_BYTES_MAX + 1), ProtocolError::InlineLength);
-    assert_eq!(all(LIMITS, b"\xcc").1, Err(ProtocolError::Binary));
+    assert_eq!(all(LIMITS, b"\x80").1, Err(ProtocolError::Binary));
 }
 
 #[test]

@@ -22,6 +22,7 @@ impl Server {
         let mut changed = shared.clients.all();
         changed.retain(|client| client.refresh_user(&shared.acl) != Ok(false));
         shared.status.announce_change();
+        shared.streams.wake_all();
         for client in changed {
             if self.has_lost_access(&client) {
                 // The client that made the change gets its reply first.

@@ -152,6 +152,12 @@ impl Server {
         }
     }
 
+    /// The reply to CRABCACHE STATUS, or why there is none.
+    pub(super) async fn cluster_status(&self) -> Result<String, String> {
+        let admin = self.shared.others.admin.get().ok_or("this node is not part of a cluster")?;
+        self.status(self.seen_cluster(admin.as_ref())).await
+    }
+
     /// The cluster as this node sees it.
     pub(super) fn seen_cluster(&self, admin: &dyn ClusterAdmin) -> Seen {
         let (published, view) = (admin.published(), self.shared.views.get());

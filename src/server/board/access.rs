@@ -61,6 +61,10 @@ async fn serve(server: Arc<Server>, visitor: Visitor, request: Request) -> Resul
             }
             Ok(server.answer(question, &viewer.user).await)
         }
+        Request::Cluster => {
+            viewer()?;
+            Ok(server.cluster_status().await.map_or_else(Reply::Nothing, Reply::Json))
+        }
         Request::Users => {
             server.check_command(&viewer()?, Database::SPREAD, &["ACL", "GETUSER", "*"])?;
             Ok(server.user_rows().await)

@@ -59,7 +59,8 @@ impl Server {
         };
         match op {
             ClusterOp::ReadOnly | ClusterOp::ReadWrite => {
-                session.readonly = op == ClusterOp::ReadOnly;
+                // A script may call READONLY, which must not affect later HTTP requests.
+                session.readonly = op == ClusterOp::ReadOnly && !session.client.is_stateless();
                 out.simple("OK");
             }
             // Groups move as a whole between two commands, so ASKING has no effect.

@@ -163,7 +163,9 @@ impl Content {
             }
             let hash = key.map_or(0, |key| self.hashes.hash_one(key));
             match effect {
-                Effect::Set { deadline, .. } | Effect::Put { deadline, .. } => {
+                Effect::Set { deadline, .. }
+                | Effect::SetWith { deadline, .. }
+                | Effect::Put { deadline, .. } => {
                     self.living.insert(hash, deadline);
                 }
                 Effect::Delete { .. } => {

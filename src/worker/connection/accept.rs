@@ -114,9 +114,10 @@ fn check_address(worker: &Rc<Worker>, mut arrival: Arrival) -> Option<Arrival> {
 pub(crate) fn enter(worker: &Rc<Worker>, arrival: Arrival) {
     let shared = &worker.shared;
     let Some(arrival) = check_address(worker, arrival) else { return };
-    let Some(entry) = register(worker, &arrival.tcp.stream, arrival.peer) else {
+    let Some(entry) = register(worker, &arrival) else {
         return turn_away(worker, arrival, FULL);
     };
+    entry.client().set_stateless(arrival.local.is_some());
     let Arrival { tcp, tls, entrance, transport, permit, certificate_names, .. } = arrival;
     entry.set_origin(permit, transport.proxy, certificate_names);
     let socket = ClientSocket::new(tcp, tls);
@@ -133,11 +134,12 @@ pub(crate) fn enter(worker: &Rc<Worker>, arrival: Arrival) {
 
 /// Adds the client to the list of clients, unless there are too many. It counts from now on,
 /// whichever worker serves it.
-fn register(worker: &Worker, stream: &TcpStream, peer: SocketAddr) -> Option<Entry> {
+fn register(worker: &Worker, arrival: &Arrival) -> Option<Entry> {
+    let (stream, peer) = (&arrival.tcp.stream, arrival.peer);
     let settings = worker.shared.status.settings();
     let opening = Opening {
         peer,
-        local: stream.local_addr().ok()?,
+        local: arrival.local.or_else(|| stream.local_addr().ok())?,
         fd: stream.as_raw_fd(),
         worker: worker.index,
         nanos: clock::monotonic_nanos(),

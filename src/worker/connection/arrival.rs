@@ -30,6 +30,8 @@ pub(crate) struct Arrival {
     pub(super) tls: Option<Box<TlsSession>>,
     /// The client's address; that of the proxy until the header is read.
     pub(super) peer: SocketAddr,
+    /// The address that the client connected to, if it is not the socket's.
+    pub(super) local: Option<SocketAddr>,
     pub(super) entrance: u8,
     pub(super) transport: Transport,
     /// Present once the client's address has been admitted.
@@ -74,6 +76,7 @@ impl Arrival {
             tcp: Tcp::new(stream),
             tls: None,
             peer,
+            local: None,
             entrance,
             transport,
             permit: None,

@@ -9,7 +9,9 @@ pub(crate) mod gate;
 pub(crate) mod handshakes;
 pub(crate) mod incoming_value;
 mod large;
+pub(crate) mod local;
 pub(crate) mod mail;
+mod memcached;
 pub(crate) mod outage;
 pub(crate) mod send;
 pub(crate) mod socket;
@@ -469,7 +471,7 @@ impl Connection {
         let postponed = self.state.postponed.as_ref().map_or(0, |command| command.held_bytes());
         let queued = self.state.session.transaction.as_ref().map_or(0, |t| t.held_bytes());
         let counted = self.command_bytes() + early + postponed + queued + self.sender.own_bytes();
-        self.place.count(counted as u64);
+        self.place.count((counted + self.translated_bytes()) as u64);
     }
 }
 

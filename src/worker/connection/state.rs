@@ -42,6 +42,8 @@ pub(crate) struct ConnectionState {
     pub(crate) locked_out_ms: u8,
     /// Whether the command that is held back is one that waits for something to take.
     pub(crate) holds_taker: bool,
+    /// Whether its requests and replies are translated.
+    pub(crate) is_memcached: bool,
     /// Whether its user or its address has a rate limit.
     pub(crate) is_limited: bool,
     /// Whether `rare` has a user.
@@ -65,6 +67,7 @@ impl ConnectionState {
         let decoder = Decoder::new(DecodeLimits::UNAUTHENTICATED);
         let mut state = ConnectionState {
             decoder,
+            is_memcached: session.client.is_memcached(),
             session,
             postponed: None,
             patience: Patience::default(),
@@ -120,6 +123,9 @@ impl ConnectionState {
         };
         self.decoder.set_limits(decode);
         self.output_max = output_max;
+        if self.is_memcached {
+            self.output_max = output_max.min(limits::memcached::OUTPUT_BYTES_MAX);
+        }
         let is_single = !session.authenticated
             || self.node_flags.restricts_commands()
             || session.replies != Replies::On

@@ -88,6 +88,7 @@ impl Connection {
                 self.close().await;
                 return false;
             }
+            Pause::Broken(ProtocolError::Binary) if self.switch_to_memcached() => {}
             Pause::Broken(error) => {
                 self.broken(error).await;
                 return false;
@@ -343,7 +344,12 @@ impl Connection {
         let mut desk = worker.desk.borrow_mut();
         let version = self.state.session.version;
         let out = self.sender.target(&mut desk.out);
-        write(&mut Answer::new(out, version, worker.metrics()));
+        let mut answer = Answer::new(out, version, worker.metrics());
+        if self.state.is_memcached {
+            self.state.session.client.translate(&answer.capture(write), out);
+        } else {
+            write(&mut answer);
+        }
         self.sender.send(&mut self.socket, &mut desk.out, &self.state, &worker)
     }
 

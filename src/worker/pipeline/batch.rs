@@ -5,6 +5,7 @@ use super::blocked::{self, Blocked};
 use super::checked;
 use super::execute::{Batch, Progress};
 use super::long;
+use super::memcached;
 use super::monitored;
 use super::pause::{Next, Pause};
 use super::postponed::Postponed;
@@ -32,6 +33,7 @@ pub(crate) struct Tools {
     pub(crate) held: Option<ReplyCondition>,
     /// The wait of the command that is executed again, if it has found nothing before.
     blocked: Option<Blocked>,
+    pub(super) memcached: Option<Box<memcached::Scratch>>,
 }
 
 impl Tools {
@@ -140,7 +142,22 @@ impl Processed {
 }
 
 /// Executes the commands in `buffer` and writes the replies to `out`.
+#[inline]
 pub(crate) fn process(
+    worker: &Worker,
+    tools: &mut Tools,
+    state: &mut ConnectionState,
+    buffer: &[u8],
+    out: &mut Output,
+) -> Processed {
+    if state.is_memcached {
+        return memcached::process(worker, tools, state, buffer, out);
+    }
+    process_resp(worker, tools, state, buffer, out)
+}
+
+/// Like [`process`], for commands and replies in RESP.
+pub(super) fn process_resp(
     worker: &Worker,
     tools: &mut Tools,
     state: &mut ConnectionState,
@@ -323,6 +340,7 @@ fn run_batch(
     let mut dispatch =
         Dispatch::new(&worker.shared, Some(worker.parts()), caller, view, tally, began);
     dispatch.is_unblocking = blocked.is_some();
+    dispatch.is_memcached = state.is_memcached;
 
     let mut planned: Vec<Plan<'_>> = std::mem::take(plans);
     make_plans(&dispatch, state, commands, &mut planned);

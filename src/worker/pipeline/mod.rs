@@ -9,6 +9,7 @@ pub(crate) mod forwarded;
 pub(crate) mod forwarded_script;
 pub(crate) mod forwarded_wait;
 pub(crate) mod long;
+pub(crate) mod memcached;
 pub(crate) mod monitored;
 pub(crate) mod no_primary;
 pub(crate) mod pause;

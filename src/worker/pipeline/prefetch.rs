@@ -189,12 +189,19 @@ pub(crate) fn begins_with_script(buffer: &[u8]) -> bool {
 #[inline]
 fn second_word(buffer: &[u8]) -> Option<Range<usize>> {
     if *buffer.first()? != b'*' {
-        return None;
+        return text_key(buffer);
     }
     let (_, at) = number(buffer, 1)?;
     let command = word(buffer, at)?;
     let key = word(buffer, command.end + 2)?;
     (key.end <= buffer.len()).then_some(key)
+}
+
+/// Position of the first key of memcached's `get` or `set`.
+#[inline(never)]
+fn text_key(buffer: &[u8]) -> Option<Range<usize>> {
+    let [b'g' | b's', b'e', b't', b' ', rest @ ..] = buffer else { return None };
+    Some(4..4 + memchr::memchr2(b' ', b'\r', rest)?)
 }
 
 /// Position of the argument whose length is at `at`.

@@ -93,10 +93,23 @@ impl std::fmt::Debug for Step {
 pub fn steps(keys: usize, len: usize) -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         20 => command(keys).prop_map(Step::Do),
+        5 => of_memcached(keys, value()).prop_map(Step::Do),
         2 => (0u64..3000).prop_map(Step::Wait),
         1 => Just(Step::Upkeep),
     ];
     collection::vec(step, 1..len)
+}
+
+/// Commands of memcached clients, which store and read metadata.
+fn of_memcached(keys: usize, value: Part) -> impl Strategy<Value = Words> {
+    let name = |names: &'static [&'static str]| {
+        sample::select(names).prop_map(|name| vec![name.as_bytes().to_vec()])
+    };
+    let sets = name(&["mc set", "mc set F1", "mc set F1 T2", "mc set F70000 E5", "mc set F256 T1"]);
+    prop_oneof![
+        (sets, key(keys), value).prop_map(join3),
+        (name(&["mc get v w", "mc get v w", "mc delete I"]), key(keys)).prop_map(join2),
+    ]
 }
 
 type Part = proptest::strategy::BoxedStrategy<Words>;
@@ -231,6 +244,7 @@ pub fn large_steps(keys: usize, len: usize) -> impl Strategy<Value = Vec<Step>> 
     let with_ttl = (line("setex"), key(keys), number(1..40), large.clone()).prop_map(join4);
     let readers = any_of(&["get", "get", "strlen", "del", "getdel", "pttl", "persist"]);
     let step = prop_oneof![
+        5 => of_memcached(keys, large.clone()).prop_map(Step::Do),
         8 => (with_value, key(keys), large).prop_map(join3).prop_map(Step::Do),
         4 => with_ttl.prop_map(Step::Do),
         6 => (readers, key(keys)).prop_map(join2).prop_map(Step::Do),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crabcache::command::parse::{self, Action, Request};
 use crabcache::command::reply::{Reply, ReplyBuilder, ReplyWriter};
 use crabcache::command::{Arg, Args, Command, Time};
-use crabcache::engine::Engine;
+use crabcache::engine::{Engine, Item, Store};
 use crabcache::limits::SHARED_VALUE_BYTES_MIN;
 
 /// A command, its name first, in lower case as are its options.
@@ -29,6 +29,12 @@ pub fn show(words: &[Vec<u8>]) -> String {
         n => format!("{}...({n} bytes)", w[..8].escape_ascii()),
     };
     words.iter().map(shorten).collect::<Vec<_>>().join(" ")
+}
+
+/// The value of an item, followed by its metadata if it has any.
+pub fn stored(engine: &Engine, store: &Store, key: &[u8], item: &Item<'_>) -> Vec<u8> {
+    let metadata = store.metadata(&engine.key(key)).stored().map(|it| format!("{it:?}"));
+    [item.value.bytes(), metadata.unwrap_or_default().as_bytes()].concat()
 }
 
 /// Executes a command on the engine and returns its one reply.

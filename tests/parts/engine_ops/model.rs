@@ -2,6 +2,7 @@
 //! Shares nothing with the engine but the type of a reply.
 
 use super::Words;
+use crabcache::command::memcached::Details;
 use crabcache::command::reply::{Reply, errors};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -16,6 +17,8 @@ pub struct Model {
     pub items: BTreeMap<Vec<u8>, Item>,
     /// Of the live items, those that APPEND or SETRANGE has changed since they were set.
     edited: BTreeSet<Vec<u8>>,
+    /// Of the live items, what memcached clients have stored beside the value.
+    metadata: BTreeMap<Vec<u8>, Details>,
     /// Names of items that died and may not have been reclaimed yet.
     dead: BTreeSet<Vec<u8>>,
 }
@@ -107,8 +110,53 @@ impl Model {
             }
             "object" | "memory" => self.question(words),
             "lcs" => self.lcs(words),
+            name if name.starts_with("mc ") => self.of_memcached(name, words, now),
             _ => self.several(words),
         }
+    }
+
+    fn of_memcached(&mut self, name: &str, words: &[Vec<u8>], now: u64) -> Expect {
+        let key = &words[1];
+        if name.starts_with("mc set") {
+            let option = |letter| name.split(' ').find_map(|word| word.strip_prefix(letter));
+            let number = |letter| option(letter).and_then(|digits| digits.parse::<u32>().ok());
+            let deadline = number('T').map(|ttl| now + 1000 * u64::from(ttl));
+            self.put(key.clone(), (words[2].clone(), deadline));
+            self.set_flags(key, number('F').unwrap_or(0));
+            return int(0);
+        }
+        let Some((value, deadline)) = self.items.get(key) else { return int(1) };
+        let stored = self.metadata.entry(key.clone()).or_default();
+        if name == "mc delete I" {
+            (stored.is_stale, stored.was_claimed) = (true, false);
+            self.edited.remove(key);
+            return int(0);
+        }
+        let ttl = deadline.map_or(-1, |deadline| (deadline - now).div_ceil(1000) as i64);
+        let has_won = stored.is_stale && !stored.was_claimed;
+        let details = Details { len: value.len() as u32, ttl, has_won, ..*stored };
+        if has_won {
+            stored.was_claimed = true;
+            self.edited.remove(key);
+        }
+        Expect::Reply(Reply::Array(vec![Reply::bulk(details.encode()), Reply::bulk(value)]))
+    }
+
+    /// The client flags of a live item, or 0.
+    fn flags(&self, name: &[u8]) -> u32 {
+        self.metadata.get(name).filter(|_| self.items.contains_key(name)).map_or(0, |it| it.flags)
+    }
+
+    /// Sets the client flags of an item, and drops its other metadata.
+    fn set_flags(&mut self, name: &[u8], flags: u32) {
+        self.metadata.insert(name.to_vec(), Details { flags, ..Details::default() });
+    }
+
+    /// Sets a counter, which keeps its client flags.
+    fn put_number(&mut self, name: &[u8], item: Item) {
+        let flags = self.flags(name);
+        self.put(name.to_vec(), item);
+        self.set_flags(name, flags);
     }
 
     fn several(&mut self, words: &[Vec<u8>]) -> Expect {
@@ -155,13 +203,19 @@ impl Model {
     /// Sets an item to a whole value.
     fn put(&mut self, name: Vec<u8>, item: Item) -> Option<Item> {
         self.edited.remove(&name);
+        self.metadata.remove(&name);
         self.items.insert(name, item)
     }
 
     /// The same with the value of another name, as what it was.
     fn put_same(&mut self, from: &[u8], to: &[u8], item: Item) {
         let edited = self.edited.contains(from);
+        let stored = self.metadata.get(from).copied().unwrap_or_default();
         self.put(to.to_vec(), item);
+        self.set_flags(to, stored.flags);
+        if from == to {
+            self.metadata.insert(to.to_vec(), stored);
+        }
         if edited {
             self.edited.insert(to.to_vec());
         }
@@ -214,6 +268,9 @@ impl Model {
         if !append && new.is_empty() {
             return int(old_len);
         }
+        if !new.is_empty() || !self.items.contains_key(&words[1]) {
+            self.set_flags(&words[1], self.flags(&words[1]));
+        }
         let start = if append { old_len } else { parse(&words[2]).expect("an offset") };
         if append && !self.items.contains_key(&words[1]) {
             self.edited.remove(&words[1]);
@@ -247,7 +304,7 @@ impl Model {
         let old = parse::<i64>(&item.0).filter(|n| n.to_string().as_bytes() == item.0);
         let Some(old) = old else { return error(errors::NOT_AN_INTEGER) };
         let Some(new) = old.checked_add(by) else { return error(errors::OVERFLOW) };
-        self.put(name, (new.to_string().into_bytes(), item.1));
+        self.put_number(&name, (new.to_string().into_bytes(), item.1));
         int(new)
     }
 
@@ -263,7 +320,7 @@ impl Model {
             return error(errors::NAN);
         }
         let text = (old + by).to_string().into_bytes();
-        self.put(words[1].clone(), (text, item.1));
+        self.put_number(&words[1], (text, item.1));
         Near(old + by)
     }
 

@@ -1,0 +1,72 @@
+//! The endless body of a stream. The connection asks for a piece only when it can send it, so a
+//! client that does not read falls behind in the shared log and holds no queue.
+
+use super::access::Access;
+use super::framing::{Format, Output};
+use crate::acl::ConnectionPermit;
+use crate::clock;
+use crate::limits::streams::{KEEP_ALIVE_MS, RETRY_MS_MAX, RETRY_MS_MIN};
+use crate::messages::streams::{Entry, EventStream, GapReason};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::stream::unfold;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+struct Source {
+    stream: EventStream,
+    format: Format,
+    access: Access,
+    /// Counts the stream as a connection of its user.
+    _permit: ConnectionPermit,
+    output: Output,
+    /// Whether `output` has the last event.
+    is_ending: bool,
+}
+
+pub(super) fn new(
+    stream: EventStream,
+    format: Format,
+    access: Access,
+    _permit: ConnectionPermit,
+) -> Body {
+    let mut output = Output::default();
+    let retry_ms = RETRY_MS_MIN + clock::random_u64() % (RETRY_MS_MAX - RETRY_MS_MIN);
+    output.begin(retry_ms, stream.positions());
+    let source = Box::new(Source { stream, format, access, _permit, output, is_ending: false });
+    Body::from_stream(unfold(source, |mut source| async move {
+        Some((Ok::<_, Infallible>(source.next().await?), source))
+    }))
+}
+
+impl Source {
+    /// The next piece; `None` ends the response.
+    async fn next(&mut self) -> Option<Bytes> {
+        let keep_alive = Instant::now() + Duration::from_millis(KEEP_ALIVE_MS);
+        loop {
+            self.fill();
+            // Checked after reading, so that nothing published after a revocation is sent.
+            if !self.access.holds(self.stream.channels()) {
+                return None;
+            }
+            let piece = self.output.take();
+            if piece.is_some() || self.is_ending {
+                return piece;
+            }
+            if timeout_at(keep_alive, self.stream.changed()).await.is_err() {
+                self.output.keep_alive();
+            }
+        }
+    }
+
+    fn fill(&mut self) {
+        while !self.is_ending
+            && !self.output.is_full()
+            && let Some(event) = self.stream.try_next()
+        {
+            self.output.event(self.format, &event, self.stream.positions());
+            self.is_ending = event.entry == Entry::Gap(GapReason::Unavailable);
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Converts between JSON and the bytes of commands and replies.
+
+use super::decode;
+use super::problem::Problem;
+use super::reply::Head;
+use crate::limits::api::OPERATIONS_MAX;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::marker::PhantomData;
+
+/// Parses a body, whatever its `Content-Type` is.
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(body).map_err(|error| Problem::invalid(format!("invalid body: {error}")))
+}
+
+/// A key, value or argument: a string, a number, a boolean, or `{"base64": "…"}`.
+#[derive(Debug)]
+pub(super) struct Word(pub(super) Vec<u8>);
+
+impl<'de> Deserialize<'de> for Word {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
+        input.deserialize_any(WordVisitor)
+    }
+}
+
+struct WordVisitor;
+
+impl<'de> Visitor<'de> for WordVisitor {
+    type Value = Word;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string, a number, a boolean or {\"base64\": \"...\"}")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Word, E> {
+        Ok(Word(text.into()))
+    }
+
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Word, E> {
+        Ok(Word(value.to_string().into()))
+    }
+
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<Word, E> {
+        Ok(Word(number.to_string().into()))
+    }
+
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Word, E> {
+        Ok(Word(number.to_string().into()))
+    }
+
+    /// Large and small numbers keep their exponent, so that five bytes do not become 300.
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<Word, E> {
+        let text = format!("{number:?}");
+        self.visit_str(text.strip_suffix(".0").unwrap_or(&text))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Word, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Binary {
+            base64: String,
+        }
+        let Binary { base64 } = Binary::deserialize(MapAccessDeserializer::new(map))?;
+        let invalid = |error| de::Error::custom(format!("invalid base64 ({error})"));
+        STANDARD.decode(base64).map(Word).map_err(invalid)
+    }
+}
+
+/// A TTL in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ttl(pub(super) u64);
+
+pub(super) const INVALID_TTL: &str = "`ttl` must be a positive whole number of at most nine digits \
+                                      with the unit ms, s, m, h or d, such as 90s";
+
+impl<'de> Deserialize<'de> for Ttl {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Ttl, D::Error> {
+        let ms = decode::ttl_ms(String::deserialize(input)?.as_bytes());
+        ms.map(Ttl).ok_or_else(|| de::Error::custom(INVALID_TTL))
+    }
+}
+
+/// An integer, which JSON may also write as `2.0`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Integer(pub(super) i64);
+
+impl<'de> Deserialize<'de> for Integer {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Integer, D::Error> {
+        let number = serde_json::Number::deserialize(input)?;
+        // A larger float may have been rounded.
+        let is_exact = |float: &f64| float.fract() == 0.0 && float.abs() < (1_u64 << 53) as f64;
+        let integer = number.as_i64().or(number.as_f64().filter(is_exact).map(|it| it as i64));
+        integer.map(Integer).ok_or_else(|| de::Error::custom("expected a 64-bit integer"))
+    }
+}
+
+/// For an optional member: tells one that is absent from one that is `null`.
+pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    input: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(input).map(Some)
+}
+
+/// A struct that must be a JSON object. Serde alone would also accept an array of its members.
+#[derive(Debug)]
+pub(super) struct Object<T>(pub(super) T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Object<T>, D::Error> {
+        input.deserialize_map(ObjectVisitor(PhantomData))
+    }
+}
+
+struct ObjectVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
+    type Value = Object<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Object<T>, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(map)).map(Object)
+    }
+}
+
+/// An array of at most [`OPERATIONS_MAX`] elements.
+#[derive(Debug)]
+pub(super) struct List<T>(pub(super) Vec<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<List<T>, D::Error> {
+        input.deserialize_seq(List(Vec::new()))
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
+    type Value = List<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "an array of at most {OPERATIONS_MAX} elements")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<List<T>, A::Error> {
+        while let Some(element) = elements.next_element()? {
+            if self.0.len() == OPERATIONS_MAX {
+                return Err(de::Error::custom(format!("more than {OPERATIONS_MAX} elements")));
+            }
+            self.0.push(element);
+        }
+        Ok(self)
+    }
+}
+
+/// Appends a value as JSON.
+pub(super) fn write(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
+    // Neither the buffer nor the values that are passed can fail.
+    let _ = serde_json::to_writer(out, value);
+}
+
+/// Appends bytes as a string, or as `{"base64": "…"}` if they are not UTF-8.
+pub(super) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    match str::from_utf8(bytes) {
+        Ok(text) => write(text, out),
+        Err(_) => write(&serde_json::json!({ "base64": STANDARD.encode(bytes) }), out),
+    }
+}
+
+/// Appends a complete RESP2 reply as JSON. With `as_base64`, all strings but the status `OK` are
+/// encoded, as Upstash's clients expect. It does not recurse, since scripts choose the nesting.
+pub(super) fn write_reply(reply: &[u8], as_base64: bool, out: &mut Vec<u8>) {
+    let string = |bytes: &[u8], out: &mut Vec<u8>| match as_base64 {
+        true => write(&STANDARD.encode(bytes), out),
+        false => write_bytes(bytes, out),
+    };
+    // The number of elements that each open array lacks.
+    let (mut at, mut missing) = (0, Vec::new());
+    while let Some(head) = Head::at(reply, at) {
+        at = head.end;
+        match (head.kind, head.length()) {
+            (b'*', Some(0)) => out.extend_from_slice(b"[]"),
+            (b'*', Some(len)) => {
+                out.push(b'[');
+                missing.push(len);
+                continue;
+            }
+            (b'$', Some(len)) => {
+                string(reply.get(at..at + len).unwrap_or_default(), out);
+                at += len + 2;
+            }
+            (b'+', _) if head.text == b"OK" => write("OK", out),
+            (b'+', _) => string(head.text, out),
+            (b':', _) => out.extend_from_slice(head.text),
+            (b'-', _) => {
+                write(&serde_json::json!({ "error": String::from_utf8_lossy(head.text) }), out);
+            }
+            _ => out.extend_from_slice(b"null"),
+        }
+        while missing.pop_if(|count| *count == 1).is_some() {
+            out.push(b']');
+        }
+        if let Some(count) = missing.last_mut() {
+            *count -= 1;
+            out.push(b',');
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{List, Word, parse, write_reply};
+
+    #[test]
+    fn words_are_strings_numbers_or_base64() {
+        let words: List<Word> = parse(br#"["a",-1,2.5,3.0,1e300,true,{"base64":"/w=="}]"#).unwrap();
+        let words: Vec<&[u8]> = words.0.iter().map(|word| &word.0[..]).collect();
+        assert_eq!(words, [&b"a"[..], b"-1", b"2.5", b"3", b"1e300", b"true", b"\xff"]);
+        for wrong in ["null", "[]", "{}", r#"{"base64":"?"}"#, r#"{"base64":"","x":1}"#] {
+            assert!(parse::<Word>(wrong.as_bytes()).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn replies_become_json() {
+        let reply = b"*5\r\n*2\r\n+OK\r\n*1\r\n:1\r\n*0\r\n$-1\r\n$1\r\n\xff\r\n*1\r\n-ERR x\r\n";
+        for (as_base64, binary) in [(false, r#"{"base64":"/w=="}"#), (true, r#""/w==""#)] {
+            let mut out = Vec::new();
+            write_reply(reply, as_base64, &mut out);
+            let expected = format!(r#"[["OK",[1]],[],null,{binary},[{{"error":"ERR x"}}]]"#);
+            assert_eq!(String::from_utf8(out).unwrap(), expected);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Describes the JSON routes of `http.port`, which the module `http` serves.
+
+use super::openapi::reference;
+use serde_json::{Value, json};
+
+/// Paths for GET, with their operation IDs and summaries.
+const READS: [(&str, &str, &str); 9] = [
+    ("/v1/cluster", "get_cluster", "Read the cluster's nodes, slots and revision"),
+    ("/v1/findings", "get_findings", "List the current problems"),
+    ("/v1/vitals", "get_vitals", "Read the metrics of all nodes"),
+    ("/v1/nodes/{node}", "get_node", "Read the metrics of one node"),
+    ("/v1/databases", "get_databases", "List the pinned databases that have keys"),
+    ("/v1/traffic", "get_traffic", "Read command counts, slow commands and hot keys"),
+    ("/v1/slow", "get_slow", "List the slow commands of all nodes"),
+    ("/v1/clients", "get_clients", "List the busiest clients"),
+    ("/v1/audit", "get_audit", "List the latest entries of the audit log"),
+];
+
+/// Actions on a node, with their summaries.
+const CHANGES: [(&str, &str); 4] = [
+    ("drain", "Move a node's data to other nodes"),
+    ("undrain", "Let a drained node receive data again"),
+    ("remove", "Begin to remove a node"),
+    ("failover", "Let replicas take over from a node"),
+];
+
+/// Adds the routes to the paths of an OpenAPI document.
+pub(super) fn describe(paths: &mut Value) {
+    for (path, name, summary) in READS {
+        paths[path]["get"] = operation(path, name, summary, "200");
+    }
+    for (action, summary) in CHANGES {
+        let path = format!("/v1/nodes/{{node}}/{action}");
+        let mut change = operation(&path, &format!("{action}_node"), summary, "202");
+        change["parameters"] =
+            json!(["node", "Crab-Request"].map(|it| reference("parameters", it)));
+        change["requestBody"] = reference("requestBodies", "NodeChange");
+        paths[&path]["post"] = change;
+    }
+}
+
+fn operation(path: &str, name: &str, summary: &str, status: &str) -> Value {
+    let node = path.contains("{node}").then(|| reference("parameters", "node"));
+    json!({
+        "operationId": name,
+        "summary": summary,
+        "tags": ["operator"],
+        "servers": [{
+            "url": "{base}",
+            "variables": { "base": { "default": "http://127.0.0.1:9090" } },
+        }],
+        "parameters": Vec::from_iter(node),
+        "responses": {
+            status: reference("responses", "Report"),
+            "default": reference("responses", "OperatorError"),
+        },
+    })
+}

@@ -1,0 +1,31 @@
+//! Decides who may send the commands into which memcached requests are translated.
+
+use super::check::Refusal;
+use super::{Dispatch, Origin};
+use crate::command::spec::Spec;
+use crate::command::{Args, parse};
+
+/// The first protocol between nodes with memcached's commands and records, and with event streams.
+pub const MEMCACHED_PROTOCOL: u16 = 8;
+
+const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
+    memcached clients: upgrade it first";
+
+impl Dispatch<'_> {
+    /// The refusal of such a command, unless it may run. The client's node has decided about a
+    /// forwarded one.
+    #[inline(never)]
+    pub(super) fn memcached_refusal<'c>(
+        &self,
+        spec: &'static Spec,
+        args: Args<'c>,
+    ) -> Option<Refusal<'c>> {
+        let (spec, text) = match self.caller.origin {
+            Origin::Peer | Origin::Loopback => return None,
+            Origin::Client if !self.is_memcached => (None, parse::unknown_command(args).into()),
+            Origin::Client if self.view?.protocol() >= MEMCACHED_PROTOCOL => return None,
+            Origin::Client => (Some(spec), MIXED.into()),
+        };
+        Some(Refusal { spec, text, denial: None })
+    }
+}

@@ -1,0 +1,76 @@
+//! Requests are translated alike however they arrive, and replies stay in step with them.
+
+use super::{Queue, Translator};
+use crate::limits::memcached::LINE_BYTES_MAX;
+use crate::resp::{DecodeLimits, Output, split_command, value_end};
+
+/// The commands for `input` in pieces of `step` bytes, and the output if each gets `reply`.
+fn translate(input: &[u8], step: usize, reply: &str) -> (Vec<String>, String) {
+    let (mut translator, mut queue) = (Translator::default(), Queue::default());
+    let (mut kept, mut commands, mut out) = (Vec::new(), Vec::new(), Output::new());
+    for piece in input.chunks(step) {
+        kept.extend_from_slice(piece);
+        loop {
+            let used = translator.requests(&kept, DecodeLimits::authenticated(10), &mut queue);
+            kept.drain(..used);
+            if queue.is_empty() {
+                break;
+            }
+            let mut replies = String::new();
+            while let Some(end) = value_end(queue.commands(), 0) {
+                let words = split_command(queue.commands()).unwrap().join(&b'|');
+                commands.push(String::from_utf8_lossy(&words).into_owned());
+                replies.push_str(reply);
+                queue.advance(end);
+            }
+            translator.replies(replies.as_bytes(), &mut queue, &mut out);
+            assert!(queue.is_empty());
+        }
+    }
+    (commands, String::from_utf8_lossy(out.as_one().unwrap()).into_owned())
+}
+
+#[track_caller]
+fn check(input: &str, reply: &str, commands: &[&str], output: &str) {
+    for step in [1, 7, input.len()] {
+        let found = translate(input.as_bytes(), step, reply);
+        assert_eq!(found, (commands.iter().map(|it| it.to_string()).collect(), output.into()));
+    }
+}
+
+#[test]
+fn requests_become_commands() {
+    check(
+        "get a\r\ngets  b c \n",
+        ":1\r\n",
+        &["mc get v|a", "mc get c v|b", "mc get c v|c"],
+        "END\r\nEND\r\n",
+    );
+    check("cas k 5 -1 2 9\r\nab\r\n", ":2\r\n", &["mc set F5 T-1 C9|k|ab"], "EXISTS\r\n");
+    check("incr k 2 noreply\r\nmn\r\n", "-OOM no\r\n", &["mc incr D2|k"], "MN\r\n");
+    check("mg YSBi b k N3 t O1\r\n", ":1\r\n", &["mc vivify N3 w|a b"], "EN kYSBi b O1\r\n");
+}
+
+#[test]
+fn refused_data_is_never_a_command() {
+    let (malformed, large) = ("CLIENT_ERROR bad command line format", "object too large for cache");
+    check("set k x 0 9\r\nflush_all\r\n", "", &[], &format!("{malformed}\r\n"));
+    check("ms k 9 Y\r\nflush_all\r\n", "", &[], "CLIENT_ERROR invalid flag\r\n");
+    let output = format!("SERVER_ERROR {large}\r\nMN\r\n");
+    check("set k 0 0 11\r\nflush_all\r\n\r\nmn\r\n", ":0\r\n", &["mc delete|k"], &output);
+    check("POST / HTTP/1.1\r\n\r\nflush_all\r\n", "+OK\r\n", &["QUIT"], "");
+}
+
+#[test]
+fn error_ends_a_retrieval() {
+    let output = "SERVER_ERROR CLUSTERDOWN no\r\nMN\r\n";
+    check("get a b\r\nmn\r\n", "-CLUSTERDOWN no\r\n", &["mc get v|a", "mc get v|b"], output);
+}
+
+#[test]
+fn only_retrievals_may_be_long() {
+    let keys = " key".repeat(LINE_BYTES_MAX / 3);
+    let commands = vec!["mc gat T1 v|key"; LINE_BYTES_MAX / 3];
+    check(&format!("gat 1{keys}\r\n"), ":1\r\n", &commands, "END\r\n");
+    check(&format!("mg{keys}\r\n"), "+OK\r\n", &["QUIT"], "CLIENT_ERROR line is too long\r\n");
+}

@@ -1,0 +1,127 @@
+//! The pipeline of a memcached client: its requests are translated to RESP, take the path of all
+//! other commands, and their replies are translated back.
+
+use super::batch::{self, Processed, Tools};
+use super::pause::{Next, Pause};
+use crate::clock;
+use crate::limits::TURN_NANOS_MAX;
+use crate::limits::memcached::QUEUE_BYTES;
+use crate::memcached::{Queue, Translator};
+use crate::resp::Output;
+use crate::worker::Worker;
+use crate::worker::clients::Client;
+use crate::worker::connection::state::ConnectionState;
+
+/// The state of a memcached client between its turns.
+#[derive(Debug, Default)]
+pub(crate) struct Translation {
+    translator: Translator,
+    /// Its requests, while some are not answered.
+    queue: Option<Box<Queue>>,
+}
+
+/// Memory that all memcached clients of a worker reuse.
+#[derive(Default)]
+pub(crate) struct Scratch {
+    queue: Option<Box<Queue>>,
+    /// Replies in RESP.
+    replies: Output,
+    /// The same in one piece, if they have large values.
+    joined: Vec<u8>,
+}
+
+impl Client {
+    /// Makes it a memcached client. Such clients know no redirections, and expect errors in an
+    /// outage.
+    pub(in crate::worker) fn speak_memcached(&self) {
+        *self.translation.lock() = Some(Box::default());
+        self.set_always_forwards(true);
+        self.set_prefers_forwarding(true);
+        self.set_closes_in_outage(false);
+    }
+
+    /// Whether it speaks one of memcached's protocols.
+    pub(in crate::worker) fn is_memcached(&self) -> bool {
+        self.translation.lock().is_some()
+    }
+
+    /// Size of its translated requests.
+    pub(in crate::worker) fn translated_bytes(&self) -> usize {
+        let translation = self.translation.lock();
+        translation.as_ref().and_then(|it| it.queue.as_ref()).map_or(0, |queue| queue.held_bytes())
+    }
+
+    /// Translates `replies` that were not written by a batch.
+    pub(in crate::worker) fn translate(&self, replies: &[u8], out: &mut Output) {
+        if let Some(Translation { translator, queue }) = self.translation.lock().as_deref_mut() {
+            translator.replies(replies, queue.get_or_insert_default(), out);
+        }
+    }
+}
+
+/// Like [`batch::process`], for a memcached client. Requests count as processed once they are
+/// translated.
+#[inline(never)]
+pub(super) fn process(
+    worker: &Worker,
+    tools: &mut Tools,
+    state: &mut ConnectionState,
+    buffer: &[u8],
+    out: &mut Output,
+) -> Processed {
+    let client = state.session.client.clone();
+    let mut translation = client.translation.lock();
+    let Translation { translator, queue: kept } = &mut **translation.get_or_insert_default();
+    let mut scratch = tools.memcached.take().unwrap_or_default();
+    let mut queue = kept.take().or_else(|| scratch.queue.take()).unwrap_or_default();
+    let (mut used, mut began) = (0, None);
+    let next = loop {
+        let is_new = queue.is_empty();
+        if is_new {
+            used += translator.requests(&buffer[used..], state.decoder.limits(), &mut queue);
+        }
+        let is_last = is_new && (used == buffer.len() || queue.is_empty());
+        let done =
+            batch::process_resp(worker, tools, state, queue.commands(), &mut scratch.replies);
+        queue.advance(done.used);
+        translator.replies(scratch.take_replies(), &mut queue, out);
+        scratch.clear();
+        if done.next == Next::Read && !queue.is_empty() {
+            // Another node has left out a reply, so later ones would answer the wrong requests.
+            break Next::Pause(Pause::Close);
+        }
+        if done.next != Next::Read || is_last {
+            break done.next;
+        }
+        let now = clock::monotonic_nanos();
+        let output_max = state.output_max.min(worker.shared.buffers_left().for_answers());
+        if now - *began.get_or_insert(now) > TURN_NANOS_MAX || out.len() >= output_max {
+            break Next::Pause(Pause::Yield);
+        }
+    };
+    if let violations @ 1.. = queue.take_violations() {
+        worker.metrics().protocol_errors.add(violations);
+    }
+    let place = if queue.is_empty() { &mut scratch.queue } else { kept };
+    *place = Some(queue);
+    tools.memcached = Some(scratch);
+    Processed { used, next }
+}
+
+impl Scratch {
+    #[inline]
+    fn take_replies(&mut self) -> &[u8] {
+        if self.replies.as_one().is_none() {
+            self.replies.move_to(&mut self.joined);
+            return &self.joined;
+        }
+        self.replies.as_one().unwrap_or_default()
+    }
+
+    #[inline]
+    fn clear(&mut self) {
+        self.replies.clear();
+        self.joined.clear();
+        self.joined.shrink_to(2 * QUEUE_BYTES);
+    }
+}

@@ -1,0 +1,290 @@
+//! Memcached clients on one node: the examples of docs/memcached.md, users, limits and stored data.
+
+mod differential;
+
+use crate::acl::{self, ok};
+use crate::certificates::Pki;
+use crate::common::{Client, Node};
+use crate::memcached_client::{
+    GET, NO_OP, SASL_AUTH, SET, ask, call, check, connect, contents, fill, listener, packet,
+    response, token,
+};
+use crate::ports::free_port;
+use std::path::Path;
+use std::process::Command;
+
+fn start(sets: &[&str]) -> (Node, u16) {
+    let port = free_port();
+    (Node::start(&[&[&*listener(port, "")], sets].concat()), port)
+}
+
+/// In blocks marked `memcached`, `>` begins a request line, and `redis>` a Redis command.
+#[test]
+fn examples_of_the_page_are_true() {
+    let (node, port) = start(&[]);
+    let (mut client, mut redis, mut count) = (connect(port), node.connect(), 0);
+    for block in include_str!("../../../docs/memcached.md").split("```memcached\n").skip(1) {
+        let mut lines = block.lines().take_while(|line| *line != "```");
+        while let Some(line) = lines.next() {
+            count += 1;
+            if let Some(request) = line.strip_prefix("> ") {
+                client.send(format!("{request}\r\n"));
+            } else if let Some(command) = line.strip_prefix("redis> ") {
+                let reply = acl::ask(&mut redis, command);
+                assert_eq!(Some(reply.trim_start_matches(['+', ':'])), lines.next());
+            } else {
+                assert_eq!(client.line(), line);
+            }
+        }
+    }
+    assert!(count > 20);
+}
+
+#[test]
+fn only_one_of_two_identical_swaps_wins() {
+    let (node, port) = start(&[]);
+    let mut client = connect(port);
+    check(&mut client, "set k 1 0 1|a", "STORED");
+    let swap = format!("cas k 1 0 1 {}|a", token(&mut client, "k"));
+    check(&mut client, &format!("{swap}|{swap}"), "STORED|EXISTS");
+    for command in ["SETRANGE k 0 b", "APPEND k c", "SET k d"] {
+        let swap = format!("cas k 1 0 1 {}|a", token(&mut client, "k"));
+        acl::ask(&mut node.connect(), command);
+        check(&mut client, &swap, "EXISTS");
+    }
+}
+
+#[test]
+fn collections_are_misses() {
+    let (node, port) = start(&[]);
+    let (mut client, mut redis) = (connect(port), node.connect());
+    redis.check(&["RPUSH", "list", "a"], ":1\r\n");
+    check(
+        &mut client,
+        "get list|mg list N9|incr list 1|touch list 1",
+        "END|EN|NOT_FOUND|NOT_FOUND",
+    );
+    for name in ["add", "replace", "append", "prepend"] {
+        check(&mut client, &format!("{name} list 0 0 1|a"), "NOT_STORED");
+    }
+    check(&mut client, "ma list N0|delete list", "NS|DELETED");
+}
+
+#[test]
+fn redis_clients_cannot_send_translated_commands() {
+    let (node, _) = start(&[]);
+    let mut redis = node.connect();
+    assert!(acl::call(&mut redis, &["mc set F1", "k", "v"]).starts_with("-ERR unknown command"));
+    let script = "return redis.call('mc set F1', 'k', 'v')";
+    assert!(acl::call(&mut redis, &["EVAL", script, "0"]).starts_with("-ERR"));
+    redis.check(&["EXISTS", "k"], ":0\r\n");
+}
+
+#[test]
+fn binary_is_detected_by_the_first_byte_of_a_connection() {
+    let (node, port) = start(&[]);
+    for mut client in [node.connect(), connect(port)] {
+        let cas = call(&mut client, SET, [&[0, 0, 0, 7, 0, 0, 0, 0], b"k", b"v"]).cas;
+        let found = call(&mut client, GET, [b"", b"k", b""]);
+        assert_eq!((found.cas, found.parts.concat()), (cas, b"\0\0\0\x07v".to_vec()));
+        assert_eq!(call(&mut client, 0x7f, [b"", b"k", b"ignored"]).status, 0x81);
+        assert_eq!(call(&mut client, GET, [b"x", b"k", b""]).status, 0x04);
+        client.expect_end();
+    }
+    let mut redis = node.connect();
+    redis.check(&["PING"], "+PONG\r\n");
+    redis.send(packet(NO_OP, 0, [b""; 3]));
+    assert!(redis.line().starts_with("-ERR Protocol error"));
+}
+
+#[test]
+fn users_need_the_rights_of_the_redis_equivalent() {
+    let (node, port) = start(&["server.tokens=a-long-enough-token"]);
+    let mut admin = node.connect();
+    ok(&mut admin, "AUTH a-long-enough-token");
+    ok(&mut admin, "ACL SETUSER app on >pw ~app:* %W~drop:* +get +set +del");
+    let mut client = connect(port);
+    for (request, reply) in [
+        ("get app:1", "unauthenticated"),
+        ("add app:1 0 0 1\r\na", "unauthenticated"),
+        ("ms app:1 1\r\na", "unauthenticated"),
+        ("set auth 0 0 6\r\napp no", "authentication failure"),
+    ] {
+        client.send(format!("{request}\r\n"));
+        assert_eq!(client.line(), format!("CLIENT_ERROR {reply}"));
+    }
+    check(&mut client, "set auth 0 0 6|app pw|set app:1 3 0 1|a", "STORED|STORED");
+    check(&mut client, "set drop:1 3 9 1|a|md drop:1 I T5|delete drop:1", "STORED|HD|DELETED");
+    let no_key = "CLIENT_ERROR NOPERM No permissions to access a key";
+    check(&mut client, "get app:1 other app:1", &format!("VALUE app:1 3 1|a|{no_key}"));
+    check(&mut client, "get drop:1", no_key);
+    for (request, name) in [
+        ("gat 1 app:1", "getex"),
+        ("mg app:1 R1", "getex"),
+        ("mg app:1 N1", "getset"),
+        ("prepend app:1 0 0 1|a", "append"),
+        ("touch app:1 1", "expire"),
+        ("incr app:1 1", "incrby"),
+        ("ma app:1 MD", "decrby"),
+        ("flush_all", "flushdb"),
+        ("stats", "info"),
+    ] {
+        let error = format!("User app has no permissions to run the '{name}' command");
+        check(&mut client, request, &format!("CLIENT_ERROR NOPERM {error}"));
+    }
+    assert!(acl::ask(&mut admin, "ACL LOG 1").contains("info"));
+
+    let mut binary = node.connect();
+    assert_eq!(call(&mut binary, GET, [b"", b"app:1", b""]).status, 0x20);
+    assert_eq!(call(&mut binary, SASL_AUTH, [b"", b"PLAIN", b"\0app\0no"]).status, 0x20);
+    assert_eq!(call(&mut binary, SASL_AUTH, [b"", b"PLAIN", b"\0app\0pw"]).status, 0);
+    assert_eq!(call(&mut binary, GET, [b"", b"app:1", b""]).status, 0);
+    assert_eq!(call(&mut binary, GET, [b"", b"other", b""]).status, 0x20);
+    check(&mut connect(port), "set auth 0 0 19|a-long-enough-token|flush_all", "STORED|OK");
+}
+
+#[test]
+fn listener_has_a_database_and_tls() {
+    let (pki, port) = (Pki::new(), free_port());
+    let sets = [pki.settings(), vec![listener(port, "database 3 tls")]].concat();
+    let node = Node::start(&sets.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut client = pki.connect(port, None);
+    client.send("set k 1 0 1\r\na\r\n");
+    client.expect("STORED\r\n");
+    let mut redis = node.connect();
+    redis.send("EXISTS k\r\nSELECT 3\r\nGET k\r\n");
+    redis.expect(":0\r\n+OK\r\n$1\r\na\r\n");
+}
+
+#[test]
+fn long_requests_and_replies_keep_their_order() {
+    let (_node, port) = start(&[]);
+    let (mut client, value) = (connect(port), "v".repeat(300_000));
+    check(&mut client, &format!("set large 1 0 300000|{value}|set s 2 0 1|a"), "STORED|STORED");
+    let keys = format!("{} large", " s missing".repeat(500)).repeat(40);
+    client.send(format!("get{keys}\r\nquit\r\n"));
+    let part = format!("{}VALUE large 1 300000\r\n{value}\r\n", "VALUE s 2 1\r\na\r\n".repeat(500));
+    assert!(client.rest() == format!("{}END\r\n", part.repeat(40)).into_bytes());
+
+    let (mut client, len) = (connect(port), 9 << 20);
+    client.send(format!("set s 0 0 {len}\r\n{}\r\n", "mn\r\n".repeat(len / 4)));
+    check(&mut client, "get s", "SERVER_ERROR object too large for cache|END");
+}
+
+#[test]
+fn full_node_refuses_writes() {
+    let (_node, port) = start(&["memory.max_memory=16MiB", "memory.policy=noeviction"]);
+    let (mut client, value) = (connect(port), "v".repeat(100_000));
+    let mut replies = (0..1000).map(|i| ask(&mut client, &format!("set {i} 1 0 100000|{value}")));
+    let error = replies.find(|reply| reply != "STORED");
+    assert_eq!(error.as_deref(), Some("SERVER_ERROR out of memory storing object"));
+    check(&mut client, "mg 0 f s", "HD f1 s100000");
+}
+
+#[test]
+fn paused_writes_wait_and_run_once() {
+    let (node, port) = start(&[]);
+    let (mut client, mut redis) = (connect(port), node.connect());
+    check(&mut client, "set n 0 0 1|0", "STORED");
+    ok(&mut redis, "CLIENT PAUSE 60000 WRITE");
+    client.send(format!("mg n v\r\n{}", "incr n 1 noreply\r\n".repeat(300)));
+    client.expect("VA 1\r\n0\r\n");
+    ok(&mut redis, "CLIENT UNPAUSE");
+    check(&mut client, "incr n 0", "300");
+}
+
+#[test]
+fn rate_limits_delay_or_refuse_requests() {
+    for (wait, is_refused) in [("guard.wait=10s", false), ("guard.wait=0s", true)] {
+        let (_node, port) = start(&["guard.rate_per_address=200", wait]);
+        let replies = ask(&mut connect(port), &["ma n N0 J1 v"; 400].join("|"));
+        let refused = replies.matches("SERVER_ERROR THROTTLED").count();
+        let counts = replies.split('|').filter_map(|line| line.parse::<usize>().ok());
+        assert!(counts.eq(1..=400 - refused), "{replies}");
+        assert_eq!(refused > 0, is_refused, "{wait}");
+    }
+}
+
+#[test]
+fn redis_clients_observe_memcached_writes() {
+    let (node, port) = start(&["server.keyspace_events=KA"]);
+    let (mut client, mut tracker, mut subscriber) = (connect(port), node.connect(), node.connect());
+    for command in ["HELLO 3", "CLIENT TRACKING ON", "GET k"] {
+        acl::ask(&mut tracker, command);
+    }
+    acl::ask(&mut subscriber, "SUBSCRIBE __keyspace@0__:k");
+    check(
+        &mut client,
+        "set k 1 9 1|1|incr k 1|get k x|delete k",
+        "STORED|2|VALUE k 1 1|2|END|DELETED",
+    );
+    assert_eq!(acl::next(&mut tracker), "[invalidate [k]]");
+    for event in ["set", "expire", "incrby", "del"] {
+        assert_eq!(acl::next(&mut subscriber), format!("[message __keyspace@0__:k {event}]"));
+    }
+    check(&mut client, "set a 0 0 1|a", "STORED");
+    let stats = ask(&mut client, "stats");
+    for stat in ["curr_items 1", "cmd_set 2", "get_hits 1", "get_misses 2", "curr_connections 3"] {
+        assert!(stats.contains(&format!("|STAT {stat}|")), "{stat}: {stats}");
+    }
+}
+
+#[test]
+fn only_items_with_flags_take_more_memory() {
+    let (node, port) = start(&[]);
+    let mut redis = node.connect();
+    ok(&mut redis, "SET a v");
+    check(&mut connect(port), "set b 0 0 1|v|set c 255 0 1|v", "STORED|STORED");
+    let [a, b, c] = ["a", "b", "c"].map(|key| -> u64 {
+        acl::call(&mut redis, &["MEMORY", "USAGE", key])[1..].parse().expect("a number")
+    });
+    assert_eq!((b, c), (a, a + 2));
+}
+
+fn open(directory: &Path) -> (Node, Client) {
+    let (node, port) = start(&[&format!("data.dir={}", directory.display()), "wal.policy=sync"]);
+    node.until("its data is loaded", |client| !acl::ask(client, "DBSIZE").starts_with('-'));
+    (node, connect(port))
+}
+
+fn crabcache(words: &[&str]) {
+    let done = Command::new(env!("CARGO_BIN_EXE_crabcache")).args(words).output().expect("it runs");
+    assert!(done.status.success(), "{done:?}");
+}
+
+#[test]
+fn flags_and_tokens_survive_restart_and_backup() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let all = |client: &mut Client| [contents(client, "snapshot:"), contents(client, "log:")];
+    let (mut node, mut client) = open(path("data").as_ref());
+    fill(&mut client, "snapshot:");
+    ok(&mut node.connect(), "SAVE");
+    fill(&mut client, "log:");
+    let expected = all(&mut client);
+    crabcache(&["backup", "--to", &path("backup"), "--address", &node.address().to_string()]);
+    crabcache(&["restore", "--from", &path("backup"), "--data-dir", &path("restored")]);
+    node.signal("KILL");
+    node.ended();
+    for name in ["data", "restored"] {
+        let (_node, mut client) = open(path(name).as_ref());
+        assert!(all(&mut client) == expected, "{name}");
+    }
+}
+
+#[test]
+fn http_and_overlong_lines_close_the_connection() {
+    let (node, port) = start(&[]);
+    let mut client = connect(port);
+    client.send("POST / HTTP/1.1\r\nHost: here\r\n\r\nset k 0 0 1\r\na\r\n");
+    client.expect_end();
+    node.connect().check(&["EXISTS", "k"], ":0\r\n");
+    let mut client = connect(port);
+    client.send("x".repeat(10_000));
+    client.expect("CLIENT_ERROR line is too long\r\n");
+    client.expect_end();
+    let mut client = connect(port);
+    client.send([packet(NO_OP, 0, [b""; 3]), b"get k\r\n".to_vec()].concat());
+    assert_eq!(response(&mut client).status, 0);
+    client.expect_end();
+}
