@@ -8,7 +8,7 @@ use crabcache::command::reply::ReplyWriter;
 use crabcache::command::{Args, Time};
 use crabcache::engine::{Engine, EngineOptions};
 use crabcache::limits::memcached::LINE_BYTES_MAX;
-use crabcache::memcached::{Queue, Translator};
+use crabcache::memcached::{Queue, Replies, Translator};
 use crabcache::resp::{DecodeLimits, Decoder, Encoder, Output, Step, Version};
 use libfuzzer_sys::fuzz_target;
 
@@ -55,7 +55,8 @@ fn converse(input: &[u8], step: usize, authenticated: bool) -> Vec<u8> {
             if queue.is_empty() {
                 break;
             }
-            translator.replies(&execute(&engine, &mut queue), &mut queue, &mut out);
+            let replies = execute(&engine, &mut queue);
+            translator.replies(Replies::new(&replies, &[]), &mut queue, &mut out);
             assert!(queue.is_empty(), "a request has no reply");
         }
         assert!(kept.len() <= LINE_BYTES_MAX + VALUE_BYTES_MAX + 2);

@@ -3,15 +3,18 @@
 use super::selector::{Access, Selector};
 use super::{User, quoted};
 use crate::command::introspect::key_flags;
+use crate::command::memcached::MemcachedOp;
 use crate::command::parse::number;
 use crate::command::session::{
     ClusterOp, ConfigOp, ConnectionOp, FunctionOp, MessageOp, SessionOp,
 };
 use crate::command::spec::{self, CommandId, Flag, KeyFlag, Spec};
 use crate::command::types::SeveralOp;
-use crate::command::{Args, Command, KeysOp, SpaceOp};
+use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 use cluster::database::{Database, Numbering};
 
+const EXPIRE: CommandId = spec::id_of("expire");
+const SET: CommandId = spec::id_of("set");
 const SETUSER: CommandId = spec::id_of("acl|setuser");
 /// CONFIG SET of settings that begin like this needs the right to change users: with them a client
 /// could get more rights, reach other servers or hide its actions.
@@ -158,6 +161,12 @@ impl User {
         self.selectors_in(database).any(|selector| selector.allows_key(key, Access::READ))
     }
 
+    /// Whether it may SET a key.
+    pub fn may_set(&self, database: Database, key: &[u8]) -> bool {
+        self.selectors_in(Some(database))
+            .any(|it| it.allows_command(SET) && it.allows_key(key, Access::WRITE))
+    }
+
     /// Whether SCAN, KEYS and RANDOMKEY may return a key.
     pub fn may_list(&self, database: Database, key: &[u8]) -> bool {
         self.selectors_in(Some(database)).any(|selector| selector.allows_key(key, Access::ANY))
@@ -299,8 +308,20 @@ impl Selector {
             (_, Some(Command::Keys(op))) if spec.flags.contains(Flag::MovableKeys) => {
                 self.check_parsed_keys(spec, args, op)
             }
+            (_, Some(Command::Key(key, KeyOp::Memcached(op)))) => self.check_memcached(key, op),
             _ => Ok(()),
         }
+    }
+
+    /// Checks what a memcached request does beyond its Redis equivalent.
+    fn check_memcached<'a>(&self, key: &'a [u8], op: &MemcachedOp<'_>) -> Checked<'a> {
+        if op.also_expires() && !self.allows_command(EXPIRE) {
+            return Err(Denial::new(Reason::Command, spec::by_id(EXPIRE).name.as_bytes()));
+        }
+        if op.reveals_value() && !self.allows_key(key, Access::READ) {
+            return Err(Denial::new(Reason::Key, key));
+        }
+        Ok(())
     }
 
     /// The table finds some keys by the word before them, and another argument can look like that

@@ -10,6 +10,8 @@ use super::{Args, Command, KeyOp, Stores, Time, Value};
 
 /// The start of a command's first argument.
 pub const PREFIX: &[u8] = b"mc ";
+/// The option [`Options::claims`], which is written last.
+const CLAIM: &[u8; 2] = b" w";
 /// Larger expiry times are Unix timestamps.
 const RELATIVE_SECONDS_MAX: i64 = 30 * 24 * 60 * 60;
 
@@ -94,6 +96,24 @@ impl<'a> MemcachedOp<'a> {
         }
     }
 
+    /// Whether its outcome reveals the stored value, of which a CAS token is a hash.
+    pub fn reveals_value(&self) -> bool {
+        let replaces = matches!(self.verb, Verb::Set | Verb::Add | Verb::Replace | Verb::Delete);
+        Options::parse(self.options)
+            .is_some_and(|it| it.compare.is_some() || it.wants_cas && !replaces)
+    }
+
+    /// Whether it changes the TTL of an item although its Redis equivalent cannot.
+    pub fn also_expires(&self) -> bool {
+        matches!(self.verb, Verb::Increment | Verb::Decrement | Verb::Delete | Verb::GetOrCreate)
+            && Options::parse(self.options).is_some_and(|it| it.expiry.is_some())
+    }
+
+    /// Leaves the refresh of a stale item to other clients.
+    pub fn drop_claim(&mut self) {
+        self.options = self.options.strip_suffix(CLAIM).unwrap_or(self.options);
+    }
+
     /// Whether it gives the item a deadline.
     pub fn sets_deadline(&self) -> bool {
         Options::parse(self.options).and_then(|it| it.expiry).is_some_and(|time| time != 0)
@@ -168,7 +188,7 @@ impl Options {
         switch(self.invalidates, b" I");
         switch(self.wants_cas, b" c");
         switch(self.wants_value, b" v");
-        switch(self.claims, b" w");
+        switch(self.claims, CLAIM);
     }
 
     /// Parses what [`Options::write`] has written.

@@ -2,8 +2,11 @@
 
 use super::check::Refusal;
 use super::{Dispatch, Origin};
+use crate::acl::User;
+use crate::command::memcached::MemcachedOp;
 use crate::command::spec::Spec;
 use crate::command::{Args, parse};
+use cluster::database::Database;
 
 /// The first protocol between nodes with memcached's commands and records, and with event streams.
 pub const MEMCACHED_PROTOCOL: u16 = 8;
@@ -28,4 +31,19 @@ impl Dispatch<'_> {
         };
         Some(Refusal { spec, text, denial: None })
     }
+}
+
+/// Keeps a user who cannot refresh an item from claiming its refresh. Returns whether the command
+/// needs no further check.
+#[inline(never)]
+pub(super) fn restrict(
+    user: &User,
+    (spec, op): (&Spec, &mut MemcachedOp<'_>),
+    key: &[u8],
+    database: Database,
+) -> bool {
+    if !user.may_set(database, key) {
+        op.drop_claim();
+    }
+    user.allows_plainly(spec, key, database) && !op.also_expires()
 }

@@ -1,13 +1,14 @@
 //! Applies the caller's ACL rules to its commands, and reports denials.
 
 use super::check::Refusal;
+use super::memcached::restrict;
 use super::{Answer, ClientSession, Dispatch, Origin, Plan, Queue};
 use crate::acl::{Context, Request, User};
-use crate::command::Args;
 use crate::command::parse::{self, Action};
 use crate::command::session::SessionOp;
 use crate::command::session::TransactionOp::{Exec, Multi};
 use crate::command::spec::{self, CommandId, Spec};
+use crate::command::{Args, KeyOp};
 
 const EVAL: CommandId = spec::id_of("eval");
 const EVAL_RO: CommandId = spec::id_of("eval_ro");
@@ -20,6 +21,9 @@ impl Dispatch<'_> {
         let Some(user) = self.user else { return };
         let database = self.caller.database;
         let is_plainly_allowed = match plan {
+            Plan::Key { spec, key, op: KeyOp::Memcached(op), .. } => {
+                restrict(user, (spec, op), key.bytes, database)
+            }
             Plan::Key { spec, key, .. } => user.allows_plainly(spec, key.bytes, database),
             Plan::Session { spec, op: SessionOp::Transaction(Multi | Exec), .. } => {
                 user.may_run(spec.id)

@@ -99,6 +99,13 @@ impl Header {
     /// Passes the parts of a response to `write`.
     #[inline]
     fn respond(self, status: u16, cas: u64, body: Body<'_>, mut write: impl FnMut(&[u8])) {
+        self.begin_response(status, cas, body, &mut write);
+        write(body.value);
+    }
+
+    /// Like [`Header::respond`], up to the value.
+    #[inline]
+    fn begin_response(self, status: u16, cas: u64, body: Body<'_>, mut write: impl FnMut(&[u8])) {
         let Body { extras, key, value } = body;
         let mut header = [0; HEADER_BYTES];
         (header[0], header[1], header[4]) = (RESPONSE_MAGIC, self.opcode, extras.len() as u8);
@@ -109,7 +116,7 @@ impl Header {
         header[12..16].copy_from_slice(&self.opaque);
         header[16..].copy_from_slice(&cas.to_be_bytes());
         write(&header);
-        [extras, key, value].into_iter().filter(|part| !part.is_empty()).for_each(write);
+        [extras, key].into_iter().filter(|part| !part.is_empty()).for_each(write);
     }
 
     /// Adds a response that needs no command.
@@ -253,7 +260,9 @@ pub(super) fn reply(header: Header, key: &[u8], outcome: Outcome<'_>, out: &mut 
     let (code, message) = match (status, action) {
         (Status::Done, _) if is_read || action == Action::Item(Verb::Touch) => {
             let extras = &details.flags.to_be_bytes();
-            return respond(0, details.cas, Body { extras, key, value });
+            header
+                .begin_response(0, details.cas, Body { extras, key, value }, |part| out.raw(part));
+            return outcome.write_value(out);
         }
         (Status::Done, _) if header.is_quiet() => return,
         (Status::Done, Action::Item(Verb::Increment | Verb::Decrement)) => {

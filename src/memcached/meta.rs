@@ -7,6 +7,8 @@ use super::{Step, write_number};
 use crate::command::memcached::{Options, Status, Verb};
 use crate::limits::memcached::{KEY_BYTES_MAX, OPAQUE_BYTES_MAX};
 use crate::resp::Output;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use std::borrow::Cow;
 
 const BAD_TOKEN: &str = "CLIENT_ERROR bad token in command line format\r\n";
@@ -47,7 +49,7 @@ pub(super) fn store(line: Line<'_>, queue: &mut Queue) -> Step {
     let mut words = line.words;
     let Some(key) = words.next() else { return line.answer(UNKNOWN, queue) };
     let Some(len) = words.next().and_then(text::block_len) else {
-        return line.answer(MALFORMED, queue);
+        return line.abort(MALFORMED, queue);
     };
     match parse(b's', key, words) {
         Ok(Request { verb, key: name, options, kind }) => {
@@ -55,11 +57,15 @@ pub(super) fn store(line: Line<'_>, queue: &mut Queue) -> Step {
             if let text::Block::Whole(_) = block {
                 write_template(b's', key, words, &mut queue.echo);
             }
-            text::store_block((verb, &options, &name), block, (Form::Meta(kind), b""), queue);
+            text::store_block((verb, &options, &name), (line, len, block), Form::Meta(kind), queue)
         }
-        Err(error) => queue.expect(Form::Fixed, error.as_bytes()),
+        // The key has a space, and this may be the real length.
+        Err(error) if words.any(|word| text::block_len(word).is_some()) => line.abort(error, queue),
+        Err(error) => {
+            queue.expect(Form::Fixed, error.as_bytes());
+            line.end_with_block(len)
+        }
     }
-    line.end_with_block(len)
 }
 
 fn parse<'a>(command: u8, key: &'a [u8], flags: Words<'_>) -> Result<Request<'a>, &'static str> {
@@ -86,7 +92,7 @@ fn parse<'a>(command: u8, key: &'a [u8], flags: Words<'_>) -> Result<Request<'a>
             }
             b'b' => {
                 let error = or_general("CLIENT_ERROR error decoding key\r\n");
-                key = from_base64(&key).ok_or(error)?.into();
+                key = STANDARD.decode(&key).map_err(|_| error)?.into();
             }
             b'M' => mode = Some(&flag[1..]),
             b'O' if flag.len() > OPAQUE_BYTES_MAX => {
@@ -177,29 +183,7 @@ pub(super) fn reply(kind: Kind, template: &[u8], outcome: Outcome<'_>, out: &mut
     marks.iter().filter(|(is_set, _)| *is_set && is_get).for_each(|(_, mark)| out.raw(*mark));
     out.raw(b"\r\n");
     if is_done && kind.with_value {
-        out.raw(value);
+        outcome.write_value(out);
         out.raw(b"\r\n");
     }
-}
-
-/// Decodes a key in padded base64.
-fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
-    let digits = text.strip_suffix(b"==").or(text.strip_suffix(b"=")).unwrap_or(text);
-    let (mut key, mut bits, mut count) = (Vec::with_capacity(digits.len()), 0u32, 0);
-    for byte in digits {
-        let digit = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        (bits, count) = (bits << 6 | u32::from(digit), count + 6);
-        if count >= 8 {
-            count -= 8;
-            key.push((bits >> count) as u8);
-        }
-    }
-    text.len().is_multiple_of(4).then_some(key)
 }

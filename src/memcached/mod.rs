@@ -12,6 +12,7 @@ mod text;
 #[cfg(test)]
 mod tests;
 
+pub use outcome::Replies;
 pub use queue::Queue;
 
 use crate::limits::memcached::VALUE_BYTES_MAX;
@@ -114,21 +115,21 @@ impl Translator {
 
     /// Translates whole RESP2 `replies` to the first commands of `queue`, and answers the requests
     /// around them that need no command. An error beyond these says why the connection closes.
-    pub fn replies(&mut self, mut replies: &[u8], queue: &mut Queue, out: &mut Output) {
+    pub fn replies(&mut self, mut replies: Replies<'_>, queue: &mut Queue, out: &mut Output) {
         while let Some((expected, echo)) = queue.first() {
             let form = expected.form;
             match form {
                 Form::Fixed => out.raw(echo),
                 Form::End if std::mem::take(&mut self.has_failed) => {}
                 Form::End => out.raw(echo),
-                _ if replies.is_empty() => return,
-                _ => self.reply(form, echo, Outcome::take(&mut replies), out),
+                _ => match replies.take() {
+                    Some(outcome) => self.reply(form, echo, outcome, out),
+                    None => return,
+                },
             }
             queue.remove_first();
         }
-        if !replies.is_empty()
-            && let Outcome::Error(error) = Outcome::take(&mut replies)
-        {
+        if let Some(Outcome::Error(error)) = replies.take() {
             match self.protocol {
                 Protocol::Binary => binary::write_error(binary::Header::NONE, error, out),
                 Protocol::Text | Protocol::Unknown => text::write_error(error, out),

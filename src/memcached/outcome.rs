@@ -1,6 +1,9 @@
 //! Reads the RESP2 replies of translated commands.
 
+use crate::command::Value;
 use crate::command::memcached::{Details, Status, unsigned};
+use crate::resp::Output;
+use bytes::Bytes;
 
 const INVALID: &[u8] = b"ERR invalid reply from another node";
 /// What precedes the details of an item.
@@ -13,26 +16,45 @@ pub(super) enum Outcome<'a> {
     /// A status without details. OK is [`Status::Done`].
     Status(Status),
     /// Success, with the item and perhaps its value.
-    Item(Details, &'a [u8]),
+    Item(Details, Value<'a>),
     /// The reply of INFO.
     Text(&'a [u8]),
     /// An error, its code first.
     Error(&'a [u8]),
 }
 
-impl<'a> Outcome<'a> {
-    /// Takes the first of `replies`, or all of them if it is invalid.
+/// Whole RESP2 replies, whose large values may be stored separately.
+#[derive(Clone, Copy, Debug)]
+pub struct Replies<'a> {
+    /// The bytes that were not read yet.
+    rest: &'a [u8],
+    /// The original length of `rest`.
+    len: usize,
+    values: &'a [(usize, Bytes)],
+}
+
+impl<'a> Replies<'a> {
+    /// `values` are missing from `bytes`, each at the given position.
+    pub fn new(bytes: &'a [u8], values: &'a [(usize, Bytes)]) -> Replies<'a> {
+        Replies { rest: bytes, len: bytes.len(), values }
+    }
+
+    /// Takes the first reply, or all of them if it is invalid.
     #[inline]
-    pub(super) fn take(replies: &mut &'a [u8]) -> Outcome<'a> {
-        let (outcome, rest) = Outcome::parse(replies).unwrap_or((Outcome::Error(INVALID), &[]));
-        *replies = rest;
-        outcome
+    pub(super) fn take(&mut self) -> Option<Outcome<'a>> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let (outcome, rest) = self.parse().unwrap_or((Outcome::Error(INVALID), &[]));
+        self.rest = rest;
+        Some(outcome)
     }
 
     #[inline]
-    fn parse(bytes: &'a [u8]) -> Option<(Outcome<'a>, &'a [u8])> {
+    fn parse(&mut self) -> Option<(Outcome<'a>, &'a [u8])> {
+        let bytes = self.rest;
         if let Some(bytes) = bytes.strip_prefix(ITEM) {
-            let (value, rest) = bulk(bytes.get(Details::BYTES + 2..)?)?;
+            let (value, rest) = self.bulk(bytes.get(Details::BYTES + 2..)?)?;
             return Some((Outcome::Item(Details::decode(bytes)?, value), rest));
         }
         match bytes {
@@ -41,14 +63,39 @@ impl<'a> Outcome<'a> {
             }
             [b'+', ..] => line(bytes).map(|(_, rest)| (Outcome::Status(Status::Done), rest)),
             [b'-', text @ ..] => line(text).map(|(text, rest)| (Outcome::Error(text), rest)),
-            _ => bulk(bytes).map(|(text, rest)| (Outcome::Text(text), rest)),
+            _ => self.bulk(bytes).map(|(text, rest)| (Outcome::Text(text.bytes()), rest)),
+        }
+    }
+
+    #[inline]
+    fn bulk(&mut self, bytes: &'a [u8]) -> Option<(Value<'a>, &'a [u8])> {
+        let (len, bytes) = line(bytes.strip_prefix(b"$")?)?;
+        if let [(at, value), later @ ..] = self.values
+            && *at == self.len - bytes.len()
+        {
+            self.values = later;
+            return Some((Value::Shared(value), bytes.get(2..)?));
+        }
+        let (text, rest) = bytes.split_at_checked(unsigned(len)?.try_into().ok()?)?;
+        Some((Value::Slice(text), rest.get(2..)?))
+    }
+}
+
+impl<'a> Outcome<'a> {
+    /// Writes the item's value. A large one is sent by reference, as to a Redis client.
+    #[inline]
+    pub(super) fn write_value(self, out: &mut Output) {
+        match self {
+            Outcome::Item(_, Value::Slice(bytes)) => out.raw(bytes),
+            Outcome::Item(_, Value::Shared(bytes)) => out.splice(bytes.clone()),
+            Outcome::Status(_) | Outcome::Text(_) | Outcome::Error(_) => {}
         }
     }
 
     /// The status, the details and the value of anything but an error.
     pub(super) fn parts(self) -> (Status, Details, &'a [u8]) {
         match self {
-            Outcome::Item(details, value) => (Status::Done, details, value),
+            Outcome::Item(details, value) => (Status::Done, details, value.bytes()),
             Outcome::Text(text) => (Status::Done, Details::default(), text),
             Outcome::Status(status) => (status, Details::default(), &[]),
             Outcome::Error(_) => (Status::NotStored, Details::default(), &[]),
@@ -65,11 +112,4 @@ pub(super) fn code_of(error: &[u8]) -> &[u8] {
 fn line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\r')?;
     Some((&bytes[..end], bytes.get(end + 2..)?))
-}
-
-#[inline]
-fn bulk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (len, bytes) = line(bytes.strip_prefix(b"$")?)?;
-    let (text, rest) = bytes.split_at_checked(unsigned(len)?.try_into().ok()?)?;
-    Some((text, rest.get(2..)?))
 }

@@ -23,7 +23,7 @@ fn translate(input: &[u8], step: usize, reply: &str) -> (Vec<String>, String) {
                 replies.push_str(reply);
                 queue.advance(end);
             }
-            translator.replies(replies.as_bytes(), &mut queue, &mut out);
+            translator.replies(super::Replies::new(replies.as_bytes(), &[]), &mut queue, &mut out);
             assert!(queue.is_empty());
         }
     }

@@ -96,6 +96,14 @@ impl<'a> Line<'a> {
         self.end()
     }
 
+    /// Refuses a storage command whose data has no known end, and closes the connection. The data
+    /// would otherwise run as commands.
+    pub(super) fn abort(self, error: &str, queue: &mut Queue) -> Step {
+        queue.expect(Form::Fixed, error.as_bytes());
+        queue.abort();
+        Some((self.len, Position::End))
+    }
+
     /// Ends a request, whether its data block of `len` bytes has arrived or not.
     pub(super) fn end_with_block(self, len: u32) -> Step {
         let whole = self.len as u64 + u64::from(len) + 2;
@@ -262,9 +270,14 @@ fn store(verb: Verb, compares: bool, line: Line<'_>, queue: &mut Queue) -> Step 
     };
     let ([key, flags, expiry, len], cas, is_silent) = match words {
         Ok(words) => words,
-        Err(error) => return line.answer(error, queue),
+        Err(error) if line.words.count() == 0 => return line.answer(error, queue),
+        Err(error) => return line.abort(error, queue),
     };
-    let Some(len) = block_len(len) else { return line.answer(MALFORMED, queue) };
+    // A key with a space shifts the other words, so that the wrong one is taken for the length.
+    let is_shifted = !is_silent && line.words.count() > 4 + usize::from(compares);
+    let Some(len) = block_len(len).filter(|_| !is_shifted) else {
+        return line.abort(MALFORMED, queue);
+    };
     let options = || {
         let flags = unsigned(flags)?.try_into().ok()?;
         let expiry = Some(signed(expiry)?).filter(|expiry| *expiry != 0);
@@ -283,30 +296,31 @@ fn store(verb: Verb, compares: bool, line: Line<'_>, queue: &mut Queue) -> Step 
                 queue.expect(form, b"");
             }
             Block::TooLarge if is_silent => queue.drop_outdated(verb, &options, key),
-            block => store_block((verb, &options, key), block, (form, b""), queue),
+            block => return store_block((verb, &options, key), (line, len, block), form, queue),
         },
     }
     line.end_with_block(len)
 }
 
-/// Adds a storage command with this form and echo, or the error of its block.
+/// Adds a storage command with this form, or the error of its block.
 pub(super) fn store_block(
     (verb, options, key): (Verb, &Options, &[u8]),
-    block: Block<'_>,
-    (form, echo): (Form, &[u8]),
+    (line, len, block): (Line<'_>, u32, Block<'_>),
+    form: Form,
     queue: &mut Queue,
-) {
+) -> Step {
     match block {
         Block::Whole(value) => {
             queue.on_item(verb, options, key, value);
-            queue.expect(form, echo);
+            queue.expect(form, b"");
         }
         Block::TooLarge => {
             queue.drop_outdated(verb, options, key);
             queue.expect(Form::Fixed, b"SERVER_ERROR object too large for cache\r\n");
         }
-        Block::Malformed => queue.expect(Form::Fixed, b"CLIENT_ERROR bad data chunk\r\n"),
+        Block::Malformed => return line.abort("CLIENT_ERROR bad data chunk\r\n", queue),
     }
+    line.end_with_block(len)
 }
 
 /// The commands that are one line with few words.
@@ -372,7 +386,7 @@ fn on_server(name: &[u8], words: &[&[u8]], queue: &mut Queue) -> Result<(), &'st
 /// Writes one item of a retrieval command, if it was found.
 #[inline]
 pub(super) fn write_value(key: &[u8], with_cas: bool, outcome: Outcome<'_>, out: &mut Output) {
-    let Outcome::Item(details, value) = outcome else { return };
+    let Outcome::Item(details, _) = outcome else { return };
     out.raw(b"VALUE ");
     out.raw(key);
     out.raw(b" ");
@@ -384,7 +398,7 @@ pub(super) fn write_value(key: &[u8], with_cas: bool, outcome: Outcome<'_>, out:
         write_number(details.cas, out);
     }
     out.raw(b"\r\n");
-    out.raw(value);
+    outcome.write_value(out);
     out.raw(b"\r\n");
 }
 

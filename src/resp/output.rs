@@ -132,6 +132,21 @@ impl Output {
         }
     }
 
+    /// Like [`Output::move_to`], but returns the large values instead of copying them, each with
+    /// the position in `into` where it belongs.
+    pub fn split_off_values(&mut self, into: &mut Vec<u8>) -> Vec<(usize, Bytes)> {
+        self.set_aside();
+        let mut values = Vec::new();
+        for (bytes, is_value) in self.full.pieces() {
+            match is_value {
+                true => values.push((into.len(), bytes.clone())),
+                false => into.extend_from_slice(bytes),
+            }
+        }
+        self.clear();
+        values
+    }
+
     /// Drops the first `n` bytes after they were sent.
     ///
     /// # Panics

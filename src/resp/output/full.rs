@@ -60,6 +60,11 @@ impl Full {
         }
     }
 
+    /// The pieces in order, each with whether it is a large value.
+    pub(super) fn pieces(&self) -> impl Iterator<Item = (&Bytes, bool)> {
+        self.pieces.iter().map(|it| (&it.bytes, matches!(it.origin, Origin::Value { .. })))
+    }
+
     /// Fills `into` with the next pieces and returns their number.
     pub(super) fn slices<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
         let pieces = self.pieces.iter().zip(into);

@@ -5,8 +5,7 @@ use super::batch::{self, Processed, Tools};
 use super::pause::{Next, Pause};
 use crate::clock;
 use crate::limits::TURN_NANOS_MAX;
-use crate::limits::memcached::QUEUE_BYTES;
-use crate::memcached::{Queue, Translator};
+use crate::memcached::{Queue, Replies, Translator};
 use crate::resp::Output;
 use crate::worker::Worker;
 use crate::worker::clients::Client;
@@ -26,8 +25,6 @@ pub(crate) struct Scratch {
     queue: Option<Box<Queue>>,
     /// Replies in RESP.
     replies: Output,
-    /// The same in one piece, if they have large values.
-    joined: Vec<u8>,
 }
 
 impl Client {
@@ -54,7 +51,7 @@ impl Client {
     /// Translates `replies` that were not written by a batch.
     pub(in crate::worker) fn translate(&self, replies: &[u8], out: &mut Output) {
         if let Some(Translation { translator, queue }) = self.translation.lock().as_deref_mut() {
-            translator.replies(replies, queue.get_or_insert_default(), out);
+            translator.replies(Replies::new(replies, &[]), queue.get_or_insert_default(), out);
         }
     }
 }
@@ -84,8 +81,7 @@ pub(super) fn process(
         let done =
             batch::process_resp(worker, tools, state, queue.commands(), &mut scratch.replies);
         queue.advance(done.used);
-        translator.replies(scratch.take_replies(), &mut queue, out);
-        scratch.clear();
+        scratch.translate(translator, &mut queue, out);
         if done.next == Next::Read && !queue.is_empty() {
             // Another node has left out a reply, so later ones would answer the wrong requests.
             break Next::Pause(Pause::Close);
@@ -109,19 +105,15 @@ pub(super) fn process(
 }
 
 impl Scratch {
+    /// Moves the replies to `out`, in the client's protocol.
     #[inline]
-    fn take_replies(&mut self) -> &[u8] {
-        if self.replies.as_one().is_none() {
-            self.replies.move_to(&mut self.joined);
-            return &self.joined;
+    fn translate(&mut self, translator: &mut Translator, queue: &mut Queue, out: &mut Output) {
+        if let Some(bytes) = self.replies.as_one() {
+            translator.replies(Replies::new(bytes, &[]), queue, out);
+            return self.replies.clear();
         }
-        self.replies.as_one().unwrap_or_default()
-    }
-
-    #[inline]
-    fn clear(&mut self) {
-        self.replies.clear();
-        self.joined.clear();
-        self.joined.shrink_to(2 * QUEUE_BYTES);
+        let mut bytes = Vec::new();
+        let values = self.replies.split_off_values(&mut bytes);
+        translator.replies(Replies::new(&bytes, &values), queue, out);
     }
 }

@@ -288,3 +288,80 @@ fn http_and_overlong_lines_close_the_connection() {
     assert_eq!(response(&mut client).status, 0);
     client.expect_end();
 }
+
+#[test]
+fn data_of_unknown_length_never_runs_as_commands() {
+    let (_node, port) = start(&[]);
+    let other = &mut connect(port);
+    other.send("set kept 0 0 1\r\n1\r\n");
+    other.expect("STORED\r\n");
+    for line in [
+        "set my key 0 0 13",
+        "set my 1 0 0 13",
+        "set a b c 0 0 13",
+        "set  0 0 13",
+        "set a 0 0 x",
+        "set a 0 0 1",
+        "ms my key 13",
+        "ms my 1 13",
+        "ms a 1",
+    ] {
+        let mut client = connect(port);
+        client.send(format!("{line}\r\nab\r\nflush_all\r\n"));
+        assert!(client.line().contains("ERROR"), "{line}");
+        client.expect_end();
+        other.send("mg kept\r\n");
+        other.expect("HD\r\n");
+    }
+}
+
+#[test]
+fn flags_give_no_further_rights() {
+    let (node, port) = start(&[]);
+    let (admin, redis) = (&mut connect(port), &mut node.connect());
+    admin.send("ms k 1\r\n5\r\nmd k I\r\n");
+    admin.expect("HD\r\nHD\r\n");
+    for rule in [
+        "reader on >pw %R~* +@all",
+        "writer on >pw %W~* +@all",
+        "ticker on >pw ~* +incrby",
+        "default >pw",
+    ] {
+        ok(redis, &format!("ACL SETUSER {rule}"));
+    }
+    for (user, request, reply) in [
+        ("reader", "mg k", "HD X"),
+        ("reader", "mg k", "HD X"),
+        ("writer", "cas k 0 0 1 7\r\n6", "CLIENT_ERROR NOPERM No permissions to access a key"),
+        ("writer", "md k C7", "CLIENT_ERROR NOPERM No permissions to access a key"),
+        ("writer", "ms k 0 MA c\r\n", "CLIENT_ERROR NOPERM No permissions to access a key"),
+        ("writer", "ms other 1\r\n1", "HD"),
+        (
+            "ticker",
+            "ma k T-1",
+            "CLIENT_ERROR NOPERM User ticker has no permissions to run the 'expire' command",
+        ),
+        ("ticker", "ma other", "HD"),
+    ] {
+        let mut client = connect(port);
+        client.send(format!("set login 0 0 9\r\n{user} pw\r\n{request}\r\n"));
+        client.expect(format!("STORED\r\n{reply}\r\n"));
+    }
+    admin.send("mg k\r\n");
+    admin.expect("HD X W\r\n");
+}
+
+#[test]
+fn readers_of_a_huge_value_share_its_memory() {
+    let (node, port) = start(&["memory.max_memory=256MiB"]);
+    let value = "v".repeat(32 << 20);
+    node.connect().check(&["SET", "huge", &value], "+OK\r\n");
+    let before = node.resident_bytes();
+    let mut readers: Vec<Client> = (0..16).map(|_| connect(port)).collect();
+    for reader in &mut readers {
+        reader.send("get huge\r\n");
+        reader.expect(format!("VALUE huge 0 {}\r\n", value.len()));
+    }
+    assert!(node.resident_bytes() < before + (64 << 20));
+    readers[0].expect(format!("{value}\r\nEND\r\n"));
+}
