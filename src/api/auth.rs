@@ -59,12 +59,14 @@ impl Login {
         api: &Api,
         client: &RemoteClient,
         authorization: Option<&HeaderValue>,
+        reservation: &mut Reservation,
     ) -> Result<Login, Problem> {
         let acl = &api.shared.acl;
         let generation = acl.generation();
         let (user, link) = match authorization {
             Some(header) => {
-                let (user, link) = authenticate(api, client, header.as_bytes()).await?;
+                let (user, link) =
+                    authenticate(api, client, header.as_bytes(), reservation).await?;
                 (user, Some(link))
             }
             None => {
@@ -85,6 +87,7 @@ async fn authenticate(
     api: &Api,
     client: &RemoteClient,
     header: &[u8],
+    reservation: &mut Reservation,
 ) -> Result<(Arc<User>, Link), Problem> {
     let credentials =
         decode::credentials(header).filter(|_| header.len() <= BULK_BYTES_MAX_UNAUTHENTICATED);
@@ -93,7 +96,6 @@ async fn authenticate(
     let name = if name.is_empty() { DEFAULT_USER.as_bytes() } else { &name };
     let mut link = Link::open(api, client).await?;
     let commands = Commands::of(&[b"AUTH", name, &password]);
-    let reservation = &mut Reservation::new(api.buffers.clone());
     let replies = link.call(&commands, JSON_REPLY_BYTES_MAX, reservation).await;
     if let Err(problem) = replies?.next_ok() {
         drop(link);

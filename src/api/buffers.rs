@@ -1,60 +1,144 @@
-//! Bounds the memory of the bodies and replies of all requests together.
+//! Bounds the memory of the bodies and replies of all connections together. When it runs out, the
+//! connections that have held theirs longest are closed, so slow clients cannot lock others out.
 
-use crate::limits::api::{BUFFER_BYTES_FREE, BUFFER_BYTES_MAX};
+use crate::clock;
+use crate::http::OpenConnection;
+use crate::limits::api::{BUFFER_PROTECTED_MS, BUFFER_RETRY_MS, BUFFER_WAIT_MS_MAX};
 use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-/// The bytes that requests have reserved. Only the API's thread uses it.
-#[derive(Debug, Default)]
-pub(super) struct BufferPool(AtomicUsize);
-
-/// The bytes of one request, which are released on drop.
+/// The bytes that connections have reserved. Only the API's thread uses it.
 #[derive(Debug)]
-pub(super) struct Reservation {
-    pool: Arc<BufferPool>,
+pub(super) struct BufferPool {
+    bytes_max: usize,
+    /// A reservation counts only beyond this size.
+    bytes_free: usize,
+    holders: Mutex<Holders>,
+}
+
+#[derive(Debug, Default)]
+struct Holders {
+    /// The oldest first.
+    by_id: BTreeMap<u64, Holder>,
+    last_id: u64,
     bytes: usize,
 }
 
-impl Reservation {
-    pub(super) fn new(pool: Arc<BufferPool>) -> Reservation {
-        Reservation { pool, bytes: 0 }
+#[derive(Debug)]
+struct Holder {
+    since_nanos: u64,
+    bytes: usize,
+    connection: Arc<OpenConnection>,
+}
+
+/// The bytes of one request or piece of a stream, which are released on drop.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    pool: Arc<BufferPool>,
+    connection: Arc<OpenConnection>,
+    /// Its entry in the pool, once it counts.
+    id: Option<u64>,
+    bytes: usize,
+}
+
+impl BufferPool {
+    pub(super) fn new(bytes_max: usize, bytes_free: usize) -> Arc<BufferPool> {
+        Arc::new(BufferPool { bytes_max, bytes_free, holders: Mutex::default() })
     }
 
-    fn counted(&self) -> usize {
-        self.bytes.saturating_sub(BUFFER_BYTES_FREE)
-    }
-
-    /// Reserves more bytes, and returns whether they fit. A single request always fits, so that the
-    /// largest value can be served.
-    #[must_use]
-    pub(super) fn grow(&mut self, bytes: usize) -> bool {
-        let before = self.counted();
-        self.bytes += bytes;
-        let added = self.counted() - before;
-        if added == 0 {
-            return true;
+    /// Closes slow connections until the holder `own` can have more bytes, and returns whether it
+    /// can. A single holder always can, so that the largest value can be served.
+    fn make_room(&self, own: Option<u64>, bytes: usize) -> bool {
+        let mut holders = self.holders.lock();
+        while holders.bytes + bytes > self.bytes_max {
+            let Some((&id, oldest)) = holders.by_id.iter().find(|(id, _)| Some(**id) != own) else {
+                break;
+            };
+            if clock::monotonic_nanos() < oldest.since_nanos + BUFFER_PROTECTED_MS * 1_000_000 {
+                return false;
+            }
+            oldest.connection.ask_to_leave();
+            holders.remove(id);
         }
-        let total = self.pool.0.fetch_add(added, Ordering::Relaxed) + added;
-        total <= BUFFER_BYTES_MAX || total == self.counted()
+        true
+    }
+}
+
+impl Holders {
+    fn remove(&mut self, id: u64) {
+        self.bytes -= self.by_id.remove(&id).map_or(0, |holder| holder.bytes);
+    }
+}
+
+impl Reservation {
+    pub(super) fn new(pool: Arc<BufferPool>, connection: Arc<OpenConnection>) -> Reservation {
+        Reservation { pool, connection, id: None, bytes: 0 }
+    }
+
+    /// An empty reservation of the same connection.
+    pub(super) fn in_pool(&self, pool: &Arc<BufferPool>) -> Reservation {
+        Reservation::new(pool.clone(), self.connection.clone())
+    }
+
+    /// Reserves more bytes; false if they do not fit in time.
+    pub(super) async fn grow(&mut self, bytes: usize) -> bool {
+        let fits = self.bytes + bytes <= self.pool.bytes_free || self.wait_for_room(bytes).await;
+        if fits {
+            self.set(self.bytes + bytes);
+        }
+        fits
+    }
+
+    /// Waits for a limited time until so many more bytes fit, and returns whether they do.
+    pub(super) async fn wait_for_room(&self, bytes: usize) -> bool {
+        for _ in 0..BUFFER_WAIT_MS_MAX / BUFFER_RETRY_MS {
+            if self.pool.make_room(self.id, bytes) {
+                return true;
+            }
+            tokio::time::sleep(Duration::from_millis(BUFFER_RETRY_MS)).await;
+        }
+        false
+    }
+
+    fn set(&mut self, bytes: usize) {
+        self.bytes = bytes;
+        if bytes <= self.pool.bytes_free {
+            return;
+        }
+        let holders = &mut *self.pool.holders.lock();
+        holders.last_id += 1;
+        let holder =
+            holders.by_id.entry(*self.id.get_or_insert(holders.last_id)).or_insert_with(|| {
+                Holder {
+                    since_nanos: clock::monotonic_nanos(),
+                    bytes: 0,
+                    connection: self.connection.clone(),
+                }
+            });
+        let counted = bytes - self.pool.bytes_free;
+        holders.bytes += counted - std::mem::replace(&mut holder.bytes, counted);
     }
 
     /// Moves the reservation into a response's body, which keeps its size reserved until the client
-    /// has received it.
+    /// has received it. The body exists already, so an excess only delays later requests.
     pub(super) fn attach(&mut self, body: Bytes) -> Bytes {
-        if body.len() <= BUFFER_BYTES_FREE {
+        if body.len() <= self.pool.bytes_free {
             return body;
         }
-        let mut reservation = std::mem::replace(self, Reservation::new(self.pool.clone()));
-        // The body exists already. An excess refuses later requests.
-        let _ = reservation.grow(body.len().saturating_sub(reservation.bytes));
-        Bytes::from_owner(Reserved { body, _reservation: reservation })
+        self.set(self.bytes.max(body.len()));
+        let _reservation = std::mem::replace(self, self.in_pool(&self.pool));
+        Bytes::from_owner(Reserved { body, _reservation })
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.pool.0.fetch_sub(self.counted(), Ordering::Relaxed);
+        if let Some(id) = self.id {
+            self.pool.holders.lock().remove(id);
+        }
     }
 }
 
@@ -71,18 +155,21 @@ impl AsRef<[u8]> for Reserved {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, BUFFER_BYTES_FREE, BUFFER_BYTES_MAX, BufferPool, Reservation};
+    use super::{Arc, BufferPool, Reservation};
+    use crate::http::OpenConnections;
+    use futures_util::FutureExt;
 
-    #[test]
-    fn large_requests_exclude_each_other_but_not_small_ones() {
-        let pool = Arc::new(BufferPool::default());
-        let fits = |bytes| Reservation::new(pool.clone()).grow(bytes);
-        let mut large = Reservation::new(pool.clone());
-        assert!(large.grow(2 * BUFFER_BYTES_MAX));
-        let body = large.attach(vec![0; 2 * BUFFER_BYTES_FREE].into());
-        drop(large);
-        assert!(fits(BUFFER_BYTES_FREE) && !fits(BUFFER_BYTES_FREE + 1));
-        drop(body);
-        assert!(fits(BUFFER_BYTES_MAX));
+    #[tokio::test]
+    async fn the_oldest_holder_makes_way() {
+        let (pool, open) = (BufferPool::new(1000, 10), Arc::new(OpenConnections::default()));
+        let [mut old, mut young, mut new] =
+            [(); 3].map(|()| Reservation::new(pool.clone(), open.take().0.clone()));
+        let is_closed = |it: &Reservation| it.connection.left().now_or_never().is_some();
+        assert!(old.grow(5000).await, "a single request always fits");
+        let bodies = [old.attach(vec![0; 20].into()), young.attach(vec![0; 20].into())];
+        assert!(new.grow(10).await && !is_closed(&old));
+        assert!(new.grow(500).await && is_closed(&old) && !is_closed(&young));
+        drop((bodies, new));
+        assert_eq!(pool.holders.lock().bytes, 0);
     }
 }

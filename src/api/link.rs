@@ -116,11 +116,12 @@ async fn receive(
         if buffer.len() == buffer.capacity() {
             let announced = scanner.at.saturating_sub(buffer.len());
             let more = announced + buffer.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-            let before = buffer.capacity();
-            buffer.reserve(more);
-            if !reservation.grow(buffer.capacity() - before) {
+            // The buffer at least doubles.
+            let more = more.max(buffer.len());
+            if !reservation.grow(more).await {
                 return Err(Problem::uncertain("too many large responses are in progress"));
             }
+            buffer.reserve(more);
         }
         if !matches!(reader.read_buf(&mut buffer).await, Ok(1..)) {
             return Ok((Replies(buffer.freeze()), false));

@@ -1,11 +1,15 @@
 //! The API's thread: accepts a limited number of connections, and speaks TLS and HTTP/1.1 on them.
 
+use super::buffers::BufferPool;
 use super::endpoints::ENDPOINTS;
 use super::serve::Connection;
 use super::socket::Socket;
 use super::{Api, ApiOptions, response};
-use crate::http::{HttpServer, OpenConnection, OpenConnections};
-use crate::limits::api::{HEAD_BYTES_MAX, HEAD_MS_MAX, LINKS_MAX};
+use crate::http::{HttpServer, OpenConnection, OpenConnections, TLS_HANDSHAKE};
+use crate::limits::api::{
+    BUFFER_BYTES_FREE, BUFFER_BYTES_MAX, CONNECTIONS_PER_SPARE, HEAD_BYTES_MAX, HEAD_MS_MAX,
+    LINKS_MAX, STREAM_BUFFER_BYTES_FREE, STREAM_BUFFER_BYTES_MAX,
+};
 use crate::limits::connections::HANDSHAKE_MS_MAX;
 use crate::limits::{ACCEPT_RETRY_MS, HTTP_STOP_MS_MAX, SWEEP_MS};
 use crate::spare::{Accepted, Spare};
@@ -22,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -36,8 +41,20 @@ pub fn serve(listener: TcpListener, options: ApiOptions) -> io::Result<HttpServe
         let usual = endpoint.responses.first();
         usual.iter().for_each(|(status, _)| shared.metrics.requests.add(endpoint.name, *status, 0));
     }
-    let (buffers, links) = (Arc::default(), Arc::new(Semaphore::new(LINKS_MAX)));
-    let api = Arc::new(Api { shared, entrance, settings, is_protected, tls, buffers, links });
+    let connections = settings.max_connections;
+    let api = Arc::new(Api {
+        shared,
+        entrance,
+        settings,
+        is_protected,
+        tls,
+        buffers: BufferPool::new(BUFFER_BYTES_MAX, BUFFER_BYTES_FREE),
+        stream_buffers: BufferPool::new(STREAM_BUFFER_BYTES_MAX, STREAM_BUFFER_BYTES_FREE),
+        streams: Arc::new(Semaphore::new(
+            connections - connections.div_ceil(CONNECTIONS_PER_SPARE),
+        )),
+        links: Arc::new(Semaphore::new(LINKS_MAX)),
+    });
     let spare = Spare::new();
     HttpServer::spawn("api", listener, move |listener, stopped| run(api, listener, spare, stopped))
 }
@@ -110,7 +127,7 @@ async fn accept(
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                _ = open_connection(api, accepted, &taken.0, notices) => {}
+                _ = open_connection(api, accepted, taken.0.clone(), notices) => {}
                 () = taken.0.left() => {}
             }
             drop(place);
@@ -122,15 +139,27 @@ async fn accept(
 async fn open_connection(
     api: Arc<Api>,
     Accepted { stream, peer, .. }: Accepted,
-    activity: &OpenConnection,
+    activity: Arc<OpenConnection>,
     notices: watch::Receiver<bool>,
 ) -> Option<()> {
     let local = stream.local_addr().ok()?;
-    let client = RemoteClient { peer, local, is_proxied: false, certificate_names: Vec::new() };
+    let client = RemoteClient {
+        peer,
+        local,
+        is_proxied: false,
+        certificate_names: Vec::new(),
+        request_id: Arc::default(),
+    };
     let (login, proxied) = (Mutex::default(), Mutex::default());
-    let mut connection = Connection { api: api.clone(), client, login, proxied };
+    let mut connection = Connection { api: api.clone(), client, activity, login, proxied };
     let Some(tls) = &api.tls else {
-        Box::pin(serve_http(&connection, Socket::new(stream), activity, notices)).await;
+        if begins_with_tls(&stream, notices.clone()).await {
+            api.shared
+                .guard
+                .report_handshake(peer, "the client sent a TLS handshake to the plain API port");
+            return None;
+        }
+        Box::pin(serve_http(&connection, Socket::new(stream), notices)).await;
         return Some(());
     };
     let handshake = Box::pin(async {
@@ -148,25 +177,34 @@ async fn open_connection(
     if let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() {
         connection.client.certificate_names = tls.user_names(certificate);
     }
-    Box::pin(serve_http(&connection, stream, activity, notices)).await;
+    Box::pin(serve_http(&connection, stream, notices)).await;
     Some(())
+}
+
+/// Waits briefly for the first byte, and returns whether it begins a TLS handshake.
+async fn begins_with_tls(stream: &TcpStream, mut notices: watch::Receiver<bool>) -> bool {
+    let mut first = [0];
+    tokio::select! {
+        _ = timeout(Duration::from_millis(HANDSHAKE_MS_MAX), stream.peek(&mut first)) => {}
+        _ = notices.changed() => {}
+    }
+    first == [TLS_HANDSHAKE]
 }
 
 /// Serves requests until the connection ends, its address is excluded, or the node stops.
 async fn serve_http(
     connection: &Connection,
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    activity: &OpenConnection,
     mut notices: watch::Receiver<bool>,
 ) {
     let is_streaming = &AtomicBool::new(false);
     let service = service_fn(move |request| async move {
-        activity.begin();
+        connection.activity.begin();
         let response = connection.serve(request).await;
         if response::is_stream(&response) {
             is_streaming.store(true, Ordering::Relaxed);
         } else {
-            activity.end();
+            connection.activity.end();
         }
         Ok::<_, Infallible>(response)
     });

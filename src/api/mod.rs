@@ -58,6 +58,9 @@ struct Api {
     is_protected: bool,
     tls: Option<Arc<ClientTls>>,
     buffers: Arc<BufferPool>,
+    stream_buffers: Arc<BufferPool>,
+    /// A permit for each event stream.
+    streams: Arc<Semaphore>,
     /// A permit for each connection to a worker.
     links: Arc<Semaphore>,
 }

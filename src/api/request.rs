@@ -39,7 +39,7 @@ pub(super) struct Request {
     login: Option<Login>,
     is_logged_in: bool,
     body: Incoming,
-    reservation: Reservation,
+    pub(super) reservation: Reservation,
 }
 
 impl Request {
@@ -49,9 +49,9 @@ impl Request {
         request: hyper::Request<Incoming>,
         client: RemoteClient,
         login: Option<Login>,
+        reservation: Reservation,
     ) -> Request {
         let (head, body) = request.into_parts();
-        let reservation = Reservation::new(api.buffers.clone());
         let (parameter, query, is_logged_in) = Default::default();
         Request { api, head, client, parameter, query, login, is_logged_in, body, reservation }
     }
@@ -69,7 +69,7 @@ impl Request {
             |it: &Login| self.is_logged_in || it.is_valid_for(api, client, authorization);
         let login = match self.login.take().filter(is_valid) {
             Some(login) => login,
-            None => Box::pin(Login::new(api, client, authorization)).await?,
+            None => Box::pin(Login::new(api, client, authorization, &mut self.reservation)).await?,
         };
         if login.user.is_open() && !self.is_logged_in {
             self.check_without_password(&login.user)?;
@@ -168,7 +168,7 @@ impl Request {
                 if bytes.len() + data.len() > bytes_max {
                     return Err(too_large());
                 }
-                if !self.reservation.grow(data.len()) {
+                if !self.reservation.grow(data.len()).await {
                     return Err(Problem::unavailable("too many large requests are in progress"));
                 }
                 bytes.extend_from_slice(data);

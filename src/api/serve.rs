@@ -1,11 +1,13 @@
 //! What happens to every request before and after its handler.
 
 use super::auth::Login;
+use super::buffers::Reservation;
 use super::endpoints::{self, Endpoint};
 use super::problem::Problem;
 use super::request::Request;
 use super::response::{self, Response};
 use super::{Api, decode, headers};
+use crate::http::OpenConnection;
 use crate::limits::api::{LINKS_KEPT_MAX, LINKS_MAX};
 use crate::worker::RemoteClient;
 use axum::http::{HeaderValue, Method, StatusCode, header};
@@ -22,6 +24,7 @@ pub(super) struct Connection {
     pub(super) api: Arc<Api>,
     /// The other end, which may be a proxy.
     pub(super) client: RemoteClient,
+    pub(super) activity: Arc<OpenConnection>,
     /// The login of the previous request.
     pub(super) login: Mutex<Option<Login>>,
     /// The client that a proxy has reported for an event stream.
@@ -32,8 +35,11 @@ impl Connection {
     /// Serves a request, and counts and logs it.
     pub(super) async fn serve(&self, request: hyper::Request<Incoming>) -> Response {
         let (api, login) = (&self.api, self.login.lock().take());
-        let mut request = Request::new(api.clone(), request, self.client.clone(), login);
+        let reservation = Reservation::new(api.buffers.clone(), self.activity.clone());
+        let mut request =
+            Request::new(api.clone(), request, self.client.clone(), login, reservation);
         let id = headers::request_id(&request.head.headers);
+        id.to_str().unwrap_or_default().clone_into(&mut self.client.request_id.lock());
         let origin = headers::check_origin(&request.head.headers, &api.settings.origins);
         let found = endpoints::find(request.head.method.as_str(), request.head.uri.path());
         let found = found.map(|(endpoint, text)| (endpoint, decode::percent(text.as_bytes())));

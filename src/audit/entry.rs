@@ -61,6 +61,8 @@ pub struct Event<'a> {
     pub object: Option<&'a str>,
     /// [`OK`], or the error.
     pub outcome: &'a str,
+    /// The ID of the request, if it came through the REST API.
+    pub request_id: Option<&'a str>,
 }
 
 /// Where and when an event happened.
@@ -104,6 +106,9 @@ pub struct Entry {
     pub revision: Option<u64>,
     /// The number of events that it stands for.
     pub count: u64,
+    /// The ID of the request, if it came through the REST API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<String>,
 }
 
 impl Entry {
@@ -121,6 +126,7 @@ impl Entry {
             outcome: word(event.outcome),
             revision: stamp.revision,
             count: 1,
+            request_id: event.request_id.map(word),
         }
     }
 

@@ -76,6 +76,7 @@ impl Journal {
             via: Via::Node,
             command: "",
             object: None,
+            request_id: None,
             outcome: "too many logins, denials or reads: some were not recorded",
         };
         self.dropped += 1;
@@ -124,7 +125,8 @@ mod tests {
     fn add(journal: &mut Journal, kind: Kind, port: u16, monotonic_ms: u64, merges: bool) -> bool {
         let (user, address) = (Some("app"), Some(([127, 0, 0, 1], port).into()));
         let (via, command, outcome) = (Via::Resp, "AUTH", "ok");
-        let event = Event { kind, user, address, via, command, object: None, outcome };
+        let event =
+            Event { kind, user, address, via, command, object: None, outcome, request_id: None };
         journal.add(&event, Stamp { monotonic_ms, ..Stamp::default() }, merges)
     }
 

@@ -82,6 +82,7 @@ impl Dispatch<'_> {
             return;
         }
         let (user, object) = (self.node.acl.user(self.caller.user), self.flushed_database(spec));
+        let request_id = client.request_id();
         let event = Event {
             kind: Kind::Change,
             user: user.as_ref().map(|user| user.name()),
@@ -89,6 +90,7 @@ impl Dispatch<'_> {
             via,
             command: &audited_name(spec),
             object: object.as_deref(),
+            request_id: request_id.as_deref(),
             outcome,
         };
         self.node.audit.defer(&event, self.node.audit_stamp());

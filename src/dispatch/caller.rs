@@ -124,6 +124,11 @@ pub(crate) trait ClientSession {
     /// The address that MONITOR shows; `None` if the commands are not shown on this node.
     fn address(&self) -> Option<SocketAddr>;
 
+    /// The ID of its current request, if it is a client of the REST API.
+    fn request_id(&self) -> Option<String> {
+        None
+    }
+
     /// Its client-side caching state, if tracking is on.
     fn tracked(&self) -> Option<&Tracked>;
 

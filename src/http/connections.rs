@@ -51,7 +51,7 @@ impl OpenConnections {
             idle.min_by_key(|activity| newest(activity)).map(|activity| activity.number)
             && let Some(activity) = list.remove(&number)
         {
-            activity.leave.notify_one();
+            activity.ask_to_leave();
         }
     }
 
@@ -69,6 +69,11 @@ impl OpenConnection {
     /// The reply is complete.
     pub(crate) fn end(&self) {
         self.newest.store(self.open.next(), Ordering::Relaxed);
+    }
+
+    /// Closes the connection.
+    pub(crate) fn ask_to_leave(&self) {
+        self.leave.notify_one();
     }
 
     /// Returns when the connection must close.

@@ -12,6 +12,7 @@ mod health;
 mod listen;
 
 pub use access::HttpAccess;
+pub(crate) use access::TLS_HANDSHAKE;
 pub(crate) use connections::{OpenConnection, OpenConnections};
 pub use listen::{HttpServer, serve, serve_at_most};
 

@@ -37,11 +37,23 @@ pub const SMALL_JSON_BYTES_MAX: usize = 4096;
 pub const JSON_REPLY_BYTES_MAX: usize = 16 << 20;
 /// Most operations of a batch, and most commands of a pipeline.
 pub const OPERATIONS_MAX: usize = 1000;
-/// Bytes of the bodies and replies of all requests together. Beyond that a request gets 503, unless
+/// Bytes of the bodies and replies of all requests together. Beyond that a request waits, unless
 /// it is the only large one.
 pub const BUFFER_BYTES_MAX: usize = 128 << 20;
 /// Bytes of each request that do not count towards [`BUFFER_BYTES_MAX`].
 pub const BUFFER_BYTES_FREE: usize = 16 * 1024;
+/// Unsent bytes of all event streams together. Beyond that streams wait.
+pub const STREAM_BUFFER_BYTES_MAX: usize = 64 << 20;
+/// Bytes of each piece of a stream that do not count towards [`STREAM_BUFFER_BYTES_MAX`].
+pub const STREAM_BUFFER_BYTES_FREE: usize = 512;
+/// A connection that has held buffer memory for this long is closed if another waits for it.
+pub const BUFFER_PROTECTED_MS: u64 = 3_000;
+/// Longest wait of a request for buffer memory.
+pub const BUFFER_WAIT_MS_MAX: u64 = 10_000;
+/// Pause between its attempts.
+pub const BUFFER_RETRY_MS: u64 = 50;
+/// Event streams leave one in so many connections to other requests.
+pub const CONNECTIONS_PER_SPARE: usize = 6;
 /// Least room for a read of replies.
 pub const READ_BYTES_MIN: usize = 1024;
 /// Most room that is added for a read of replies of unknown length.

@@ -77,6 +77,7 @@ impl Server {
             user: Some(if kind == Kind::Denial { self.known_name(user.as_bytes()) } else { user }),
             address: Some(address),
             via: Via::Dashboard,
+            request_id: None,
             command,
             object: None,
             outcome,
@@ -131,6 +132,7 @@ impl Server {
             user: Some(self.known_name(name)),
             address: Some(session.client.peer),
             via: Via::Resp,
+            request_id: session.client.request_id().as_deref(),
             command: &audited_name(call.spec),
             object: None,
             outcome,
@@ -154,6 +156,7 @@ impl Server {
             command: &audited_name(denied.spec),
             object: Some(&object[..]).filter(|object| *object != denied.spec.name),
             outcome: &denied.denial.error(&user),
+            request_id: session.client.request_id().as_deref(),
         });
     }
 

@@ -21,6 +21,7 @@ pub(crate) struct Audited {
     command: String,
     object: Option<String>,
     outcome: Option<String>,
+    request_id: Option<String>,
     /// Whether the command was to be recorded when it began. It may turn the log off.
     was_wanted: bool,
     /// Whether it has secret arguments, which its error might quote.
@@ -46,6 +47,7 @@ impl Audited {
             command,
             object: None,
             outcome: None,
+            request_id: session.client.request_id(),
             was_wanted: shared.audit.records(kind),
             has_secrets: false,
             ends_node: false,
@@ -107,6 +109,7 @@ impl Drop for Audited {
             user: self.user.as_deref(),
             address: Some(self.address),
             via: self.via,
+            request_id: self.request_id.as_deref(),
             command: &self.command,
             object: self.object.as_deref(),
             outcome: self.outcome.as_deref().unwrap_or(if has_ended_node { OK } else { UNKNOWN }),

@@ -58,6 +58,8 @@ pub struct Client {
     /// Counts the connection for its address, until it closes.
     permit: Mutex<Option<AddressPermit>>,
     certificate_names: OnceLock<Box<[String]>>,
+    /// Set for a client of the REST API.
+    request_id: OnceLock<Arc<Mutex<String>>>,
     /// The selected database, under the number that the client knows.
     database: AtomicU8,
     /// Number of commands queued since MULTI; -1 outside of a transaction.
@@ -195,6 +197,7 @@ impl Client {
             stateless: AtomicBool::new(false),
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
+            request_id: OnceLock::new(),
             database: AtomicU8::new(0),
             queued: AtomicI32::new(-1),
             watched: AtomicU32::new(0),
@@ -256,6 +259,11 @@ impl Client {
     /// The names in its verified TLS certificate that can select a user; see `tls.users`.
     pub fn certificate_names(&self) -> &[String] {
         self.certificate_names.get().map_or(&[], |names| names)
+    }
+
+    /// The ID of its current request, if it is a client of the REST API.
+    pub fn request_id(&self) -> Option<String> {
+        self.request_id.get().map(|id| id.lock().clone())
     }
 
     /// The selected database, under the number that the client knows.
@@ -385,7 +393,11 @@ impl Entry {
         permit: Option<AddressPermit>,
         is_proxied: bool,
         certificate_names: Vec<String>,
+        request_id: Option<Arc<Mutex<String>>>,
     ) {
+        if let Some(id) = request_id {
+            let _ = self.client.request_id.set(id);
+        }
         *self.client.permit.lock() = permit;
         self.client.proxied.store(is_proxied, Ordering::Relaxed);
         let _ = self.client.certificate_names.set(certificate_names.into());

@@ -158,6 +158,7 @@ impl Session {
             address: Some(self.client.peer),
             via,
             command: "connect",
+            request_id: self.client.request_id().as_deref(),
             object: None,
             outcome,
         });

@@ -415,6 +415,10 @@ impl ClientSession for LocalClient<'_> {
         Some(self.session.client.peer)
     }
 
+    fn request_id(&self) -> Option<String> {
+        self.session.client.request_id()
+    }
+
     fn tracked(&self) -> Option<&Tracked> {
         self.session.tracked.as_deref()
     }

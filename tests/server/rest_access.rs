@@ -156,3 +156,36 @@ fn the_nginx_example_works() {
     assert!(call("GET /v1/keys/a", "Accept: */*", "").starts_with("HTTP/1.1 401"));
     assert!(call("POST /v1/commands", TOKEN, r#"["CLIENT","INFO"]"#).contains("=127.0.0.1:0 "));
 }
+
+#[test]
+fn audit_entries_have_the_request_id() {
+    let (node, port) = start(&[TOKENS, USER]);
+    let mut http = Http::connect(port);
+    for (id, login, words) in [
+        ("login", APP, "GET app:a"),
+        ("denial", APP, "GET b"),
+        ("token", TOKEN, "PING"),
+        ("flush", TOKEN, "FLUSHDB"),
+        ("change", TOKEN, "SLOWLOG RESET"),
+    ] {
+        http.command(
+            &[login, &format!("X-Request-Id: {id}")],
+            &words.split(' ').collect::<Vec<_>>(),
+        );
+        node.logged(&format!(r#""request_id":"{id}""#));
+    }
+}
+
+#[test]
+fn clients_that_do_not_read_lock_nobody_out() {
+    let (_node, port) = start(&["memory.max_memory=256MiB"]);
+    let (mut http, value) = (Http::connect(port), vec![7; 60 << 20]);
+    assert_eq!(http.call("PUT /v1/keys/huge", &[], &value).status, 204);
+    let _stalled = [(); 2].map(|()| {
+        let mut stalled = Http::connect(port);
+        stalled.send("GET /v1/keys/huge", &[], "");
+        assert_eq!(stalled.receive(false).status, 200);
+        stalled
+    });
+    assert!(http.call("GET /v1/keys/huge", &[], "").body == value);
+}

@@ -238,3 +238,23 @@ fn documented_examples_work() {
         }
     }
 }
+
+#[test]
+fn streams_leave_connections_to_other_requests() {
+    let (_node, port) = start(&["api.max_connections=6"]);
+    let mut streams: Vec<_> = (0..5).map(|_| open(port, NEWS, "")).collect();
+    assert_eq!(get(port, NEWS, "").status, 503);
+    assert_eq!(post(port, "/v1/channels/news", "", b"hello").0, 202);
+    assert_eq!(streams[4].shown(), "hello");
+}
+
+#[test]
+fn turning_a_user_off_ends_its_streams_and_tickets() {
+    let (node, port) = start(&["server.users=app on >secret &news +subscribe"]);
+    let mut stream = open(port, NEWS, APP);
+    let (_, issued) = post(port, "/v1/tickets", APP, br#"{"channels":["news"]}"#);
+    node.connect().check(&["ACL", "SETUSER", "app", "off"], "+OK\r\n");
+    assert_eq!(stream.event(), None);
+    let ticket = issued["ticket"].as_str().expect("a ticket");
+    assert_eq!(get(port, &format!("{NEWS}?ticket={ticket}"), "").status, 403);
+}

@@ -35,11 +35,13 @@ impl Access {
         })
     }
 
-    /// Whether the user still exists and may subscribe to the stream's channels.
+    /// Whether the user is still enabled and may subscribe to the stream's channels.
     pub(super) fn holds<'a>(&mut self, mut channels: impl Iterator<Item = &'a Bytes>) -> bool {
         let generation = Some(self.shared.acl.generation());
         if self.generation != generation {
-            let Some(user) = self.shared.acl.user(self.user) else { return false };
+            let Some(user) = self.shared.acl.user(self.user).filter(|it| it.is_on()) else {
+                return false;
+            };
             if !channels.all(|name| allows(&user, SUBSCRIBE, std::slice::from_ref(name))) {
                 return false;
             }

@@ -4,6 +4,7 @@
 use super::access::Access;
 use super::framing::{Format, Output};
 use crate::acl::ConnectionPermit;
+use crate::api::buffers::Reservation;
 use crate::clock;
 use crate::limits::streams::{KEEP_ALIVE_MS, RETRY_MS_MAX, RETRY_MS_MIN};
 use crate::messages::streams::{Entry, EventStream, GapReason};
@@ -12,14 +13,16 @@ use bytes::Bytes;
 use futures_util::stream::unfold;
 use std::convert::Infallible;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 struct Source {
     stream: EventStream,
     format: Format,
     access: Access,
-    /// Counts the stream as a connection of its user.
-    _permit: ConnectionPermit,
+    reservation: Reservation,
+    /// They count the stream as a connection of its user and as a stream of the port.
+    _permits: (ConnectionPermit, OwnedSemaphorePermit),
     output: Output,
     /// Whether `output` has the last event.
     is_ending: bool,
@@ -29,12 +32,21 @@ pub(super) fn new(
     stream: EventStream,
     format: Format,
     access: Access,
-    _permit: ConnectionPermit,
+    reservation: Reservation,
+    _permits: (ConnectionPermit, OwnedSemaphorePermit),
 ) -> Body {
     let mut output = Output::default();
     let retry_ms = RETRY_MS_MIN + clock::random_u64() % (RETRY_MS_MAX - RETRY_MS_MIN);
     output.begin(retry_ms, stream.positions());
-    let source = Box::new(Source { stream, format, access, _permit, output, is_ending: false });
+    let source = Box::new(Source {
+        stream,
+        format,
+        access,
+        reservation,
+        _permits,
+        output,
+        is_ending: false,
+    });
     Body::from_stream(unfold(source, |mut source| async move {
         Some((Ok::<_, Infallible>(source.next().await?), source))
     }))
@@ -45,14 +57,18 @@ impl Source {
     async fn next(&mut self) -> Option<Bytes> {
         let keep_alive = Instant::now() + Duration::from_millis(KEEP_ALIVE_MS);
         loop {
-            self.fill();
+            if self.reservation.wait_for_room(0).await {
+                self.fill();
+            } else {
+                self.output.keep_alive();
+            }
             // Checked after reading, so that nothing published after a revocation is sent.
             if !self.access.holds(self.stream.channels()) {
                 return None;
             }
             let piece = self.output.take();
             if piece.is_some() || self.is_ending {
-                return piece;
+                return piece.map(|piece| self.reservation.attach(piece));
             }
             if timeout_at(keep_alive, self.stream.changed()).await.is_err() {
                 self.output.keep_alive();

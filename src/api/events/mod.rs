@@ -81,11 +81,13 @@ async fn stream(
         status: StatusCode::TOO_MANY_REQUESTS,
         ..Problem::of_reply(&error.to_string())
     })?;
+    let too_many =
+        || Problem::unavailable("this node has too many event streams: use another node");
+    let place = request.api.streams.clone().try_acquire_owned().map_err(|_| too_many())?;
     let opened = streams(request)?.open(&channels, last.as_deref()).await;
-    let stream = opened.map_err(|TooManyStreams| {
-        Problem::unavailable("this node has too many event streams: use another node")
-    })?;
-    let body = body::new(stream, format, access, permit);
+    let stream = opened.map_err(|TooManyStreams| too_many())?;
+    let reservation = request.reservation.in_pool(&request.api.stream_buffers);
+    let body = body::new(stream, format, access, reservation, (permit, place));
     let mut response = response::with_body(StatusCode::OK, "text/event-stream", body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));

@@ -33,6 +33,7 @@ pub(super) struct Row {
     /// The number of equal events that it stands for.
     count: u64,
     is_change: bool,
+    request_id: Option<String>,
 }
 
 impl Row {
@@ -55,6 +56,7 @@ impl Row {
             outcome,
             count,
             is_change,
+            request_id: entry.request_id,
         }
     }
 

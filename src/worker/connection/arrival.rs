@@ -6,8 +6,10 @@ use crate::guard::proxy::{self, Header};
 use crate::guard::{AddressPermit, AddressRefusal};
 use crate::limits::connections::PROXY_HEADER_BYTES_MAX;
 use crate::worker::Shared;
+use parking_lot::Mutex;
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::task::{Poll, ready};
 
 /// The first byte of a TLS handshake record.
@@ -38,6 +40,8 @@ pub(crate) struct Arrival {
     pub(super) permit: Option<AddressPermit>,
     /// The names in the client's certificate that can select a user.
     pub(super) certificate_names: Vec<String>,
+    /// Present for a client of the REST API.
+    pub(super) request_id: Option<Arc<Mutex<String>>>,
     awaits_header: bool,
 }
 
@@ -81,6 +85,7 @@ impl Arrival {
             transport,
             permit: None,
             certificate_names: Vec::new(),
+            request_id: None,
             awaits_header: transport.proxy,
         }
     }

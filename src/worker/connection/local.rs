@@ -4,13 +4,15 @@
 use super::arrival::{Arrival, Transport};
 use crate::worker::Shared;
 use crate::worker::scheduler::handover::Newcomer;
+use parking_lot::Mutex;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 
 /// The client on whose behalf a connection is opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct RemoteClient {
     /// Its address, as its proxy has reported it if there is one.
     pub peer: SocketAddr,
@@ -20,6 +22,8 @@ pub struct RemoteClient {
     pub is_proxied: bool,
     /// The names in its verified certificate that can select a user.
     pub certificate_names: Vec<String>,
+    /// The ID of its current HTTP request, for the audit log.
+    pub request_id: Arc<Mutex<String>>,
 }
 
 impl Shared {
@@ -39,6 +43,7 @@ impl Shared {
         arrival.transport.proxy = client.is_proxied;
         arrival.local = Some(client.local);
         arrival.certificate_names.clone_from(&client.certificate_names);
+        arrival.request_id = Some(client.request_id.clone());
         let worker = self.load.lightest(|worker| self.connections(worker));
         let sent = self.inboxes.send(worker, Newcomer::Negotiated(Box::new(arrival)));
         sent.map(|()| ours).map_err(|_| io::ErrorKind::WouldBlock.into())
