@@ -97,7 +97,9 @@ impl Audit {
             return;
         }
         let mut state = self.state.lock();
-        let merges = state.level < AuditLevel::All;
+        // A program that polls logs in with every request, and would displace all other logins.
+        let is_poll = (event.kind, event.via) == (Kind::Login, Via::Dashboard);
+        let merges = state.level < AuditLevel::All || is_poll;
         if state.journal.add(event, stamp, merges) {
             self.has_work.notify_one();
         }

@@ -254,7 +254,8 @@ fn new_node(options: &AddOptions, status: &Status, number: u64) -> Result<NewNod
 fn clients_token(target: &Target) -> Result<Option<Secret>, CallError> {
     let own = target.token()?;
     let has_tokens = target.setting("server.tokens")?.is_some_and(|shown| !shown.is_empty());
-    if own.is_some() == has_tokens {
+    let is_open = !has_tokens && target.endpoint()?.password.is_none();
+    if is_open || has_tokens && own.is_some() {
         return Ok(own);
     }
     let random = JoinToken::new().map_err(|error| CallError::Other(error.to_string()))?;

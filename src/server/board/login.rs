@@ -55,8 +55,9 @@ impl Server {
             Some((name, password)) => {
                 let user = self.authorization_user(name, password);
                 let user = user.ok_or_else(|| self.wrong_password(name, visitor.peer))?;
-                self.audit_dashboard(Kind::Login, (user.name(), visitor.peer), "AUTHORIZATION", OK);
-                (user, false)
+                let viewer = self.viewer(user, visitor, false)?;
+                self.record(Kind::Login, &viewer, "AUTHORIZATION", OK);
+                return Ok(viewer);
             }
             None => match visitor.cookie.as_deref().and_then(|it| self.cookie_user(it)) {
                 Some(user) => (user, true),

@@ -207,6 +207,10 @@ impl Connection {
             // A record without plaintext may have been completed.
             self.note_buffers();
         }
+        if self.state.session.transaction.is_some() && self.is_shed() {
+            // Held replies would keep the transaction from finishing before the node stops.
+            self.socket.send_at_once();
+        }
         pause
     }
 
@@ -349,7 +353,8 @@ impl Connection {
 
     /// Whether it may move to another worker: no command is partly read and no reply partly sent.
     pub(crate) fn rests(&self) -> bool {
-        let is_read = self.rest.is_empty() && self.socket.early_bytes() == 0;
+        let is_read =
+            self.rest.is_empty() && self.socket.early_bytes() + self.socket.partial_bytes() == 0;
         let is_idle = is_read && !self.ready && self.big.is_none() && self.held.is_none();
         is_idle && !self.sender.is_behind() && self.state.postponed.is_none()
     }

@@ -194,6 +194,11 @@ impl Socket {
         let _ = SockRef::from(&self.tcp.stream).set_tcp_cork(true);
     }
 
+    /// Undoes [`Socket::send_with_end`].
+    pub(crate) fn send_at_once(&self) {
+        let _ = SockRef::from(&self.tcp.stream).set_tcp_cork(false);
+    }
+
     /// Tells the client that no more data will follow.
     ///
     /// # Errors

@@ -118,10 +118,11 @@ pub(crate) fn note_forwarded(
 }
 
 /// The reply to a command that waits for keys of another node, followed by their invalidation if
-/// the client may keep it. A registration there would be used up by the change that ends the wait.
+/// the client may keep it. A registration there would be used up by the change that ends the wait,
+/// and a broadcast can overtake a slow reply.
 pub(crate) fn unkept(session: &Session, spec: &Spec, args: Args<'_>, reply: Later) -> Later {
     let tracked = session.tracked.as_ref().filter(|_| spec.flags.contains(Flag::ReadOnly));
-    let Some(tracked) = tracked.filter(|tracked| tracked.options().broadcast.is_none()) else {
+    let Some(tracked) = tracked else {
         return reply;
     };
     // Whether they are registered here does not matter: a change of a replica can use that up.
