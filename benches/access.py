@@ -47,10 +47,11 @@ def create_certificate(directory: Path) -> tuple[Path, Path]:
 
 
 @contextmanager
-def running(args: list[str]) -> Iterator[None]:
+def running(args: list[str]) -> Iterator[int]:
+    """Runs a program, and yields its process ID."""
     with subprocess.Popen(args, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
-            yield
+            yield process.pid
         finally:
             process.terminate()
 

@@ -20,11 +20,14 @@ mod copies;
 mod demo;
 #[path = "../support/demo_world.rs"]
 mod demo_world;
+#[path = "../support/event_streams.rs"]
+mod event_streams;
 mod examples;
 #[path = "../support/folders.rs"]
 mod folders;
 mod full_cluster;
 mod half_sent;
+mod http_clients;
 mod jepsen;
 #[cfg(feature = "scripts")]
 mod long_scripts;
