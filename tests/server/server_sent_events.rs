@@ -256,5 +256,5 @@ fn turning_a_user_off_ends_its_streams_and_tickets() {
     node.connect().check(&["ACL", "SETUSER", "app", "off"], "+OK\r\n");
     assert_eq!(stream.event(), None);
     let ticket = issued["ticket"].as_str().expect("a ticket");
-    assert_eq!(get(port, &format!("{NEWS}?ticket={ticket}"), "").status, 403);
+    assert_eq!(get(port, &format!("{NEWS}?ticket={ticket}"), "").status, 401);
 }

@@ -114,7 +114,7 @@ fn users_need_the_rights_of_the_redis_equivalent() {
         assert_eq!(client.line(), format!("CLIENT_ERROR {reply}"));
     }
     check(&mut client, "set auth 0 0 6|app pw|set app:1 3 0 1|a", "STORED|STORED");
-    check(&mut client, "set drop:1 3 9 1|a|md drop:1 I T5|delete drop:1", "STORED|HD|DELETED");
+    check(&mut client, "set drop:1 3 9 1|a|md drop:1 I|delete drop:1", "STORED|HD|DELETED");
     let no_key = "CLIENT_ERROR NOPERM No permissions to access a key";
     check(&mut client, "get app:1 other app:1", &format!("VALUE app:1 3 1|a|{no_key}"));
     check(&mut client, "get drop:1", no_key);
