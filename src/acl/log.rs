@@ -2,10 +2,11 @@
 
 use crate::limits::acl::{LOG_MERGED_MAX, LOG_MERGED_MS};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// Where a denied command came from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Context {
     /// Directly from the client.
     TopLevel,
@@ -27,14 +28,14 @@ impl Context {
 }
 
 /// One or more equal denials.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
     /// Its number, from 0.
     pub id: u64,
     /// How many denials it stands for.
     pub count: u64,
     /// `command`, `key`, `channel`, `database` or `auth`.
-    pub reason: &'static str,
+    pub reason: String,
     /// Where the command came from.
     pub context: Context,
     /// What was denied.
@@ -65,8 +66,8 @@ impl DenialLog {
     pub fn add(&self, mut new: LogEntry) {
         let log = &mut *self.0.lock();
         let is_same = |old: &LogEntry| {
-            (old.reason, old.context, &old.object, &old.user)
-                == (new.reason, new.context, &new.object, &new.user)
+            (&old.reason, old.context, &old.object, &old.user)
+                == (&new.reason, new.context, &new.object, &new.user)
                 && new.updated_ms.abs_diff(old.updated_ms) <= LOG_MERGED_MS
         };
         let same = log.newest_first.iter().take(LOG_MERGED_MAX).position(is_same);
@@ -86,6 +87,13 @@ impl DenialLog {
     /// The latest entries, newest first.
     pub fn latest(&self, count: usize) -> Vec<LogEntry> {
         self.0.lock().newest_first.iter().take(count).cloned().collect()
+    }
+
+    /// The entries of scripts, newest first, unless `reset` removes them.
+    pub fn of_scripts(&self, reset: bool) -> Vec<LogEntry> {
+        let entries = &mut self.0.lock().newest_first;
+        entries.retain(|entry| !reset || entry.context != Context::Lua);
+        entries.iter().filter(|entry| entry.context == Context::Lua).cloned().collect()
     }
 
     /// Removes all entries.

@@ -338,3 +338,10 @@ impl RunOp {
         matches!(self, RunOp::Fcall | RunOp::FcallRo)
     }
 }
+
+impl SessionOp {
+    /// Whether EXEC waits for the reply, if the cluster has to decide on this command.
+    pub fn may_delay_exec(self) -> bool {
+        matches!(self, SessionOp::Function(_))
+    }
+}

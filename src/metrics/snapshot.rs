@@ -18,6 +18,8 @@ pub struct Snapshot {
     pub connections_open: u64,
     /// Number of connections that are waiting for something.
     pub connections_blocked: u64,
+    /// Those of them that only wait for another node to execute a command that does not block.
+    pub connections_forwarding: u64,
     /// Bytes in the buffers of all connections.
     pub buffer_bytes: u64,
     /// Size of the longest query buffer so far.
@@ -103,6 +105,7 @@ impl Snapshot {
             totals: Totals::default(),
             connections_open: 0,
             connections_blocked: 0,
+            connections_forwarding: 0,
             buffer_bytes: 0,
             input_bytes_max: 0,
             output_bytes_max: 0,
@@ -120,6 +123,7 @@ impl Snapshot {
         self.totals.add(&worker.counters);
         self.connections_open += worker.connections_open.get();
         self.connections_blocked += worker.connections_blocked.get();
+        self.connections_forwarding += worker.connections_forwarding.get();
         self.buffer_bytes += worker.buffer_bytes.get();
         self.input_bytes_max = self.input_bytes_max.max(worker.input_bytes_max.get());
         self.output_bytes_max = self.output_bytes_max.max(worker.output_bytes_max.get());

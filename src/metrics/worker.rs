@@ -98,6 +98,8 @@ pub struct WorkerMetrics {
     pub connections_open: Counter,
     /// Number of connections that wait, for example because of a pause or a busy shard.
     pub connections_blocked: Counter,
+    /// Those of them that only wait for another node to execute a command that does not block.
+    pub connections_forwarding: Counter,
     /// Bytes in the query and output buffers of its connections.
     pub buffer_bytes: Counter,
     /// Longest query buffer so far.
@@ -145,6 +147,7 @@ impl WorkerMetrics {
             counters: WorkerCounters::default(),
             connections_open: Counter::default(),
             connections_blocked: Counter::default(),
+            connections_forwarding: Counter::default(),
             buffer_bytes: Counter::default(),
             input_bytes_max: Counter::default(),
             output_bytes_max: Counter::default(),

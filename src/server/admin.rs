@@ -84,6 +84,12 @@ impl Server {
         let mut reading = self.info_reading(session.database);
         reading.facts.cluster_enabled &= !session.forwards;
         reading.facts.numbering = session.numbering;
+        if session.database.is_pinned() {
+            // A single Redis would have replied to these clients.
+            let counted = &mut reading.counted;
+            counted.connections_blocked =
+                counted.connections_blocked.saturating_sub(counted.connections_forwarding);
+        }
         let (asks_all, remote) =
             (info::has_keyspace(sections.iter()), self.remote_info(sections, session.database));
         let calls = self.primary_of(session.database).filter(|primary| !primary.is_here());

@@ -111,7 +111,9 @@ impl Server {
         let mut pause = None;
         let reply = out.capture(|out| pause = self.execute(call, session, out));
         match pause {
-            Some(Pause::Reply) if call.may_wait => audited.end_later(session),
+            Some(Pause::Reply) if call.may_wait || call.op.may_delay_exec() => {
+                audited.end_later(session)
+            }
             Some(Pause::Reply) => audited.end(WOULD_WAIT),
             _ => audited.end(outcome_of(&reply)),
         }

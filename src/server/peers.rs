@@ -50,6 +50,8 @@ pub(super) enum PeerQuery {
     Latency { reset: Vec<Source> },
     /// What it has counted for forwarded scripts.
     ScriptCalls,
+    /// The entries of scripts in its ACL LOG, unless it is to delete them.
+    ScriptDenials { reset: bool },
 }
 
 /// Sends queries to the other nodes.
@@ -91,6 +93,9 @@ impl Server {
                 serde_json::to_vec(&self.shared.latency.read_and_reset(reset))
             }
             PeerQuery::ScriptCalls => serde_json::to_vec(&*self.shared.metrics.script_calls.lock()),
+            PeerQuery::ScriptDenials { reset } => {
+                serde_json::to_vec(&self.shared.acl.log.of_scripts(*reset))
+            }
             PeerQuery::Refusing => {
                 self.refusal_notice.renew();
                 serde_json::to_vec(&())

@@ -250,6 +250,39 @@ fn errors_in_scripts_are_counted_once(cluster: &Cluster) {
     }
 }
 
+fn denials_in_scripts_are_in_the_acl_log(cluster: &Cluster) {
+    let [admin, user] = &mut [cluster.other; 2].map(|node| cluster.connect(node));
+    check(admin, "ACL SETUSER app on >pw +eval", "+OK");
+    check(user, "AUTH app pw", "+OK");
+    user.send_command(&["EVAL", "redis.call('INCR', 'n')", "0"]);
+    assert!(user.line().starts_with('-'));
+    admin.send("ACL LOG\r\nECHO done\r\n");
+    let log: String =
+        std::iter::repeat_with(|| admin.line()).take_while(|it| it != "done").collect();
+    assert!(log.starts_with("*1*20") && log.contains("lua") && log.contains("cmd=eval"), "{log}");
+    check(admin, "ACL LOG RESET|ACL LOG", "+OK|*0");
+}
+
+fn functions_change_in_a_transaction(cluster: &Cluster, node: u16) {
+    let client = &mut cluster.connect(node);
+    let load =
+        r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() return 7 end)""##;
+    let commands =
+        format!("MULTI|SET t 1|FUNCTION FLUSH|{load}|GET t|FUNCTION DELETE x|PING|EXEC|FCALL f 0");
+    let replies = "*6|+OK|+OK|$1|l|$1|1|-ERR Library not found|+PONG|:7";
+    check(client, &commands, &format!("+OK|{}{replies}", "+QUEUED|".repeat(6)));
+}
+
+fn a_forwarded_command_is_not_blocked(cluster: &Cluster) {
+    let [writer, client] = &mut [cluster.other; 2].map(|node| cluster.connect(node));
+    let [node, primary] = &mut [cluster.other, cluster.primary].map(|it| cluster.nodes.client(it));
+    check(primary, "CLIENT PAUSE 600000 WRITE", "+OK");
+    writer.send("SET late 1\r\n");
+    within("the waiting client", || info(node, "blocked_clients") == "1");
+    assert_eq!(info(client, "blocked_clients"), "0");
+    check(primary, "CLIENT UNPAUSE", "+OK");
+}
+
 #[test]
 fn statistics_are_those_of_a_single_node() {
     let cluster = Cluster::start();
@@ -257,5 +290,9 @@ fn statistics_are_those_of_a_single_node() {
     if cfg!(feature = "scripts") {
         latency_events_include_the_primary(&cluster);
         errors_in_scripts_are_counted_once(&cluster);
+        denials_in_scripts_are_in_the_acl_log(&cluster);
+        functions_change_in_a_transaction(&cluster, cluster.other);
+        functions_change_in_a_transaction(&cluster, cluster.primary);
     }
+    a_forwarded_command_is_not_blocked(&cluster);
 }

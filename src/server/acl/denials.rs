@@ -7,7 +7,9 @@ use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::Answer;
 use crate::server::{Server, client};
-use crate::worker::{Denied, Session};
+use crate::worker::{Call, Denied, Pause, Session};
+use futures_util::FutureExt;
+use std::cmp::Reverse;
 
 /// Default number of entries in ACL LOG.
 const LOG_DEFAULT: i64 = 10;
@@ -41,7 +43,7 @@ impl Server {
         self.shared.acl.log.add(LogEntry {
             id: 0,
             count: 1,
-            reason,
+            reason: reason.into(),
             context,
             object,
             user,
@@ -51,26 +53,51 @@ impl Server {
         });
     }
 
-    /// ACL LOG.
-    pub(super) fn denial_log(&self, word: Option<&[u8]>, session: &Session, out: &mut Answer<'_>) {
-        let log = &self.shared.acl.log;
-        if word.is_some_and(|word| word.eq_ignore_ascii_case(b"reset")) {
+    /// ACL LOG. In a pinned database it includes the scripts that have run on the primary.
+    pub(super) fn denial_log(
+        &self,
+        call: &Call<'_>,
+        session: &mut Session,
+        out: &mut Answer<'_>,
+    ) -> Option<Pause> {
+        let (log, word) = (&self.shared.acl.log, call.args.from(2).iter().next());
+        let resets = word.is_some_and(|word| word.eq_ignore_ascii_case(b"reset"));
+        if resets {
             log.clear();
-            return out.simple("OK");
         }
-        let Some(count) = word.map_or(Some(LOG_DEFAULT), number::integer) else {
-            return out.error(errors::NOT_AN_INTEGER);
+        let Some(count) = word.filter(|_| !resets).map_or(Some(LOG_DEFAULT), number::integer)
+        else {
+            out.error(errors::NOT_AN_INTEGER);
+            return None;
         };
-        let entries = log.latest(usize::try_from(count).unwrap_or(0));
-        let viewer = session.client.restricted_user();
-        out.array(entries.len());
-        entries.iter().for_each(|entry| write_entry(entry, viewer.as_deref(), out));
+        let count = usize::try_from(count).unwrap_or(0);
+        let (own, viewer, version) =
+            (log.latest(count), session.client.restricted_user(), session.version);
+        let reply = move |mut entries: Vec<LogEntry>| {
+            entries.extend(own);
+            entries.sort_by_key(|entry| Reverse(entry.updated_ms));
+            entries.truncate(count);
+            Answer::encode(version, |out| {
+                if resets {
+                    return out.simple("OK");
+                }
+                out.array(entries.len());
+                entries.iter().for_each(|entry| write_entry(entry, viewer.as_deref(), out));
+            })
+        };
+        let primary = self.primary_of(session.database).filter(|it| call.may_wait && !it.is_here());
+        let Some(primary) = primary else {
+            out.raw(&reply(Vec::new()));
+            return None;
+        };
+        session.answer_later(primary.script_denials(resets).map(reply));
+        Some(Pause::Reply)
     }
 }
 
 fn write_entry(entry: &LogEntry, viewer: Option<&User>, out: &mut Answer<'_>) {
     let object = entry.object.as_bytes();
-    let may_see = |viewer: &User| match entry.reason {
+    let may_see = |viewer: &User| match &*entry.reason {
         _ if entry.user == viewer.name() => true,
         "key" => viewer.may_read(None, object),
         "channel" => viewer.may_use_channel(object, false),
@@ -79,7 +106,7 @@ fn write_entry(entry: &LogEntry, viewer: Option<&User>, out: &mut Answer<'_>) {
     out.map(10);
     out.bulk(b"count");
     out.integer(entry.count.cast_signed());
-    field("reason", entry.reason, out);
+    field("reason", &entry.reason, out);
     field("context", entry.context.name(), out);
     field("object", if viewer.is_none_or(may_see) { &entry.object } else { "(redacted)" }, out);
     field("username", &entry.user, out);

@@ -56,7 +56,7 @@ impl Server {
             },
             AclOp::DryRun => self.dry_run(call, session, out),
             AclOp::GenPass => generate_password(args.iter().next(), out),
-            AclOp::Log => self.denial_log(args.iter().next(), session, out),
+            AclOp::Log => return self.denial_log(call, session, out),
             AclOp::SetUser => {
                 let edit =
                     Edit::Set { name: args.get(0).into(), rules: owned(args.from(1)).into() };

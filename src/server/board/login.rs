@@ -104,7 +104,7 @@ impl Server {
         self.shared.acl.log.add(LogEntry {
             id: 0,
             count: 1,
-            reason: "auth",
+            reason: "auth".into(),
             context: Context::TopLevel,
             object: "dashboard".into(),
             user: name,

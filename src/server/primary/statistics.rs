@@ -1,6 +1,7 @@
 //! Statistics to which both the client's node and the primary contribute.
 
 use super::{PeerCommand, Primary};
+use crate::acl::LogEntry;
 use crate::command::session::LatencyOp;
 use crate::dispatch::encoded;
 use crate::metrics::ScriptCalls;
@@ -28,6 +29,11 @@ impl Primary {
     /// What the primary has counted for forwarded scripts.
     pub(in crate::server) async fn script_calls(self) -> ScriptCalls {
         self.query(PeerQuery::ScriptCalls).await
+    }
+
+    /// What the primary has denied to scripts, unless `reset` deletes that.
+    pub(in crate::server) async fn script_denials(self, reset: bool) -> Vec<LogEntry> {
+        self.query(PeerQuery::ScriptDenials { reset }).await
     }
 
     /// The primary's reply; an empty one if it sends none.

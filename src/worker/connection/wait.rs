@@ -209,7 +209,7 @@ impl Connection {
             || self.state.session.transaction.as_ref().is_some_and(|it| it.has_asked());
         let _forwarding = is_forwarded.then(|| Forwarding::new(&self.worker));
         loop {
-            let waiting = self.waiting();
+            let waiting = Waiting::new(self, matches!(pending.on_hang_up, OnHangUp::Continue));
             let part = tokio::select! {
                 biased;
                 // First, so that the command knows of a hang-up before it sends another request.
@@ -500,7 +500,7 @@ impl Connection {
 
     /// Counts the connection as waiting until the returned value is dropped.
     pub(crate) fn waiting(&self) -> Waiting {
-        Waiting::new(self)
+        Waiting::new(self, false)
     }
 
     fn log_close(&self, reason: &str) {
@@ -517,13 +517,19 @@ impl Connection {
 pub(crate) struct Waiting {
     worker: Rc<Worker>,
     client: Arc<Client>,
+    is_forwarding: bool,
 }
 
 impl Waiting {
-    fn new(connection: &Connection) -> Waiting {
+    fn new(connection: &Connection, is_forwarding: bool) -> Waiting {
         connection.client().set_waiting(true);
+        connection.metrics().connections_forwarding.add(is_forwarding.into());
         connection.metrics().connections_blocked.add(1);
-        Waiting { worker: connection.worker.clone(), client: connection.client().clone() }
+        Waiting {
+            worker: connection.worker.clone(),
+            client: connection.client().clone(),
+            is_forwarding,
+        }
     }
 }
 
@@ -531,6 +537,7 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         self.client.set_waiting(false);
         self.worker.metrics().connections_blocked.sub(1);
+        self.worker.metrics().connections_forwarding.sub(self.is_forwarding.into());
     }
 }
 

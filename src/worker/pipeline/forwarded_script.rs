@@ -4,10 +4,11 @@
 use super::script_hashes;
 use crate::acl::{Context, Denial};
 use crate::clock;
-use crate::command::spec::{Flag, Spec};
+use crate::command::spec::{self, Flag, Spec};
 use crate::command::{Args, Time};
 use crate::dispatch::{
-    Answer, Caller, ClientSession, RemoteReplies, RemoteRequest, ReplyCondition, SessionCommand,
+    Answer, Caller, ClientSession, EXEC, RemoteReplies, RemoteRequest, ReplyCondition,
+    SessionCommand,
 };
 use crate::limits::FORWARD_WAIT_MS_MAX;
 use crate::messages::Tracked;
@@ -80,6 +81,11 @@ impl ForwardedScript {
         (session.readonly, session.version) = (caller.readonly, caller.version);
         (session.database, session.numbering) = (caller.database, caller.numbering);
         session.client.set_user(worker.shared.acl.user(caller.user));
+        // For ACL LOG. The name is on the third line; a transaction has none that the table knows.
+        let name = commands.split(|byte| *byte == b'\n').nth(2).unwrap_or_default();
+        session
+            .client
+            .set_last_command(spec::lookup(name.trim_ascii_end()).map_or(EXEC, |it| it.id));
         let request = RemoteRequest { caller, commands, groups: None, is_transaction: true };
         let local = worker.client(&mut session);
         let mut client = ScriptClient { local, script: self, worker, last_error: None };

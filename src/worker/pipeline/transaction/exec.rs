@@ -2,6 +2,7 @@
 //! its locks, and replies in the order in which the commands were queued.
 
 use super::Transaction;
+use super::delayed::DelayedReplies;
 use crate::acl::Context;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::SessionOp;
@@ -173,7 +174,7 @@ impl Batch<'_> {
         (replies, ends): (&[u8], &[usize]),
         is_done: fn(&Queue, SessionOp) -> bool,
     ) -> Option<Pause> {
-        let (mut from, mut pause) = (0, None);
+        let (mut from, mut pause, mut delayed) = (0, None, None);
         self.last.is_in_exec = true;
         self.answer.array(queue.len());
         for (args, &to) in queue.commands().zip(ends) {
@@ -189,7 +190,14 @@ impl Batch<'_> {
             let excess = self.dispatch.excess_reply(&mut self.answer);
             match self.execute_one(session, &plan) {
                 Some(Pause::Reply) => {
-                    session.take_later();
+                    let may_delay = matches!(plan, Plan::Session { op, .. } if op.may_delay_exec());
+                    if let Some(pending) = session.take_later().filter(|_| may_delay) {
+                        let out = self.answer.output();
+                        delayed
+                            .get_or_insert_with(|| DelayedReplies::begin(out))
+                            .push(pending.answer, out);
+                        continue;
+                    }
                     self.answer.error(WOULD_WAIT);
                 }
                 other => pause = pause.or(other),
@@ -199,6 +207,8 @@ impl Batch<'_> {
             }
         }
         self.last.is_in_exec = false;
-        pause
+        let Some(delayed) = delayed else { return pause };
+        delayed.finish(session, self.answer.output());
+        pause.or(Some(Pause::Reply))
     }
 }

@@ -3,6 +3,7 @@
 //! socket.
 
 mod apart;
+mod delayed;
 mod exec;
 mod remote;
 mod whole;

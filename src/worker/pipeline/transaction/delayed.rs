@@ -1,0 +1,41 @@
+//! The rest of an EXEC's reply, from the first command that the cluster has to decide on.
+
+use crate::resp::Output;
+use crate::worker::Later;
+use crate::worker::session::Session;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+
+/// Replies that are not available yet. Those between them collect in a temporary output.
+pub(super) struct DelayedReplies {
+    /// The connection's own output.
+    earlier: Output,
+    /// Each with its position in the temporary output.
+    replies: Vec<(usize, Later)>,
+}
+
+impl DelayedReplies {
+    /// Replaces `out` with a temporary output until [`DelayedReplies::finish`].
+    pub(super) fn begin(out: &mut Output) -> DelayedReplies {
+        DelayedReplies { earlier: std::mem::take(out), replies: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, reply: Later, out: &Output) {
+        self.replies.push((out.len(), reply));
+    }
+
+    /// Makes the session wait for the replies, whose commands take effect one after another.
+    pub(super) fn finish(self, session: &mut Session, out: &mut Output) {
+        let mut known = Vec::new();
+        std::mem::replace(out, self.earlier).move_to(&mut known);
+        let (known, mut from, mut parts) = (Bytes::from(known), 0, Vec::<Later>::new());
+        let end: Later = Box::pin(stream::empty());
+        for (to, reply) in self.replies.into_iter().chain([(known.len(), end)]) {
+            // An empty part would close the connection.
+            parts.push(Box::pin(stream::iter((to > from).then(|| known.slice(from..to)))));
+            parts.push(reply);
+            from = to;
+        }
+        session.answer_as_a_whole(Vec::new(), Box::pin(stream::iter(parts).flatten()));
+    }
+}
