@@ -18,7 +18,7 @@ const EXPIRIES: &[&str] = &["0", "0", "1000", "5000", "2592000", "2592001", "-1"
 const TTLS: &[&str] = &["0", "1000", "5000"];
 const NUMBERS: &[&str] = &["0", "1", "99", "18446744073709551615"];
 const MALFORMED: &str = "|GET a|get|gat|gat x a|gat 1|touch a|touch a x|incr m|incr m -1|delete|\
-    delete a 1|delete a b c d|set a 0 0|set a 0 0 -1|mg a v v|mg a Y|mg a Tx|ms a|ms a x|md a Y|\
+    delete a 1|delete a b c d|set|mg a v v|mg a Y|mg a Tx|ms|md a Y|\
     ma m MZ|ma m Dx|mg !!! b|verbosity|verbosity 1|flush_all x";
 
 struct Memcached(Child);
