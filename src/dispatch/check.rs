@@ -295,6 +295,12 @@ impl Dispatch<'_> {
         /// Stands for all scripts that declare that they do not write.
         const EVAL_RO: CommandId = spec::id_of("eval_ro");
         let Some(spec) = plan.spec() else { return };
+        if let Plan::Key { op: KeyOp::Memcached(op), .. } = plan
+            && !spec.is_write()
+        {
+            // It is admitted as a read, so it must not write.
+            op.drop_claim();
+        }
         let is_paused_reader =
             || self.rules.flags.is_paused() && self.is_read_only_script(spec, args);
         let (row, place) = match plan {

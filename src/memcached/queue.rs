@@ -120,7 +120,8 @@ impl Queue {
     /// Follows a value that was too large. As in memcached, a failed `set` leaves no outdated item.
     pub(super) fn drop_outdated(&mut self, verb: Verb, options: &Options, key: &[u8]) {
         if verb == Verb::Set && options.compare.is_none() {
-            self.on_item(Verb::Delete, &Options::default(), key, b"");
+            // An expired item needs no right to delete.
+            self.on_item(verb, &Options { expiry: Some(-1), ..Options::default() }, key, b"");
             self.expect(Form::Silent, b"");
         }
     }

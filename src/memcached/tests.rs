@@ -57,7 +57,7 @@ fn refused_data_is_never_a_command() {
     check("set k x 0 9\r\nflush_all\r\n", "", &[], &format!("{malformed}\r\n"));
     check("ms k 9 Y\r\nflush_all\r\n", "", &[], "CLIENT_ERROR invalid flag\r\n");
     let output = format!("SERVER_ERROR {large}\r\nMN\r\n");
-    check("set k 0 0 11\r\nflush_all\r\n\r\nmn\r\n", ":0\r\n", &["mc delete|k"], &output);
+    check("set k 0 0 11\r\nflush_all\r\n\r\nmn\r\n", ":0\r\n", &["mc set T-1|k|"], &output);
     check("POST / HTTP/1.1\r\n\r\nflush_all\r\n", "+OK\r\n", &["QUIT"], "");
 }
 

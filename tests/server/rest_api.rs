@@ -172,3 +172,10 @@ fn a_node_without_room_for_clients_says_so() {
     drop(only);
     eventually("room", || http.status("GET /v1/keys/a", &[], "") == 404);
 }
+
+#[test]
+fn a_json_number_keeps_its_value() {
+    let (_node, port) = start(&[]);
+    let echo = Http::connect(port).call("POST /v1/commands", &[], r#"["ECHO",939.4679247504273]"#);
+    assert_eq!(echo.json()["result"], "939.4679247504273");
+}

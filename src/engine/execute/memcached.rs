@@ -71,7 +71,7 @@ impl Call<'_> {
         let expiry = self.new_deadline(item.deadline);
         let limit = self.options.recache.and_then(|time| deadline(time, self.now));
         let is_due = expiry.zip(limit).is_some_and(|(expiry, limit)| expiry < limit);
-        let wins = !metadata.is_claimed && (is_due || metadata.is_stale && self.options.claims);
+        let wins = self.options.claims && !metadata.is_claimed && (is_due || metadata.is_stale);
         let mut details = self.details(item.value.bytes(), expiry, &metadata);
         if !wins && expiry == item.deadline {
             self.reply(&details, item.value, out);

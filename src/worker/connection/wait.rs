@@ -85,6 +85,9 @@ impl Connection {
             Pause::Move(_) => return false,
             Pause::Shed => return self.close_when_idle().await,
             Pause::Close => {
+                if let Some(pending) = self.state.session.take_later() {
+                    pending.end().await;
+                }
                 self.close().await;
                 return false;
             }

@@ -347,6 +347,9 @@ fn flags_give_no_further_rights() {
         client.send(format!("set login 0 0 9\r\n{user} pw\r\n{request}\r\n"));
         client.expect(format!("STORED\r\n{reply}\r\n"));
     }
+    ok(redis, "CLIENT PAUSE 600000 WRITE");
+    check(admin, "mg k", "HD X");
+    ok(redis, "CLIENT UNPAUSE");
     admin.send("mg k\r\n");
     admin.expect("HD X W\r\n");
 }

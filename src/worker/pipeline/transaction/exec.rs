@@ -190,7 +190,9 @@ impl Batch<'_> {
             let excess = self.dispatch.excess_reply(&mut self.answer);
             match self.execute_one(session, &plan) {
                 Some(Pause::Reply) => {
-                    let may_delay = matches!(plan, Plan::Session { op, .. } if op.may_delay_exec());
+                    // A function of this transaction would have run its old code.
+                    let may_delay = !queue.has_scripts
+                        && matches!(plan, Plan::Session { op, .. } if op.may_delay_exec());
                     if let Some(pending) = session.take_later().filter(|_| may_delay) {
                         let out = self.answer.output();
                         delayed
