@@ -118,12 +118,13 @@ impl User {
 
     /// Like [`User::allows_plainly`], for a command that runs a script or function.
     pub fn allows_script_plainly(&self, spec: &Spec, args: Args<'_>, database: Database) -> bool {
-        let (root, keys) = (&self.root, args.from(3).iter());
-        root.allows_command(spec.id)
-            && root.allows_database(Some(database))
-            && number::unsigned(args.get(2)).is_some_and(|count| {
-                keys.take(count as usize).all(|key| root.allows_key(key, Access::BOTH))
-            })
+        let (root, &[count @ b'0'..=b'9']) = (&self.root, args.get(2)) else { return false };
+        for at in 3..3 + usize::from(count - b'0') {
+            if !root.allows_key(args.get(at), Access::BOTH) {
+                return false;
+            }
+        }
+        root.allows_command(spec.id) && root.allows_database(Some(database))
     }
 
     /// Checks a command.
