@@ -93,6 +93,7 @@ fn alternative(spec: &Spec) -> Option<&'static str> {
     const STATE: &str = "it needs a connection of its own, so use a Redis client";
     Some(match spec.session_op()? {
         SessionOp::Connection(ConnectionOp::Ping | ConnectionOp::Echo) => return None,
+        SessionOp::Message(op) if op.subscribes() => "use /v1/channels/NAME/events",
         SessionOp::Connection(ConnectionOp::Auth) => "send the header Authorization",
         SessionOp::Connection(ConnectionOp::Select) => "add ?db=N to the URL",
         SessionOp::Transaction(_) => "send transactions to /v1/commands/multi-exec",

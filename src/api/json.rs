@@ -79,7 +79,7 @@ pub(super) const INVALID_TTL: &str = "`ttl` must be a positive whole number of a
 
 impl<'de> Deserialize<'de> for Ttl {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Ttl, D::Error> {
-        let ms = decode::ttl_ms(String::deserialize(input)?.as_bytes());
+        let ms = String::deserialize(input).ok().and_then(|text| decode::ttl_ms(text.as_bytes()));
         ms.map(Ttl).ok_or_else(|| de::Error::custom(INVALID_TTL))
     }
 }

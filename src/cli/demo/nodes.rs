@@ -102,8 +102,14 @@ struct Running {
     number: u64,
     child: Child,
     log: PathBuf,
-    path: PathBuf,
+    arguments: Vec<String>,
     ended: bool,
+}
+
+/// Quotes a word for a shell if it needs that.
+fn shell_word(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:".contains(c));
+    if is_plain { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 impl Nodes {
@@ -148,8 +154,8 @@ impl Nodes {
             });
         }
         let child = command.spawn().map_err(|error| failed(&program, &error))?;
-        let path = path.to_owned();
-        self.0.push(Running { number, child, log, path, ended: false });
+        let arguments = command.get_args().map(|it| shell_word(&it.to_string_lossy())).collect();
+        self.0.push(Running { number, child, log, arguments, ended: false });
         Ok(())
     }
 
@@ -217,9 +223,8 @@ impl Nodes {
             for node in self.0.iter_mut().filter(|node| !node.ended) {
                 if let Ok(Some(status)) = node.child.try_wait() {
                     node.ended = true;
-                    let path = node.path.display();
                     print(&format!("node {} exited: {status}. To restart it:\n", node.number));
-                    print(&format!("  crabcache server --config {path}\n"));
+                    print(&format!("  crabcache {}\n", node.arguments.join(" ")));
                 }
             }
             if self.0.iter().all(|node| node.ended) {
