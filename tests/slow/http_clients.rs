@@ -2,12 +2,12 @@
 //! "not run".
 
 use crate::cluster_nodes::{Nodes, answered, within};
-use crate::common::Node;
+use crate::common::{Node, Running};
 use crate::event_streams::{Response, open};
 use crate::examples::{python, run, works};
 use crate::ports::free_port;
 use crabcache::server::raise_open_files;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 const VALIDATE: &str = "import json, sys, urllib.request, openapi_spec_validator as v
 v.validate(json.load(urllib.request.urlopen(sys.argv[1])))";
@@ -15,21 +15,6 @@ const SCHEMATHESIS: &str = "import os, sys
 from schemathesis.cli import schemathesis
 os.chdir(sys.argv.pop(1))
 schemathesis()";
-
-/// Ends its process when dropped.
-struct Running(Child);
-
-impl Running {
-    fn start(command: &mut Command) -> Running {
-        Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs"))
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
 
 fn cluster(sets: &[&str]) -> (Nodes, [u16; 3]) {
     let (mut nodes, ports) = (Nodes::prepare(3, sets, (0, "")), [(); 3].map(|()| free_port()));

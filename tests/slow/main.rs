@@ -43,6 +43,7 @@ mod relay;
 #[path = "../support/replies.rs"]
 mod replies;
 mod restarts;
+mod rust_client;
 mod slow_links;
 mod tls_clients;
 mod trust;

@@ -343,3 +343,19 @@ fn show(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(2000)];
     shown.escape_ascii().to_string()
 }
+
+/// Any program, which is killed when this is dropped.
+pub struct Running(pub Child);
+
+impl Running {
+    /// Starts it, and discards its output.
+    pub fn start(command: &mut Command) -> Running {
+        Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs"))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}

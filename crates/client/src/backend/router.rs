@@ -1,0 +1,305 @@
+//! Sends each request to its node, follows redirects, retries, and keeps the slot map current.
+
+use super::node::{Node, NodeHealth};
+use super::slots::{SlotMap, parse_redirect};
+use super::{Connection, Listener, Value};
+use crate::config::Settings;
+use crate::error::{CacheError, Result};
+use crate::events::Event;
+use crate::limits::{
+    REDIRECTS_MAX, REFRESH_INTERVAL, REPAIR_PAUSE, REQUESTS_PER_RETRY, RETRIES_SAVED_MAX,
+    RETRY_PAUSE,
+};
+use crate::store::Local;
+use parking_lot::RwLock;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tracing::Instrument;
+
+pub(super) const CLUSTER_SLOTS: &str = "CLUSTER SLOTS";
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Request<'a> {
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) words: &'a [&'a [u8]],
+    pub(crate) writes: bool,
+    /// Whether it must not be repeated when its outcome is unknown.
+    pub(crate) at_most_once: bool,
+    pub(crate) track: bool,
+    pub(crate) is_asking: bool,
+}
+
+pub(crate) struct Router {
+    pub(super) settings: Settings,
+    pub(super) local: Arc<Local>,
+    /// Whether its connections report invalidations and failures to the caches.
+    pub(super) serves_caches: bool,
+    pub(super) tracks: AtomicBool,
+    pub(super) is_cluster: AtomicBool,
+    pub(super) slots: RwLock<SlotMap>,
+    /// Requests that have to pass until all retries so far are paid for.
+    retry_debt: AtomicU32,
+    is_outdated: Arc<Notify>,
+}
+
+impl Router {
+    pub(crate) fn start(settings: Settings, local: Arc<Local>, serves_caches: bool) -> Arc<Router> {
+        let router = Arc::new(Router {
+            slots: RwLock::new(SlotMap::new(&settings.url.nodes)),
+            settings,
+            local,
+            serves_caches,
+            tracks: true.into(),
+            is_cluster: false.into(),
+            retry_debt: 0.into(),
+            is_outdated: Arc::default(),
+        });
+        tokio::spawn(maintain(Arc::downgrade(&router), router.is_outdated.clone()));
+        router
+    }
+
+    /// A router with its own connections, for commands that block for up to this long.
+    pub(crate) fn for_blocking(&self, longest: Duration) -> Arc<Router> {
+        let mut settings = self.settings.clone();
+        settings.response_timeout += longest;
+        settings.url.nodes = self.candidates().iter().map(|node| node.address.clone()).collect();
+        Router::start(settings, self.local.clone(), false)
+    }
+
+    pub(crate) fn health(&self) -> Vec<NodeHealth> {
+        self.slots.read().nodes.iter().map(|node| node.health()).collect()
+    }
+
+    pub(crate) async fn send(&self, request: Request<'_>) -> Result<Value> {
+        if self.retry_debt.load(Relaxed) > 0 {
+            let _ = self.retry_debt.fetch_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
+        }
+        let node = self.slots.read().node_for(request.key);
+        match self.call(&node, &request).await {
+            failed @ (Err(_) | Ok(Value::Error(_))) => {
+                Box::pin(self.recover(request, node, failed)).await
+            }
+            reply => reply,
+        }
+    }
+
+    fn call(&self, node: &Node, request: &Request<'_>) -> impl Future<Output = Result<Value>> {
+        let span = tracing::debug_span!(
+            "cache request",
+            otel.kind = "client",
+            db.system.name = "redis",
+            db.namespace = self.settings.url.database,
+            db.operation.name = %request.words[0].escape_ascii(),
+            server.address = node.address,
+        );
+        node.call(self, request).instrument(span)
+    }
+
+    /// Follows redirects and retries, beginning with the result of the first attempt.
+    async fn recover(
+        &self,
+        mut request: Request<'_>,
+        mut node: Arc<Node>,
+        mut result: Result<Value>,
+    ) -> Result<Value> {
+        let (mut redirects, mut retries, mut uncertain) = (0..REDIRECTS_MAX, 0, None);
+        loop {
+            let error = match result {
+                Ok(Value::Error(text)) => {
+                    match parse_redirect(&text, &node).zip(redirects.next()) {
+                        Some(((slot, address), _)) => {
+                            request.is_asking = text.starts_with("ASK");
+                            node = self.redirect(&request, slot, &address);
+                            result = self.call(&node, &request).await;
+                            continue;
+                        }
+                        None => self.error_of(&text, &node),
+                    }
+                }
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+            if let CacheError::Uncertain { .. } = error {
+                uncertain = Some(error.clone());
+            }
+            if error.is_transient() || node.is_failing() {
+                self.refresh_soon();
+            }
+            let is_safe = error.is_transient() && !(request.at_most_once && uncertain.is_some());
+            if !is_safe
+                || retries >= self.settings.retries
+                || node.is_circuit_open()
+                || !self.take_retry()
+            {
+                return Err(uncertain.unwrap_or(error));
+            }
+            self.local.hooks.emit(Event::Retry(error));
+            sleep((RETRY_PAUSE * 4u32.pow(retries.min(3))).mul_f64(1.0 + fastrand::f64())).await;
+            (retries, request.is_asking) = (retries + 1, false);
+            node = self.slots.read().node_for(request.key);
+            result = self.call(&node, &request).await;
+        }
+    }
+
+    fn redirect(&self, request: &Request<'_>, slot: usize, address: &str) -> Arc<Node> {
+        let node = self.slots.write().node_at(address);
+        if !request.is_asking {
+            self.change_slots(|slots| slots.assign(slot..=slot, &node));
+            self.refresh_soon();
+        } else if request.track {
+            // ASKING takes the place of CLIENT CACHING, so the reply must not be kept.
+            request.key.inspect(|key| self.local.invalidate(key));
+        }
+        node
+    }
+
+    /// `change` returns whether there was a failover. No request sees the new map before the
+    /// removals that it may have undone are pending.
+    fn change_slots(&self, change: impl FnOnce(&mut SlotMap) -> bool) {
+        let mut slots = self.slots.write();
+        if change(&mut slots) && self.serves_caches {
+            self.local.reset();
+        }
+    }
+
+    fn error_of(&self, text: &str, node: &Node) -> CacheError {
+        let error = CacheError::of_reply(text);
+        if error.has_code("UNCERTAIN") {
+            CacheError::Uncertain { node: node.address.clone() }
+        } else {
+            error
+        }
+    }
+
+    fn take_retry(&self) -> bool {
+        let borrow = |debt| {
+            (debt < RETRIES_SAVED_MAX * REQUESTS_PER_RETRY).then_some(debt + REQUESTS_PER_RETRY)
+        };
+        self.retry_debt.fetch_update(Relaxed, Relaxed, borrow).is_ok()
+    }
+
+    /// Sends a read to one node, once.
+    pub(super) async fn ask(&self, node: &Node, words: &[&[u8]]) -> Result<Value> {
+        match self.call(node, &Request { words, ..Request::default() }).await? {
+            Value::Error(text) => Err(self.error_of(&text, node)),
+            value => Ok(value),
+        }
+    }
+
+    /// All nodes, those that are most likely to reply first.
+    fn candidates(&self) -> Vec<Arc<Node>> {
+        let slots = self.slots.read();
+        let mut nodes = slots.nodes.clone();
+        // A node that is cut off from its cluster still replies, with an old map.
+        let is_cluster = self.is_cluster.load(Relaxed);
+        if is_cluster {
+            fastrand::shuffle(&mut nodes);
+        }
+        nodes.sort_by_cached_key(|node| {
+            (node.is_failing(), !is_cluster && !Arc::ptr_eq(node, &slots.default))
+        });
+        nodes
+    }
+
+    /// The result of the first node for which `attempt` succeeds, or the most telling error.
+    async fn on_any_node<T, F: Future<Output = Result<T>>>(
+        &self,
+        attempt: impl Fn(Arc<Node>) -> F,
+    ) -> Result<T> {
+        let mut errors = Vec::new();
+        for node in self.candidates() {
+            match attempt(node).await {
+                Ok(result) => return Ok(result),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors
+            .into_iter()
+            .min_by_key(CacheError::is_transient)
+            .unwrap_or_else(CacheError::unexpected_reply))
+    }
+
+    pub(crate) fn refresh_soon(&self) {
+        self.is_outdated.notify_one();
+    }
+
+    /// Fetches the server's time and the slot map, and chooses the default node.
+    pub(crate) async fn refresh(&self) -> Result<()> {
+        self.on_any_node(|node| self.refresh_from(node)).await?;
+        self.slots.write().prune();
+        Ok(())
+    }
+
+    async fn refresh_from(&self, node: Arc<Node>) -> Result<()> {
+        let time = self.ask_optional(&node, "TIME").await?;
+        if let Some([seconds, micros]) = time.as_ref().map(Value::elements)
+            && let Some((seconds, micros)) = seconds.as_i64().zip(micros.as_i64())
+        {
+            self.local.clock.set_server_ms(
+                seconds.saturating_mul(1000).saturating_add(micros / 1000).unsigned_abs(),
+            );
+        }
+        if self.is_cluster.load(Relaxed) {
+            match self.ask_optional(&node, CLUSTER_SLOTS).await? {
+                Some(ranges) => self.change_slots(|slots| slots.update(&ranges, &node)),
+                None => self.slots.write().forget_failing(),
+            }
+        }
+        self.slots.write().default = node;
+        Ok(())
+    }
+
+    /// Sends a command that the client can do without.
+    async fn ask_optional(&self, node: &Node, command: &'static str) -> Result<Option<Value>> {
+        let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        match self.call(node, &Request { words: &words, ..Request::default() }).await? {
+            Value::Error(text) if CacheError::of_reply(&text).is_transient() => {
+                Err(CacheError::of_reply(&text))
+            }
+            Value::Error(_) => {
+                self.local.hooks.report_missing(command);
+                Ok(None)
+            }
+            value => Ok(Some(value)),
+        }
+    }
+
+    /// Opens a connection of its own, and sends `command` for each name.
+    pub(crate) async fn subscribe(
+        &self,
+        command: &str,
+        names: &[Vec<u8>],
+        listener: &Arc<dyn Listener>,
+    ) -> Result<Connection> {
+        self.on_any_node(|node| async move {
+            let connection = node.open(self).await?;
+            connection.listen(listener.clone());
+            for name in names {
+                node.prepare(&connection, &[command.as_bytes(), name]).await?;
+            }
+            Ok(connection)
+        })
+        .await
+    }
+}
+
+impl Drop for Router {
+    fn drop(&mut self) {
+        self.refresh_soon();
+    }
+}
+
+async fn maintain(router: Weak<Router>, is_outdated: Arc<Notify>) {
+    loop {
+        let _ = timeout(REFRESH_INTERVAL, is_outdated.notified()).await;
+        match router.upgrade() {
+            Some(router) if router.refresh().await.is_err() => router.refresh_soon(),
+            Some(_) => {}
+            None => return,
+        }
+        sleep(REPAIR_PAUSE).await;
+    }
+}

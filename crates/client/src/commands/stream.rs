@@ -1,0 +1,126 @@
+//! Streams and their consumer groups.
+
+use crate::backend::{Request, Router, Value};
+use crate::client::Client;
+use crate::error::{CacheError, Result};
+use crate::limits::STREAM_BLOCK;
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The positions from which a consumer reads: its unacknowledged entries, and new ones.
+const PENDING: &str = "0";
+const NEW: &str = ">";
+
+/// A stream on the server.
+#[derive(Clone, Debug)]
+pub struct Stream {
+    client: Client,
+    key: String,
+}
+
+/// An entry of a [`Stream`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamEntry {
+    /// Its ID.
+    pub id: String,
+    /// Its fields and their values; none if it was deleted before it was acknowledged.
+    pub fields: Vec<(Bytes, Bytes)>,
+}
+
+/// A member of a consumer group, with its own connection. It receives each entry at least once.
+pub struct Consumer {
+    stream: Stream,
+    router: Arc<Router>,
+    group: String,
+    name: String,
+    position: String,
+}
+
+impl Stream {
+    pub(crate) fn new(client: Client, key: &str) -> Stream {
+        Stream { client, key: key.into() }
+    }
+
+    /// Appends an entry, and returns its ID.
+    pub async fn add(&self, fields: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Result<String> {
+        let command = self.client.command("XADD").key(&self.key).arg("*");
+        let command =
+            fields.iter().fold(command, |command, (name, value)| command.arg(name).arg(value));
+        command.send().await?.as_str().map(String::from).ok_or_else(CacheError::unexpected_reply)
+    }
+
+    /// Joins a group. A missing stream or group is created, and the group begins at the start.
+    pub async fn consumer(&self, group: &str, name: &str) -> Result<Consumer> {
+        let create =
+            self.client.command("XGROUP CREATE").key(&self.key).arg(group).arg("0").arg("MKSTREAM");
+        if let Err(error) = create.send().await
+            && !error.has_code("BUSYGROUP")
+        {
+            return Err(error);
+        }
+        let router = self.client.router()?.for_blocking(STREAM_BLOCK);
+        Ok(Consumer {
+            stream: self.clone(),
+            router,
+            group: group.into(),
+            name: name.into(),
+            position: PENDING.into(),
+        })
+    }
+}
+
+impl Consumer {
+    /// Waits for 1 to `count` entries. At first, and after a failed or cancelled call, it returns
+    /// those that this consumer has received but not acknowledged.
+    pub async fn read(&mut self, count: usize) -> Result<Vec<StreamEntry>> {
+        let (count, block) = (count.max(1).to_string(), STREAM_BLOCK.as_millis().to_string());
+        loop {
+            let (key, from) =
+                (&self.stream.key, std::mem::replace(&mut self.position, PENDING.into()));
+            let words = &[
+                "XREADGROUP",
+                "GROUP",
+                &self.group,
+                &self.name,
+                "COUNT",
+                &count,
+                "BLOCK",
+                &block,
+                "STREAMS",
+                key,
+                &from,
+            ]
+            .map(str::as_bytes);
+            let request = Request {
+                key: Some(key.as_bytes()),
+                words,
+                writes: true,
+                at_most_once: true,
+                ..Request::default()
+            };
+            let reply = self.router.send(request).await?;
+            let entries: Vec<_> =
+                reply.field(key).into_iter().flat_map(Value::elements).filter_map(entry).collect();
+            self.position =
+                entries.last().filter(|_| from != NEW).map_or(NEW, |last| &last.id).into();
+            if !entries.is_empty() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Acknowledges an entry, so that it is not delivered again.
+    pub async fn ack(&self, entry: &StreamEntry) -> Result<()> {
+        let Stream { client, key } = &self.stream;
+        client.command("XACK").key(key).arg(&self.group).arg(&entry.id).send().await.map(drop)
+    }
+}
+
+fn entry(value: &Value) -> Option<StreamEntry> {
+    let [id, fields, ..] = value.elements() else { return None };
+    let pair = |pair: &[Value]| pair[0].as_bytes().cloned().zip(pair[1].as_bytes().cloned());
+    Some(StreamEntry {
+        id: id.as_str()?.into(),
+        fields: fields.elements().chunks_exact(2).filter_map(pair).collect(),
+    })
+}
