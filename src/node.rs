@@ -161,8 +161,7 @@ pub fn run_with(
     check_memory(&config, &shared.engine)?;
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
-    streams::start(&runtime, &shared, membership.is_some());
-    spawn_tasks(&runtime, &server);
+    spawn_tasks(&runtime, &server, &shared, membership.is_some());
     let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
@@ -203,7 +202,13 @@ pub fn run_with(
 }
 
 /// Starts the server's periodic work on the main thread.
-fn spawn_tasks(runtime: &runtime::Runtime, server: &Arc<Server>) {
+fn spawn_tasks(
+    runtime: &runtime::Runtime,
+    server: &Arc<Server>,
+    shared: &Arc<Shared>,
+    is_clustered: bool,
+) {
+    streams::start(runtime, shared, is_clustered);
     runtime.spawn(note_numbers(server.clone()));
     runtime.spawn(server.clone().announce_masters());
     runtime.spawn(server.clone().maintain_users());

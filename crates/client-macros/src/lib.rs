@@ -53,7 +53,8 @@ fn expand(arguments: Tokens, item: Tokens) -> Result<Tokens> {
             static __CACHE: ::std::sync::OnceLock<::crabcache_client::Cache<str, #value>> =
                 ::std::sync::OnceLock::new();
             let __key = ::std::fmt::format(::std::format_args!(#key));
-            let __load = ::crabcache_client::returning::<#result, _>(async move { #(#statements)* });
+            let __load =
+                ::crabcache_client::returning::<#result, _>(async move { #(#statements)* });
             let ::std::option::Option::Some(__client) = ::crabcache_client::Client::global() else {
                 return __load.await;
             };

@@ -32,7 +32,8 @@
 //! | keep hot values in the process | [`CacheBuilder::near_cache`] |
 //! | invalidate many entries | [`Entry::tag`], [`Client::invalidate_tag`], [`Cache::clear`] |
 //! | observe | [`Client::caches`], [`Client::health`], [`Client::on_event`] |
-//! | send other commands | [`Client::command`], [`Client::script`], [`Client::subscribe`], [`Client::stream`] |
+//! | send other commands | [`Client::command`], [`Client::script`] |
+//! | exchange messages | [`Client::subscribe`], [`Client::stream`] |
 //!
 //! The client needs a Tokio runtime, and CrabCache, Valkey, or Redis 7.0 or later. Its features are
 //! `macros` (default), `tls`, `json` and `postcard`.

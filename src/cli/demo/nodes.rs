@@ -1,6 +1,7 @@
 //! Nodes as child processes that end with this one: how to start, watch and stop them.
 
 use super::login::{Observer, unready};
+use super::told::shell_word;
 use crate::cli::client::{CallError, Target};
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::{Ports, failed};
@@ -104,12 +105,6 @@ struct Running {
     log: PathBuf,
     arguments: Vec<String>,
     ended: bool,
-}
-
-/// Quotes a word for a shell if it needs that.
-fn shell_word(word: &str) -> String {
-    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:".contains(c));
-    if is_plain { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 impl Nodes {

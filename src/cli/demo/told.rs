@@ -22,33 +22,25 @@ fn tls(dir: &Path, ids: &[(u64, Ports)]) -> String {
 }
 
 /// Quotes a word for the shell, if it needs that.
-fn shell_word(word: &str) -> String {
+pub(super) fn shell_word(word: &str) -> String {
     match word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', "'\\''")),
     }
 }
 
-/// The text; `process` is the process ID of the last node.
-pub(super) fn ready(
-    dir: &Path,
-    ids: &[(u64, Ports)],
-    ms: u64,
-    keep: bool,
-    place: &DemoSite,
-    process: u32,
-) -> String {
-    let mut text = match ids.len() {
-        1 => format!("a node is ready after {ms} ms\n\n"),
-        count => format!("a cluster of {count} nodes is ready after {ms} ms\n\n"),
-    };
+fn write_addresses(ids: &[(u64, Ports)], text: &mut String) {
     if let Some((_, ports)) = ids.iter().find(|(_, ports)| ports.http != 0) {
         let _ = writeln!(text, "  dashboard  http://127.0.0.1:{}/\n", ports.http);
     }
-    let apis = ids.iter().filter(|(_, ports)| ports.api != 0);
-    let apis: Vec<_> = apis.map(|(_, ports)| format!("http://127.0.0.1:{}", ports.api)).collect();
-    if !apis.is_empty() {
-        let _ = writeln!(text, "  REST API   {}\n", apis.join("  "));
+    let apis: Vec<u16> = ids.iter().map(|(_, ports)| ports.api).collect();
+    let memcached = ids.iter().map(|(_, ports)| ports.memcached).collect();
+    for (name, scheme, ports) in [("REST API ", "http://", apis), ("memcached", "", memcached)] {
+        let open = ports.iter().filter(|port| **port != 0);
+        let open: Vec<_> = open.map(|port| format!("{scheme}127.0.0.1:{port}")).collect();
+        if !open.is_empty() {
+            let _ = writeln!(text, "  {name}  {}\n", open.join("  "));
+        }
     }
     text.push_str(
         "  node  clients         forwarding      standalone      sentinel        metrics\n",
@@ -68,6 +60,22 @@ pub(super) fn ready(
         }
         let _ = writeln!(text, "{metrics}");
     }
+}
+
+/// The text; `process` is the process ID of the last node.
+pub(super) fn ready(
+    dir: &Path,
+    ids: &[(u64, Ports)],
+    ms: u64,
+    keep: bool,
+    place: &DemoSite,
+    process: u32,
+) -> String {
+    let mut text = match ids.len() {
+        1 => format!("a node is ready after {ms} ms\n\n"),
+        count => format!("a cluster of {count} nodes is ready after {ms} ms\n\n"),
+    };
+    write_addresses(ids, &mut text);
     let Some((_, first)) = ids.first() else { return text };
     let last = ids.last().map_or(1, |(id, _)| *id);
     let (port, forward) = (first.clients, first.forward);
@@ -91,8 +99,14 @@ pub(super) fn ready(
         let push = format!("redis-cli -p {} rpush jobs one", first.standalone);
         rows.insert(2, (push, "an application written for one Redis"));
     }
-    if let Some(api) = apis.first() {
-        rows.insert(2, (format!("curl {api}/v1/keys/hello"), "the REST API, on any node"));
+    if first.api != 0 {
+        rows.insert(
+            2,
+            (
+                format!("curl http://127.0.0.1:{}/v1/keys/hello", first.api),
+                "the REST API, on any node",
+            ),
+        );
     }
     if first.memcached != 0 {
         let get = format!("echo get hello | nc -q1 127.0.0.1 {}", first.memcached);

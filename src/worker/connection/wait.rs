@@ -77,17 +77,13 @@ impl Connection {
             Pause::Event | Pause::Yield => {}
             Pause::Reply | Pause::Answer => return self.wait_for_reply().await,
             Pause::Gone => {
-                if let Some(pending) = self.state.session.take_later() {
-                    pending.end().await;
-                }
+                self.end_pending().await;
                 return false;
             }
             Pause::Move(_) => return false,
             Pause::Shed => return self.close_when_idle().await,
             Pause::Close => {
-                if let Some(pending) = self.state.session.take_later() {
-                    pending.end().await;
-                }
+                self.end_pending().await;
                 self.close().await;
                 return false;
             }
@@ -126,6 +122,13 @@ impl Connection {
         }
         self.wake();
         true
+    }
+
+    /// Ends a reply that the client will not receive.
+    async fn end_pending(&mut self) {
+        if let Some(pending) = self.state.session.take_later() {
+            pending.end().await;
+        }
     }
 
     /// Waits while the next command cannot be executed. Returns whether the connection continues:

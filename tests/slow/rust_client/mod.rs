@@ -255,9 +255,8 @@ fn a_full_node_causes_no_error_and_no_old_value() {
             cache.get_or_set(&key, || ok("x".repeat(100_000))).await?;
         }
         assert!(cache.stats().errors > 0);
-        assert!(
-            matches!(cache.try_set(&0, "x".repeat(8 << 20)).await, Err(CacheError::Server { code, .. }) if code == "OOM")
-        );
+        let refused = cache.try_set(&0, "x".repeat(8 << 20)).await;
+        assert!(matches!(refused, Err(CacheError::Server { code, .. }) if code == "OOM"));
         assert_eq!(cache.try_get(&0).await?, None);
         Ok(())
     });
