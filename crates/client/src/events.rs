@@ -3,6 +3,7 @@
 use crate::error::CacheError;
 use parking_lot::Mutex;
 use std::error::Error;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 /// Something that the client has handled by itself; see [`Client::on_event`](crate::Client).
@@ -64,7 +65,8 @@ impl Hooks {
             _ => tracing::warn!(?event),
         }
         let hooks = self.hooks.lock().clone();
-        hooks.iter().for_each(|hook| hook(&event));
+        // A panic must not end the task of a connection.
+        hooks.iter().for_each(|hook| drop(catch_unwind(AssertUnwindSafe(|| hook(&event)))));
     }
 
     pub(crate) fn is_missing(&self, feature: &str) -> bool {

@@ -23,11 +23,15 @@ pub(crate) enum Age {
 
 impl Policy {
     /// How long a new value is fresh, and how long the server keeps it. `chance` is in `0..1`.
-    pub(crate) fn lifetimes(&self, is_negative: bool, chance: f64) -> (u64, u64) {
-        let (ttl, stale) =
-            if is_negative { (self.negative_ttl, 0) } else { (self.ttl, self.stale) };
+    pub(crate) fn lifetimes(&self, chance: f64) -> (u64, u64) {
+        let Policy { ttl, stale, .. } = *self;
         let fresh = ttl - if self.has_jitter { (ttl as f64 * chance / 10.0) as u64 } else { 0 };
         (fresh, fresh + stale)
+    }
+
+    /// The policy for a value that does not exist, whose TTL may be shorter than `refresh_ahead`.
+    pub(crate) fn negative(self) -> Policy {
+        Policy { ttl: self.negative_ttl, stale: 0, refresh_ahead: 0, ..self }
     }
 
     /// Slow loads are refreshed early with a probability that grows towards the end: XFetch, from
@@ -39,7 +43,7 @@ impl Policy {
         let early = (-f64::from(load_ms) * (1.0 - chance).ln()) as u64;
         // Otherwise a short TTL with a slow loader would be refreshed all the time.
         let early = early.min(self.ttl / 2).max(self.refresh_ahead);
-        match (fresh_until - now).min(self.ttl).saturating_sub(early) {
+        match (fresh_until - now).min(self.ttl.max(1)).saturating_sub(early) {
             0 => Age::Due,
             left => Age::Fresh(left),
         }
@@ -60,7 +64,7 @@ mod tests {
             has_jitter: true,
         };
         assert_eq!(
-            [policy.lifetimes(false, 0.5), policy.lifetimes(true, 0.0)],
+            [policy.lifetimes(0.5), policy.negative().lifetimes(0.0)],
             [(950, 1450), (100, 100)]
         );
         let ages = [0, 950, 1000, 1500].map(|now| policy.age(1000, 0, now, 0.5));

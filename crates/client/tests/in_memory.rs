@@ -42,6 +42,31 @@ async fn a_waiter_takes_over_from_a_cancelled_loader() {
 }
 
 #[tokio::test]
+async fn a_cancelled_load_leaves_a_newer_value_alone() {
+    let (_, cache) = numbers();
+    let mut load = Box::pin(cache.get_or_set("k", never));
+    assert!((&mut load).now_or_never().is_none());
+    cache.set("k", 2).await;
+    drop(load);
+    assert_eq!(cache.get("k").await, Some(2));
+}
+
+#[tokio::test]
+async fn none_is_neither_refreshed_ahead_nor_shared_unchecked() {
+    let builder = || Client::in_memory().cache::<u8, Option<u8>>("n").ttl(minutes(5));
+    let cache = builder().refresh_ahead(minutes(1)).build();
+    cache.set(&1, None).await;
+    assert_eq!(cache.get_or_set(&1, || ok(Some(1))).await.unwrap(), None);
+
+    let (cache, (send, old)) = (builder().negative_ttl(secs(0)).build(), oneshot::channel());
+    let (_, late, _) =
+        tokio::join!(cache.get_or_set(&1, || old), cache.get_or_set(&1, || ok(Some(1))), async {
+            send.send(None)
+        });
+    assert_eq!(late.unwrap(), Some(1));
+}
+
+#[tokio::test]
 async fn a_removal_discards_the_load_in_progress() {
     let ((_, cache), (send, old)) = (numbers(), oneshot::channel());
     let mut slow = Box::pin(cache.get_or_set("k", || old));

@@ -4,7 +4,7 @@ use super::{Outcome, connect, ok, run, until, url};
 use crate::cluster_nodes::{Nodes, within};
 use crate::common::Node;
 use crate::ports::free_port;
-use crabcache_client::{Cache, Client, LoadError, Message, hours, millis};
+use crabcache_client::{Cache, Client, Event, LoadError, Message, hours, millis};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -191,6 +191,9 @@ fn an_outage_has_a_fallback_and_loses_no_invalidation() {
             })
         };
         let ([few, many], mut news) = (build(&client), client.subscribe(&["news"]).await?);
+        client.on_event(|event| {
+            assert!(!matches!(event, Event::Disconnected { .. }), "a faulty hook")
+        });
         few.set_many(&[(1, 1), (2, 1), (3, 1)]).await;
         few.set_with_tags(&4, 1, &["tag"]).await;
         many.set(&10_500, 1).await;

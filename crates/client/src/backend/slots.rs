@@ -64,15 +64,17 @@ impl SlotMap {
         })
     }
 
-    /// Returns whether a slot has left a failing node, which is a failover.
+    /// Returns whether this may be a failover: an old owner is failing, or has no slots left.
     pub(super) fn assign(&mut self, slots: RangeInclusive<usize>, node: &Arc<Node>) -> bool {
         self.owners.resize(SLOTS, None);
-        let mut has_failed_over = false;
-        for owner in self.owners.get_mut(slots).unwrap_or_default() {
-            let old = owner.replace(node.clone());
-            has_failed_over |= old.is_some_and(|old| old.is_failing() && !Arc::ptr_eq(&old, node));
-        }
-        has_failed_over
+        let owners = self.owners.get_mut(slots).unwrap_or_default().iter_mut();
+        let mut old: Vec<_> = owners.filter_map(|owner| owner.replace(node.clone())).collect();
+        old.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        old.iter().any(|old| !Arc::ptr_eq(old, node) && (old.is_failing() || !self.has_slots(old)))
+    }
+
+    fn has_slots(&self, node: &Arc<Node>) -> bool {
+        self.owners.iter().flatten().any(|owner| Arc::ptr_eq(node, owner))
     }
 
     /// Applies the reply to CLUSTER SLOTS, with the result of [`SlotMap::assign`].
@@ -103,7 +105,7 @@ impl SlotMap {
     pub(super) fn primaries(&self) -> Vec<String> {
         let has_slots = |node: &&Arc<Node>| match self.owners.is_empty() {
             true => Arc::ptr_eq(node, &self.default),
-            false => self.owners.iter().flatten().any(|owner| Arc::ptr_eq(node, owner)),
+            false => self.has_slots(node),
         };
         self.nodes.iter().filter(has_slots).map(|node| node.address.clone()).collect()
     }

@@ -20,6 +20,8 @@ pub(crate) struct TlsFiles {
 pub(super) async fn open(address: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
+    // Otherwise a write that has timed out is still delivered, perhaps after a later removal.
+    socket.set_zero_linger()?;
     match tls {
         Some(tls) => tls.handshake(host_of(address).trim_matches(['[', ']']), socket).await,
         None => Ok(Box::new(socket)),

@@ -233,7 +233,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
         let checked = self.epoch(now_ms).into();
         let is_current = store.are_known_current(&tags, now_ms)
             || Box::pin(store.are_current(&tags, now_ms)).await?;
-        let age = self.policy.age(
+        let age = self.policy_of(&value).age(
             fresh_until_ms,
             load_ms,
             store.local.clock.server_ms(now_ms),
@@ -255,6 +255,10 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
             }
         };
         Ok((found, load_ms))
+    }
+
+    fn policy_of(&self, value: &V) -> Policy {
+        if self.codec.is_negative(value) { self.policy.negative() } else { self.policy }
     }
 
     fn undecodable(&self, reason: &'static str) -> CacheError {
@@ -285,8 +289,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
             .map_err(|_| invalid("its codec cannot serialize this value"))?;
         let payload_len = bytes.len();
         CacheError::check_size("the value's size in bytes", payload_len, VALUE_BYTES_MAX)?;
-        let (fresh_ms, ttl_ms) =
-            self.policy.lifetimes(self.codec.is_negative(value), fastrand::f64());
+        let (fresh_ms, ttl_ms) = self.policy_of(value).lifetimes(fastrand::f64());
         if !self.is_plain() {
             let header = Header {
                 codec: self.codec.id(),

@@ -53,6 +53,11 @@ impl<V: Clone> Loads<V> {
         self.limited_until_ms.store(now_ms + RECOVERY_MS, Relaxed);
     }
 
+    /// Whether there is an outage, or has just been one.
+    pub(super) fn is_limited(&self, now_ms: u64) -> bool {
+        now_ms < self.limited_until_ms.load(Relaxed)
+    }
+
     pub(super) fn fallback_value(&self, key: &[u8], now_ms: u64) -> Option<V> {
         self.fallback.as_ref()?.get(key, now_ms)
     }
@@ -79,7 +84,7 @@ where
     let Entries { loads, options, stats, store, .. } = entries;
     let load = async {
         // A load that needs no permit still takes a free one, and so counts if an outage begins.
-        let _permit = match entries.now_ms() < loads.limited_until_ms.load(Relaxed) {
+        let _permit = match loads.is_limited(entries.now_ms()) {
             true => within(options.soft_timeout, loads.permits.acquire())
                 .await
                 .ok_or(LoadError::Overloaded)?

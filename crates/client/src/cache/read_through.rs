@@ -116,21 +116,23 @@ where
     };
     let entry = Entry::new((!matches!(ticket, Ticket::Local(_))).then(|| entries.store.clone()));
     let (errors, stamp) = (&entries.loads.errors, entries.loads.errors.stamp(key));
-    let outcome = match loads::run(entries, std::slice::from_ref(&ticket), || loader(entry.clone()))
-        .await
-    {
-        Ok((value, load_ms)) => {
-            let is_verifiable = ticket.store(entries, key, (&value, load_ms), entry.tags()).await;
-            Outcome { result: Ok(value), is_verifiable }
-        }
-        Err(error) => {
-            if !matches!(error, LoadError::Overloaded) {
-                errors.insert(key, stamp, error.clone(), 0, entries.now_ms() + LOAD_ERROR_MS);
+    let outcome =
+        match loads::run(entries, std::slice::from_ref(&ticket), || loader(entry.clone())).await {
+            Ok((value, load_ms)) => {
+                let is_decided = ticket.store(entries, key, (&value, load_ms), entry.tags()).await;
+                Outcome {
+                    result: Ok(value),
+                    is_verifiable: is_decided || !entries.loads.is_limited(entries.now_ms()),
+                }
             }
-            ticket.release(&entries.store).await;
-            Outcome { result: Err(error), is_verifiable: false }
-        }
-    };
+            Err(error) => {
+                if !matches!(error, LoadError::Overloaded) {
+                    errors.insert(key, stamp, error.clone(), 0, entries.now_ms() + LOAD_ERROR_MS);
+                }
+                ticket.release(&entries.store).await;
+                Outcome { result: Err(error), is_verifiable: false }
+            }
+        };
     leader.finish(outcome.clone());
     outcome.result.or_else(|error| stale.ok_or(error))
 }

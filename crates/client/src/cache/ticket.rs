@@ -11,6 +11,7 @@ use crate::envelope::{self, Tags};
 use crate::error::{CacheError, Result};
 use crate::limits::LEASE_MS;
 use crate::near_cache::Stamp;
+use crate::removals::{Removal, Target};
 use crate::store::{RemovalGuard, Store, in_batches};
 use bytes::Bytes;
 
@@ -166,7 +167,10 @@ impl<'a> Lease<'a> {
             store.get(&key, false).await?;
         }
         let (token, ttl_ms) = (Bytes::from(envelope::lease(token())), LEASE_MS);
-        let guard = store.guard(entries.removal(&key));
+        let guard = store.guard(Removal {
+            target: Target::Lease(key.clone(), token.clone()),
+            ..entries.removal(&key)
+        });
         let is_taken = match old {
             Some(old) => store
                 .backend

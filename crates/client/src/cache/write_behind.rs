@@ -6,6 +6,7 @@ use crate::clock::millis;
 use crate::error::{BoxError, Result};
 use crate::events::Event;
 use crate::limits::{BATCH_KEYS_MAX, FINAL_FLUSHES_MAX, FLUSH_RETRY_PAUSE};
+use crate::store::in_batches;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
@@ -170,19 +171,30 @@ impl<K: Display + Clone + Send + Sync + 'static, V: Clone + Send + Sync + 'stati
         let unsaved: Vec<_> = self.unsaved.lock().clone().into_iter().collect();
         for batch in unsaved.chunks(BATCH_KEYS_MAX) {
             self.save(batch.iter().map(|(_, entry)| (**entry).clone()).collect()).await?;
-            let mut saved = Vec::new();
-            for (name, entry) in batch {
-                let mut unsaved = self.unsaved.lock();
-                if unsaved.get(name).is_some_and(|latest| Arc::ptr_eq(latest, entry)) {
-                    unsaved.remove(name);
-                    saved.push((**entry).clone());
-                }
-            }
-            self.has_space.notify_waiters();
-            // After an eviction, a reader may have cached the source's old value.
-            self.cache.set_many(&saved).await;
+            let updates = batch.iter().map(|(name, entry)| self.dequeue(name, entry)).collect();
+            in_batches(updates).await;
         }
         Ok(())
+    }
+
+    /// Takes a saved entry off the queue, unless a newer one has replaced it. It is cached again,
+    /// because after an eviction a reader may have cached the source's old value.
+    async fn dequeue(&self, name: &Key, entry: &Arc<(K, V)>) {
+        let is_latest =
+            |unsaved: &HashMap<_, _>| unsaved.get(name).is_some_and(|it| Arc::ptr_eq(it, entry));
+        if !is_latest(&self.unsaved.lock()) {
+            return;
+        }
+        self.cache.set(&entry.0, &entry.1).await;
+        {
+            let mut unsaved = self.unsaved.lock();
+            if is_latest(&unsaved) {
+                unsaved.remove(name);
+                return self.has_space.notify_waiters();
+            }
+        }
+        // That may have overwritten the newer value.
+        self.cache.remove(&entry.0).await;
     }
 
     async fn save(&self, batch: Vec<(K, V)>) -> Flushed {

@@ -4,8 +4,9 @@ mod url;
 
 use crate::backend::{Router, Tls, TlsFiles};
 use crate::client::Client;
-use crate::clock::{hours, millis, secs};
+use crate::clock::{as_ms, hours, millis, secs};
 use crate::error::{CacheError, Result};
+use crate::limits::PING_INTERVAL;
 use crate::store::Local;
 use std::time::Duration;
 use url::Url;
@@ -215,6 +216,7 @@ impl ClientBuilder {
             Settings { url, tls, connect_timeout, response_timeout, retries },
             Local::new(&self.prefix),
         );
+        local.set_detection_ms(as_ms(PING_INTERVAL + response_timeout * 5 / 4));
         Ok(Client::remote(Router::start(settings, local.clone(), true), local))
     }
 }

@@ -102,7 +102,11 @@ impl Local {
 
     /// Drops everything that predates this client's own change.
     pub(crate) fn forget(&self, target: &Target) {
-        let key = if let Target::Key(key) = target { Some(&key[..]) } else { None };
+        let key = match target {
+            Target::Key(key) => Some(&key[..]),
+            Target::Prefix(_) => None,
+            Target::Lease(..) => return,
+        };
         key.map_or_else(|| self.invalidate_all(), |key| self.invalidate(key));
         let key = key.filter(|key| !self.is_tag(key));
         self.caches(key).iter().for_each(|cache| cache.discard_loads(key));
@@ -129,9 +133,14 @@ impl Local {
         self.has_removals.notify_one();
     }
 
-    pub(super) fn confirm(&self, target: &Target, last: u64) {
-        self.change_removals(|removals| removals.confirm(target, last));
+    pub(super) fn confirm(&self, target: &Target, last: u64) -> Option<Removal> {
         self.forget(target);
+        self.change_removals(|removals| removals.confirm(target, last))
+    }
+
+    /// Sets how long a silent node can go unnoticed.
+    pub(crate) fn set_detection_ms(&self, ms: u64) {
+        self.removals.lock().detection_ms = ms;
     }
 
     pub(crate) fn remember(&self, removal: Removal) {

@@ -96,6 +96,7 @@ impl Store {
         let last = self.local.last_removal();
         match target {
             Target::Key(key) => drop(self.backend.run(key, Op::Remove).await?),
+            Target::Lease(key, old) => drop(self.backend.run(key, Op::RemoveIf { old }).await?),
             Target::Prefix(prefix) => {
                 let mut cursor = Some(Cursor::default());
                 while let Some(at) = cursor {
@@ -107,7 +108,9 @@ impl Store {
                 }
             }
         }
-        self.local.confirm(target, last);
+        if let Some(delayed) = self.local.confirm(target, last) {
+            self.local.remember(delayed);
+        }
         Ok(())
     }
 
