@@ -35,7 +35,7 @@ pub(crate) enum ReplyState {
 
 impl Dispatch<'_> {
     /// Ends the batch at this monotonic time and publishes its statistics.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn commit(mut self, ended_nanos: u64) -> ReplyCondition {
         self.publish_stats(ended_nanos);
         self.write_audit_entries();

@@ -96,7 +96,7 @@ impl NodeContext {
     }
 
     /// Locks a shard; `None` if it stays locked while a long script runs.
-    #[inline]
+    #[inline(always)]
     pub(super) fn lock(&self, shard: usize) -> Option<ShardGuard<'_>> {
         const WAIT: Duration = Duration::from_micros(SCRIPT_LOCK_US);
         nonblocking::assert_may_block();

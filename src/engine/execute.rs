@@ -85,7 +85,7 @@ pub(super) struct Target<'a> {
 
 impl Target<'_> {
     /// Reads the item, counting a hit or a miss, and an access.
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&mut self) -> Option<Item<'_>> {
         match self.access {
             Access::Counted => self.store.get(self.key, self.now),

@@ -21,7 +21,7 @@ const _: () = assert!(limits::BATCH_COMMANDS_MAX <= u64::BITS as usize, "a bit f
 /// Prefetches the cache lines for all plans of a batch, so that it waits for memory about once
 /// instead of twice per command. There are two rounds, because the index contains the location of
 /// each item. Plans are grouped by shard, because taking a lock waits for earlier reads.
-#[inline]
+#[inline(always)]
 pub(crate) fn batch(engine: &Engine, plans: &[Plan<'_>]) {
     keys(engine, plans, |plan| match plan {
         Plan::Key { shard, key, op, .. } => Some((*shard, key, op)),
