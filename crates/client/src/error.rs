@@ -99,7 +99,8 @@ impl CacheError {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// The loader's error, shared by all callers that waited for it.
+    /// The loader's error, shared by all callers that waited for it. It supplies the message and
+    /// the source.
     Loader(Arc<dyn Error + Send + Sync>),
     /// The loader exceeded [`hard_timeout`](crate::CacheBuilder::hard_timeout).
     Timeout,
@@ -111,14 +112,14 @@ pub enum LoadError {
 impl LoadError {
     /// The loader's error, if it has this type.
     pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
-        self.source()?.downcast_ref()
+        if let LoadError::Loader(error) = self { error.downcast_ref() } else { None }
     }
 }
 
 impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            LoadError::Loader(error) => write!(f, "cannot load the value: {error}"),
+            LoadError::Loader(error) => fmt::Display::fmt(error, f),
             LoadError::Timeout => f.write_str("the loader exceeded hard_timeout"),
             LoadError::Overloaded => f.write_str(
                 "too many loads during a cache outage: raise outage_loads or soft_timeout",
@@ -129,6 +130,6 @@ impl fmt::Display for LoadError {
 
 impl Error for LoadError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        if let LoadError::Loader(error) = self { Some(&**error) } else { None }
+        if let LoadError::Loader(error) = self { error.source() } else { None }
     }
 }

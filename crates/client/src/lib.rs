@@ -73,17 +73,22 @@ pub use stats::CacheStats;
 /// client, every call runs the function.
 ///
 /// ```
-/// use crabcache_client::{BoxError, cached};
+/// use crabcache_client::{BoxError, Client, cached};
 ///
 /// #[cached(name = "greeting", key = "{language}:{id}", ttl = "5m")]
 /// async fn greeting(language: &str, id: u64) -> Result<String, BoxError> {
 ///     Ok(format!("greeting {id} in {language}"))
 /// }
+///
+/// // Once, when the application starts:
+/// Client::in_memory().set_global();
 /// ```
 ///
 /// `key` is a format string over the arguments. `stale_while_revalidate`, `near_cache` and
 /// `version` are optional, as in [`CacheBuilder`]. The error type must convert from [`LoadError`],
-/// as `anyhow::Error` does. To remove a result, use a [`Cache`] with the same name.
+/// as `anyhow::Error` does: callers share an error, so they receive it inside a `LoadError`, and
+/// code that checks its type has to use [`LoadError::downcast_ref`]. An `anyhow::Error` keeps its
+/// messages there, but not its type. To remove a result, use a [`Cache`] with the same name.
 ///
 #[cfg(feature = "macros")]
 pub use crabcache_client_macros::cached;

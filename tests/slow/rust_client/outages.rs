@@ -63,9 +63,12 @@ impl Application {
     async fn serve(self: &Arc<Self>, url: &str) -> Outcome {
         let _done = Done(self);
         let build = |client: Client| client.cache("c").ttl(hours(1)).near_cache(KEYS / 4).build();
-        build(connect(url).await?)
-            .set_many(&(0..KEYS).map(|key| (key, 0)).collect::<Vec<_>>())
-            .await;
+        // Loads are bounded only around an outage, so the cache must not begin cold.
+        let warm: Cache<usize, u64> = build(connect(url).await?);
+        for key in 0..KEYS {
+            until("a stored value", async || warm.try_set(&key, 0).await.is_ok()).await;
+        }
+        drop(warm);
         let cache: Cache<usize, u64> = build(Client::builder(url).prefix("app").connect_lazy()?);
         let (mut ticks, mut tasks, mut errors) =
             (tokio::time::interval(millis(10)), JoinSet::new(), 0);
@@ -116,11 +119,14 @@ fn under_load(url: &str, faults: impl FnOnce(&Application)) {
 fn node_with_snapshots() -> (String, impl Fn() -> Node) {
     let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
     (url(port), move || {
-        Node::start(&[
-            &format!("server.port={port}"),
-            &format!("data.dir={}", directory.path().display()),
-            "wal.policy=none",
-        ])
+        let (port, directory) =
+            (format!("server.port={port}"), format!("data.dir={}", directory.path().display()));
+        let node = Node::start(&[&port, &directory, "wal.policy=none"]);
+        node.until("the end of loading", |client| {
+            client.send_command(&["EXISTS", "key"]);
+            client.line() == ":0"
+        });
+        node
     })
 }
 
@@ -215,7 +221,6 @@ fn an_outage_has_a_fallback_and_loses_no_invalidation() {
 
         let _node = start();
         assert_eq!(news.next().await?, Message::Gap);
-        until("the loaded node", async || connect(&url).await.is_ok()).await;
         let other = connect(&url).await?;
         let [few, many] = build(&other);
         let reads = || {

@@ -51,6 +51,7 @@ impl Tls {
         if roots.is_empty() {
             return Err(expected("a CA certificate in PEM format"));
         }
+        #[allow(deprecated, reason = "newer versions prefer aws-lc, which is slow to build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -70,7 +71,10 @@ impl Tls {
 
     async fn handshake(&self, host: &str, socket: TcpStream) -> io::Result<Box<dyn Socket>> {
         let name = host.to_owned().try_into().map_err(io::Error::other)?;
-        Ok(Box::new(self.0.connect(name, socket).await?))
+        let advice = "check that the port has TLS, and set ca_pem or CRABCACHE_CLIENT_CA_FILE for \
+                      a private CA";
+        let socket = self.0.connect(name, socket).await;
+        Ok(Box::new(socket.map_err(|error| io::Error::other(format!("{error}: {advice}")))?))
     }
 }
 
