@@ -476,6 +476,8 @@ fn start_workers(
     ending: &watch::Receiver<bool>,
     thread: mpsc::Sender<(usize, libc::pid_t)>,
 ) -> io::Result<Vec<Thread>> {
+    // The first commands must already emit the configured keyspace notifications.
+    shared.observe();
     Handshakes::start(shared)?;
     let start = |(index, listeners)| {
         let options = WorkerOptions {
