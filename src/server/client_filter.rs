@@ -129,7 +129,7 @@ impl Filter {
         let is_met = |(condition, is_required): &(Condition, bool)| {
             condition.holds(client, tracking, now_nanos) == *is_required
         };
-        !client.is_ended()
+        !client.is_closed()
             && self.skipped_id != Some(client.id)
             && self.conditions.iter().all(is_met)
     }

@@ -58,6 +58,7 @@ pub struct Client {
     /// Counts the connection for its address, until it closes.
     permit: Mutex<Option<AddressPermit>>,
     certificate_names: OnceLock<Box<[String]>>,
+    is_lingering: AtomicBool,
     /// Set for a client of the REST API.
     request_id: OnceLock<Arc<Mutex<String>>>,
     /// The selected database, under the number that the client knows.
@@ -197,6 +198,7 @@ impl Client {
             stateless: AtomicBool::new(false),
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
+            is_lingering: AtomicBool::new(false),
             request_id: OnceLock::new(),
             database: AtomicU8::new(0),
             queued: AtomicI32::new(-1),
@@ -353,6 +355,16 @@ impl Client {
     #[inline]
     pub fn is_ended(&self) -> bool {
         self.pulse.ended.load(Ordering::Relaxed)
+    }
+
+    /// Whether it has ended as far as the client can tell. The node may still discard its input.
+    pub fn is_closed(&self) -> bool {
+        self.is_ended() || self.is_lingering.load(Ordering::Relaxed)
+    }
+
+    /// Notes that its last reply was sent.
+    pub(super) fn set_lingering(&self) {
+        self.is_lingering.store(true, Ordering::Relaxed);
     }
 
     /// Sets how other threads reach the connection at its present worker.

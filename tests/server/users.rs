@@ -211,3 +211,13 @@ fn the_default_user_can_be_reset_after_a_lockout() {
     ok(&mut admin, "AUTH token");
     ok(&mut admin, "ACL SETUSER default on +@all");
 }
+
+#[test]
+fn a_client_that_has_deleted_its_own_user_is_no_longer_listed() {
+    let node = Node::start(&["server.users=doomed on >pw +@all"]);
+    let (mut admin, mut client) = (node.connect(), as_user(node.connect(), "doomed"));
+    ok(&mut client, "CLIENT SETNAME doomed");
+    assert_eq!(ask(&mut client, "ACL DELUSER doomed"), ":1");
+    client.expect_end();
+    assert!(!ask(&mut admin, "CLIENT LIST").contains("doomed"));
+}

@@ -437,7 +437,9 @@ impl Connection {
             let _ = self.discard(&mut left, cx);
             Poll::Pending
         });
-        if sent.await.is_err() || self.socket.end_writing().is_err() {
+        let sent = sent.await;
+        self.client().set_lingering();
+        if sent.is_err() || self.socket.end_writing().is_err() {
             return;
         }
         let read_on = async {
