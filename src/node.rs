@@ -6,6 +6,7 @@ mod call_thread;
 mod certificates;
 mod cluster;
 mod copies;
+mod elastic;
 mod error;
 mod feed;
 mod files;
@@ -55,6 +56,7 @@ use crate::worker::{
 };
 use ::cluster::node::Protocols;
 use cluster::{Cluster, Membership};
+use elastic::{meter, weigh};
 pub use error::NodeError;
 use listen::{Doors, Ports};
 use maintenance::Maintenance;
@@ -287,21 +289,6 @@ fn check_memory(config: &Config, engine: &Engine) -> Result<(), NodeError> {
         Some(bytes) => Err(NodeError::Memory { bytes, least, shards }),
         None => Ok(()),
     }
-}
-
-/// What tells how busy the workers are, if their number is to follow that. Also tells the
-/// server which thread is the first worker.
-fn meter(
-    config: &Config,
-    server: &Server,
-    mut numbers: Vec<(usize, libc::pid_t)>,
-) -> Option<DemandMeter> {
-    numbers.sort_unstable();
-    if let Some((_, thread)) = numbers.first() {
-        server.set_first_worker(*thread);
-    }
-    let numbers = numbers.into_iter().map(|(_, number)| number).collect();
-    config.server.elastic.then(|| DemandMeter::new(numbers))
 }
 
 /// Waits until the data is loaded, or the node is to end before that. Then the thread that loads
@@ -555,24 +542,6 @@ async fn watch_over(
         // Before what holds writes for a snapshot is dropped.
         server.end();
         return None;
-    }
-}
-
-/// Lets more or fewer workers serve, as the load asks for; all, where the kernel does not tell.
-fn weigh(shared: &Shared, meter: &mut DemandMeter, elastic: &mut Elastic) {
-    let (active, workers) = (shared.load.active(), shared.load.workers());
-    // The kernel takes more time to answer than a node at rest needs for everything else.
-    if active == 1 && meter.is_at_rest(shared.metrics.worker(0).batches.get()) {
-        return;
-    }
-    let demand = meter.look(clock::monotonic_nanos(), active);
-    let next = match demand {
-        Some(demand) => elastic.decide(demand, active, workers),
-        None if meter.is_blind() => workers,
-        None => active,
-    };
-    if next != active && shared.follow_load(next) {
-        tracing::debug!(active = next, ?demand, "the number of active workers changed");
     }
 }
 
