@@ -62,6 +62,8 @@ pub mod security;
 pub mod server;
 mod spare;
 #[doc(hidden)]
+pub mod trace;
+#[doc(hidden)]
 pub mod vitals;
 #[doc(hidden)]
 pub mod wal;

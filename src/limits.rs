@@ -25,6 +25,7 @@ mod room;
 mod scripts;
 pub mod streams;
 pub mod sync;
+pub mod trace;
 pub mod waiters;
 
 pub use buffers::{

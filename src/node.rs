@@ -47,6 +47,7 @@ use crate::script::Scripting;
 use crate::security::{self, requires_password};
 use crate::server::stored_users;
 use crate::server::{Dashboard, Identity, Server};
+use crate::trace::Tracer;
 use crate::wal::files::{Files, SystemFiles};
 use crate::wal::log::Log;
 use crate::wal::snapshotter::Snapshotter;
@@ -140,11 +141,12 @@ pub fn run_with(
     let mut signals = Signals::new(&runtime)?;
     let membership = Membership::load(&config, protocols, &mut ports.certificates)?;
     let hash_seed = membership.as_ref().map_or_else(clock::random_u64, Membership::hash_seed);
-    let acl = users(&config, clustered)?;
-    let shared = Arc::new(share(&config, workers, ports, hash_seed, acl));
+    let shared = Arc::new(share(&config, workers, ports, hash_seed, users(&config, clustered)?));
     certificates::keep_current(&runtime, &shared.certificates)?;
     shared.audit.configure(&config.audit).map_err(NodeError::Audit)?;
     let _audit = shared.audit.start()?;
+    let _traces =
+        shared.tracer.start(&config.trace, membership.as_ref().map(Membership::node), address)?;
     let ready = Arc::new(AtomicBool::new(false));
     prepared(&shared, &addresses);
     let storage = Storage::open(&config, files)?.map(Arc::new);
@@ -186,9 +188,6 @@ pub fn run_with(
     let given = cluster::Given { announced, snapshots: kept, damaged, server: server.clone() };
     let start = |of| Cluster::start(&config, of, &shared, given, &ready);
     let cluster = membership.filter(|_| !is_ending).map(start).transpose()?;
-    if cluster.is_some() {
-        runtime.spawn(removal::shed_when_empty(shared.clone()));
-    }
     shared.status.set_loading(is_ending);
     if cluster.is_none() && !is_ending {
         serve_alone(&ready, storage.is_some());
@@ -211,6 +210,9 @@ fn spawn_tasks(
     is_clustered: bool,
 ) {
     streams::start(runtime, shared, is_clustered);
+    if is_clustered {
+        runtime.spawn(removal::shed_when_empty(shared.clone()));
+    }
     runtime.spawn(note_numbers(server.clone()));
     runtime.spawn(server.clone().announce_masters());
     runtime.spawn(server.clone().maintain_users());
@@ -378,6 +380,7 @@ fn share(config: &Config, workers: usize, ports: Ports, hash_seed: u64, acl: Acl
         scripting,
         acl,
         audit: Arc::default(),
+        tracer: Tracer::default(),
     };
     Shared {
         node,
@@ -545,7 +548,7 @@ async fn watch_over(
     }
 }
 
-/// Logs where the node listens. `loads` means that it will serve only later.
+/// Reports that the node listens. `loads` means that it will serve only later.
 fn announce(
     config: &Config,
     address: SocketAddr,
@@ -567,4 +570,8 @@ fn announce(
         "CrabCache {}",
         if loads { "is listening; it serves commands once its data is loaded" } else { "is ready" }
     );
+    // Not only when it serves: the first node of a cluster waits for the others to be started.
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "cannot notify systemd");
+    }
 }

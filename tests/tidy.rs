@@ -24,6 +24,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("script", &["engine", "command", "clock", "folder", "limits"]),
     ("config", &["acl", "engine", "folder", "limits"]),
     ("audit", &["config", "clock", "limits"]),
+    ("trace", &["config", "clock", "limits"]),
     ("wal", &["config", "engine", "command", "metrics", "clock", "folder", "limits"]),
     ("guard", &["config", "clock", "limits"]),
     ("security", &["config", "clock", "folder"]),
@@ -46,6 +47,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "dispatch",
         &[
+            "trace",
             "acl",
             "audit",
             "wal",
@@ -61,10 +63,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "limits",
         ],
     ),
-    ("forward", &["acl", "dispatch", "peer", "engine", "resp", "command", "clock", "limits"]),
+    (
+        "forward",
+        &["trace", "acl", "dispatch", "peer", "engine", "resp", "command", "clock", "limits"],
+    ),
     (
         "worker",
         &[
+            "trace",
             "acl",
             "audit",
             "dispatch",
@@ -87,7 +93,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "server",
         &[
-            "acl", "audit", "worker", "dispatch", "wal", "security", "config", "messages",
+            "trace", "acl", "audit", "worker", "dispatch", "wal", "security", "config", "messages",
             "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
         ],
     ),
@@ -108,13 +114,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "api",
         &[
-            "acl", "messages", "http", "worker", "guard", "security", "config", "resp", "command",
-            "clock", "spare", "limits",
+            "trace", "acl", "messages", "http", "worker", "guard", "security", "config", "resp",
+            "command", "clock", "spare", "limits",
         ],
     ),
     (
         "node",
         &[
+            "trace",
             "acl",
             "api",
             "control",
@@ -142,7 +149,13 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "limits",
         ],
     ),
-    ("cli", &["node", "wal", "security", "config", "resp", "vitals", "clock", "folder", "limits"]),
+    (
+        "cli",
+        &[
+            "node", "engine", "command", "wal", "security", "config", "resp", "vitals", "clock",
+            "folder", "limits",
+        ],
+    ),
     ("main", &["cli"]),
 ];
 

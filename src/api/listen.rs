@@ -148,7 +148,7 @@ async fn open_connection(
         local,
         is_proxied: false,
         certificate_names: Vec::new(),
-        request_id: Arc::default(),
+        request: Arc::default(),
     };
     let (login, proxied) = (Mutex::default(), Mutex::default());
     let mut connection = Connection { api: api.clone(), client, activity, login, proxied };

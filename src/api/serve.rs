@@ -9,6 +9,7 @@ use super::response::{self, Response};
 use super::{Api, decode, headers};
 use crate::http::OpenConnection;
 use crate::limits::api::{LINKS_KEPT_MAX, LINKS_MAX};
+use crate::trace::{Span, SpanKind, TraceContext};
 use crate::worker::RemoteClient;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use hyper::body::Incoming;
@@ -39,11 +40,12 @@ impl Connection {
         let mut request =
             Request::new(api.clone(), request, self.client.clone(), login, reservation);
         let id = headers::request_id(&request.head.headers);
-        id.to_str().unwrap_or_default().clone_into(&mut self.client.request_id.lock());
+        id.to_str().unwrap_or_default().clone_into(&mut self.client.request.lock().id);
         let origin = headers::check_origin(&request.head.headers, &api.settings.origins);
         let found = endpoints::find(request.head.method.as_str(), request.head.uri.path());
         let found = found.map(|(endpoint, text)| (endpoint, decode::percent(text.as_bytes())));
         let endpoint = found.as_ref().map_or(NO_ENDPOINT, |(endpoint, _)| endpoint.name);
+        let span = self.begin_span(&request, found.as_ref().map(|(endpoint, _)| *endpoint));
         let result = match (check_address(&mut request).and(origin.clone()), found) {
             (Err(problem), _) => Err(problem),
             (Ok(_), Some((endpoint, parameter))) => handle(&mut request, endpoint, parameter).await,
@@ -52,6 +54,12 @@ impl Connection {
         let mut response = result.unwrap_or_else(|problem| problem.response());
         let (status, client) = (response.status().as_u16(), request.client.peer);
         api.shared.metrics.requests.add(endpoint, status, 1);
+        if let Some(mut span) = span {
+            span.number("http.response.status_code", status.into());
+            if response.status().is_server_error() {
+                span.fail();
+            }
+        }
         tracing::debug!(request_id = ?id, %client, endpoint, status, "API request");
         headers::finish(response.headers_mut(), id, origin.ok().flatten());
         if !api.settings.origins.is_empty() {
@@ -64,6 +72,22 @@ impl Connection {
             *self.login.lock() = request.into_login();
         }
         response
+    }
+
+    /// Begins the request's span, and makes it the parent of the worker's spans.
+    fn begin_span(&self, request: &Request, endpoint: Option<&Endpoint>) -> Option<Span> {
+        let tracer = &self.api.shared.tracer;
+        let Endpoint { method, path, .. } = endpoint.filter(|_| tracer.is_on())?;
+        let parent = request.head.headers.get("traceparent");
+        let span = tracer
+            .sampled(SpanKind::Server, parent.and_then(|it| TraceContext::parse(it.as_bytes())));
+        self.client.request.lock().trace =
+            Some(span.as_ref().map_or(TraceContext::UNSAMPLED, Span::context));
+        let mut span = span?;
+        span.name(format!("{method} {path}"))
+            .text("http.request.method", method)
+            .text("http.route", path);
+        Some(span)
     }
 }
 

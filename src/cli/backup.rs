@@ -1,5 +1,7 @@
 //! `crabcache backup`: copies a running node's keys to a file. `wal::backup` knows the format.
 
+mod whole_cluster;
+
 use super::client::{
     CallError, Client, ClientError, ClientLimits, ConnectOptions, OptionNames, Target,
 };
@@ -12,6 +14,7 @@ use clap::Args;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
@@ -28,6 +31,9 @@ pub(super) struct BackupOptions {
     address: String,
     #[command(flatten)]
     connect: ConnectOptions,
+    /// Back up the whole cluster, with each key once, instead of what this node stores.
+    #[arg(long)]
+    cluster: bool,
     /// Overwrite the file if it exists.
     #[arg(long)]
     replace: bool,
@@ -71,7 +77,9 @@ pub(super) fn backup(options: &BackupOptions) -> ExitCode {
     if !options.quiet {
         say(&format!("backed up to {}: {}", options.to.display(), describe(&facts)));
     }
-    if let Some(warning) = partial_backup_warning(&target) {
+    if !options.cluster
+        && let Some(warning) = partial_backup_warning(&target)
+    {
         eprintln!("crabcache: {warning}");
     }
     ExitCode::SUCCESS
@@ -96,7 +104,7 @@ fn partial_backup_warning(target: &Target) -> Option<String> {
     }
     (!shortfalls.is_empty()).then(|| {
         let (id, shortfalls) = (node.id, shortfalls.join(", "));
-        format!("this is the data of node {id}, {shortfalls}; back up the other nodes too")
+        format!("this is the data of node {id}, {shortfalls}; back up the other nodes too, or use --cluster")
     })
 }
 
@@ -121,11 +129,10 @@ fn make(target: &Target, options: &BackupOptions) -> Result<BackupFacts, BackupF
     if to.exists() && !options.replace {
         return Err(BackupFailure::Exists(to.clone()));
     }
-    let mut client = target.connect(ClientLimits::TRANSFER)?;
     let mut name = to.as_os_str().to_owned();
     name.push(".unfinished");
     let unfinished = PathBuf::from(name);
-    let made = copy(&mut client, &unfinished, options).and_then(|()| {
+    let made = copy(target, &unfinished, options).and_then(|()| {
         let mut progress = Progress::new(options.quiet, "verified");
         let facts = backup::verify(&unfinished, &mut |bytes| progress.report(bytes))?;
         fs::rename(&unfinished, to).map_err(BackupError::io(to))?;
@@ -139,29 +146,66 @@ fn make(target: &Target, options: &BackupOptions) -> Result<BackupFacts, BackupF
     made
 }
 
-/// Writes the node's backup to a file and syncs it.
-fn copy(client: &mut Client, path: &Path, options: &BackupOptions) -> Result<(), BackupFailure> {
-    let mut file = File::create(path).map_err(BackupError::io(path))?;
-    let id = client.call(&[b"BACKUP", b"START"])?.into_bulk()?;
-    let (mut offset, mut progress) = (0, Progress::new(options.quiet, "read"));
-    let began = clock::monotonic_nanos();
+/// Writes the backup to a file and syncs it.
+fn copy(target: &Target, path: &Path, options: &BackupOptions) -> Result<(), BackupFailure> {
+    let mut client = target.connect(ClientLimits::TRANSFER)?;
+    let mut download = Download {
+        file: File::create(path).map_err(BackupError::io(path))?,
+        path,
+        bytes: 0,
+        progress: Progress::new(options.quiet, "read"),
+        began_nanos: clock::monotonic_nanos(),
+        rate: options.rate.saturating_mul(1 << 20),
+    };
+    match options.cluster {
+        true => whole_cluster::copy(target, client, &mut download)?,
+        false => read(&mut client, &[], |bytes| download.append(bytes))?,
+    }
+    let Download { file, bytes, .. } = download;
+    Ok(file.set_len(bytes).and_then(|()| file.sync_all()).map_err(BackupError::io(path))?)
+}
+
+/// Passes the bytes of one backup to `take`. `arguments` are those of BACKUP START.
+fn read(
+    client: &mut Client,
+    arguments: &[&[u8]],
+    mut take: impl FnMut(&[u8]) -> Result<(), BackupFailure>,
+) -> Result<(), BackupFailure> {
+    let id = client.call(&[&[b"BACKUP".as_slice(), b"START"], arguments].concat())?.into_bulk()?;
+    let mut offset = 0;
     loop {
         let at = offset.to_string();
-        let parts = client.call(&[b"BACKUP", b"READ", &id, at.as_bytes()])?.into_array()?;
+        let parts = client.call(&[b"BACKUP", b"READ", &id, at.as_bytes()])?.into_bulks()?;
         if parts.is_empty() {
-            break;
+            client.call(&[b"BACKUP", b"END", &id])?;
+            return Ok(());
         }
         for part in parts {
-            let bytes = part.into_bulk()?;
-            file.write_all(&bytes).map_err(BackupError::io(path))?;
-            offset += bytes.len() as u64;
+            take(&part)?;
+            offset += part.len() as u64;
         }
-        progress.report(offset);
-        pace(began, offset, options.rate << 20);
     }
-    client.call(&[b"BACKUP", b"END", &id])?;
-    file.sync_all().map_err(BackupError::io(path))?;
-    Ok(())
+}
+
+/// The unfinished file.
+struct Download<'a> {
+    file: File,
+    path: &'a Path,
+    /// Where the next bytes are written.
+    bytes: u64,
+    progress: Progress,
+    began_nanos: u64,
+    rate: u64,
+}
+
+impl Download<'_> {
+    fn append(&mut self, bytes: &[u8]) -> Result<(), BackupFailure> {
+        self.file.write_all_at(bytes, self.bytes).map_err(BackupError::io(self.path))?;
+        self.bytes += bytes.len() as u64;
+        self.progress.report(self.bytes);
+        pace(self.began_nanos, self.bytes, self.rate);
+        Ok(())
+    }
 }
 
 /// Waits if more was read than `rate` allows.

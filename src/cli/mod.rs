@@ -1,4 +1,4 @@
-//! The command line: parses arguments and settings and calls the room that does the work.
+//! The command line: parses arguments and settings and calls the module that does the work.
 
 mod backup;
 pub mod bench;
@@ -7,6 +7,7 @@ mod cluster;
 mod demo;
 mod healthcheck;
 mod logging;
+mod manual;
 mod migrate;
 mod restore;
 mod wal;
@@ -41,10 +42,12 @@ enum Command {
     Bench(Box<bench::BenchOptions>),
     /// Check the health of a node on this machine; the exit code is the result.
     Healthcheck(healthcheck::HealthOptions),
-    /// Back up all keys of a running node to a file and verify it.
+    /// Back up all keys of a running node or cluster to a file and verify it.
     Backup(backup::BackupOptions),
     /// Create a data directory from a backup, or from the files of Redis or Valkey.
     Restore(restore::RestoreOptions),
+    /// Write the keys of a backup, a snapshot or an RDB file to a running node or cluster.
+    Import(migrate::import::ImportOptions),
     /// Copy all keys of a running Redis, Valkey, Dragonfly or CrabCache to a running CrabCache.
     Migrate(migrate::MigrateOptions),
     /// Inspect, check and repair the write-ahead log of a stopped node.
@@ -53,6 +56,16 @@ enum Command {
     /// Create, inspect and change a cluster.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Print the completion script for a shell.
+    Completions {
+        /// The shell that will load the script.
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages to a directory.
+    Man {
+        /// Directory for crabcache.1 and a page for each subcommand; created if missing.
+        dir: PathBuf,
+    },
 }
 
 /// Sources of settings. Later ones override earlier ones: defaults, file, environment
@@ -91,6 +104,9 @@ pub fn main() -> ExitCode {
         Command::Backup(options) => backup::backup(&options),
         Command::Restore(options) => restore::run(&options),
         Command::Migrate(options) => migrate::run(&options),
+        Command::Import(options) => migrate::import::run(&options),
+        Command::Completions { shell } => manual::completions(shell),
+        Command::Man { dir } => manual::pages(&dir),
         Command::Wal(options) => wal::run(options),
         Command::Cluster(options) => cluster::run(&options),
     }

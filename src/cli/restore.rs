@@ -3,11 +3,10 @@
 
 use super::WRONG_USE;
 use super::backup::{Progress, describe, fail, say};
-use crate::wal::backup::{
-    self, BackupError, BackupFacts, DatabaseMap, Imported, Renumbering, describe_sources,
-};
+use crate::wal::backup::{self, BackupError, DatabaseMap, Imported, Renumbering, describe_sources};
 use clap::Args;
 use cluster::database::{Database, name_databases};
+use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS, Group};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -64,15 +63,15 @@ pub(super) fn run(options: &RestoreOptions) -> ExitCode {
     if !options.quiet {
         say(&format!("{outcome}: {}", describe(&facts)));
     }
-    if let Some(warning) = partial_backup_warning(&facts) {
+    if let Some(warning) = partial_backup_warning(&facts.absent) {
         eprintln!("crabcache: {warning}");
     }
     ExitCode::SUCCESS
 }
 
 /// Warns that the backup holds only part of a cluster, if it does.
-fn partial_backup_warning(facts: &BackupFacts) -> Option<String> {
-    let (pinned, spread): (Vec<Group>, _) = facts.absent.iter().partition(|one| one.is_pinned());
+pub(super) fn partial_backup_warning(absent: &GroupSet) -> Option<String> {
+    let (pinned, spread): (Vec<Group>, _) = absent.iter().partition(|one| one.is_pinned());
     let pinned: Vec<Database> = pinned.into_iter().map(Group::database).collect();
     let mut missing = Vec::new();
     if !spread.is_empty() {

@@ -10,6 +10,9 @@ use super::{Args, Command, KeyOp, Stores, Time, Value};
 
 /// The start of a command's first argument.
 pub const PREFIX: &[u8] = b"mc ";
+/// Replaces [`PREFIX`] in the `set` and `add` with which `crabcache import` restores flags. Redis
+/// clients may send only these.
+pub const IMPORT_PREFIX: &str = "mc import ";
 /// The option [`Options::claims`], which is written last.
 const CLAIM: &[u8; 2] = b" w";
 /// Larger expiry times are Unix timestamps.
@@ -122,7 +125,10 @@ impl<'a> MemcachedOp<'a> {
 
 /// Parses a command; `None` if the arguments are not one.
 pub(super) fn parse(args: Args<'_>, chance: u64) -> Option<Request<'_>> {
-    let words = args.get(0).strip_prefix(PREFIX)?;
+    let mut words = args.get(0).strip_prefix(PREFIX)?;
+    if let Some(rest) = args.get(0).strip_prefix(IMPORT_PREFIX.as_bytes()) {
+        words = Some(rest).filter(|rest| rest.starts_with(b"set ") || rest.starts_with(b"add "))?;
+    }
     let (name, options) = words.split_at(words.iter().take_while(|byte| **byte != b' ').count());
     let &(verb, _, equivalent) = VERBS.iter().find(|(_, known, _)| *known == name)?;
     let op = KeyOp::Memcached(MemcachedOp { verb, options, value: args.value(2), chance });

@@ -130,6 +130,7 @@ operations! {
         GetName: "CLIENT GETNAME.",
         SetInfo: "CLIENT SETINFO.",
         Routing: "CLIENT ROUTING.",
+        Trace: "CLIENT TRACE.",
         Kill: "CLIENT KILL.",
         Pause: "CLIENT PAUSE.",
         Unpause: "CLIENT UNPAUSE.",

@@ -41,6 +41,8 @@ pub struct Cluster {
     pub key: PathBuf,
     /// Longest time that a node waits at shutdown for others to fully replicate its data.
     pub leave_wait: Duration,
+    /// A node that shut down cleanly and stays away for this long is removed; zero: never.
+    pub gone_after: Duration,
     /// Whether the system may split packets for the node.
     pub gso: bool,
 }
@@ -63,6 +65,7 @@ impl Default for Cluster {
             cert: PathBuf::new(),
             key: PathBuf::new(),
             leave_wait: Duration::from_secs(5),
+            gone_after: Duration::ZERO,
             gso: true,
         }
     }

@@ -9,6 +9,7 @@ use super::guard::Networks;
 use super::listeners::{Endpoint, Listeners};
 use super::sentinel::Masters;
 use super::tls::Ports;
+use super::trace::{CollectorUrl, Fraction};
 use super::users::{Password, UserList};
 use super::value::{
     Address, Expected, Flag, Folder, Kind, Letters, Number, Raw, Secrets, Setting, Size, Time, Word,
@@ -187,6 +188,7 @@ pub static KEYS: &[Key] = &[
     key!(databases.policy, Live, ByDatabase, ()),
     key!(databases.max_memory, Live, ByDatabase, ()),
     key!(data.dir, AtStart, Folder, ()),
+    key!(data.keep_snapshots in retention, AtStart, Number, 1..=100),
     key!(wal.policy, AtStart, Word, ()),
     key!(wal.interval, AtStart, Time, ()),
     key!(wal.on_error, AtStart, Word, ()),
@@ -210,11 +212,15 @@ pub static KEYS: &[Key] = &[
     key!(cluster.cert, AtStart, Folder, ()),
     key!(cluster.key, AtStart, Folder, ()),
     key!(cluster.leave_wait, Live, Time, ()),
+    key!(cluster.gone_after, AtStart, Time, ()),
     key!(cluster.gso, AtStart, Flag, ()),
     key!(cluster.routing in clients, Live, Word, ()),
     key!(cluster.announce_replicas in clients, AtStart, Flag, ()),
     key!(log.level, AtStart, Word, ()),
     key!(log.format, AtStart, Word, ()),
+    key!(trace.endpoint, AtStart, CollectorUrl, ()),
+    key!(trace.sample, AtStart, Fraction, ()),
+    key!(trace.headers, AtStart, Secrets, ()),
     key!(slowlog.threshold, Live, Time, ()),
     key!(slowlog.max_len, Live, Number, 0..=limits::SLOWLOG_LEN_MAX as u64),
     key!(slowlog.latency, Live, Time, ()),

@@ -30,6 +30,7 @@ pub(super) fn load(
     }
     config.wal.check(&config.data)?;
     config.cluster.check()?;
+    config.trace.header_map()?;
     config.check_tls()?;
     config.check_guard()?;
     config.check_listeners()?;

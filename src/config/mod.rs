@@ -18,6 +18,7 @@ mod secret;
 mod sentinel;
 mod text;
 mod tls;
+mod trace;
 mod users;
 mod value;
 mod wal;
@@ -41,9 +42,10 @@ pub use secret::Secret;
 pub use sentinel::{Master, Sentinel};
 pub use text::{Text, TextError};
 pub use tls::{CertificateUsers, ClientCertificates, Port, Tls};
+pub use trace::Trace;
 pub use users::read_acl_file;
 pub use value::{Setting, format_duration, format_size, parse_duration, parse_size, plural};
-pub use wal::{Data, OnError, Wal, WalPolicy};
+pub use wal::{Data, OnError, Retention, Wal, WalPolicy};
 
 use crate::engine::Policy;
 use crate::limits;
@@ -81,12 +83,16 @@ pub struct Config {
     pub databases: Databases,
     /// Section `data`: where data is stored on disk.
     pub data: Data,
+    /// Part of section `data`: how many snapshots are kept.
+    pub retention: Retention,
     /// Section `wal`: the write-ahead log and the snapshots.
     pub wal: Wal,
     /// Section `cluster`: the other nodes.
     pub cluster: Cluster,
     /// Section `log`.
     pub log: Log,
+    /// Section `trace`.
+    pub trace: Trace,
     /// Section `slowlog`.
     pub slowlog: Slowlog,
     /// Section `metrics`.

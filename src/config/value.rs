@@ -20,7 +20,7 @@ pub(super) enum Raw {
     Boolean(bool),
     /// A TOML array of strings.
     List(Vec<String>),
-    /// A type that no key accepts, such as a date, a fraction or a table.
+    /// Another type as it was written, such as a date, a fraction or a table.
     Other(String),
 }
 

@@ -13,6 +13,19 @@ pub struct Data {
     pub dir: PathBuf,
 }
 
+/// How much history the data directory keeps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// The number of snapshots, including the newest.
+    pub keep_snapshots: usize,
+}
+
+impl Default for Retention {
+    fn default() -> Retention {
+        Retention { keep_snapshots: 3 }
+    }
+}
+
 /// The write-ahead log and the snapshots.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wal {

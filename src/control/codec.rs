@@ -15,6 +15,8 @@ pub(super) const FORMAT_FUNCTIONS: u8 = 4;
 pub(super) const FORMAT_DATABASES: u8 = 5;
 /// Format version of what contains users.
 pub(super) const FORMAT_USERS: u8 = 6;
+/// Format version of what needs protocol 9.
+pub(super) const FORMAT_LATEST: u8 = 7;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +25,7 @@ pub(super) enum CodecError {
     #[error("empty input")]
     Empty,
     /// They have this format, which another version wrote.
-    #[error("unsupported format {0}: this version reads up to {FORMAT_USERS}")]
+    #[error("unsupported format {0}: this version reads up to {FORMAT_LATEST}")]
     Format(u8),
     /// They exceed the limit.
     #[error("{0} bytes exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}")]
@@ -63,7 +65,7 @@ pub(super) fn encode_as<T: Serialize>(format: u8, thing: &T) -> Result<Vec<u8>, 
 /// When they are of another format, too many, not such a thing, or more than one.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (&format, body) = bytes.split_first().ok_or(CodecError::Empty)?;
-    if !(FORMAT..=FORMAT_USERS).contains(&format) {
+    if !(FORMAT..=FORMAT_LATEST).contains(&format) {
         return Err(CodecError::Format(format));
     }
     if bytes.len() > CONTROL_MESSAGE_BYTES_MAX {

@@ -298,6 +298,7 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         ControlCommand::Register(registration) => speaks_for_itself(from, registration),
         ControlCommand::Form { .. }
         | ControlCommand::Join { .. }
+        | ControlCommand::Stopped(_)
         | ControlCommand::CreateDatabases(_) => false,
         ControlCommand::SetPhase { .. }
         | ControlCommand::Change(_)

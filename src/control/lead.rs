@@ -12,7 +12,9 @@ use crate::limits::{
     CONTROL_FORM_MS_MAX, CONTROL_LOOK_MS, CONTROL_LOOK_MS_MIN, CONTROL_PLANNED_MS, CONTROL_REST_MS,
     RAFT_FUNCTIONS_BYTES_MAX,
 };
-use cluster::control::{ControlCommand, ControlState, Health, Position, plan, positions_wanted};
+use cluster::control::{
+    ControlCommand, ControlState, Health, Position, plan, plan_departure, positions_wanted,
+};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -152,7 +154,8 @@ impl Core {
         }
         let is_at_rest = wanted.is_empty();
         self.ask_positions(wanted, state, &mut health).await;
-        let commands = plan(state, &health, now());
+        let mut commands = plan(state, &health, now());
+        commands.extend(plan_departure(state, &health, self.options.gone_after_ms, now()));
         if is_at_rest && commands.is_empty() {
             *rest = Some(Rest { since: now(), ..seen });
         }

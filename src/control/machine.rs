@@ -185,6 +185,10 @@ impl RaftSnapshotBuilder<Group> for Builder {
 /// users follow the rest.
 pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
     match (&*state.functions, state.pinned_state()) {
+        (functions, pinned) if !state.stopped.is_empty() => {
+            let parts = (state, functions, pinned, &*state.users, &state.stopped);
+            codec::encode_as(codec::FORMAT_LATEST, &parts)
+        }
         (functions, pinned) if state.users.version > 0 => {
             codec::encode_as(codec::FORMAT_USERS, &(state, functions, pinned, &*state.users))
         }
@@ -211,6 +215,13 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
                 state.restore_pinned(pinned);
             }
             state.users = Arc::new(users);
+            (state, functions)
+        }
+        Some(&codec::FORMAT_LATEST) => {
+            let (mut state, functions, pinned, users, stopped) =
+                codec::decode::<(ControlState, _, Option<_>, _, _)>(bytes)?;
+            pinned.into_iter().for_each(|pinned| state.restore_pinned(pinned));
+            (state.users, state.stopped) = (Arc::new(users), stopped);
             (state, functions)
         }
         _ => return codec::decode(bytes),

@@ -83,6 +83,8 @@ pub struct ControlOptions {
     pub protocol: Protocols,
     /// Fingerprint of its certificate.
     pub fingerprint: Option<Fingerprint>,
+    /// As the leader, remove nodes this long after their clean shutdown; 0: never.
+    pub gone_after_ms: u64,
     /// Whether its data was loaded from disk.
     pub restored: bool,
     /// ID of the cluster, if it follows from the certificates. Otherwise it is chosen at random

@@ -37,11 +37,13 @@ pub struct Reports {
     pub reads: bool,
     /// The commands that its scripts call, for MONITOR.
     pub calls: bool,
+    /// A span of their execution, which goes to the collector instead.
+    pub spans: bool,
 }
 
 impl Reports {
     /// Nothing.
-    pub const NONE: Reports = Reports { writer: false, reads: false, calls: false };
+    pub const NONE: Reports = Reports { writer: false, reads: false, calls: false, spans: false };
 }
 
 /// The sender of a command. A forwarded request carries it to the node that executes the command.

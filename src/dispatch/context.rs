@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::messages::{Channels, Events, Kind, Tracking};
 use crate::metrics::Metrics;
 use crate::script::Scripting;
+use crate::trace::Tracer;
 use crate::wal::log::{Log, LogState};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -48,6 +49,8 @@ pub struct NodeContext {
     pub acl: Acl,
     /// The audit log.
     pub audit: Arc<Audit>,
+    /// OpenTelemetry spans.
+    pub tracer: Tracer,
 }
 
 impl NodeContext {

@@ -3,7 +3,7 @@
 use super::check::Refusal;
 use super::{Dispatch, Origin};
 use crate::acl::User;
-use crate::command::memcached::MemcachedOp;
+use crate::command::memcached::{IMPORT_PREFIX, MemcachedOp};
 use crate::command::spec::Spec;
 use crate::command::{Args, parse};
 use cluster::database::Database;
@@ -23,9 +23,12 @@ impl Dispatch<'_> {
         spec: &'static Spec,
         args: Args<'c>,
     ) -> Option<Refusal<'c>> {
+        let is_import = || args.get(0).starts_with(IMPORT_PREFIX.as_bytes());
         let (spec, text) = match self.caller.origin {
             Origin::Peer | Origin::Loopback => return None,
-            Origin::Client if !self.is_memcached => (None, parse::unknown_command(args).into()),
+            Origin::Client if !self.is_memcached && !is_import() => {
+                (None, parse::unknown_command(args).into())
+            }
             Origin::Client if self.view?.protocol() >= MEMCACHED_PROTOCOL => return None,
             Origin::Client => (Some(spec), MIXED.into()),
         };

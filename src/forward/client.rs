@@ -4,7 +4,7 @@
 
 use super::keys::{BrokenOff, Values};
 use super::queue::{LOG_FULL, NodeQueue, Ticket, undone, unsent};
-use super::reports::put_header;
+use super::reports::{put_header, put_trace};
 use super::server::{ForwardServer, put};
 use super::space::Names;
 use super::waiters::WaitClient;
@@ -22,6 +22,7 @@ use crate::limits::{
 };
 use crate::peer::Endpoint;
 use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
+use crate::trace::TRACE_PROTOCOL;
 use bytes::Bytes;
 use cluster::control::USERS_PROTOCOL;
 use cluster::group_set::GroupSet;
@@ -194,7 +195,13 @@ impl Exchange {
             request: &unit.request,
         };
         let mut message = Vec::with_capacity(unit.request.len() + 64);
-        let Caller { id, reports, .. } = unit.caller;
+        let Caller { id, mut reports, .. } = unit.caller;
+        if std::mem::take(&mut reports.spans)
+            && view.protocol() >= TRACE_PROTOCOL
+            && let Some(parent) = self.server.node().tracer.forwarding(id)
+        {
+            put_trace(parent, &mut message);
+        }
         if reports != Reports::NONE
             && view.protocol() >= USERS_PROTOCOL
             && let Some(feeds) = self.server.feeds.get()

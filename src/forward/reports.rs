@@ -5,16 +5,19 @@
 //! that its commands have caused. Only nodes that speak protocol 7 receive either.
 //!
 //! ```text
+//! before a traced message      0xFFFFFFFE u32 | trace u128 | span u64          from protocol 9 on
 //! before a message of a call   0xFFFFFFFF u32 | client u64 | flags u8: 1 writer, 2 reads, 4 calls
 //! after the last of a reply    a segment of the feed
 //! ```
 
 use crate::dispatch::Reports;
+use crate::trace::TraceContext;
 use bytes::{Buf, BufMut, Bytes};
 use cluster::node::NodeId;
 
 /// The start of a header: a length that no message has.
 const HEADER: &[u8] = &[0xFF; 4];
+const TRACE_HEADER: &[u8] = &[0xFE, 0xFF, 0xFF, 0xFF];
 
 /// The feeds between this node and the others.
 pub trait Feeds: Send + Sync {
@@ -36,7 +39,7 @@ pub trait Feeds: Send + Sync {
 
 /// Requests reports about the next message of a call.
 pub(super) fn put_header(client: u64, reports: Reports, out: &mut Vec<u8>) {
-    let Reports { writer, reads, calls } = reports;
+    let Reports { writer, reads, calls, .. } = reports;
     out.extend_from_slice(HEADER);
     out.put_u64_le(client);
     out.put_u8(u8::from(writer) | u8::from(reads) << 1 | u8::from(calls) << 2);
@@ -49,8 +52,28 @@ pub(super) fn take_header(body: &mut Bytes) -> Option<(u64, Reports)> {
     }
     body.advance(HEADER.len());
     let (client, flags) = (body.try_get_u64_le().ok()?, body.try_get_u8().ok()?);
-    let reports = Reports { writer: flags & 1 != 0, reads: flags & 2 != 0, calls: flags & 4 != 0 };
+    let reports = Reports {
+        writer: flags & 1 != 0,
+        reads: flags & 2 != 0,
+        calls: flags & 4 != 0,
+        spans: false,
+    };
     (flags < 8).then_some((client, reports))
+}
+
+/// Requests a span for the next message of a call.
+pub(super) fn put_trace(parent: TraceContext, out: &mut Vec<u8>) {
+    out.extend_from_slice(TRACE_HEADER);
+    out.put_u128_le(parent.trace);
+    out.put_u64_le(parent.span);
+}
+
+/// Takes the parent of the next message's span, if it is traced.
+pub(super) fn take_trace(body: &mut Bytes) -> Option<TraceContext> {
+    let mut rest = body.strip_prefix(TRACE_HEADER)?;
+    let (trace, span) = (rest.try_get_u128_le().ok()?, rest.try_get_u64_le().ok()?);
+    body.advance(body.len() - rest.len());
+    Some(TraceContext { trace, span, is_sampled: true })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! See `reports` for what may precede and follow these.
 
 use super::ClusterAccess;
-use super::reports::{Feeds, take_header};
+use super::reports::{Feeds, take_header, take_trace};
 use super::waiters::WaitServer;
 use crate::acl::UserId;
 use crate::dispatch::{
@@ -20,6 +20,7 @@ use crate::limits::{
     FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, FORWARD_WAIT_MS_MAX, PEER_DATA_MESSAGE_BYTES_MAX,
 };
 use crate::resp::{Version, outcomes, value_end};
+use crate::trace::SpanKind;
 use crate::{clock, peer};
 use bytes::{Buf, Bytes};
 use cluster::database::{Database, Numbering};
@@ -88,7 +89,15 @@ impl ForwardServer {
         let mut turn = clock::monotonic_nanos();
         let (mut out, mut condition) = (Vec::new(), ReplyCondition::new(turn));
         let mut budget = WakeupBudget::default();
+        // They end with the reply.
+        let mut spans = Vec::new();
         while !body.is_empty() {
+            if let parent @ Some(_) = take_trace(&mut body)
+                && let Some(mut span) = self.node().tracer.span(SpanKind::Server, parent)
+            {
+                span.name("execute forwarded");
+                spans.push(span);
+            }
             let ((id, reports), bytes) = (take_header(&mut body)?, take(&mut body)?);
             has_reads |= reports.reads;
             let forward = decode(&bytes)?;

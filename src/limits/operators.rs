@@ -93,3 +93,31 @@ pub const MIGRATE_REPLICA_WAIT_MS: u64 = 1000;
 pub const MIGRATE_SAMPLE_KEYS: usize = 1000;
 /// Most failed keys that it remembers, so as to report each only once.
 pub const MIGRATE_FAILED_KEYS_MAX: usize = 1_000_000;
+
+/// Most groups that `backup --cluster` requests at once, and so reads again after a failover.
+pub const BACKUP_RUN_GROUPS_MAX: usize = 32;
+/// How often it requests groups that have no reachable primary.
+pub const BACKUP_TRIES_MAX: u32 = 30;
+
+/// Most commands in a pipeline of `import` and `migrate --follow`.
+pub const LOAD_BATCH_COMMANDS_MAX: usize = 1024;
+/// Size at which such a pipeline is sent. A larger collection is written in pieces.
+pub const LOAD_BATCH_BYTES_MAX: usize = 1024 * 1024;
+/// How often `migrate --follow` acknowledges the stream and measures its lag.
+pub const FOLLOW_TICK_MS: u64 = 100;
+/// How often it checks the source's slots, and the target for lost writes.
+pub const FOLLOW_CHECK_MS: u64 = 1000;
+/// A replication link that is silent for this long is broken. Redis sends a PING every 10 s.
+pub const FOLLOW_SILENCE_MS_MAX: u64 = 60_000;
+/// How long it tries to reach a server again before it gives up.
+pub const FOLLOW_OUTAGE_MS_MAX: u64 = 600_000;
+/// How long it tries to catch up after a signal.
+pub const FOLLOW_FINISH_MS_MAX: u64 = 10_000;
+/// Longest command in the stream.
+pub const FOLLOW_COMMAND_BYTES_MAX: usize = 1 << 30;
+/// Most offsets of the source that it remembers to measure its lag.
+pub const FOLLOW_SAMPLES_MAX: usize = 36_000;
+/// Most keys per primary that wait to be read again. With more, it starts over.
+pub const FOLLOW_STALE_KEYS_MAX: usize = 1_000_000;
+/// Most expiry times that it remembers per primary, at about 20 bytes each.
+pub const FOLLOW_DEADLINES_MAX: usize = 50_000_000;

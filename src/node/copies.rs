@@ -56,7 +56,7 @@ pub(super) struct Known {
     pub(super) heard: Arc<Heard>,
     pub(super) endpoint: Endpoint,
     pub(super) leave: Leave,
-    /// The control plane, where this node keeps its vote in memory only.
+    /// The control plane, if this node's vote may be lost when it ends.
     pub(super) voter: Option<Arc<Control>>,
     /// Whether this node was asked to shut down.
     pub(super) leaving: Arc<AtomicBool>,

@@ -2,14 +2,14 @@
 //! contains the cluster's ID, and it cannot sign for any other cluster. Knows files and
 //! certificates, but no connection.
 
-use super::name::{domain, of_authority, renewal_name};
-use super::{ClusterId, Identity, NodeName, SecurityError, files, tls};
+use super::name::{AUTHORITY, domain, of_authority, renewal_name};
+use super::{ClusterId, Identity, NodeName, SecurityError, files, tls, x509};
 use crate::clock;
 use cluster::topology::NodeId;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
-    PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    NameConstraints, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -188,7 +188,13 @@ impl Authority {
     }
 
     fn certify(&self, params: &CertificateParams, key: &KeyPair) -> Result<String, SecurityError> {
-        let own = authority_params(self.cluster)?;
+        let mut own = authority_params(self.cluster)?;
+        // Issuer and subject are compared as bytes, and Helm uses another string type.
+        if let Ok(der) = CertificateDer::from_pem_slice(self.cert_pem.as_bytes())
+            && let Some(Ok(name)) = x509::printable_common_name(&der).map(TryInto::try_into)
+        {
+            own.distinguished_name.push(DnType::CommonName, DnValue::PrintableString(name));
+        }
         let cert = params.signed_by(key, &Issuer::from_params(&own, &self.key));
         Ok(cert.map_err(|error| make(&error))?.pem())
     }
@@ -228,7 +234,7 @@ fn make(error: &rcgen::Error) -> SecurityError {
 /// signing needs no more than the subject.
 fn authority_params(cluster: ClusterId) -> Result<CertificateParams, SecurityError> {
     let mut params = CertificateParams::new(vec![domain(cluster)]).map_err(|error| make(&error))?;
-    params.distinguished_name = called(&format!("CrabCache cluster {cluster}"));
+    params.distinguished_name = called(&format!("{AUTHORITY}{cluster}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.name_constraints = Some(NameConstraints {

@@ -1,7 +1,7 @@
 //! The name in a node's certificate: its number and its cluster, as a DNS name. Does not verify
 //! signatures; `tls` does.
 
-use super::SecurityError;
+use super::{SecurityError, x509};
 use cluster::node::ClusterId;
 use cluster::topology::NodeId;
 use rustls::pki_types::CertificateDer;
@@ -10,6 +10,8 @@ use webpki::EndEntityCert;
 
 /// Suffix of all names. It is not a domain on the internet and is never resolved.
 const DOMAIN: &str = "crabcache";
+/// Prefix of an authority's common name.
+pub(super) const AUTHORITY: &str = "CrabCache cluster ";
 /// Prefix of a node's name.
 const NODE: &str = "node-";
 /// Replaces a node's name if any node of the cluster will do.
@@ -61,7 +63,13 @@ fn of_domain(text: &str) -> Option<ClusterId> {
 
 /// The cluster of an authority's certificate.
 pub(super) fn of_authority(ca: &CertificateDer<'_>) -> Result<ClusterId, SecurityError> {
-    names(ca)?.iter().find_map(|name| of_domain(name)).ok_or(SecurityError::Nameless)
+    // Helm's `genCA` can set nothing but the common name.
+    let by_subject = || hex(x509::common_name(ca)?.strip_prefix(AUTHORITY)?, 32).map(ClusterId);
+    names(ca)?
+        .iter()
+        .find_map(|name| of_domain(name))
+        .or_else(by_subject)
+        .ok_or(SecurityError::Nameless)
 }
 
 impl fmt::Display for NodeName {

@@ -10,8 +10,9 @@ const OBJECT_ID: u8 = 0x06;
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
+const PRINTABLE_STRING: u8 = 0x13;
 /// UTF8String, PrintableString and IA5String.
-const TEXTS: [u8; 3] = [0x0c, 0x13, 0x16];
+const TEXTS: [u8; 3] = [0x0c, PRINTABLE_STRING, 0x16];
 /// The object ID 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 
@@ -98,6 +99,15 @@ fn seconds((tag, text): (u8, &[u8])) -> Option<u64> {
 
 /// The common name of the subject, if it has exactly one.
 pub(super) fn common_name(der: &[u8]) -> Option<String> {
+    tagged_common_name(der).map(|(_, name)| name.to_owned())
+}
+
+/// The subject's common name, if it is encoded as a PrintableString.
+pub(super) fn printable_common_name(der: &[u8]) -> Option<&str> {
+    tagged_common_name(der).filter(|(tag, _)| *tag == PRINTABLE_STRING).map(|(_, name)| name)
+}
+
+fn tagged_common_name(der: &[u8]) -> Option<(u8, &str)> {
     let mut fields = fields_from_validity(der)?;
     fields.next()?;
     let sets = fields.enter(SEQUENCE)?.filter(|(tag, _)| *tag == SET);
@@ -107,7 +117,7 @@ pub(super) fn common_name(der: &[u8]) -> Option<String> {
     });
     let (tag, name) = names.next()?;
     let is_usable = TEXTS.contains(&tag) && names.next().is_none();
-    str::from_utf8(name).ok().filter(|_| is_usable).map(str::to_owned)
+    str::from_utf8(name).ok().filter(|_| is_usable).map(|name| (tag, name))
 }
 
 /// The URIs among the subject's alternative names.

@@ -9,10 +9,12 @@ use crate::command::reply::ReplyWriter;
 use crate::command::session::BackupOp;
 use crate::dispatch::Answer;
 use crate::limits::BACKUP_IDLE_MS_MAX;
-use crate::wal::backup::BackupStream;
+use crate::wal::backup::{BackupStream, Interruption};
 use crate::wal::recovery::group_name;
 use cluster::record::Salt;
+use cluster::slot::Group;
 use parking_lot::Mutex;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const NONE: &str = "ERR no such backup: it has ended or timed out";
@@ -67,7 +69,7 @@ impl Server {
     pub(super) fn backup(&self, op: BackupOp, args: Args<'_>, out: &mut Answer<'_>) {
         let nanos = clock::monotonic_nanos();
         self.backups.update(nanos, |backup| match op {
-            BackupOp::Start => self.begin(backup, nanos, out),
+            BackupOp::Start => self.begin(backup, args, nanos, out),
             BackupOp::Status => status(backup.as_ref(), nanos, out),
             BackupOp::Read => read(backup, args, nanos, out),
             BackupOp::End => match backup.take_if(|backup| backup.id.as_bytes() == args.get(0)) {
@@ -77,16 +79,28 @@ impl Server {
         });
     }
 
-    fn begin(&self, backup: &mut Option<Backup>, nanos: u64, out: &mut Answer<'_>) {
+    fn begin(&self, backup: &mut Option<Backup>, args: Args<'_>, nanos: u64, out: &mut Answer<'_>) {
         if backup.is_some() {
             return out.error("ERR another backup is in progress");
         }
         let Some(salt) = Salt::new((clock::random_u64() as u32).max(1)) else { return };
         let id = format!("{:016x}", clock::random_u64());
-        let stream = BackupStream::begin(self.shared.engine.clone(), salt, clock::now());
+        let (engine, now) = (self.shared.engine.clone(), clock::now());
+        let stream = match parse_part(args) {
+            Some((groups, salt)) => BackupStream::begin_part(engine, groups, salt, now),
+            None if args.is_empty() => BackupStream::begin(engine, salt, now),
+            None => return out.error("ERR expected BACKUP START [first-group last-group salt]"),
+        };
         out.bulk(id.as_bytes());
         *backup = Some(Backup { id, stream, used_nanos: nanos });
     }
+}
+
+fn parse_part(args: Args<'_>) -> Option<(RangeInclusive<Group>, Salt)> {
+    let group = |at| Group::from_number(number::integer(args.get(at))?.try_into().ok()?);
+    let groups = group(0)?..=group(1)?;
+    let salt = Salt::new(number::integer(args.get(2))?.try_into().ok()?)?;
+    (args.len() == 3 && !groups.is_empty()).then_some((groups, salt))
 }
 
 fn status(backup: Option<&Backup>, nanos: u64, out: &mut Answer<'_>) {
@@ -122,9 +136,13 @@ fn read(backup: &mut Option<Backup>, args: Args<'_>, nanos: u64, out: &mut Answe
             out.array(parts.len());
             parts.iter().for_each(|part| out.bulk_shared(part));
         }
-        Err(overrun) => {
+        Err(Interruption::NotPrimary(group)) => {
             *backup = None;
-            let group = group_name(overrun.0);
+            out.error(&format!("TRYAGAIN this node is not the primary of {}", group_name(group)));
+        }
+        Err(Interruption::Overrun(group)) => {
+            *backup = None;
+            let group = group_name(group);
             out.error(&format!(
                 "ERR backup cancelled: {group} changes faster than the backup is read; raise --rate"
             ));

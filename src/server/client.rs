@@ -13,6 +13,7 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ClientOp;
 use crate::dispatch::{Answer, PausedCommands};
 use crate::messages::{Kind, Tracker, Tracking, Who};
+use crate::trace::TraceContext;
 use crate::worker::{Call, Client, Pause, Replies, Session};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -52,6 +53,13 @@ impl Server {
             ClientOp::Routing => match routing(args.get(0), session) {
                 Ok(()) => return self.confirm_tracking_scope(call.may_wait, session, out),
                 Err(text) => out.error(text),
+            },
+            ClientOp::Trace => match TraceContext::parse(args.get(0)) {
+                Some(parent) => {
+                    session.client.set_trace(self.shared.tracer.is_on().then_some(parent));
+                    out.simple("OK");
+                }
+                None => out.error("ERR invalid traceparent: expected 00-TRACE_ID-SPAN_ID-FLAGS"),
             },
             ClientOp::Reply => reply(args.get(0), session, out),
             ClientOp::Unblock => self.unblock(call.args, out),

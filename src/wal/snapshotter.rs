@@ -1,6 +1,7 @@
 //! The thread that writes snapshots, one at a time and with limited speed, and its status.
 
 mod copies;
+mod history;
 
 use super::files::Files;
 use super::snapshot::{self, Host, SnapshotDone, SnapshotError, Target};
@@ -39,6 +40,8 @@ pub struct SnapshotterOptions {
     pub folder: PathBuf,
     /// Most bytes written per second; 0: no limit.
     pub rate: u64,
+    /// How many replaced snapshots are kept.
+    pub previous_max: usize,
     /// Time of the snapshot that was loaded at the start, in milliseconds since the Unix epoch.
     pub last_save_ms: Option<u64>,
     /// Waits for the log; see [`WaitDurable`].
@@ -385,10 +388,13 @@ impl Clerk {
     fn save(&self) -> Result<SnapshotDone, SnapshotError> {
         let options = &*self.options;
         let mut pacer = Pacer { desk: &self.desk, options, due_nanos: 0, is_repeating: false };
+        // The data may have grown since the history was last pruned.
+        options.prune_history(options.previous_max, options.engine.used_bytes());
         let done = write(&self.desk, options, Group::with_pinned(), &mut pacer)?;
         if self.remove_before(done.number) {
             (options.on_saved)(&done);
         }
+        options.prune_history(options.previous_max, done.bytes);
         Ok(done)
     }
 
@@ -398,8 +404,13 @@ impl Clerk {
         let (files, folder) = (&self.options.files, &self.options.folder);
         let removed = files.list(folder).and_then(|listed| {
             let is_old = |name: &str| snapshot::number_of(name).is_some_and(|n| n < number);
-            for file in listed.iter().filter(|file| is_old(&file.name)) {
-                files.remove(&folder.join(&file.name))?;
+            let old = || listed.iter().map(|file| &file.name).filter(|name| is_old(name));
+            // The oldest is the last full snapshot. Later ones have only groups received since.
+            let full = old().min().filter(|_| self.options.previous_max > 0);
+            for name in old() {
+                if Some(name) != full || self.options.archive(name).is_err() {
+                    files.remove(&folder.join(name))?;
+                }
             }
             files.sync_dir(folder)
         });

@@ -2,6 +2,7 @@
 //! changes when a connection opens or closes, and administrators use it. Commands only update a few
 //! numbers in their own connection's entry. Knows no command and no socket.
 
+use super::connection::local::HttpRequest;
 use super::connection::mail::Mail;
 use super::login::Login;
 use super::pipeline::memcached::Translation;
@@ -14,6 +15,7 @@ use crate::dispatch::Wakeup;
 use crate::guard::AddressPermit;
 use crate::limits;
 use crate::messages::{Kind, Subscriber};
+use crate::trace::TraceContext;
 use cluster::group_set::GroupSet;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -60,7 +62,9 @@ pub struct Client {
     certificate_names: OnceLock<Box<[String]>>,
     is_lingering: AtomicBool,
     /// Set for a client of the REST API.
-    request_id: OnceLock<Arc<Mutex<String>>>,
+    pub(super) http_request: OnceLock<Arc<Mutex<HttpRequest>>>,
+    pub(super) trace: Mutex<Option<Box<TraceContext>>>,
+    traced: AtomicBool,
     /// The selected database, under the number that the client knows.
     database: AtomicU8,
     /// Number of commands queued since MULTI; -1 outside of a transaction.
@@ -199,7 +203,9 @@ impl Client {
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
             is_lingering: AtomicBool::new(false),
-            request_id: OnceLock::new(),
+            http_request: OnceLock::new(),
+            trace: Mutex::new(None),
+            traced: AtomicBool::new(false),
             database: AtomicU8::new(0),
             queued: AtomicI32::new(-1),
             watched: AtomicU32::new(0),
@@ -243,6 +249,7 @@ impl Client {
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
+    flag!(is_traced, set_traced, traced, "CLIENT TRACE applies to its next command");
     flag!(is_stateless, set_stateless, stateless, "it carries unrelated HTTP requests");
     flag!(is_sentinel, set_sentinel, sentinel, "its listener is a Sentinel port");
     flag!(always_forwards, set_always_forwards, always_forwards, "its listener always forwards");
@@ -265,7 +272,7 @@ impl Client {
 
     /// The ID of its current request, if it is a client of the REST API.
     pub fn request_id(&self) -> Option<String> {
-        self.request_id.get().map(|id| id.lock().clone())
+        self.http_request.get().map(|request| request.lock().id.clone())
     }
 
     /// The selected database, under the number that the client knows.
@@ -405,10 +412,10 @@ impl Entry {
         permit: Option<AddressPermit>,
         is_proxied: bool,
         certificate_names: Vec<String>,
-        request_id: Option<Arc<Mutex<String>>>,
+        request: Option<Arc<Mutex<HttpRequest>>>,
     ) {
-        if let Some(id) = request_id {
-            let _ = self.client.request_id.set(id);
+        if let Some(request) = request {
+            let _ = self.client.http_request.set(request);
         }
         *self.client.permit.lock() = permit;
         self.client.proxied.store(is_proxied, Ordering::Relaxed);

@@ -15,6 +15,7 @@ mod services;
 mod session;
 mod shedding;
 mod slowlog;
+mod traced;
 
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
 pub(crate) use audited::Audited;

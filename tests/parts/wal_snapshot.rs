@@ -435,6 +435,7 @@ fn start_at(
         engine,
         files,
         folder: folder.to_owned(),
+        previous_max: 0,
         rate,
         last_save_ms: Some(5_000),
         wait_durable: Box::new(move |_| wait_durable()),

@@ -47,6 +47,7 @@ fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<
         groups.iter().map(|group| (*group, at)).collect()
     };
     let started = Control::start(ControlOptions {
+        gone_after_ms: 0,
         node: node(number),
         store: Store::Memory,
         seeds: addresses.iter().map(SocketAddr::to_string).collect(),

@@ -114,6 +114,7 @@ impl World {
     ) -> Result<(), StartError> {
         let address = &address(number);
         let mut options = ControlOptions {
+            gone_after_ms: 0,
             node: node(number),
             store: Store::Folder(self.folder(number)),
             seeds: self.seeds.clone(),

@@ -25,13 +25,18 @@ mod event_streams;
 mod examples;
 #[path = "../support/folders.rs"]
 mod folders;
+mod follow;
 mod full_cluster;
 mod half_sent;
 mod http_clients;
+#[path = "../server/import/support.rs"]
+mod import_support;
 mod jepsen;
 #[cfg(feature = "scripts")]
 mod long_scripts;
 mod memcached;
+#[path = "../support/memcached.rs"]
+mod memcached_client;
 mod memory_model;
 #[path = "../support/mount.rs"]
 mod mount;
@@ -43,6 +48,7 @@ mod relay;
 #[path = "../support/replies.rs"]
 mod replies;
 mod restarts;
+mod rollback;
 mod rust_client;
 mod slow_links;
 mod tls_clients;

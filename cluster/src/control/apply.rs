@@ -61,6 +61,9 @@ impl ControlState {
             ControlCommand::Voters(nodes) => self.set_voters(nodes),
             ControlCommand::Functions { at, change } => self.set_functions(*at, change),
             ControlCommand::Users { at, change } => self.set_users(*at, change),
+            ControlCommand::Stopped(member) => {
+                self.note_stopped(*member).and_then(|changed| self.touch(changed))
+            }
             ControlCommand::CreateDatabases(target) => {
                 self.create_databases(target).and_then(|changed| self.touch(changed))
             }
@@ -171,6 +174,7 @@ impl ControlState {
     /// otherwise as a marker of the loss.
     fn begin_life(&mut self, now: Member, restored: bool) {
         self.note_restart(now.node, restored);
+        self.stopped.remove(&now.node);
         let floor = self.settings.floor();
         for config in &mut self.groups {
             let released = config.unreleased.contains(&now.node);
@@ -260,6 +264,7 @@ impl ControlState {
     /// Removes the node from all groups. A last replica stays listed as a marker of the loss.
     fn forget(&mut self, id: NodeId) {
         self.forget_restarts(id);
+        self.stopped.remove(&id);
         let floor = self.settings.floor();
         for config in &mut self.groups {
             if !config.is_holder(id) && !config.target.contains(&id) {

@@ -85,6 +85,8 @@ pub enum ControlCommand {
         /// The users to add, replace or delete.
         change: UsersChange,
     },
+    /// This member has shut down cleanly.
+    Stopped(Member),
 }
 
 impl ControlCommand {

@@ -5,6 +5,7 @@ mod apply;
 mod balance;
 mod change;
 mod command;
+mod departures;
 mod failover;
 mod functions;
 mod health;
@@ -22,6 +23,7 @@ mod voters;
 pub use command::{
     Change, ControlCommand, Credential, GroupChange, Outcome, Rejection, Token, TokenHash,
 };
+pub use departures::{DEPARTURES_PROTOCOL, plan_departure};
 pub use failover::positions_wanted;
 pub use functions::{
     FUNCTIONS_BYTES_MAX, FUNCTIONS_CHANGE_BYTES_MAX, FUNCTIONS_PROTOCOL, Functions,

@@ -41,6 +41,9 @@ pub struct ControlState {
     /// The users. Encoded apart from the state, like the libraries.
     #[serde(skip)]
     pub users: Arc<Users>,
+    /// The members that have shut down cleanly. Encoded apart from the state.
+    #[serde(skip)]
+    pub stopped: BTreeMap<NodeId, Incarnation>,
     /// One for each group, in order; shared with the states before and after, since most entries
     /// change few of them. Those of pinned databases have version 0 until they are created, and are
     /// encoded apart from the state.
@@ -118,6 +121,7 @@ impl ControlState {
             groups_lost: 0,
             functions: Arc::default(),
             users: Arc::default(),
+            stopped: BTreeMap::new(),
             groups: vec![Arc::default(); usize::from(GROUPS_WITH_PINNED)],
             separate: BTreeSet::new(),
             restarted: Restarted::default(),

@@ -57,6 +57,7 @@ pub struct Reader<R> {
     memory_max: u64,
     database: u64,
     libraries: Vec<Vec<u8>>,
+    library_bytes_max: usize,
     failed_key: Option<Vec<u8>>,
     ended: bool,
 }
@@ -79,7 +80,23 @@ impl<R: Read> Reader<R> {
             return Err(Error::Version(version));
         }
         let (database, libraries, failed_key, ended) = (0, Vec::new(), None, false);
-        Ok(Reader { input, version, memory_max, database, libraries, failed_key, ended })
+        let library_bytes_max = LIBRARY_START_BYTES;
+        Ok(Reader {
+            input,
+            version,
+            memory_max,
+            database,
+            libraries,
+            library_bytes_max,
+            failed_key,
+            ended,
+        })
+    }
+
+    /// Makes [`Reader::libraries`] return all of each library's code.
+    #[must_use]
+    pub fn with_libraries(self) -> Reader<R> {
+        Reader { library_bytes_max: usize::MAX, ..self }
     }
 
     /// Version of the format.
@@ -177,7 +194,7 @@ impl<R: Read> Reader<R> {
             SLOT_SIZES => drop((input.number()?, input.number()?, input.number()?)),
             FUNCTIONS => {
                 let code = input.string()?;
-                self.libraries.push(code[..code.len().min(LIBRARY_START_BYTES)].to_vec());
+                self.libraries.push(code[..code.len().min(self.library_bytes_max)].to_vec());
             }
             FUNCTIONS_PREVIEW => {
                 return Err(Error::Data(

@@ -133,6 +133,11 @@ impl Client {
         stream.socket().set_nonblocking(false).is_ok() && is_silent
     }
 
+    /// The connection, for a protocol of the caller's. No reply may be outstanding.
+    pub(super) fn into_stream(self) -> Stream {
+        self.reader.into_inner()
+    }
+
     fn flush(&mut self) -> Result<(), ClientError> {
         let stream = self.reader.get_mut();
         let sent = stream.write_all(&self.out).and_then(|()| stream.flush());

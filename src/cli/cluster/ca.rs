@@ -1,7 +1,9 @@
 //! `crabcache cluster ca`: creates the certificate authority of a cluster and certificates for its
 //! nodes.
 
-use crate::security::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_KEY, SecurityError, is_written};
+use crate::security::{
+    Authority, CA_CERT, CA_KEY, Identity, NODE_CERT, NODE_KEY, SecurityError, is_written,
+};
 use ::cluster::topology::NodeId;
 use clap::Subcommand;
 use std::fmt::Write as _;
@@ -43,6 +45,9 @@ pub(in crate::cli) enum CaCommand {
         /// and a running node reloads the certificate.
         #[arg(long)]
         renew: bool,
+        /// Keep a certificate that is already in that directory. Meant for init containers.
+        #[arg(long, conflicts_with = "renew")]
+        missing: bool,
     },
 }
 
@@ -51,8 +56,9 @@ pub(super) fn run(options: &CaCommand) -> ExitCode {
     let made = match options {
         CaCommand::Init { dir } => init(dir),
         CaCommand::Prepare { dir, nodes } => prepare(dir, *nodes),
-        CaCommand::Issue { dir, node, out, renew: false } => issue(dir, *node, out),
-        CaCommand::Issue { dir, node, out, renew: true } => renew(dir, *node, out),
+        CaCommand::Issue { dir, node, out, missing: true, .. } => issue_missing(dir, *node, out),
+        CaCommand::Issue { dir, node, out, renew: true, .. } => renew(dir, *node, out),
+        CaCommand::Issue { dir, node, out, .. } => issue(dir, *node, out),
     };
     match made {
         Ok(told) => {
@@ -116,6 +122,24 @@ fn issue(dir: &Path, node: NodeId, out: &Path) -> Result<String, SecurityError> 
         let _ = writeln!(told, "cluster.{key} = \"{}\"", out.join(file).display());
     }
     Ok(told)
+}
+
+fn issue_missing(dir: &Path, node: NodeId, out: &Path) -> Result<String, SecurityError> {
+    let (authority, path) = (Authority::load(dir)?, out.join(NODE_CERT));
+    put_aside(out)?;
+    let verb = if authority.issue_missing(node, out)? { "issued" } else { "kept" };
+    let found = Identity::load(&out.join(CA_CERT), &path, &out.join(NODE_KEY))?.name();
+    if (found.node, found.cluster) != (node, authority.cluster()) {
+        let reason = format!(
+            "belongs to node {} of cluster {}, not to node {} of cluster {}",
+            found.node.number(),
+            found.cluster,
+            node.number(),
+            authority.cluster()
+        );
+        return Err(SecurityError::File { path, reason });
+    }
+    Ok(format!("{verb} {}\n", path.display()))
 }
 
 fn renew(dir: &Path, node: NodeId, out: &Path) -> Result<String, SecurityError> {

@@ -212,6 +212,19 @@ impl Node {
         best.map(|client| client.address.as_str())
     }
 
+    /// The name of the listener that has the same port as `address`.
+    pub(in crate::cli) fn listener_at(&self, address: &str) -> Option<String> {
+        let port = address.rsplit(':').next();
+        let fits = |client: &&Client| !client.proxy && client.address.rsplit(':').next() == port;
+        self.clients.iter().find(fits).map(|client| client.listener.clone())
+    }
+
+    /// The address of the listener with this name.
+    pub(in crate::cli) fn address_of(&self, listener: &str) -> Option<&str> {
+        let found = self.clients.iter().find(|client| client.listener == listener);
+        found.map(|client| client.address.as_str())
+    }
+
     /// How many of these slots have another primary, if the node reports its slots.
     pub(in crate::cli) fn lacks(&self, slots: RangeInclusive<u16>) -> usize {
         let Some(runs) = &self.slots else { return 0 };

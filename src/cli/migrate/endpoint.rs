@@ -61,9 +61,17 @@ pub(super) fn of_source(options: &MigrateOptions) -> Result<Endpoint, MigrateErr
 }
 
 pub(super) fn of_target(options: &MigrateOptions) -> Result<Endpoint, MigrateError> {
-    let address = address_or_default(options.to.as_deref());
-    let url = Url::parse(&address).map_err(|reason| usage("--to", reason))?;
-    Endpoint::new(url, &options.target, OptionNames::USUAL).map_err(MigrateError::Usage)
+    of_address("--to", options.to.as_deref(), &options.target)
+}
+
+/// The target that the option `flag` names.
+pub(super) fn of_address(
+    flag: &str,
+    address: Option<&str>,
+    options: &ConnectOptions,
+) -> Result<Endpoint, MigrateError> {
+    let url = Url::parse(&address_or_default(address)).map_err(|reason| usage(flag, reason))?;
+    Endpoint::new(url, options, OptionNames::USUAL).map_err(MigrateError::Usage)
 }
 
 fn usage(subject: &str, reason: &str) -> MigrateError {

@@ -2,13 +2,17 @@
 //! ordinary client of both.
 //!
 //! `source` finds the servers to read and `inventory` their databases. `copy` and `large` move the
-//! keys, and `verify` and `inventory` look for anything that was left behind.
+//! keys, and `verify` and `inventory` look for anything that was left behind. `follow` reads the
+//! replication stream instead, and `import` a file; both write through `loader`.
 
 mod budget;
 mod copy;
 mod endpoint;
+mod follow;
+pub(super) mod import;
 mod inventory;
 mod large;
+mod loader;
 mod outcome;
 mod report;
 mod server;
@@ -18,7 +22,7 @@ mod verify;
 
 use super::WRONG_USE;
 use super::client::ConnectOptions;
-use crate::wal::backup::{DatabaseMap, MapError, Renumbering};
+use crate::wal::backup::{BackupError, DatabaseMap, MapError, Renumbering};
 use clap::Args;
 use copy::Copier;
 use endpoint::SourceOptions;
@@ -58,7 +62,11 @@ pub(super) struct MigrateOptions {
     /// Add this prefix to every key name.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
-    /// Overwrite keys that already exist on the target.
+    /// Attach to a Redis or Valkey as a replica, and keep applying its writes until Ctrl-C.
+    #[arg(long)]
+    follow: bool,
+    /// Overwrite keys that already exist on the target. With --follow, first delete the keys of the
+    /// databases that it writes to, within --match and --prefix.
     #[arg(long)]
     replace: bool,
     /// Maximum read rate in MiB per second; 0 means no limit.
@@ -119,8 +127,17 @@ impl From<MapError> for MigrateError {
     }
 }
 
+impl From<BackupError> for MigrateError {
+    fn from(error: BackupError) -> MigrateError {
+        MigrateError::Fatal(error.to_string())
+    }
+}
+
 /// Migrates. The exit code is 0 if the target then has everything and the source lost nothing.
 pub(super) fn run(options: &MigrateOptions) -> ExitCode {
+    if options.follow {
+        return exit_code(follow::run(options));
+    }
     let mut report = Report::default();
     let result = migrate(options, &mut report);
     let is_complete = result.is_ok() && report.is_complete();
@@ -144,6 +161,15 @@ pub(super) fn run(options: &MigrateOptions) -> ExitCode {
         MigrateError::Interrupted(..) | MigrateError::Fatal(_) | MigrateError::Full(_) => {}
     }
     ExitCode::FAILURE
+}
+
+/// Prints the error of a run, if any. `Ok` has whether the target is complete.
+fn exit_code(result: Result<bool, MigrateError>) -> ExitCode {
+    match result.inspect_err(|error| eprintln!("crabcache: {error}")) {
+        Ok(true) => ExitCode::SUCCESS,
+        Err(MigrateError::Usage(_)) => ExitCode::from(WRONG_USE),
+        Ok(false) | Err(_) => ExitCode::FAILURE,
+    }
 }
 
 fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateError> {

@@ -76,6 +76,16 @@ impl Report {
         }
     }
 
+    /// The lines that make it incomplete, without compared keys.
+    pub(super) fn failures(&self) -> impl Iterator<Item = String> {
+        let failed = self.failed.lines().map(|line| format!("not copied: {line}"));
+        failed.chain(self.problems.iter().cloned())
+    }
+
+    pub(super) fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
     /// Keys counted so far.
     pub(super) fn keys(&self) -> u64 {
         self.copied + self.existed + self.gone + self.failed.count()

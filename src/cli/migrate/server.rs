@@ -171,7 +171,7 @@ impl Server {
         }
     }
 
-    fn lost(&self, error: ClientError) -> MigrateError {
+    pub(super) fn lost(&self, error: ClientError) -> MigrateError {
         let message = match error {
             ClientError::Io(_, error) => format!("lost the connection to {self}: {error}"),
             ClientError::Refused(text) => format!("{self} replied: {text}"),
@@ -180,7 +180,8 @@ impl Server {
         MigrateError::Interrupted(self.side, message)
     }
 
-    fn connect(&mut self) -> Result<Client, MigrateError> {
+    /// Opens a connection that is logged in.
+    pub(super) fn connect(&mut self) -> Result<Client, MigrateError> {
         let connected = Client::connect(&self.endpoint, ClientLimits::TRANSFER);
         let mut client = connected.map_err(|error| match error {
             ClientError::Io(_, error) if Explained::is(&error) => {

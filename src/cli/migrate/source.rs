@@ -9,14 +9,14 @@ use crate::limits::operators::MIGRATE_SCAN_KEYS;
 use std::collections::BTreeSet;
 
 /// Slot ranges, each with the address of its primary.
-type SlotMap = BTreeSet<(i64, i64, String)>;
+pub(super) type SlotMap = BTreeSet<(i64, i64, String)>;
 
 pub(super) struct Source {
     /// The server that the user named.
     seed: Server,
     pub(super) run_id: Option<String>,
     /// `None` unless the source is a Redis cluster.
-    slots: Option<SlotMap>,
+    pub(super) slots: Option<SlotMap>,
     nodes: Vec<Node>,
 }
 
@@ -227,7 +227,7 @@ fn is_replica(info: &Info) -> bool {
 }
 
 /// The slot map of a cluster; `None` for a single server.
-fn slot_map(seed: &mut Server, info: &Info) -> Result<Option<SlotMap>, MigrateError> {
+pub(super) fn slot_map(seed: &mut Server, info: &Info) -> Result<Option<SlotMap>, MigrateError> {
     let reply = seed.read(&[[b"CLUSTER".as_slice(), b"SLOTS"]])?.pop().unwrap_or(Reply::Null);
     let Reply::Error(text) = reply else {
         let slots = parse_slots(reply, seed.endpoint.host());

@@ -8,6 +8,7 @@ use crate::cli::client::{Endpoint, Reply};
 use crate::clock;
 use crate::limits::operators::{MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_REPLICA_WAIT_MS};
 use crate::limits::{VALUE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
+use crate::wal::backup::DatabaseMap;
 use cluster::database::{Database, Numbering};
 use std::collections::BTreeMap;
 
@@ -26,6 +27,20 @@ pub(super) struct Offer {
     pub(super) numbering: Numbering,
     /// The replies to SELECT for those that cannot be used.
     pub(super) refusals: BTreeMap<Database, String>,
+}
+
+impl Offer {
+    /// The number under which this port serves what a database of the source becomes.
+    pub(super) fn route(&self, map: &DatabaseMap, source: u64) -> Result<u64, MigrateError> {
+        let database = map.target(source).ok_or_else(|| {
+            MigrateError::Usage(format!("database {source}: numbers above 15 need --map FROM=TO"))
+        })?;
+        if let Some(text) = self.refusals.get(&database) {
+            let reason = format!("the target refuses database {database}: {text}");
+            return Err(MigrateError::Fatal(reason));
+        }
+        Ok(self.numbering.shown(database).unwrap_or(0).into())
+    }
 }
 
 impl Target {
@@ -90,18 +105,25 @@ impl Target {
 
     /// Reports a failover or restart. Either can undo an overwrite, and the key still exists then.
     pub(super) fn check_no_lost_writes(&mut self, report: &mut Report) -> Result<(), MigrateError> {
-        let timeout = MIGRATE_REPLICA_WAIT_MS.to_string();
-        let event = match self.server.call(&[b"WAIT", b"1", timeout.as_bytes()])? {
-            Reply::Error(text) if text.starts_with("UNCERTAIN") => "had a failover",
-            _ if self.server.info(&[])?.text("run_id") != self.run_id.as_deref() => "restarted",
-            _ => return Ok(()),
-        };
+        let Some(event) = self.lost_writes(MIGRATE_REPLICA_WAIT_MS)? else { return Ok(()) };
         report.problem(format!(
-            "{} {event} during the copy, so some keys may still have their old values: run the \
-             same command again",
+            "{} {event} during the copy, so some keys may be missing or still have their old \
+             values: run the same command again",
             self.server
         ));
         Ok(())
+    }
+
+    /// The event that may have undone acknowledged writes since the last call, if there was one.
+    pub(super) fn lost_writes(
+        &mut self,
+        wait_ms: u64,
+    ) -> Result<Option<&'static str>, MigrateError> {
+        Ok(match self.server.call(&[b"WAIT", b"1", wait_ms.to_string().as_bytes()])? {
+            Reply::Error(text) if text.starts_with("UNCERTAIN") => Some("had a failover"),
+            _ => (self.server.info(&[])?.text("run_id") != self.run_id.as_deref())
+                .then_some("restarted"),
+        })
     }
 
     pub(super) fn check_no_evictions(&mut self, report: &mut Report) -> Result<(), MigrateError> {

@@ -58,11 +58,20 @@ pub(super) const ROWS: &[Spec] = &[
         &Docs::new("A container for backup commands.", "7.4.0", "server")
             .complexity("Depends on subcommand."),
     ),
-    Spec::session("backup|start", 2, Family::Server, SessionOp::Backup(BackupOp::Start))
+    Spec::session("backup|start", -2, Family::Server, SessionOp::Backup(BackupOp::Start))
         .flags(&[Admin, NoScript])
         .docs(
             &Docs::new("Starts a backup of the node's keys and returns its ID.", "7.4.0", "server")
-                .complexity("O(1)"),
+                .complexity("O(1)")
+                .arguments(&[Argument::block(
+                    "part",
+                    &[
+                        Argument::integer("first-group"),
+                        Argument::integer("last-group"),
+                        Argument::integer("salt"),
+                    ],
+                )
+                .optional()]),
         ),
     Spec::session("backup|status", 2, Family::Server, SessionOp::Backup(BackupOp::Status))
         .flags(&[Admin, NoScript])

@@ -139,6 +139,18 @@ pub(super) const ROWS: &[Spec] = &[
                 &[Argument::flag("redirect", "REDIRECT"), Argument::flag("forward", "FORWARD")],
             )]),
         ),
+    Spec::session("client|trace", 3, Family::Connection, SessionOp::Client(ClientOp::Trace))
+        .flags(&[NoScript, Loading, Stale])
+        .categories(&[Category::Connection])
+        .docs(
+            &Docs::new(
+                "Adds the next command or transaction to a trace. A CrabCache extension.",
+                "7.4.0",
+                "connection",
+            )
+            .complexity("O(1)")
+            .arguments(&[Argument::string("traceparent")]),
+        ),
     Spec::session("client|kill", -3, Family::Connection, SessionOp::Client(ClientOp::Kill))
         .flags(&[Admin, NoScript, Loading, Stale])
         .categories(&[Category::Connection])

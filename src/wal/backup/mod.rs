@@ -12,11 +12,11 @@ mod restore;
 mod write;
 
 pub use database_map::{DatabaseMap, MapError, Renumbering, describe_size, describe_sources};
-pub use import::{Imported, import};
+pub use import::{Contents, Imported, KeyFile, StoredKey, import, without_unused_options};
 pub use omissions::{Omissions, quoted};
 pub use read::{BackupFacts, verify};
 pub use restore::restore;
-pub use write::{BackupStream, Overrun};
+pub use write::{BackupStream, Interruption, end_marker};
 
 use std::io;
 use std::path::{Path, PathBuf};

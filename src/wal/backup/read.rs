@@ -36,13 +36,23 @@ pub struct BackupFacts {
 /// # Errors
 /// When it cannot be read; where and why it is not whole.
 pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, BackupError> {
+    scan(path, FileKind::Backup, seen, &mut |_, _| Ok(()))
+}
+
+/// Verifies a backup or a snapshot, and passes each valid record to `visit` with its offset.
+pub(super) fn scan<E: From<BackupError>>(
+    path: &Path,
+    kind: FileKind,
+    seen: &mut dyn FnMut(u64),
+    visit: &mut impl FnMut(&Record<'_>, u64) -> Result<(), E>,
+) -> Result<BackupFacts, E> {
     let damaged = |offset, reason: &str| {
         let (path, reason) = (path.to_owned(), reason.to_owned());
-        BackupError::Damaged { path, offset, reason }
+        E::from(BackupError::Damaged { path, offset, reason })
     };
     let mut file = File::open(path).map_err(BackupError::io(path))?;
     let bytes = file.metadata().map_err(BackupError::io(path))?.len();
-    let (header, version) = match read_header(&mut file).map_err(BackupError::io(path))? {
+    let (header, version) = match read_header(&mut file, kind).map_err(BackupError::io(path))? {
         Ok(found) => found,
         Err(HeaderError::Magic) => return Err(damaged(0, "not a CrabCache backup")),
         Err(error) => return Err(damaged(0, &error.to_string())),
@@ -51,7 +61,8 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
     let groups_total =
         if version < segment::VERSION_DATABASES { GROUPS } else { GROUPS_WITH_PINNED };
     let began = GroupTime(header.created_ms.saturating_sub(SNAPSHOT_TIME_MARGIN_MS));
-    let mut content = Content { groups_total, began, ..Content::default() };
+    let may_skip = kind == FileKind::Snapshot;
+    let mut content = Content { groups_total, may_skip, began, ..Content::default() };
     let mut told = 0;
     while !content.closed {
         let at = stream.offset();
@@ -69,6 +80,7 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
         };
         for record in frame.records() {
             content.take(&record, at).map_err(|reason| damaged(at, reason))?;
+            visit(&record, at)?;
         }
         if at - told >= RECOVERY_PROGRESS_BYTES {
             seen(at);
@@ -83,7 +95,7 @@ pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<BackupFacts, Bac
 }
 
 /// Reads the header and its format version.
-fn read_header(file: &mut File) -> io::Result<Result<(Header, u32), HeaderError>> {
+fn read_header(file: &mut File, kind: FileKind) -> io::Result<Result<(Header, u32), HeaderError>> {
     let mut block = vec![0; HEADER_BYTES];
     let mut filled = 0;
     while filled < block.len() {
@@ -94,7 +106,7 @@ fn read_header(file: &mut File) -> io::Result<Result<(Header, u32), HeaderError>
             Err(error) => return Err(error),
         }
     }
-    let header = Header::decode_as(FileKind::Backup, &block[..filled]);
+    let header = Header::decode_as(kind, &block[..filled]);
     Ok(header.map(|header| (header, segment::version_of(&block))))
 }
 
@@ -103,6 +115,8 @@ fn read_header(file: &mut File) -> io::Result<Result<(Header, u32), HeaderError>
 struct Content {
     /// Number of groups in a backup of this format.
     groups_total: u16,
+    /// Whether absent groups are left out, as in a snapshot.
+    may_skip: bool,
     /// The earliest time that the writer can have given to an absent group.
     began: GroupTime,
     groups: u16,
@@ -120,7 +134,15 @@ impl Content {
         if self.closed {
             return Err("there is data after the end marker");
         }
-        if header.kind.meaning() == Meaning::Note {
+        let is_end = header.kind.meaning() == Meaning::Note;
+        if self.may_skip && self.living.is_empty() {
+            let next = if is_end { self.groups_total } else { header.group.number() };
+            while self.groups < next.min(self.groups_total) {
+                Group::from_number(self.groups).into_iter().for_each(|it| self.absent.insert(it));
+                self.groups += 1;
+            }
+        }
+        if is_end {
             let says = record.payload.try_into().map(u64::from_le_bytes).ok();
             if self.groups != self.groups_total || !self.living.is_empty() || says != Some(at) {
                 return Err("the end marker comes before the last group");

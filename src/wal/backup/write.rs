@@ -13,6 +13,7 @@ use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::Group;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// A backup in progress. Dropping it ends its walk.
@@ -25,6 +26,8 @@ pub struct BackupStream {
     offset: u64,
     /// The current group; past the last one when all are complete.
     group: u16,
+    /// The last group, if this is a part of a cluster's backup.
+    last_of_part: Option<u16>,
     /// Number of complete walks of the current group.
     walks_done: u16,
     walk: Option<Walking>,
@@ -81,14 +84,32 @@ struct Parts {
     bytes: usize,
 }
 
-/// A group changed faster than it could be read.
+/// Why a backup cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Overrun(pub Group);
+pub enum Interruption {
+    /// This group changed faster than it could be read.
+    Overrun(Group),
+    /// The node is not the primary of this group of a part.
+    NotPrimary(Group),
+}
 
 impl BackupStream {
     /// Starts a backup. The engine records changes from now on, if it did not before.
     pub fn begin(engine: Arc<Engine>, salt: Salt, now: Time) -> BackupStream {
         BackupStream::new(Origin::Node(engine), salt, now)
+    }
+
+    /// Starts a part of a cluster's backup: a header and these groups, without the end marker.
+    pub fn begin_part(
+        engine: Arc<Engine>,
+        groups: RangeInclusive<Group>,
+        salt: Salt,
+        now: Time,
+    ) -> BackupStream {
+        let mut stream = BackupStream::begin(engine, salt, now);
+        (stream.group, stream.last_of_part) =
+            (groups.start().number(), Some(groups.end().number()));
+        stream
     }
 
     /// Starts a backup in which each database has the keys of database 0 of its own engine. These
@@ -121,6 +142,7 @@ impl BackupStream {
             owned_logs,
             offset: 0,
             group: 0,
+            last_of_part: None,
             walks_done: 0,
             walk: None,
             restarts: 0,
@@ -149,8 +171,8 @@ impl BackupStream {
     /// end.
     ///
     /// # Errors
-    /// When a group changes faster than it is read, again and again.
-    pub fn read(&mut self, now: Time) -> Result<Vec<Bytes>, Overrun> {
+    /// When a group changes faster than it is read, again and again, or has another primary.
+    pub fn read(&mut self, now: Time) -> Result<Vec<Bytes>, Interruption> {
         let mut steps = 0;
         while !self.finished
             && self.out.bytes < limits::BACKUP_CHUNK_BYTES
@@ -158,6 +180,9 @@ impl BackupStream {
         {
             steps += 1;
             match Group::from_number(self.group) {
+                _ if self.last_of_part.is_some_and(|last| self.group > last) => {
+                    self.finished = true
+                }
                 Some(group) => self.step(group, now)?,
                 None => self.close(),
             }
@@ -167,10 +192,14 @@ impl BackupStream {
     }
 
     /// Performs one step of a group's walk.
-    fn step(&mut self, group: Group, now: Time) -> Result<(), Overrun> {
+    fn step(&mut self, group: Group, now: Time) -> Result<(), Interruption> {
         let time = GroupTime(now.0.saturating_sub(limits::SNAPSHOT_TIME_MARGIN_MS));
         let source = self.origin.source(group, self.walks_done);
         let source = source.filter(|(engine, from)| self.walk.is_some() || engine.is_whole(*from));
+        let is_served = || source.as_ref().is_some_and(|(engine, from)| engine.serves(*from));
+        if self.last_of_part.is_some() && self.walk.is_none() && !is_served() {
+            return Err(Interruption::NotPrimary(group));
+        }
         let Some((engine, from)) = source else {
             // A group that is not on this node, or not yet, counts as empty. Readers recognise it
             // by having a time but no record.
@@ -200,7 +229,7 @@ impl BackupStream {
                 self.chunk.clear();
                 (self.walks_done, self.restarts) = (0, self.restarts + 1);
                 if self.restarts > limits::SNAPSHOT_RESTARTS_MAX {
-                    return Err(Overrun(group));
+                    return Err(Interruption::Overrun(group));
                 }
                 let (epoch, seq, time) = (Epoch(1), Seq(0), GroupTime(now.0));
                 let header = Header { kind: Kind::Truncate, group, epoch, seq, time };
@@ -229,11 +258,7 @@ impl BackupStream {
 
     /// Writes the last frame.
     fn close(&mut self) {
-        let Some(group) = Group::new(0) else { unreachable!("there are groups") };
-        let at = (self.offset + self.out.bytes as u64).to_le_bytes();
-        let (epoch, seq, time) = (Epoch(0), Seq(1), GroupTime(0));
-        let header = Header { kind: Kind::Synced, group, epoch, seq, time };
-        self.out.frame(&header, &[&at], &[], self.salt);
+        self.out.end_marker(self.offset + self.out.bytes as u64, self.salt);
         self.finished = true;
     }
 
@@ -253,7 +278,21 @@ impl Drop for BackupStream {
     }
 }
 
+/// The last frame of a backup, for this offset.
+pub fn end_marker(offset: u64, salt: Salt) -> Vec<u8> {
+    let mut parts = Parts::default();
+    parts.end_marker(offset, salt);
+    parts.open
+}
+
 impl Parts {
+    fn end_marker(&mut self, offset: u64, salt: Salt) {
+        let Some(group) = Group::new(0) else { unreachable!("there are groups") };
+        let (epoch, seq, time) = (Epoch(0), Seq(1), GroupTime(0));
+        let header = Header { kind: Kind::Synced, group, epoch, seq, time };
+        self.frame(&header, &[&offset.to_le_bytes()], &[], salt);
+    }
+
     /// Appends a frame with one record. Parts that are large values are in `values`.
     fn frame(&mut self, header: &Header, parts: &[&[u8]], values: &[(usize, Bytes)], salt: Salt) {
         let payload_bytes = parts.iter().map(|part| part.len()).sum();

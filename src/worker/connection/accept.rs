@@ -119,7 +119,7 @@ pub(crate) fn enter(worker: &Rc<Worker>, arrival: Arrival) {
     };
     entry.client().set_stateless(arrival.local.is_some());
     let Arrival { tcp, tls, entrance, transport, permit, certificate_names, .. } = arrival;
-    entry.set_origin(permit, transport.proxy, certificate_names, arrival.request_id);
+    entry.set_origin(permit, transport.proxy, certificate_names, arrival.request);
     let socket = ClientSocket::new(tcp, tls);
     if shared.load.serves(worker.index) {
         return admit(worker, socket, entry, entrance);

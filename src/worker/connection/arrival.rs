@@ -1,5 +1,6 @@
 //! A connection between `accept` and its first command: its PROXY header and its TLS handshake.
 
+use super::local::HttpRequest;
 use super::tcp::Tcp;
 use super::tls::TlsSession;
 use crate::guard::proxy::{self, Header};
@@ -41,7 +42,7 @@ pub(crate) struct Arrival {
     /// The names in the client's certificate that can select a user.
     pub(super) certificate_names: Vec<String>,
     /// Present for a client of the REST API.
-    pub(super) request_id: Option<Arc<Mutex<String>>>,
+    pub(super) request: Option<Arc<Mutex<HttpRequest>>>,
     awaits_header: bool,
 }
 
@@ -85,7 +86,7 @@ impl Arrival {
             transport,
             permit: None,
             certificate_names: Vec::new(),
-            request_id: None,
+            request: None,
             awaits_header: transport.proxy,
         }
     }

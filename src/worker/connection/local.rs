@@ -2,6 +2,7 @@
 //! serves one end of a socket pair like any other client.
 
 use super::arrival::{Arrival, Transport};
+use crate::trace::TraceContext;
 use crate::worker::Shared;
 use crate::worker::scheduler::handover::Newcomer;
 use parking_lot::Mutex;
@@ -22,8 +23,17 @@ pub struct RemoteClient {
     pub is_proxied: bool,
     /// The names in its verified certificate that can select a user.
     pub certificate_names: Vec<String>,
-    /// The ID of its current HTTP request, for the audit log.
-    pub request_id: Arc<Mutex<String>>,
+    /// Its current HTTP request.
+    pub request: Arc<Mutex<HttpRequest>>,
+}
+
+/// What a worker knows of the HTTP request for which it executes commands.
+#[derive(Debug, Default)]
+pub struct HttpRequest {
+    /// Its ID, for the audit log.
+    pub id: String,
+    /// Its span, if tracing is on.
+    pub trace: Option<TraceContext>,
 }
 
 impl Shared {
@@ -43,7 +53,7 @@ impl Shared {
         arrival.transport.proxy = client.is_proxied;
         arrival.local = Some(client.local);
         arrival.certificate_names.clone_from(&client.certificate_names);
-        arrival.request_id = Some(client.request_id.clone());
+        arrival.request = Some(client.request.clone());
         let worker = self.load.lightest(|worker| self.connections(worker));
         let sent = self.inboxes.send(worker, Newcomer::Negotiated(Box::new(arrival)));
         sent.map(|()| ours).map_err(|_| io::ErrorKind::WouldBlock.into())

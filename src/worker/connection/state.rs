@@ -130,6 +130,7 @@ impl ConnectionState {
             || self.node_flags.restricts_commands()
             || session.replies != Replies::On
             || session.only_subscribes()
+            || session.client.is_traced()
             || session.client.is_no_touch();
         self.is_checked = is_single || session.is_queueing();
         let only_queues = self.is_checked && !is_single;

@@ -25,6 +25,17 @@ pub(crate) fn execute(
     for (i, plan) in plans.iter().enumerate() {
         let pause = execute_one(batch, state, plan, commands.args(i));
         if pause.is_some() || !state.session.is_queueing() {
+            if state.session.client.is_traced()
+                && !pause.is_some_and(Pause::retries)
+                && !matches!(plan, Plan::Session { op: SessionOp::Client(ClientOp::Trace), .. })
+            {
+                batch.worker.shared.trace_command(
+                    &state.session,
+                    plan.spec(),
+                    batch.dispatch.began,
+                );
+                state.renew();
+            }
             return (i + usize::from(!pause.is_some_and(Pause::retries)), pause);
         }
     }

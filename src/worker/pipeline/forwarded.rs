@@ -178,7 +178,12 @@ impl Batch<'_> {
         let index = |command: &Routed| command_index(command.spec);
         let commands = forwarding.commands.iter().map(index).collect();
         let tracked = self.worker.shared.others.track(session.database, read);
-        let answer = script_hashes::forward(&self.worker.shared, self.dispatch.caller, forwarding);
+        let answer = script_hashes::forward(
+            &self.worker.shared,
+            &session.client,
+            self.dispatch.caller,
+            forwarding,
+        );
         session.answer_in_parts(
             commands,
             match tracked {

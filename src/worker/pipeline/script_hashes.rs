@@ -13,7 +13,7 @@ use crate::command::session::RunOp;
 use crate::dispatch::Caller;
 use crate::resp::{Forwarding, split_command, value_end, write_command};
 use crate::script::Scripting;
-use crate::worker::{Later, Shared};
+use crate::worker::{Client, Later, Shared, traced};
 use cluster::database::DATABASES_PROTOCOL;
 use futures_util::{StreamExt, stream};
 use std::borrow::Cow;
@@ -26,7 +26,17 @@ const BY_HASH: &[u8] = b"BYHASH";
 type Sources = BTreeMap<Vec<u8>, Arc<[u8]>>;
 
 /// Forwards any commands. The primary can run all scripts among them that this node knows.
-pub(super) fn forward(shared: &Arc<Shared>, caller: Caller, forwarding: Forwarding) -> Later {
+pub(super) fn forward(
+    shared: &Arc<Shared>,
+    client: &Client,
+    mut caller: Caller,
+    forwarding: Forwarding,
+) -> Later {
+    let span = shared.trace_forward(client, &mut caller, &forwarding);
+    traced::until_replied(span, send_by_hash(shared, caller, forwarding))
+}
+
+fn send_by_hash(shared: &Arc<Shared>, caller: Caller, forwarding: Forwarding) -> Later {
     let sources = match forwarding.is_transaction {
         true => known_sources(&shared.scripting, &forwarding.requests),
         false => Sources::new(),

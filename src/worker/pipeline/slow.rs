@@ -34,6 +34,7 @@ pub(crate) fn note<'a>(
     if spec.flags.contains(Flag::SkipSlowlog) && known.is_none() {
         return;
     }
+    worker.shared.trace_slow(Some(&session.client), spec, nanos);
     worker.shared.slowlog.push(entry(session, now, nanos, spec, args(i)));
 }
 
@@ -76,8 +77,9 @@ impl Shared {
             self.latency.note(Source::Command, clock::now().0, nanos);
         }
         if nanos > self.status.settings().slow_nanos
-            && let Some(args) = slowest_words(request)
+            && let Some((spec, args)) = slowest_words(request)
         {
+            self.trace_slow(None, spec, nanos);
             self.slowlog.push(SlowEntry {
                 id: 0,
                 unix_seconds: clock::now().0 / 1000,
@@ -94,7 +96,7 @@ impl Shared {
 /// The words of the command of a forwarded request that probably took longest: a script, one that
 /// is known to be slow, or else the first on data.
 #[cold]
-fn slowest_words(request: &[u8]) -> Option<Vec<Vec<u8>>> {
+fn slowest_words(request: &[u8]) -> Option<(&'static Spec, Vec<Vec<u8>>)> {
     let mut first = None;
     for (_, words) in script_hashes::commands(request) {
         // Values may be huge, so they are not copied.
@@ -108,7 +110,7 @@ fn slowest_words(request: &[u8]) -> Option<Vec<Vec<u8>>> {
         let list: Vec<Arg> = words.into_iter().map(span).collect::<Option<_>>()?;
         let args = Args::new(request, &list);
         let Ok(parsed) = parse::parse(args, Time(0), 0) else { continue };
-        let words = || logged_words(parsed.spec, args);
+        let words = || (parsed.spec, logged_words(parsed.spec, args));
         match &parsed.action {
             Action::Session(SessionOp::Run(_)) => return Some(words()),
             Action::Data(command) if is_slow(command) => return Some(words()),

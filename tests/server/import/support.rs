@@ -1,4 +1,5 @@
 //! A real Redis, a connection to any server, a proxy that intercepts commands, and the binary.
+#![allow(dead_code, reason = "each test program uses a part of it")]
 
 use crate::common::{Node, PATIENCE};
 use crate::ports;
@@ -20,12 +21,17 @@ pub(crate) struct Redis {
 impl Redis {
     /// Starts one with these options, or says that there is none.
     pub(crate) fn start(options: &str) -> Option<Redis> {
+        Redis::start_program("redis-server", options)
+    }
+
+    /// The same with another program, such as Valkey.
+    pub(crate) fn start_program(program: &str, options: &str) -> Option<Redis> {
         let (directory, port) = (tempfile::tempdir().expect("a directory"), ports::free_port());
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
         command.args(["--port", &port.to_string(), "--save", "", "--bind", "127.0.0.1"]);
         command.args(options.split_whitespace()).current_dir(directory.path());
         let Ok(mut process) = command.stdout(Stdio::piped()).spawn() else {
-            eprintln!("not run: no redis-server");
+            eprintln!("not run: no {program}");
             return None;
         };
         let log = BufReader::new(process.stdout.as_mut().expect("its output"));

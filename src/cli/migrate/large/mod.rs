@@ -3,6 +3,7 @@
 //! part of a value under the key's name.
 
 mod collection;
+mod payload;
 mod staging;
 mod stream;
 
@@ -14,6 +15,7 @@ use super::server::Server;
 use super::target::Target;
 use crate::cli::client::Reply;
 use crate::limits::operators::MIGRATE_LARGE_TRIES_MAX;
+pub(super) use payload::write_in_pieces;
 use staging::Staging;
 
 const CHANGED: &str = "it kept changing while it was copied; run again when nothing writes to it";

@@ -173,7 +173,7 @@ fn parse_id(reply: Reply) -> Result<StreamId, ClientError> {
     text.split_once('-').and_then(parse).ok_or(ClientError::Protocol)
 }
 
-fn id_text(id: StreamId) -> String {
+pub(super) fn id_text(id: StreamId) -> String {
     format!("{}-{}", id.ms, id.seq)
 }
 

@@ -184,7 +184,7 @@ impl Dataset {
 
 /// An XADD or XTRIM without `IDMP producer message`, `IDMPAUTO producer` and `LIMIT count`. Redis
 /// logs the exact threshold that it has trimmed to, but keeps a LIMIT, which is then an error.
-fn without_unused_options(words: &[Bytes]) -> Vec<Bytes> {
+pub fn without_unused_options(words: &[Bytes]) -> Vec<Bytes> {
     let mut at = words.len().min(2);
     let (mut kept, mut is_threshold) = (words[..at].to_vec(), false);
     // The options end with the entry's ID; only MINID's threshold looks like one.

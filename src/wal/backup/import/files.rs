@@ -118,7 +118,8 @@ pub(super) fn open<'a>(
     let file = File::open(path).map_err(BackupError::io(path))?;
     let (mut head, mut file) =
         peek(Box::new(Counted { file, progress })).map_err(BackupError::io(path))?;
-    if head.starts_with(b"\x1f\x8b") {
+    let is_gzipped = head.starts_with(b"\x1f\x8b");
+    if is_gzipped {
         (head, file) =
             peek(Box::new(Gunzip(MultiGzDecoder::new(file)))).map_err(BackupError::io(path))?;
     }
@@ -127,6 +128,8 @@ pub(super) fn open<'a>(
         return Ok((Format::Empty, file));
     } else if starts(&[b"REDIS", b"VALKEY"]) {
         return Ok((Format::Rdb, file));
+    } else if is_gzipped && starts(&[b"CRABBAK", b"CRABSNP"]) {
+        "is a compressed CrabCache backup or snapshot: unpack it first"
     } else if starts(&[b"CRABBAK"]) {
         "is a CrabCache backup: restore it with --from instead of --rdb"
     } else if starts(&[b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh", b"PK\x03", b"\x04\x22\x4d\x18"])

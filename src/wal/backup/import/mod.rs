@@ -5,7 +5,11 @@
 mod database;
 mod dataset;
 mod files;
+mod key_file;
 mod load;
+
+pub use dataset::without_unused_options;
+pub use key_file::{Contents, KeyFile, StoredKey};
 
 use super::restore::{NUMBER, check_place, fill};
 use super::{BackupError, BackupFacts, BackupStream, DatabaseMap, verify};

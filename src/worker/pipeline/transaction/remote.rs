@@ -155,7 +155,12 @@ impl Batch<'_> {
         let forwarding = Forwarding::new(session.version, session.readonly);
         let forwarding = forwarding.of_transaction(row, Scope::Group(group), request);
         let registered = self.worker.shared.others.track(session.database, read);
-        let asked = script_hashes::forward(&self.worker.shared, self.dispatch.caller, forwarding);
+        let asked = script_hashes::forward(
+            &self.worker.shared,
+            &session.client,
+            self.dispatch.caller,
+            forwarding,
+        );
         let reply = Arc::new(OnceLock::new());
         let kept = reply.clone();
         let keep = stream::once(async move {

@@ -1,0 +1,201 @@
+//! `crabcache migrate --follow`: keeps the target equal to a Redis or Valkey by reading the
+//! replication stream of each primary. This file starts, supervises and stops their `follower`s.
+
+mod command;
+mod follower;
+mod ledger;
+mod link;
+mod mirror;
+mod scope;
+mod status;
+mod topology;
+
+use super::loader::Loader;
+use super::server::{Server, Side};
+use super::source::Source;
+use super::target::Target;
+use super::{MigrateError, MigrateOptions, endpoint};
+use crate::cli::backup::say;
+use crate::cli::client::Endpoint;
+use crate::clock;
+use crate::limits::operators::{FOLLOW_CHECK_MS, FOLLOW_FINISH_MS_MAX, FOLLOW_TICK_MS};
+use follower::{Follower, source_offset};
+use parking_lot::Mutex;
+use scope::Selection;
+use status::{Console, Phase, Progress};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{io, thread};
+use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use topology::Shard;
+
+/// What lasts for the whole run.
+struct Run<'a> {
+    from: Endpoint,
+    to: Endpoint,
+    selection: Selection<'a>,
+    console: Console,
+}
+
+/// Requests to the followers.
+#[derive(Default)]
+struct Control {
+    /// End once the target has caught up.
+    is_finishing: AtomicBool,
+    /// End now.
+    is_cancelled: AtomicBool,
+}
+
+/// Follows until a signal arrives. Returns whether the target then equals the source.
+pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
+    let (run, mut shards) = prepare(options)?;
+    let mut signals = Signals::new().map_err(|error| MigrateError::Fatal(error.to_string()))?;
+    loop {
+        let progress: Vec<Mutex<Progress>> = shards.iter().map(|_| Mutex::default()).collect();
+        let control = Control::default();
+        let (moved, results) = thread::scope(|threads| {
+            let (run, control) = (&run, &control);
+            let start = |(shard, progress)| {
+                threads.spawn(move || {
+                    let result = Follower::new(run, control, shard, progress).run();
+                    control.is_cancelled.fetch_or(result.is_err(), Ordering::Relaxed);
+                    result
+                })
+            };
+            let followers: Vec<_> = shards.iter().zip(&progress).map(start).collect();
+            let have_ended = || followers.iter().all(|thread| thread.is_finished());
+            let moved = run.supervise((&shards, &progress), control, &mut signals, have_ended);
+            control.is_cancelled.store(true, Ordering::Relaxed);
+            let results = followers.into_iter().map(|thread| thread.join().unwrap_or(Ok(false)));
+            (moved, results.collect::<Result<Vec<bool>, _>>())
+        });
+        run.console.line.lock().end();
+        let is_complete = results?.into_iter().all(|is_complete| is_complete);
+        if let Some(moved) = moved {
+            run.console.event("the source's slots have moved: starting over with a full copy");
+            shards = moved;
+            continue;
+        }
+        let total = Progress::total(&progress);
+        if !total.has_caught_up() || topology::refresh(&shards, &run.from).is_some() {
+            return Err(MigrateError::Fatal(
+                "stopped before the target had caught up. Run again with --replace, and stop the \
+                 source's writers before you stop this command"
+                    .into(),
+            ));
+        }
+        if !options.quiet {
+            say(&format!("copied: {} keys, then {} writes", total.keys, total.writes));
+            say(if is_complete {
+                "the target has all writes of the source"
+            } else {
+                "some keys are missing"
+            });
+        }
+        return Ok(is_complete);
+    }
+}
+
+/// Checks both sides, before anything is written.
+fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateError> {
+    let (mut from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
+    let map = options.database_map(from.database.take(), to.database.take())?;
+    let (source, mut target) = (Source::connect(from.clone())?, Target::connect(to.clone())?);
+    if source.is_crabcache() {
+        let reason = "the source is a CrabCache, which has no PSYNC: run migrate without --follow";
+        return Err(MigrateError::Usage(reason.into()));
+    }
+    if source.run_id.is_some() && source.run_id == target.run_id {
+        return Err(MigrateError::Usage("the source and the target are the same server".into()));
+    }
+    let (shards, console) = (Shard::all(source.slots.as_ref(), &from), Console::new(options.quiet));
+    let mut databases = vec![map.chosen().unwrap_or(0)];
+    for shard in &shards {
+        let address = shard.address.lock().clone();
+        let mut server = Server::new(Side::Source, Endpoint { address, ..from.clone() });
+        source_offset(&mut server)?;
+        let (info, shift_ms) =
+            (server.info(&[])?, target.clock_shift_ms(server.clock_offset_ms()?));
+        let major = info.text("redis_version").and_then(|it| it.split('.').next()?.parse().ok());
+        if major.is_some_and(|major: u32| major < 7) {
+            let reason = "--follow needs Redis 7 or newer: run migrate without it for a plain copy";
+            return Err(MigrateError::Usage(reason.into()));
+        }
+        if shift_ms != 0 {
+            console.event(&format!(
+                "the clocks of {server} and the target differ by {shift_ms} ms, and so will TTLs"
+            ));
+        }
+        let in_use = info.0.keys().filter_map(|name| name.strip_prefix("db")?.parse::<u64>().ok());
+        databases.extend(in_use.filter(|_| map.chosen().is_none()));
+    }
+    if databases.len() > 1 {
+        // The default database is claimed only for a source that reports no others.
+        databases.remove(0);
+    }
+    let selection =
+        Selection { options, map, offer: target.databases()?, claimed: Mutex::default() };
+    let mut loader = Loader::new(target, false);
+    databases.into_iter().try_for_each(|number| selection.claim(number, &mut loader).map(drop))?;
+    Ok((Run { from, to, selection, console }, shards))
+}
+
+impl Run<'_> {
+    /// Shows the progress until the followers must end. Returns the new primaries if slots moved.
+    fn supervise(
+        &self,
+        (shards, progress): (&[Shard], &[Mutex<Progress>]),
+        control: &Control,
+        signals: &mut Signals,
+        have_ended: impl Fn() -> bool,
+    ) -> Option<Vec<Shard>> {
+        let (mut checked_ms, mut until_ms) = (clock::boot_millis(), None);
+        while !have_ended() && until_ms.is_none_or(|until| clock::boot_millis() < until) {
+            let (is_signalled, now_ms) = (signals.wait_one_tick(), clock::boot_millis());
+            let total = Progress::total(progress);
+            if is_signalled && total.phase != Phase::Following {
+                break;
+            } else if is_signalled && until_ms.is_none() {
+                control.is_finishing.store(true, Ordering::Relaxed);
+                until_ms = Some(now_ms + FOLLOW_FINISH_MS_MAX);
+            }
+            self.console.line.lock().show(&total.to_string());
+            if until_ms.is_none() && now_ms - checked_ms >= FOLLOW_CHECK_MS {
+                checked_ms = now_ms;
+                if let Some(moved) = topology::refresh(shards, &self.from) {
+                    return Some(moved);
+                }
+            }
+        }
+        None
+    }
+}
+
+struct Signals {
+    runtime: Runtime,
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    fn new() -> io::Result<Signals> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (interrupt, terminate) = {
+            let _context = runtime.enter();
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
+        };
+        Ok(Signals { runtime, interrupt, terminate })
+    }
+
+    /// Returns whether a signal has arrived.
+    fn wait_one_tick(&mut self) -> bool {
+        self.runtime.block_on(async {
+            tokio::select! {
+                _ = self.interrupt.recv() => true,
+                _ = self.terminate.recv() => true,
+                () = tokio::time::sleep(Duration::from_millis(FOLLOW_TICK_MS)) => false,
+            }
+        })
+    }
+}

@@ -1,0 +1,14 @@
+//! Bounds of tracing.
+
+/// Most spans that wait to be exported. Further ones are dropped.
+pub const QUEUE_SPANS_MAX: usize = 4096;
+/// Most spans in one export.
+pub const EXPORT_SPANS_MAX: usize = 512;
+/// How long a span waits for others before it is exported.
+pub const EXPORT_DELAY_MS: u64 = 200;
+/// Longest time for one export.
+pub const EXPORT_MS_MAX: u64 = 5000;
+/// How long a node that stops waits for its last spans to be exported.
+pub const SHUTDOWN_MS_MAX: u64 = 1000;
+/// Least time between two warnings about lost spans.
+pub const WARNING_MS_MIN: u64 = 60_000;

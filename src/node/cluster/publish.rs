@@ -1,0 +1,220 @@
+//! The thread `cluster`: publishes the control plane's decisions and lease to the workers and to
+//! replication, and passes replication's proposals back.
+
+use super::Glue;
+use crate::control::{self, Control, Published};
+use crate::dispatch::{ClusterView, Entrance, ViewParts};
+use crate::node::{NodeError, handovers, returned, streams};
+use crate::nonblocking::NonBlocking;
+use crate::replication::World;
+use crate::{clock, limits};
+use cluster::control::{ControlCommand, GroupChange};
+use cluster::node::NodeId;
+use cluster::slot::Group;
+use cluster::topology::Topology;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+/// The first protocol in which replicas know the effects Patch and Copy.
+const PATCHES_PROTOCOL: u16 = 4;
+
+impl Glue {
+    /// Publishes the initial state, and continues on a thread of its own.
+    pub(super) fn start(
+        self,
+        proposals: mpsc::Receiver<Vec<GroupChange>>,
+        stopped: watch::Receiver<bool>,
+    ) -> Result<JoinHandle<()>, NodeError> {
+        self.follow(&self.control.published());
+        let thread = thread::Builder::new().name("cluster".into());
+        thread.spawn(move || self.run(proposals, stopped)).map_err(NodeError::System)
+    }
+
+    fn run(self, proposals: mpsc::Receiver<Vec<GroupChange>>, stopped: watch::Receiver<bool>) {
+        let _nonblocking = NonBlocking::enter();
+        clock::give_way();
+        match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(self.serve(proposals, stopped)),
+            Err(error) => tracing::error!(%error, "cannot start the cluster thread's runtime"),
+        }
+        self.lease.set(0, 0);
+    }
+
+    async fn serve(
+        &self,
+        mut proposals: mpsc::Receiver<Vec<GroupChange>>,
+        mut stopped: watch::Receiver<bool>,
+    ) {
+        let mut changes = self.control.changes();
+        // Something may have been published before anyone listened.
+        changes.mark_changed();
+        let mut ticks = tokio::time::interval(Duration::from_millis(limits::LEASE_LOOK_MS));
+        let mut tells = tokio::time::interval(Duration::from_millis(limits::LAG_TELL_MS));
+        let mut asked = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                _ = stopped.wait_for(|stop| *stop) => return,
+                _ = ticks.tick() => {
+                    let lease = self.control.lease();
+                    self.extend_lease(lease);
+                    ticks.reset_after(lease_look(lease.until_ms, clock::boot_millis()));
+                }
+                _ = tells.tick() => {
+                    self.copies.tell();
+                    self.report_refusal();
+                    self.look_at_copies(&self.control.published());
+                }
+                Ok(()) = changes.changed() => {
+                    changes.borrow_and_update();
+                    // Roles may have changed by what is published next, or was before.
+                    let lease = self.control.lease();
+                    let published = self.control.published();
+                    self.end_if_refused(&published);
+                    let version = published.topology.version();
+                    for node in self.follow(&published) {
+                        asked.spawn(handovers::ask(self.copies.endpoint.clone(), node, version));
+                    }
+                    self.extend_lease(lease);
+                }
+                Some(Ok((node, version))) = asked.join_next() => {
+                    self.confirm_handover(node, version);
+                }
+                Some(changes) = proposals.recv() => {
+                    tokio::spawn(propose(self.control.clone(), changes));
+                }
+            }
+        }
+    }
+
+    /// Reports whether the node can store replicas, which is impossible while the log cannot be
+    /// written or memory is full.
+    fn report_refusal(&self) {
+        let refuses = self.shared.status.flags().is_refusing() || self.copies.followers.is_full();
+        if (refuses || self.pressed.get()) && self.control.set_refuses_replicas(refuses).is_ok() {
+            self.pressed.set(refuses);
+        }
+    }
+
+    /// Ends the node, once, if another process has the same identity.
+    fn end_if_refused(&self, published: &Published) {
+        if let Some(reason) = &published.must_end
+            && self.refused.set(reason.clone()).is_ok()
+        {
+            tracing::error!(reason, "stopping");
+            self.server.end();
+        }
+    }
+
+    /// Applies the cluster's current state. Returns the nodes that received groups from this one
+    /// and may not know it yet.
+    fn follow(&self, published: &Arc<Published>) -> BTreeSet<NodeId> {
+        // First, so that the node serves no data with outdated users.
+        self.server.follow_users(published);
+        self.spans.borrow_mut().observe(&self.shared.tracer, published);
+        let state = &published.state;
+        let before = self.worlds.borrow().as_ref().map(|world| world.state.clone());
+        let before = before.filter(|_| published.me.is_some());
+        let note = || before.iter().for_each(|b| self.copies.followers.note_takeovers(b, state));
+        let given = self.shared.views.get().map(|view| {
+            let led = |group| view.topology().holders(group).epoch;
+            let was_taken = |group| state.group(group).taken_over > led(group);
+            let topologies = (view.topology(), &*published.topology);
+            self.handovers.borrow_mut().note(self.me, topologies, was_taken)
+        });
+        let moved = self.shared.views.get().map(|view| moved(view.topology(), &published.topology));
+        // Record takeovers first, so that anyone who learns of one, or wrote just before it, finds
+        // it.
+        note();
+        self.publish(published);
+        note();
+        // Copies of values that the new primary does not know of.
+        self.shared.tracking.forget_groups(moved.into_iter().flatten());
+        if let Some(me) = published.me {
+            self.worlds.send_replace(Some(World { me, state: state.clone() }));
+        }
+        given.unwrap_or_default()
+    }
+
+    /// Publishes the state to the workers.
+    fn publish(&self, published: &Arc<Published>) {
+        self.shared.engine.log_whole_values(published.state.protocol < PATCHES_PROTOCOL);
+        self.served.set(published.me.is_some() && returned::is_served(published));
+        let entrances: Arc<[Entrance]> = self.shared.entrances.clone();
+        self.shared.views.publish(Some(Arc::new(ClusterView::new(ViewParts {
+            me: self.me,
+            published: published.clone(),
+            handovers: self.handovers.borrow().groups(),
+            lease: self.lease.clone(),
+            entrances,
+            announce_replicas: self.announce_replicas,
+        }))));
+        streams::follow_view(&self.shared);
+        self.told_index.set(published.applied_index);
+        self.look_at_copies(published);
+    }
+
+    /// Notes whether this node has its copies.
+    fn look_at_copies(&self, published: &Published) {
+        let before = self.returned.get();
+        let now = before.look(published, self.control.lease_ok(), clock::boot_millis());
+        if now.is_settled && !before.is_settled {
+            tracing::info!("settled: all replicas on this node are in sync");
+        }
+        self.returned.set(now);
+        self.copies.settled.store(now.is_settled, Ordering::Release);
+    }
+
+    /// Sends clients after what went to a node that knows of it.
+    fn confirm_handover(&self, node: NodeId, version: u64) {
+        let Some(view) = self.shared.views.get() else { return };
+        let mut handovers = self.handovers.borrow_mut();
+        if handovers.confirm_handover(node, version) {
+            self.shared.views.publish(Some(Arc::new(view.with_handovers(handovers.groups()))));
+        }
+    }
+
+    /// Publishes the lease to the workers, unless they do not know this node's latest roles yet.
+    /// The node is ready while it has a lease and all slots have a primary, since an isolated node
+    /// answers nothing.
+    fn extend_lease(&self, lease: control::Lease) {
+        let leased = clock::boot_millis() < lease.until_ms;
+        self.shared.tracking.set_served(leased);
+        let stays = !self.shared.status.flags().may_close_connections();
+        let serves = self.served.get() && leased && stays;
+        let is_leaving = self.copies.leaving.load(Ordering::Acquire);
+        let serves = serves && self.returned.get().admits && !is_leaving;
+        self.ready.store(serves, Ordering::Release);
+        if lease.until_ms > 0 && lease.applied_index > self.told_index.get() {
+            return;
+        }
+        let [since, until] = [lease.since_ms, lease.until_ms].map(clock::nanos_at_boot_millis);
+        self.lease.set(since, until);
+    }
+}
+
+/// Groups that have another primary, or the same one again.
+fn moved(before: &Topology, after: &Topology) -> Vec<Group> {
+    let led = |topology: &Topology, group| {
+        let holders = topology.holders(group);
+        (holders.primary, holders.epoch)
+    };
+    Group::with_pinned().filter(|group| led(before, *group) != led(after, *group)).collect()
+}
+
+/// When to look at a lease again: long before it ends, and soon where there is none.
+fn lease_look(until_ms: u64, now_ms: u64) -> Duration {
+    let look_ms = until_ms.saturating_sub(now_ms) / limits::LEASE_LOOKS;
+    Duration::from_millis(look_ms.clamp(limits::LEASE_LOOK_MS, limits::LEASE_LOOK_MS_MAX))
+}
+
+async fn propose(control: Arc<Control>, changes: Vec<GroupChange>) {
+    if let Err(error) = control.propose(ControlCommand::Change(changes)).await {
+        tracing::debug!(%error, "a cluster change was not committed");
+    }
+}

@@ -1,0 +1,178 @@
+//! The thread `trace`: posts batches of spans to the collector. Spans that cannot be delivered are
+//! dropped, so that a slow collector never delays the node.
+
+use super::otlp::{self, KeyValue, Value};
+use super::{Sink, Tracer};
+use crate::clock;
+use crate::config::{self, machine, without_brackets};
+use crate::limits::trace::{
+    EXPORT_DELAY_MS, EXPORT_MS_MAX, EXPORT_SPANS_MAX, QUEUE_SPANS_MAX, SHUTDOWN_MS_MAX,
+    WARNING_MS_MIN,
+};
+use axum::body::Body;
+use cluster::node::NodeId;
+use hyper::{HeaderMap, Request, Uri, header};
+use hyper_util::rt::TokioIo;
+use rustls::{ClientConfig, RootCertStore};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The running thread. Dropping it exports the remaining spans.
+pub struct Exporter {
+    stop: watch::Sender<bool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Collector {
+    url: Uri,
+    headers: HeaderMap,
+    tls: Option<TlsConnector>,
+    resource: Vec<KeyValue>,
+    sink: Arc<Sink>,
+}
+
+impl Tracer {
+    /// Turns tracing on if the settings name a collector.
+    ///
+    /// # Errors
+    /// When the thread cannot be started.
+    pub fn start(
+        &self,
+        settings: &config::Trace,
+        node: Option<NodeId>,
+        address: SocketAddr,
+    ) -> io::Result<Option<Exporter>> {
+        let Some(url) = settings.url() else { return Ok(None) };
+        let (queue, spans) = mpsc::channel(QUEUE_SPANS_MAX);
+        let sink = self.0.get_or_init(|| Arc::new(Sink::new(queue, settings.sample))).clone();
+        let host = machine::host_name();
+        let instance = match node {
+            Some(node) => format!("node-{}", node.number()),
+            None => format!("{host}:{}", address.port()),
+        };
+        let resource = [
+            ("service.name", "crabcache"),
+            ("service.version", env!("CARGO_PKG_VERSION")),
+            ("service.instance.id", &instance),
+            ("host.name", &host),
+        ];
+        let collector = Collector {
+            headers: settings.header_map().map_err(io::Error::other)?,
+            tls: (url.scheme_str() == Some("https")).then(connector).transpose()?,
+            resource: resource
+                .map(|(key, text)| KeyValue::new(key, Value::Text(text.into())))
+                .into(),
+            url,
+            sink,
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (stop, mut stopped) = watch::channel(false);
+        let thread = thread::Builder::new().name("trace".into()).spawn(move || {
+            clock::give_way();
+            let exported = collector.run(spans, stopped.clone());
+            let overdue = async {
+                let _ = stopped.changed().await;
+                sleep(Duration::from_millis(SHUTDOWN_MS_MAX)).await;
+            };
+            runtime.block_on(async {
+                tokio::select! {
+                    () = exported => {}
+                    () = overdue => {}
+                }
+            });
+            // A name lookup cannot be cancelled.
+            runtime.shutdown_background();
+        })?;
+        Ok(Some(Exporter { stop, thread: Some(thread) }))
+    }
+}
+
+impl Drop for Exporter {
+    fn drop(&mut self) {
+        self.stop.send_replace(true);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Collector {
+    async fn run(&self, mut queue: mpsc::Receiver<otlp::Span>, mut stopped: watch::Receiver<bool>) {
+        let mut warn_at_ms = 0;
+        loop {
+            let mut spans = Vec::new();
+            tokio::select! {
+                biased;
+                _ = queue.recv_many(&mut spans, EXPORT_SPANS_MAX) => {}
+                _ = stopped.changed() => return,
+            }
+            let count = spans.len();
+            let posted = timeout(Duration::from_millis(EXPORT_MS_MAX), self.post(spans)).await;
+            let failure = posted.unwrap_or_else(|_| Err("no response in time".into())).err();
+            if failure.is_some() {
+                self.sink.dropped.fetch_add(count as u64, Ordering::Relaxed);
+            }
+            if clock::boot_millis() >= warn_at_ms
+                && let dropped @ 1.. = self.sink.dropped.swap(0, Ordering::Relaxed)
+            {
+                let reason = failure.unwrap_or_else(|| "the collector was slow or down".into());
+                tracing::warn!(dropped, url = %self.url, "cannot export spans: {reason}");
+                warn_at_ms = clock::boot_millis() + WARNING_MS_MIN;
+            }
+            if queue.len() < EXPORT_SPANS_MAX {
+                sleep(Duration::from_millis(EXPORT_DELAY_MS)).await;
+            }
+        }
+    }
+
+    async fn post(&self, spans: Vec<otlp::Span>) -> Result<(), Failure> {
+        let authority = self.url.authority().ok_or("the URL has no host")?;
+        let mut request = Request::post(self.url.path())
+            .header(header::HOST, authority.as_str())
+            .header(header::CONTENT_TYPE, "application/x-protobuf")
+            .body(Body::from(otlp::encode(self.resource.clone(), spans)))?;
+        request.headers_mut().extend(self.headers.clone());
+        let host = without_brackets(authority.host());
+        let port = authority.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        let socket = TcpStream::connect((host, port)).await?;
+        socket.set_nodelay(true)?;
+        match &self.tls {
+            Some(tls) => {
+                send(tls.connect(host.to_owned().try_into()?, socket).await?, request).await
+            }
+            None => send(socket, request).await,
+        }
+    }
+}
+
+async fn send(
+    socket: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Body>,
+) -> Result<(), Failure> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
+    // The connection ends when the sender and the response are dropped.
+    let exchange = async move { sender.send_request(request).await.map(|it| it.status()) };
+    match tokio::join!(exchange, connection).0? {
+        status if status.is_success() => Ok(()),
+        status => Err(format!("the collector responded with {status}").into()),
+    }
+}
+
+fn connector() -> io::Result<TlsConnector> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let builder =
+        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+}

@@ -1,0 +1,204 @@
+//! `crabcache migrate --follow` from real Redis and Valkey servers.
+
+use crate::cluster_nodes::{Nodes, within};
+use crate::common::{Running, eventually};
+use crate::import_support::{Connection, Redis, migrate, start_node};
+use crate::ports;
+use crate::rollback::{Contents, assert_equal, contents};
+use crabcache::clock;
+use std::process::Command;
+use std::time::Duration;
+use tempfile::NamedTempFile;
+
+const DISKLESS: &str = "--repl-diskless-sync-delay 0";
+
+struct Follow(Running, NamedTempFile);
+
+impl Follow {
+    fn start(from: &str, to: &str, options: &[&str]) -> Follow {
+        let log = NamedTempFile::new().expect("a file");
+        let output = || log.as_file().try_clone().expect("a file");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
+        command.args(["migrate", "--follow", "--from", from, "--to", to]).args(options).env_clear();
+        let child = command.stdout(output()).stderr(output()).spawn().expect("the binary runs");
+        Follow(Running(child), log)
+    }
+
+    fn output(&self) -> String {
+        std::fs::read_to_string(self.1.path()).expect("text")
+    }
+
+    /// Waits for these texts, in this order.
+    fn until(&self, texts: &[&str]) {
+        eventually(&texts.join(", "), || {
+            let output = self.output();
+            texts.iter().try_fold(&*output, |rest, text| Some(rest.split_once(text)?.1)).is_some()
+        });
+    }
+
+    fn signal(&self, name: &str) {
+        Command::new("kill").args(["-s", name, &self.0.0.id().to_string()]).status().expect("kill");
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        within("the end of migrate", || self.0.0.try_wait().expect("a child").is_some());
+        self.0.0.wait().expect("a child").code()
+    }
+
+    fn finish(mut self) {
+        self.signal("INT");
+        assert_eq!(self.exit_code(), Some(0));
+    }
+}
+
+impl Drop for Follow {
+    fn drop(&mut self) {
+        eprintln!("{}", self.output());
+    }
+}
+
+/// Twenty writes of all types, some across slots.
+fn writes(i: u64) -> Vec<String> {
+    let (a, b) = (i % 50, i * 7 % 50);
+    let text = format!(
+        "SET s{a} {i} EX 9000|INCR n{a}|INCRBYFLOAT f{a} 0.5|APPEND t{a} x|HSET h{a} {b} {i}|\
+         EXPIRE h{a} 9000|RPUSH l{a} {i} {a}|LMOVE l{a} done{b} LEFT RIGHT|SADD set{a} {i} {b}|\
+         SPOP set{a}|ZINCRBY z{a} 1.5 {b}|XADD x{a} MAXLEN 9 * f {i}|MSET m{a} {i} o{b} {i}|\
+         DEL m{b} s{b}|MULTI|DECR from{a}|INCR to{b}|EXEC|SET new {i}|RENAME new r{a}|\
+         SETBIT b{a} {b} 1|HINCRBY h{b} n 2"
+    );
+    text.split('|').map(str::to_owned).collect()
+}
+
+#[test]
+fn cluster_equals_each_kind_of_source_after_mixed_writes() {
+    let nodes = Nodes::steady();
+    let to = format!("127.0.0.1:{}", nodes.port(1));
+    let mut target = Connection::to(&format!("127.0.0.1:{}", nodes.forward_port(2)));
+    let named = ["CRABCACHE_REFERENCE", "CRABCACHE_VALKEY"]
+        .map(|it| std::env::var(it).unwrap_or(it.into()));
+    for program in ["redis-server", &named[0], &named[1]] {
+        let Some(redis) = Redis::start_program(program, DISKLESS) else { continue };
+        let mut source = redis.connect();
+        source.run((0..100).flat_map(writes));
+        source.run(["SELECT 2", "SET flushed 1", "SELECT 0", "XGROUP CREATE g g 0 MKSTREAM"]);
+        let follow = Follow::start(&redis.address, &to, &["--replace"]);
+        follow.until(&["in sync"]);
+        source.run(["SELECT 2", "FLUSHDB", "SELECT 0", "MOVE n1 2", "COPY h1 copy DB 2"]);
+        source.run(["XADD g * a b", "XREADGROUP GROUP g c STREAMS g >", "SORT l1 STORE sorted"]);
+        source.run(["SUNIONSTORE union set1 set2", "MSETNX p 1 q 2", "GETEX p EX 9000"]);
+        // 10,000 writes per second for three seconds.
+        let began = clock::boot_millis();
+        for step in 0..300 {
+            let early = (began + step * 10).saturating_sub(clock::boot_millis());
+            std::thread::park_timeout(Duration::from_millis(early));
+            source.run((step * 5..step * 5 + 5).flat_map(writes));
+        }
+        let ended = clock::boot_millis();
+        follow.finish();
+        let (writing, waiting) = (ended - began, clock::boot_millis() - ended);
+        eprintln!("{program}: 30,000 writes in {writing} ms, finished {waiting} ms after the last");
+        let [mut found, mut expected] = [&mut target, &mut source].map(|it| contents(it, &[0, 2]));
+        // Older servers do not replicate this counter to their own replicas either.
+        for (value, _) in found.values_mut().chain(expected.values_mut()) {
+            if let rdb::Value::Stream(stream) = value {
+                stream.groups.iter_mut().for_each(|group| group.entries_read = None);
+            }
+        }
+        assert_equal(&found, &expected);
+    }
+}
+
+#[test]
+fn broken_link_resumes_or_starts_over_and_spares_other_keys() {
+    let Some(redis) = Redis::start("--repl-diskless-sync no --enable-debug-command yes") else {
+        return;
+    };
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    source.run(["MSET a1 1 a2 2 other 3"]);
+    target.run(["SET own 1"]);
+    migrate(&redis.address, &to, &["--follow"]).expect(1, &["already has keys", "--replace"]);
+    let mut follow = Follow::start(&redis.address, &to, &["--prefix", "p:", "--match", "a*"]);
+    follow.until(&["in sync"]);
+    source.run(["CLIENT KILL TYPE replica", "INCR a1", "RENAME other a3"]);
+    follow.until(&["broke", "resumed", "in sync"]);
+    assert_eq!(target.get::<Vec<u8>>("MGET p:a1 p:a2 p:a3"), [2, 2, 3]);
+    assert_eq!(source.info("sync_full"), 1);
+    source.run(["DEBUG CHANGE-REPL-ID", "CLIENT KILL TYPE replica", "DEL a2"]);
+    follow.until(&["starting over", "in sync"]);
+    assert_eq!(target.get::<Vec<Option<u8>>>("MGET own p:a1 p:a2"), [Some(1), Some(2), None]);
+    source.run(["DEBUG CHANGE-REPL-ID", "CLIENT KILL TYPE replica", "FLUSHALL"]);
+    follow.until(&["is empty now"]);
+    assert_eq!((follow.exit_code(), target.get::<u8>("DBSIZE")), (Some(1), 3));
+}
+
+#[test]
+fn key_that_expires_on_a_lagging_target_is_repaired() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    follow.signal("STOP");
+    source.run(["MULTI", "HSET h a 1", "PEXPIRE h 200", "HSET h b 2", "EXPIRE h 9000", "EXEC"]);
+    source.run(["SET timer 1 PX 300"]);
+    eventually("the first TTL", || source.get::<u8>("EXISTS timer") == 0);
+    follow.signal("CONT");
+    follow.finish();
+    assert_equal(&contents(&mut target, &[0]), &contents(&mut source, &[0]));
+}
+
+#[test]
+fn source_without_psync_points_to_the_plain_copy() {
+    let Some(redis) = Redis::start("") else { return };
+    let (_node, to, mut target) = start_node(&[]);
+    target.run(["SET own 1"]);
+    for command in ["psync", "replconf", "role"] {
+        redis.connect().run([format!("ACL SETUSER default -{command}")]);
+        migrate(&redis.address, &to, &["--follow", "--replace"])
+            .expect(1, &["PSYNC", "without --follow"]);
+    }
+    assert_eq!(target.get::<u8>("DBSIZE"), 1);
+}
+
+#[test]
+fn redis_cluster_is_followed_through_a_failover_and_resharding() {
+    let start = |_| {
+        let bus = ports::free_port();
+        Redis::start(&format!("{DISKLESS} --cluster-enabled yes --cluster-port {bus}"))
+            .zip(Some(bus))
+    };
+    let Some(servers) = (0..3).map(start).collect::<Option<Vec<_>>>() else { return };
+    let [mut low, mut high, mut spare] = [0, 1, 2].map(|at| servers[at].0.connect());
+    low.run(["CLUSTER SET-CONFIG-EPOCH 1", "CLUSTER ADDSLOTSRANGE 0 8000"]);
+    high.run(["CLUSTER SET-CONFIG-EPOCH 2", "CLUSTER ADDSLOTSRANGE 8001 16383"]);
+    let place = |at: usize| servers[at].0.address.replace(':', " ");
+    low.run([1, 2].map(|at| format!("CLUSTER MEET {} {}", place(at), servers[at].1)));
+    let [low_id, high_id, spare_id] =
+        [&mut low, &mut high, &mut spare].map(|it| it.get::<String>("CLUSTER MYID"));
+    for node in [&mut low, &mut high, &mut spare] {
+        eventually("the cluster", || node.get::<String>("CLUSTER INFO").contains("state:ok"));
+    }
+    spare.run([format!("CLUSTER REPLICATE {high_id}")]);
+    eventually("the replica", || spare.get::<String>("INFO").contains("link_status:up"));
+    // Slots 3300 and 15495.
+    low.run(["SET b 1"]);
+    high.run(["SET a 1"]);
+    let (_node, to, mut target) = start_node(&[]);
+    let follow = Follow::start(&servers[0].0.address, &to, &[]);
+    follow.until(&["in sync"]);
+    low.run(["FLUSHALL", "SET {b}new 2"]);
+    spare.run(["CLUSTER FAILOVER TAKEOVER"]);
+    eventually("the failover", || spare.get::<String>("CLUSTER INFO").contains("state:ok"));
+    spare.run(["SET {a}new 3"]);
+    eventually("the write", || target.get::<u8>("EXISTS {a}new {b}new") == 2);
+    spare.run([format!("CLUSTER SETSLOT 3300 IMPORTING {low_id}")]);
+    low.run([format!("CLUSTER SETSLOT 3300 MIGRATING {spare_id}")]);
+    low.run([format!("MIGRATE {} {{b}}new 0 60000", place(2))]);
+    for node in [&mut spare, &mut low] {
+        node.run([format!("CLUSTER SETSLOT 3300 NODE {spare_id}")]);
+    }
+    follow.until(&["slots have moved", "in sync"]);
+    follow.finish();
+    let expected: Contents = [low, spare].iter_mut().flat_map(|it| contents(it, &[0])).collect();
+    assert_equal(&contents(&mut target, &[0]), &expected);
+}
