@@ -1,0 +1,107 @@
+# Alerts for CrabCache. Severity `page` needs immediate action; `ticket` can wait for working hours.
+# Nodes detect most problems themselves (crabcache_finding); these rules add what a node cannot see.
+# docs/playbooks.md has a playbook for each alert, and every node's dashboard links to it.
+groups:
+  - name: crabcache
+    rules:
+      - alert: CrabNodeDown
+        expr: up{job="crabcache"} == 0 or max by (job) (crabcache_finding{code="node_down"}) > 0
+        for: 15s
+        labels: {severity: page}
+        annotations: {summary: "A node is down", playbook: "node_down"}
+      - alert: CrabNotReady
+        expr: crabcache_ready == 0 and crabcache_loading == 0 or max by (instance) (crabcache_finding{code=~"no_majority|no_leader|trouble|no_cluster"}) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} is not ready", playbook: "no_majority"}
+      - alert: CrabGroupsUnserved
+        expr: max by (job) (crabcache_finding{code="groups_unserved"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "Some keys cannot be read or written", playbook: "groups_unserved"}
+      - alert: CrabOneCopyLeft
+        expr: max by (job) (crabcache_finding{code="few_copies"}) > 0
+        for: 10m
+        labels: {severity: page}
+        annotations: {summary: "Some groups are under-replicated", playbook: "few_copies"}
+      - alert: CrabFewNodes
+        expr: max by (job) (crabcache_finding{code="one_copy"}) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: "Keys have no replicas: the cluster has too few nodes", playbook: "one_copy"}
+      - alert: CrabLogFailing
+        expr: max by (instance) (crabcache_finding{code=~"log_failing|snapshot_failed"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} cannot write to its disk", playbook: "log_failing"}
+      - alert: CrabStalled
+        expr: max by (instance) (crabcache_finding{code="stalled"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} is stalled", playbook: "stalled"}
+      - alert: CrabWritesRefused
+        expr: max by (instance) (crabcache_finding{code="writes_refused"}) > 0
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} is rejecting commands", playbook: "writes_refused"}
+      - alert: CrabDiskFull
+        expr: max by (instance) (crabcache_finding{code="disk_full"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} is low on disk space", playbook: "disk_full"}
+      - alert: CrabMemoryPressure
+        expr: max by (instance) (crabcache_finding{code="memory_pressure"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} is at risk of an OOM kill", playbook: "memory_pressure"}
+      - alert: CrabReplicasDoNotFit
+        expr: max by (instance) (crabcache_finding{code="replicas_do_not_fit"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} has no memory for more replicas", playbook: "replicas_do_not_fit"}
+      - alert: CrabDiskSlow
+        expr: max by (instance) (crabcache_finding{code="disk_slow"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} has a slow disk", playbook: "disk_slow"}
+      - alert: CrabSlow
+        expr: max by (instance) (crabcache_finding{code="slow"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} has high p99 latency", playbook: "slow"}
+      - alert: CrabCopiesBehind
+        expr: max by (job) (crabcache_finding{code="copies_behind"}) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations: {summary: "Replication lag is high", playbook: "copies_behind"}
+      - alert: CrabClientsNearlyFull
+        expr: max by (instance) (crabcache_finding{code=~"clients_nearly_full|files_nearly_full"}) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} is near its limit of clients or open files", playbook: "clients_nearly_full"}
+      - alert: CrabClocksDiffer
+        expr: max by (job) (crabcache_finding{code="clocks_differ"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "Clock skew between nodes", playbook: "clocks_differ"}
+      - alert: CrabPoliciesDiffer
+        expr: max by (job) (crabcache_finding{code="policies_differ"}) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "Nodes differ in eviction policy or quotas", playbook: "policies_differ"}
+      - alert: CrabCertificateInvalid
+        expr: max by (instance) (crabcache_finding{code="certificate_invalid"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} cannot reload a certificate", playbook: "certificate_invalid"}
+      - alert: CrabCertificateExpires
+        expr: crabcache_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: "The {{ $labels.purpose }} certificate of {{ $labels.instance }} expires within 14 days", playbook: "CrabCertificateExpires"}
+      - alert: CrabHitsFell
+        expr: job:crabcache_hit_ratio:30m < 0.8 * (job:crabcache_hit_ratio:30m offset 1d) and on (job) sum by (job) (rate(crabcache_evictions_total[30m])) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "The hit ratio is lower than yesterday", playbook: "CrabHitsFell"}
+      - record: job:crabcache_hit_ratio:30m
+        expr: sum by (job) (rate(crabcache_hits_total[30m])) / (sum by (job) (rate(crabcache_hits_total[30m])) + sum by (job) (rate(crabcache_misses_total[30m])))

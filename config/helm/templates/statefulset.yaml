@@ -1,0 +1,139 @@
+{{- $v := .Values -}}
+{{- $name := include "crabcache.name" . -}}
+{{- $auth := include "crabcache.secret" (list . "auth") -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "crabcache.labels" . | nindent 4 }}
+spec:
+  replicas: {{ $v.replicas }}
+  serviceName: {{ $name }}-nodes
+  # Pod N is node N.
+  ordinals: {start: 1}
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ $v.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "crabcache.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "crabcache.labels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
+        {{- if $v.monitoring.enabled }}
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9090"
+        {{- end }}
+        {{- with $v.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ add $v.leaveWaitSeconds 60 }}
+      imagePullSecrets: {{ toJson $v.image.pullSecrets }}
+      nodeSelector: {{ toJson $v.nodeSelector }}
+      tolerations: {{ toJson $v.tolerations }}
+      priorityClassName: {{ quote $v.priorityClassName }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        {{- range $key, $rule := dict "kubernetes.io/hostname" $v.spread.hosts "topology.kubernetes.io/zone" $v.spread.zones }}
+        - topologyKey: {{ $key }}
+          maxSkew: 1
+          whenUnsatisfiable: {{ $rule }}
+          labelSelector:
+            matchLabels: {{- include "crabcache.selector" $ | nindent 14 }}
+        {{- end }}
+      initContainers:
+        - name: certificate
+          {{- include "crabcache.container" . | nindent 10 }}
+          args: [cluster, ca, issue, --missing, --dir, /ca, --node, $(NODE_ID), --out, /data/identity]
+          env:
+            - name: NODE_ID
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+          volumeMounts:
+            - {name: ca, mountPath: /ca, readOnly: true}
+            - {name: data, mountPath: /data}
+      containers:
+        - name: crabcache
+          {{- include "crabcache.container" . | nindent 10 }}
+          args: [server, --config, /config/crabcache.toml]
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: CRABCACHE_CLUSTER__ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            {{- range list "CLUSTER__ADVERTISE" "SERVER__ADVERTISE" "SERVER__FORWARD_ADVERTISE" }}
+            - name: CRABCACHE_{{ . }}
+              value: $(POD_NAME).{{ include "crabcache.domain" $ }}
+            {{- end }}
+            # Variables without a double underscore are for commands run with `kubectl exec`.
+            - name: CRABCACHE_ADDRESS
+              value: $(CRABCACHE_SERVER__ADVERTISE):7001
+            {{- if $v.tls.enabled }}
+            - {name: CRABCACHE_TLS, value: "true"}
+            - {name: CRABCACHE_CACERT, value: /tls/ca.crt}
+            {{- end }}
+            {{- if $v.auth.enabled }}
+            {{- range list "CRABCACHE_TOKEN" "CRABCACHE_SERVER__TOKENS" }}
+            - name: {{ . }}
+              valueFrom: {secretKeyRef: {name: {{ quote $auth }}, key: token}}
+            {{- end }}
+            {{- end }}
+            {{- $users := list }}
+            {{- range $user, $rules := $v.auth.users }}{{ if $rules }}
+            {{- $users = append $users (printf "%s on >$(PASSWORD_%s) %s" $user $user (replace "$" "$$" $rules)) }}
+            - name: PASSWORD_{{ $user }}
+              valueFrom: {secretKeyRef: {name: {{ quote $auth }}, key: user-{{ $user }}}}
+            {{- end }}{{ end }}
+            {{- if $users }}
+            - name: CRABCACHE_SERVER__USERS
+              value: {{ join "\n" $users | quote }}
+            {{- end }}
+            {{- with $v.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          ports:
+            {{- range $port, $number := include "crabcache.clientPorts" . | fromYaml }}
+            - {name: {{ $port }}, containerPort: {{ $number }}}
+            {{- end }}
+            - {name: http, containerPort: 9090}
+            - {name: raft, containerPort: 7101, protocol: UDP}
+            - {name: replication, containerPort: 7301, protocol: UDP}
+          readinessProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: {path: /health, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 3
+            failureThreshold: 6
+          volumeMounts:
+            - {name: config, mountPath: /config, readOnly: true}
+            - {name: data, mountPath: /data}
+            {{- if $v.tls.enabled }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ $name }}}
+        {{- range $kind := ternary (list "ca" "tls") (list "ca") $v.tls.enabled }}
+        - name: {{ $kind }}
+          secret: {secretName: {{ include "crabcache.secret" (list $ $kind) | quote }}, defaultMode: 288}
+        {{- end }}
+  {{- if not $v.persistence.enabled }}
+        - {name: data, emptyDir: {}}
+  {{- else }}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ $v.persistence.size }}}}
+        {{- with $v.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+  {{- end }}

@@ -1,0 +1,3 @@
+# Three small nodes with disks, TLS and a token.
+replicas: 3
+tls: {enabled: true}
