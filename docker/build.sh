@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds a static binary and the image crabcache:latest around it, without a registry. PROFILE=quick
-# builds faster, for experiments; BINARY=FILE takes a static binary that is there already.
+# builds faster, for experiments; BINARY=FILE takes a binary that is there already.
 set -eu
 cd "$(dirname "$0")/.."
 # A static binary takes a named target: this machine's own, be it x86-64 or ARM.
@@ -13,7 +13,11 @@ if [ -z "${BINARY:-}" ]; then
 fi
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
-mkdir "$context/data" "$context/pki"
+mkdir "$context/data" "$context/pki" "$context/libraries"
+# A dynamically linked binary brings its libraries along.
+for library in $(ldd "$BINARY" 2> /dev/null | grep -o '/[^ ]*'); do
+    cp --parents -L "$library" "$context/libraries"
+done
 cp "$BINARY" "$context/crabcache"
 cp LICENSE NOTICE "$context/"
 strip "$context/crabcache" 2>/dev/null || true

@@ -1,7 +1,7 @@
 #!/bin/sh
 # The story of three nodes, told by containers: form, write, stop all, come back, lose one by a
 # kill, another by a pause, take them back, add a node, remove it. Every key is read after each.
-# Needs docker, compose and redis-cli; makes the image where it is missing.
+# Needs docker, compose, redis-cli, curl and nc; makes the image where it is missing.
 #   CRABCACHE_IMAGE=NAME takes another image; KEYS=N writes so many keys.
 set -eu
 cd "$(dirname "$0")"
@@ -17,10 +17,9 @@ else
     echo "not run: no docker compose"
     exit 0
 fi
-if ! command -v redis-cli > /dev/null; then
-    echo "not run: no redis-cli"
-    exit 0
-fi
+for program in redis-cli curl nc; do
+    command -v $program > /dev/null || { echo "not run: no $program"; exit 0; }
+done
 image=${CRABCACHE_IMAGE:-crabcache:latest}
 keys=${KEYS:-500}
 docker image inspect "$image" > /dev/null 2>&1 || IMAGE=$image ./build.sh
@@ -73,6 +72,20 @@ plain_all() { each "get key&" | timeout 10 redis-cli -h 127.0.0.1 -p 17202 | gre
 # The same from inside the network, by the inner listener of another node.
 inside() { docker exec "$(node 2)" /crabcache healthcheck --ready | grep -q '"ready":true'; }
 
+# Uses a published port for its purpose. Every key has the value `four`, and one job is queued.
+serves() { # PORT
+    case $1 in
+        170??) redis-cli -c -p "$1" get key1 ;;
+        172??) redis-cli -p "$1" get key1 ;;
+        174??) redis-cli -p "$1" lindex jobs 0 ;;
+        175??) redis-cli -p "$1" sentinel get-master-addr-by-name mymaster \
+            | { read -r host && read -r port && redis-cli -h "$host" -p "$port" lindex jobs 0; } ;;
+        177??) printf 'get key1\r\nquit\r\n' | nc -w 5 127.0.0.1 "$1" ;;
+        180??) curl -fs --noproxy '*' "localhost:$1/v1/keys/key1" ;;
+        190??) curl -fs --noproxy '*' "localhost:$1/metrics" | sed -n 's/^crabcache_ready 1$/four/p' ;;
+    esac | grep -q '^four'
+}
+
 begun=$(now)
 compose up -d crab1 crab2 crab3 > /dev/null || fail "compose up"
 say "compose up returned"
@@ -114,12 +127,20 @@ within 60 well
 read_all three 2 || fail "reading after node 2 goes on"
 say "node 2 goes on"
 
+admin config set resync_rate=0 moves_max=128 > /dev/null
 compose up -d crab4 > /dev/null
 within 30 healthy 4
 admin rebalance --timeout 120 2> /dev/null
 read_all three 4 || fail "reading with four nodes"
 write_all four 4 || fail "writing with four nodes"
 say "a fourth node has its share"
+within 10 redis-cli -e -p 17401 rpush jobs four
+ports=$(for number in 1 2 3 4; do docker port "$(node $number)"; done | sed 's/.*://')
+[ -n "$ports" ] || fail "no port is published"
+for published in $ports; do
+    within 10 serves "$published"
+done
+say "every published port serves its clients"
 admin remove 4 --timeout 120 2> /dev/null
 read_all four || fail "reading without the fourth node"
 compose stop crab4 > /dev/null

@@ -1,0 +1,161 @@
+"""Stands in for the scheduler and the kubelet: runs a namespace's pods as Docker containers.
+
+Commands, environment, volumes, user, limits and probes all come from the pods in the API server,
+and readiness is reported back, so that the real StatefulSet controller drives every rollout.
+"""
+
+import base64
+import datetime
+import http.client
+import ipaddress
+import itertools
+import json
+import os
+import re
+import threading
+
+from support import attempt, run
+
+
+class Kubelet:
+    def __init__(self, api, namespace, directory):
+        self.api, self.namespace, self.dir = api, namespace, directory
+        self.base = f"/api/v1/namespaces/{namespace}"
+        self.network = f"crabcache-test-{os.getpid()}-{namespace}"
+        # Docker finds a free subnet, but allows fixed addresses only in one that was named.
+        run("docker", "network", "create", self.network)
+        subnet = json.loads(run("docker", "network", "inspect", self.network))[0]["IPAM"]["Config"][0]["Subnet"]
+        run("docker", "network", "rm", self.network)
+        run("docker", "network", "create", "--internal", "--subnet", subnet, self.network)
+        self.unused = itertools.islice(ipaddress.ip_network(subnet).hosts(), 1, None)
+        self.pods, self.failures, self.stopping = {}, [], threading.Event()
+        self.thread = threading.Thread(target=self.watch)
+        self.thread.start()
+
+    def watch(self):
+        while not self.stopping.wait(0.3):
+            for manifest in self.api("GET", f"{self.base}/pods")["items"]:
+                uid = manifest["metadata"]["uid"]
+                if uid not in self.pods:
+                    self.pods[uid] = Pod(self, manifest, str(next(self.unused)))
+                    self.pods[uid].start()
+                if "deletionTimestamp" in manifest["metadata"]:
+                    self.pods[uid].deleted.set()
+
+    def running(self):
+        assert not self.failures, self.failures
+        return sorted((pod for pod in list(self.pods.values()) if pod.is_alive()), key=lambda pod: pod.name)
+
+    def ready(self):
+        return [pod for pod in self.running() if pod.is_ready and not pod.deleted.is_set()]
+
+    def data(self, kind, name):
+        data = self.api("GET", f"{self.base}/{kind}/{name}")["data"]
+        return {key: base64.b64decode(text).decode() if kind == "secrets" else text for key, text in data.items()}
+
+    def logs(self):
+        return "\n".join(
+            f"{pod.name}:\n" + attempt("docker", "logs", "--tail", 25, pod.uid).stderr for pod in self.pods.values())
+
+    def close(self):
+        self.stopping.set()
+        self.thread.join()
+        for pod in self.pods.values():
+            attempt("docker", "kill", pod.uid)
+            pod.deleted.set()
+            pod.join()
+            attempt("docker", "rm", "--force", pod.uid)
+        run("docker", "network", "rm", self.network)
+
+
+class Pod(threading.Thread):
+    def __init__(self, kubelet, manifest, address):
+        super().__init__(name=manifest["metadata"]["name"])
+        self.kubelet, self.metadata, self.spec = kubelet, manifest["metadata"], manifest["spec"]
+        self.uid, self.address, self.path = self.metadata["uid"], address, f"{kubelet.base}/pods/{self.name}"
+        self.host = f"{self.spec['hostname']}.{self.spec['subdomain']}.{kubelet.namespace}.svc.cluster.local"
+        self.deleted, self.is_ready = threading.Event(), False
+
+    def run(self):
+        try:
+            self.live()
+        except (AssertionError, OSError) as error:
+            self.kubelet.failures.append(f"{self.name}: {error}")
+
+    def live(self):
+        api, (container,) = self.kubelet.api, self.spec["containers"]
+        api("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": "test"}})
+        volumes = {volume["name"]: self.volume(volume) for volume in self.spec["volumes"]}
+        for init in self.spec["initContainers"]:
+            run("docker", "run", "--rm", "--network=none", *self.options(init, volumes))
+        run("docker", "run", "--detach", "--name", self.uid, "--network", self.kubelet.network,
+            "--ip", self.address, "--network-alias", self.host, *self.options(container, volumes))
+        liveness, failed_for = container["livenessProbe"], 0
+        while not self.deleted.wait(0.5):
+            failed_for = 0 if self.probe(container, liveness) else failed_for + 0.5
+            assert failed_for < liveness["periodSeconds"] * liveness["failureThreshold"], "not live"
+            if self.probe(container, container["readinessProbe"]) != self.is_ready:
+                self.is_ready = not self.is_ready
+                now = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
+                ready = {"type": "Ready", "status": str(self.is_ready), "lastTransitionTime": now}
+                api("PATCH", f"{self.path}/status", {"status": {"phase": "Running", "conditions": [ready]}})
+        run("docker", "stop", "-t", self.spec["terminationGracePeriodSeconds"], self.uid)
+        if not self.kubelet.stopping.is_set():
+            assert run("docker", "wait", self.uid).strip() == "0", "did not exit cleanly"
+            api("DELETE", f"{self.path}?gracePeriodSeconds=0")
+
+    def probe(self, container, probe):
+        ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+        connection = http.client.HTTPConnection(self.address, ports[probe["httpGet"]["port"]], probe["timeoutSeconds"])
+        try:
+            connection.request("GET", probe["httpGet"]["path"])
+            return connection.getresponse().status == 200
+        except OSError:
+            return False
+        finally:
+            connection.close()
+
+    def volume(self, volume):
+        claim = volume.get("persistentVolumeClaim")
+        path = self.kubelet.dir / (claim["claimName"] if claim else f"{self.uid}-{volume['name']}")
+        path.mkdir(exist_ok=True)
+        path.chmod(0o2770)
+        os.chown(path, 0, self.spec["securityContext"]["fsGroup"])
+        for field, kind, key in (("secret", "secrets", "secretName"), ("configMap", "configmaps", "name")):
+            if field in volume:
+                for name, text in self.kubelet.data(kind, volume[field][key]).items():
+                    (path / name).write_text(text)
+                    (path / name).chmod(volume[field]["defaultMode"])
+        return path
+
+    def options(self, container, volumes):
+        variables = {}
+
+        def expand(text):
+            return re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)
+
+        for variable in container["env"]:
+            source = variable.get("valueFrom", {})
+            if secret := source.get("secretKeyRef"):
+                value = self.kubelet.data("secrets", secret["name"])[secret["key"]]
+            elif field := source.get("fieldRef"):
+                label = re.search(r"\['(.*)'\]", field["fieldPath"])
+                value = self.metadata["labels"].get(label[1], "") if label else self.name
+            else:
+                value = expand(variable["value"])
+            variables[variable["name"]] = value
+        user = "{runAsUser}:{runAsGroup}".format(**self.spec["securityContext"])
+        memory = container["resources"]["limits"]["memory"].removesuffix("i")
+        return [
+            "--no-healthcheck", "--user", user, "--memory", memory, "--hostname", self.name,
+            f"--read-only={container['securityContext']['readOnlyRootFilesystem']}",
+            *(f"--cap-drop={name}" for name in container["securityContext"]["capabilities"]["drop"]),
+            *(f"--env={name}={value}" for name, value in variables.items()),
+            *(f"--volume={volumes[mount['name']]}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"
+              for mount in container["volumeMounts"]),
+            container["image"], *map(expand, container["args"]),
+        ]
+
+    def crabcache(self, *words):
+        """What `kubectl exec` would run."""
+        return attempt("docker", "exec", self.uid, "/crabcache", *words)

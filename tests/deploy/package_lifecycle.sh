@@ -1,0 +1,68 @@
+#!/bin/bash
+# Installs, runs, upgrades and removes the packages in a directory. test_packages.py runs this in
+# new namespaces, and an overlay keeps the machine's own files unchanged.
+set -euxo pipefail
+[ $$ -eq 1 ] || { echo "run this through test_packages.py" >&2; exit 2; }
+
+if [ $# -eq 1 ]; then
+    mkdir "$1/overlay"
+    mount -t tmpfs none "$1/overlay"
+    cd "$1/overlay"
+    mkdir upper work root
+    mount -t overlay none -o lowerdir=/,upperdir=upper,workdir=work root
+    mount -t proc none root/proc
+    mount -t tmpfs none root/run
+    touch root/dev/null
+    mount --bind /dev/null root/dev/null
+    cp "$0" "$1"/*.{deb,rpm} root/run
+    ip link set lo up
+    exec chroot root bash /run/package_lifecycle.sh
+fi
+
+unit=/lib/systemd/system/crabcache.service
+# Starts the unit's command as its user, and waits for the notification like systemd.
+start() {
+    rm -f /run/notify
+    timeout 60 nc -lUu -W 1 /run/notify > /run/notified &
+    local listener=$!
+    timeout 60 sh -c 'until chmod 777 /run/notify; do sleep 0.1; done'
+    # shellcheck disable=SC2046
+    NOTIFY_SOCKET=/run/notify setpriv --reuid "$(sed -n 's/^User=//p' $unit)" --regid crabcache --clear-groups \
+        $(sed -n 's/^ExecStart=//p' $unit) &
+    node=$!
+    wait $listener
+    grep -x READY=1 /run/notified
+    timeout 60 sh -c 'until crabcache healthcheck --ready; do sleep 0.1; done'
+}
+stop() { kill $node && wait $node; }
+use_and_upgrade() {
+    start
+    redis-cli -e -p 7001 set greeting hello
+    redis-cli -e -p 7001 config set maxclients 77
+    redis-cli -e -p 7001 config rewrite
+    "$@"
+    stop
+    start
+    [ "$(redis-cli -p 7001 get greeting)" = hello ]
+    redis-cli -p 7001 config get maxclients | grep -x 77
+    stop
+}
+
+dpkg --path-include='*' -i /run/crabcache_*-1_*.deb
+[ -L /etc/systemd/system/multi-user.target.wants/crabcache.service ]
+systemd-analyze verify --man=no --recursive-errors=no $unit
+systemd-analyze security --offline=true --threshold=20 $unit | tail -n 1
+zgrep -q follow /usr/share/man/man1/crabcache-migrate.1.gz
+bash -ec '. /usr/share/bash-completion/completions/crabcache; complete -p crabcache'
+use_and_upgrade dpkg -i /run/crabcache_*-2_*.deb
+dpkg --remove crabcache
+[[ ! -e /usr/bin/crabcache && -d /var/lib/crabcache/wal ]]
+dpkg --purge crabcache
+[ -z "$(find /etc /var/lib /usr/share/doc /lib/systemd -maxdepth 4 -name '*crabcache*')" ]
+
+userdel crabcache
+# The libraries belong to dpkg, so rpm does not know that they are installed.
+rpm --install --nodeps /run/crabcache-*-1.*.rpm
+use_and_upgrade rpm --upgrade --nodeps /run/crabcache-*-2.*.rpm
+rpm --erase crabcache
+[ ! -e /usr/bin/crabcache ]

@@ -1,0 +1,50 @@
+"""The examples of config/load-balancers in front of a cluster that loses a node."""
+
+import contextlib
+import re
+from pathlib import Path
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+from support import ROOT, Case, Cluster, free_port, require, until
+
+STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
+
+
+def serves(port):
+    """Whether ten concurrent connections work at their first attempt."""
+    with contextlib.suppress(redis.RedisError), contextlib.ExitStack() as stack:
+        options = {"retry": Retry(NoBackoff(), 0), "socket_timeout": 5}
+        clients = [stack.enter_context(redis.Redis("127.0.0.1", port, **options)) for _ in range(10)]
+        return all(client.incr(f"key:{number}") for number, client in enumerate(clients))
+    return False
+
+
+class LoadBalancers(Case):
+    def configure(self, name, cluster, prefix=""):
+        """Writes an example with this test's addresses, and returns its ports."""
+        def backend(found):
+            ports = cluster.ports[int(found[1])]
+            port = ports[{"7201": "server.forward_port", "7401": "server.standalone_port"}[found[2]]]
+            return f"127.0.0.1:{port}" + (f" port {ports['http.port']}" if found[3] else "")
+
+        text = re.sub(r"crab(\d):(\d+)( port 9090)?", backend, (ROOT / "config/load-balancers" / name).read_text())
+        ports = {"6379": free_port(), "6380": free_port()}
+        text = re.sub(r"0\.0\.0\.0:(\d+)", lambda found: f"127.0.0.1:{ports[found[1]]}", text)
+        (self.dir / name).write_text(prefix + text)
+        return list(ports.values())
+
+    def test_clients_are_served_after_a_node_is_killed(self):
+        require("haproxy", "nginx")
+        if not STREAM_MODULE.exists():
+            self.skipTest("not run: no stream module for nginx")
+        cluster = Cluster(self)
+        main = f"load_module {STREAM_MODULE}; daemon off; master_process off; pid pid; events {{}}\n"
+        ports = self.configure("haproxy.cfg", cluster) + self.configure("nginx.conf", cluster, main)
+        self.spawn("haproxy", "haproxy", "-n", 100, "-f", self.dir / "haproxy.cfg")
+        self.spawn("nginx", "nginx", "-e", "stderr", "-p", self.dir, "-c", self.dir / "nginx.conf")
+        until("the load balancers", lambda: all(map(serves, ports)))
+        cluster.processes[1].kill()
+        cluster.processes[1].wait()
+        until("service without node 1", lambda: all(map(serves, ports)))

@@ -1,0 +1,16 @@
+"""The .deb and the .rpm."""
+
+from support import BINARY, ROOT, Case, attempt, require, run
+
+ISOLATED = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child")
+
+
+class Packages(Case):
+    def test_packages_install_upgrade_and_uninstall(self):
+        require("dpkg-shlibdeps", "rpmbuild", "lintian", "systemd-analyze", "redis-cli", "nc", "ip")
+        for revision in (1, 2):
+            run(ROOT / "config/packages/build.sh", env={"BINARY": BINARY, "OUT": self.dir, "REVISION": revision})
+        run("lintian", "--fail-on", "error,warning", *self.dir.glob("*-1_*.deb"))
+        if attempt(*ISOLATED, "true").returncode:
+            self.skipTest("not run: cannot create namespaces")
+        run(*ISOLATED, ROOT / "tests/deploy/package_lifecycle.sh", self.dir)
