@@ -71,7 +71,9 @@ fn backup_of_three_nodes_restores_five_after_a_flush() {
     import(&file, &address(nodes.standalone_port(1)), &[]).expect(2, &["use the main port"]);
     import(&file, &seed, &["--dry-run"]).expect(0, &["would import: 2008 keys"]);
     assert_eq!(target.get::<u64>("DBSIZE"), 0);
-    import(&file, &seed, &[]).expect(0, &["imported: 2008 keys", "[#"]).expect_no("only part");
+    import(&file, &seed, &[])
+        .expect(0, &["imported: 2008 keys", " of 2008 keys"])
+        .expect_no("only part");
     assert_equal(&contents(&mut target, &[0, 3, 16]), &expected);
 
     target.run(["SET user:7 spoiled", "DEL user:8"]);

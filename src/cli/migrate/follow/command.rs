@@ -81,6 +81,22 @@ impl Replicated {
 }
 
 impl Write {
+    /// The same effect with one key per command, where that is possible. A cluster needs a round
+    /// trip for each command on several slots, but forwards the others in batches.
+    pub(super) fn split(self) -> Vec<Write> {
+        let (name, words_per_key) = match self.name.as_str() {
+            "MSET" => ("SET", 2),
+            "DEL" | "UNLINK" => ("UNLINK", 1),
+            _ => return vec![self],
+        };
+        let single = |part: &[Bytes]| Write {
+            name: name.into(),
+            words: [&[name.into()], part].concat(),
+            keys: vec![1],
+        };
+        self.words[1..].chunks(words_per_key).map(single).collect()
+    }
+
     /// The positions of the keys that it may change.
     pub(super) fn written(&self) -> &[usize] {
         let stores_first = self.name.ends_with("STORE") || self.name == "BITOP";

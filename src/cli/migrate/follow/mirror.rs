@@ -82,10 +82,14 @@ impl<'a> Mirror<'a> {
                 let name = quoted(write.name.as_bytes());
                 return Err(start_over(format!("the command {name} cannot be replayed")));
             }
-            Replicated::Write(write) if self.can_replay(&write, offset) => {
-                self.batch.push((write, offset));
+            Replicated::Write(write) => {
+                for write in write.split() {
+                    match self.can_replay(&write, offset) {
+                        true => self.batch.push((write, offset)),
+                        false => self.miss_all(&write, offset),
+                    }
+                }
             }
-            Replicated::Write(write) => self.miss_all(&write, offset),
         }
         match self.ledger.len() > FOLLOW_STALE_KEYS_MAX {
             true => Err(start_over("too many commands could not be replayed")),
