@@ -49,6 +49,12 @@ pub fn nanos_at_boot_millis(millis: u64) -> u64 {
     millis.saturating_mul(1_000_000).saturating_sub(*START)
 }
 
+/// Converts a time of [`monotonic_nanos`] to one of [`boot_millis`].
+#[inline]
+pub fn boot_millis_at(nanos: u64) -> u64 {
+    nanos.saturating_add(*START) / 1_000_000
+}
+
 /// CPU time of this thread in nanoseconds. Needs a system call.
 pub fn thread_nanos() -> u64 {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
@@ -112,12 +118,23 @@ const GIVE_WAY_NICE: i32 = 5;
 /// and gets a third of their time when both are busy. For threads whose work can be delayed by a
 /// few milliseconds. If the system refuses, all threads are equal.
 pub fn give_way() {
+    set_priority(libc::SCHED_BATCH, GIVE_WAY_NICE);
+}
+
+/// Undoes [`give_way`]. Without `CAP_SYS_NICE` or a suitable `RLIMIT_NICE`, the nice value remains.
+pub fn restore_priority() {
+    // SAFETY: this involves no memory. The process ID names the main thread.
+    let nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, std::process::id()) };
+    set_priority(libc::SCHED_OTHER, nice);
+}
+
+fn set_priority(policy: i32, nice: i32) {
     let parameters = libc::sched_param { sched_priority: 0 };
     // SAFETY: the structure outlives the call, which only reads it. 0 means this thread in both
     // calls. This avoids the C library, because musl's version does not support threads here.
     unsafe {
-        libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &raw const parameters);
-        libc::setpriority(libc::PRIO_PROCESS, 0, GIVE_WAY_NICE);
+        libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const parameters);
+        libc::setpriority(libc::PRIO_PROCESS, 0, nice);
     }
 }
 

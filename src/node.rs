@@ -23,6 +23,7 @@ mod neighbours;
 mod relay;
 mod removal;
 mod returned;
+mod shared;
 mod shares;
 mod signals;
 mod storage;
@@ -31,37 +32,25 @@ mod vote;
 
 use crate::acl::Acl;
 use crate::clock;
-use crate::command::spec;
-use crate::config::{Config, Port, WalPolicy};
-use crate::dispatch::{
-    Buffers, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
-};
-use crate::engine::{self, Engine, EngineOptions, StatsReader};
-use crate::guard::Guard;
+use crate::config::{Config, Port};
+use crate::engine::{Engine, StatsReader};
 use crate::http::{self, HttpAccess, HttpServer, HttpState};
 use crate::limits;
-use crate::messages::{Channels, Events, Tracking};
-use crate::metrics::{CommandIndex, Commands, Metrics};
 use crate::nonblocking::NonBlocking;
-use crate::script::Scripting;
 use crate::security::{self, requires_password};
 use crate::server::stored_users;
 use crate::server::{Dashboard, Identity, Server};
-use crate::trace::Tracer;
 use crate::wal::files::{Files, SystemFiles};
-use crate::wal::log::Log;
 use crate::wal::snapshotter::Snapshotter;
-use crate::worker::{
-    self, Clients, DemandMeter, Elastic, Handshakes, HotKeys, Inboxes, Latency, Load, Others,
-    Shared, Slowlog, WorkerOptions,
-};
+use crate::worker::{self, DemandMeter, Elastic, Handshakes, Shared, WorkerOptions};
 use ::cluster::node::Protocols;
-use cluster::{Cluster, Membership};
+use cluster::{Cluster, Given, Membership};
 use elastic::{meter, weigh};
 pub use error::NodeError;
-use listen::{Doors, Ports};
+use listen::Doors;
 use maintenance::Maintenance;
 use memory::Preparer;
+use shared::share;
 use signals::Signals;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -174,7 +163,7 @@ pub fn run_with(
     warn_if_open(&config, &shared.acl, address);
     listen::announce(&shared.entrances, &addresses);
     let api = api.map(|port| port.serve(&config, &shared)).transpose()?;
-    let Restored { log, damaged } = match storage.as_ref().zip(snapshots.as_ref()) {
+    let Restored { log, damaged, start } = match storage.as_ref().zip(snapshots.as_ref()) {
         Some((storage, snapshots)) => {
             let loading =
                 storage::Loading { config: config.clone(), storage, shared: &shared, snapshots };
@@ -185,7 +174,7 @@ pub fn run_with(
     };
     let is_ending = *ending.borrow();
     let kept = snapshots.as_ref();
-    let given = cluster::Given { announced, snapshots: kept, damaged, server: server.clone() };
+    let given = Given { announced, snapshots: kept, damaged, start, server: server.clone() };
     let start = |of| Cluster::start(&config, of, &shared, given, &ready);
     let cluster = membership.filter(|_| !is_ending).map(start).transpose()?;
     shared.status.set_loading(is_ending);
@@ -323,90 +312,6 @@ fn users(config: &Config, clustered: bool) -> Result<Acl, NodeError> {
         tracing::warn!("server.reset_default_user is set: `default` has all rights on this node");
     }
     Ok(acl)
-}
-
-/// Creates the state shared by all workers.
-fn share(config: &Config, workers: usize, ports: Ports, hash_seed: u64, acl: Acl) -> Shared {
-    let memory = &config.memory;
-    let shards = match memory.shards {
-        0 => engine::suitable_shards(
-            workers * limits::SHARDS_PER_WORKER,
-            memory.max_bytes(),
-            memory.items_bound(),
-        ),
-        shards => shards,
-    };
-    let engine = Engine::new(&EngineOptions {
-        shards,
-        hash_seed,
-        max_memory: memory.max_bytes(),
-        max_items: memory.items_bound(),
-        policy: memory.policy_in_force(),
-    });
-    config.apply_databases(&engine);
-    engine.set_stream_block_entries(memory.stream_block_entries);
-    engine.set_value_bytes_max(config.server.validation.value_bytes_max());
-    let commands = Commands {
-        count: spec::COMMAND_IDS,
-        name: |index| row(index).map_or("", |spec| spec.name),
-        family: |index| row(index).map_or("", |spec| spec.family.name()),
-    };
-    let engine = Arc::new(engine);
-    if !config.data.dir.as_os_str().is_empty() || config.cluster.enabled {
-        engine.open_log();
-    }
-    let tracking = Tracking::new(engine.clone(), config.server.tracking_keys);
-    let channels = Arc::new(Channels::new(subscriptions_bytes_max(config)));
-    let events = Arc::new(Events::new(engine.clone(), channels.clone()));
-    events.enable(&config.server.keyspace_events);
-    let log = (config.wal.policy != WalPolicy::None).then(|| {
-        Arc::new(Log::new(engine.clone(), config.wal.for_memory_limit(config.memory.max_bytes())))
-    });
-    let scripting = Scripting::default();
-    scripting.set_time_max(config.server.script_time);
-    let node = NodeContext {
-        engine,
-        log,
-        metrics: Arc::new(Metrics::new(workers, commands)),
-        buffers: Buffers::default(),
-        tracking: Arc::new(tracking),
-        events,
-        channels,
-        status: NodeStatus::new(Settings::of(config)),
-        views: Views::default(),
-        pressure: WriteDelay::default(),
-        waiters: Arc::default(),
-        watch_tickets: WatchTickets::new(),
-        scripting,
-        acl,
-        audit: Arc::default(),
-        tracer: Tracer::default(),
-    };
-    Shared {
-        node,
-        clients: Arc::new(Clients::new(workers)),
-        slowlog: Slowlog::new(config.slowlog.max_len),
-        latency: Latency::new(config.slowlog.latency),
-        hot: HotKeys::default(),
-        load: Load::new(workers, config.server.elastic),
-        inboxes: Inboxes::new(workers),
-        entrances: ports.entrances,
-        handshakes: Handshakes::new(ports.transports),
-        certificates: Arc::new(ports.certificates),
-        guard: Arc::new(Guard::new(&config.guard)),
-        streams: streams::new(),
-        others: Others::default(),
-    }
-}
-
-/// Most memory for subscriptions.
-fn subscriptions_bytes_max(config: &Config) -> usize {
-    let part = Buffers::bytes_max(config.memory.max_bytes()) / limits::SUBSCRIPTIONS_PART;
-    usize::try_from(part).unwrap_or(usize::MAX)
-}
-
-fn row(index: CommandIndex) -> Option<&'static spec::Spec> {
-    spec::all().get(usize::from(index.0))
 }
 
 fn start_http(

@@ -133,6 +133,71 @@ impl Numbering {
     }
 }
 
+/// A set of databases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct DatabaseSet(u32);
+
+impl DatabaseSet {
+    /// All databases.
+    pub const ALL: DatabaseSet = DatabaseSet((2 << PINNED_DATABASES) - 1);
+
+    /// Whether the set has this database.
+    #[inline]
+    pub fn contains(self, database: Database) -> bool {
+        self.0 >> database.number() & 1 == 1
+    }
+
+    /// Whether the set is empty.
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// The databases of this set that `other` lacks.
+    #[must_use]
+    pub fn without(self, other: DatabaseSet) -> DatabaseSet {
+        DatabaseSet(self.0 & !other.0)
+    }
+
+    /// The databases in ascending order.
+    pub fn iter(self) -> impl Iterator<Item = Database> + Clone {
+        Database::all().filter(move |database| self.contains(*database))
+    }
+
+    /// Parses numbers separated by commas or spaces, with or without brackets.
+    pub fn parse(text: &str) -> Option<DatabaseSet> {
+        let numbers = text.split([',', ' ', '[', ']']).filter(|number| !number.is_empty());
+        numbers.map(|number| Database::new(number.parse().ok()?)).collect()
+    }
+}
+
+impl fmt::Display for DatabaseSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let numbers: Vec<String> = self.iter().map(|database| database.to_string()).collect();
+        f.write_str(&numbers.join(","))
+    }
+}
+
+impl FromIterator<Database> for DatabaseSet {
+    fn from_iter<I: IntoIterator<Item = Database>>(databases: I) -> DatabaseSet {
+        DatabaseSet(databases.into_iter().fold(0, |bits, database| bits | 1 << database.number()))
+    }
+}
+
+impl From<DatabaseSet> for u64 {
+    fn from(set: DatabaseSet) -> u64 {
+        set.0.into()
+    }
+}
+
+impl TryFrom<u64> for DatabaseSet {
+    type Error = ();
+
+    fn try_from(bits: u64) -> Result<DatabaseSet, ()> {
+        (bits <= DatabaseSet::ALL.into()).then_some(DatabaseSet(bits as u32)).ok_or(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Database, Numbering};

@@ -6,11 +6,14 @@ pub mod database;
 pub mod group_set;
 pub mod liveness;
 pub mod message;
+mod mutant;
 pub mod node;
 pub mod published;
 pub mod record;
 pub mod replication;
 pub mod ring;
 pub mod slot;
+#[cfg(test)]
+mod sync_simulation;
 pub mod time;
 pub mod topology;

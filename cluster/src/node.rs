@@ -111,7 +111,8 @@ pub struct Registration {
     /// The node's ID.
     pub node: NodeId,
     /// A random number chosen at startup. Registering again with the same one keeps the
-    /// incarnation, so a registration with an unknown outcome can be retried.
+    /// incarnation, so a registration with an unknown outcome can be retried. See also
+    /// [`Registration::start_after`].
     pub start: u64,
     /// Where it is reached.
     pub addresses: Addresses,
@@ -125,7 +126,25 @@ pub struct Registration {
     pub restored: bool,
 }
 
+/// The bits of a start that are always random. The others count consecutive intact runs.
+const START_RANDOM_BITS: u32 = 24;
+/// How many intact runs in a row may end before they have registered.
+const UNREGISTERED_RUNS_MAX: u64 = 1024;
+
 impl Registration {
+    /// The start of a run that has every record which the run `previous` acknowledged. Encoding
+    /// that in the number keeps registrations readable for older nodes.
+    pub fn start_after(previous: u64, random: u64) -> u64 {
+        let count = (previous >> START_RANDOM_BITS) + 1;
+        count << START_RANDOM_BITS | random >> (u64::BITS - START_RANDOM_BITS)
+    }
+
+    /// Whether this run has every record that the run `previous` acknowledged.
+    pub(crate) fn continues(&self, previous: u64) -> bool {
+        let runs = (self.start >> START_RANDOM_BITS).wrapping_sub(previous >> START_RANDOM_BITS);
+        self.restored && (1..=UNREGISTERED_RUNS_MAX).contains(&runs)
+    }
+
     /// A minimal registration: no addresses, only protocol version 1, and no restored data.
     pub fn new(node: NodeId, start: u64) -> Registration {
         Registration {

@@ -32,6 +32,7 @@ const OPERATE: &[&str] = &[
     "crabcache|forget",
     "crabcache|move",
     "crabcache|movedb",
+    "crabcache|recover",
     "crabcache|remove",
     "crabcache|undrain",
 ];

@@ -325,6 +325,8 @@ pub mod errors {
     pub const MANY_NAMES: &str = "OOM not enough memory to return all matching keys: use SCAN";
     /// A key whose group has no primary.
     pub const NOT_SERVED: &str = "CLUSTERDOWN Hash slot not served";
+    /// A key of a synchronous group that cannot commit.
+    pub const NO_REPLICAS: &str = "NOREPLICAS Not enough in-sync replicas; nothing was executed";
     /// A key whose group is going to another node, or has just come.
     pub const HANDED_OVER: &str = "TRYAGAIN The slot is being handed over from one node to another";
     /// A command on a node without a lease, which must not act as primary.

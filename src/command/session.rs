@@ -167,6 +167,7 @@ operations! {
         Failover: "CRABCACHE FAILOVER.",
         Move: "CRABCACHE MOVE.",
         MoveDb: "CRABCACHE MOVEDB.",
+        Recover: "CRABCACHE RECOVER.",
         Token: "CRABCACHE TOKEN.",
         Form: "CRABCACHE FORM.",
     }

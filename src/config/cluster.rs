@@ -3,7 +3,8 @@
 
 use super::value::{Expected, Kind, Raw, Words};
 use super::{ConfigError, LOOPBACK, Setting};
-use ::cluster::control::{Join, Replication, Settings};
+use ::cluster::control::{ExtendedSettings, Join, Replication, Settings};
+use ::cluster::database::DatabaseSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,6 +30,8 @@ pub struct Cluster {
     pub replication: Replication,
     /// Replicas of each item, including the primary; at most one per node.
     pub replication_factor: u8,
+    /// Databases that are synchronous in a new cluster, whatever `replication` is.
+    pub sync_databases: DatabaseSet,
     /// What a node that is not a seed must present to join.
     pub join: Join,
     /// File with the one-time token for joining; empty: none.
@@ -59,6 +62,7 @@ impl Default for Cluster {
             zone: String::new(),
             replication: Replication::Async,
             replication_factor: 2,
+            sync_databases: DatabaseSet::default(),
             join: Join::Token,
             join_token: PathBuf::new(),
             ca: PathBuf::new(),
@@ -78,10 +82,15 @@ impl Cluster {
     /// A node of a cluster that could not prove it, could not be reached, or has one port for two
     /// things.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let together = |reason: String| Err(ConfigError::Together { reason });
+        if !self.settings().synchronous().is_empty() && (!self.enabled || self.seeds.is_empty()) {
+            let reason = "synchronous replication (cluster.replication, cluster.sync_databases) \
+                needs other nodes: set cluster.enabled and cluster.seeds";
+            return together(reason.into());
+        }
         if !self.enabled {
             return Ok(());
         }
-        let together = |reason: String| Err(ConfigError::Together { reason });
         let files = [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)];
         if let Some((name, _)) = files.iter().find(|(_, path)| path.as_os_str().is_empty()) {
             return together(format!(
@@ -111,6 +120,10 @@ impl Cluster {
             replication: self.replication,
             factor: self.replication_factor,
             join: self.join,
+            extended: ExtendedSettings {
+                sync_databases: self.sync_databases,
+                ..Default::default()
+            },
             ..Settings::default()
         }
     }
@@ -121,10 +134,9 @@ impl Cluster {
     }
 }
 
-// Synchronous replication is reserved.
 impl Words for Replication {
     const WORDS: &'static [(&'static str, Replication)] =
-        &[(Replication::NAMES[0], Replication::Async)];
+        &[(Replication::NAMES[0], Replication::Async), (Replication::NAMES[1], Replication::Sync)];
 }
 
 impl Words for Join {

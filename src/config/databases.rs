@@ -3,7 +3,7 @@
 use super::value::{Expected, Kind, Raw, Setting, format_size, parse_size};
 use super::{Config, Memory};
 use crate::engine::{Engine, Policy, QUOTA_BYTES_MIN};
-use ::cluster::database::{Database, PINNED_DATABASES};
+use ::cluster::database::{Database, DatabaseSet, PINNED_DATABASES};
 use std::collections::BTreeMap;
 
 /// Settings of the pinned databases, by their real numbers.
@@ -43,7 +43,7 @@ impl Config {
             return self.memory.policy_in_force();
         }
         let own = self.databases.policy.get(&database).copied();
-        own.or(self.memory.policy).unwrap_or(Policy::VolatileLru)
+        own.or(self.memory.policy).unwrap_or(self.memory.automatic_policy(database))
     }
 
     /// Turns a change of `memory.policy`, which was `before`, into a change of one pinned database
@@ -98,6 +98,20 @@ impl Kind<BTreeMap<Database, u64>> for ByDatabase {
 
     fn show(quotas: &BTreeMap<Database, u64>) -> Setting {
         Setting::List(quotas.iter().map(quota_entry).collect())
+    }
+}
+
+impl Kind<DatabaseSet> for ByDatabase {
+    type Bound = ();
+
+    fn read(raw: &Raw, (): ()) -> Result<DatabaseSet, Expected> {
+        let list = if let Raw::Integers(list) = raw { Some(list.clone()) } else { raw.list() };
+        let set = list.and_then(|list| DatabaseSet::parse(&list.join(",")));
+        set.ok_or_else(|| "a list of databases from 0 to 16, such as [1, 16]".into())
+    }
+
+    fn show(set: &DatabaseSet) -> Setting {
+        Setting::List(set.iter().map(|database| database.to_string()).collect())
     }
 }
 

@@ -205,6 +205,7 @@ pub static KEYS: &[Key] = &[
     key!(cluster.seeds, AtStart, Hosts, ()),
     key!(cluster.zone, AtStart, Name, ()),
     key!(cluster.replication, AtStart, Word, ()),
+    key!(cluster.sync_databases, AtStart, ByDatabase, ()),
     key!(cluster.replication_factor, AtStart, Number, 1..=limits::REPLICATION_FACTOR_MAX),
     key!(cluster.join, AtStart, Word, ()),
     key!(cluster.join_token, AtStart, Folder, ()),

@@ -125,6 +125,11 @@ fn raw(value: &DeValue<'_>, written: &str) -> Raw {
         DeValue::Boolean(flag) => Raw::Boolean(*flag),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
             .map_or_else(|_| Raw::Other(written.to_owned()), Raw::Integer),
+        DeValue::Array(list)
+            if !list.is_empty() && list.iter().all(|it| it.get_ref().is_integer()) =>
+        {
+            Raw::Integers(list.iter().map(|item| raw(item.get_ref(), written).shown()).collect())
+        }
         DeValue::Array(list) => {
             let texts: Option<Vec<String>> =
                 list.iter().map(|item| item.get_ref().as_str().map(str::to_owned)).collect();

@@ -49,6 +49,7 @@ pub use wal::{Data, OnError, Retention, Wal, WalPolicy};
 
 use crate::engine::Policy;
 use crate::limits;
+use ::cluster::database::{Database, DatabaseSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -306,6 +307,8 @@ pub struct Memory {
     pub shards: usize,
     /// Most entries of a block of a stream.
     pub stream_block_entries: usize,
+    /// The synchronous databases. Not a setting: the node learns them from its cluster.
+    pub synchronous: DatabaseSet,
 }
 
 impl Default for Memory {
@@ -316,6 +319,7 @@ impl Default for Memory {
             policy: None,
             shards: 0,
             stream_block_entries: BLOCK_ENTRIES_MAX,
+            synchronous: DatabaseSet::default(),
         }
     }
 }
@@ -337,7 +341,16 @@ impl Memory {
 
     /// The effective policy of database 0.
     pub fn policy_in_force(&self) -> Policy {
-        self.policy.unwrap_or(Policy::TinyLfu)
+        self.policy.unwrap_or(self.automatic_policy(Database::SPREAD))
+    }
+
+    /// What the policy `auto` means for a database.
+    fn automatic_policy(&self, database: Database) -> Policy {
+        match (self.synchronous.contains(database), database.is_pinned()) {
+            (true, _) => Policy::NoEviction,
+            (false, true) => Policy::VolatileLru,
+            (false, false) => Policy::TinyLfu,
+        }
     }
 }
 

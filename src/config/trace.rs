@@ -85,7 +85,7 @@ impl Kind<f64> for Fraction {
         let number = match raw {
             Raw::Text(text) | Raw::Other(text) => text.trim().parse().ok(),
             Raw::Integer(number) => Some(*number as f64),
-            Raw::Boolean(_) | Raw::List(_) => None,
+            Raw::Boolean(_) | Raw::List(_) | Raw::Integers(_) => None,
         };
         let number = number.filter(|number| (0.0..=1.0).contains(number));
         number.ok_or_else(|| "a number from 0 to 1, such as 0.01".into())

@@ -22,7 +22,9 @@ impl Kind<Vec<Secret>> for UserList {
             Raw::Text(text) => toml_list(text.trim()).unwrap_or_else(|| {
                 text.lines().filter(|line| !line.trim().is_empty()).map(String::from).collect()
             }),
-            Raw::Integer(_) | Raw::Boolean(_) | Raw::Other(_) => return Err(EXPECTED.into()),
+            Raw::Integer(_) | Raw::Boolean(_) | Raw::Integers(_) | Raw::Other(_) => {
+                return Err(EXPECTED.into());
+            }
         };
         Definitions::parse_entries((1..).zip(entries.iter().map(String::as_str)))
             .map_err(|(number, reason)| format!("{EXPECTED}; in entry {number}: {reason}"))?;

@@ -20,6 +20,8 @@ pub(super) enum Raw {
     Boolean(bool),
     /// A TOML array of strings.
     List(Vec<String>),
+    /// A TOML array of integers.
+    Integers(Vec<String>),
     /// Another type as it was written, such as a date, a fraction or a table.
     Other(String),
 }
@@ -32,6 +34,7 @@ impl Raw {
             Raw::Integer(number) => number.to_string(),
             Raw::Boolean(flag) => flag.to_string(),
             Raw::List(list) => format!("{list:?}"),
+            Raw::Integers(_) => "a list with non-string values".into(),
             Raw::Other(text) => text.clone(),
         }
     }
@@ -42,7 +45,7 @@ impl Raw {
         let text = match self {
             Raw::List(list) => return Some(list.clone()),
             Raw::Text(text) => text.trim(),
-            Raw::Integer(_) | Raw::Boolean(_) | Raw::Other(_) => return None,
+            Raw::Integer(_) | Raw::Boolean(_) | Raw::Integers(_) | Raw::Other(_) => return None,
         };
         if let Some(list) = toml_list(text) {
             return Some(list);
@@ -62,7 +65,7 @@ impl Raw {
         match self {
             Raw::Integer(number) => u64::try_from(*number).ok(),
             Raw::Text(text) => parse(text.trim()),
-            Raw::Boolean(_) | Raw::List(_) | Raw::Other(_) => None,
+            Raw::Boolean(_) | Raw::List(_) | Raw::Integers(_) | Raw::Other(_) => None,
         }
     }
 }

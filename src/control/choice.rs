@@ -5,7 +5,7 @@ use super::core::Core;
 use super::message::AskPositions;
 use super::positions::Answer;
 use cluster::control::{Change, ControlCommand, ControlState, GroupChange, Position};
-use cluster::node::{Member, NodeId};
+use cluster::node::{Member, Node, NodeId};
 use cluster::slot::Group;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +49,11 @@ impl Core {
 /// The members that could take over the group, including the one named. Empty if there is no
 /// choice.
 fn rivals(state: &ControlState, change: &GroupChange) -> Vec<Member> {
+    if let Change::Recreate { .. } = change.change {
+        let holders = state.group(change.group).nodes();
+        let able = holders.filter(|node| state.nodes.get(node).is_some_and(Node::takes_copies));
+        return able.filter_map(|node| state.member(node)).collect();
+    }
     let Change::Failover { from: Some(from), to } = change.change else { return Vec::new() };
     let in_sync = &state.group(change.group).in_sync;
     let able = in_sync.iter().filter(|one| **one != from && state.is_current(**one));
@@ -59,7 +64,9 @@ fn rivals(state: &ControlState, change: &GroupChange) -> Vec<Member> {
 /// Chooses the replica with the most records; the one named wins ties.
 fn choose(state: &ControlState, change: &mut GroupChange, positions: &Positions) {
     let (rivals, group) = (rivals(state, change), change.group);
-    let Change::Failover { to, .. } = &mut change.change else { return };
+    let (Change::Failover { to, .. } | Change::Recreate { to }) = &mut change.change else {
+        return;
+    };
     let at = |member: &Member| positions.get(&(member.node, group)).copied();
     for member in rivals {
         if at(&member) > at(to) {

@@ -298,11 +298,13 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         ControlCommand::Register(registration) => speaks_for_itself(from, registration),
         ControlCommand::Form { .. }
         | ControlCommand::Join { .. }
+        | ControlCommand::FormExtended(..)
         | ControlCommand::Stopped(_)
         | ControlCommand::CreateDatabases(_) => false,
         ControlCommand::SetPhase { .. }
         | ControlCommand::Change(_)
         | ControlCommand::Settings { .. }
+        | ControlCommand::SettingsExtended(..)
         | ControlCommand::AddToken { .. }
         | ControlCommand::RemoveToken(_)
         | ControlCommand::Voters(_)

@@ -13,7 +13,8 @@ use crate::limits::{
     RAFT_FUNCTIONS_BYTES_MAX,
 };
 use cluster::control::{
-    ControlCommand, ControlState, Health, Position, plan, plan_departure, positions_wanted,
+    ControlCommand, ControlState, Health, Position, SYNC_PROTOCOL, plan, plan_departure,
+    positions_wanted,
 };
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
@@ -125,7 +126,11 @@ impl Core {
         if settings.hash_seed == 0 {
             settings.hash_seed = clock::random_u64();
         }
-        let formed = self.write(ControlCommand::Form { cluster, settings, nodes }).await;
+        if settings.are_extended() && nodes.iter().any(|node| node.protocol.max < SYNC_PROTOCOL) {
+            let reason = "a seed runs an older version without synchronous replication";
+            return self.shared.trouble(Some(reason.into()));
+        }
+        let formed = self.write(ControlCommand::form(cluster, settings, nodes)).await;
         tracing::info!(%cluster, ?formed, "forming the cluster");
     }
 

@@ -185,8 +185,8 @@ impl RaftSnapshotBuilder<Group> for Builder {
 /// users follow the rest.
 pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
     match (&*state.functions, state.pinned_state()) {
-        (functions, pinned) if !state.stopped.is_empty() => {
-            let parts = (state, functions, pinned, &*state.users, &state.stopped);
+        (functions, pinned) if state.is_extended() => {
+            let parts = (state, functions, pinned, &*state.users, state.extension());
             codec::encode_as(codec::FORMAT_LATEST, &parts)
         }
         (functions, pinned) if state.users.version > 0 => {
@@ -218,10 +218,11 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
             (state, functions)
         }
         Some(&codec::FORMAT_LATEST) => {
-            let (mut state, functions, pinned, users, stopped) =
+            let (mut state, functions, pinned, users, extension) =
                 codec::decode::<(ControlState, _, Option<_>, _, _)>(bytes)?;
             pinned.into_iter().for_each(|pinned| state.restore_pinned(pinned));
-            (state.users, state.stopped) = (Arc::new(users), stopped);
+            state.users = Arc::new(users);
+            state.restore_extension(extension);
             (state, functions)
         }
         _ => return codec::decode(bytes),

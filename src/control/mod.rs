@@ -87,6 +87,8 @@ pub struct ControlOptions {
     pub gone_after_ms: u64,
     /// Whether its data was loaded from disk.
     pub restored: bool,
+    /// The number of this run; `None`: a random one. See [`Registration::start_after`].
+    pub start: Option<u64>,
     /// ID of the cluster, if it follows from the certificates. Otherwise it is chosen at random
     /// when the cluster is formed.
     pub cluster: Option<ClusterId>,
@@ -176,7 +178,7 @@ impl Control {
     pub fn start(options: ControlOptions) -> Result<Arc<Control>, StartError> {
         let registration = Registration {
             node: options.node,
-            start: clock::random_u64().max(1),
+            start: options.start.unwrap_or_else(clock::random_u64).max(1),
             addresses: options.addresses.clone(),
             zone: options.zone.clone(),
             protocol: options.protocol,

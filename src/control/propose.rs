@@ -11,7 +11,7 @@ use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_PROPOSAL_MS_MAX, CONTROL_PROPOSALS_MAX, CONTROL_WRITE_MS_MAX,
     RAFT_FUNCTIONS_BYTES_MAX, RAFT_SILENCE_MS,
 };
-use cluster::control::{ControlCommand, Outcome, USERS_PROTOCOL};
+use cluster::control::{ControlCommand, Outcome, SYNC_PROTOCOL, USERS_PROTOCOL};
 use cluster::node::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;
@@ -84,6 +84,9 @@ impl Core {
         // An older node could not read the entry.
         if command.mentions_databases() && !self.state().has_databases() {
             return Proposed::Refused("not all nodes support databases yet".into());
+        }
+        if command.is_extended() && self.state().protocol < SYNC_PROTOCOL {
+            return Proposed::Refused("not all nodes support this setting yet".into());
         }
         let changes_users = matches!(command, ControlCommand::Users { .. });
         if changes_users && self.state().protocol < USERS_PROTOCOL {

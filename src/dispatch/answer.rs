@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// Whether an error means that the cluster cannot serve some keys now. A single Redis has no such
 /// errors. Other uses of TRYAGAIN, for functions and operators, have a lower-case word next.
 pub(crate) fn is_outage(error: &str) -> bool {
-    ["CLUSTERDOWN ", "UNCERTAIN ", "TRYAGAIN The ", "TRYAGAIN Too many "]
+    ["CLUSTERDOWN ", "NOREPLICAS ", "UNCERTAIN ", "TRYAGAIN The ", "TRYAGAIN Too many "]
         .iter()
         .any(|start| error.starts_with(start))
 }

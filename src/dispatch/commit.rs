@@ -1,36 +1,88 @@
-//! Decides when the replies of a batch may be sent: after the log has synced what they depend on,
-//! and only if the node has kept its lease.
+//! Decides when the replies of a batch may be sent: after the log and, in synchronous groups, the
+//! replicas have what they depend on, and only if the node has kept its lease.
 
-use super::{ClientSession, ClusterView, Dispatch, NodeContext};
-use crate::limits::FORWARD_CALL_MS_MAX;
+use super::{ClientSession, ClusterView, Dispatch, NodeContext, ReplyState};
+use crate::clock;
+use crate::limits::{COMMIT_WAIT_MS_MAX, FORWARD_CALL_MS_MAX};
+use crate::wal::log::Log;
+use cluster::control::Position;
 use cluster::record::Seq;
 use cluster::slot::Group;
+use cluster::time::Millis;
 use std::time::Duration;
 
 /// What must hold before the replies of one or more batches are sent.
 #[derive(Debug)]
 #[must_use]
 pub struct ReplyCondition {
-    /// Records that the replies depend on and that are not on disk yet.
-    records: Vec<(Group, Seq)>,
-    /// Whether there were such records.
-    had_records: bool,
+    /// What the replies have had to wait for, if anything.
+    waits: Option<Box<Waits>>,
     /// Whether a command wrote on a node of a cluster.
     wrote: bool,
     /// When the first batch began, in monotonic nanoseconds.
     began_nanos: u64,
 }
 
-/// Whether replies may be sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplyState {
-    /// Yes.
-    Ready,
-    /// Not before another round of the log.
-    Waiting,
-    /// Never. The node has lost its lease, dropped a group or restarted its log, so it is unknown
-    /// whether the writes took effect.
-    Lost,
+#[derive(Debug, Default)]
+struct Waits {
+    /// Records that are not on disk yet.
+    records: Vec<(Group, Seq)>,
+    /// Records that are not committed yet.
+    commits: Vec<CommitWait>,
+    /// When the wait for these began.
+    since_ms: Option<u64>,
+}
+
+impl Waits {
+    fn poll(&mut self, node: &NodeContext) -> ReplyState {
+        let log = node.log.as_deref().filter(|log| log.is_gating());
+        self.records.retain(|&(group, seq)| log.is_some_and(|log| !log.is_durable(group, seq)));
+        if log.is_some_and(|log| self.records.iter().any(|&(group, seq)| log.is_gone(group, seq))) {
+            return ReplyState::Lost;
+        }
+        while let Some(wait) = self.commits.last() {
+            match wait.state(node) {
+                ReplyState::Ready => drop(self.commits.pop()),
+                ReplyState::Waiting if !self.is_late() => return ReplyState::Waiting,
+                ReplyState::Waiting | ReplyState::Lost => return ReplyState::Lost,
+            }
+        }
+        if self.records.is_empty() { ReplyState::Ready } else { ReplyState::Waiting }
+    }
+
+    fn is_late(&mut self) -> bool {
+        let now = clock::boot_millis();
+        now - *self.since_ms.get_or_insert(now) >= COMMIT_WAIT_MS_MAX
+    }
+}
+
+/// A record of a synchronous group that a reply depends on.
+#[derive(Clone, Copy, Debug)]
+struct CommitWait {
+    group: Group,
+    at: Position,
+    /// When the command's batch began.
+    began: Millis,
+}
+
+impl CommitWait {
+    #[inline]
+    fn state(&self, node: &NodeContext) -> ReplyState {
+        // The log is empty if the group was dropped after the command had unlocked it.
+        if self.at.seq == Seq(0) {
+            return ReplyState::Lost;
+        }
+        node.commits.get(self.group).judge(self.at, self.began)
+    }
+}
+
+impl NodeContext {
+    /// Whether a synchronous group that this node leads can serve at this monotonic time.
+    #[inline]
+    pub(crate) fn is_open(&self, view: &ClusterView, group: Group, now_nanos: u64) -> bool {
+        let epoch = view.topology().holders(group).epoch;
+        self.commits.get(group).is_open(epoch, Millis(clock::boot_millis_at(now_nanos)))
+    }
 }
 
 impl Dispatch<'_> {
@@ -55,13 +107,30 @@ impl Dispatch<'_> {
             self.condition.wrote = true;
             client.note_write(group);
         }
-        if let Some(log) = self.log {
-            // Reads wait too, because they may have seen a write that is not durable.
-            let seq = seq();
-            if !log.is_durable(group, seq) {
-                self.condition.records.push((group, seq));
-                self.condition.had_records = true;
-            }
+        if self.log.is_some() || self.is_sync(group) {
+            self.depend_on(group, seq(), writes);
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_sync(&self, group: Group) -> bool {
+        !self.synchronous.is_empty() && self.synchronous.contains(group.database())
+    }
+
+    /// Makes the replies wait for a record. Reads wait too, because they may have seen it.
+    #[inline(never)]
+    fn depend_on(&mut self, group: Group, seq: Seq, writes: bool) {
+        if self.log.is_some_and(|log| !log.is_durable(group, seq)) {
+            self.condition.waits.get_or_insert_default().records.push((group, seq));
+        }
+        let Some(view) = self.view.filter(|_| self.is_sync(group)) else { return };
+        let is_replica_read = self.caller.readonly && !writes && !view.primary_of().contains(group);
+        let at = Position { epoch: view.topology().holders(group).epoch, seq };
+        let wait = CommitWait { group, at, began: Millis(clock::boot_millis_at(self.began)) };
+        if !is_replica_read && wait.state(self.node) != ReplyState::Ready {
+            let commits = &mut self.condition.waits.get_or_insert_default().commits;
+            commits.pop_if(|last| last.group == group && (Seq(1)..=seq).contains(&last.at.seq));
+            commits.push(wait);
         }
     }
 
@@ -82,7 +151,7 @@ impl Dispatch<'_> {
     /// Whether [`Dispatch::touch`] has anything to record.
     #[inline]
     pub(super) fn is_recording(&self, writes: bool) -> bool {
-        self.log.is_some() || self.view.is_some() && writes
+        self.log.is_some() || self.view.is_some() && (writes || !self.synchronous.is_empty())
     }
 }
 
@@ -90,20 +159,32 @@ impl ReplyCondition {
     /// The condition of a batch that begins at this monotonic time and has done nothing yet.
     #[inline]
     pub(crate) fn new(began_nanos: u64) -> ReplyCondition {
-        ReplyCondition { records: Vec::new(), had_records: false, wrote: false, began_nanos }
+        ReplyCondition { waits: None, wrote: false, began_nanos }
     }
 
     /// Adds the condition of a later batch.
-    pub(crate) fn merge(&mut self, mut later: ReplyCondition) {
-        self.records.append(&mut later.records);
-        self.had_records |= later.had_records;
+    pub(crate) fn merge(&mut self, later: ReplyCondition) {
         self.wrote |= later.wrote;
+        let Some(mut later) = later.waits else { return };
+        let waits = self.waits.get_or_insert_default();
+        waits.records.append(&mut later.records);
+        waits.commits.append(&mut later.commits);
     }
 
-    /// Whether the replies have to wait for the log.
+    /// Whether the replies have to wait for the log or for replicas.
     #[inline]
+    pub(crate) fn must_wait(&self) -> bool {
+        self.waits.is_some()
+    }
+
+    /// Whether they still wait for the local log.
     pub(crate) fn needs_log(&self) -> bool {
-        self.had_records
+        self.waits.as_ref().is_some_and(|waits| !waits.records.is_empty())
+    }
+
+    /// Whether they still wait for replicas.
+    pub(crate) fn needs_replicas(&self) -> bool {
+        self.waits.as_ref().is_some_and(|waits| !waits.commits.is_empty())
     }
 
     /// Whether the lease lapsed after a write, so that another node may have been primary.
@@ -120,18 +201,13 @@ impl ReplyCondition {
 
     /// Whether the replies may be sent now.
     pub(crate) fn poll(&mut self, node: &NodeContext) -> ReplyState {
-        if let Some(log) = node.log.as_deref().filter(|log| log.is_gating()) {
-            self.records.retain(|&(group, seq)| !log.is_durable(group, seq));
-            if self.records.iter().any(|&(group, seq)| log.is_gone(group, seq)) {
-                return ReplyState::Lost;
-            }
-            if !self.records.is_empty() {
-                return ReplyState::Waiting;
-            }
+        match self.waits.as_mut().map(|waits| waits.poll(node)) {
+            None | Some(ReplyState::Ready) => {}
+            Some(state) => return state,
         }
         let view = node.views.load();
         let view = view.as_ref().and_then(|view| view.as_deref());
-        let needs_lease = self.wrote || self.had_records;
+        let needs_lease = self.wrote || self.must_wait();
         match view.filter(|_| needs_lease) {
             Some(view) if !view.was_leased_since(self.began_nanos) => ReplyState::Lost,
             Some(_) | None => ReplyState::Ready,
@@ -144,17 +220,24 @@ impl ReplyCondition {
         if self.is_throttled(node) {
             node.pressure.pass().await;
         }
-        let Some(log) = node.log.as_deref().filter(|_| self.needs_log()) else {
+        if !self.must_wait() {
             return self.poll(node) == ReplyState::Ready;
-        };
+        }
+        let log = node.log.as_deref();
+        if self.needs_replicas() {
+            node.commits.hurry(log);
+        }
         let synced = async {
             loop {
-                let round = log.rounds();
-                match self.poll(node) {
-                    ReplyState::Waiting => log.ask(1),
-                    state => return state == ReplyState::Ready,
+                let (round, commit_round) = (log.map_or(0, Log::rounds), node.commits.rounds());
+                match (self.poll(node), log.filter(|_| self.needs_log())) {
+                    (ReplyState::Waiting, Some(log)) => {
+                        log.ask(1);
+                        log.round_behind(round).await;
+                    }
+                    (ReplyState::Waiting, None) => node.commits.round_behind(commit_round).await,
+                    (state, _) => return state == ReplyState::Ready,
                 }
-                log.round_behind(round).await;
             }
         };
         let longest = Duration::from_millis(FORWARD_CALL_MS_MAX);

@@ -13,6 +13,7 @@ use crate::messages::{Channels, Events, Kind, Tracking};
 use crate::metrics::Metrics;
 use crate::script::Scripting;
 use crate::trace::Tracer;
+use crate::wal::commits::Commits;
 use crate::wal::log::{Log, LogState};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub struct NodeContext {
     pub status: NodeStatus,
     /// The write-ahead log, if there is one.
     pub log: Option<Arc<Log>>,
+    /// The progress of synchronous groups.
+    pub commits: Arc<Commits>,
     /// The cluster, if there is one.
     pub views: Views,
     /// The delay of writers while replicas lag.

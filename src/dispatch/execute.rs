@@ -93,8 +93,9 @@ impl<'a> Dispatch<'a> {
             let group = key.group();
             if op.grows() && locked.needs_room(key, op, self.now)
                 || self.view.is_some()
-                    && !locked.serves(group)
-                    && !self.duty(spec.is_write()).allows(locked, group)
+                    && (!locked.serves(group) && !self.duty(spec.is_write()).allows(locked, group)
+                        // Such a command may have several effects.
+                        || matches!(op, KeyOp::Typed(_)) && self.is_sync(group) && spec.is_write())
             {
                 return (i, None);
             }
@@ -143,7 +144,8 @@ impl<'a> Dispatch<'a> {
         if !self.duty(spec.is_write()).allows(&locked, group) {
             return Err(Retry::Unserved);
         }
-        locked.execute_as(key, op, self.now, self.caller.access(), out);
+        locked
+            .logging_whole(|shard| shard.execute_as(key, op, self.now, self.caller.access(), out));
         let rest = locked.take_rest();
         self.touch(group, spec.is_write(), || locked.log_seq(group), client);
         drop(locked);

@@ -49,8 +49,8 @@ pub use buffers::{Buffers, Left};
 pub use caller::{Caller, Origin, Reports};
 pub(crate) use caller::{ClientSession, NoSession, SessionCommand};
 pub(crate) use check::{KeyRule, Plan, Refusal, Rules};
+pub(crate) use cluster::replication::ReplyState;
 pub use commit::ReplyCondition;
-pub(crate) use commit::ReplyState;
 pub use context::NodeContext;
 pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
 pub(crate) use execute::{Retry, is_slow};
@@ -79,6 +79,7 @@ use crate::engine::Engine;
 use crate::metrics::WorkerMetrics;
 use crate::script::Runner;
 use crate::wal::log::Log;
+use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use std::cell::Cell;
 
@@ -113,6 +114,10 @@ pub(crate) struct Dispatch<'a> {
     scope: Option<&'a GroupSet>,
     /// The log, if replies wait for it.
     log: Option<&'a Log>,
+    /// The databases whose replies wait for replicas.
+    synchronous: DatabaseSet,
+    /// Whether a command was held back because its group lacks in-sync replicas.
+    lacks_replicas: Cell<bool>,
     /// The time by which keys expire.
     pub(crate) now: Time,
     /// When the batch began, in monotonic nanoseconds.
@@ -151,6 +156,8 @@ impl<'a> Dispatch<'a> {
             is_leased: view.is_none_or(|view| view.is_leased_at(began)),
             scope: None,
             log: node.log.as_deref().filter(|log| log.is_gating()),
+            synchronous: view.map(ClusterView::synchronous).unwrap_or_default(),
+            lacks_replicas: Cell::new(false),
             now: clock::at(began),
             began,
             is_unblocking: false,

@@ -102,13 +102,15 @@ impl RemoteRequest<'_> {
         let mut output = Output::new();
         let out = &mut Answer::uncounted(&mut output, self.caller.version);
         let first = words.commands().next().filter(|_| self.is_transaction);
-        match first.map(|args| (args.get(0), args)) {
-            Some((b"WATCH", args)) => dispatch.watch_remotely(args, out)?,
+        let executed = match first.map(|args| (args.get(0), args)) {
+            Some((b"WATCH", args)) => dispatch.watch_remotely(args, out),
             Some((b"EXEC" | b"EXECSCRIPTS", args)) => {
-                dispatch.exec_remotely(args.from(1), words.commands().skip(1), client, out)?;
+                dispatch.exec_remotely(args.from(1), words.commands().skip(1), client, out)
             }
-            Some(_) | None => dispatch.execute_each(words.commands(), client, out)?,
-        }
+            Some(_) | None => dispatch.execute_each(words.commands(), client, out),
+        };
+        let lacks_replicas = dispatch.lacks_replicas.get();
+        executed.map_err(|retry| if lacks_replicas { Undone::NoReplicas } else { retry.into() })?;
         let mut replies = Vec::new();
         output.move_to(&mut replies);
         let ended = clock::monotonic_nanos();

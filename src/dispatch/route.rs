@@ -2,13 +2,13 @@
 //! redirected or the command forwarded, or nowhere for now.
 
 use super::{ClusterView, Dispatch, ExecutedAt, NOT_UPGRADED, Origin, Plan, Queue};
-use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
+use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NO_REPLICAS, NOT_SERVED};
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::types::{SeveralOp, Take};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 use crate::resp::Scope;
-use cluster::slot::Slot;
+use cluster::slot::{Group, Slot};
 
 /// The first protocol between nodes that has collections, transactions and scripts.
 pub const COLLECTIONS_PROTOCOL: u16 = 2;
@@ -54,7 +54,7 @@ impl Dispatch<'_> {
     #[inline]
     pub(super) fn route<'c>(&self, view: &ClusterView, plan: &mut Plan<'c>, args: Args<'c>) {
         let is_here = matches!(plan, Plan::Key { key, .. }
-            if self.is_leased && view.primary_of().contains(key.group()));
+            if self.is_leased && view.async_primary_of.contains(key.group()));
         if !is_here || view.protocol() < COLLECTIONS_PROTOCOL {
             self.route_slowly(view, plan, args);
         }
@@ -97,9 +97,10 @@ impl Dispatch<'_> {
         if !self.is_leased {
             return Some(unleased(view));
         }
-        if view.primary_of().contains(group)
-            || self.caller.readonly && !writes && view.keeps().contains(group)
-        {
+        if view.primary_of().contains(group) {
+            return self.route_led(view, group);
+        }
+        if self.caller.readonly && !writes && view.keeps().contains(group) {
             return None;
         }
         if group.is_pinned() && !view.has_databases() {
@@ -120,6 +121,17 @@ impl Dispatch<'_> {
             }
             None => refused(NOT_SERVED),
         }
+    }
+
+    /// Holds back a command on a group that this node leads, if its reply could not be sent. That
+    /// spares the client an unknown outcome; safety rests on the reply's condition alone.
+    #[inline]
+    fn route_led(&self, view: &ClusterView, group: Group) -> Option<Elsewhere> {
+        if !self.is_sync(group) || self.node.is_open(view, group, self.began) {
+            return None;
+        }
+        self.lacks_replicas.set(true);
+        Some(Elsewhere::NoPrimary(NO_REPLICAS))
     }
 
     /// What happens to a transaction that watches keys of this slot; `None` if it runs here.
@@ -198,7 +210,10 @@ impl Dispatch<'_> {
         if !self.is_leased && (forwards || writes) {
             return Some(unleased(view));
         }
-        (forwards && !self.leads_all(op)).then_some(Elsewhere::Forward(Scope::Everywhere))
+        if forwards && !self.leads_all(op) {
+            return Some(Elsewhere::Forward(Scope::Everywhere));
+        }
+        self.local_groups(op).iter().find_map(|group| self.route_led(view, group))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::resp::Version;
 use arc_swap::{ArcSwapOption, Guard};
 use bytes::Bytes;
 use cluster::control::ControlState;
-use cluster::database::Numbering;
+use cluster::database::{DatabaseSet, Numbering};
 use cluster::group_set::GroupSet;
 use cluster::node::{ClientAddress, Node, NodeId};
 use cluster::published::Published;
@@ -79,6 +79,9 @@ pub struct ClusterView {
     parts: ViewParts,
     /// Groups that this node leads.
     primary_of: GroupSet,
+    /// Those of them that are asynchronous.
+    pub(super) async_primary_of: GroupSet,
+    synchronous: DatabaseSet,
     /// Groups of which this node has a complete copy, as primary or replica.
     keeps: GroupSet,
     /// Addresses by node, then by listener of this node; `None` if its clients cannot reach the
@@ -204,7 +207,12 @@ impl ClusterView {
         let holds = |group: Group| topology.holders(group).nodes().any(|n| n == parts.me);
         let is_primary = |group: &Group| topology.owner(*group) == Some(parts.me);
         let answers = parts.entrances.len() * ANSWERS_PER_ENTRANCE;
+        let state = &parts.published.state;
         ClusterView {
+            synchronous: state.settings.synchronous(),
+            async_primary_of: Group::with_pinned()
+                .filter(|it| is_primary(it) && !state.is_sync(*it))
+                .collect(),
             primary_of: Group::with_pinned().filter(is_primary).collect(),
             keeps: Group::with_pinned().filter(|group| holds(*group)).collect(),
             reached: reached(&parts),
@@ -221,6 +229,12 @@ impl ClusterView {
     /// This node.
     pub fn me(&self) -> NodeId {
         self.parts.me
+    }
+
+    /// The synchronous databases.
+    #[inline]
+    pub fn synchronous(&self) -> DatabaseSet {
+        self.synchronous
     }
 
     /// State of the control log.

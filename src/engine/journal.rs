@@ -43,6 +43,8 @@ pub(in crate::engine) struct Journal {
     merging: bool,
     /// Whether records of different groups get separate frames.
     apart: bool,
+    /// See [`super::Engine::log_commands_whole`].
+    pub(super) merges_commands: bool,
     walks: Vec<Walk>,
     /// Number of walks started so far.
     walked: u64,
@@ -132,6 +134,7 @@ impl Journal {
             deferred_size: together::Size::default(),
             merging: false,
             apart: false,
+            merges_commands: false,
             walks: Vec::new(),
             walked: 0,
             expired_recorded: Time(0),

@@ -7,6 +7,7 @@ use super::Engine;
 use super::journal::{Deferred, Journal, Mode};
 use crate::limits::{LOG_PIECE_KEPT_BYTES_MAX, LOG_POSTPONED_BYTES};
 use bytes::Bytes;
+use cluster::database::DatabaseSet;
 use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
 use cluster::record::select::{FrameParts, between};
 use cluster::record::{Epoch, GroupTime, Salt, Seq};
@@ -404,6 +405,16 @@ impl Engine {
         self.each_journal(Journal::keep_groups_apart);
     }
 
+    /// In these databases, a command on several keys becomes one record per group. Otherwise a
+    /// replica could be promoted with the pop of an LMOVE but without its push.
+    pub fn log_commands_whole(&self, databases: DatabaseSet) {
+        for shard in self.all_shards() {
+            let mut guard = self.lock(shard);
+            let merges = databases.contains(guard.store().database());
+            guard.store().journal().into_iter().for_each(|it| it.merges_commands = merges);
+        }
+    }
+
     /// Sets whether records carry whole values instead of the effects Patch and Copy, which nodes
     /// of older versions do not know.
     pub fn log_whole_values(&self, is_needed: bool) {
@@ -416,6 +427,17 @@ impl Engine {
     }
 }
 
+impl super::Shard {
+    /// Runs a command on one key, and logs its effects as one record if its database needs that.
+    #[inline]
+    pub(crate) fn logging_whole(&mut self, command: impl FnOnce(&mut Self)) {
+        let journal = self.store.journal().filter(|journal| journal.merges_commands);
+        let merges = journal.map(Journal::defer_together).is_some();
+        command(self);
+        self.store.journal().into_iter().filter(|_| merges).for_each(Journal::write_deferred);
+    }
+}
+
 /// Begins a command that locks these shards, whose records go into one frame.
 pub(super) fn defer<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
@@ -424,7 +446,7 @@ pub(super) fn defer<'g, 'e: 'g>(
     for guard in guards {
         if let Some(journal) = guard.store().journal() {
             journal.begin(now);
-            journal.defer();
+            if journal.merges_commands { journal.defer_together() } else { journal.defer() }
         }
     }
 }
@@ -442,6 +464,9 @@ pub(super) fn join_deferred<'g, 'e: 'g>(
     let mut journals: Vec<&mut Journal> = guards.filter_map(journal).collect();
     let mut records = Vec::new();
     for journal in &mut journals {
+        if journal.merges_commands {
+            journal.write_deferred();
+        }
         records.append(&mut journal.take_deferred());
     }
     let spans_shards = journals.len() > 1;

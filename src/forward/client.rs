@@ -42,9 +42,15 @@ pub struct Exchange {
     pub(super) server: Arc<ForwardServer>,
     endpoint: Endpoint,
     runtime: Handle,
-    /// By node, and whether they are for scripts: commands do not wait for these.
-    queues: Mutex<BTreeMap<(NodeId, bool), Arc<NodeQueue>>>,
+    queues: Mutex<BTreeMap<(NodeId, Lane), Arc<NodeQueue>>>,
     waiters: WaitClient,
+}
+
+/// Which requests may share a call, whose replies all wait for the slowest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    is_script: bool,
+    is_sync: bool,
 }
 
 /// Commands that are sent together: several with one group each, or one on all keys of some groups.
@@ -210,19 +216,20 @@ impl Exchange {
         }
         put(&Message::Forward(forward), &mut message);
         let is_script = needs_worker(&unit.request, unit.is_transaction);
-        match self.queue(owner, is_script).push(message, reports.reads.then_some(id)) {
+        let lane = Lane { is_script, is_sync: view.synchronous().contains(unit.caller.database) };
+        match self.queue(owner, lane).push(message, reports.reads.then_some(id)) {
             Some(ticket) => Sent::Away(owner, ticket),
             None => Sent::Over(Err(NotDone::failed(TOO_MUCH))),
         }
     }
 
-    fn queue(&self, node: NodeId, is_script: bool) -> Arc<NodeQueue> {
+    fn queue(&self, node: NodeId, lane: Lane) -> Arc<NodeQueue> {
         let mut queues = self.queues.lock();
         let new = || {
             let feeds = self.server.feeds.get().cloned();
             Arc::new(NodeQueue::new(node, self.endpoint.clone(), self.runtime.clone(), feeds))
         };
-        queues.entry((node, is_script)).or_insert_with(new).clone()
+        queues.entry((node, lane)).or_insert_with(new).clone()
     }
 
     /// Executes the units that belong to this node, while other nodes work on theirs. Nothing is
@@ -253,7 +260,9 @@ impl Exchange {
         }
         if !condition.wait(self.server.node()).await {
             for sent in executed {
-                *sent = Sent::Over(Err(NotDone::unknown("this node has lost its lease")));
+                *sent = Sent::Over(Err(NotDone::unknown(
+                    "this node has lost its lease or its replicas",
+                )));
             }
         }
     }

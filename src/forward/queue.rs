@@ -4,7 +4,7 @@
 
 use super::server::take;
 use super::{FORWARD_CALL, Feeds, NotDone, Outcome};
-use crate::command::reply::errors::HANDED_OVER;
+use crate::command::reply::errors::{HANDED_OVER, NO_REPLICAS};
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALLS_MAX, FORWARD_QUEUE_BYTES_MAX,
     FORWARD_QUICK_CALLS_MAX, FORWARD_QUICK_MS,
@@ -228,6 +228,7 @@ pub(super) fn undone(why: Undone) -> NotDone {
         Undone::Elsewhere | Undone::Refused => HANDED_OVER,
         Undone::Full => LOG_FULL,
         Undone::Paused => PAUSED,
+        Undone::NoReplicas => NO_REPLICAS,
     })
 }
 

@@ -147,6 +147,7 @@ fn facts() -> NodeFacts {
             nodes_up: 6006,
             nodes_down: 6007,
             behind_ms: 1500,
+            sync: None,
         }),
         findings: vec![("node_down".into(), "bad")],
         access: AccessFacts {

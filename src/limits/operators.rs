@@ -121,3 +121,6 @@ pub const FOLLOW_SAMPLES_MAX: usize = 36_000;
 pub const FOLLOW_STALE_KEYS_MAX: usize = 1_000_000;
 /// Most expiry times that it remembers per primary, at about 20 bytes each.
 pub const FOLLOW_DEADLINES_MAX: usize = 50_000_000;
+
+/// How long a change of the settings waits until synchronous databases serve on all nodes.
+pub const ADMIN_SYNC_MS_MAX: u64 = 5000;

@@ -101,3 +101,12 @@ const _: () = assert!(
     1024 / cluster::replication::RESTORE_OVERDRAFT_PART
         < 1024 / super::RECOVERY_SPARE_PART + 1024 / super::OVERDRAFT_PART
 );
+/// For how long after a client has begun to wait for replicas records are sent without a pause.
+pub const REPLICATION_URGENT_MS: u64 = 5;
+/// How long a reply waits for its records to commit. Then its outcome is unknown.
+pub const COMMIT_WAIT_MS_MAX: u64 = 10_000;
+/// How long replication waits for a shard while synchronous groups depend on it. Then it skips that
+/// shard's records and requests them again later.
+pub const REPLICATION_SHARD_WAIT_MS_MAX: u64 = 100;
+/// How long a node waits for its disk before it answers the query of another node's WAITAOF.
+pub const WAIT_SYNC_MS_MAX: u64 = 20;

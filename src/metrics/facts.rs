@@ -112,6 +112,25 @@ pub struct Groups {
     pub lost: u64,
 }
 
+/// The groups of the synchronous databases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncFacts {
+    /// Their replication factor.
+    pub replication_factor: u32,
+    /// Fewest copies with which a group serves.
+    pub min_isr: u32,
+    /// Their number.
+    pub groups: u32,
+    /// The live members of the smallest in-sync set.
+    pub in_sync_min: u32,
+    /// Groups with some live in-sync members, but too few.
+    pub below_min_isr: u32,
+    /// Groups without any.
+    pub offline: u32,
+    /// The age of the oldest uncommitted record.
+    pub commit_lag_ms: u64,
+}
+
 /// The cluster as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SeenCluster {
@@ -125,6 +144,8 @@ pub struct SeenCluster {
     pub nodes_down: u32,
     /// How far the replicas of this node's groups are behind, in milliseconds.
     pub behind_ms: u64,
+    /// Its synchronous groups, if there are any.
+    pub sync: Option<SyncFacts>,
 }
 
 /// Facts about a node at one moment.

@@ -23,7 +23,7 @@ pub use disk::{LoadFacts, LoadMeter, LogFacts, LogHealth, RecoveryFacts, SaveFac
 pub use errors::ERROR_CODES;
 pub use facts::{
     AccessFacts, FollowerFacts, Groups, KeyspaceFacts, MessageFacts, NodeFacts, ScriptFacts,
-    SeenCluster,
+    SeenCluster, SyncFacts,
 };
 pub use histogram::{Distribution, Recorder};
 pub use metric::{Metric, Number, Part, Source};

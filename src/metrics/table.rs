@@ -489,6 +489,18 @@ pub static METRICS: &[Metric] = &[
     gauge("crabcache_cluster_copy_lag_seconds", "Maximum replication lag.")
         .real(|r| r.facts.seen.map_or(0.0, |seen| seen.behind_ms as f64 / 1000.0))
         .shown_if(has_majority),
+    gauge("crabcache_sync_groups", "Groups with synchronous replication.")
+        .whole(|r| of_sync(r).groups.into())
+        .shown_if(has_sync),
+    gauge("crabcache_sync_groups_unavailable", "Synchronous groups below min_isr.")
+        .whole(|r| (of_sync(r).below_min_isr + of_sync(r).offline).into())
+        .shown_if(has_sync),
+    gauge("crabcache_sync_in_sync_min", "Live members of the smallest in-sync set.")
+        .whole(|r| of_sync(r).in_sync_min.into())
+        .shown_if(has_sync),
+    gauge("crabcache_sync_commit_lag_seconds", "Age of this node's oldest uncommitted write.")
+        .real(|r| of_sync(r).commit_lag_ms as f64 / 1000.0)
+        .shown_if(has_sync),
     gauge("crabcache_write_delay_seconds", "Delay imposed on writes because of replication lag.")
         .real(|r| r.facts.write_delay_ms as f64 / 1000.0),
     // Constants that dashboards expect.
@@ -520,6 +532,14 @@ fn has_majority(reading: &Reading) -> bool {
 
 fn of_groups(reading: &Reading) -> Groups {
     reading.facts.seen.map(|seen| seen.groups).unwrap_or_default()
+}
+
+fn of_sync(reading: &Reading) -> super::SyncFacts {
+    reading.facts.seen.and_then(|seen| seen.sync).unwrap_or_default()
+}
+
+fn has_sync(reading: &Reading) -> bool {
+    has_majority(reading) && of_sync(reading).groups > 0
 }
 
 fn has_log(reading: &Reading) -> bool {

@@ -32,6 +32,7 @@ use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::control::{DEPARTURES_PROTOCOL, GroupChange, Position, Settings, TokenHash};
+use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
@@ -67,6 +68,8 @@ pub(super) struct Given<'a> {
     pub(super) snapshots: Option<&'a Arc<Snapshotter>>,
     /// Groups that were damaged on disk.
     pub(super) damaged: GroupSet,
+    /// See [`ControlOptions::start`].
+    pub(super) start: Option<u64>,
     /// Ends the node if necessary.
     pub(super) server: Arc<Server>,
 }
@@ -119,12 +122,11 @@ impl Cluster {
         given: Given<'_>,
         ready: &Arc<AtomicBool>,
     ) -> Result<Cluster, NodeError> {
-        let me = membership.node();
-        let Given { announced, snapshots, damaged, server } = given;
-        let restored = restored(shared);
-        let (worlds, world) = watch::channel(None);
+        let Given { announced, snapshots, damaged, start, server } = given;
+        let (restored, (worlds, world)) = (restored(shared), watch::channel(None));
+        let (me, run) = (membership.node(), (start, !restored.is_empty()));
         let (propose, proposals) = mpsc::channel(limits::CLUSTER_PROPOSALS_MAX);
-        let control = start_control(config, &membership, shared, announced, !restored.is_empty())?;
+        let control = start_control(config, &membership, shared, announced, run)?;
         let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
         let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
         let (asked, here) = (snapshots.cloned(), forward::server(shared));
@@ -152,6 +154,8 @@ impl Cluster {
             backlog_bytes: backlog_bytes(config),
             damaged,
             followers: followers.clone(),
+            commits: shared.commits.clone(),
+            on_modes: applying_modes(&server),
             on_delay: Box::new(move |ms| pressed.pressure.set(ms)),
         })
         .map_err(NodeError::System)?;
@@ -215,6 +219,11 @@ impl Parted {
 /// Adds changes of groups to a queue. If it is full, they will be proposed again.
 fn proposing(queue: mpsc::Sender<Vec<GroupChange>>) -> Box<dyn Fn(Vec<GroupChange>) + Send> {
     Box::new(move |changes| drop(queue.try_send(changes)))
+}
+
+fn applying_modes(server: &Arc<Server>) -> Box<dyn Fn(DatabaseSet) + Send> {
+    let server = Arc::downgrade(server);
+    Box::new(move |databases| server.upgrade().iter().for_each(|it| it.set_synchronous(databases)))
 }
 
 /// The control plane of a node whose vote may be lost when it ends: it has no disk, or is expected
@@ -323,7 +332,7 @@ fn start_control(
     membership: &Membership,
     shared: &Arc<Shared>,
     clients: Vec<ClientAddress>,
-    restored: bool,
+    (start, restored): (Option<u64>, bool),
 ) -> Result<Arc<Control>, NodeError> {
     let cluster = &config.cluster;
     let at = |port: u16| SocketAddr::new(cluster.bind, port);
@@ -348,6 +357,7 @@ fn start_control(
         fingerprint: Some(membership.identity.fingerprint()),
         gone_after_ms: cluster.gone_after.as_millis().try_into().unwrap_or(u64::MAX),
         restored,
+        start,
         cluster: Some(membership.identity.cluster()),
         settings,
         token: join_token(&cluster.join_token)?,

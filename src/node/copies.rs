@@ -460,13 +460,15 @@ async fn wait(
         return 0;
     }
     let Some(records) = last_records(&shared.engine, groups, until).await else { return 0 };
+    shared.commits.hurry(shared.log.as_deref());
     loop {
+        let round = shared.commits.rounds();
         let of_each = records.iter().map(|(group, seq)| followers.copies(*group, *seq));
         let copies = of_each.min().unwrap_or(0);
         if copies >= wanted || clock::monotonic_nanos() >= until {
             return copies;
         }
-        sleep(Duration::from_millis(WAIT_STEP_MS)).await;
+        shared.commits.round_until(round, until).await;
     }
 }
 

@@ -14,16 +14,17 @@ use crate::wal::backup;
 use crate::wal::collect::Collector;
 use crate::wal::files::Files;
 use crate::wal::lane::{Lane, LaneError, LaneOptions};
-use crate::wal::lock;
-use crate::wal::log::{Hooks, Log, LogState};
+use crate::wal::log::{Hooks, Log, LogState, OnState};
 use crate::wal::recovery::repair::{Repair, repair};
 use crate::wal::recovery::{self, BadPayload, Outcome, Payload, Progress, Target};
 use crate::wal::segment;
 use crate::wal::snapshot;
 use crate::wal::snapshotter::{Purpose, Snapshotter, SnapshotterOptions};
+use crate::wal::{intact, lock};
 use crate::worker::Shared;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
+use cluster::node::Registration;
 use cluster::record::frame::{FrameWriter, stamp};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::{GROUPS_WITH_PINNED, Group};
@@ -54,6 +55,8 @@ pub(super) struct Restored {
     pub(super) log: Option<Running>,
     /// Groups that were damaged on disk and dropped.
     pub(super) damaged: GroupSet,
+    /// The number with which this run registers, if it is not simply random.
+    pub(super) start: Option<u64>,
 }
 
 /// What is needed to load the data.
@@ -90,6 +93,8 @@ type Unloaded = BTreeMap<Database, u64>;
 pub(super) struct Running {
     log: Arc<Log>,
     thread: JoinHandle<()>,
+    /// In a cluster, the log's directory and the number of this run.
+    run: Option<(PathBuf, u64)>,
 }
 
 impl Storage {
@@ -149,11 +154,12 @@ impl Storage {
             engine.follow_all();
             incomplete::keep(&self.folder, engine).map_err(|error| refused(error.to_string()))?;
         }
+        let start = self.begin_run(config).map_err(|error| refused(error.to_string()))?;
         engine.compact(clock::now());
         let Some(log) = shared.log.clone().filter(|_| config.wal.policy != WalPolicy::None) else {
             engine.count_only();
             damaged.iter().for_each(|group| engine.drop_group(group));
-            return Ok(Restored { log: None, damaged });
+            return Ok(Restored { log: None, damaged, start });
         };
         let options = LaneOptions {
             folder: self.folder.join(segment::FOLDER),
@@ -166,19 +172,7 @@ impl Storage {
         let lane = Lane::open(self.files.clone(), options, salts, now)
             .and_then(|mut lane| take_back(&mut lane, &found).map(|()| lane))
             .map_err(|error| refused(error.to_string()))?;
-        let (told, ending) = (Arc::downgrade(shared), Arc::downgrade(server));
-        let on_error = config.wal.on_error;
-        let on_state = Box::new(move |state: &LogState| {
-            let Some(shared) = told.upgrade() else { return };
-            let failing = matches!(state, LogState::Failing(_));
-            shared.status.set_refusing(failing);
-            if failing && on_error == OnError::Stop {
-                tracing::error!("stopping: wal.on_error = \"stop\"");
-                if let Some(server) = ending.upgrade() {
-                    server.end();
-                }
-            }
-        });
+        let on_state = on_log_state(shared, server, config.wal.on_error);
         let asked = Arc::downgrade(snapshots);
         let want_snapshot = Box::new(move || {
             // A snapshot that is being written will do as well.
@@ -187,7 +181,8 @@ impl Storage {
         let last_snapshot_ms = found.snapshots.last().and_then(|file| modified_ms(&file.path));
         let hooks = Hooks { on_state, want_snapshot, last_snapshot_ms };
         let thread = log.start(lane, collector(&found), hooks)?;
-        let log = Running { log, thread };
+        let run = start.map(|start| (self.folder.join(segment::FOLDER), start));
+        let log = Running { log, thread, run };
         damaged.iter().for_each(|group| engine.drop_group(group));
         if (lossy || evictions(engine) > 0)
             && let Err(reason) = keep_loss(snapshots)
@@ -195,8 +190,35 @@ impl Storage {
             log.stop();
             return Err(refused(reason));
         }
-        Ok(Restored { log: Some(log), damaged })
+        Ok(Restored { log: Some(log), damaged, start })
     }
+
+    /// Chooses the number of this run in a cluster, and records whether a crash leaves it intact.
+    fn begin_run(&self, config: &Config) -> io::Result<Option<u64>> {
+        let (dir, random) = (self.folder.join(segment::FOLDER), clock::random_u64());
+        let start = intact::read(&dir).map_or(random, |run| Registration::start_after(run, random));
+        let survives_crash = config.cluster.enabled
+            && config.wal.policy == WalPolicy::Sync
+            && config.wal.on_error != OnError::ContinueWithoutWal;
+        if survives_crash { intact::write(&dir, start) } else { intact::remove(&dir) }?;
+        Ok(config.cluster.enabled.then_some(start))
+    }
+}
+
+/// Refuses writes, or stops the node, while the log fails.
+fn on_log_state(shared: &Arc<Shared>, server: &Arc<Server>, on_error: OnError) -> OnState {
+    let (told, ending) = (Arc::downgrade(shared), Arc::downgrade(server));
+    Box::new(move |state: &LogState| {
+        let Some(shared) = told.upgrade() else { return };
+        let failing = matches!(state, LogState::Failing(_));
+        shared.status.set_refusing(failing);
+        if failing && on_error == OnError::Stop {
+            tracing::error!("stopping: wal.on_error = \"stop\"");
+            if let Some(server) = ending.upgrade() {
+                server.end();
+            }
+        }
+    })
 }
 
 /// Writes a snapshot before serving clients, because items did not fit and the log does not mention
@@ -546,6 +568,12 @@ impl Running {
     pub(super) fn stop(self) -> bool {
         self.log.end();
         let ended = self.thread.join().is_ok();
-        ended && self.log.state() == LogState::Well
+        let is_kept = ended && self.log.state() == LogState::Well;
+        if let Some((dir, start)) = self.run.filter(|_| is_kept)
+            && let Err(error) = intact::write(&dir, start)
+        {
+            tracing::warn!(%error, "cannot record the clean shutdown");
+        }
+        is_kept
     }
 }

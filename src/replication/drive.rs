@@ -1,6 +1,7 @@
 //! Carries out the decisions of `cluster::replication` on the data thread. Its tasks share one
 //! state for all groups and nodes. Decides nothing.
 
+use super::commits::BusyShards;
 use super::inner::{Inner, now};
 use super::pace::Pace;
 use super::resync;
@@ -16,6 +17,7 @@ use crate::limits;
 use crate::peer::{Endpoint, Receiver};
 use bytes::Bytes;
 use cluster::control::Position;
+use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::message::{Message, ResyncEnd};
 use cluster::node::NodeId;
@@ -77,6 +79,11 @@ impl Drive {
             measured: None,
             damaged: options.damaged,
             followers: options.followers,
+            commits: options.commits,
+            synchronous: DatabaseSet::default(),
+            on_modes: options.on_modes,
+            busy: BusyShards::default(),
+            awaits_log: false,
             delay,
             delay_ms: 0,
             looked: None,
@@ -110,6 +117,7 @@ impl Drive {
         inner.endpoint.set_peers(peers);
         let state = world.state.clone();
         inner.intake.applied(&state, world.me);
+        inner.apply_modes(state.settings.synchronous());
         let before = inner.world.replace(world).map(|world| world.state);
         inner.handle(Input::Applied(&state));
         inner.apply_roles();
@@ -150,6 +158,7 @@ impl Drive {
         let ending = inner.followers.ending();
         inner.core.as_mut().into_iter().for_each(|core| core.set_ending(ending.clone()));
         inner.handle(Input::Tick);
+        inner.tick_commits();
         inner.look_at_lags();
         inner.check_memory();
         let now = now();
@@ -164,7 +173,9 @@ impl Drive {
 
     /// When to look at the time again: seldom while nothing comes and goes.
     pub(super) fn pause(&self) -> Duration {
-        let is_quiet = now().since(self.0.borrow().stirred) >= limits::REPLICATION_QUIET_MS;
+        let inner = self.0.borrow();
+        let is_quiet = now().since(inner.stirred) >= limits::REPLICATION_QUIET_MS
+            && inner.synchronous.is_empty();
         let pause_ms = if is_quiet { limits::REPLICATION_REST_MS } else { TICK_MS };
         Duration::from_millis(pause_ms)
     }
@@ -188,6 +199,14 @@ impl Drive {
     /// Does all that is wanted, and sends the records that there are.
     fn flow(&self) {
         let mut inner = self.0.borrow_mut();
+        if inner.report_stored()
+            && !inner.awaits_log
+            && let Some(round) = inner.source.next_round()
+        {
+            inner.awaits_log = true;
+            tokio::task::spawn_local(self.clone().flow_after(round));
+        }
+        inner.publish_commits();
         let (mut broken, mut stopping) = (Vec::new(), Vec::new());
         loop {
             let Some(output) = inner.core.as_mut().and_then(Replication::poll) else {
@@ -233,6 +252,12 @@ impl Drive {
         broken.into_iter().for_each(|node| self.reset(node));
     }
 
+    async fn flow_after(self, round: impl Future<Output = ()>) {
+        round.await;
+        self.0.borrow_mut().awaits_log = false;
+        self.flow();
+    }
+
     /// Compares a resynced group with the primary's digest.
     async fn verify(self, end: ResyncEnd, whole: bool) {
         let matches = whole && (end.items == resync::NOT_COUNTED || self.is_same(&end).await);
@@ -272,7 +297,7 @@ impl Drive {
     pub(super) fn has_heirs(&self) -> bool {
         let inner = self.0.borrow();
         let Some(core) = &inner.core else { return false };
-        core.has_heirs(now()) || core.unshared() > 0
+        core.has_heirs(now()) || core.unshared() > 0 || core.is_required()
     }
 
     /// Drops the streams to and from a node, so that they are opened again.

@@ -1,6 +1,7 @@
 //! The state of the data thread: what `cluster::replication` decided, carried out at the engine and
 //! at the streams to the peers. Decides nothing, and knows no task.
 
+use super::commits::BusyShards;
 use super::drive::ResyncId;
 use super::feed::{Cause, Delay, Fed};
 use super::pace::Pace;
@@ -12,8 +13,10 @@ use crate::clock;
 use crate::engine::{Engine, Followed, LogPiece, Role};
 use crate::limits;
 use crate::peer::{Endpoint, PeerError};
+use crate::wal::commits::Commits;
 use bytes::Bytes;
 use cluster::control::{GroupChange, Position};
+use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::message::{Hello, Message, Plane, ResyncEnd};
 use cluster::node::{ClusterId, NodeId};
@@ -60,6 +63,12 @@ pub(super) struct Inner {
     /// Groups that were damaged on disk and have not been resynced yet.
     pub(super) damaged: GroupSet,
     pub(super) followers: Arc<Followers>,
+    pub(super) commits: Arc<Commits>,
+    pub(super) synchronous: DatabaseSet,
+    pub(super) on_modes: Box<dyn Fn(DatabaseSet) + Send>,
+    pub(super) busy: BusyShards,
+    /// Whether a task waits for the log in order to acknowledge records.
+    pub(super) awaits_log: bool,
     pub(super) delay: Arc<Delay>,
     /// The value last passed to `delay`.
     pub(super) delay_ms: u64,
@@ -132,14 +141,17 @@ impl Inner {
         let is_stuck = self.source.is_stuck();
         let (Some(core), engine) = (&mut self.core, &self.engine) else { return Ok(()) };
         let (mut void, time) = (Vec::new(), clock::now());
-        let applied = core.append(from, &frame, now(), |record| {
+        let applied = core.append_or_defer(from, &frame, now(), |record| {
             let payload = frame.slice_ref(record.payload);
             if is_stuck {
                 void.push(record.header.group);
-                return false;
+                return Some(false);
+            }
+            if !self.synchronous.is_empty() && self.busy.blocks(engine, record.header.group) {
+                return None;
             }
             match engine.follow_at(&record.header, &payload, time) {
-                Ok(Followed::Applied | Followed::Known) => true,
+                Ok(Followed::Applied | Followed::Known) => Some(true),
                 other => {
                     let group = record.header.group;
                     let (number, seq) = (group.number(), record.header.seq.0);
@@ -150,7 +162,7 @@ impl Inner {
                         "cannot apply a record: the replica needs a full sync"
                     );
                     void.push(group);
-                    false
+                    Some(false)
                 }
             }
         });
@@ -164,15 +176,22 @@ impl Inner {
     /// Handles a message about records or copies, and records acknowledgements.
     fn said(&mut self, from: NodeId, message: Message<'_>) {
         let groups: Vec<Group> = match &message {
-            Message::Ack(list) => list.iter().map(|acked| acked.group).collect(),
+            Message::Ack(list) | Message::Stored(list) => {
+                list.iter().map(|acked| acked.group).collect()
+            }
             Message::Have(list) => list.iter().map(|have| have.group).collect(),
             Message::ResyncDone(done) => vec![done.group],
             _ => Vec::new(),
         };
+        // Otherwise the first of two replicas would wake every held reply in vain.
+        let is_stored = matches!(message, Message::Stored(_));
         self.handle(Input::Message(from, message));
         for group in groups {
             let seq = self.core.as_ref().and_then(|core| core.acked_by(from, group));
             self.followers.set(from, group, seq);
+        }
+        if !is_stored {
+            self.commits.end_round();
         }
     }
 
@@ -214,9 +233,16 @@ impl Inner {
 
     /// Whether a resync may use any share of the CPU. That applies to a pinned database without
     /// another replica, which is lost if this node fails first, and to one whose last resync
-    /// failed, because its writes may outpace a slow copy for ever.
+    /// failed, because its writes may outpace a slow copy for ever. It also applies to a synchronous
+    /// group that cannot serve meanwhile.
     pub(super) fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
-        let Some(world) = self.world.as_ref().filter(|_| group.is_pinned()) else { return false };
+        let Some(world) = &self.world else { return false };
+        if world.state.is_sync(group) && self.commits.get(group).lease <= now() {
+            return true;
+        }
+        if !group.is_pinned() {
+            return false;
+        }
         let mut in_sync = world.state.group(group).in_sync.iter();
         self.unsent.contains(group)
             || in_sync.all(|member| *member == world.me || member.node == to)

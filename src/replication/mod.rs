@@ -3,6 +3,7 @@
 //! answers calls, so that applying a large value does not delay them. Decides nothing itself; knows
 //! neither Raft nor clients.
 
+mod commits;
 mod drive;
 mod feed;
 mod followers;
@@ -20,9 +21,11 @@ use crate::limits;
 use crate::nonblocking::NonBlocking;
 use crate::peer::{self, Answer, Endpoint, Handler, Receiver};
 use crate::security::{Identity, Peer};
+use crate::wal::commits::Commits;
 use crate::wal::log::Log;
 use bytes::Bytes;
 use cluster::control::{ControlState, GroupChange, Position};
+use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::node::{Member, NodeId};
 use cluster::slot::Group;
@@ -89,6 +92,10 @@ pub struct ReplicatorOptions {
     pub damaged: GroupSet,
     /// Receives how far replicas are.
     pub followers: Arc<Followers>,
+    /// Receives the progress of synchronous groups.
+    pub commits: Arc<Commits>,
+    /// Receives the synchronous databases when they change, before any of them is served.
+    pub on_modes: Box<dyn Fn(DatabaseSet) + Send>,
     /// Receives the delay for each write in milliseconds, whenever it changes.
     pub on_delay: Box<dyn Fn(u64) + Send>,
 }
@@ -232,7 +239,6 @@ impl Replicator {
         let run = move || {
             // Dropped last: until then the endpoint is driven.
             let _ends = ends;
-            clock::give_way();
             let inputs = Inputs { inbox, stopped, leaving, hands_over };
             LocalSet::new().block_on(&data, run(options, of_thread, watched, inputs, &started));
         };
@@ -325,7 +331,7 @@ async fn run(
     started: &std_mpsc::SyncSender<()>,
 ) {
     let grown = Arc::new(Notify::new());
-    let mut worlds = options.worlds.clone();
+    let (mut worlds, commits) = (options.worlds.clone(), options.commits.clone());
     let woken = Rc::new(Notify::new());
     let drive = Drive::new(options, endpoint.clone(), watched, &grown, &woken);
     if started.send(()).is_err() {
@@ -372,7 +378,10 @@ async fn run(
             () = grown.notified() => {
                 drive.grown();
                 // Records that arrive now are sent with the next message.
-                tokio::time::sleep(pause).await;
+                if !commits.is_hurried() {
+                    let _ = tokio::time::timeout(pause, commits.hurried()).await;
+                }
+                tokio::task::yield_now().await;
             }
         }
     }

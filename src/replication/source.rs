@@ -55,6 +55,20 @@ impl Source {
         self.log.as_ref().is_some_and(|log| log.is_stuck())
     }
 
+    /// How far a group's records count as stored: all of them, unless `wal.policy` is `sync`.
+    pub(super) fn stored(&self, group: Group) -> Seq {
+        let log = self.log.as_ref().filter(|log| log.is_gating());
+        log.map_or(Seq(u64::MAX), |log| log.last_durable(group))
+    }
+
+    /// Starts a round of the log. The result completes with the next one that ends.
+    pub(super) fn next_round(&self) -> Option<impl Future<Output = ()> + use<>> {
+        let log = self.log.clone()?;
+        let round = log.rounds();
+        log.ring();
+        Some(async move { log.round_behind(round).await })
+    }
+
     /// Takes the records logged since the last call.
     pub(super) fn take(&mut self) -> Fed {
         match &self.log {

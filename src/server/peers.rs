@@ -3,6 +3,7 @@
 
 use super::admin_cluster::databases::DatabaseSizes;
 use super::admin_cluster::memory::NodeMemory;
+use super::admin_cluster::synchronous::NodeCommits;
 use super::board::Others;
 use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
@@ -32,6 +33,8 @@ pub(super) enum PeerQuery {
     Memory,
     /// The sizes of the pinned databases that it stores.
     DatabaseSizes,
+    /// The state of the synchronous groups that it leads.
+    Commits,
     /// The last log record of each group that it serves.
     LastRecords,
     /// The groups of which it has these records on disk.
@@ -81,9 +84,10 @@ impl Server {
             PeerQuery::Quotas => serde_json::to_vec(&self.quotas()),
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
             PeerQuery::DatabaseSizes => serde_json::to_vec(&DatabaseSizes::of(self)),
+            PeerQuery::Commits => serde_json::to_vec(&NodeCommits::of(&self.shared)),
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),
             PeerQuery::SyncedGroups(records) => {
-                serde_json::to_vec(&wait_aof::synced_groups(&self.shared, records))
+                serde_json::to_vec(&wait_aof::synced_groups_soon(&self.shared, records))
             }
             PeerQuery::Command(command) => return self.execute_for_peer(command),
             PeerQuery::Save(number) => serde_json::to_vec(&self.save_for_peer(*number)),

@@ -174,6 +174,17 @@ impl Server {
         (1..limit).contains(&used)
     }
 
+    /// Sets the databases that are synchronous, and so do not evict by default. Locks all shards.
+    pub fn set_synchronous(&self, databases: cluster::database::DatabaseSet) {
+        // Threads that must not wait for a shard need the configuration meanwhile.
+        let config = {
+            let mut config = self.config.lock();
+            config.memory.synchronous = databases;
+            config.clone()
+        };
+        config.apply_databases(&self.shared.engine);
+    }
+
     /// Applies the settings that can change while the node runs.
     fn apply(&self, config: &Config) {
         let Server { shared, .. } = self;

@@ -3,7 +3,7 @@
 use super::{Finding, REPLICAS_DO_NOT_FIT};
 use crate::limits::CLOCKS_APART_MS_MAX;
 use crate::limits::board::COPIES_BEHIND_MS_MAX;
-use crate::metrics::Groups;
+use crate::metrics::{Groups, SyncFacts};
 use cluster::database::{Database, name_databases};
 use cluster::replication::Shortage;
 use std::collections::BTreeMap;
@@ -31,6 +31,8 @@ pub struct ClusterFacts {
     pub pinned_groups: Groups,
     /// The pinned databases that wait for nodes that are down, by the numbers of those nodes.
     pub awaited: BTreeMap<Vec<u64>, Vec<Database>>,
+    /// Its synchronous groups, if there are any.
+    pub sync: Option<SyncFacts>,
 }
 
 /// A node of a cluster.
@@ -88,7 +90,8 @@ impl ClusterFacts {
 
     /// What keeps clients from being served, or data from being safe.
     fn served(&self) -> Vec<Finding> {
-        let mut found = Vec::new();
+        // A node without a majority takes the others for dead, and must not advise a recovery.
+        let mut found = self.sync.filter(|_| self.leased).map(sync_findings).unwrap_or_default();
         let affected = |count: fn(&Groups) -> u32| {
             let kinds = [(&self.groups, "groups"), (&self.pinned_groups, "pinned databases")];
             let (groups, name) = kinds.into_iter().find(|(groups, _)| count(groups) > 0)?;
@@ -138,6 +141,19 @@ impl ClusterFacts {
         };
         awaited.map(wait).collect::<Vec<_>>().join("; ")
     }
+}
+
+fn sync_findings(sync: SyncFacts) -> Vec<Finding> {
+    let finding = |code, count: u32, state: &str| {
+        let title = format!("{count} of {} synchronous groups have {state}", sync.groups);
+        (count > 0).then(|| Finding::new(code, None, title))
+    };
+    let offline = finding("sync_offline", sync.offline, "no in-sync replica")
+        .map(|it| it.detail("start any node that is down, or see `crabcache cluster recover`"));
+    let state = format!("fewer than {} in-sync copies", sync.min_isr);
+    let below = finding("below_min_isr", sync.below_min_isr, &state)
+        .map(|it| it.detail("they refuse commands until another replica has caught up"));
+    offline.into_iter().chain(below).collect()
 }
 
 /// The finding for nodes that evict differently, given each node's policies and database quotas.

@@ -32,10 +32,12 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 26] = [
+pub const CODES: [(&str, Level); 28] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
+    ("sync_offline", Level::Bad),
     ("groups_unserved", Level::Bad),
+    ("below_min_isr", Level::Bad),
     ("node_down", Level::Bad),
     ("few_copies", Level::Bad),
     ("no_leader", Level::Bad),

@@ -12,7 +12,7 @@ mod overhead;
 mod question;
 mod signs;
 
-pub use crate::metrics::Groups;
+pub use crate::metrics::{Groups, SyncFacts};
 pub use cluster::{ClusterFacts, Member, policies_differ, replicas_do_not_fit};
 pub use dashboard::{Board, Refusal, Reply, Request, Visitor};
 pub use data_limit::DataLimit;

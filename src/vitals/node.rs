@@ -62,6 +62,10 @@ pub struct Overview {
     pub cluster: String,
     /// Copies of each item.
     pub copies: u32,
+    /// The synchronous databases.
+    pub sync_databases: Vec<u8>,
+    /// Their groups, if there are any.
+    pub sync: Option<super::SyncFacts>,
     /// Whether all is well: `well`, `attention` or `bad`.
     pub state: &'static str,
     /// What operators should know, the most urgent first.

@@ -10,8 +10,10 @@
 pub mod backup;
 pub mod bell;
 pub mod collect;
+pub mod commits;
 pub mod files;
 mod gather;
+pub mod intact;
 pub mod lane;
 pub mod lock;
 pub mod log;

@@ -48,6 +48,7 @@ fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<
     };
     let started = Control::start(ControlOptions {
         gone_after_ms: 0,
+        start: None,
         node: node(number),
         store: Store::Memory,
         seeds: addresses.iter().map(SocketAddr::to_string).collect(),

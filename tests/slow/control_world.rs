@@ -115,6 +115,7 @@ impl World {
         let address = &address(number);
         let mut options = ControlOptions {
             gone_after_ms: 0,
+            start: None,
             node: node(number),
             store: Store::Folder(self.folder(number)),
             seeds: self.seeds.clone(),

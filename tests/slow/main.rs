@@ -51,6 +51,7 @@ mod restarts;
 mod rollback;
 mod rust_client;
 mod slow_links;
+mod synchronous;
 mod tls_clients;
 mod trust;
 mod upgrade;

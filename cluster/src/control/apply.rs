@@ -5,15 +5,16 @@ use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, Toke
 use super::functions::{FUNCTIONS_PROTOCOL, FunctionsChange};
 use super::pinned_moves::first_target;
 use super::placement::{Candidate, place};
-use super::settings::{Settings, SettingsError};
+use super::settings::{ExtendedSettings, SYNC_PROTOCOL, Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
 use super::users::{USERS_PROTOCOL, UsersChange};
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
 use crate::database::DATABASES_PROTOCOL;
+use crate::mutant::Mutant;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId, Phase, Protocols, Registration};
 use crate::record::Epoch;
-use crate::slot::GROUPS;
+use crate::slot::{GROUPS, Group};
 use crate::time::Millis;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,13 +25,19 @@ impl ControlState {
     /// Applies the next entry of the control log. All nodes apply the entries in the same order and
     /// reach the same state. An invalid command is rejected and never panics.
     pub fn apply(&mut self, command: &ControlCommand) -> Outcome {
-        let forms = matches!(command, ControlCommand::Form { .. });
+        let forms =
+            matches!(command, ControlCommand::Form { .. } | ControlCommand::FormExtended(..));
         if !forms && !self.is_formed() {
             return Outcome::Rejected(Rejection::NotFormed);
         }
+        // Never the command's own `settings.extended`, which only its proposer has.
+        let with = |settings: &Settings, extended| Settings { extended, ..settings.clone() };
         let done = match command {
             ControlCommand::Form { cluster, settings, nodes } => {
-                self.form(*cluster, settings, nodes)
+                self.form(*cluster, &with(settings, ExtendedSettings::default()), nodes)
+            }
+            ControlCommand::FormExtended(cluster, settings, extended, nodes) => {
+                self.form(*cluster, &with(settings, *extended), nodes)
             }
             ControlCommand::Register(registration) => self.register(registration),
             ControlCommand::Join { registration, credential } => {
@@ -43,7 +50,7 @@ impl ControlState {
                 let mut changed = false;
                 let mut change = |one| {
                     let result = self.change(one);
-                    changed |= result.is_ok() || self.refuse_handover(one);
+                    changed |= result.is_ok() || self.close_proposal(one);
                     result
                 };
                 let results: Vec<_> = changes.iter().map(&mut change).collect();
@@ -51,7 +58,10 @@ impl ControlState {
                 touched.map(|_| Outcome::Changed(results))
             }
             ControlCommand::Settings { settings, at } => {
-                self.check_revision(*at).and_then(|()| self.set_settings(settings))
+                self.set_settings(with(settings, ExtendedSettings::default()), *at)
+            }
+            ControlCommand::SettingsExtended(settings, extended, at) => {
+                self.set_settings(with(settings, *extended), *at)
             }
             ControlCommand::AddToken { hash, token } => self.add_token(*hash, *token),
             ControlCommand::RemoveToken(hash) => {
@@ -107,7 +117,7 @@ impl ControlState {
         }
         let oldest = nodes.iter().map(|node| node.protocol.min).max().unwrap_or(0);
         let protocol = nodes.iter().map(|node| node.protocol.max).min().unwrap_or(0);
-        if oldest > protocol {
+        if oldest > protocol || settings.are_extended() && protocol < SYNC_PROTOCOL {
             return Err(Rejection::Protocol);
         }
         let mut formed = ControlState { cluster, protocol, ..ControlState::blank() };
@@ -160,9 +170,12 @@ impl ControlState {
             node.phase = known.phase;
         }
         let changed = *known != node;
+        let is_intact = registration.continues(known.start)
+            || Mutant::AnyRestoredDataCounts.is_on() && registration.restored;
         self.nodes.insert(registration.node, node);
         if !again {
-            self.begin_life(Member { node: registration.node, incarnation }, registration.restored);
+            let member = Member { node: registration.node, incarnation };
+            self.begin_life(member, registration.restored, is_intact);
         }
         self.raise_protocol();
         self.touch(changed)?;
@@ -172,11 +185,11 @@ impl ControlState {
     /// Retires the node's earlier incarnations. Their replicas no longer count where other nodes
     /// have a complete one. A last replica stays listed: as current if the node restored it,
     /// otherwise as a marker of the loss.
-    fn begin_life(&mut self, now: Member, restored: bool) {
+    fn begin_life(&mut self, now: Member, restored: bool, is_intact: bool) {
         self.note_restart(now.node, restored);
         self.stopped.remove(&now.node);
-        let floor = self.settings.floor();
-        for config in &mut self.groups {
+        let synchronous = self.settings.synchronous();
+        for (group, config) in Group::with_pinned().zip(&mut self.groups) {
             let released = config.unreleased.contains(&now.node);
             let held = config.in_sync(now.node).is_some();
             if !held && !released {
@@ -184,8 +197,10 @@ impl ControlState {
             }
             let config = Arc::make_mut(config);
             config.unreleased.retain(|node| *node != now.node);
-            if held {
-                config.end_life(now.node, floor);
+            if held && synchronous.contains(group.database()) {
+                config.restart_synchronous(now, is_intact);
+            } else if held {
+                config.end_life(now.node);
                 if !config.nodes().any(|node| node == now.node) {
                     config.learners.push(now.node);
                 } else if restored {
@@ -265,23 +280,24 @@ impl ControlState {
     fn forget(&mut self, id: NodeId) {
         self.forget_restarts(id);
         self.stopped.remove(&id);
-        let floor = self.settings.floor();
         for config in &mut self.groups {
             if !config.is_holder(id) && !config.target.contains(&id) {
                 continue;
             }
             let config = Arc::make_mut(config);
-            config.end_life(id, floor);
+            config.end_life(id);
             config.learners.retain(|node| *node != id);
             config.target.retain(|node| *node != id);
             config.version += 1;
         }
     }
 
-    fn set_settings(&mut self, settings: &Settings) -> Decision {
-        settings.check_change(&self.settings).map_err(Rejection::Settings)?;
-        let changed = self.settings != *settings;
-        self.settings = settings.clone();
+    fn set_settings(&mut self, settings: Settings, at: Option<u64>) -> Decision {
+        self.check_revision(at)?;
+        self.check_settings(&settings)?;
+        self.begin_synchronous(settings.synchronous().without(self.settings.synchronous()));
+        let changed = self.settings != settings;
+        self.settings = settings;
         self.revise(changed)
     }
 
@@ -340,13 +356,13 @@ impl ControlState {
 }
 
 impl GroupConfig {
-    /// Retires the node's incarnation: it is no longer primary, and leaves the in-sync set if at
-    /// least `floor` members remain.
-    fn end_life(&mut self, id: NodeId, floor: usize) {
+    /// Retires the node's incarnation: it is no longer primary, and leaves the in-sync set unless
+    /// it is the last member.
+    pub(super) fn end_life(&mut self, id: NodeId) {
         if self.primary.is_some_and(|primary| primary.node == id) {
             self.primary = None;
         }
-        if self.in_sync.len() > floor {
+        if self.in_sync.len() > 1 {
             self.in_sync.retain(|member| member.node != id);
         }
     }

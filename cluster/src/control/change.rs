@@ -4,7 +4,9 @@
 use super::command::{Change, GroupChange, Rejection};
 use super::settings::FACTOR_MAX;
 use super::state::{ControlState, GroupConfig};
+use crate::mutant::Mutant;
 use crate::node::{Incarnation, Member, Node, NodeId};
+use crate::slot::Group;
 use std::sync::Arc;
 
 impl ControlState {
@@ -16,7 +18,7 @@ impl ControlState {
             return Err(Rejection::Version);
         }
         self.note_proposal(one);
-        let mut config = self.changed(&self.groups[at], &one.change)?;
+        let mut config = self.changed(one.group, &one.change)?;
         if one.group.is_pinned() && config.epoch != self.groups[at].epoch {
             config.prefer_primary();
             self.mark_learners_stale(one.group);
@@ -27,11 +29,15 @@ impl ControlState {
         Ok(())
     }
 
-    /// Increments the group's version after a rejected handover, and returns whether it did. The
-    /// proposing primary executes nothing until it learns the outcome. The new version lets it
-    /// resume, and ensures that the same proposal cannot succeed later.
-    pub(super) fn refuse_handover(&mut self, one: &GroupChange) -> bool {
-        let Change::Handover { by, .. } = one.change else { return false };
+    /// Increments the group's version after a rejected handover or synchronous `Expand`, and
+    /// returns whether it did. The primary must act as if these had succeeded until it knows
+    /// better. The new version releases it, and ensures that the proposal cannot succeed later.
+    pub(super) fn close_proposal(&mut self, one: &GroupChange) -> bool {
+        let by = match one.change {
+            Change::Handover { by, .. } => by,
+            Change::Expand { by, .. } if self.is_sync(one.group) => by,
+            _ => return false,
+        };
         let config = &mut self.groups[usize::from(one.group.number())];
         let refused = config.version == one.version && config.primary == Some(by);
         if refused {
@@ -40,7 +46,8 @@ impl ControlState {
         refused
     }
 
-    fn changed(&self, before: &GroupConfig, change: &Change) -> Result<GroupConfig, Rejection> {
+    fn changed(&self, group: Group, change: &Change) -> Result<GroupConfig, Rejection> {
+        let before = self.group(group);
         let mut config = before.clone();
         match change {
             Change::Shrink { by, remove, clear } => {
@@ -67,7 +74,7 @@ impl ControlState {
                 config.begin_epoch(*to);
                 config.released(*clear);
             }
-            Change::Failover { from, to } => self.fail_over(&mut config, *from, *to)?,
+            Change::Failover { from, to } => self.fail_over(group, &mut config, *from, *to)?,
             Change::Target(target) => config.target = self.check_target(target)?,
             Change::AddLearner(node) => {
                 self.check_active(*node)?;
@@ -86,10 +93,12 @@ impl ControlState {
             Change::Recreate { to } => self.recreate(&mut config, *to)?,
             Change::Resign { by } => {
                 self.check_by(before, *by)?;
-                config.resign(*by, self.settings.floor());
+                config.resign(*by);
             }
         }
-        if config.in_sync.len() < self.settings.floor().min(before.in_sync.len()) {
+        let is_loss = matches!(change, Change::Resign { .. } | Change::Recreate { .. });
+        let floor = self.settings.floor(group.database()).min(before.in_sync.len());
+        if config.in_sync.len() < floor && !is_loss {
             return Err(Rejection::Floor);
         }
         Ok(config)
@@ -112,6 +121,8 @@ impl ControlState {
     /// restarted empty (KIP-903), and a node that is being drained (KIP-841).
     fn enter_in_sync(&self, config: &mut GroupConfig, add: Member) -> Result<(), Rejection> {
         self.check_active(add.node)?;
+        let add =
+            self.member(add.node).filter(|_| Mutant::NoIncarnationCheck.is_on()).unwrap_or(add);
         if !self.is_current(add) {
             return Err(Rejection::Incarnation);
         }
@@ -144,6 +155,7 @@ impl ControlState {
 
     fn fail_over(
         &self,
+        group: Group,
         config: &mut GroupConfig,
         from: Option<Member>,
         to: Member,
@@ -160,13 +172,14 @@ impl ControlState {
         if config.in_sync.contains(&to) {
             let deposed = from.map(|from| from.node);
             let kept = config.in_sync.len() - usize::from(deposed.is_some());
-            if let Some(deposed) = deposed.filter(|_| kept >= self.settings.floor()) {
+            if let Some(deposed) = deposed.filter(|_| kept >= self.settings.floor(group.database()))
+            {
                 config.in_sync.retain(|member| member.node != deposed);
                 // Even if it is not in the target: it may be alive, and its successor's replica may
                 // turn out to be unusable.
                 config.learners.push(deposed);
             }
-        } else if self.is_async() && config.learners.contains(&to.node) {
+        } else if self.promotes_learners(group) && config.learners.contains(&to.node) {
             self.begin_alone(config, to);
         } else {
             return Err(Rejection::NotHolder);
@@ -183,9 +196,6 @@ impl ControlState {
     }
 
     fn recreate(&self, config: &mut GroupConfig, to: Member) -> Result<(), Rejection> {
-        if !self.is_async() {
-            return Err(Rejection::Mode);
-        }
         if !self.is_current(to) {
             return Err(Rejection::Incarnation);
         }
@@ -228,9 +238,9 @@ impl GroupConfig {
 
     /// Leaves the group without a primary and discounts the replica of `by`. A last replica stays
     /// listed as a marker, which failover does not wait for.
-    fn resign(&mut self, by: Member, floor: usize) {
+    fn resign(&mut self, by: Member) {
         self.primary = None;
-        if self.in_sync.len() > floor {
+        if self.in_sync.len() > 1 {
             self.in_sync.retain(|member| *member != by);
             self.learners.push(by.node);
         } else {

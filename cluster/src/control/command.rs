@@ -1,7 +1,7 @@
 //! Commands for the control state, and their outcomes. Their effects are in `apply`.
 
 use super::functions::FunctionsChange;
-use super::settings::{Settings, SettingsError};
+use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::users::UsersChange;
 use crate::node::{ClusterId, Incarnation, Member, NodeId, Phase, Registration};
 use crate::slot::Group;
@@ -43,7 +43,7 @@ pub enum ControlCommand {
     },
     /// Changes of groups, each with its own compare-and-set.
     Change(Vec<GroupChange>),
-    /// Replaces the settings.
+    /// Replaces the settings, and resets the extended ones.
     Settings {
         /// The complete new settings.
         settings: Settings,
@@ -87,9 +87,36 @@ pub enum ControlCommand {
     },
     /// This member has shut down cleanly.
     Stopped(Member),
+    /// [`ControlCommand::Form`] with extended settings.
+    FormExtended(ClusterId, Settings, ExtendedSettings, Vec<Registration>),
+    /// [`ControlCommand::Settings`] with extended settings.
+    SettingsExtended(Settings, ExtendedSettings, Option<u64>),
 }
 
 impl ControlCommand {
+    /// The command that forms a cluster, in the oldest form that can hold its settings.
+    pub fn form(cluster: ClusterId, settings: Settings, nodes: Vec<Registration>) -> Self {
+        let extended = settings.extended;
+        match settings.are_extended() {
+            true => ControlCommand::FormExtended(cluster, settings, extended, nodes),
+            false => ControlCommand::Form { cluster, settings, nodes },
+        }
+    }
+
+    /// The command that replaces the settings, in the oldest form that can hold them.
+    pub fn settings(settings: Settings, at: Option<u64>) -> Self {
+        let (extended, settings) = (settings.extended, Settings { reserved: 1, ..settings });
+        match settings.are_extended() {
+            true => ControlCommand::SettingsExtended(settings, extended, at),
+            false => ControlCommand::Settings { settings, at },
+        }
+    }
+
+    /// Whether only nodes that speak [`super::SYNC_PROTOCOL`] can decode it.
+    pub fn is_extended(&self) -> bool {
+        matches!(self, Self::Stopped(_) | Self::FormExtended(..) | Self::SettingsExtended(..))
+    }
+
     /// Whether only nodes that support pinned databases can decode it.
     pub fn mentions_databases(&self) -> bool {
         match self {
@@ -136,9 +163,7 @@ pub struct GroupChange {
     pub change: Change,
 }
 
-/// A change to a group's configuration. `by` is the proposing primary. `clear` means that it has
-/// applied its epoch and waited out the leases of earlier primaries, so `unreleased` is emptied;
-/// always true in asynchronous mode.
+/// A change to a group's configuration. `by` is the proposing primary. `clear` is always true.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// A replica is no longer in sync: it becomes a learner.
@@ -193,8 +218,8 @@ pub enum Change {
     AddLearner(NodeId),
     /// Removes this node's replica.
     RemoveReplica(NodeId),
-    /// Recreates the group empty, in a new epoch, because no replica is left. Never in synchronous
-    /// mode.
+    /// Restarts the group in a new epoch with what `to` has, usually nothing, because no in-sync
+    /// replica is left. For a synchronous group only an operator proposes this.
     Recreate {
         /// Its primary.
         to: Member,

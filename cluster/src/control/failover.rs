@@ -3,9 +3,9 @@
 
 use super::command::Change;
 use super::health::{Health, Position};
-use super::settings::Replication;
 use super::state::{ControlState, GroupConfig};
 use crate::database::Database;
+use crate::mutant::Mutant;
 use crate::node::{Member, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
@@ -21,7 +21,7 @@ pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeI
         if !state.has_dead_primary(config, health) {
             continue;
         }
-        for member in state.live_holders(config, health) {
+        for member in state.live_holders(group, health) {
             wanted.entry(member.node).or_default().push(group);
         }
     }
@@ -29,7 +29,7 @@ pub fn positions_wanted(state: &ControlState, health: &Health) -> BTreeMap<NodeI
 }
 
 /// The change to propose for the group, if its primary is dead.
-pub(super) fn fail_over(
+pub(crate) fn fail_over(
     state: &ControlState,
     health: &Health,
     now: Millis,
@@ -43,7 +43,7 @@ pub(super) fn fail_over(
     if config.in_sync.iter().any(|member| health.busy.contains(&member.node)) {
         return None;
     }
-    let copies = state.live_holders(config, health).filter_map(|member| {
+    let copies = state.live_holders(group, health).filter_map(|member| {
         let position = health.positions.get(&(member.node, group))?;
         Some((member, *position))
     });
@@ -64,6 +64,7 @@ pub(super) fn fail_over(
     let preferred = state.follows_standalone(group).then(|| standalone_primary(state, health, now));
     match most_complete(config, &copies, preferred.flatten()) {
         Some(to) => Some(Change::Failover { from, to }),
+        None if state.is_sync(group) && !Mutant::RecreateLostGroup.is_on() => None,
         // Even a stale replica of a pinned database is worth waiting for.
         None if group.is_pinned() && state.has_absent_holder(config, health) => None,
         None => begin_anew(state, health, now, config),
@@ -111,7 +112,7 @@ fn begin_anew(
     config: &GroupConfig,
 ) -> Option<Change> {
     let mut learners = config.learners.iter().filter_map(|&node| state.member(node));
-    if !state.is_async() || learners.any(|member| state.may_return(member, health, now)) {
+    if learners.any(|member| state.may_return(member, health, now)) {
         return None;
     }
     let able = |node: &NodeId| {
@@ -158,9 +159,10 @@ impl ControlState {
 
     /// Live members that may have a complete replica: those in sync and, in asynchronous mode,
     /// learners.
-    fn live_holders(&self, config: &GroupConfig, health: &Health) -> impl Iterator<Item = Member> {
+    fn live_holders(&self, group: Group, health: &Health) -> impl Iterator<Item = Member> {
+        let config = self.group(group);
         let in_sync = config.in_sync.iter().copied().filter(|member| self.is_current(*member));
-        let learners = config.learners.iter().filter(|_| self.is_async());
+        let learners = config.learners.iter().filter(move |_| self.promotes_learners(group));
         let learners = learners.filter_map(|node| self.member(*node));
         in_sync.chain(learners).filter(|member| health.is_up(member.node))
     }
@@ -181,13 +183,11 @@ impl ControlState {
         if health.is_up(member.node) {
             return !health.answered.contains(&member.node);
         }
-        !self.is_async() || !health.is_down_for(member.node, given_up_after, now)
+        !health.is_down_for(member.node, given_up_after, now)
     }
 
-    pub(super) fn is_async(&self) -> bool {
-        match self.settings.replication {
-            Replication::Async => true,
-            Replication::Sync => false,
-        }
+    /// Whether a failover may choose a replica that is not in sync.
+    pub(super) fn promotes_learners(&self, group: Group) -> bool {
+        !self.is_sync(group) || Mutant::PromoteLearner.is_on()
     }
 }

@@ -6,6 +6,7 @@ mod balance;
 mod change;
 mod command;
 mod departures;
+mod extension;
 mod failover;
 mod functions;
 mod health;
@@ -17,6 +18,7 @@ mod plan;
 mod restarted;
 mod settings;
 mod state;
+mod synchronous;
 mod users;
 mod voters;
 
@@ -24,6 +26,7 @@ pub use command::{
     Change, ControlCommand, Credential, GroupChange, Outcome, Rejection, Token, TokenHash,
 };
 pub use departures::{DEPARTURES_PROTOCOL, plan_departure};
+pub use extension::Extension;
 pub use failover::positions_wanted;
 pub use functions::{
     FUNCTIONS_BYTES_MAX, FUNCTIONS_CHANGE_BYTES_MAX, FUNCTIONS_PROTOCOL, Functions,
@@ -34,12 +37,14 @@ pub use pinned::PinnedState;
 pub use placement::{Candidate, place};
 pub use plan::plan;
 pub use settings::{
-    FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, Setting, Settings, SettingsError,
-    VIRTUAL_NODES_MAX,
+    ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, SYNC_PROTOCOL,
+    Setting, Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
 pub use state::{ControlState, GroupConfig};
 pub use users::{LoginKey, Rules, USERS_BYTES_MAX, USERS_PROTOCOL, Users, UsersChange};
 pub use voters::wanted_voters;
+#[cfg(test)]
+pub(crate) use {failover::fail_over, moves::next_steps};
 
 /// Most nodes a cluster remembers, those that are gone included.
 pub const NODES_MAX: usize = 1024;

@@ -6,18 +6,37 @@ use super::command::Change;
 use super::health::Health;
 use super::placement::{Candidate, place};
 use super::state::{ControlState, GroupConfig};
+use crate::database::Database;
 use crate::node::{Node, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
 
 /// The next steps of the group towards its target.
-pub(super) fn next_steps(state: &ControlState, health: &Health, group: Group) -> Vec<Change> {
+pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) -> Vec<Change> {
     let config = state.group(group);
     let steps = new_copies(state, health, config, &config.target);
-    if steps.is_empty() {
-        return config.superfluous(state).map(Change::RemoveReplica).into_iter().collect();
+    if !steps.is_empty() {
+        return steps;
     }
-    steps
+    let superfluous = config.superfluous(state);
+    if !state.is_sync(group) {
+        return superfluous.map(Change::RemoveReplica).into_iter().collect();
+    }
+    // A synchronous group is unavailable below its floor, so it cannot wait for `down_to_lost`.
+    let is_usable = |node: &NodeId| {
+        let is_complete = config.in_sync(*node).is_some();
+        health.may_vote(*node) && (is_complete || state.has_room(*node, health))
+    };
+    let floor = state.settings.floor(group.database());
+    if config.nodes().filter(is_usable).count() < floor {
+        let free = state.nodes.keys().copied().filter(|node| !config.is_holder(*node));
+        let free: Vec<NodeId> = free.filter(is_usable).collect();
+        let index = usize::from(group.number()).checked_rem(free.len());
+        return index.map(|index| Change::AddLearner(free[index])).into_iter().collect();
+    }
+    let members = config.in_sync.iter().map(|member| member.node).filter(is_usable);
+    let is_spare = members.filter(|node| Some(*node) != superfluous).count() >= floor;
+    superfluous.filter(|_| is_spare).map(Change::RemoveReplica).into_iter().collect()
 }
 
 /// Adds as learners the nodes of `target` that have no replica and can take one now.
@@ -50,7 +69,7 @@ pub(super) fn next_targets(
     let differ = state.groups().zip(wanted).filter(|((_, config), then)| config.target != *then);
     let mut differ: Vec<_> =
         differ.map(|((group, config), then)| (group, &config.target, then)).collect();
-    let factor = usize::from(state.settings.factor).min(candidates.len());
+    let factor = state.settings.factor_of(Database::SPREAD).min(candidates.len());
     differ.retain(|(_, now, then)| {
         then.len() >= factor || !gives_up_replica(now, then, &candidates, health)
     });

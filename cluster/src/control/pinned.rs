@@ -64,8 +64,15 @@ impl ControlState {
         if self.has_databases() {
             return Ok(false);
         }
-        let config = self.new_group(self.check_target(target)?);
-        self.groups[usize::from(GROUPS)..].fill(Arc::new(config));
+        let target = self.check_target(target)?;
+        for group in Database::pinned().filter_map(Database::group) {
+            let mut target = target.clone();
+            // Otherwise older nodes may be applying this too, and they use the whole target.
+            if !self.settings.synchronous().is_empty() {
+                target.truncate(self.settings.factor_of(group.database()));
+            }
+            self.groups[usize::from(group.number())] = Arc::new(self.new_group(target));
+        }
         Ok(true)
     }
 

@@ -31,7 +31,7 @@ pub(super) fn creation(
 /// The nodes on which the pinned groups are created.
 pub(super) fn first_target(state: &ControlState, nodes: &[Candidate]) -> Vec<NodeId> {
     let mut target = Vec::new();
-    fill(&mut target, usize::from(state.settings.factor), nodes, &GroupConfig::default());
+    fill(&mut target, state.settings.factor_max(), nodes, &GroupConfig::default());
     target
 }
 
@@ -45,10 +45,12 @@ pub(super) fn next_targets(
     let nodes = candidates(state, health, now);
     let served = || state.pinned_groups().filter(|(_, c)| !state.has_dead_primary(c, health));
     let standalone = served().find(|(group, _)| group.database() == Database::STANDALONE);
-    let shared = standalone.map(|(_, config)| {
+    let factor = |group: Group| state.settings.factor_of(group.database());
+    let shared = standalone.map(|(standalone, _)| {
         let followers = served().filter(|(group, _)| state.follows_standalone(*group));
+        let followers = followers.filter(|(group, _)| factor(*group) >= factor(standalone));
         let followers: Vec<&GroupConfig> = followers.map(|(_, config)| config).collect();
-        wanted(state, health, &nodes, config, &followers)
+        wanted(state, health, &nodes, standalone, &followers)
     });
     // Followers that a stopping node has already handed over must not be sent back to it.
     let is_stopping = |target: &[NodeId]| target.first().is_some_and(|n| health.ending.contains(n));
@@ -56,8 +58,15 @@ pub(super) fn next_targets(
         let follows = state.follows_standalone(group);
         let target = match &shared {
             Some(shared) if follows && is_stopping(shared) => return None,
+            Some(shared)
+                if follows && factor(group) != state.settings.factor_of(Database::STANDALONE) =>
+            {
+                let own = wanted(state, health, &nodes, group, &[]);
+                let further = own.into_iter().filter(|node| !shared.contains(node));
+                shared.iter().copied().chain(further).take(factor(group)).collect()
+            }
             Some(shared) if follows || group.database() == Database::STANDALONE => shared.clone(),
-            _ => wanted(state, health, &nodes, config, &[]),
+            _ => wanted(state, health, &nodes, group, &[]),
         };
         let is_valid = !target.is_empty() && state.check_target(&target).is_ok();
         (is_valid && target != config.target).then(|| {
@@ -73,10 +82,11 @@ fn wanted(
     state: &ControlState,
     health: &Health,
     nodes: &[Candidate],
-    config: &GroupConfig,
+    group: Group,
     followers: &[&GroupConfig],
 ) -> Vec<NodeId> {
-    let factor = usize::from(state.settings.factor).min(nodes.len());
+    let config = state.group(group);
+    let factor = state.settings.factor_of(group.database()).min(nodes.len());
     let is_candidate = |node: &NodeId| nodes.iter().any(|one| one.id == *node);
     let mut target: Vec<NodeId> = config.target.iter().copied().filter(is_candidate).collect();
     if target.first() != config.target.first() {

@@ -2,6 +2,7 @@
 //! and moving only the surplus. Knows only targets, not the actual replicas and roles.
 
 use super::settings::Settings;
+use crate::database::Database;
 use crate::node::NodeId;
 use crate::ring::Ring;
 use crate::slot::{GROUPS, Group};
@@ -68,7 +69,7 @@ impl Map {
         names.sort_unstable();
         names.dedup();
         let zone = |node: &Candidate| names.partition_point(|name| *name < node.zone.as_str());
-        let factor = usize::from(settings.factor).min(ids.len());
+        let factor = settings.factor_of(Database::SPREAD).min(ids.len());
         let numbers = |target: &Vec<NodeId>| {
             let kept = target.iter().filter_map(|node| number.get(node).copied());
             kept.take(factor).collect()

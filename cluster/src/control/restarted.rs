@@ -39,6 +39,7 @@ impl ControlState {
             return self.forget_restarts(node);
         }
         let held = self.pinned_groups().filter(|(_, config)| config.in_sync(node).is_some());
+        let held = held.filter(|(group, _)| !self.is_sync(*group));
         let held: Vec<_> = held.map(|(group, _)| (group, node)).collect();
         self.restarted.0.extend(held);
     }

@@ -1,18 +1,22 @@
 //! Settings of the whole cluster: taken from the configuration when it is formed, then changed only
 //! through Raft. Knows no file and no text format.
 //!
-//! To add one, add a field to [`Settings`] and a row to [`SETTINGS`]. As settings are stored, this
-//! changes the format of the Raft store.
+//! To add one, add a field to [`ExtendedSettings`] and a row to [`SETTINGS`]. As settings are
+//! stored, this changes the format of the Raft store.
 
+use crate::database::{Database, DatabaseSet};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
+
+/// The first protocol between nodes with [`ExtendedSettings`] and synchronous replication.
+pub const SYNC_PROTOCOL: u16 = 9;
 
 /// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Replication {
     /// After the primary has executed it.
     Async,
-    /// When every member of the in-sync set has it. Reserved: [`Settings::check`] refuses it.
+    /// When every member of the in-sync set has it.
     Sync,
 }
 
@@ -28,12 +32,12 @@ pub enum Join {
 /// Settings of the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// When a write is acknowledged. Fixed at formation.
+    /// When a write is acknowledged, except in [`ExtendedSettings::sync_databases`].
     pub replication: Replication,
     /// Desired replicas of each group, including the primary; at most one per node.
     pub factor: u8,
-    /// Fewest members of an in-sync set; counts in synchronous mode only.
-    pub min_isr: u8,
+    /// Part of the stored format. Older nodes require 1 to `factor`.
+    pub reserved: u8,
     /// How long a lease granted to a primary lasts, by the grantor's clock.
     pub lease_ms: u32,
     /// Time between two heartbeats.
@@ -57,6 +61,26 @@ pub struct Settings {
     pub resync_bytes_per_second: u64,
     /// The credential that a node must present to join.
     pub join: Join,
+    /// Encoded apart, and only if they differ from the defaults.
+    #[serde(skip)]
+    pub extended: ExtendedSettings,
+}
+
+/// The settings that need [`SYNC_PROTOCOL`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExtendedSettings {
+    /// Databases that are synchronous whatever [`Settings::replication`] is.
+    pub sync_databases: DatabaseSet,
+    /// The replication factor of synchronous databases, unless [`Settings::factor`] is larger.
+    pub sync_factor: u8,
+    /// Fewest nodes that must have a synchronous write, including the primary.
+    pub min_isr: u8,
+}
+
+impl Default for ExtendedSettings {
+    fn default() -> ExtendedSettings {
+        ExtendedSettings { sync_databases: DatabaseSet::default(), sync_factor: 3, min_isr: 2 }
+    }
 }
 
 /// A row of the table of settings. All values are numbers, interpreted according to [`Kind`].
@@ -88,22 +112,24 @@ pub enum Kind {
     Rate,
     /// One of these words.
     Word(&'static [&'static str]),
+    /// A [`DatabaseSet`].
+    Databases,
     /// A number that is never shown.
     Secret,
 }
 
 /// Declares a row for a field.
 macro_rules! setting {
-    ($name:literal, $field:ident, $kind:expr) => {
+    ($name:literal, $($field:ident).+, $kind:expr) => {
         Setting {
             name: $name,
             kind: $kind,
             is_fixed: false,
             is_in_file: false,
             range: None,
-            get: |settings| settings.$field.into(),
+            get: |settings| settings.$($field).+.into(),
             set: |settings, value| {
-                settings.$field = value.try_into().ok()?;
+                settings.$($field).+ = value.try_into().ok()?;
                 Some(())
             },
             bounds: |_| 0..=u64::MAX,
@@ -113,12 +139,15 @@ macro_rules! setting {
 
 /// All settings in the order in which operators see them.
 pub static SETTINGS: &[Setting] = &[
-    setting!("replication", replication, Kind::Word(Replication::NAMES)).fixed().in_file(),
+    setting!("replication", replication, Kind::Word(Replication::NAMES)).in_file(),
     setting!("replication_factor", factor, Kind::Number)
         .in_file()
         .within("1 to 8", |_| 1..=FACTOR_MAX.into()),
-    setting!("min_isr", min_isr, Kind::Number)
-        .within("1 to replication_factor", |settings| 1..=settings.factor.into()),
+    setting!("min_isr", extended.min_isr, Kind::Number)
+        .within("1 to sync_replication_factor", |settings| 1..=settings.sync_factor() as u64),
+    setting!("sync_replication_factor", extended.sync_factor, Kind::Number)
+        .within("2 to 8", |_| 2..=FACTOR_MAX.into()),
+    setting!("sync_databases", extended.sync_databases, Kind::Databases).in_file(),
     setting!("lease", lease_ms, Kind::Time).within("at least 4 heartbeats", |settings| {
         4 * u64::from(settings.heartbeat_ms)..=u64::MAX
     }),
@@ -164,12 +193,18 @@ impl Setting {
 /// Why settings are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettingsError {
-    /// Synchronous replication is not implemented.
-    Reserved,
+    /// A setting needs a newer protocol than some node has.
+    NotUpgraded,
     /// A setting is out of bounds.
     Bounds,
     /// A setting that is fixed at formation was changed.
     Fixed,
+    /// The heartbeat was changed while a database is synchronous.
+    Heartbeat,
+    /// There are too few nodes for the synchronous databases.
+    TooFewNodes,
+    /// A database that should become synchronous has a group without a primary.
+    Unserved,
 }
 
 impl Replication {
@@ -236,7 +271,7 @@ impl Default for Settings {
         Settings {
             replication: Replication::Async,
             factor: 2,
-            min_isr: 1,
+            reserved: 1,
             lease_ms: 1000,
             heartbeat_ms: 100,
             in_sync_timeout_ms: 500,
@@ -248,6 +283,7 @@ impl Default for Settings {
             moves_max: 12,
             resync_bytes_per_second: 64 * 1024 * 1024,
             join: Join::Token,
+            extended: ExtendedSettings::default(),
         }
     }
 }
@@ -256,11 +292,8 @@ impl Settings {
     /// Checks that the settings are valid for a cluster.
     ///
     /// # Errors
-    /// When one is out of bounds or reserved.
+    /// When one is out of bounds.
     pub fn check(&self) -> Result<(), SettingsError> {
-        if self.replication == Replication::Sync {
-            return Err(SettingsError::Reserved);
-        }
         let is_within = |row: &Setting| (row.bounds)(self).contains(&(row.get)(self));
         SETTINGS.iter().all(is_within).then_some(()).ok_or(SettingsError::Bounds)
     }
@@ -271,17 +304,46 @@ impl Settings {
     /// As [`Settings::check`], and when one that is fixed differs.
     pub fn check_change(&self, before: &Settings) -> Result<(), SettingsError> {
         self.check()?;
+        // Both sides of an in-sync lease must agree on its length.
+        if self.heartbeat_ms != before.heartbeat_ms && !before.synchronous().is_empty() {
+            return Err(SettingsError::Heartbeat);
+        }
         let is_same = |row: &Setting| (row.get)(self) == (row.get)(before);
         let mut fixed = SETTINGS.iter().filter(|row| row.is_fixed);
         fixed.all(is_same).then_some(()).ok_or(SettingsError::Fixed)
     }
 
-    /// Fewest in-sync replicas that a change may leave. In asynchronous mode this is 1, so a silent
-    /// replica never blocks the primary.
-    pub fn floor(&self) -> usize {
+    /// Whether only nodes that speak [`SYNC_PROTOCOL`] support these settings.
+    pub fn are_extended(&self) -> bool {
+        self.replication == Replication::Sync || self.extended != ExtendedSettings::default()
+    }
+
+    /// The synchronous databases.
+    pub fn synchronous(&self) -> DatabaseSet {
         match self.replication {
-            Replication::Async => 1,
-            Replication::Sync => usize::from(self.min_isr.max(1)),
+            Replication::Async => self.extended.sync_databases,
+            Replication::Sync => DatabaseSet::ALL,
         }
+    }
+
+    /// The replication factor of synchronous databases.
+    pub fn sync_factor(&self) -> usize {
+        self.factor.max(self.extended.sync_factor).into()
+    }
+
+    /// The replication factor of a database.
+    pub fn factor_of(&self, database: Database) -> usize {
+        if self.synchronous().contains(database) { self.sync_factor() } else { self.factor.into() }
+    }
+
+    /// The largest replication factor of any database.
+    pub fn factor_max(&self) -> usize {
+        if self.synchronous().is_empty() { self.factor.into() } else { self.sync_factor() }
+    }
+
+    /// The size below which an in-sync set loses no member that still has its data. For an
+    /// asynchronous database this is 1, so a silent replica never blocks the primary.
+    pub fn floor(&self, database: Database) -> usize {
+        if self.synchronous().contains(database) { self.extended.min_isr.into() } else { 1 }
     }
 }

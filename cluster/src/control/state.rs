@@ -74,8 +74,7 @@ pub struct GroupConfig {
     pub learners: Vec<NodeId>,
     /// The nodes that should hold the group, the desired primary first.
     pub target: Vec<NodeId>,
-    /// Primaries deposed by failover since the last one that served. A synchronous primary waits
-    /// until their leases have expired.
+    /// Primaries deposed by failover since the last one that served. Only part of the stored format.
     pub unreleased: Vec<NodeId>,
     /// The last epoch that began empty: the first, or that of a [`super::Change::Recreate`]. In any
     /// other epoch, a primary without a complete replica resigns.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The lease grants that this node has received.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Grants {
+pub(crate) struct Grants {
     of: BTreeMap<NodeId, Grant>,
 }
 
@@ -21,7 +21,7 @@ struct Grant {
 
 impl Grants {
     /// Records a grant until `until` from `by`, which has applied the control log up to `index`.
-    pub(super) fn grant(&mut self, by: Member, until: Millis, index: u64, applied: u64) {
+    pub(crate) fn grant(&mut self, by: Member, until: Millis, index: u64, applied: u64) {
         let fresh = Grant { by, until: Millis(0), ahead: None };
         let grant = self.of.entry(by.node).or_insert(fresh);
         if grant.by.incarnation > by.incarnation {
@@ -38,7 +38,7 @@ impl Grants {
     }
 
     /// Activates the grants that waited for this node to apply the control log up to `index`.
-    pub(super) fn applied(&mut self, index: u64) {
+    pub(crate) fn applied(&mut self, index: u64) {
         for grant in self.of.values_mut() {
             if let Some((until, _)) = grant.ahead.take_if(|(_, ahead)| *ahead <= index) {
                 grant.until = grant.until.max(until);
@@ -46,12 +46,18 @@ impl Grants {
         }
     }
 
-    pub(super) fn retain(&mut self, keep: impl Fn(Member) -> bool) {
+    /// The end of this member's grant; `Millis(0)` without one.
+    pub(crate) fn of(&self, member: Member) -> Millis {
+        let grant = self.of.get(&member.node).filter(|grant| grant.by == member);
+        grant.map_or(Millis(0), |grant| grant.until)
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(Member) -> bool) {
         self.of.retain(|_, grant| keep(grant.by));
     }
 
     /// The time until which a majority of the voters, which may include `me`, grants the lease.
-    pub(super) fn until(&self, me: NodeId, voters: &BTreeSet<NodeId>) -> Millis {
+    pub(crate) fn until(&self, me: NodeId, voters: &BTreeSet<NodeId>) -> Millis {
         let of = |voter: &NodeId| match self.of.get(voter) {
             _ if *voter == me => Millis(u64::MAX),
             Some(grant) => grant.until,

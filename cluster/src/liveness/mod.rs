@@ -13,12 +13,12 @@ use crate::control::ControlState;
 use crate::message::{Heartbeat, HeartbeatAck};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::time::Millis;
-use lease::Grants;
+pub(crate) use lease::Grants;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The part of a granted lease that is used, in tenths. The rest covers clock drift and late
 /// timers.
-const LEASE_TENTHS: u64 = 9;
+pub(crate) const LEASE_TENTHS: u64 = 9;
 /// Missed heartbeats after which a node is silent.
 const SILENT_HEARTBEATS: u64 = 4;
 /// Missed heartbeats after which an incarnation that was never heard from is silent. Connections to

@@ -57,6 +57,8 @@ pub enum Undone {
     Full,
     /// A client has paused the node.
     Paused,
+    /// The group is synchronous and lacks in-sync replicas.
+    NoReplicas,
 }
 
 const RESP3: u8 = 1;
@@ -71,6 +73,7 @@ const ELSEWHERE: u8 = 1;
 const REFUSED: u8 = 2;
 const FULL: u8 = 3;
 const PAUSED: u8 = 4;
+const NO_REPLICAS: u8 = 5;
 
 impl<'a> Forward<'a> {
     pub(super) fn put(&self, to: &mut Writer<'_>) {
@@ -154,6 +157,7 @@ impl<'a> Forwarded<'a> {
             Forwarded::Undone(Undone::Refused) => to.u8(REFUSED),
             Forwarded::Undone(Undone::Full) => to.u8(FULL),
             Forwarded::Undone(Undone::Paused) => to.u8(PAUSED),
+            Forwarded::Undone(Undone::NoReplicas) => to.u8(NO_REPLICAS),
         }
     }
 
@@ -164,6 +168,7 @@ impl<'a> Forwarded<'a> {
             REFUSED => Forwarded::Undone(Undone::Refused),
             FULL => Forwarded::Undone(Undone::Full),
             PAUSED => Forwarded::Undone(Undone::Paused),
+            NO_REPLICAS => Forwarded::Undone(Undone::NoReplicas),
             _ => return Err(MessageError::Field),
         })
     }

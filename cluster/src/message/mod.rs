@@ -20,6 +20,7 @@ pub use forward::{Forward, Forwarded, ForwardedCaller, Undone};
 use crate::control::Position;
 use crate::record::{Epoch, Salt};
 use crate::slot::Group;
+use crate::time::Millis;
 use bytes::{Reader, Writer};
 
 /// The format written, and the only one read.
@@ -66,6 +67,22 @@ pub enum Message<'a> {
     Forwarded(Forwarded<'a>),
     /// The time by the sender's clock.
     WallClock(WallClock),
+    /// Replaces `Ack` for synchronous groups: the records are as durable as `wal.policy` asks.
+    Stored(Vec<Acked>),
+    /// A primary of synchronous groups requests a lease from one of their replicas.
+    LeaseRequest {
+        /// The time by the sender's clock.
+        sent: Millis,
+        /// Whether the receiver should repeat `Stored` for all groups.
+        wants_stored: bool,
+    },
+    /// The replica's promise to commit nothing as the primary's successor for one lease.
+    LeaseGrant {
+        /// The time in the request.
+        sent: Millis,
+        /// The version of the control state that the replica has applied.
+        version: u64,
+    },
 }
 
 /// Why bytes are not a message that this version reads.
@@ -94,6 +111,9 @@ const RESYNC_DONE: u8 = 12;
 const FORWARD: u8 = 13;
 const FORWARDED: u8 = 14;
 const WALL_CLOCK: u8 = 15;
+const STORED: u8 = 16;
+const LEASE_REQUEST: u8 = 17;
+const LEASE_GRANT: u8 = 18;
 
 /// The bytes that precede the frame of a [`Message::Append`], so that selected records can be
 /// written directly after them.
@@ -108,7 +128,7 @@ impl<'a> Message<'a> {
             Message::Heartbeat(heartbeat) => heartbeat.put(&mut to),
             Message::HeartbeatAck(ack) => ack.put(&mut to),
             Message::Append(frame) => to.rest(frame),
-            Message::Ack(list) => to.list(list, |to, acked| acked.put(to)),
+            Message::Ack(list) | Message::Stored(list) => to.list(list, |to, acked| acked.put(to)),
             Message::Have(list) => to.list(list, |to, have| have.put(to)),
             Message::ResyncBegin(begin) => begin.put(&mut to),
             Message::ResyncChunk(chunk) => chunk.put(&mut to),
@@ -117,6 +137,14 @@ impl<'a> Message<'a> {
             Message::Forward(forward) => forward.put(&mut to),
             Message::Forwarded(forwarded) => forwarded.put(&mut to),
             Message::WallClock(clock) => clock.put(&mut to),
+            Message::LeaseRequest { sent, wants_stored } => {
+                to.u64(sent.0);
+                to.flag(*wants_stored);
+            }
+            Message::LeaseGrant { sent, version } => {
+                to.u64(sent.0);
+                to.u64(*version);
+            }
         }
     }
 
@@ -148,6 +176,11 @@ impl<'a> Message<'a> {
             FORWARD => Message::Forward(Forward::take(from)?),
             FORWARDED => Message::Forwarded(Forwarded::take(from)?),
             WALL_CLOCK => Message::WallClock(WallClock::take(from)?),
+            STORED => Message::Stored(from.list(GROUPS_MAX, Acked::take)?),
+            LEASE_REQUEST => {
+                Message::LeaseRequest { sent: Millis(from.u64()?), wants_stored: from.flag()? }
+            }
+            LEASE_GRANT => Message::LeaseGrant { sent: Millis(from.u64()?), version: from.u64()? },
             unknown => return Err(MessageError::Kind(unknown)),
         };
         from.end()?;
@@ -169,6 +202,9 @@ impl<'a> Message<'a> {
             Message::Forward(_) => FORWARD,
             Message::Forwarded(_) => FORWARDED,
             Message::WallClock(_) => WALL_CLOCK,
+            Message::Stored(_) => STORED,
+            Message::LeaseRequest { .. } => LEASE_REQUEST,
+            Message::LeaseGrant { .. } => LEASE_GRANT,
         }
     }
 }

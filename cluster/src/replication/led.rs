@@ -1,10 +1,11 @@
 //! The state of the groups that a node leads, and the progress of their replicas. Decides nothing.
 
+use super::commit::{Commit, Pending};
 use super::planned::Fence;
 use super::{RESYNC_RETRY_MS_MAX, RESYNC_RETRY_MS_MIN};
 use crate::control::Position;
 use crate::node::{Member, NodeId};
-use crate::record::{Epoch, Seq};
+use crate::record::{Epoch, Header, Seq};
 use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
 
@@ -13,7 +14,7 @@ use crate::time::Millis;
 pub(super) struct Leads(Box<[Option<Box<Led>>]>);
 
 /// A group that this node leads.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Led {
     pub(super) epoch: Epoch,
     pub(super) version: u64,
@@ -32,6 +33,16 @@ pub(super) struct Led {
     pub(super) fence_not_before: Millis,
     /// Since when this node leads.
     pub(super) since: Millis,
+    /// The epoch's first record. This and the fields below matter only in synchronous mode.
+    pub(super) first: Seq,
+    /// Nothing commits before this time, until which a deposed primary may still serve reads.
+    pub(super) held_until: Millis,
+    pub(super) commit: Commit,
+    /// A record that was uncommitted at a tick, and the time of that tick.
+    pub(super) awaited: Option<(Seq, Millis)>,
+    pub(super) pending: Option<Pending>,
+    /// The replicas that were sent the end of the previous epoch. Each gets one attempt.
+    pub(super) catching_up: Vec<NodeId>,
 }
 
 /// The replication of one group to one replica.
@@ -41,6 +52,8 @@ pub(super) struct Link {
     /// When the replica was last fully caught up or made progress.
     pub(super) well: Millis,
     pub(super) failures: u32,
+    /// The last record of this epoch that the replica has reported as stored.
+    pub(super) stored: Seq,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -111,6 +124,13 @@ impl Led {
     pub(super) fn position(&self) -> Position {
         let begun = self.base.filter(|base| base.seq >= self.last);
         begun.unwrap_or(Position { epoch: self.epoch, seq: self.last })
+    }
+
+    /// Whether a record of the backlog belongs to this epoch, or to the end of the previous one.
+    #[inline]
+    pub(super) fn has_record(&self, header: &Header) -> bool {
+        let precedes = |base: Position| header.epoch == base.epoch && header.seq <= base.seq;
+        header.epoch == self.epoch || self.base.is_some_and(precedes)
     }
 
     /// All nodes that hold the group.

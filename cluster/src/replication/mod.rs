@@ -1,4 +1,4 @@
-//! Asynchronous replication of every group that a node holds, as primary or replica. Knows no
+//! Replication of every group that a node holds, as primary or replica. Knows no
 //! socket, engine or clock: it returns what to send, apply, walk and propose.
 //!
 //! Call [`Replication::handle`], then [`Replication::poll`] until it returns `None`. Records have
@@ -12,11 +12,16 @@
 //!
 //! `(epoch, seq)` identifies a record uniquely, since an epoch has one writer. A replica can
 //! continue with a primary's log if it ends in the primary's epoch, or exactly where that epoch
-//! began. Any other replica needs a resync.
+//! began; in a synchronous group also shortly before. Any other replica needs a resync.
+//!
+//! Synchronous groups also need [`Replication::report_stored`] and [`Replication::poll_commits`]
+//! before polling.
 
 mod backlog;
+mod commit;
 mod digest;
 mod intake;
+mod leases;
 mod led;
 mod planned;
 mod pressure;
@@ -24,17 +29,20 @@ mod primary;
 mod replica;
 
 pub use backlog::{Backlog, Mark, Piece};
+pub use commit::{Commit, ReplyState};
 pub use digest::{Digest, Digester};
 pub use intake::{Capacity, Intake, REFUSAL_MS, RESTORE_OVERDRAFT_PART, Shortage};
 pub use pressure::Pressure;
 
 use crate::control::{ControlState, GroupChange, Position};
+use crate::database::DatabaseSet;
 use crate::group_set::GroupSet;
 use crate::message::{Acked, Have, Message, ResyncDone, ResyncEnd};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::record::{Epoch, Seq};
 use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
+use leases::Leases;
 use led::{Leads, Link, LinkState};
 use replica::ReplicaState;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -59,6 +67,8 @@ pub const ASK_RETRY_MS: u64 = 200;
 /// How often a primary checks its groups for changes to propose. They are batched, since each
 /// command costs a disk write on every voter and a new topology on every node.
 pub const PLANNED_MS: u64 = 200;
+/// Replaces [`PLANNED_MS`] while a synchronous group cannot serve.
+pub const PLANNED_BLOCKED_MS: u64 = 40;
 /// How long a node that is shutting down waits for a replica to report its position.
 pub const LEAVE_SILENCE_MS_MAX: u64 = 200;
 /// Most groups fenced for handover at once, unless the node is shutting down.
@@ -192,6 +202,19 @@ pub struct Replication<P> {
     outputs: VecDeque<Output>,
     /// Changes waiting to be proposed.
     proposals: Vec<GroupChange>,
+    synchronous: DatabaseSet,
+    /// The groups of these databases.
+    sync_groups: GroupSet,
+    /// Those of them that this node leads.
+    led_sync: GroupSet,
+    min_isr: usize,
+    leases: Leases,
+    /// Groups whose [`Commit`] may have advanced.
+    advancing: GroupSet,
+    /// The last [`Commit`] of groups that have left `led_sync`, until it is polled.
+    final_commits: Vec<(Group, Commit)>,
+    /// Groups whose records were skipped because they could not be applied at the time.
+    deferred: GroupSet,
 }
 
 /// How far one node's replicas lag behind the groups that another node leads.
@@ -221,6 +244,10 @@ struct PeerState {
     acks: GroupSet,
     /// Groups whose missing records must be requested from the peer.
     asks: GroupSet,
+    /// Synchronous groups for which the peer is owed an acknowledgement after the log has synced.
+    unstored: GroupSet,
+    /// When this node last granted the peer a lease.
+    granted: Option<Millis>,
 }
 
 impl<P: Piece> Replication<P> {
@@ -260,6 +287,14 @@ impl<P: Piece> Replication<P> {
             times: VecDeque::new(),
             outputs: VecDeque::new(),
             proposals: Vec::new(),
+            synchronous: DatabaseSet::default(),
+            sync_groups: GroupSet::default(),
+            led_sync: GroupSet::default(),
+            min_isr: 1,
+            leases: Leases::default(),
+            advancing: GroupSet::default(),
+            final_commits: Vec::new(),
+            deferred: GroupSet::default(),
         }
     }
 
@@ -357,6 +392,10 @@ impl<P: Piece> Replication<P> {
         Group::with_pinned().filter_map(|group| Some(self.led.get(group)?.last.0)).sum()
     }
 
+    fn is_sync(&self, group: Group) -> bool {
+        self.sync_groups.contains(group)
+    }
+
     fn held(&self, group: Group) -> &ReplicaState {
         &self.groups[usize::from(group.number())]
     }
@@ -366,6 +405,7 @@ impl<P: Piece> Replication<P> {
     }
 
     fn tick(&mut self, now: Millis) {
+        self.request_leases(now);
         self.tick_links(now);
         self.tick_planned(now);
         self.press(now);
@@ -375,6 +415,14 @@ impl<P: Piece> Replication<P> {
         match message {
             Message::Ack(list) => list.iter().for_each(|acked| self.acked(from, acked, now)),
             Message::Have(list) => list.iter().for_each(|have| self.has(from, *have, now)),
+            Message::Stored(list) => list.iter().for_each(|acked| self.stored(from, acked, now)),
+            Message::LeaseRequest { sent, wants_stored } => {
+                self.grant_lease(from, sent, now);
+                if let Some(peer) = self.peers.get_mut(&from).filter(|_| wants_stored) {
+                    peer.unstored = peer.unstored.union(&self.sync_groups);
+                }
+            }
+            Message::LeaseGrant { sent, version } => self.lease_granted(from, sent, version),
             Message::ResyncBegin(begin) => self.resync_begin(from, &begin),
             Message::ResyncEnd(end) => self.resync_end(from, end),
             Message::ResyncDone(ResyncDone { group, id, complete }) => {
@@ -407,12 +455,13 @@ impl<P: Piece> Replication<P> {
     /// The next pending positions or acknowledgements for a peer, all groups in one message.
     fn poll_messages(&mut self) -> Option<Output> {
         for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
+            // A leaving node stops following, so that no group is handed back to it. Synchronous
+            // groups would stall without it.
+            if self.leaving {
+                peer.asks = peer.asks.intersection(&self.sync_groups);
+            }
             if !peer.asks.is_empty() {
                 let asks = std::mem::take(&mut peer.asks);
-                // A leaving node stops following, so that no group is handed back to it.
-                if self.leaving {
-                    continue;
-                }
                 let have = |group: Group| self.groups[usize::from(group.number())].have(group);
                 let list: Vec<Have> = asks.iter().filter_map(have).collect();
                 return Some(Output::Send(node, Message::Have(list)));
@@ -429,6 +478,10 @@ impl<P: Piece> Replication<P> {
 
     fn applied(&mut self, state: &ControlState, now: Millis) {
         self.in_sync_timeout_ms = u64::from(state.settings.in_sync_timeout_ms);
+        self.synchronous = state.settings.synchronous();
+        self.sync_groups = GroupSet::of_all(self.synchronous.iter());
+        self.min_isr = state.settings.extended.min_isr.into();
+        self.leases.applied(state);
         let current = |node: &NodeId| Some((*node, state.member(*node)?.incarnation));
         self.incarnations = state.nodes.keys().filter_map(current).collect();
         let refuses = |node: &&NodeId| state.nodes.get(node).is_some_and(|n| !n.takes_copies());
@@ -444,6 +497,8 @@ impl<P: Piece> Replication<P> {
                 continue;
             }
             self.held_mut(group).version = config.version;
+            self.held_mut(group).is_in_sync = config.in_sync.contains(&self.me);
+            self.note_promise(group, config, now);
             self.vacant.remove(&group);
             if config.primary == Some(self.me) {
                 if self.has_lost(group, config) {
@@ -464,5 +519,7 @@ impl<P: Piece> Replication<P> {
                 self.follow(group, config.epoch, primary, keeps, now);
             }
         }
+        self.apply_modes();
+        self.request_leases(now);
     }
 }

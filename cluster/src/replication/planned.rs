@@ -4,9 +4,11 @@
 use super::led::{Led, LinkState};
 use super::{
     FENCE_LAG_MAX, FENCE_LAG_MS_MAX, FENCE_MS_MAX, FENCE_RETRY_MS, FENCED_MAX,
-    LEAVE_SILENCE_MS_MAX, Output, PLANNED_MS, PROPOSE_RETRY_MS, Piece, Replication,
+    LEAVE_SILENCE_MS_MAX, Output, PLANNED_BLOCKED_MS, PLANNED_MS, PROPOSE_RETRY_MS, Piece,
+    Replication, ReplyState,
 };
 use crate::control::{CHANGES_MAX, Change, GroupChange, GroupConfig, Position};
+use crate::mutant::Mutant;
 use crate::node::{Member, NodeId};
 use crate::record::Seq;
 use crate::slot::Group;
@@ -27,9 +29,10 @@ impl<P: Piece> Replication<P> {
     pub(super) fn tick_planned(&mut self, now: Millis) {
         self.resign(now);
         self.report_restarted(now);
+        let interval_ms = if self.tick_commits(now) { PLANNED_BLOCKED_MS } else { PLANNED_MS };
         let groups = self.restless.clone();
         groups.iter().for_each(|group| self.abort_fence(group, now));
-        if now.since(self.planned) < PLANNED_MS && !self.leaving {
+        if now.since(self.planned) < interval_ms && !self.leaving {
             return;
         }
         self.planned = now;
@@ -37,7 +40,7 @@ impl<P: Piece> Replication<P> {
         let is_fenced = |group| self.led.get(group).is_some_and(|led| led.fence.is_some());
         let mut fenced = groups.iter().filter(|group| is_fenced(*group)).count();
         for group in groups.iter() {
-            let Some(led) = self.led.get(group).filter(|led| !self.rests(group, led)) else {
+            let Some(led) = self.led.get(group).filter(|led| !self.rests(group, led, now)) else {
                 self.restless.remove(group);
                 continue;
             };
@@ -48,6 +51,7 @@ impl<P: Piece> Replication<P> {
             let change = match &led.fence {
                 Some(fence) if fence.proposed => Some(self.handover(fence.to)),
                 Some(_) => None,
+                None if self.is_sync(group) => self.next_sync_change(group, now),
                 None => self
                     .shrink(group, led, now)
                     .or_else(|| self.expand(group, led, now))
@@ -66,7 +70,8 @@ impl<P: Piece> Replication<P> {
     /// replica since it reported its position.
     pub(super) fn has_lost(&self, group: Group, config: &GroupConfig) -> bool {
         let has_copy = self.led.get(group).is_some() || self.held(group).position.is_some();
-        !has_copy && config.epoch != config.emptied
+        let lacks_items = self.is_sync(group) && self.held(group).is_incomplete;
+        (!has_copy || lacks_items) && config.epoch != config.emptied
     }
 
     /// Proposes to resign from groups whose data this node has lost, so that the most up-to-date
@@ -99,7 +104,11 @@ impl<P: Piece> Replication<P> {
     }
 
     /// Whether the group needs no work: no handover is due, and all replicas have caught up.
-    fn rests(&self, group: Group, led: &Led) -> bool {
+    fn rests(&self, group: Group, led: &Led, now: Millis) -> bool {
+        let is_ending = |node| self.ending.contains(&node);
+        if self.is_sync(group) && (led.commit.lease <= now || led.holders().any(is_ending)) {
+            return false;
+        }
         let is_primary = match self.leaving {
             true => {
                 let ends = |node| self.ending.contains(&node) && !self.all_end();
@@ -153,19 +162,25 @@ impl<P: Piece> Replication<P> {
         !has_all && now.since(well) >= self.in_sync_timeout_ms
     }
 
-    /// Proposes to add a learner to the in-sync set if it has caught up once, lags little and is
-    /// still making progress.
+    /// Proposes to add a learner to the in-sync set.
     fn expand(&self, group: Group, led: &Led, now: Millis) -> Option<Change> {
-        let complete = |node: &NodeId| {
-            let member = self.current(*node)?;
-            self.is_near(group, led, *node, now).then_some(member)
-        };
-        let willing = led
-            .learners
-            .iter()
-            .filter(|node| self.is_able(**node) && !self.is_silent(group, led, **node, now));
-        let add = willing.filter_map(complete).next()?;
+        let add = self.near_learners(group, led, now).next()?;
         Some(Change::Expand { by: self.me, add, clear: true })
+    }
+
+    /// The learners that have caught up once, lag little and are still making progress.
+    pub(super) fn near_learners(
+        &self,
+        group: Group,
+        led: &Led,
+        now: Millis,
+    ) -> impl Iterator<Item = Member> {
+        let is_near = move |node: &NodeId| {
+            self.is_able(*node)
+                && !self.is_silent(group, led, *node, now)
+                && self.is_near(group, led, *node, now)
+        };
+        led.learners.iter().copied().filter(is_near).filter_map(|node| self.current(node))
     }
 
     /// The node's registered incarnation, if that is the one connected.
@@ -225,6 +240,12 @@ impl<P: Piece> Replication<P> {
         Group::with_pinned().any(|group| heir(group).is_some_and(|to| answers(group, to.node)))
     }
 
+    /// Whether synchronous groups would stall without this leaving node, and are about to drop it.
+    pub fn is_required(&self) -> bool {
+        self.peers.keys().filter(|node| self.is_able(**node)).count() >= self.min_isr
+            && self.sync_groups.iter().any(|group| self.held(group).is_in_sync)
+    }
+
     /// How many groups have their only complete replica on this leaving node, while another node
     /// could still receive one.
     pub fn unshared(&self) -> usize {
@@ -240,7 +261,7 @@ impl<P: Piece> Replication<P> {
     }
 
     /// Whether all other connected nodes are shutting down too.
-    fn all_end(&self) -> bool {
+    pub(super) fn all_end(&self) -> bool {
         let mut up = self.peers.iter().filter(|(_, peer)| peer.up.is_some()).map(|(node, _)| node);
         !self.ending.is_empty() && up.all(|node| self.ending.contains(node))
     }
@@ -268,7 +289,8 @@ impl<P: Piece> Replication<P> {
     /// Begins a handover if the next primary has nearly caught up, and returns whether it did.
     fn begin_fence(&mut self, group: Group, now: Millis) -> bool {
         let Some(led) = self.led.get(group) else { return false };
-        let may_begin = led.fence.is_none() && now >= led.fence_not_before;
+        let is_ready = !self.is_sync(group) || led.pending.is_none() && now < led.commit.lease;
+        let may_begin = led.fence.is_none() && now >= led.fence_not_before && is_ready;
         let Some(to) = self.heir(group, led).filter(|_| may_begin) else { return false };
         if !self.is_near(group, led, to.node, now) || self.is_silent(group, led, to.node, now) {
             return false;
@@ -309,7 +331,11 @@ impl<P: Piece> Replication<P> {
         let Some(end) = fence.stopped else { return };
         let link = self.peers.get(&fence.to.node).and_then(|peer| peer.links.get(index(group)));
         let has_all = link.and_then(|link| link.state.acked()).is_some_and(|at| at >= end.seq);
-        if has_all {
+        // Then every held reply can be sent, and the successor need not wait for a lease to end.
+        let is_committed = led.commit.judge(end, now) == ReplyState::Ready
+            || !self.synchronous.contains(group.database())
+            || Mutant::HandoverBeforeCommit.is_on();
+        if has_all && is_committed {
             fence.proposed = true;
             let change = self.handover_of(group);
             let proposal = change.map(|change| self.proposal(group, change, now));

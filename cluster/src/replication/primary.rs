@@ -3,11 +3,12 @@
 
 use super::led::{Led, Link, LinkState};
 use super::{
-    APPEND_BYTES, Output, Piece, RESYNC_DONE_MS_MAX, RESYNCS_MAX, Replication, SILENCE_MS_MAX,
-    TICK_MS,
+    APPEND_BYTES, Commit, Output, Piece, RESYNC_DONE_MS_MAX, RESYNCS_MAX, Replication,
+    SILENCE_MS_MAX, TICK_MS,
 };
 use crate::control::{GroupConfig, Position};
 use crate::message::{APPEND_HEAD, Acked, Have, STREAM_SALT};
+use crate::mutant::Mutant;
 use crate::node::NodeId;
 use crate::record::select::Selection;
 use crate::record::{Header, Seq};
@@ -30,6 +31,9 @@ impl<P: Piece> Replication<P> {
             }
             led.last = led.last.max(mark.last);
             self.restless.insert(mark.group);
+            if led.in_sync.len() == 1 {
+                self.advancing.insert(mark.group);
+            }
         }
         self.looked_bytes += piece.bytes() as u64;
         if self.times.back().is_none_or(|(_, at)| now.since(*at) >= TICK_MS) {
@@ -116,7 +120,7 @@ impl<P: Piece> Replication<P> {
             let mut wanted = |header: &Header| {
                 let link = &mut links[index(header.group)];
                 let LinkState::Streaming { sent, .. } = &mut link.state else { return false };
-                let is_ours = led.get(header.group).is_some_and(|l| l.epoch == header.epoch);
+                let is_ours = led.get(header.group).is_some_and(|led| led.has_record(header));
                 let is_new = is_ours && header.seq > *sent;
                 if is_new {
                     *sent = header.seq;
@@ -139,40 +143,26 @@ impl<P: Piece> Replication<P> {
 
     /// Applies a configuration in which this node is the group's primary.
     pub(super) fn lead(&mut self, group: Group, config: &GroupConfig, now: Millis) {
-        let before = self.led.remove(group);
-        let again = before.as_ref().is_some_and(|led| led.epoch == config.epoch);
-        let (base, last, since, position) = match &before {
-            Some(led) if again => (led.base, led.last, led.since, led.position()),
-            // Deposed and reinstated without noticing: its own log continues, wherever it ends.
-            Some(led) => (None, led.last, now, led.position()),
-            None => {
-                let is_exact = !self.held(group).is_incomplete;
-                let position = self.unfollow(group).unwrap_or_default();
-                (is_exact.then_some(position), position.seq, now, position)
-            }
+        let mut before = match self.led.remove(group) {
+            Some(led) if led.epoch == config.epoch => led,
+            earlier => self.begin_epoch(group, config, earlier, now),
         };
-        if !again {
-            let position = Some(position).filter(|position| *position != Position::default());
-            self.backlog.forget(group);
-            self.outputs.push_back(Output::Lead(group, config.epoch, position));
-        } else if before.as_ref().is_some_and(|led| led.fence.is_some()) {
+        if before.fence.take().is_some() {
             // After any change, a handover based on the previous version can no longer succeed.
             self.outputs.push_back(Output::Resume(group));
         }
+        let holders: Vec<NodeId> = before.holders().collect();
         let led = Led {
-            epoch: config.epoch,
             version: config.version,
-            base,
-            last,
             in_sync: config.in_sync.clone(),
             learners: config.learners.clone(),
             wanted: config.target.first().copied(),
             proposed: None,
-            fence: None,
             fence_not_before: Millis(0),
-            since,
+            pending: None,
+            ..before
         };
-        let kept = |node| again && before.as_ref().is_some_and(|before| before.keeps(node));
+        let kept = |node| holders.contains(&node);
         for (&node, peer) in &mut self.peers {
             if led.keeps(node) {
                 peer.open_links(self.backlog.end(), now);
@@ -193,10 +183,42 @@ impl<P: Piece> Replication<P> {
         }
     }
 
+    /// Starts an epoch. `earlier` is one that this node was still leading.
+    fn begin_epoch(
+        &mut self,
+        group: Group,
+        config: &GroupConfig,
+        earlier: Option<Led>,
+        now: Millis,
+    ) -> Led {
+        let (base, position) = match earlier {
+            // Deposed and reinstated without noticing: its own log continues, wherever it ends.
+            Some(led) => (None, led.position()),
+            None => {
+                let is_exact = !self.held(group).is_incomplete;
+                let position = self.unfollow(group).unwrap_or_default();
+                (is_exact.then_some(position), position)
+            }
+        };
+        if !self.is_sync(group) || base.is_none() {
+            self.backlog.forget(group);
+        }
+        let (epoch, last) = (config.epoch, position.seq);
+        let position = Some(position).filter(|position| *position != Position::default());
+        self.outputs.push_back(Output::Lead(group, epoch, position));
+        let waits = config.taken_over == epoch && !Mutant::NoWaitAfterFailover.is_on();
+        let held_until = if waits { self.held(group).promise.until } else { Millis(0) };
+        let (commit, first) = (Commit { epoch, ..Commit::default() }, last.next());
+        Led { epoch, base, last, since: now, first, held_until, commit, ..Led::default() }
+    }
+
     /// Stops leading the group and returns where its log ended. `None`: this node did not lead it.
     /// `Some(None)`: the end is not known yet.
     pub(super) fn depose(&mut self, group: Group, now: Millis) -> Option<Option<Position>> {
         let led = self.led.remove(group)?;
+        if self.led_sync.contains(group) {
+            self.final_commits.push((group, Commit { has_ended: true, ..led.commit }));
+        }
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             self.unlink(node, group, now);
         }
@@ -224,7 +246,7 @@ impl<P: Piece> Replication<P> {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.up = None;
             peer.early.clear();
-            (peer.acks, peer.asks) = Default::default();
+            (peer.acks, peer.asks, peer.unstored) = Default::default();
         }
     }
 
@@ -242,11 +264,22 @@ impl<P: Piece> Replication<P> {
         }
         let (base, last, epoch) = (led.base, led.last, led.epoch);
         let continues = |at: &Position| at.epoch == epoch && at.seq <= last || Some(*at) == base;
-        let at = have.position.filter(continues);
+        let at = have.position.filter(|at| continues(at) || self.tries_catch_up(from, group, *at));
         self.unlink(from, group, now);
         if at.is_none_or(|at| !self.stream(from, group, at.seq, now)) {
             self.queue_resync(from, group, now);
         }
+    }
+
+    /// Whether to send a replica the end of the previous epoch. The alternative, a resync, blocks a
+    /// synchronous group.
+    fn tries_catch_up(&mut self, node: NodeId, group: Group, at: Position) -> bool {
+        let may = self.is_sync(group) && !Mutant::NoCatchUpAcrossEpochs.is_on();
+        let Some(led) = self.led.get_mut(group).filter(|_| may) else { return false };
+        let is_prefix = led.base.is_some_and(|base| base.epoch == at.epoch && at.seq < base.seq);
+        let tries = is_prefix && !led.catching_up.contains(&node);
+        led.catching_up.extend(tries.then_some(node));
+        tries
     }
 
     /// Starts streaming the records after `seq`. Returns false if the backlog does not have them.

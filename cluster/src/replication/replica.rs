@@ -1,12 +1,14 @@
 //! The replica's side of replication: which records it accepts, what it requests, and how it
 //! receives a resync. Knows nothing of other replicas.
 
+use super::leases::Promise;
 use super::{ASK_RETRY_MS, Output, Piece, Replication};
 use crate::control::Position;
 use crate::message::{Acked, Have, Message, ResyncBegin, ResyncDone, ResyncEnd, STREAM_SALT};
+use crate::mutant::Mutant;
 use crate::node::NodeId;
 use crate::record::frame::{Frame, FrameError};
-use crate::record::{Epoch, Header, Kind, Meaning, Record};
+use crate::record::{Epoch, Header, Kind, Meaning, Record, Seq};
 use crate::slot::Group;
 use crate::time::Millis;
 
@@ -28,6 +30,10 @@ pub(super) struct ReplicaState {
     asked: Option<Millis>,
     /// Whether this replica lacks items that others at the same position have.
     pub(super) is_incomplete: bool,
+    pub(super) is_in_sync: bool,
+    pub(super) promise: Promise,
+    /// The last position that was reported as stored. No resync may go back behind it.
+    stored: Position,
 }
 
 /// The transition that a replica is going through, if any.
@@ -95,12 +101,17 @@ impl ReplicaState {
     /// Classifies a record. It fits if it follows one of its own epoch, or begins an epoch at the
     /// position that this replica reported. Its sender has then either abandoned any resync that it
     /// began, or sent the record before that resync.
-    fn fit(&self, from: NodeId, header: &Header) -> Fit {
+    fn fit(&self, from: NodeId, header: &Header, is_sync: bool) -> Fit {
         let is_of_log = header.kind.meaning() == Meaning::Data;
-        if !self.follows(from) || header.epoch != self.epoch || !is_of_log {
+        let Some(at) = self.position else {
+            // A resync has emptied this replica, although its primary had cancelled it.
+            let is_streamed = is_sync && self.follows(from) && header.epoch == self.epoch;
+            return if is_streamed { Fit::Gap } else { Fit::Foreign };
+        };
+        let is_expected = header.epoch == self.epoch || is_sync && header.epoch == at.epoch;
+        if !self.follows(from) || !is_expected || !is_of_log {
             return Fit::Foreign;
         }
-        let Some(at) = self.position else { return Fit::Foreign };
         let begins = header.kind == Kind::EpochStart;
         if at.epoch == header.epoch && header.seq <= at.seq {
             Fit::Known
@@ -125,13 +136,32 @@ impl<P: Piece> Replication<P> {
         now: Millis,
         mut apply: impl FnMut(&Record<'_>) -> bool,
     ) -> Result<(), FrameError> {
+        self.append_or_defer(from, frame, now, |record| Some(apply(record)))
+    }
+
+    /// Like [`Replication::append`], but `apply` may return `None` to skip the group's records
+    /// until [`Replication::resume`].
+    ///
+    /// # Errors
+    /// When the frame is invalid.
+    pub fn append_or_defer(
+        &mut self,
+        from: NodeId,
+        frame: &[u8],
+        now: Millis,
+        mut apply: impl FnMut(&Record<'_>) -> Option<bool>,
+    ) -> Result<(), FrameError> {
         let frame = Frame::read(frame, STREAM_SALT)?;
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
         for record in frame.records() {
             let header = &record.header;
             let held = &mut self.groups[usize::from(header.group.number())];
-            match held.fit(from, header) {
-                Fit::Next if apply(&record) => {
+            let fit = held.fit(from, header, self.synchronous.contains(header.group.database()));
+            let is_applied = if matches!(fit, Fit::Next) { apply(&record) } else { None };
+            match fit {
+                Fit::Next if is_applied.is_none() => self.deferred.insert(header.group),
+                Fit::Gap if self.deferred.contains(header.group) => {}
+                Fit::Next if is_applied == Some(true) => {
                     held.position = Some(Position { epoch: header.epoch, seq: header.seq });
                     // Any incoming resync is older than this record.
                     held.asked = None;
@@ -156,6 +186,43 @@ impl<P: Piece> Replication<P> {
         Ok(())
     }
 
+    /// Requests the skipped records of the groups that can take them now.
+    pub fn resume(&mut self, mut is_ready: impl FnMut(Group) -> bool) {
+        for group in self.deferred.clone().iter().filter(|group| is_ready(*group)) {
+            self.deferred.remove(group);
+            self.ask(group);
+        }
+    }
+
+    /// Acknowledges synchronous groups as far as they are `durable`. Returns whether some records
+    /// are not yet; then call it again after the log has synced.
+    pub fn report_stored(&mut self, durable: impl Fn(Group) -> Seq) -> bool {
+        let mut waits = false;
+        for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
+            let (mut list, owed) = (Vec::new(), peer.acks.intersection(&self.sync_groups));
+            for group in std::mem::take(&mut peer.unstored).union(&owed).iter() {
+                let held = &mut self.groups[usize::from(group.number())];
+                let is_settled = held.follows(node) && held.have(group).is_some();
+                peer.acks.remove(group);
+                let Some(mut acked) = held.acked(group).filter(|_| is_settled) else { continue };
+                let durable = durable(group);
+                if durable < acked.seq && !Mutant::AckBeforeSync.is_on() {
+                    (acked.seq, waits) = (durable, true);
+                    peer.unstored.insert(group);
+                }
+                let position = Position { epoch: acked.epoch, seq: acked.seq };
+                if held.stored < position || !peer.unstored.contains(group) {
+                    held.stored = held.stored.max(position);
+                    list.push(acked);
+                }
+            }
+            if !list.is_empty() {
+                self.outputs.push_back(Output::Send(node, Message::Stored(list)));
+            }
+        }
+        waits
+    }
+
     /// Whether the effects of a [`Message::ResyncChunk`] are to be applied.
     pub fn takes_chunk(&self, from: NodeId, group: Group, id: u64) -> bool {
         let held = self.held(group);
@@ -168,8 +235,9 @@ impl<P: Piece> Replication<P> {
     }
 
     pub(super) fn resync_begin(&mut self, from: NodeId, begin: &ResyncBegin) {
+        let is_wanted = !self.leaving || self.is_sync(begin.group);
         let held = &mut self.groups[usize::from(begin.group.number())];
-        if !self.leaving && held.follows(from) && held.epoch == begin.epoch {
+        if is_wanted && held.follows(from) && held.epoch == begin.epoch {
             // Keep the old data until the resync is complete: it may be the last replica.
             held.transfer = Transfer::Receiving { id: begin.id };
         }
@@ -201,9 +269,12 @@ impl<P: Piece> Replication<P> {
         }
         let held = self.held_mut(end.group);
         let is_old = |at: Position| at.epoch == held.epoch && at.seq > end.position.seq;
-        if held.position.is_some_and(is_old) {
+        if held.position.is_some_and(is_old) || is_old(held.stored) {
             // The primary has streamed newer records since, which must not be undone.
             held.stop_receiving();
+            if held.position.is_none() {
+                self.ask(end.group);
+            }
             self.refuse_resync(from, end.group, end.id);
             return;
         }
@@ -322,7 +393,8 @@ impl<P: Piece> Replication<P> {
     pub(super) fn unfollow(&mut self, group: Group) -> Option<Position> {
         let held = self.held_mut(group);
         let position = held.position.take();
-        *held = ReplicaState { version: held.version, ..ReplicaState::default() };
+        let ReplicaState { version, is_in_sync, promise, .. } = *held;
+        *held = ReplicaState { version, is_in_sync, promise, ..ReplicaState::default() };
         position
     }
 }

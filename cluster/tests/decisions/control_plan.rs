@@ -89,7 +89,7 @@ impl World {
             }
             let nodes: BTreeSet<NodeId> = config.nodes().collect();
             assert_eq!(nodes.len(), config.in_sync.len() + config.learners.len());
-            let floor = self.state.settings.floor();
+            let floor = self.state.settings.floor(cluster::database::Database::SPREAD);
             assert!(config.in_sync.len() >= floor || !self.state.is_formed());
             if let Some(primary) = config.primary {
                 assert!(config.in_sync.contains(&primary) && self.state.is_current(primary));

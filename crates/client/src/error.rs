@@ -68,6 +68,7 @@ impl CacheError {
             CacheError::Unavailable { .. } | CacheError::Uncertain { .. } => true,
             _ => ["TRYAGAIN", "CLUSTERDOWN", "MASTERDOWN", "LOADING", "BUSY", "THROTTLED"]
                 .iter()
+                .chain(&["NOREPLICAS"])
                 .any(|code| self.has_code(code)),
         }
     }

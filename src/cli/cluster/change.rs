@@ -105,6 +105,17 @@ pub(in crate::cli) enum Config {
     },
 }
 
+/// Options of `recover`.
+#[derive(Args, Clone, Debug)]
+pub(in crate::cli) struct Recover {
+    /// Continue from the most complete replica on a running node, or empty. Without this, only
+    /// show what is affected.
+    #[arg(long)]
+    accept_data_loss: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
 /// Options of `form`.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Form {
@@ -430,6 +441,12 @@ pub(super) fn forced(verb: &str, options: &Forced) -> CallResult {
     let number = options.node.to_string();
     let mut words = vec![verb, &number];
     words.extend(options.force.then_some("FORCE"));
+    wish_all(&options.target, &words)
+}
+
+pub(super) fn recover(options: &Recover) -> CallResult {
+    let mut words = vec!["RECOVER"];
+    words.extend(options.accept_data_loss.then_some("ACCEPT-DATA-LOSS"));
     wish_all(&options.target, &words)
 }
 

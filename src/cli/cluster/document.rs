@@ -2,7 +2,7 @@
 //! terminal.
 
 use crate::cli::client::{CallError, Target};
-use crate::vitals::{ClusterFacts, Finding, Groups, Member, headline};
+use crate::vitals::{ClusterFacts, Finding, Groups, Member, SyncFacts, headline};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -33,6 +33,9 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) databases: Vec<PinnedDatabase>,
     #[serde(default)]
     pub(in crate::cli) database_moves: Vec<Move>,
+    #[serde(default)]
+    pub(in crate::cli) sync_databases: Vec<u8>,
+    pub(in crate::cli) sync: Option<SyncFacts>,
     /// What operators should know; `None` from earlier versions.
     findings: Option<Vec<Finding>>,
 }
@@ -172,6 +175,7 @@ impl Status {
             members: self.nodes.iter().map(member).collect(),
             groups: self.groups,
             pinned_groups: self.pinned_groups,
+            sync: self.sync,
             awaited: BTreeMap::new(),
         }
     }

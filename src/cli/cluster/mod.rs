@@ -39,6 +39,8 @@ pub(super) enum ClusterCommand {
     Failover(change::Forced),
     /// Remove a node that is permanently lost.
     Forget(change::Forced),
+    /// Bring back synchronous databases that have no in-sync replica left.
+    Recover(change::Recover),
     /// Show or change the cluster's settings.
     #[command(subcommand)]
     Config(change::Config),
@@ -77,6 +79,7 @@ pub(super) fn run(options: &ClusterCommand) -> ExitCode {
         ClusterCommand::Move(options) => change::move_data(options),
         ClusterCommand::Failover(options) => change::forced("FAILOVER", options),
         ClusterCommand::Forget(options) => change::forced("FORGET", options),
+        ClusterCommand::Recover(options) => change::recover(options),
         ClusterCommand::Config(options) => change::config(options),
         ClusterCommand::Form(options) => change::form(options),
     };

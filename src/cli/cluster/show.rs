@@ -7,6 +7,7 @@ use crate::cli::client::{CallError, Target};
 use crate::config::plural;
 use crate::limits::CLOCKS_APART_MS_MAX;
 use crate::vitals::{Finding, Level};
+use cluster::database::{Database, name_databases};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -35,12 +36,28 @@ pub(in crate::cli) fn text(status: &Status) -> String {
     headline(status, &mut text);
     attention(status, &mut text);
     clocks(status, &mut text);
+    synchronous(status, &mut text);
     text.push('\n');
     let rows: Vec<Vec<String>> = status.nodes.iter().map(|node| row(node, status)).collect();
     table(&HEAD, &rows, &mut text);
     databases(status, &mut text);
     moves(status, &mut text);
     text
+}
+
+/// Appends a line about the synchronous databases.
+fn synchronous(status: &Status, text: &mut String) {
+    let Some(sync) = status.sync else { return };
+    let databases = status.sync_databases.iter().copied().filter_map(Database::new);
+    let which = match databases.clone().eq(Database::all()) {
+        true => "all databases".into(),
+        false => name_databases(&databases.collect::<Vec<_>>()),
+    };
+    let _ = writeln!(
+        text,
+        "synchronous: {which}; at least {} of {} copies in sync (min_isr {}), commit lag {} ms",
+        sync.in_sync_min, sync.replication_factor, sync.min_isr, sync.commit_lag_ms
+    );
 }
 
 /// Appends a table of the pinned databases that are in use.
@@ -198,7 +215,9 @@ fn headline(status: &Status, text: &mut String) {
     }
     if groups.lost > 0 {
         let lost = plural(groups.lost, "group was", "groups were");
-        let _ = writeln!(text, "{lost} lost and recreated empty since the cluster was formed");
+        let restart =
+            if status.sync.is_some() { "recovered or recreated" } else { "recreated empty" };
+        let _ = writeln!(text, "{lost} lost and {restart} since the cluster was formed");
     }
 }
 

@@ -98,6 +98,13 @@ pub(super) const ROWS: &[Spec] = &[
         .arguments(&[Argument::integer("database"), Argument::string("node-or-follow")]),
     ),
     row(
+        "crabcache|recover",
+        -2,
+        CrabcacheOp::Recover,
+        &Docs::new("Restarts synchronous groups that have no in-sync replica.", SINCE, "server")
+            .arguments(&[Argument::flag("accept-data-loss", "ACCEPT-DATA-LOSS").optional()]),
+    ),
+    row(
         "crabcache|token",
         -4,
         CrabcacheOp::Token,

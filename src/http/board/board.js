@@ -109,6 +109,8 @@ function banner(data) {
   const [worst, ...rest] = data.findings, count = data.nodes.length;
   const about = [data.cluster ? plural(count, 'node', 'nodes') : 'standalone node'];
   if (count > 1) about.push(`replication factor ${data.copies}`);
+  if (data.sync) about.push(`synchronous: ${data.sync_databases.length > 16 ? 'all databases' : 'database ' + data.sync_databases.join(', ')}`,
+    `${data.sync.in_sync_min} of ${data.sync.replication_factor} copies in sync`, `commit lag ${data.sync.commit_lag_ms} ms`);
   const calm = data.state === 'well', more = calm ? data.findings : rest;
   return h('section', { class: 'banner ' + data.state },
     h('h1', {}, calm ? '✔ Healthy' : SIGN[data.state] + ' ' + title(worst)),

@@ -37,6 +37,10 @@ pub(super) enum Asked {
         node: NodeId,
         ttl_ms: u64,
     },
+    /// Restart the synchronous groups that have no primary.
+    Recover {
+        accepts_loss: bool,
+    },
     /// Form the cluster without these seeds.
     Form {
         without: Vec<String>,
@@ -60,6 +64,11 @@ impl Asked {
             CrabcacheOp::Status => return Ok(Asked::Status),
             CrabcacheOp::Plan => return Ok(Asked::Plan),
             CrabcacheOp::Settings => return pairs(args).map(Asked::Settings),
+            CrabcacheOp::Recover => {
+                let is_valid = args.iter().all(|it| it.eq_ignore_ascii_case(b"accept-data-loss"));
+                let asked = Asked::Recover { accepts_loss: !args.is_empty() };
+                return is_valid.then_some(asked).ok_or_else(|| "ERR syntax error".into());
+            }
             CrabcacheOp::Form => {
                 let without = args.iter().map(|word| text(word)).collect();
                 return Ok(Asked::Form { without });

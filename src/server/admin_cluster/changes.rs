@@ -3,8 +3,8 @@
 
 use super::asked::{Asked, Verb};
 use super::plan::placed;
-use super::settings;
 use super::status::live_copies;
+use super::{settings, synchronous};
 use crate::clock;
 use crate::config::plural;
 use crate::dispatch::NOT_UPGRADED;
@@ -39,6 +39,7 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
             if settings == state.settings {
                 return Ok(Change::Nothing("already set".into()));
             }
+            synchronous::check_switch(state, &settings, up)?;
             let mut told = "changed".to_owned();
             let nodes = state.nodes.values().filter(|node| node.takes_copies()).count();
             if settings.factor != state.settings.factor && usize::from(settings.factor) > nodes {
@@ -47,7 +48,7 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
                 );
             }
             let at = Some(state.revision);
-            Ok(Change::Order(Box::new(ControlCommand::Settings { settings, at }), told))
+            Ok(Change::Order(Box::new(ControlCommand::settings(settings, at)), told))
         }
         Asked::Node { node, verb, force } => Wish { state, up, id: *node }.wish(*verb, *force),
         Asked::Move { first, last, to } => {
@@ -57,6 +58,7 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
         }
         Asked::MoveDatabase { group, to } => move_database(state, up, *group, *to),
         Asked::Token { hash, node, ttl_ms } => Wish { state, up, id: *node }.admit(*hash, *ttl_ms),
+        Asked::Recover { accepts_loss } => synchronous::recover(state, up, *accepts_loss),
         Asked::Status | Asked::Plan | Asked::Form { .. } => {
             Ok(Change::Nothing("no change was requested".into()))
         }
@@ -171,7 +173,7 @@ impl Wish<'_> {
             Phase::Joining => self.phase(Phase::Gone, format!("node {id} was removed")),
             Phase::Active | Phase::Draining => {
                 let others = self.heirs()?;
-                let factor = usize::from(self.state.settings.factor);
+                let factor = self.state.settings.factor_max();
                 if others < factor && !force {
                     return Err(format!(
                         "ERR only {others} would be left for replication factor {factor}: add a \
@@ -199,11 +201,18 @@ impl Wish<'_> {
         if !others.iter().any(|other| self.up.contains(other)) {
             return Err(format!("ERR no other node is up to take the groups of node {id}"));
         }
+        let min_isr = usize::from(self.state.settings.extended.min_isr);
+        if others.len() < min_isr && !self.state.settings.synchronous().is_empty() {
+            return Err(format!(
+                "ERR synchronous databases need min_isr = {min_isr} nodes besides node {id}: add a \
+                 node first"
+            ));
+        }
         Ok(others.len())
     }
 
     fn fewer_copies(&self, others: usize) -> String {
-        let factor = usize::from(self.state.settings.factor);
+        let factor = self.state.settings.factor_max();
         if others >= factor {
             return String::new();
         }
@@ -398,7 +407,7 @@ fn groups_text(count: usize) -> String {
 }
 
 /// Formats the numbers of slot groups and pinned databases among these groups.
-fn held_text(groups: &[Group]) -> String {
+pub(super) fn held_text(groups: &[Group]) -> String {
     let pinned = groups.iter().filter(|group| group.is_pinned()).count();
     let databases = plural(pinned as u64, "database", "databases");
     match (groups.len() - pinned, pinned) {

@@ -53,7 +53,7 @@ impl Server {
     }
 }
 
-/// The pinned databases that have keys, may have keys, or are placed separately.
+/// The pinned databases that have keys, may have keys, or have their own placement or mode.
 pub(super) fn json(state: &ControlState, up: &BTreeSet<NodeId>, reports: &Reports) -> Vec<Value> {
     let entry = |(group, config): (Group, &GroupConfig)| {
         let database = group.database();
@@ -64,7 +64,10 @@ pub(super) fn json(state: &ControlState, up: &BTreeSet<NodeId>, reports: &Report
         let report = primary.iter().chain(&replicas).find_map(|node| reports.get(&node.number()));
         let size = report.map(|sizes| sizes.0.get(&database.number()).copied().unwrap_or_default());
         let is_separate = database != Database::STANDALONE && !state.follows_standalone(group);
-        (is_separate || size.is_none_or(|size| size.keys > 0)).then(|| {
+        (is_separate
+            || state.settings.extended.sync_databases.contains(database)
+            || size.is_none_or(|size| size.keys > 0))
+        .then(|| {
             json!({
                 "database": database.number(),
                 "keys": size.map(|size| size.keys),
@@ -84,7 +87,7 @@ pub(super) fn awaited(
     up: &BTreeSet<NodeId>,
 ) -> BTreeMap<Vec<u64>, Vec<Database>> {
     let mut awaited: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (group, _) in state.pinned_groups() {
+    for (group, _) in state.pinned_groups().filter(|(group, _)| !state.is_sync(*group)) {
         let nodes = state.awaited_nodes(group, up);
         if !nodes.is_empty() {
             awaited.entry(numbers(&nodes)).or_default().push(group.database());

@@ -89,7 +89,7 @@ pub(super) fn check_fit(
         others.map(|(id, _)| memory.get(&id.number())?.free_bytes).collect();
     let (Some(free), Some(source)) = (free, memory.get(&node.number())) else { return Ok(()) };
     // With fewer nodes than the replication factor, each of them already has every group.
-    let is_copied = free.len() >= usize::from(state.settings.factor);
+    let is_copied = free.len() >= state.settings.factor_of(Database::SPREAD);
     let free_bytes = free.into_iter().fold(0, u64::saturating_add);
     if !is_copied || source.data_bytes <= free_bytes {
         return Ok(());

@@ -10,6 +10,7 @@ mod plan;
 mod preview;
 mod settings;
 pub(super) mod status;
+pub(super) mod synchronous;
 
 use super::Server;
 use crate::command::Args;
@@ -107,7 +108,17 @@ impl Server {
             Asked::Settings(pairs) if pairs.is_empty() => {
                 return Ok(Completed::Now(settings::json(&published.state)));
             }
+            Asked::Settings(pairs) if synchronous::names_mode(pairs) => {
+                let (order, asked) =
+                    (Order::of(admin, asked, &published.state, up)?, asked.clone());
+                let peers = self.peers();
+                return Ok(Completed::Later(Box::pin(async move {
+                    let reply = order.reply(&peers.shared, &asked).await?;
+                    synchronous::until_in_force(&peers).await.map(|()| reply)
+                })));
+            }
             Asked::Settings(_)
+            | Asked::Recover { .. }
             | Asked::Node { .. }
             | Asked::Move { .. }
             | Asked::MoveDatabase { .. }
@@ -134,11 +145,7 @@ impl Server {
         async move {
             memory::check_fit(&published.state, node, &sizes.await)?;
             let admin = shared.others.admin.get().ok_or(NO_CLUSTER)?;
-            match Order::of(admin.as_ref(), &asked, &published.state, &up)? {
-                Completed::Now(text) => Ok(text),
-                Completed::Later(answer) => answer.await,
-                Completed::Ordered(order) => order.carried_out(&shared, &asked).await,
-            }
+            Order::of(admin.as_ref(), &asked, &published.state, &up)?.reply(&shared, &asked).await
         }
     }
 
@@ -146,9 +153,10 @@ impl Server {
     fn status(&self, seen: Seen) -> impl Future<Output = Result<String, String>> + Send + use<> {
         let findings = self.findings(Some(&seen));
         let sizes = self.database_sizes(&seen.published);
+        let sync = synchronous::of_cluster(self.peers(), seen.sync());
         async move {
-            let (findings, sizes) = tokio::join!(findings, sizes);
-            Ok(status::json(&seen, &findings, &sizes))
+            let (findings, sizes, sync) = tokio::join!(findings, sizes, sync);
+            Ok(status::json(&seen, &findings, &sizes, sync))
         }
     }
 
@@ -165,7 +173,8 @@ impl Server {
         let copies = self.shared.others.copies.get();
         let lags = copies.map(|copies| copies.all_behind()).unwrap_or_default();
         let leased = view.is_some_and(|view| view.is_leased());
-        Seen { published, clocks: admin.clocks(), up, lags, leased }
+        let commit_lag_ms = self.shared.commits.lag_ms();
+        Seen { published, clocks: admin.clocks(), up, lags, leased, commit_lag_ms }
     }
 }
 
@@ -188,6 +197,16 @@ enum Completed {
     Later(Later<Result<String, String>>),
     /// A change that was proposed.
     Ordered(Order),
+}
+
+impl Completed {
+    async fn reply(self, shared: &Shared, asked: &Asked) -> Result<String, String> {
+        match self {
+            Completed::Now(text) => Ok(text),
+            Completed::Later(answer) => answer.await,
+            Completed::Ordered(order) => order.carried_out(shared, asked).await,
+        }
+    }
 }
 
 /// A change that was proposed.

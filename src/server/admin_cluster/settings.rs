@@ -2,6 +2,7 @@
 
 use crate::config::{format_duration, format_size, parse_duration, parse_size};
 use cluster::control::{ControlState, Kind, SETTINGS, Setting, Settings, SettingsError};
+use cluster::database::DatabaseSet;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -22,6 +23,7 @@ fn text(row: &Setting, settings: &Settings) -> String {
             .ok()
             .and_then(|place| names.get(place))
             .map_or_else(String::new, |name| (*name).to_owned()),
+        Kind::Databases => DatabaseSet::try_from(value).unwrap_or_default().to_string(),
         Kind::Secret => String::new(),
     }
 }
@@ -33,6 +35,7 @@ fn value(row: &Setting, text: &str) -> Option<u64> {
         Kind::Time => parse_duration(text)?.as_millis().try_into().ok(),
         Kind::Rate => parse_size(text),
         Kind::Word(names) => Some(names.iter().position(|name| *name == text)? as u64),
+        Kind::Databases => DatabaseSet::parse(text).map(u64::from),
         Kind::Secret => None,
     }
 }
@@ -44,6 +47,7 @@ fn expected(row: &Setting) -> String {
         (Kind::Number | Kind::Secret, _) => "a whole number".into(),
         (Kind::Time, _) => "a duration such as 500ms, 30s or 5m".into(),
         (Kind::Rate, _) => "bytes per second, such as 64MiB; 0: no limit".into(),
+        (Kind::Databases, _) => "databases from 0 to 16, such as 1,16, or nothing".into(),
         (Kind::Word(names), _) => names.join(" or "),
     }
 }
@@ -62,8 +66,7 @@ pub(super) fn changed(
     state: &ControlState,
     pairs: &[(String, String)],
 ) -> Result<Settings, String> {
-    let before = &state.settings;
-    let mut settings = before.clone();
+    let mut settings = state.settings.clone();
     for (name, value) in pairs {
         let name = name.strip_prefix("cluster.").unwrap_or(name);
         if name == "revision" {
@@ -87,14 +90,27 @@ pub(super) fn changed(
             .and_then(|value| row.set(&mut settings, value))
             .ok_or_else(|| format!("ERR {name} is {value:?}, expected {}", expected(row)))?;
     }
-    settings.check_change(before).map_err(|error| format!("ERR {}", explain(error)))?;
+    state.check_settings(&settings).map_err(|error| format!("ERR {}", explain(error)))?;
     Ok(settings)
 }
 
 /// Explains to people why settings are refused.
 pub(super) fn explain(error: SettingsError) -> Cow<'static, str> {
     match error {
-        SettingsError::Reserved => "synchronous replication is not supported yet".into(),
+        SettingsError::NotUpgraded => {
+            "a node runs an older version without this setting: upgrade it first".into()
+        }
+        SettingsError::Heartbeat => {
+            "heartbeat cannot change while a database is synchronous".into()
+        }
+        SettingsError::TooFewNodes => {
+            "there are fewer active nodes than the synchronous databases \
+            need: add nodes, or lower sync_replication_factor and min_isr"
+                .into()
+        }
+        SettingsError::Unserved => {
+            "a database cannot become synchronous while it lacks a primary".into()
+        }
         SettingsError::Bounds => {
             let ranges = shown().filter(|row| !row.is_fixed);
             let ranges = ranges.filter_map(|row| Some(format!("{} {}", row.name, row.range?)));

@@ -4,7 +4,7 @@ use super::databases::{self, Reports};
 use crate::clock;
 use crate::config::{Service, host_and_port};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
-use crate::metrics::Groups;
+use crate::metrics::{Groups, SyncFacts};
 use crate::vitals::{ClusterFacts, Finding, Member, Row};
 use cluster::control::{ControlState, GroupConfig};
 use cluster::node::{ClientAddress, Node, NodeId, Phase};
@@ -39,6 +39,8 @@ pub(in crate::server) struct Seen {
     pub(in crate::server) lags: BTreeMap<NodeId, Lag>,
     /// Whether this node has a lease.
     pub(in crate::server) leased: bool,
+    /// The age of this node's oldest uncommitted record.
+    pub(in crate::server) commit_lag_ms: u64,
 }
 
 impl Seen {
@@ -62,6 +64,7 @@ impl Seen {
             members: state.nodes.iter().filter(|(_, node)| node.is_member()).map(member).collect(),
             groups: slot_groups(state, up),
             pinned_groups: groups(state, state.pinned_groups(), up),
+            sync: self.sync(),
             awaited: databases::awaited(state, up),
         }
     }
@@ -92,8 +95,13 @@ impl Seen {
 }
 
 /// The whole status.
-pub(super) fn json(seen: &Seen, findings: &[Finding], sizes: &Reports) -> String {
-    let Seen { published, up, lags, leased, clocks: seen_clocks } = seen;
+pub(super) fn json(
+    seen: &Seen,
+    findings: &[Finding],
+    sizes: &Reports,
+    sync: Option<SyncFacts>,
+) -> String {
+    let Seen { published, up, lags, leased, clocks: seen_clocks, .. } = seen;
     let state = &published.state;
     let (kept, ranges) = (kept(state), state.topology().ranges());
     let clocks = clocks(published.me, seen_clocks);
@@ -130,6 +138,8 @@ pub(super) fn json(seen: &Seen, findings: &[Finding], sizes: &Reports) -> String
         "lease": leased,
         "trouble": published.trouble,
         "replication_factor": state.settings.factor,
+        "sync_databases": super::synchronous::databases(state),
+        "sync": sync,
         "nodes": nodes,
         "gone": gone,
         "expected": expected,
@@ -235,15 +245,15 @@ fn groups<'a>(
     up: &BTreeSet<NodeId>,
 ) -> Groups {
     let active = state.nodes.values().filter(|node| node.takes_copies()).count();
-    let factor = usize::from(state.settings.factor).min(active.max(1));
     let mut seen = Groups::default();
-    for (_, config) in groups {
+    for (group, config) in groups {
+        let factor = state.settings.factor_of(group.database());
         seen.total += 1;
         let primary = config.primary.filter(|m| state.is_current(*m) && up.contains(&m.node));
         let copies = live_copies(state, config, up);
         seen.without_primary += u32::from(primary.is_none());
-        seen.under_replicated += u32::from(copies < factor);
-        seen.one_copy += u32::from(copies == 1 && state.settings.factor > 1);
+        seen.under_replicated += u32::from(copies < factor.min(active.max(1)));
+        seen.one_copy += u32::from(copies == 1 && factor > 1);
         seen.moving += u32::from(is_moving(state, config));
     }
     seen

@@ -7,6 +7,7 @@ use super::{clients, databases, traffic};
 use crate::acl::User;
 use crate::clock;
 use crate::limits::board::ROWS_MAX;
+use crate::server::admin_cluster::synchronous;
 use crate::vitals::{Finding, Neighbours, Overview, Question, Reply, Row, Vitals, overview};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -99,16 +100,18 @@ impl Server {
             asked: own.id,
             cluster: state.map(|state| state.cluster.to_string()).unwrap_or_default(),
             copies: state.map_or(1, |state| state.settings.factor.into()),
+            sync_databases: state.map(|it| synchronous::databases(it)).unwrap_or_default(),
             findings,
             nodes: seen.as_ref().map_or_else(|| vec![alone()], Seen::rows),
             groups: seen.as_ref().map(|seen| seen.facts().groups),
             ..Overview::default()
         };
         let reports = self.reports(seen.as_ref());
+        let sync = synchronous::of_cluster(self.peers(), seen.as_ref().and_then(Seen::sync));
         async move {
-            let mut reports = reports.await;
+            let (mut reports, sync) = tokio::join!(reports, sync);
             reports.push(own);
-            overview(start, &reports)
+            overview(Overview { sync, ..start }, &reports)
         }
     }
 

@@ -207,6 +207,7 @@ fn seen_cluster(seen: &Seen, groups: Groups) -> SeenCluster {
     let members = seen.published.state.nodes.values().filter(|node| node.is_member()).count();
     SeenCluster {
         leased: seen.leased,
+        sync: seen.sync(),
         groups,
         nodes_up: seen.up.len() as u32,
         nodes_down: members.saturating_sub(seen.up.len()) as u32,

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 /// Error codes of commands that a node could not serve.
-const REFUSED: [&str; 4] = ["OOM", "MISCONF", "CLUSTERDOWN", "UNCERTAIN"];
+const REFUSED: [&str; 5] = ["OOM", "MISCONF", "CLUSTERDOWN", "NOREPLICAS", "UNCERTAIN"];
 /// Error codes that are no errors.
 const REDIRECTED: [&str; 2] = ["MOVED", "ASK"];
 

@@ -159,11 +159,14 @@ impl Wait {
     }
 
     async fn here(&self) -> (u32, GroupSet) {
+        let commits = &self.shared.commits;
+        commits.hurry(self.shared.log.as_deref());
         loop {
+            let round = commits.rounds();
             if let Some(found) = self.look() {
                 return found;
             }
-            tokio::time::sleep(Duration::from_millis(limits::WAIT_STEP_MS)).await;
+            commits.round_until(round, self.until_nanos).await;
         }
     }
 

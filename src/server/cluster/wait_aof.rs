@@ -11,11 +11,12 @@ use crate::command::Args;
 use crate::command::parse::number;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, encoded};
-use crate::limits::{WAIT_REASK_MS, WAIT_STEP_MS};
+use crate::limits::{WAIT_REASK_MS, WAIT_STEP_MS, WAIT_SYNC_MS_MAX};
 use crate::wal::log::LogState;
 use crate::worker::{Call, Pause, Session, Shared};
 use cluster::record::Seq;
 use cluster::slot::Group;
+use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -101,7 +102,9 @@ async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
     let replicas = if shared.views.is_on() { wanted.replicas } else { 0 };
     let (mut records, mut pause_ms) = (BTreeMap::new(), WAIT_STEP_MS);
     let mut topology = None;
+    shared.commits.hurry(shared.log.as_deref());
     loop {
+        let progress = next_progress(shared);
         // A new primary may never get the last records of a failed one.
         let current = shared.views.get().map(|view| view.topology().version());
         let groups = existing_groups(shared);
@@ -121,8 +124,24 @@ async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
         if synced.primaries >= wanted.primaries && synced.replicas >= replicas {
             return;
         }
-        sleep(Duration::from_millis(pause_ms)).await;
+        // A wait that stays unmet must not query all nodes after every acknowledgement.
+        tokio::select! {
+            () = progress, if pause_ms < WAIT_REASK_MS => {}
+            () = sleep(Duration::from_millis(pause_ms)) => {}
+        }
         pause_ms = (2 * pause_ms).min(WAIT_REASK_MS);
+    }
+}
+
+/// Completes once the log has finished a round or a replica has acknowledged records.
+fn next_progress(shared: &Shared) -> impl Future<Output = ()> {
+    let acknowledged = shared.commits.round_behind(shared.commits.rounds());
+    let synced = shared.log.as_deref().map(|log| log.round_behind(log.rounds()));
+    async {
+        tokio::select! {
+            () = acknowledged => {}
+            Some(()) = OptionFuture::from(synced) => {}
+        }
     }
 }
 
@@ -169,6 +188,17 @@ pub(in crate::server) fn last_records(shared: &Shared) -> Vec<LastRecord> {
         serves.then_some(LastRecord(group.number(), epoch.0, seq.0))
     };
     Group::with_pinned().filter_map(record).collect()
+}
+
+/// Like [`synced_groups`], but blocks briefly for the sync, so that the reply announces it.
+pub(in crate::server) fn synced_groups_soon(
+    shared: &Shared,
+    records: &[LastRecord],
+) -> BTreeSet<u16> {
+    if let Some(log) = &shared.log {
+        log.sync_within(Duration::from_millis(WAIT_SYNC_MS_MAX));
+    }
+    synced_groups(shared, records)
 }
 
 /// The groups whose records this node has on disk. Requests a sync if any is missing.

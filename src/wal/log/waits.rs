@@ -43,6 +43,13 @@ impl Log {
         Ok(())
     }
 
+    /// Requests a sync, and blocks until the next round ends or for `longest`.
+    pub fn sync_within(&self, longest: Duration) {
+        let mut state = self.state.lock();
+        self.request_sync();
+        self.became_durable.wait_for(&mut state, longest);
+    }
+
     /// Asks the log's thread to sync now, whatever the policy.
     pub fn request_sync(&self) {
         self.asked.store(true, Ordering::Release);
@@ -56,6 +63,14 @@ impl Log {
         // records behind the restart, which may be on disk by the time of the second check.
         !self.engine.log_restarts(group)
             && seq.0 <= self.durable[usize::from(group.number())].load(Ordering::Acquire)
+    }
+
+    /// The last record for which [`Log::is_durable`] holds, or 0.
+    pub fn last_durable(&self, group: Group) -> Seq {
+        match self.engine.log_restarts(group) {
+            true => Seq(0),
+            false => Seq(self.durable[usize::from(group.number())].load(Ordering::Acquire)),
+        }
     }
 
     /// Whether a record that is not on disk never will be, because the group's log restarted from

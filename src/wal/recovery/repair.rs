@@ -55,6 +55,9 @@ pub fn repair(dir: &Path, how: Repair) -> Result<Vec<Action>, RecoveryError> {
     let snapshots = survey::survey_snapshots(&header::snapshots_beside(dir), 1, &|_| ())?;
     let (mut log, blank) = survey::survey_log(dir, 1, &|_| ())?;
     survey::complete_log(dir, &mut log, &snapshots);
+    if how.force && !how.dry_run {
+        crate::wal::intact::remove(dir).map_err(|error| RecoveryError::io(dir, error))?;
+    }
     let mut done = Vec::new();
     for file in log.iter() {
         let Some(at) = file.damages().next() else { continue };

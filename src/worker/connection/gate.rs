@@ -1,5 +1,5 @@
-//! Holds replies until the log is on disk. They stay with their connection, which gets a turn after
-//! each round of the log and checks again. Knows neither records nor files.
+//! Holds replies until their records are on disk or on replicas. They stay with their connection,
+//! which checks again after each round of the log or of replication.
 
 use crate::dispatch::{NodeContext, ReplyCondition, ReplyState};
 use crate::limits::GATE_WAITS_KEPT_MAX;
@@ -10,9 +10,10 @@ use crate::worker::pipeline::pause::Next;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// Replies that wait for the disk, and how the connection continues afterwards.
+/// Replies that wait for the disk or for replicas, and how the connection continues afterwards.
 #[derive(Debug)]
 pub(crate) struct GatedReplies {
     pub(crate) condition: ReplyCondition,
@@ -30,6 +31,10 @@ pub(crate) struct Gate {
     looked: Cell<u64>,
     /// Number of replies that the log does not know of yet.
     asked: Cell<u64>,
+    /// Whether replication does not know yet that replies wait for it.
+    hurries: Cell<bool>,
+    /// Whether some connection waits for the log, and not only for replicas.
+    awaits_log: Cell<bool>,
     keeper: RefCell<Option<Waker>>,
 }
 
@@ -41,27 +46,27 @@ struct Waiting {
 
 impl Gate {
     /// Checks what happens to held replies.
-    pub(crate) fn look(
-        &self,
-        held: &mut GatedReplies,
-        node: &NodeContext,
-        log: &Log,
-    ) -> ReplyState {
-        self.looked.set(log.rounds());
-        held.condition.poll(node)
+    pub(crate) fn look(&self, held: &mut GatedReplies, node: &NodeContext) -> ReplyState {
+        self.looked.set(rounds(node));
+        let state = held.condition.poll(node);
+        self.awaits_log.set(self.awaits_log.get() || held.condition.needs_log());
+        state
     }
 
     /// Whether writers must wait because the log is full; an alternative check before
     /// [`Gate::wait`].
-    pub(crate) fn is_full(&self, log: &Log) -> bool {
-        self.looked.set(log.rounds());
-        log.is_full()
+    pub(crate) fn is_full(&self, log: &Log, node: &NodeContext) -> bool {
+        self.looked.set(rounds(node));
+        let is_full = log.is_full();
+        self.awaits_log.set(self.awaits_log.get() || is_full);
+        is_full
     }
 
-    /// Registers held replies. The log is asked for a round after all connections with input had
-    /// their turn, so that one sync serves them all.
-    pub(crate) fn ask(&self) {
-        self.asked.set(self.asked.get() + 1);
+    /// Registers held replies. The log and replication are asked after all connections with input
+    /// had their turn, so that one sync and one message serve them all.
+    pub(crate) fn ask(&self, condition: &ReplyCondition) {
+        self.asked.set(self.asked.get() + u64::from(condition.needs_log()));
+        self.hurries.set(self.hurries.get() || condition.needs_replicas());
     }
 
     /// Gives the connection with this index a turn after the next round of the log. [`Gate::look`]
@@ -86,37 +91,58 @@ impl Gate {
     }
 
     /// Performs a turn of the keeper, after those of the connections.
-    fn keep(&self, log: &Log, listener: &Listener, cx: &Context<'_>, mut wake: impl FnMut(usize)) {
-        listener.register(cx.waker());
+    fn keep(
+        &self,
+        node: &NodeContext,
+        listeners: &Listeners,
+        cx: &Context<'_>,
+        mut wake: impl FnMut(usize),
+    ) {
+        let Listeners { log, commits } = listeners;
+        log.iter().chain([commits]).for_each(|listener| listener.register(cx.waker()));
         let mut keeper = self.keeper.borrow_mut();
         if !keeper.as_ref().is_some_and(|keeper| keeper.will_wake(cx.waker())) {
             *keeper = Some(cx.waker().clone());
         }
         drop(keeper);
         loop {
-            let rounds = log.rounds();
-            self.open(rounds, &mut wake);
+            let seen = rounds(node);
+            self.open(seen, &mut wake);
             if self.waiting.borrow().is_empty() {
+                self.awaits_log.set(false);
                 break;
             }
-            listener.wait();
-            if log.rounds() == rounds {
+            log.iter().filter(|_| self.awaits_log.get()).chain([commits]).for_each(|it| it.wait());
+            if rounds(node) == seen {
                 break;
             }
         }
-        match self.asked.take() {
-            0 => {}
-            answers => log.ask(answers),
+        if self.hurries.take() {
+            node.commits.hurry(node.log.as_deref());
+        }
+        if let (Some(log), answers @ 1..) = (&node.log, self.asked.take()) {
+            log.ask(answers);
         }
     }
 }
 
-/// Lets connections check again after each round of the log, forever.
+struct Listeners {
+    log: Option<Arc<Listener>>,
+    commits: Arc<Listener>,
+}
+
+/// The completed rounds of the log and of replication.
+fn rounds(node: &NodeContext) -> u64 {
+    node.log.as_deref().map_or(0, Log::rounds) + node.commits.rounds()
+}
+
+/// Lets connections check again after each round, forever.
 pub(crate) async fn keep(worker: Rc<Worker>) {
-    let Some(log) = worker.shared.log.clone() else { return };
-    let listener = log.listen();
+    let node = &worker.shared;
+    let listeners =
+        Listeners { log: node.log.as_deref().map(Log::listen), commits: node.commits.listen() };
     poll_fn(|cx| {
-        worker.gate.keep(&log, &listener, cx, |connection| worker.connections.wake(connection));
+        worker.gate.keep(node, &listeners, cx, |connection| worker.connections.wake(connection));
         Poll::Pending
     })
     .await

@@ -230,7 +230,7 @@ impl Connection {
         }
         let mut desk = worker.desk.borrow_mut();
         for _ in 0..limits::TURN_READS_MAX {
-            if worker.shared.log.is_some() {
+            if worker.shared.log.is_some() || self.held.is_some() {
                 if let Some(held) = self.held.take_if(|held| held.is_open) {
                     desk.tools.held = Some(held.condition);
                     let next = self.execute_rest(&mut desk);
@@ -311,27 +311,28 @@ impl Connection {
         self.sender.hold(&mut desk.out, &self.state);
         // Otherwise a pipeline that feeds blocked clients would need one sync per command.
         let is_open = next == Next::Pause(Pause::Woken) && !self.rest.is_empty() && !self.is_full();
-        self.held = Some(Box::new(GatedReplies { condition, next, is_open }));
+        let held = self.held.insert(Box::new(GatedReplies { condition, next, is_open }));
         if is_open {
             return Break(Pause::Woken);
         }
-        worker.gate.ask();
+        worker.gate.ask(&held.condition);
         Continue(())
     }
 
     /// Waits until held replies may be sent, and until the log accepts more. Execution then
     /// continues where it stopped.
     fn wait_for_log(&mut self, worker: &Worker) -> ControlFlow<Pause> {
-        let Some(log) = &worker.shared.log else { return Continue(()) };
         let Some(held) = &mut self.held else {
-            if worker.gate.is_full(log) {
+            if let Some(log) = &worker.shared.log
+                && worker.gate.is_full(log, &worker.shared)
+            {
                 worker.gate.wait(self.index as usize, &mut self.gate_round);
                 log.ring();
                 return Break(Pause::Event);
             }
             return Continue(());
         };
-        match worker.gate.look(held, &worker.shared, log) {
+        match worker.gate.look(held, &worker.shared) {
             ReplyState::Waiting => {
                 worker.gate.wait(self.index as usize, &mut self.gate_round);
                 return Break(Pause::Event);

@@ -29,7 +29,7 @@ pub(crate) struct Tools {
     spans: Vec<CommandSpan>,
     plans: Vec<Plan<'static>>,
     pub(super) tally: Tally,
-    /// The condition of the replies so far, if they have to wait for the log.
+    /// The condition of the replies so far, if they have to wait for the log or for replicas.
     pub(crate) held: Option<ReplyCondition>,
     /// The wait of the command that is executed again, if it has found nothing before.
     blocked: Option<Blocked>,
@@ -42,7 +42,7 @@ impl Tools {
     pub(super) fn hold(&mut self, condition: ReplyCondition) {
         match &mut self.held {
             Some(held) => held.merge(condition),
-            None if condition.needs_log() => self.held = Some(condition),
+            None if condition.must_wait() => self.held = Some(condition),
             None => {}
         }
     }

@@ -227,3 +227,34 @@ fn sentinel_workers_survive_a_failover_and_lose_no_job_in_planned_operations() {
     }
     assert!(workers.iter_mut().all(|worker| worker.0.try_wait().expect("a child").is_none()));
 }
+
+#[test]
+fn sidekiq_loses_no_accepted_job_in_twenty_kills_of_a_synchronous_primary() {
+    let settings = ["cluster.sync_databases=16", "wal.policy=sync", "wal.segment_bytes=4MiB"];
+    let mut nodes = Nodes::with_default_timeouts(3, &settings);
+    nodes.hurry();
+    let ports = [1, 2, 3].map(|number| nodes.sentinel_port(number).to_string()).join(" ");
+    let Some(sidekiq) = Application::find("sidekiq", ("SENTINEL_PORTS", ports)) else { return };
+    let (_worker, producer) = (sidekiq.start(&["work-reliably"]), sidekiq.start(&["produce"]));
+    for _ in 0..20 {
+        let before = sidekiq.read("done").len();
+        within("progress", || sidekiq.read("done").len() > before);
+        let killed = primary(&nodes);
+        nodes.kill(killed);
+        let is_noticed = |status: serde_json::Value| status["sync"]["in_sync_min"] == 2;
+        within("the failure", || nodes.status(killed % 3 + 1).is_some_and(is_noticed));
+        nodes.start_one(killed);
+        within("three copies", || {
+            (1..=3).all(|node| {
+                nodes
+                    .status(node)
+                    .is_some_and(|it| it["lease"] == true && it["sync"]["in_sync_min"] == 3)
+            })
+        });
+    }
+    hurry(std::slice::from_ref(&sidekiq));
+    sidekiq.finish(producer);
+    let accepted: usize = sidekiq.read("accepted").parse().expect("a number");
+    within("all jobs", || sidekiq.done(&(0..accepted)) == accepted);
+    eprintln!("{accepted} jobs were accepted and done");
+}

@@ -28,6 +28,39 @@ class Record
   end
 end
 
+# Like the reliable fetch of Sidekiq Pro: a job stays in a list until it is done. With plain BRPOP,
+# a job is lost whenever a connection breaks before its reply has arrived.
+class ReliableFetch
+  Work = Struct.new(:job) do
+    def queue_name = "default"
+    def acknowledge = Sidekiq.redis { |redis| redis.lrem("working", 1, job) }
+    def requeue = nil
+  end
+
+  def retrieve_work
+    job = Sidekiq.redis { |redis| redis.brpoplpush("queue:default", "working", timeout: 1) || redis.lindex("working", 0) }
+    job && Work.new(job)
+  end
+
+  def bulk_requeue(*) = nil
+end
+Sidekiq.options[:fetch] = ReliableFetch.new if ENV["RELIABLE"]
+
+# Enqueues jobs until it is told to hurry, and records how many were accepted.
+def produce
+  count = 0
+  until count == 1_000_000 || File.exist?(File.join(ENV["JOBS_DIR"], "hurry"))
+    begin
+      Record.perform_async(count)
+      count += 1
+    rescue Redis::BaseError
+      sleep 0.05
+    end
+    sleep 0.005
+  end
+  File.write(File.join(ENV["JOBS_DIR"], "accepted"), count)
+end
+
 class Failing
   include Sidekiq::Worker
 
@@ -61,5 +94,7 @@ if $PROGRAM_NAME == __FILE__
   in ["enqueue", first, count] then count.to_i.times { |i| Record.perform_async(first.to_i + i) }
   in ["trickle", first, count] then count.to_i.times { |i| Record.perform_async(first.to_i + i); dawdle }
   in ["work"] then exec(*WORKER)
+  in ["work-reliably"] then exec({"RELIABLE" => "1"}, *WORKER)
+  in ["produce"] then produce
   end
 end

@@ -1,0 +1,32 @@
+//! The part of the control state that needs protocol 9. It is encoded after the rest, and only if
+//! it is in use, so that older nodes can read all other states.
+
+use super::settings::ExtendedSettings;
+use super::state::ControlState;
+use crate::node::{Incarnation, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The stored form of that part.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extension {
+    stopped: BTreeMap<NodeId, Incarnation>,
+    settings: ExtendedSettings,
+}
+
+impl ControlState {
+    /// Whether older nodes would misread this state.
+    pub fn is_extended(&self) -> bool {
+        self.settings.are_extended() || self.extension() != Extension::default()
+    }
+
+    /// What must be stored beside the state.
+    pub fn extension(&self) -> Extension {
+        Extension { stopped: self.stopped.clone(), settings: self.settings.extended }
+    }
+
+    /// Restores what [`ControlState::extension`] returned.
+    pub fn restore_extension(&mut self, stored: Extension) {
+        Extension { stopped: self.stopped, settings: self.settings.extended } = stored;
+    }
+}
