@@ -9,17 +9,20 @@ use crate::status::{Map, Status};
 use std::fmt::Write;
 use std::fs::{self, File};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::process::{CommandExt, parent_id};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 /// The ports of every node; their addresses differ.
 pub const PORT_CLIENTS: u16 = 7001;
 /// For clients that do not know clusters.
 pub const PORT_FORWARD: u16 = 7201;
-const PORT_CONTROL: u16 = 7101;
-const PORT_DATA: u16 = 7301;
+/// For Raft and heartbeats.
+pub const PORT_CONTROL: u16 = 7101;
+/// For replication and forwarding.
+pub const PORT_DATA: u16 = 7301;
 
 /// The number of the node at an address.
 pub fn number_of(address: SocketAddr) -> u16 {
@@ -69,6 +72,12 @@ impl Fault {
     }
 }
 
+/// Changes how nodes are started.
+pub trait Launcher: std::fmt::Debug {
+    /// Adds to the command of the node with this number and address.
+    fn prepare(&self, id: u64, address: Ipv4Addr, command: &mut Command) -> io::Result<()>;
+}
+
 /// A cluster of processes; it ends with this value.
 #[derive(Debug)]
 pub struct Nodes {
@@ -76,6 +85,7 @@ pub struct Nodes {
     dir: Option<tempfile::TempDir>,
     path: PathBuf,
     all: Vec<Running>,
+    launcher: Option<Arc<dyn Launcher + Send + Sync>>,
     // Last, so that it goes after the processes that live in it.
     net: Net,
 }
@@ -89,6 +99,14 @@ struct Running {
 impl Nodes {
     /// Starts them and waits until they are one cache.
     pub fn start(setup: &Setup) -> Result<Nodes, Failure> {
+        Nodes::start_with(setup, None)
+    }
+
+    /// Like [`Nodes::start`], with a launcher for every start of a node.
+    pub fn start_with(
+        setup: &Setup,
+        launcher: Option<Arc<dyn Launcher + Send + Sync>>,
+    ) -> Result<Nodes, Failure> {
         let binary = fs::canonicalize(&setup.binary)
             .map_err(|error| format!("{}: {error}", setup.binary.display()))?;
         let setup = Setup { binary, ..setup.clone() };
@@ -102,7 +120,7 @@ impl Nodes {
             }
         };
         let net = Net::new(setup.netns)?;
-        let mut nodes = Nodes { setup, dir, path, all: Vec::new(), net };
+        let mut nodes = Nodes { setup, dir, path, all: Vec::new(), launcher, net };
         let ca = nodes.path.join("ca");
         nodes.tool(&["cluster", "ca", "init", "--dir", &ca.display().to_string()])?;
         for id in 1..=nodes.setup.nodes {
@@ -125,6 +143,11 @@ impl Nodes {
     /// Numbers of the nodes whose processes run.
     pub fn ids(&self) -> Vec<u64> {
         self.all.iter().filter(|node| node.child.is_some()).map(|node| node.id).collect()
+    }
+
+    /// The process of a node, if it runs.
+    pub fn pid(&self, id: u64) -> Option<u32> {
+        Some(self.all.iter().find(|node| node.id == id)?.child.as_ref()?.id())
     }
 
     /// Where cluster clients reach a node.
@@ -186,6 +209,11 @@ impl Nodes {
         command.args(&words[1..]).arg("server").arg("--config").arg(settings);
         command.stdin(Stdio::null()).stdout(output).stderr(file).process_group(0);
         command.env("RUST_BACKTRACE", "1");
+        if let Some(launcher) = &self.launcher {
+            launcher
+                .prepare(id, self.net.address(id), &mut command)
+                .map_err(|it| it.to_string())?;
+        }
         let me = std::process::id();
         // SAFETY: between fork and exec it makes two system calls and allocates nothing.
         unsafe {

@@ -89,6 +89,11 @@ impl Status {
             && up == nodes
     }
 
+    /// Whether all pinned databases have a primary and all their replicas.
+    pub fn has_all_databases(&self) -> bool {
+        ["without_primary", "under_replicated"].iter().all(|it| self.0["pinned_groups"][it] == 0)
+    }
+
     /// Whether nothing moves, and nothing has to.
     pub fn is_settled(&self) -> bool {
         self.groups("moving") == 0

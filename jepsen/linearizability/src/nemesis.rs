@@ -1,0 +1,194 @@
+//! Injects faults, and adds and removes nodes meanwhile.
+
+use crate::machines::{Machines, set_disk_full};
+use crate::model::Call;
+use crate::relay::{Conditions, NODES_MAX};
+use crate::workload::{Client, Outcome, PORT_STANDALONE};
+use jepsen::clock::{self, MS, now_ns};
+use jepsen::limits::WELL_NS_MAX;
+use jepsen::nodes::{self, Nodes, PORT_FORWARD};
+use jepsen::status::Status;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+
+pub type Done = Result<(), Box<dyn Error>>;
+
+/// Enough keys that every node leads some of them.
+const PROBED_KEYS: u32 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Fault {
+    /// SIGKILL for one node.
+    Kill,
+    /// SIGKILL for all nodes; needs --wal sync.
+    KillAll,
+    /// SIGTERM for one node.
+    Restart,
+    /// SIGSTOP for one node.
+    Pause,
+    /// One node cannot send to, or receive from, some others.
+    OneWay,
+    /// A minority is cut off from the majority.
+    Partition,
+    /// Datagrams are delayed, and some are lost.
+    Delay,
+    /// One wall clock jumps by up to ten minutes.
+    Clock,
+    /// One node cannot write files.
+    FullDisk,
+}
+
+pub struct Nemesis {
+    pub nodes: Nodes,
+    machines: Arc<Machines>,
+    pub members: Vec<u64>,
+    leaving: Option<u64>,
+    next_id: u64,
+    /// How often each event has happened.
+    pub events: BTreeMap<String, u64>,
+    /// For each single kill, the time until all probed keys took writes again.
+    pub outages_ns: Vec<u64>,
+}
+
+impl Nemesis {
+    pub fn new(nodes: Nodes, machines: Arc<Machines>) -> Nemesis {
+        let (members, (leaving, events, outages_ns)) = (nodes.ids(), Default::default());
+        let next_id = members.len() as u64 + 1;
+        Nemesis { nodes, machines, members, leaving, next_id, events, outages_ns }
+    }
+
+    fn count(&mut self, event: String, node: u64) {
+        eprintln!("{:>8} ms  {event}, node {node} of {:?}", now_ns() / MS, self.members);
+        *self.events.entry(event).or_default() += 1;
+    }
+
+    /// Runs `crabcache cluster` against the first node, and returns whether it succeeded.
+    pub fn operate(&self, line: &str) -> bool {
+        let line = format!("cluster {line} --address {}", self.nodes.clients(1));
+        self.nodes.tool(&line.split(' ').collect::<Vec<_>>()).is_ok()
+    }
+
+    /// Injects these faults one after another, ends them together, and waits for the recovery.
+    pub fn round(&mut self, faults: &[Fault]) -> Done {
+        for fault in faults {
+            let began = now_ns();
+            self.inject(*fault)?;
+            if faults == [Fault::Kill] {
+                self.probe()?;
+                self.outages_ns.push(now_ns() - began);
+            }
+            clock::wait_until(began + fastrand::u64(100..2000) * MS);
+        }
+        *self.machines.relay.conditions() = Conditions::default();
+        for id in self.members.clone() {
+            self.machines.shift_clock(id, 0)?;
+            match self.nodes.pid(id) {
+                Some(pid) => {
+                    self.nodes.mend_node(id, nodes::Fault::Stop)?;
+                    set_disk_full(pid, false)?;
+                }
+                None => self.nodes.launch(id)?,
+            }
+        }
+        self.until_replicated()?;
+        clock::wait(fastrand::u64(200..800) * MS);
+        Ok(self.nodes.check()?)
+    }
+
+    fn inject(&mut self, fault: Fault) -> Done {
+        let mut running = self.nodes.ids();
+        fastrand::shuffle(&mut running);
+        let Some((&victim, others)) = running.split_first() else { return Ok(()) };
+        self.count(format!("{fault:?}"), victim);
+        let relay = &self.machines.relay;
+        match fault {
+            Fault::Kill => drop(self.nodes.break_node(victim, nodes::Fault::Kill)?),
+            Fault::Pause => drop(self.nodes.break_node(victim, nodes::Fault::Stop)?),
+            Fault::Restart => {
+                self.nodes.mend_node(victim, nodes::Fault::Stop)?;
+                self.nodes.stop(victim)?;
+            }
+            // Stopping them first makes them fail at nearly the same instant.
+            Fault::KillAll => {
+                for signal in [nodes::Fault::Stop, nodes::Fault::Kill] {
+                    running
+                        .iter()
+                        .try_for_each(|id| self.nodes.break_node(*id, signal).map(drop))?;
+                }
+            }
+            Fault::OneWay => {
+                let (is_deaf, some) = (fastrand::bool(), others.iter().take(fastrand::usize(1..5)));
+                relay
+                    .conditions()
+                    .cuts
+                    .extend(some.map(|it| if is_deaf { (*it, victim) } else { (victim, *it) }));
+            }
+            Fault::Partition => {
+                let (minority, majority) = running.split_at((others.len() / 2).max(1));
+                for a in minority {
+                    relay
+                        .conditions()
+                        .cuts
+                        .extend(majority.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
+                }
+            }
+            Fault::Delay => {
+                let mut conditions = relay.conditions();
+                (conditions.delay_ms, conditions.loss_percent) =
+                    (fastrand::u64(5..200), fastrand::u8(..30));
+            }
+            Fault::Clock => drop(self.machines.shift_clock(victim, fastrand::i64(-600..600))?),
+            Fault::FullDisk => set_disk_full(self.nodes.pid(victim).ok_or("no process")?, true)?,
+        }
+        Ok(())
+    }
+
+    /// Waits until keys all over the cluster take writes.
+    fn probe(&self) -> Done {
+        let (mut client, host) = (Client::default(), self.nodes.clients(self.nodes.ids()[0]).ip());
+        for key in 0..PROBED_KEYS {
+            let address = (host, if key == 0 { PORT_STANDALONE } else { PORT_FORWARD }).into();
+            let words = Call::Set(0).words(&format!("probe{key}"));
+            let write = || matches!(client.send(address, &words), Outcome::Done(_)).then_some(());
+            clock::eventually(WELL_NS_MAX, write).ok_or("no failover")?;
+        }
+        Ok(())
+    }
+
+    fn until_replicated(&self) -> Done {
+        let status = |id: &u64| Status::of(self.nodes.clients(*id));
+        let is_well = |it: Status| it.is_well(self.members.len()) && it.has_all_databases();
+        let are_well = || {
+            clock::wait(100 * MS);
+            self.members.iter().all(|id| status(id).is_ok_and(is_well)).then_some(())
+        };
+        Ok(clock::eventually(WELL_NS_MAX, are_well)
+            .ok_or_else(|| format!("no recovery: {:?}", status(&1)))?)
+    }
+
+    /// Takes the next step of growing and shrinking between three and five nodes. The groups move
+    /// during the following faults. Node 1 stays, as a seed.
+    pub fn resize(&mut self) -> Done {
+        if let Some(id) = self.leaving {
+            if self.operate(&format!("remove {id} --no-wait"))
+                && self.operate(&format!("forget {id}"))
+            {
+                self.nodes.break_node(id, nodes::Fault::Kill)?;
+                self.members.retain(|member| *member != id);
+                self.leaving = None;
+                self.count("Removed".into(), id);
+            }
+        } else if fastrand::u8(..4) > 0 || self.next_id >= NODES_MAX.into() {
+            return Ok(());
+        } else if self.members.len() < fastrand::usize(4..=5) {
+            self.nodes.launch(self.next_id)?;
+            self.members.push(self.next_id);
+            self.count("Added".into(), self.next_id);
+            self.next_id += 1;
+        } else {
+            self.leaving = fastrand::choice(&self.members[1..]).copied();
+        }
+        Ok(())
+    }
+}
