@@ -22,6 +22,7 @@ pub mod primary;
 pub mod rates;
 mod replication;
 mod room;
+pub mod scale;
 mod scripts;
 pub mod streams;
 pub mod sync;
@@ -594,7 +595,6 @@ pub const RECOVERY_READ_BYTES: usize = 1024 * 1024;
 pub const RECOVERY_THREADS_MAX: usize = 256;
 /// Bytes read between two progress reports.
 pub const RECOVERY_PROGRESS_BYTES: u64 = 16 * 1024 * 1024;
-// A cluster as seen by clients.
 
 /// Most copies of an item, the primary's included.
 pub const REPLICATION_FACTOR_MAX: u64 = cluster::control::FACTOR_MAX as u64;

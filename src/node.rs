@@ -23,6 +23,7 @@ mod neighbours;
 mod relay;
 mod removal;
 mod returned;
+mod shard_filters;
 mod shared;
 mod shares;
 mod signals;
@@ -341,6 +342,7 @@ fn start_http(
 /// Lets the node note its numbers for the dashboard, also while it loads.
 async fn note_numbers(server: Arc<Server>) {
     tokio::spawn(compare_policies(server.clone()));
+    tokio::spawn(server.clone().balance());
     tokio::spawn(announce_refusals(server.clone()));
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::board::PULSE_MS));
     loop {

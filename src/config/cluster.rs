@@ -26,6 +26,8 @@ pub struct Cluster {
     pub seeds: Vec<String>,
     /// Failure domain of this node. Replicas of an item are placed in different ones.
     pub zone: String,
+    /// Its share of groups and load, relative to other nodes.
+    pub weight: u8,
     /// When a write is acknowledged with regard to replicas.
     pub replication: Replication,
     /// Replicas of each item, including the primary; at most one per node.
@@ -59,7 +61,7 @@ impl Default for Cluster {
             data_port: 7301,
             advertise: String::new(),
             seeds: Vec::new(),
-            zone: String::new(),
+            zone: String::new(), weight: 1,
             replication: Replication::Async,
             replication_factor: 2,
             sync_databases: DatabaseSet::default(),

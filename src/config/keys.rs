@@ -204,6 +204,7 @@ pub static KEYS: &[Key] = &[
     key!(cluster.advertise, AtStart, Name, ()),
     key!(cluster.seeds, AtStart, Hosts, ()),
     key!(cluster.zone, AtStart, Name, ()),
+    key!(cluster.weight, AtStart, Number, 1..=::cluster::control::WEIGHT_MAX as u64),
     key!(cluster.replication, AtStart, Word, ()),
     key!(cluster.sync_databases, AtStart, ByDatabase, ()),
     key!(cluster.replication_factor, AtStart, Number, 1..=limits::REPLICATION_FACTOR_MAX),

@@ -9,8 +9,9 @@ use super::refusal::{ignored, told};
 use super::types::MemberStore;
 use super::{ControlError, codec};
 use crate::clock;
+use crate::limits::scale::DISCOVERY_SAMPLE;
 use crate::limits::{CONTROL_LOST_MS, CONTROL_PROPOSAL_MS_MAX, CONTROL_SEEK_MS, CONTROL_UNLED_MS};
-use cluster::control::{ControlCommand, Outcome, Rejection};
+use cluster::control::{ControlCommand, MESH_NODES_MAX, SCALE_PROTOCOL, Outcome, Rejection};
 use cluster::node::{NodeId, Phase};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,12 +54,13 @@ pub(super) async fn keep(core: Arc<Core>) {
             if !std::mem::replace(&mut warned, true) {
                 core.warn_of_ignored();
             }
+            core.register_weight().await;
             // Wait until something changes, but also check now and then.
             let _ = timeout(Duration::from_millis(CONTROL_LOST_MS), changes.changed()).await;
             continue;
         }
         let trouble = if published.me.is_some() {
-            core.look_around().await;
+            core.look_around(core.some_addresses()).await;
             core.learn_of_removal().await;
             Some(core.nobody().unwrap_or_else(|| core.why_unled("no leader is known")))
         } else {
@@ -77,20 +79,27 @@ pub(super) async fn keep(core: Arc<Core>) {
 impl Core {
     /// Tries once to register this node. Returns the obstacle, if there is one.
     async fn enter(self: Arc<Core>) -> Option<String> {
-        let answers = self.look_around().await;
+        let without = self.without.lock().clone();
+        let decide = |answers: &[Answer]| decide(self.me(), &self.options.seeds, answers, &without);
+        let mut answers = self.look_around(self.some_addresses()).await;
+        // Any seed may belong to a cluster, so a sample is not enough to form one.
+        if answers.len() < self.options.seeds.len() && matches!(decide(&answers), Decision::Initialise(_)) {
+            answers = self.look_around(self.all_addresses()).await;
+        }
         let twin = self.twin.lock().clone();
         if let Some(address) = twin {
             return Some(self.yield_to(&address));
         }
         if self.log.is_blank() {
-            let without = self.without.lock().clone();
-            let decision = decide(self.me(), &self.options.seeds, &answers, &without);
+            let decision = decide(&answers);
             // The log that a node gets when it joins begins with voters of the past. Where it was
             // the only one it would elect itself, without any of what was decided since.
             self.signs.lock().joins = matches!(decision, Decision::Join(_));
             let trouble = match decision {
                 Decision::Initialise(voters) => {
                     tracing::info!(voters = voters.len(), "forming a cluster");
+                    let seeds = answers.iter().filter_map(|(_, iam)| iam.as_ref().ok());
+                    *self.founders.lock() = seeds.map(Iam::membership).collect();
                     // Initializing starts an election at once.
                     self.heard_raft();
                     let formed = self.raft()?.initialize(voters).await;
@@ -165,6 +174,30 @@ impl Core {
         self.options.seeds.iter().cloned().chain(known).chain(self.elsewhere()).collect()
     }
 
+    /// The same, or a sample if there are many: each question costs a TLS handshake.
+    fn some_addresses(&self) -> BTreeSet<String> {
+        let mut all = Vec::from_iter(self.all_addresses());
+        if all.len() > 2 * MESH_NODES_MAX {
+            all.sort_by_cached_key(|_| clock::random_u64());
+            all.truncate(DISCOVERY_SAMPLE);
+            all.extend(self.options.seeds.iter().take(DISCOVERY_SAMPLE).cloned());
+            all.extend(self.shared.get().voters.iter().filter_map(|id| self.address_of(*id)));
+            all.extend(self.elsewhere());
+        }
+        all.into_iter().collect()
+    }
+
+    /// Proposes the configured weight if the cluster has another one for this node.
+    async fn register_weight(self: &Arc<Core>) {
+        let (state, weight) = (self.state(), self.options.weight);
+        if state.protocol >= SCALE_PROTOCOL
+            && state.weight(self.me()) != weight
+            && let Err(error) = self.clone().propose(ControlCommand::Weight(self.me(), weight)).await
+        {
+            tracing::debug!(%error, "cannot register this node's weight yet");
+        }
+    }
+
     /// Says which settings of this node's file count only when a cluster is formed, and differ from
     /// what holds in this one.
     fn warn_of_ignored(&self) {
@@ -190,13 +223,14 @@ impl Core {
         self.was_member() && matches!(phase, Some(Phase::Leaving | Phase::Gone))
     }
 
-    /// Asks the seeds and all known addresses to identify themselves. Returns the seeds' answers,
-    /// in order.
-    pub(super) async fn look_around(self: &Arc<Core>) -> Vec<Answer> {
-        let seeds = self.options.seeds.clone();
-        let mut answers = self.ask_all(self.all_addresses()).await;
-        answers.extend(self.ask_all(self.other_addresses(&answers)).await);
-        self.unheard.lock().retain(|address, _| answers.iter().any(|(at, _)| at == address));
+    /// Asks these addresses to identify themselves. Returns the answers of the seeds among them, in
+    /// order.
+    async fn look_around(self: &Arc<Core>, addresses: BTreeSet<String>) -> Vec<Answer> {
+        let known = self.all_addresses();
+        let mut answers = self.ask_all(addresses).await;
+        answers.extend(self.ask_all(&self.other_addresses(&answers) - &known).await);
+        let was_asked = |address: &String| answers.iter().any(|(at, _)| at == address);
+        self.unheard.lock().retain(|address, _| known.contains(address) || was_asked(address));
         let mut twin = None;
         for (at, iam) in answers.iter().filter_map(|(at, iam)| Some((at, iam.as_ref().ok()?))) {
             if let Affiliation::Member { nodes, .. } = &iam.affiliation {
@@ -210,15 +244,10 @@ impl Core {
         }
         *self.twin.lock() = twin;
         let of = |seed: &String| answers.iter().find(|(address, _)| address == seed);
-        let answer = |seed: String| {
-            let silent = || Err("no member was contacted".to_owned());
-            let iam = of(&seed).map_or_else(silent, |(_, iam)| iam.clone());
-            (seed, iam)
-        };
         if self.options.seeds.is_empty() {
             return vec![(self.registration.addresses.control.clone(), Ok(self.iam()))];
         }
-        seeds.into_iter().map(answer).collect()
+        self.options.seeds.iter().filter_map(of).cloned().collect()
     }
 
     /// Asks the nodes at these addresses for their identities, concurrently.

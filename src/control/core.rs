@@ -14,7 +14,7 @@ use super::publish::{Published, Shared};
 use super::pulse::now;
 use super::setback::Acknowledged;
 use super::transport::{Boxed, Caller, Handler, Transport};
-use super::types::{Metrics, Raft, node};
+use super::types::{MemberStore, Metrics, Raft, node};
 use super::{ControlOptions, codec};
 use crate::limits::CONTROL_CALLS_MAX;
 use bytes::Bytes;
@@ -46,6 +46,8 @@ pub(super) struct Core {
     pub(super) liveness: Mutex<Option<Liveness>>,
     /// The latest description that each other node gave of itself.
     pub(super) seen: Mutex<BTreeMap<NodeId, Iam>>,
+    /// The seeds with which this node has begun to form a cluster.
+    pub(super) founders: Mutex<BTreeMap<u64, MemberStore>>,
     /// Seeds that an operator has excluded.
     pub(super) without: Mutex<BTreeSet<String>>,
     /// Locked while a node is added or the membership changes, so that there is one change at a
@@ -108,6 +110,7 @@ impl Core {
             acknowledged: Arc::default(),
             liveness: Mutex::default(),
             seen: Mutex::default(),
+founders: Mutex::default(),
             without: Mutex::default(),
             seating: tokio::sync::Mutex::default(),
             reading: tokio::sync::Mutex::default(),
@@ -219,6 +222,12 @@ impl Core {
 
     /// Applies newly registered addresses.
     fn register_addresses(&self, state: &ControlState) {
+        {
+            let Book { addresses, registered, .. } = &mut *self.book.lock();
+            for (node, _) in registered.extract_if(.., |node, _| state.is_retired(*node)) {
+                addresses.remove(&node);
+            }
+        }
         for (&node, known) in &state.nodes {
             let address = &known.addresses.control;
             let before = self.book.lock().registered.insert(node, address.clone());
@@ -296,6 +305,7 @@ impl Core {
 fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) -> bool {
     match command {
         ControlCommand::Register(registration) => speaks_for_itself(from, registration),
+        ControlCommand::Weight(node, _) => *node == from.node && is_member(state, from),
         ControlCommand::Form { .. }
         | ControlCommand::Join { .. }
         | ControlCommand::FormExtended(..)

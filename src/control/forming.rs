@@ -102,12 +102,18 @@ fn initialise(
     }
     match blank.first() {
         Some((_, first)) if first.registration.node == me => {
-            let seat =
-                |iam: &Iam| (iam.registration.node.number(), MemberStore { store: iam.store });
-            Ok(Decision::Initialise(blank.iter().take(VOTERS_MAX).map(|(_, i)| seat(i)).collect()))
+            let voters = blank.iter().take(VOTERS_MAX).map(|(_, iam)| iam.membership());
+Ok(Decision::Initialise(voters.collect()))
         }
         Some((first, _)) => Err(Wait::First((*first).clone())),
         None => Err(Wait::Missing(Vec::new())),
+    }
+}
+
+impl Iam {
+    /// The node's entry in the Raft group.
+    pub(super) fn membership(&self) -> (u64, MemberStore) {
+        (self.registration.node.number(), MemberStore { store: self.store })
     }
 }
 

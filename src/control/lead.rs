@@ -63,7 +63,7 @@ pub(super) async fn lead(core: Arc<Core>) {
         if state.is_formed() {
             core.look(&state, &mut planned, &mut rest).await;
             core.has_looked.store(true, Ordering::Relaxed);
-            core.follow_voters(&state).await;
+            core.follow_voters().await;
         } else {
             core.form(&metrics, now().since(term.since) >= CONTROL_FORM_MS_MAX).await;
         }
@@ -109,6 +109,8 @@ impl Core {
     async fn form(&self, metrics: &Metrics, late: bool) {
         let config = metrics.membership_config.membership();
         let seats: Vec<(u64, u64)> = config.nodes().map(|(id, seat)| (*id, seat.store)).collect();
+        if !late && self.add_founders(metrics).await {
+ return; }
         let mut nodes: Vec<Registration> = Vec::new();
         {
             let mut seen = self.seen.lock();
@@ -180,7 +182,8 @@ impl Core {
     fn health(&self) -> Option<Health> {
         let guard = self.liveness.lock();
         let liveness = guard.as_ref()?;
-        let mut health = Health { ending: self.shared.ending(), ..Health::default() };
+        let empty_groups = self.shared.empty_groups.lock().clone();
+        let mut health = Health { ending: self.shared.ending(), empty_groups, ..Health::default() };
         for (node, down) in liveness.nodes() {
             match down {
                 Some(since) => drop(health.down_since.insert(node, since)),

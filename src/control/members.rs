@@ -118,7 +118,7 @@ impl Core {
 
     /// Changes the Raft group to match the control state, one step at a time: its voters, as far as
     /// they have caught up, and the removal of others.
-    pub(super) async fn follow_voters(&self, state: &ControlState) {
+    pub(super) async fn follow_voters(&self) {
         let Ok(_one) = self.seating.try_lock() else { return };
         let (Some(raft), Some(metrics)) = (self.raft(), self.metrics()) else { return };
         if let Some(place) = self.acknowledged.set_back() {
@@ -128,7 +128,7 @@ impl Core {
         let ending = self.shared.ending();
         let ends = |id| node(id).is_some_and(|id| ending.contains(&id));
         let may_vote = |id| self.is_there(id) && !ends(id);
-        let Some(step) = step(state, &metrics, may_vote) else { return };
+        let Some(step) = step(&self.state(), &metrics, may_vote) else { return };
         tracing::info!(?step, "changing Raft membership");
         if let Err(reason) = change(&raft, step, true).await {
             tracing::warn!(reason, "cannot change Raft membership");
@@ -137,6 +137,18 @@ impl Core {
 }
 
 impl Core {
+    /// Adds the seeds that do not vote as learners, so that the first placement includes them.
+    /// Returns whether any was missing.
+    pub(super) async fn add_founders(&self, metrics: &Metrics) -> bool {
+        let mut missing = self.founders.lock().clone();
+        missing.retain(|id, _| metrics.membership_config.membership().get_node(id).is_none());
+        let Some(raft) = self.raft().filter(|_| !missing.is_empty()) else { return false };
+        if let Err(reason) = change(&raft, Change::AddNodes(missing), true).await {
+            tracing::warn!(reason, "cannot add the other seeds to the Raft group");
+        }
+        true
+    }
+
     /// Whether a node of the Raft group was heard a moment ago, or is this one.
     fn is_there(&self, id: u64) -> bool {
         node(id).is_some_and(|id| self.hears(id, now()))
@@ -225,7 +237,8 @@ fn step(state: &ControlState, metrics: &Metrics, may_vote: impl Fn(u64) -> bool)
     }
     let is_gone = |id: &u64| {
         let known = node(*id).and_then(|id| state.nodes.get(&id));
-        known.is_some_and(|known| known.phase == Phase::Gone) && !votes(id)
+        let is_retired = node(*id).is_some_and(|id| state.is_retired(id));
+        known.map_or(is_retired, |known| known.phase == Phase::Gone) && !votes(id)
     };
     let gone: BTreeSet<u64> = config.nodes().map(|(id, _)| *id).filter(is_gone).collect();
     (!gone.is_empty()).then_some(Change::RemoveNodes(gone))

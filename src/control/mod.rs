@@ -51,6 +51,7 @@ use crate::nonblocking::NonBlocking;
 use cluster::control::{ControlCommand, Outcome, Position, Settings, TokenHash};
 use cluster::node::{Addresses, ClusterId, Fingerprint, NodeId, Protocols, Registration};
 use cluster::slot::Group;
+use cluster::group_set::GroupSet;
 use parking_lot::Mutex;
 use publish::Shared;
 use run::Request;
@@ -79,6 +80,8 @@ pub struct ControlOptions {
     pub addresses: Addresses,
     /// Failure domain of this node.
     pub zone: String,
+    /// Its share of groups and load, relative to other nodes.
+    pub weight: u8,
     /// Supported protocol versions.
     pub protocol: Protocols,
     /// Fingerprint of its certificate.
@@ -194,7 +197,6 @@ impl Control {
             .name("control".into())
             .spawn(move || {
                 let _nonblocking = NonBlocking::enter();
-                clock::give_way();
                 run::run(options, registration, of_thread, queue, stopped, &started);
             })
             .map_err(|error| StartError::System(error.to_string()))?;
@@ -273,6 +275,11 @@ impl Control {
     /// not become a voter.
     pub fn set_ending(&self, node: NodeId, ends: bool) {
         self.shared.set_ending(node, ends);
+    }
+
+    /// Tells the planner which groups have no keys.
+    pub fn set_empty_groups(&self, groups: GroupSet) {
+        *self.shared.empty_groups.lock() = groups;
     }
 
     /// The nodes that are about to end, or have ended and not joined again.

@@ -7,7 +7,9 @@ use super::message::{Kind, RaftAnswer, RaftAsk, RaftCall};
 use super::pulse::now;
 use super::setback::Acknowledged;
 use super::transport::{CallError, Transport};
-use super::types::{Group, MemberStore, Raft, node};
+use super::types::{Group, LogId, MemberStore, Raft, Vote, node};
+use crate::limits::scale::LEARNER_HEARTBEAT_MS;
+use cluster::time::Millis;
 use crate::limits::{CONTROL_MESSAGE_BYTES_MAX, RAFT_CALL_MS_MAX, RAFT_RETRY_MS};
 use bytes::Bytes;
 use cluster::node::NodeId;
@@ -36,7 +38,12 @@ pub(super) struct Way {
     acknowledged: Arc<Acknowledged>,
     target: u64,
     store: u64,
+    /// The last heartbeat that it accepted, and when.
+    accepted: Option<(Progress, Millis)>,
 }
+
+/// What a Raft heartbeat says: the leader's vote, last entry and committed entry.
+type Progress = (Vote, Option<LogId>, Option<LogId>);
 
 type Failed<E = RaftError<u64>> = RPCError<u64, MemberStore, E>;
 
@@ -49,12 +56,23 @@ impl RaftNetworkFactory<Group> for Ways {
             core: self.core.clone(),
             acknowledged: self.acknowledged.clone(),
             target,
-            store: seat.store,
+store: seat.store, accepted: None,
         }
     }
 }
 
 impl Way {
+    /// Whether a heartbeat may be skipped. openraft sends them to all members alike, but a learner
+    /// starts no election and counts towards no quorum.
+    fn is_redundant(&self, heartbeat: Progress) -> bool {
+        let is_recent = |(last, at)| last == heartbeat && now().since(at) < LEARNER_HEARTBEAT_MS;
+        let is_learner = |raft: Raft| {
+            raft.metrics().borrow().membership_config.voter_ids().all(|id| id != self.target)
+        };
+        self.accepted.is_some_and(is_recent)
+            && self.core.upgrade().is_some_and(|core| core.state().is_large() && core.raft().is_some_and(is_learner))
+    }
+
     /// Sends a message and waits for the answer, for as long as this node's answers take.
     async fn ask<E>(&self, ask: RaftAsk) -> Result<RaftAnswer, Failed<E>>
     where
@@ -108,6 +126,10 @@ impl RaftNetwork<Group> for Way {
     ) -> Result<AppendEntriesResponse<u64>, Failed> {
         let (vote, before) = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id).or(before);
+        let heartbeat = rpc.entries.is_empty().then_some((vote, before, rpc.leader_commit));
+        if heartbeat.is_some_and(|heartbeat| self.is_redundant(heartbeat)) {
+            return Ok(AppendEntriesResponse::Success);
+        }
         let place = (self.target, self.store);
         let acknowledged = self.acknowledged.last(place, &vote);
         match self.ask(RaftAsk::Append(rpc)).await? {
@@ -115,6 +137,7 @@ impl RaftNetwork<Group> for Way {
                 match &answer {
                     Ok(AppendEntriesResponse::Success) => {
                         self.acknowledged.note(place, &vote, last);
+self.accepted = heartbeat.map(|heartbeat| (heartbeat, now()));
                     }
                     Ok(AppendEntriesResponse::PartialSuccess(last)) => {
                         self.acknowledged.note(place, &vote, *last);

@@ -52,7 +52,10 @@ impl Core {
             Ok(Message::Heartbeat(beat)) if beat.from.node == from => {
                 self.live(&Input::Heartbeat(beat));
                 // It may report a silent node from which this node receives nothing either.
-                self.tell_down();
+                let has_news = self.liveness.lock().as_mut().is_some_and(Liveness::take_news);
+                if has_news {
+                    self.tell_down();
+                }
             }
             Ok(Message::HeartbeatAck(ack)) if ack.from.node == from => self.live(&Input::Ack(ack)),
             Ok(Message::WallClock(clock)) if clock.from.node == from => self.compare(clock),

@@ -327,6 +327,21 @@ fn users_have_a_format_of_their_own() {
 }
 
 #[test]
+fn extended_settings_and_weights_keep_their_format() {
+    let mut state = decoded(include_bytes!("../../tests/data/control_state_6.bin")).unwrap();
+    let member = state.member(state.voters().next().unwrap()).unwrap();
+    state.apply(&ControlCommand::Weight(member.node, 2));
+    state.apply(&ControlCommand::Stopped(member));
+    state.settings.extended.min_isr = 3;
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control_state_7.bin");
+    std::fs::write(path, encoded(&state).unwrap()).unwrap();
+    let stored = std::fs::read(path).unwrap();
+    assert_eq!((stored[0], state.weight(member.node)), (7, 2));
+    assert_eq!(decoded(&stored).unwrap(), state);
+    assert_eq!(encoded(&state).unwrap(), stored);
+}
+
+#[test]
 fn a_message_to_a_follower_has_libraries_of_bounded_size() {
     let change = |bytes: usize| {
         FunctionsChange::from([("a".into(), Some(Source(vec![b'x'; bytes].into())))])

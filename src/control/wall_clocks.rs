@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster::message::{Message, WallClock};
 
 impl Core {
-    /// Sends every node of the cluster what the wall clock shows here.
+    /// Sends the wall time to the nodes that receive this one's heartbeats.
     pub(super) fn send_clock(&self) {
         let state = self.state();
         let (Some(from), Some(transport)) = (state.member(self.me()), self.transport()) else {
@@ -17,6 +17,8 @@ impl Core {
         let message = Message::WallClock(WallClock { from, unix_ms: clock::now().0 });
         let bytes = Bytes::from(message.to_bytes());
         let others = state.nodes.iter().filter(|(id, node)| node.is_member() && **id != from.node);
+        let liveness = self.liveness.lock();
+ let others = others.filter(|(id, _)| liveness.as_ref().is_none_or(|it| !it.is_unwatched(**id)));
         others.for_each(|(id, _)| transport.send_datagram(*id, bytes.clone()));
     }
 

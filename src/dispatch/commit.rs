@@ -90,6 +90,7 @@ impl Dispatch<'_> {
     #[inline(always)]
     pub(crate) fn commit(mut self, ended_nanos: u64) -> ReplyCondition {
         self.publish_stats(ended_nanos);
+if self.is_sampled { self.end_sample(); }
         self.write_audit_entries();
         self.condition
     }
@@ -107,6 +108,7 @@ impl Dispatch<'_> {
             self.condition.wrote = true;
             client.note_write(group);
         }
+if self.is_sampled { self.add_to_sample(group); }
         if self.log.is_some() || self.is_sync(group) {
             self.depend_on(group, seq(), writes);
         }
@@ -151,7 +153,7 @@ impl Dispatch<'_> {
     /// Whether [`Dispatch::touch`] has anything to record.
     #[inline]
     pub(super) fn is_recording(&self, writes: bool) -> bool {
-        self.log.is_some() || self.view.is_some() && (writes || !self.synchronous.is_empty())
+        self.log.is_some() || self.view.is_some() && (writes || self.is_sampled || !self.synchronous.is_empty())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::admission::NodeState;
 use super::{
-    Buffers, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets, WriteDelay,
+    Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets, WriteDelay,
 };
 use crate::acl::Acl;
 use crate::audit::Audit;
@@ -40,6 +40,8 @@ pub struct NodeContext {
     pub commits: Arc<Commits>,
     /// The cluster, if there is one.
     pub views: Views,
+    /// CPU time by group.
+    pub loads: GroupLoads,
     /// The delay of writers while replicas lag.
     pub pressure: WriteDelay,
     /// Clients that are blocked on keys.

@@ -22,6 +22,7 @@ mod context;
 mod databases;
 mod execute;
 mod listing;
+mod load;
 mod locks;
 mod long_transaction;
 mod memcached;
@@ -54,6 +55,7 @@ pub use commit::ReplyCondition;
 pub use context::NodeContext;
 pub use databases::{DATABASE_IS_FIXED, NOT_UPGRADED};
 pub(crate) use execute::{Retry, is_slow};
+pub use load::GroupLoads;
 pub use memcached::MEMCACHED_PROTOCOL;
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings, Shedding};
 pub use pressure::WriteDelay;
@@ -116,6 +118,8 @@ pub(crate) struct Dispatch<'a> {
     log: Option<&'a Log>,
     /// The databases whose replies wait for replicas.
     synchronous: DatabaseSet,
+    /// Whether this batch is measured for the load of groups.
+    is_sampled: bool,
     /// Whether a command was held back because its group lacks in-sync replicas.
     lacks_replicas: Cell<bool>,
     /// The time by which keys expire.
@@ -157,6 +161,7 @@ impl<'a> Dispatch<'a> {
             scope: None,
             log: node.log.as_deref().filter(|log| log.is_gating()),
             synchronous: view.map(ClusterView::synchronous).unwrap_or_default(),
+is_sampled: view.is_some() && tally.sample.begin(began),
             lacks_replicas: Cell::new(false),
             now: clock::at(began),
             began,

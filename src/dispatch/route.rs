@@ -66,7 +66,8 @@ impl Dispatch<'_> {
         let writes = spec.is_write();
         let elsewhere = match &*plan {
             _ if view.protocol() < COLLECTIONS_PROTOCOL && writes && is_on_collections(plan) => {
-                refused(MIXED)
+                // A node that is still catching up has not seen the current protocol.
+ if self.is_leased { refused(MIXED) } else { Some(unleased(view)) }
             }
             Plan::Key { key, .. } => self.route_slot(writes, key.slot),
             Plan::Data { command: Command::Key(key, _), .. } => {

@@ -1,6 +1,7 @@
 //! Counts commands for INFO commandstats and `/metrics`. The commands of a batch share its
 //! duration, except those that are timed on their own.
 
+use super::load::Sample;
 use super::{Answer, Dispatch, Origin};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
@@ -18,6 +19,7 @@ pub(crate) struct Tally {
     timed_nanos: u64,
     /// When the last of those ended.
     timed_until: u64,
+pub(super) sample: Sample,
 }
 
 impl Tally {

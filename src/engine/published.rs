@@ -11,6 +11,7 @@ use super::{Engine, ShardGuard, Store, StoreStats, Transaction};
 use crate::limits::SHARD_TRY_LOCK_MS_MAX;
 use cluster::database::Database;
 use cluster::record::{Epoch, Seq};
+use crate::command::Time;
 use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -94,6 +95,16 @@ impl Engine {
     /// Like [`Engine::serves`]; `None` while a long command holds the shard.
     pub fn try_serves(&self, group: Group) -> Option<bool> {
         Some(self.try_lock(self.shard_of_group(group))?.serves(group))
+    }
+
+    /// Whether a group is known to have no items.
+    pub fn is_group_empty(&self, group: Group) -> bool {
+        self.try_lock(self.shard_of_group(group)).is_some_and(|it| it.store.group_len(group) == 0)
+    }
+
+    /// Estimates a group's memory; `None` while a long command holds the shard.
+    pub fn try_group_bytes(&self, group: Group, now: Time) -> Option<u64> {
+        Some(self.try_lock(self.shard_of_group(group))?.store.estimate_bytes(group, now))
     }
 
     /// Like [`Engine::log_position`]; `None` while a long command holds the shard.

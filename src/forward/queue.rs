@@ -178,7 +178,7 @@ impl NodeQueue {
                 body.into()
             }
         };
-        let answer = match self.endpoint.ready(self.node) {
+        let answer = match self.endpoint.connect(self.node).await {
             Ok(()) => {
                 let longest = Duration::from_millis(FORWARD_CALL_MS_MAX);
                 self.endpoint.call(self.node, FORWARD_CALL, body, longest).await

@@ -157,6 +157,11 @@ impl Channels {
         names
     }
 
+    /// Maps and collects the names with subscriptions of this kind.
+    pub fn map_names<T, C: FromIterator<T>>(&self, kind: Kind, map: impl Fn(&Bytes) -> T) -> C {
+        self.table.read().of(kind).keys().map(map).collect()
+    }
+
     /// Number of subscribers to a name.
     pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
         self.table.read().of(kind).get(name).map_or(0, Inboxes::len)

@@ -3,6 +3,7 @@
 use crate::control::{Control, Published};
 use crate::worker::{ClusterAdmin, Ordered};
 use cluster::control::ControlCommand;
+use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,10 @@ impl ClusterAdmin for Admin {
         let control = self.0.clone();
         Box::pin(async move { control.propose(command).await.map_err(|error| error.to_string()) })
     }
+
+    fn set_empty_groups(&self, groups: GroupSet) {
+self.0.set_empty_groups(groups);
+}
 
     fn form_without(&self, seeds: Vec<String>) -> Result<(), String> {
         self.0.form_without(seeds).map_err(|error| error.to_string())

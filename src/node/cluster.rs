@@ -14,6 +14,7 @@ use super::messages::{MESSAGES_CALL, Post, SUBSCRIBERS_CALL, TRACK_CALL};
 use super::neighbours::{self, BOARD_CALL, Neighbourhood};
 use super::relay::RELAY_CALL;
 use super::returned::Returned;
+use super::shard_filters::SHARDS_CALL;
 use super::streams::{self, STREAMS_CALL};
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
@@ -290,9 +291,10 @@ fn calls(
         // Making space for a large message may evict items.
         MESSAGES_CALL if body.len() > limits::SHARED_VALUE_BYTES_MIN => {
             let post = post.clone();
-            call_thread.run(Box::pin(async move { post.receive(body).await }))
+            call_thread.run(Box::pin(async move { post.receive(from, body).await }))
         }
-        MESSAGES_CALL => post.receive(body),
+        MESSAGES_CALL => post.receive(from, body),
+SHARDS_CALL => post.add_shards(from, body),
         SUBSCRIBERS_CALL => post.answer(body),
         FEED_CALL => post.feeds.answer(from, body),
         TRACK_CALL => post.track(from, body),
@@ -352,7 +354,7 @@ fn start_control(
         },
         seeds: cluster.seeds.clone(),
         addresses,
-        zone: cluster.zone.clone(),
+        zone: cluster.zone.clone(), weight: cluster.weight,
         protocol: membership.protocols,
         fingerprint: Some(membership.identity.fingerprint()),
         gone_after_ms: cluster.gone_after.as_millis().try_into().unwrap_or(u64::MAX),

@@ -30,7 +30,8 @@ use cluster::record::Seq;
 use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use crate::limits::scale::LAG_SLOWDOWN;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,10 +96,14 @@ impl Heard {
 
     /// A part of each recent report that has it.
     fn recent<T>(&self, part: impl Fn(&Told) -> Option<T>) -> BTreeMap<NodeId, T> {
-        let now = clock::monotonic_nanos();
-        let heard = self.0.lock();
-        let fresh = heard.iter().filter(|(_, told)| told.is_fresh(now));
-        fresh.filter_map(|(node, told)| Some((*node, part(told)?))).collect()
+        self.0.lock().iter().filter_map(|(node, told)| Some((*node, part(told)?))).collect()
+    }
+
+    /// Drops the reports that were not repeated in time.
+    fn expire(&self, slowdown: u32) {
+        let kept_nanos = LAG_HEARD_MS_MAX * u64::from(slowdown) * 1_000_000;
+        let oldest = clock::monotonic_nanos().saturating_sub(kept_nanos);
+        self.0.lock().retain(|_, told| told.at_nanos >= oldest);
     }
 }
 
@@ -111,19 +116,13 @@ struct LastReport {
 
 impl LastReport {
     /// Whether to send this report: it says something new, or the last one is soon not valid.
-    fn is_due(&mut self, body: &[u8]) -> bool {
+    fn is_due(&mut self, body: &[u8], slowdown: u32) -> bool {
         self.held_back += 1;
-        let is_due = self.body != body || self.held_back >= LAG_REPEATS;
+        let is_due = self.body != body || self.held_back >= LAG_REPEATS * slowdown;
         if is_due {
             *self = LastReport { body: body.to_vec(), held_back: 0 };
         }
         is_due
-    }
-}
-
-impl Told {
-    fn is_fresh(&self, now_nanos: u64) -> bool {
-        now_nanos.saturating_sub(self.at_nanos) < LAG_HEARD_MS_MAX * 1_000_000
     }
 }
 
@@ -149,12 +148,10 @@ impl Copies for Known {
     }
 
     fn all_behind(&self) -> BTreeMap<NodeId, Lag> {
-        let now = clock::monotonic_nanos();
         let heard = self.heard.0.lock();
-        let fresh = heard.values().filter(|told| told.is_fresh(now));
         let mut all: BTreeMap<NodeId, Lag> = BTreeMap::new();
         let own = self.followers.lags().nodes;
-        for (node, lag) in fresh.flat_map(|told| &told.lags).chain(&own) {
+        for (node, lag) in heard.values().flat_map(|told| &told.lags).chain(&own) {
             let sum = all.entry(*node).or_default();
             sum.groups += lag.groups;
             sum.records = sum.records.saturating_add(lag.records);
@@ -353,9 +350,11 @@ impl Known {
         self.shared.engine.set_ceiling(lacks.then(|| most / led.max(1)));
     }
 
-    /// Reports to other nodes how far they are behind with this node's groups, and how much memory
-    /// it has.
-    pub(super) fn tell(&self) {
+    /// Reports the lag of this node's replicas and its memory to its partners and the leader.
+    pub(super) fn tell(&self, leader: Option<NodeId>) {
+        let is_large = self.shared.views.get().is_some_and(|view| view.state().is_large());
+        let slowdown = if is_large { LAG_SLOWDOWN } else { 1 };
+        self.heard.expire(slowdown);
         self.keep_to_room();
         let lags = self.followers.lags().nodes;
         let mut body = self.told_room().to_le_bytes().to_vec();
@@ -370,11 +369,12 @@ impl Known {
             body.extend_from_slice(&0_u64.to_le_bytes());
             shares.write(&mut body);
         }
-        if !self.reported.lock().is_due(&body) {
+        if !self.reported.lock().is_due(&body, slowdown) {
             return;
         }
         let (body, longest) = (Bytes::from(body), Duration::from_millis(LAG_TELL_MS));
-        for (node, _) in lags {
+        let partners = lags.iter().map(|(node, _)| *node);
+        for node in partners.chain(leader.filter(|_| is_large)).collect::<BTreeSet<_>>() {
             let (endpoint, body) = (self.endpoint.clone(), body.clone());
             tokio::spawn(async move {
                 // A lost report is followed by the next one.
@@ -505,7 +505,7 @@ mod tests {
     #[test]
     fn what_has_not_changed_is_repeated_now_and_then() {
         let mut last = LastReport::default();
-        let due: Vec<bool> = [b"a", b"a", b"a", b"a", b"b", b"b"].map(|b| last.is_due(b)).into();
+        let due: Vec<bool> = [b"a", b"a", b"a", b"a", b"b", b"b"].map(|b| last.is_due(b, 1)).into();
         assert_eq!(due, [true, false, false, true, true, false]);
     }
 

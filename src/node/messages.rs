@@ -5,7 +5,7 @@
 //! changes of keys travel in a `feed` instead.
 //!
 //! ```text
-//! MESSAGES_CALL      (message)*, with an empty answer; word: length u32 | bytes
+//! MESSAGES_CALL      (message)*, answered as in `shard_filters`; word: length u32 | bytes
 //!   published        kind of the channel u8 | channel as word | value as word
 //!   key changed      16 u8 | key as word
 //!   all changed      17 u8
@@ -21,6 +21,8 @@
 use super::feed::{self, Feed, NodeFeeds};
 use super::relay::{self, Relays};
 use super::streams;
+use super::shard_filters::{GivenFilters, ReceivedFilter};
+use cluster::group_set::GroupSet;
 use crate::clock;
 use crate::command::Value;
 use crate::dispatch::NodeContext;
@@ -80,6 +82,7 @@ pub(super) struct Post {
     /// Nodes that have registered keys here.
     tracked: Mutex<BTreeMap<NodeId, Tracked>>,
     pub(super) relays: Relays,
+pub(super) given_filters: GivenFilters,
     pub(super) feeds: Arc<NodeFeeds>,
 }
 
@@ -117,13 +120,14 @@ struct Waiting {
     tracks: bool,
     /// Whether it may have missed changes.
     lost: bool,
+shards: ReceivedFilter,
 }
 
 impl Post {
     pub(super) fn new(shared: &Arc<Shared>) -> Arc<Post> {
-        let (queues, tracked, relays) = Default::default();
+        let (queues, tracked, relays, given_filters) = Default::default();
         let (line, feeds) = (OnceLock::new(), NodeFeeds::new(shared));
-        Arc::new(Post { shared: shared.clone(), line, queues, tracked, relays, feeds })
+        Arc::new(Post { shared: shared.clone(), line, queues, tracked, relays, given_filters, feeds })
     }
 
     /// Lets the workers publish over `endpoint`. Call it within the endpoint's runtime.
@@ -147,16 +151,24 @@ impl Post {
     }
 
     /// Delivers messages of another node.
-    pub(super) fn receive(&self, mut body: Bytes) -> Answer {
+    pub(super) fn receive(&self, from: NodeId, mut body: Bytes) -> Answer {
+        let mut are_wanted = true;
         while !body.is_empty() {
-            if self.deliver(&mut body).is_none() {
-                return Box::pin(async { None });
-            }
+            let Some(is_wanted) = self.deliver(&mut body) else { return Box::pin(async { None }) };
+            are_wanted &= is_wanted;
         }
-        Box::pin(async { Some(Bytes::new()) })
+        let reply = if are_wanted { Bytes::new() } else { self.filter_for(from) };
+        Box::pin(async { Some(reply) })
     }
 
-    fn deliver(&self, body: &mut Bytes) -> Option<()> {
+    /// Notes that another node has shard subscribers in more groups.
+    pub(super) fn add_shards(&self, from: NodeId, groups: Bytes) -> Answer {
+        let done = self.queue(from).map(|queue| queue.waiting.lock().shards.extend(groups));
+        Box::pin(async move { done.map(|()| Bytes::new()) })
+    }
+
+    /// Delivers one message. Returns false for a shard message without subscribers.
+    fn deliver(&self, body: &mut Bytes) -> Option<bool> {
         let NodeContext { tracking, events, engine, .. } = &self.shared.node;
         let (mut first, mut database) = (body.try_get_u8().ok()?, Database::SPREAD);
         if first == IN_DATABASE {
@@ -183,9 +195,9 @@ impl Post {
             let is_large = value.len() > SHARED_VALUE_BYTES_MIN;
             let large = is_large.then(|| counted(engine, &value)).flatten();
             let value = large.as_ref().map_or(Value::Slice(&value), Value::Shared);
-            self.shared.deliver(kind, &channel, value);
+            return Some(self.shared.deliver(kind, &channel, value) > 0 || kind != Kind::Shard);
         }
-        Some(())
+        Some(true)
     }
 
     /// Answers a [`TRACK_CALL`].
@@ -294,7 +306,18 @@ impl Messenger for Outgoing {
         put(value, &mut message);
         let message = Bytes::from(message);
         let queues = others.into_iter().filter_map(|node| self.0.queue(node));
-        queues.for_each(|queue| queue.add(message.clone()));
+        let view = self.0.shared.views.get().filter(|_| kind == Kind::Shard);
+        let shard = view.map(|view| (view, Database::SPREAD.group_of(channel), clock::boot_millis()));
+        let wants = |queue: &Arc<Queue>| {
+            shard.as_ref().is_none_or(|(view, group, now)| {
+                queue.waiting.lock().shards.passes(view.state().member(queue.node), *group, *now)
+            })
+        };
+        queues.filter(wants).for_each(|queue| queue.add(message.clone()));
+    }
+
+    fn request_shards(&self, groups: &GroupSet) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        self.0.extend_filters(groups)
     }
 
     fn track(
@@ -443,8 +466,10 @@ impl Queue {
     async fn send(self: Arc<Queue>) {
         while let Some(body) = self.next_call() {
             let (bytes, longest) = (body.len(), Duration::from_millis(MESSAGES_CALL_MS_MAX));
+            self.waiting.lock().shards.begin_call(clock::boot_millis());
             let sent = self.endpoint.call(self.node, MESSAGES_CALL, body, longest).await;
             self.waiting.lock().bytes -= bytes;
+            let sent = sent.map(|reply| self.waiting.lock().shards.end_call(reply));
             if sent.is_err_and(|error| self.lose(&error)) {
                 tokio::time::sleep(Duration::from_millis(MESSAGES_RETRY_MS)).await;
             }

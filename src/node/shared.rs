@@ -5,7 +5,7 @@ use super::streams;
 use crate::acl::Acl;
 use crate::command::spec;
 use crate::config::{Config, WalPolicy};
-use crate::dispatch::{
+use crate::dispatch::{GroupLoads, 
     Buffers, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
 };
 use crate::engine::{self, Engine, EngineOptions};
@@ -57,6 +57,7 @@ pub(super) fn share(
         channels,
         status: NodeStatus::new(Settings::of(config)),
         views: Views::default(),
+loads: GroupLoads::default(),
         commits: Arc::default(),
         pressure: WriteDelay::default(),
         waiters: Arc::default(),

@@ -190,6 +190,20 @@ impl Endpoint {
         self.link(node)?.now().map(|_| ())
     }
 
+    /// Like [`Endpoint::ready`], but waits briefly for a connection that was only not needed.
+    ///
+    /// # Errors
+    /// Why there is no connection.
+    pub async fn connect(&self, node: NodeId) -> Result<(), PeerError> {
+        let link = self.link(node)?;
+        let ready = link.now().map(drop);
+        if ready.is_ok() || !matches!(link.state(), State::Down(None)) {
+            return ready;
+        }
+        let time = Duration::from_millis(limits::scale::ON_DEMAND_DIAL_MS_MAX);
+        timeout(time, link.connection()).await.map_or(ready, |connection| connection.map(drop))
+    }
+
     /// Calls a node and waits for the reply, connecting first if necessary, for at most `time` in
     /// total. Without a reply, and without any packet for longer than usual, the connection counts
     /// as dead. A busy node is only late.
@@ -270,7 +284,8 @@ impl Endpoint {
         };
         let stream = timeout(time, opened).await.unwrap_or_else(|_| Err(link.unreachable()))?;
         let (sender, writing) = Sender::new(stream, self.core.message_bytes_max);
-        self.core.runtime.spawn(writing);
+        let in_use = link.streams.clone();
+        self.core.runtime.spawn(async move { writing.await; drop(in_use); });
         Ok(sender)
     }
 

@@ -1,5 +1,5 @@
-//! The connection to one other node, established when it is first needed and again after it is
-//! lost. Knows no message.
+//! The connection to one other node, established when it is needed and closed when it is idle.
+//! Knows no message.
 
 use super::endpoint::Core;
 use super::redial::Redial;
@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use quinn::rustls::pki_types::CertificateDer;
 use quinn::{Connection, ConnectionError};
 use std::io;
+use futures_util::FutureExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +33,10 @@ pub(super) struct Link {
     /// Limits concurrent calls.
     pub(super) calls: Semaphore,
     heard: Mutex<Heard>,
+    /// Whether the connection was handed out since the last check for idleness.
+    was_used: AtomicBool,
+    /// Each open stream holds a clone.
+    pub(super) streams: Arc<()>,
 }
 
 /// The last observed traffic from the node.
@@ -45,7 +51,7 @@ struct Heard {
 /// State of the connection.
 #[derive(Clone, Debug)]
 pub(super) enum State {
-    /// Not needed so far, or failed for this reason.
+    /// Not needed, or failed for this reason.
     Down(Option<String>),
     Up(Connection),
     /// Permanently closed.
@@ -61,7 +67,7 @@ impl Link {
             wanted: Notify::new(),
             dropped: Notify::new(),
             calls: Semaphore::new(limits::PEER_CALLS_MAX as usize),
-            heard: Mutex::default(),
+heard: Mutex::default(), was_used: AtomicBool::new(false), streams: Arc::default(),
         }
     }
 
@@ -94,7 +100,7 @@ impl Link {
     /// The connection, if it exists. Otherwise one is started for the next call.
     pub(super) fn now(&self) -> Result<Connection, PeerError> {
         match &*self.state.borrow() {
-            State::Up(connection) if is_open(connection) => return Ok(connection.clone()),
+            State::Up(connection) if is_open(connection) => return Ok(self.hand_out(connection)),
             State::Gone => return Err(PeerError::Unknown(self.node)),
             State::Up(_) | State::Down(_) => {}
         }
@@ -107,7 +113,7 @@ impl Link {
         let mut state = self.state.subscribe();
         loop {
             match &*state.borrow_and_update() {
-                State::Up(connection) if is_open(connection) => return Ok(connection.clone()),
+                State::Up(connection) if is_open(connection) => return Ok(self.hand_out(connection)),
                 State::Gone => return Err(PeerError::Unknown(self.node)),
                 State::Up(_) | State::Down(_) => self.wanted.notify_one(),
             }
@@ -115,6 +121,27 @@ impl Link {
                 return Err(PeerError::Unknown(self.node));
             }
         }
+    }
+
+    /// Call this while the state is borrowed, so that the connection cannot be closed as idle.
+    fn hand_out(&self, connection: &Connection) -> Connection {
+        self.was_used.store(true, Ordering::Relaxed);
+        connection.clone()
+    }
+
+    /// Takes the link down if nothing has used it since the last call, and returns whether it did.
+    fn release_if_idle(&self) -> bool {
+        self.state.send_if_modified(|state| {
+            let is_idle = !self.was_used.swap(false, Ordering::Relaxed)
+                && Arc::strong_count(&self.streams) == 1
+                && self.calls.available_permits() == limits::PEER_CALLS_MAX as usize;
+            if is_idle {
+                // Discard a request that was made during the last dial.
+                self.wanted.notified().now_or_never();
+                *state = State::Down(None);
+            }
+            is_idle
+        })
     }
 
     /// The error that explains why there is no connection.
@@ -146,7 +173,8 @@ impl Link {
             let why = match self.dial(core).await {
                 Ok(connection) => {
                     let since = clock::monotonic_nanos();
-                    let why = self.hold(core, connection).await.to_string();
+                    let Some(error) = self.hold(core, connection).await else { continue };
+let why = error.to_string();
                     let lasted = clock::monotonic_nanos().saturating_sub(since);
                     redial.lasted(Duration::from_nanos(lasted));
                     self.state.send_replace(State::Down(Some(why.clone())));
@@ -176,11 +204,21 @@ impl Link {
         }
     }
 
-    async fn hold(&self, core: &Core, connection: Connection) -> ConnectionError {
+    /// Returns why the connection was lost, or `None` if it was no longer needed.
+    async fn hold(&self, core: &Core, connection: Connection) -> Option<ConnectionError> {
         self.state.send_replace(State::Up(connection.clone()));
         tracing::debug!(peer = self.node.number(), plane = core.plane.name(), "connected");
         core.handler.on_up(self.node);
-        connection.closed().await
+        let interval = Duration::from_millis(limits::scale::UNUSED_LINK_MS);
+        loop {
+            if let Ok(error) = timeout(interval, connection.closed()).await {
+                return Some(error);
+            }
+            if self.release_if_idle() {
+                say(&connection, Farewell::Closing);
+                return None;
+            }
+        }
     }
 
     async fn dial(&self, core: &Core) -> io::Result<Connection> {

@@ -117,6 +117,7 @@ impl Drive {
         inner.endpoint.set_peers(peers);
         let state = world.state.clone();
         inner.intake.applied(&state, world.me);
+inner.streams.set_partners(&state.partners(world.me.node));
         inner.apply_modes(state.settings.synchronous());
         let before = inner.world.replace(world).map(|world| world.state);
         inner.handle(Input::Applied(&state));
@@ -166,8 +167,10 @@ impl Drive {
             inner.copied = None;
             (inner.on_copied)();
         }
+        let unused = inner.streams.unused(now);
         drop(inner);
-        self.open_streams();
+ unused.into_iter().for_each(|node| self.reset(node));
+       self.open_streams();
         self.flow();
     }
 
@@ -304,7 +307,11 @@ impl Drive {
     fn reset(&self, node: NodeId) {
         let was_up = self.0.borrow_mut().streams.reset(node);
         self.gone(node, was_up);
-        self.0.borrow().endpoint.disconnect(node);
+        // The streams of former partners end normally, while forwarded commands use the connection.
+        let is_partner = self.0.borrow_mut().streams.of(node).is_partner;
+        if is_partner {
+            self.0.borrow().endpoint.disconnect(node);
+        }
         self.pump();
     }
 
@@ -345,7 +352,7 @@ impl Drive {
                 continue;
             }
             let streams = inner.streams.of(node);
-            if streams.ours.is_some() || streams.opening {
+            if !streams.is_partner || streams.ours.is_some() || streams.opening {
                 continue;
             }
             streams.opening = true;

@@ -5,7 +5,9 @@ use crate::peer::Sender;
 use bytes::Bytes;
 use cluster::message::{HEAD_BYTES, Message};
 use cluster::node::{Member, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use cluster::time::Millis;
+use crate::limits::scale::UNUSED_LINK_MS;
 
 /// Kind of a stream with records and messages about them.
 pub(super) const RECORDS: u8 = 1;
@@ -25,6 +27,10 @@ pub(super) struct Streams {
     pub(super) theirs: Option<Member>,
     /// Whether replication knows that the node is connected.
     pub(super) up: bool,
+    /// Whether the two nodes need streams.
+    pub(super) is_partner: bool,
+    /// Since when they have had a stream without needing it.
+    unused_since: Option<Millis>,
 }
 
 /// The streams with all nodes.
@@ -35,6 +41,21 @@ impl AllStreams {
     /// The streams with one node.
     pub(super) fn of(&mut self, node: NodeId) -> &mut Streams {
         self.0.entry(node).or_default()
+    }
+
+    pub(super) fn set_partners(&mut self, partners: &BTreeSet<NodeId>) {
+        self.0.values_mut().for_each(|streams| streams.is_partner = false);
+        partners.iter().for_each(|node| self.of(*node).is_partner = true);
+    }
+
+    /// The former partners whose streams should be closed now.
+    pub(super) fn unused(&mut self, now: Millis) -> Vec<NodeId> {
+        let expired = self.0.iter_mut().filter_map(|(node, it)| {
+            let is_unused = !it.is_partner && (it.ours.is_some() || it.theirs.is_some());
+            it.unused_since = is_unused.then(|| it.unused_since.unwrap_or(now));
+            (now.since(it.unused_since?) >= UNUSED_LINK_MS).then_some(*node)
+        });
+        expired.collect()
     }
 
     /// Closes both streams, and returns whether the node counted as connected.

@@ -6,6 +6,7 @@ mod admin;
 mod admin_cluster;
 mod audit;
 mod backup;
+mod balance;
 mod board;
 mod client;
 mod client_filter;
@@ -85,6 +86,7 @@ pub struct Server {
     migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
+balance: Mutex<balance::BalanceState>,
     noisy_clients: Mutex<NoisyClients>,
     /// Set in a cluster, for commands that continue after other nodes have replied.
     itself: OnceLock<Weak<Server>>,
@@ -139,7 +141,7 @@ impl Server {
             config_turn: Arc::default(),
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
-            board: board::Notes::default(),
+            board: board::Notes::default(), balance: Mutex::default(),
             noisy_clients: Mutex::default(),
             itself: OnceLock::new(),
             refusal_notice: primary::RefusalNotice::default(),

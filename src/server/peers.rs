@@ -5,6 +5,8 @@ use super::admin_cluster::databases::DatabaseSizes;
 use super::admin_cluster::memory::NodeMemory;
 use super::admin_cluster::synchronous::NodeCommits;
 use super::board::Others;
+use super::admin_cluster::status::Seen;
+use cluster::replication::Lag;
 use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
 use super::{Server, keyspace};
@@ -35,6 +37,12 @@ pub(super) enum PeerQuery {
     DatabaseSizes,
     /// The state of the synchronous groups that it leads.
     Commits,
+    /// Its load since the last such query.
+    Load,
+    /// The groups without keys that it leads.
+    EmptyGroups,
+    /// The replication lag of all nodes, which in a large cluster only the leader knows.
+    Lags,
     /// The last log record of each group that it serves.
     LastRecords,
     /// The groups of which it has these records on disk.
@@ -75,7 +83,7 @@ impl Server {
             && matches!(serde_json::from_slice(query), Ok(PeerQuery::Command(it)) if it.is_kill())
     }
 
-    /// Replies to another node. Only CONFIG SET locks shards, and not while a script holds one.
+    /// Replies to another node. Never waits for a shard that a script holds.
     pub(super) fn answer_peer(&self, query: &PeerQuery) -> Option<Bytes> {
         let reply = match query {
             PeerQuery::Ping => serde_json::to_vec(&()),
@@ -85,6 +93,9 @@ impl Server {
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
             PeerQuery::DatabaseSizes => serde_json::to_vec(&DatabaseSizes::of(self)),
             PeerQuery::Commits => serde_json::to_vec(&NodeCommits::of(&self.shared)),
+            PeerQuery::Load => serde_json::to_vec(&self.load_report()?),
+            PeerQuery::EmptyGroups => serde_json::to_vec(&self.empty_groups()?),
+            PeerQuery::Lags => serde_json::to_vec(&Vec::from_iter(self.shared.others.copies.get()?.all_behind())),
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),
             PeerQuery::SyncedGroups(records) => {
                 serde_json::to_vec(&wait_aof::synced_groups_soon(&self.shared, records))
@@ -116,6 +127,15 @@ impl Peers {
         let members = view.state().nodes.iter().filter(|(_, node)| node.is_member());
         let up = members.map(|(id, _)| *id).filter(|id| *id != view.me() && view.is_up(*id));
         up.map(|id| id.number()).collect()
+    }
+
+    /// Completes this node's view of a large cluster with the lags that the leader knows.
+    pub(super) async fn add_lags(&self, seen: &mut Seen) {
+        if let Some(leader) = seen.published.leader.filter(|_| seen.published.state.is_large())
+            && let Some(reply) = self.channel.ask_one(leader.number(), &PeerQuery::Lags).await
+        {
+            seen.lags.extend(serde_json::from_slice::<Vec<(NodeId, Lag)>>(&reply).unwrap_or_default());
+        }
     }
 
     /// Whether a node replies in time.

@@ -10,6 +10,7 @@ use crate::dispatch::{Answer, encoded};
 use crate::messages::{Events, Kind, Selection, Subscriber, Subscribers, Survey};
 use crate::worker::{Call, Pause, Session};
 use bytes::Bytes;
+use cluster::database::Database;
 use futures_util::FutureExt;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
@@ -27,13 +28,13 @@ impl Server {
         let args = call.args;
         match op {
             MessageOp::Subscribe => {
-                return self.subscribe(Kind::Channel, args.from(1), session, out);
+                return self.subscribe(Kind::Channel, call, session, out);
             }
             MessageOp::PSubscribe => {
-                return self.subscribe(Kind::Pattern, args.from(1), session, out);
+                return self.subscribe(Kind::Pattern, call, session, out);
             }
             MessageOp::SSubscribe => {
-                return self.subscribe(Kind::Shard, args.from(1), session, out);
+                return self.subscribe(Kind::Shard, call, session, out);
             }
             MessageOp::Unsubscribe => unsubscribe(Kind::Channel, args.from(1), session, out),
             MessageOp::PUnsubscribe => unsubscribe(Kind::Pattern, args.from(1), session, out),
@@ -169,10 +170,11 @@ impl Server {
     fn subscribe(
         &self,
         kind: Kind,
-        names: Args<'_>,
+        call: &Call<'_>,
         session: &mut Session,
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
+        let names = call.args.from(1);
         session.client.mail(&self.shared).follow(session);
         if session.client.is_sentinel() {
             // A node without a lease learns of no new primary.
@@ -185,6 +187,12 @@ impl Server {
         {
             session.client.abort();
             return Some(Pause::Close);
+        }
+        let groups = || names.iter().map(|name| Database::SPREAD.group_of(name)).collect();
+        let messenger = self.shared.others.messenger.get().filter(|_| kind == Kind::Shard);
+        if let Some(requested) = messenger.and_then(|it| it.request_shards(&groups())) && call.may_wait {
+            session.answer_later(requested.map(|()| confirmed));
+            return Some(Pause::Reply);
         }
         if session.forwards
             && !session.client.is_sentinel()

@@ -32,7 +32,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 28] = [
+pub const CODES: [(&str, Level); 30] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("sync_offline", Level::Bad),
@@ -58,6 +58,8 @@ pub const CODES: [(&str, Level); 28] = [
     ("clocks_differ", Level::Attention),
     ("policies_differ", Level::Attention),
     ("one_copy", Level::Attention),
+    ("hot_group", Level::Attention),
+    ("imbalanced", Level::Notice),
     ("noisy_client", Level::Notice),
     ("moving", Level::Notice),
     ("loading", Level::Notice),

@@ -1,6 +1,7 @@
 //! What operators see of a node: its numbers over time, and the findings that follow from them.
 //! Whether all is well is decided here and nowhere else. Pure: knows no clock, socket or page.
 
+mod balance;
 mod cluster;
 mod dashboard;
 mod data_limit;
@@ -13,6 +14,7 @@ mod question;
 mod signs;
 
 pub use crate::metrics::{Groups, SyncFacts};
+pub use balance::{SwapReport, balance_findings};
 pub use cluster::{ClusterFacts, Member, policies_differ, replicas_do_not_fit};
 pub use dashboard::{Board, Refusal, Reply, Request, Visitor};
 pub use data_limit::DataLimit;

@@ -21,6 +21,9 @@ pub struct Vitals {
     pub uptime_s: u64,
     /// Number of items.
     pub items: u64,
+    /// The swaps that it has advised or started as the leader.
+    #[serde(default)]
+    pub swaps: Vec<super::SwapReport>,
     /// Memory limit of the data in bytes; 0: none.
     pub memory_max: u64,
     /// Most connections allowed.
@@ -62,6 +65,8 @@ pub struct Overview {
     pub cluster: String,
     /// Copies of each item.
     pub copies: u32,
+    /// The advised or recent swaps, the newest first.
+    pub swaps: Vec<super::SwapReport>,
     /// The synchronous databases.
     pub sync_databases: Vec<u8>,
     /// Their groups, if there are any.
@@ -179,6 +184,7 @@ pub fn overview(mut overview: Overview, reports: &[Vitals]) -> Overview {
         Some(Level::Notice) | None => "well",
     };
     overview.total = total(reports);
+overview.swaps = reports.iter().flat_map(|vitals| vitals.swaps.clone()).collect();
     overview
 }
 

@@ -3,6 +3,7 @@
 
 use crate::script::Edit;
 use cluster::control::{ControlCommand, Outcome};
+use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::published::Published;
 use std::collections::BTreeMap;
@@ -34,6 +35,9 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Proposes a command, whichever node leads, and waits for a limited time.
     fn propose(&self, command: ControlCommand) -> Ordered;
+
+    /// Tells the planner which groups have no keys.
+    fn set_empty_groups(&self, _groups: GroupSet) {}
 
     /// Stops waiting for these seeds, while this node belongs to no cluster.
     ///

@@ -56,6 +56,11 @@ impl HotKeys {
         counts.clone()
     }
 
+    /// Returns the counts without causing more sampling.
+    pub fn peek(&self) -> Counts {
+        self.counts.lock().clone()
+    }
+
     /// Lets commands be counted for a moment. Call it every ten seconds, so that there is something
     /// to see when somebody looks.
     pub fn glance(&self, now_nanos: u64) {

@@ -51,6 +51,7 @@ mod restarts;
 mod rollback;
 mod rust_client;
 mod slow_links;
+mod scale;
 mod synchronous;
 mod tls_clients;
 mod trust;

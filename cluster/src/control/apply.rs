@@ -4,7 +4,8 @@
 use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, TokenHash};
 use super::functions::{FUNCTIONS_PROTOCOL, FunctionsChange};
 use super::pinned_moves::first_target;
-use super::placement::{Candidate, place};
+use super::placement::place;
+use super::successors::{Tolerance, spread};
 use super::settings::{ExtendedSettings, SYNC_PROTOCOL, Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
 use super::users::{USERS_PROTOCOL, UsersChange};
@@ -74,6 +75,9 @@ impl ControlState {
             ControlCommand::Stopped(member) => {
                 self.note_stopped(*member).and_then(|changed| self.touch(changed))
             }
+            ControlCommand::Weight(node, weight) => {
+                self.set_weight(*node, *weight).and_then(|changed| self.touch(changed))
+            }
             ControlCommand::CreateDatabases(target) => {
                 self.create_databases(target).and_then(|changed| self.touch(changed))
             }
@@ -134,11 +138,13 @@ impl ControlState {
 
     /// Places all groups of a new cluster.
     fn create_groups(&mut self) -> Result<(), Rejection> {
-        let up =
-            |(&id, node): (&NodeId, &Node)| Candidate { id, zone: node.zone.clone(), gains: true };
-        let candidates: Vec<Candidate> = self.nodes.iter().map(up).collect();
+        let candidates = self.candidates(|_| true);
         let nothing = vec![Vec::new(); usize::from(GROUPS)];
-        let placed = place(&nothing, &candidates, &self.settings);
+        let mut placed = place(&nothing, &candidates, &self.settings);
+        if self.is_large() {
+            spread(&mut placed, &candidates, Tolerance::Double, usize::MAX);
+            spread(&mut placed, &candidates, Tolerance::Even, usize::MAX);
+        }
         for (index, target) in placed.into_iter().enumerate() {
             self.groups[index] = Arc::new(self.new_group(target));
         }
@@ -157,6 +163,9 @@ impl ControlState {
     }
 
     fn register(&mut self, registration: &Registration) -> Decision {
+        if self.is_retired(registration.node) {
+            return Err(Rejection::Forgotten);
+        }
         let known = self.nodes.get(&registration.node).ok_or(Rejection::UnknownNode)?;
         if !known.is_member() {
             return Err(Rejection::Forgotten);
@@ -178,6 +187,7 @@ impl ControlState {
             self.begin_life(member, registration.restored, is_intact);
         }
         self.raise_protocol();
+ if changed { self.retire_nodes(); }
         self.touch(changed)?;
         Ok(Outcome::Registered(incarnation))
     }
@@ -230,7 +240,7 @@ impl ControlState {
             return self.register(registration);
         }
         self.check_protocol(registration.protocol)?;
-        let incarnation = known.map_or(Incarnation(0), |gone| gone.incarnation);
+        let incarnation = self.last_incarnation(registration.node);
         if known.is_none() && self.nodes.len() >= NODES_MAX {
             return Err(Rejection::Nodes);
         }
@@ -280,6 +290,7 @@ impl ControlState {
     fn forget(&mut self, id: NodeId) {
         self.forget_restarts(id);
         self.stopped.remove(&id);
+self.weights.remove(&id);
         for config in &mut self.groups {
             if !config.is_holder(id) && !config.target.contains(&id) {
                 continue;

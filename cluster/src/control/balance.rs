@@ -48,20 +48,20 @@ impl Map {
     /// node with surplus primaries gets the smaller share.
     pub(super) fn copy_caps(&self, total: usize) -> Vec<usize> {
         let first_caps = self.first_caps(self.primaries.iter().sum());
-        caps(total, &self.copies, &self.gains, |at, each, given| {
+        caps(total, &self.copies, self, |at, each, given| {
             let zone = (0..given.len()).filter(|&other| self.zones[other] == self.zones[at]);
             let crowded = self.diversity_max > 1
                 && zone.map(|other| given[other]).sum::<usize>() >= self.targets.len();
-            let keeps = self.copies[at].min(each + 1);
+            let lacks = (each + 1).saturating_sub(self.copies[at]);
             let passes = self.primaries[at].saturating_sub(first_caps[at]);
-            (crowded, Reverse(keeps), passes)
+            (crowded, lacks, passes)
         })
     }
 
     /// How many of `total` groups each node should lead. The remainder goes to the nodes that
     /// already lead the most.
     pub(super) fn first_caps(&self, total: usize) -> Vec<usize> {
-        caps(total, &self.primaries, &self.gains, |at, _, _| Reverse(self.primaries[at]))
+        caps(total, &self.primaries, self, |at, each, _| Reverse(total + self.primaries[at] - each))
     }
 
     /// Moves replicas from nodes with too many to nodes with too few. Zone diversity is reduced
@@ -268,7 +268,7 @@ impl Map {
         let over = all().filter(|&at| self.primaries[at] > caps[at]);
         over.into_iter().find_map(|keeps| {
             let cap = caps[keeps] + 1;
-            let odd = |&at: &usize| caps[at] == cap && self.primaries[at] == cap;
+            let odd = |&at: &usize| self.weights[at] == self.weights[keeps] && caps[at] == cap && self.primaries[at] == cap;
             Some((keeps, all().filter(odd).find(|&at| gives[at])?))
         })
     }
@@ -391,27 +391,33 @@ impl Map {
     }
 }
 
-/// Divides `total` evenly among the nodes; the remainder goes to those with the lowest rank. A node
+/// Divides `total` by weight; the remainder goes to those with the lowest rank. A node
 /// that may not gain keeps at most what it has, and the others share the rest. `rank` receives the
 /// node, the smaller share and the caps assigned so far.
 fn caps<K: Ord>(
     total: usize,
     counts: &[usize],
-    gains: &[bool],
+    map: &Map,
     rank: impl Fn(usize, usize, &[usize]) -> K,
 ) -> Vec<usize> {
     let mut caps = counts.to_vec();
     let mut pool: Vec<usize> = (0..counts.len()).collect();
     let mut rest = total;
-    loop {
-        let each = rest / pool.len().max(1);
-        let Some(at) = pool.iter().position(|&at| !gains[at] && counts[at] <= each) else { break };
-        rest = rest.saturating_sub(counts[pool.remove(at)]);
-    }
-    let (each, more) = (rest / pool.len().max(1), rest % pool.len().max(1));
-    pool.iter().for_each(|&at| caps[at] = each);
+    let weights = loop {
+        let weights = pool.iter().map(|&at| map.weights[at]).sum::<usize>();
+        let most = |at: usize| if map.gains[at] { map.targets.len() } else { counts[at] };
+        let is_capped = |&at: &usize| most(at) <= rest * map.weights[at] / weights;
+        let Some(index) = pool.iter().position(is_capped) else { break weights };
+        let at = pool.remove(index);
+        caps[at] = most(at);
+        rest = rest.saturating_sub(caps[at]);
+    };
+    pool.iter().for_each(|&at| caps[at] = rest * map.weights[at] / weights);
+    let more = rest - pool.iter().map(|&at| caps[at]).sum::<usize>();
+    pool.retain(|&at| !(rest * map.weights[at]).is_multiple_of(weights));
     for _ in 0..more {
-        let Some(best) = (0..pool.len()).min_by_key(|&i| rank(pool[i], each, &caps)) else { break };
+        let best = (0..pool.len()).min_by_key(|&i| rank(pool[i], caps[pool[i]], &caps));
+        let Some(best) = best else { break };
         caps[pool.remove(best)] += 1;
     }
     caps

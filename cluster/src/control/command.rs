@@ -91,6 +91,8 @@ pub enum ControlCommand {
     FormExtended(ClusterId, Settings, ExtendedSettings, Vec<Registration>),
     /// [`ControlCommand::Settings`] with extended settings.
     SettingsExtended(Settings, ExtendedSettings, Option<u64>),
+    /// Sets a member's weight.
+    Weight(NodeId, u8),
 }
 
 impl ControlCommand {
@@ -114,7 +116,7 @@ impl ControlCommand {
 
     /// Whether only nodes that speak [`super::SYNC_PROTOCOL`] can decode it.
     pub fn is_extended(&self) -> bool {
-        matches!(self, Self::Stopped(_) | Self::FormExtended(..) | Self::SettingsExtended(..))
+        matches!(self, Self::Stopped(_) | Self::FormExtended(..) | Self::SettingsExtended(..) | Self::Weight(..))
     }
 
     /// Whether only nodes that support pinned databases can decode it.

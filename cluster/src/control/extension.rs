@@ -3,7 +3,7 @@
 
 use super::settings::ExtendedSettings;
 use super::state::ControlState;
-use crate::node::{Incarnation, NodeId};
+use crate::node::{Incarnation, Member, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 pub struct Extension {
     stopped: BTreeMap<NodeId, Incarnation>,
     settings: ExtendedSettings,
+ weights: BTreeMap<NodeId, u8>, retired: Option<Member>,
 }
 
 impl ControlState {
@@ -22,11 +23,11 @@ impl ControlState {
 
     /// What must be stored beside the state.
     pub fn extension(&self) -> Extension {
-        Extension { stopped: self.stopped.clone(), settings: self.settings.extended }
+        Extension { stopped: self.stopped.clone(), settings: self.settings.extended, weights: self.weights.clone(), retired: self.retired }
     }
 
     /// Restores what [`ControlState::extension`] returned.
     pub fn restore_extension(&mut self, stored: Extension) {
-        Extension { stopped: self.stopped, settings: self.settings.extended } = stored;
+        Extension { stopped: self.stopped, settings: self.settings.extended, weights: self.weights, retired: self.retired } = stored;
     }
 }

@@ -1,6 +1,7 @@
 //! The leader's view of node health, which is an input of the planner. Knows neither how it is
 //! detected nor what follows from it.
 
+use crate::group_set::GroupSet;
 use crate::node::NodeId;
 use crate::record::{Epoch, Seq};
 use crate::slot::Group;
@@ -33,6 +34,8 @@ pub struct Health {
     pub refuses_replicas: BTreeSet<NodeId>,
     /// Nodes that have announced their shutdown.
     pub ending: BTreeSet<NodeId>,
+    /// Groups that had no keys a moment ago, so that moving them costs little.
+    pub empty_groups: GroupSet,
 }
 
 impl Health {

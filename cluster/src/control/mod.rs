@@ -10,14 +10,18 @@ mod extension;
 mod failover;
 mod functions;
 mod health;
+mod load;
 mod moves;
 mod pinned;
 mod pinned_moves;
 mod placement;
 mod plan;
 mod restarted;
+mod scale;
 mod settings;
 mod state;
+mod successors;
+mod swaps;
 mod synchronous;
 mod users;
 mod voters;
@@ -33,11 +37,14 @@ pub use functions::{
     FunctionsChange, Source, change_bytes,
 };
 pub use health::{Health, Position};
+pub use load::{Advice, Balancer, NodeLoad};
+pub use scale::{MESH_NODES_MAX, SCALE_PROTOCOL, WEIGHT_MAX};
+pub use swaps::{Resource, Swap};
 pub use pinned::PinnedState;
 pub use placement::{Candidate, place};
 pub use plan::plan;
 pub use settings::{
-    ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, SYNC_PROTOCOL,
+    Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, SYNC_PROTOCOL,
     Setting, Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
 pub use state::{ControlState, GroupConfig};

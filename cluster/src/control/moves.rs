@@ -10,6 +10,8 @@ use crate::database::Database;
 use crate::node::{Node, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
+use super::successors::{Tolerance, spread};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The next steps of the group towards its target.
 pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) -> Vec<Change> {
@@ -57,15 +59,21 @@ pub(super) fn next_targets(
     health: &Health,
     now: Millis,
 ) -> Vec<(Group, Vec<Change>)> {
-    let moving = state.groups().filter(|(_, config)| is_moving(state, config, health)).count();
-    let free = usize::from(state.settings.moves_max).saturating_sub(moving);
+    let mut limit = MoveLimit::new(state, health);
     let candidates = candidates(state, health, now);
-    if free == 0 || candidates.is_empty() {
+    if limit.is_reached(None) || candidates.is_empty() {
         return Vec::new();
     }
     let kept: Vec<Vec<NodeId>> =
         state.groups().map(|(_, config)| kept_target(config, &candidates, health)).collect();
-    let wanted = place(&kept, &candidates, &state.settings);
+    let mut wanted = place(&kept, &candidates, &state.settings);
+    let spreads = state.is_large()
+        && wanted == kept
+        && state.is_settled()
+        && candidates.iter().all(|node| node.gains);
+    if spreads {
+        spread(&mut wanted, &candidates, Tolerance::Double, state.settings.moves_max.into());
+    }
     let differ = state.groups().zip(wanted).filter(|((_, config), then)| config.target != *then);
     let mut differ: Vec<_> =
         differ.map(|((group, config), then)| (group, &config.target, then)).collect();
@@ -79,7 +87,8 @@ pub(super) fn next_targets(
         kept.count() >= then.len()
     });
     differ.retain(|(_, _, then)| !then.is_empty());
-    differ.truncate(free);
+    // Placement would undo half of an exchange.
+    differ.retain(|(group, _, then)| spreads || limit.admit(*group, then));
     let begin = |(group, _, then): (Group, _, Vec<NodeId>)| {
         let copies = new_copies(state, health, state.group(group), &then);
         (group, [vec![Change::Target(then)], copies].concat())
@@ -113,13 +122,55 @@ pub(super) fn gives_up_replica(
 /// The nodes that may hold groups: active and not lost.
 pub(super) fn candidates(state: &ControlState, health: &Health, now: Millis) -> Vec<Candidate> {
     let lost = |id| health.is_down_for(id, state.settings.down_to_lost_ms, now);
-    let able = state.nodes.iter().filter(|(id, node)| node.takes_copies() && !lost(**id));
-    let candidate = |(&id, node): (&NodeId, &Node)| Candidate {
-        id,
-        zone: node.zone.clone(),
-        gains: state.has_room(id, health),
-    };
-    able.map(candidate).collect()
+    let mut nodes = state.candidates(|id| state.has_room(id, health));
+    nodes.retain(|node| !lost(node.id));
+    nodes
+}
+
+/// Applies `moves_max`: to a whole small cluster, or to each node of a large one.
+struct MoveLimit<'a> {
+    state: &'a ControlState,
+    health: &'a Health,
+    /// Moves in progress by node; under `None` in a small cluster.
+    counts: BTreeMap<Option<NodeId>, u16>,
+}
+
+impl<'a> MoveLimit<'a> {
+    fn new(state: &'a ControlState, health: &'a Health) -> MoveLimit<'a> {
+        let mut limit = MoveLimit { state, health, counts: BTreeMap::new() };
+        for (group, config) in state.groups().filter(|(_, it)| is_moving(state, it, health)) {
+            limit.add(&limit.parties(group, &config.target));
+        }
+        limit
+    }
+
+    fn parties(&self, group: Group, target: &[NodeId]) -> BTreeSet<Option<NodeId>> {
+        if !self.state.is_large() {
+            return BTreeSet::from([None]);
+        }
+        let config = self.state.group(group);
+        let receivers = target.iter().copied().filter(|node| config.in_sync(*node).is_none());
+        let nodes = receivers.chain(config.primary.map(|primary| primary.node));
+        nodes.filter(|_| !self.health.empty_groups.contains(group)).map(Some).collect()
+    }
+
+    fn add(&mut self, parties: &BTreeSet<Option<NodeId>>) {
+        parties.iter().for_each(|party| *self.counts.entry(*party).or_default() += 1);
+    }
+
+    fn is_reached(&self, party: Option<NodeId>) -> bool {
+        self.counts.get(&party).is_some_and(|count| *count >= self.state.settings.moves_max)
+    }
+
+    /// Counts a new move if it is within the limit, and returns whether it is.
+    fn admit(&mut self, group: Group, target: &[NodeId]) -> bool {
+        let parties = self.parties(group, target);
+        let fits = !parties.iter().any(|party| self.is_reached(*party));
+        if fits {
+            self.add(&parties);
+        }
+        fits
+    }
 }
 
 /// Whether the group counts towards the limit on concurrent moves. It does not while it waits for a

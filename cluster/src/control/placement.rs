@@ -18,10 +18,12 @@ pub struct Candidate {
     pub zone: String,
     /// Whether the node may receive more groups. A node that is down only keeps those it has.
     pub gains: bool,
+    /// Its share relative to the other nodes, at least 1.
+    pub weight: u8,
 }
 
 /// Computes each group's target, desired primary first, from the `current` targets. Among nodes
-/// that may gain, replica counts end up differing by at most one, and so do primary counts. A
+/// that may gain, the counts of replicas and of primaries follow the weights to within one. A
 /// group's replicas are in different zones as far as that allows. Well-placed replicas stay.
 pub fn place(
     current: &[Vec<NodeId>],
@@ -43,6 +45,7 @@ pub(super) struct Map {
     /// The number of each node's zone.
     pub(super) zones: Vec<usize>,
     pub(super) gains: Vec<bool>,
+pub(super) weights: Vec<usize>,
     /// How many replicas a group should have.
     factor: usize,
     pub(super) targets: Vec<Vec<usize>>,
@@ -88,6 +91,7 @@ impl Map {
             ids,
             zones,
             gains,
+weights: nodes.iter().map(|node| node.weight.into()).collect(),
             factor,
             targets,
             copies,

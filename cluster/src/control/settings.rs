@@ -29,6 +29,32 @@ pub enum Join {
     Certificate,
 }
 
+/// What the leader does about uneven load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Balance {
+    /// Nothing.
+    Off,
+    /// It reports the swaps that would help.
+    Advise,
+    /// It performs them.
+    On,
+}
+
+impl From<Balance> for u64 {
+    fn from(balance: Balance) -> u64 {
+        balance as u64
+    }
+}
+
+impl TryFrom<u64> for Balance {
+    type Error = ();
+
+    fn try_from(place: u64) -> Result<Balance, ()> {
+        let all = [Balance::Off, Balance::Advise, Balance::On];
+        all.into_iter().find(|balance| *balance as u64 == place).ok_or(())
+    }
+}
+
 /// Settings of the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
@@ -55,7 +81,7 @@ pub struct Settings {
     pub hash_seed: u64,
     /// Points of each node on the ring. Fixed at formation.
     pub virtual_nodes: u16,
-    /// Most groups that are moved at a time.
+    /// Most groups that are moved at a time; per node in a large cluster.
     pub moves_max: u16,
     /// Most bytes a second that a node sends to resync others; 0: no bound.
     pub resync_bytes_per_second: u64,
@@ -75,11 +101,19 @@ pub struct ExtendedSettings {
     pub sync_factor: u8,
     /// Fewest nodes that must have a synchronous write, including the primary.
     pub min_isr: u8,
+    /// Whether groups are swapped to even out CPU time and memory.
+    pub balance: Balance,
+    /// The load at which that begins, in percent of the mean.
+    pub balance_threshold: u16,
+    /// Time between two samples of the load.
+    pub balance_interval_ms: u32,
+    /// The CPU use, in percent, below which a node does not count as overloaded.
+    pub balance_min_cpu: u8,
 }
 
 impl Default for ExtendedSettings {
     fn default() -> ExtendedSettings {
-        ExtendedSettings { sync_databases: DatabaseSet::default(), sync_factor: 3, min_isr: 2 }
+        ExtendedSettings { sync_databases: DatabaseSet::default(), sync_factor: 3, min_isr: 2, balance: Balance::On, balance_threshold: 150, balance_interval_ms: 60_000, balance_min_cpu: 50 }
     }
 }
 
@@ -106,6 +140,8 @@ pub struct Setting {
 pub enum Kind {
     /// A whole number.
     Number,
+    /// Hundredths.
+    Ratio,
     /// Milliseconds.
     Time,
     /// Bytes per second; 0: no limit.
@@ -160,6 +196,13 @@ pub static SETTINGS: &[Setting] = &[
     setting!("linger", linger_ms, Kind::Time),
     setting!("moves_max", moves_max, Kind::Number).within("1 to 1024", |_| 1..=MOVES_MAX.into()),
     setting!("resync_rate", resync_bytes_per_second, Kind::Rate),
+    setting!("balance", extended.balance, Kind::Word(&["off", "advise", "on"])),
+    setting!("balance_threshold", extended.balance_threshold, Kind::Ratio)
+        .within("1.05 to 100", |_| 105..=10_000),
+    setting!("balance_interval", extended.balance_interval_ms, Kind::Time)
+        .within("1s to 1h", |_| 1000..=3_600_000),
+    setting!("balance_min_cpu", extended.balance_min_cpu, Kind::Number)
+        .within("0 to 100", |_| 0..=100),
     setting!("join", join, Kind::Word(Join::NAMES)).in_file(),
     setting!("virtual_nodes", virtual_nodes, Kind::Number)
         .fixed()
@@ -171,6 +214,11 @@ impl Setting {
     /// Sets the value without checking its bounds; `None` if the field cannot store it.
     pub fn set(&self, settings: &mut Settings, value: u64) -> Option<()> {
         (self.set)(settings, value)
+    }
+
+    /// Whether its value in these settings is within its bounds.
+    pub fn is_valid(&self, settings: &Settings) -> bool {
+        (self.bounds)(settings).contains(&(self.get)(settings))
     }
 
     const fn fixed(self) -> Setting {
@@ -294,8 +342,7 @@ impl Settings {
     /// # Errors
     /// When one is out of bounds.
     pub fn check(&self) -> Result<(), SettingsError> {
-        let is_within = |row: &Setting| (row.bounds)(self).contains(&(row.get)(self));
-        SETTINGS.iter().all(is_within).then_some(()).ok_or(SettingsError::Bounds)
+        SETTINGS.iter().all(|row| row.is_valid(self)).then_some(()).ok_or(SettingsError::Bounds)
     }
 
     /// Checks that these settings may replace `before` in a formed cluster.

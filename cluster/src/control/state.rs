@@ -26,7 +26,7 @@ pub struct ControlState {
     pub revision: u64,
     /// The cluster-wide settings.
     pub settings: Settings,
-    /// All current and former members.
+    /// The members, and the most recent former ones.
     pub nodes: BTreeMap<NodeId, Node>,
     /// Unused one-time tokens.
     pub tokens: BTreeMap<TokenHash, Token>,
@@ -44,6 +44,12 @@ pub struct ControlState {
     /// The members that have shut down cleanly. Encoded apart from the state.
     #[serde(skip)]
     pub stopped: BTreeMap<NodeId, Incarnation>,
+    /// The weights other than 1. Encoded apart from the state.
+    #[serde(skip)]
+    pub(super) weights: BTreeMap<NodeId, u8>,
+    /// The highest ID and the highest incarnation among pruned nodes. Encoded apart from the state.
+    #[serde(skip)]
+    pub(super) retired: Option<Member>,
     /// One for each group, in order; shared with the states before and after, since most entries
     /// change few of them. Those of pinned databases have version 0 until they are created, and are
     /// encoded apart from the state.
@@ -120,7 +126,7 @@ impl ControlState {
             groups_lost: 0,
             functions: Arc::default(),
             users: Arc::default(),
-            stopped: BTreeMap::new(),
+stopped: BTreeMap::new(), weights: BTreeMap::new(), retired: None,
             groups: vec![Arc::default(); usize::from(GROUPS_WITH_PINNED)],
             separate: BTreeSet::new(),
             restarted: Restarted::default(),

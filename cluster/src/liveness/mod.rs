@@ -1,6 +1,7 @@
 //! Heartbeats, failure detection, and the lease from a majority of the voters that lets this node
 //! act as a primary. Knows no socket and no clock; datagrams may be lost, duplicated, delayed or
-//! reordered.
+//! reordered. In a large cluster, non-voters exchange heartbeats only with voters, which tell them
+//! who is down.
 //!
 //! Call [`Liveness::handle`], then [`Liveness::poll`] until it returns `None`. Only durations of
 //! one clock are compared: a grant counts from when the heartbeat was sent, by the sender's clock.
@@ -28,6 +29,9 @@ const UNHEARD_HEARTBEATS: u64 = 12;
 const UNSEEN_HEARTBEATS: u64 = 3;
 /// Lower bound of the time given by `UNSEEN_HEARTBEATS`, for short heartbeat intervals.
 const UNSEEN_MS_MIN: u64 = 100;
+
+/// Most nodes that a heartbeat lists, so that it fits into QUIC's smallest packet.
+const SILENT_LISTED_MAX: usize = 128;
 
 /// An event for [`Liveness`] to handle.
 #[derive(Clone, Debug)]
@@ -62,7 +66,13 @@ pub struct Liveness {
     applied_index: u64,
     refuses_replicas: bool,
     voters: BTreeSet<NodeId>,
+    /// The members with which this node exchanges heartbeats.
     peers: BTreeMap<NodeId, PeerHealth>,
+    /// The other members, each with the time since which voters have reported it as down.
+    unwatched: BTreeMap<NodeId, Option<Millis>>,
+    is_large: bool,
+    /// Whether a heartbeat may have changed who is down or silent.
+    has_news: bool,
     grants: Grants,
     beat_at: Millis,
     /// When this node last detected that it had been suspended.
@@ -94,6 +104,8 @@ struct PeerHealth {
     refuses_replicas: bool,
     /// The longest recent time between a heartbeat and its answer.
     round_trip_ms: u64,
+    /// The send time of its heartbeat that is acknowledged together with this node's next one.
+    unacknowledged: Option<Millis>,
 }
 
 impl Liveness {
@@ -107,7 +119,7 @@ impl Liveness {
             applied_index: 0,
             refuses_replicas: false,
             voters: BTreeSet::new(),
-            peers: BTreeMap::new(),
+peers: BTreeMap::new(), unwatched: BTreeMap::new(), is_large: false, has_news: false,
             grants: Grants::default(),
             beat_at: now,
             woken: Millis(0),
@@ -135,6 +147,16 @@ impl Liveness {
     /// The next thing to send.
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
+    }
+
+    /// Whether a heartbeat since the last call may have changed who is down or silent.
+    pub fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// Whether only the voters' reports tell this node about the other one.
+    pub fn is_unwatched(&self, node: NodeId) -> bool {
+        self.unwatched.contains_key(&node)
     }
 
     /// When the next [`Input::Tick`] is due: to send a heartbeat, or because a peer would become
@@ -203,7 +225,11 @@ impl Liveness {
         if node == self.me.node {
             return true;
         }
-        let Some(peer) = self.peers.get(&node) else { return false };
+        let Some(peer) = self.peers.get(&node) else {
+            let reports = |it: &&PeerHealth| it.silent.contains(&node) && !self.is_silent(it, now);
+            let needed = self.voters.len().clamp(1, 2);
+            return self.is_unwatched(node) && self.peers.values().filter(reports).count() < needed;
+        };
         if self.is_leaseless(peer, now) {
             return false;
         }
@@ -227,7 +253,7 @@ impl Liveness {
     /// planner.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, Option<Millis>)> {
         let others = self.peers.iter().map(|(node, peer)| (*node, peer.down));
-        others.chain([(self.me.node, None)])
+        others.chain(self.unwatched.iter().map(|(node, down)| (*node, *down))).chain([(self.me.node, None)])
     }
 
     /// The node's newest known incarnation; `None` if it is not a peer in the cluster.
@@ -273,10 +299,11 @@ impl Liveness {
     /// Notes since when each node is down.
     fn judge(&mut self, now: Millis) {
         let verdicts: Vec<_> =
-            self.peers.keys().map(|&node| (node, self.is_up(node, now))).collect();
+            self.nodes().map(|(node, _)| (node, self.is_up(node, now))).collect();
         for (node, is_up) in verdicts {
-            if let Some(peer) = self.peers.get_mut(&node) {
-                peer.down = (!is_up).then(|| peer.down.unwrap_or(now));
+            let watched = self.peers.get_mut(&node).map(|peer| &mut peer.down);
+            if let Some(down) = watched.or(self.unwatched.get_mut(&node)) {
+                *down = (!is_up).then(|| down.unwrap_or(now));
             }
         }
     }
@@ -306,9 +333,13 @@ impl Liveness {
         // leader learns of that only from this list.
         let failed = |peer| self.is_silent(peer, now) || self.is_leaseless(peer, now);
         let failed = self.peers.iter().filter(|(_, peer)| failed(peer)).map(|(node, _)| *node);
-        let silent: Vec<NodeId> = failed.take(crate::message::NODES_MAX).collect();
+        let silent: Vec<NodeId> = failed.take(SILENT_LISTED_MAX).collect();
         let (lease_ok, answer_ms) = (self.lease_ok(now), self.silent_ms());
-        for (&node, peer) in &self.peers {
+        for (&node, peer) in &mut self.peers {
+            if let Some(echo_sent) = peer.unacknowledged.take() {
+                let (from, applied_index) = (self.me, self.applied_index);
+                self.outputs.push_back(Output::Ack(node, HeartbeatAck { from, echo_sent, applied_index }));
+            }
             let heartbeat = Heartbeat {
                 from: self.me,
                 sent: now,
@@ -324,6 +355,7 @@ impl Liveness {
 
     fn heard(&mut self, heartbeat: Heartbeat, now: Millis) {
         let from = heartbeat.from;
+        self.has_news |= !self.hears(from.node, now);
         let Some(peer) = self.peers.get_mut(&from.node) else { return };
         // A delayed heartbeat from an earlier incarnation.
         if from.incarnation < peer.incarnation {
@@ -346,12 +378,20 @@ impl Liveness {
             echo_sent: heartbeat.sent,
             applied_index: self.applied_index,
         };
-        self.outputs.push_back(Output::Ack(from.node, ack));
+        // An acknowledgement that is not urgent shares a packet with the next heartbeat.
+        let both_vote = self.voters.contains(&from.node) && self.voters.contains(&self.me.node);
+        let may_wait = self.is_large && heartbeat.lease_ok && !both_vote;
+        peer.unacknowledged = may_wait.then_some(heartbeat.sent);
+        if !may_wait {
+            self.outputs.push_back(Output::Ack(from.node, ack));
+        }
         if is_news {
+            self.has_news = true;
             self.judge(now);
         }
         // Nodes that beat together share packets and wake-ups.
-        if self.beat_at.since(now) <= self.heartbeat_ms / 2 {
+        let sets_pace = !self.is_large || self.voters.contains(&from.node);
+        if sets_pace && self.beat_at.since(now) <= self.heartbeat_ms / 2 {
             self.beat_now(now);
         }
     }
@@ -365,7 +405,9 @@ impl Liveness {
         peer.answered = peer.answered.max(Some(now));
         // The estimate rises at once and decays slowly.
         let faded = peer.round_trip_ms - peer.round_trip_ms.div_ceil(8);
-        peer.round_trip_ms = now.since(ack.echo_sent).max(faded);
+        let both_vote = self.voters.contains(&ack.from.node) && self.voters.contains(&self.me.node);
+        let held_ms = if self.is_large && !both_vote { self.heartbeat_ms } else { 0 };
+        peer.round_trip_ms = now.since(ack.echo_sent).saturating_sub(held_ms).max(faded);
         if ack.echo_sent < self.woken {
             return;
         }
@@ -382,8 +424,19 @@ impl Liveness {
         let members: BTreeMap<NodeId, Incarnation> =
             state.nodes.keys().filter_map(member).map(|m| (m.node, m.incarnation)).collect();
         self.peers.retain(|node, _| members.contains_key(node));
+        self.unwatched.retain(|node, _| members.contains_key(node));
+        self.is_large = state.is_large();
+        let watches_all = !self.is_large || self.voters.contains(&self.me.node);
         for (node, incarnation) in members {
-            let peer = self.peers.entry(node).or_insert_with(|| PeerHealth::new(incarnation, now));
+            if !watches_all && !self.voters.contains(&node) {
+                let down = self.peers.remove(&node).and_then(|peer| peer.down);
+                self.unwatched.entry(node).or_insert(down);
+                continue;
+            }
+            // A node that was reported as down gets no grace period.
+            let down = self.unwatched.remove(&node).flatten();
+            let new = || PeerHealth { down, ..PeerHealth::new(incarnation, down.unwrap_or(now)) };
+            let peer = self.peers.entry(node).or_insert_with(new);
             if peer.incarnation < incarnation {
                 *peer = PeerHealth::new(incarnation, now);
             }
@@ -405,7 +458,7 @@ impl PeerHealth {
             down: None,
             silent: BTreeSet::new(),
             refuses_replicas: false,
-            round_trip_ms: 0,
+round_trip_ms: 0, unacknowledged: None,
         }
     }
 }

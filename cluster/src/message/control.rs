@@ -28,7 +28,7 @@ pub struct Hello {
     pub plane: Plane,
 }
 
-/// A sign of life, every `heartbeat_ms` to every node of the cluster.
+/// A sign of life, sent every `heartbeat_ms`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The sender.
@@ -58,7 +58,7 @@ pub struct HeartbeatAck {
     pub applied_index: u64,
 }
 
-/// The sender's wall time, sent to every node every few seconds, since expiry depends on it. Nodes
+/// The sender's wall time, sent every few seconds, since expiry depends on it. Nodes
 /// that do not know this message ignore it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WallClock {

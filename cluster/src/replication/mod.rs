@@ -218,7 +218,7 @@ pub struct Replication<P> {
 }
 
 /// How far one node's replicas lag behind the groups that another node leads.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Lag {
     /// Replicas that are streaming.
     pub groups: u32,

@@ -14,3 +14,5 @@ mod placement;
 mod record_properties;
 mod replication;
 mod resigning;
+mod scale;
+mod load;

@@ -21,7 +21,7 @@ fn zoned<'a>(nodes: impl IntoIterator<Item = (u64, &'a str)>) -> Vec<Candidate> 
     let candidate = |(number, zone): (u64, &str)| Candidate {
         id: node(number),
         zone: zone.to_owned(),
-        gains: true,
+        gains: true, weight: 1,
     };
     nodes.into_iter().map(candidate).collect()
 }
@@ -268,4 +268,25 @@ fn who_may_not_gain_keeps_what_it_has() {
     assert_eq!(of(&next, 2), of(&map, 2));
     assert_eq!(of(&next, 1) + of(&next, 3), 2 * 1024 - of(&map, 2));
     assert!(of(&next, 1).abs_diff(of(&next, 3)) <= 1);
+}
+
+#[test]
+fn shares_follow_weights_and_then_stay() {
+    let cases: [&[u8]; 5] = [&[2, 1, 1], &[1, 2, 1, 1], &[3, 2, 1, 1, 4, 1, 2], &[9, 1, 1], &[2, 3]];
+    for (weights, factor) in cases.into_iter().flat_map(|it| [1, 2, 3].map(|factor| (it, factor))) {
+        let (mut all, settings) = (nodes(1..=weights.len() as u64), settings(4, factor));
+        let even = place(&blank(), &all, &settings);
+        all.iter_mut().zip(weights).for_each(|(node, weight)| node.weight = *weight);
+        let map = place(&even, &all, &settings);
+        assert_eq!(place(&map, &all, &settings), map);
+        let total = usize::from(weights.iter().sum::<u8>());
+        let is_capped = weights.iter().any(|weight| usize::from(weight * factor) > total);
+        for one in &all {
+            let share = map.len() * usize::from(one.weight);
+            let primaries = count(&map, |target| target[0] == one.id);
+            let copies = count(&map, |target| target.contains(&one.id));
+            assert!((primaries * total).abs_diff(share) < total, "{weights:?}: {primaries}");
+            assert!(is_capped || (copies * total).abs_diff(share * usize::from(factor)) < total);
+        }
+    }
 }

@@ -2,7 +2,7 @@
 //! terminal.
 
 use crate::cli::client::{CallError, Target};
-use crate::vitals::{ClusterFacts, Finding, Groups, Member, SyncFacts, headline};
+use crate::vitals::{ClusterFacts, Finding, Groups, Member, SwapReport, SyncFacts, headline};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -47,6 +47,8 @@ pub(in crate::cli) struct Node {
     pub(in crate::cli) up: bool,
     pub(in crate::cli) phase: String,
     pub(in crate::cli) zone: String,
+#[serde(default)]
+    pub(in crate::cli) weight: u8,
     pub(in crate::cli) incarnation: u64,
     pub(in crate::cli) voter: bool,
     pub(in crate::cli) leader: bool,
@@ -119,6 +121,8 @@ pub(in crate::cli) struct Plan {
     pub(in crate::cli) handovers: u32,
     pub(in crate::cli) at_a_time: u32,
     pub(in crate::cli) nodes: Vec<Share>,
+#[serde(default)]
+    pub(in crate::cli) swaps: Vec<SwapReport>,
 }
 
 /// What a node stores now, and after the plan.

@@ -130,7 +130,7 @@ fn row(node: &Node, status: &Status) -> Vec<String> {
     let percent = f64::from(node.primaries) * 100.0 / f64::from(status.groups.total.max(1));
     vec![
         node.id.to_string(),
-        state,
+ if node.weight > 1 { format!("{state}, weight {}", node.weight) } else { state },
         node.address().unwrap_or("-").to_owned(),
         if node.zone.is_empty() { "-".into() } else { node.zone.clone() },
         raft.to_owned(),
@@ -298,6 +298,9 @@ pub(super) fn plan(plan: &Plan, moving: u32) -> String {
         0 => String::new(),
         some => format!("{} already migrating\n", plural(some.into(), "group", "groups")),
     };
+    if plan.groups == 0 && !plan.swaps.is_empty() {
+        return format!("{under_way}every node has its share of groups\n{}", swaps(plan));
+    }
     if plan.groups == 0 {
         let nothing = if moving == 0 { "the cluster is balanced: nothing" } else { "nothing more" };
         return format!("{under_way}{nothing} would move\n");
@@ -324,6 +327,23 @@ pub(super) fn plan(plan: &Plan, moving: u32) -> String {
     };
     let rows: Vec<Vec<String>> = plan.nodes.iter().map(cells).collect();
     table(&head, &rows, &mut text);
+    text + &swaps(plan)
+}
+
+/// The balancer's advised and recent swaps as a table.
+fn swaps(plan: &Plan) -> String {
+    let list = |nodes: &[u64]| nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+    let rows = plan.swaps.iter().cloned().map(|swap| {
+        let age = swap.started_ms.map(|at| crate::clock::now().0.saturating_sub(at) / 60_000);
+        let when = age.map_or("advised".into(), |minutes| format!("{minutes} min ago"));
+        vec![when, swap.hot_slots, list(&swap.from), list(&swap.to), swap.cold_slots, swap.reason]
+    });
+    let head = ["swap", "slots", "from", "to", "in exchange for", "reason"];
+    let mut text = String::new();
+    if !plan.swaps.is_empty() {
+        text.push('\n');
+        table(&head.map(|name| (name, Side::Left)), &rows.collect::<Vec<_>>(), &mut text);
+    }
     text
 }
 

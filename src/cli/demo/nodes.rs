@@ -129,7 +129,7 @@ impl Nodes {
         command.args(["--set", &format!("api.port={}", ports.api)]);
         command.args(["--set", &format!("server.standalone_port={}", ports.standalone)]);
         command.args(["--set", &format!("server.sentinel_port={}", ports.sentinel)]);
-        // Listeners that somebody has added to a kept demo take precedence.
+        // Listeners that a user has added to a kept demo take precedence.
         let has_listeners = |text: String| text.lines().any(|line| line.starts_with("listeners"));
         if ports.memcached != 0 && !std::fs::read_to_string(path).is_ok_and(has_listeners) {
             let listener = format!("memcached 127.0.0.1:{} memcached", ports.memcached);

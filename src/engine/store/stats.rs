@@ -5,6 +5,8 @@ use super::admission::Admission;
 use crate::engine::budget::Use;
 use crate::engine::division::Demand;
 use crate::engine::quotas::Demands;
+use crate::command::Time;
+use crate::limits::scale::LOAD_SAMPLE_ITEMS;
 use cluster::slot::Group;
 
 /// Statistics of a store. Totals count since its creation.
@@ -76,6 +78,18 @@ impl Store {
     /// Number of items in a group, including expired ones that were not removed.
     pub fn group_len(&self, group: Group) -> u64 {
         self.index.count(self.local(group)).into()
+    }
+
+    /// Estimates a group's memory from its first items in hash order. The largest of them counts
+    /// only once, since it may be an outlier.
+    pub(in crate::engine) fn estimate_bytes(&self, group: Group, now: Time) -> u64 {
+        let (mut seen, mut sum, mut largest) = (0_u64, 0, 0);
+        self.walk(group, 0, LOAD_SAMPLE_ITEMS, now, |name, _| {
+            let bytes = self.item_bytes(&self.key(name), now).unwrap_or(0);
+            (seen, sum, largest) = (seen + 1, sum + bytes, largest.max(bytes));
+        });
+        let mean = (sum - largest) / seen.saturating_sub(1).max(1);
+        sum + mean * self.group_len(group).saturating_sub(seen)
     }
 
     /// Use of the limit on items.

@@ -176,6 +176,14 @@ function nodes(data) {
     others.length > 0 && h('p', { class: 'others' }, others.map(small), h('button', { type: 'button', onclick: () => { view.all = true; draw(); } }, 'Show all in the table')));
 }
 
+/** @param {{hot_slots: string, cold_slots: string, from: number[], to: number[], reason: string, started_ms: ?number}[]} all */
+function swaps(all) {
+  return all.length > 0 && card('Load balancing', table(
+    [th('', 'swap'), th('', 'slots'), th('', 'nodes'), th('wide', 'in exchange for'), th('', 'reason')],
+    all.map(swap => row(td('', swap.started_ms ? clock(swap.started_ms) : 'advised'), td('', swap.hot_slots),
+      td('', `${swap.from.join(', ')} → ${swap.to.join(', ')}`), td('wide', swap.cold_slots), td('long', swap.reason)))));
+}
+
 // The databases from 1 to 16 that have keys.
 function databases(all, cluster) {
   const link = id => h('a', { href: '#/node/' + id }, 'node ' + id);
@@ -331,7 +339,7 @@ const PAGES = {
     last = data;
     // The two are measured at different times, and shares must not add up to more than all.
     const ops = Math.max(end(data.total.ops), clients.reduce((sum, client) => sum + client.ops, 0));
-    return [banner(data), tiles(data), nodes(data), databases(pinned, Boolean(data.cluster)),
+    return [banner(data), tiles(data), nodes(data), swaps(data.swaps ?? []), databases(pinned, Boolean(data.cluster)),
       h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, ops, 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
   },
   node, traffic, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50), await admin.audit()],

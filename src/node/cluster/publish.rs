@@ -66,7 +66,7 @@ impl Glue {
                     ticks.reset_after(lease_look(lease.until_ms, clock::boot_millis()));
                 }
                 _ = tells.tick() => {
-                    self.copies.tell();
+                    self.copies.tell(self.control.leader().filter(|id| *id != self.me));
                     self.report_refusal();
                     self.look_at_copies(&self.control.published());
                 }

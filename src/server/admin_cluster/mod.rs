@@ -104,7 +104,7 @@ impl Server {
                 let reason = published.trouble.as_deref().unwrap_or("the cluster is being formed");
                 return Err(format!("ERR there is no cluster yet: {reason}"));
             }
-            Asked::Plan => return Ok(Completed::Now(plan::json(&published.state, up))),
+            Asked::Plan => return Ok(Completed::Later(Box::pin(self.plan(seen)))),
             Asked::Settings(pairs) if pairs.is_empty() => {
                 return Ok(Completed::Now(settings::json(&published.state)));
             }
@@ -150,13 +150,23 @@ impl Server {
     }
 
     /// The status with the findings of all nodes, for which it waits a little.
-    fn status(&self, seen: Seen) -> impl Future<Output = Result<String, String>> + Send + use<> {
+    fn status(&self, mut seen: Seen) -> impl Future<Output = Result<String, String>> + Send + use<> {
         let findings = self.findings(Some(&seen));
         let sizes = self.database_sizes(&seen.published);
         let sync = synchronous::of_cluster(self.peers(), seen.sync());
+        let peers = self.peers();
         async move {
-            let (findings, sizes, sync) = tokio::join!(findings, sizes, sync);
+            let (findings, sizes, sync, ()) = tokio::join!(findings, sizes, sync, peers.add_lags(&mut seen));
             Ok(status::json(&seen, &findings, &sizes, sync))
+        }
+    }
+
+    /// The planned moves, with the leader's swaps.
+    fn plan(&self, seen: Seen) -> impl Future<Output = Result<String, String>> + Send + use<> {
+        let (mut swaps, reports) = (self.balance.lock().swaps.clone(), self.reports(Some(&seen)));
+        async move {
+            swaps.extend(reports.await.into_iter().flat_map(|vitals| vitals.swaps));
+            Ok(plan::json(&seen.published.state, &seen.up, &swaps))
         }
     }
 

@@ -3,7 +3,8 @@
 
 use super::status::{numbers, slots};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
-use cluster::control::{Candidate, ControlState, place};
+use cluster::control::{ControlState, place};
+use crate::vitals::SwapReport;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use serde_json::{Value, json};
@@ -11,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// All moves until the cluster is balanced, however many steps they take. Nodes that are down count
 /// as returning.
-pub(super) fn json(state: &ControlState, up: &BTreeSet<NodeId>) -> String {
-    let now: Vec<Vec<NodeId>> = state.groups().map(|(_, config)| config.target.clone()).collect();
+pub(super) fn json(state: &ControlState, up: &BTreeSet<NodeId>, swaps: &[SwapReport]) -> String {
+    let now = state.targets();
     let then = placed(&now, state, up);
     let (mut copies, mut handovers) = (0_usize, 0_usize);
     let mut moves: Vec<Value> = Vec::new();
@@ -49,6 +50,7 @@ pub(super) fn json(state: &ControlState, up: &BTreeSet<NodeId>) -> String {
         "at_a_time": state.settings.moves_max,
         "nodes": members.map(|(id, _)| node(id)).collect::<Vec<_>>(),
         "moves": moves,
+        "swaps": swaps,
     })
     .to_string()
 }
@@ -59,13 +61,7 @@ pub(super) fn placed(
     state: &ControlState,
     up: &BTreeSet<NodeId>,
 ) -> Vec<Vec<NodeId>> {
-    let able = state.nodes.iter().filter(|(_, node)| node.takes_copies());
-    let candidate = |(id, node): (&NodeId, &cluster::node::Node)| Candidate {
-        id: *id,
-        zone: node.zone.clone(),
-        gains: up.contains(id),
-    };
-    let candidates: Vec<Candidate> = able.map(candidate).collect();
+    let candidates = state.candidates(|id| up.contains(&id));
     if candidates.is_empty() {
         return now.to_vec();
     }

@@ -17,6 +17,7 @@ fn text(row: &Setting, settings: &Settings) -> String {
     let value = (row.get)(settings);
     match row.kind {
         Kind::Number => value.to_string(),
+        Kind::Ratio => (value as f64 / 100.0).to_string(),
         Kind::Time => format_duration(Duration::from_millis(value)),
         Kind::Rate => format_size(value),
         Kind::Word(names) => usize::try_from(value)
@@ -32,6 +33,7 @@ fn text(row: &Setting, settings: &Settings) -> String {
 fn value(row: &Setting, text: &str) -> Option<u64> {
     match row.kind {
         Kind::Number => text.parse().ok(),
+        Kind::Ratio => Some((text.parse::<f64>().ok()? * 100.0).round() as u64),
         Kind::Time => parse_duration(text)?.as_millis().try_into().ok(),
         Kind::Rate => parse_size(text),
         Kind::Word(names) => Some(names.iter().position(|name| *name == text)? as u64),
@@ -45,6 +47,7 @@ fn expected(row: &Setting) -> String {
     match (row.kind, row.range) {
         (Kind::Number, Some(range)) => format!("a whole number from {range}"),
         (Kind::Number | Kind::Secret, _) => "a whole number".into(),
+        (Kind::Ratio, range) => format!("a number from {}", range.unwrap_or("0")),
         (Kind::Time, _) => "a duration such as 500ms, 30s or 5m".into(),
         (Kind::Rate, _) => "bytes per second, such as 64MiB; 0: no limit".into(),
         (Kind::Databases, _) => "databases from 0 to 16, such as 1,16, or nothing".into(),
@@ -88,6 +91,7 @@ pub(super) fn changed(
         }
         self::value(row, value)
             .and_then(|value| row.set(&mut settings, value))
+.filter(|()| row.kind != Kind::Ratio || row.is_valid(&settings))
             .ok_or_else(|| format!("ERR {name} is {value:?}, expected {}", expected(row)))?;
     }
     state.check_settings(&settings).map_err(|error| format!("ERR {}", explain(error)))?;
@@ -156,6 +160,7 @@ mod tests {
             changed(&ControlState::blank(), &[(name.into(), value.into())]).unwrap_err()
         };
         assert!(refused("lease", "soon").ends_with("expected a duration such as 500ms, 30s or 5m"));
+        assert!(refused("balance_threshold", "1").ends_with("a number from 1.05 to 100"));
         assert!(refused("join", "all").ends_with("expected token or certificate"));
         assert!(refused("leese", "1s").contains("unknown setting leese; available settings:"));
         assert!(

@@ -209,6 +209,7 @@ fn node(
         "up": up.contains(&id),
         "phase": phase(known.phase),
         "zone": known.zone,
+        "weight": published.state.weight(id),
         "incarnation": known.incarnation.0,
         "voter": known.voter,
         "leader": published.leader == Some(id),
@@ -312,7 +313,7 @@ pub(super) fn slots(group: Group) -> [u16; 2] {
 }
 
 /// The numbers by which people know the nodes.
-pub(super) fn numbers(nodes: &[NodeId]) -> Vec<u64> {
+pub(in crate::server) fn numbers(nodes: &[NodeId]) -> Vec<u64> {
     nodes.iter().map(|node| node.number()).collect()
 }
 

@@ -72,7 +72,7 @@ impl Server {
     }
 
     /// Reports of other nodes, for which it waits a little.
-    pub(super) fn reports(
+    pub(in crate::server) fn reports(
         &self,
         seen: Option<&Seen>,
     ) -> impl Future<Output = Vec<Vitals>> + Send + use<> {
@@ -92,7 +92,7 @@ impl Server {
     }
 
     fn overview(&self) -> impl Future<Output = Overview> + Send + use<> {
-        let (seen, own) = (self.seen(), self.vitals());
+        let (mut seen, own, peers) = (self.seen(), self.vitals(), self.peers());
         let findings = seen.as_ref().map(|seen| self.cluster_findings(seen)).unwrap_or_default();
         let state = seen.as_ref().map(|seen| &seen.published.state);
         let start = Overview {
@@ -102,7 +102,6 @@ impl Server {
             copies: state.map_or(1, |state| state.settings.factor.into()),
             sync_databases: state.map(|it| synchronous::databases(it)).unwrap_or_default(),
             findings,
-            nodes: seen.as_ref().map_or_else(|| vec![alone()], Seen::rows),
             groups: seen.as_ref().map(|seen| seen.facts().groups),
             ..Overview::default()
         };
@@ -111,7 +110,9 @@ impl Server {
         async move {
             let (mut reports, sync) = tokio::join!(reports, sync);
             reports.push(own);
-            overview(Overview { sync, ..start }, &reports)
+if let Some(seen) = &mut seen { peers.add_lags(seen).await; }
+let nodes = seen.as_ref().map_or_else(|| vec![alone()], Seen::rows);
+            overview(Overview { sync, nodes, ..start }, &reports)
         }
     }
 

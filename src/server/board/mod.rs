@@ -75,6 +75,10 @@ impl Server {
         self.shared.views.get().map(|view| view.me().number())
     }
 
+    fn is_large(&self) -> bool {
+self.shared.views.get().is_some_and(|view| view.state().is_large())
+}
+
     /// The cluster as this node sees it; `None` without one.
     fn seen(&self) -> Option<Seen> {
         self.shared.others.admin.get().map(|admin| self.seen_cluster(admin.as_ref()))
@@ -106,6 +110,10 @@ impl Server {
     /// only one. Call it every `limits::board::POLICIES_COMPARE_MS`.
     pub async fn compare_policies(&self) {
         let Some(me) = self.number() else { return };
+        if self.is_large() && !self.is_leader() {
+self.board.inner.lock().policies = None;
+return;
+}
         let mut policies = self.peers().ask_all(&PeerQuery::EvictionPolicy).await;
         policies.push((me, self.eviction_policy()));
         let mut quotas = self.peers().ask_all(&PeerQuery::Quotas).await;
@@ -141,6 +149,10 @@ impl Server {
         let view = self.shared.views.get();
         let reached = view.as_ref().and_then(|view| view.reached(view.me(), 0));
         let inner = self.board.inner.lock();
+        let mut findings = inner.own.clone();
+        if self.is_large() && self.is_leader() {
+            findings.extend(inner.of_cluster.iter().filter(|it| OF_LEADER.contains(&&*it.code)).cloned());
+        }
         Vitals {
             id: view.as_ref().map_or(0, |view| view.me().number()),
             address: match reached {
@@ -154,7 +166,7 @@ impl Server {
             memory_max: facts.max_memory_bytes,
             clients_max: facts.max_clients,
             lines: Lines::of(&inner.history),
-            findings: inner.own.clone(),
+findings, swaps: self.balance.lock().swaps.clone(),
         }
     }
 
@@ -171,7 +183,7 @@ impl Server {
 }
 
 /// The start of what a user has named, as text.
-fn brief(name: &[u8]) -> String {
+pub(super) fn brief(name: &[u8]) -> String {
     // No character has more than four bytes.
     let start = &name[..name.len().min(4 * (NAME_CHARS_MAX + 1))];
     let text = String::from_utf8_lossy(start);
@@ -183,10 +195,13 @@ fn brief(name: &[u8]) -> String {
 
 /// What is shown of a key that a user may not read: the part before its first digit, which is
 /// usually shared by many keys, or nothing if it has no digit.
-fn masked(key: &[u8]) -> String {
+pub(super) fn masked(key: &[u8]) -> String {
     let prefix = brief(&key[..key.iter().position(u8::is_ascii_digit).unwrap_or(0)]);
     format!("{}…", prefix.trim_end_matches('…'))
 }
+
+/// Findings about a large cluster that only its leader can make for all nodes.
+const OF_LEADER: [&str; 3] = ["clocks_differ", "copies_behind", "policies_differ"];
 
 /// Findings about the cluster of which a node without a majority can be sure.
 const UNLEASED: [&str; 4] = ["no_cluster", "no_majority", "no_leader", "trouble"];

@@ -1,0 +1,61 @@
+"""A running `crabcache demo` for benchmarks."""
+
+import json
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+BASE = 22600
+
+
+def cpu_seconds(pid: int) -> float:
+    """CPU time of the living threads of a process."""
+    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(path.read_text().split()[0]) for path in threads) / 1e9
+
+
+@dataclass
+class Demo:
+    program: str
+    pid: int
+
+    def run(self, line: str, port: int = BASE + 1) -> str:
+        words = [self.program, *line.split(), "--address", f"127.0.0.1:{port}"]
+        return subprocess.run(words, check=True, capture_output=True, text=True, timeout=600).stdout
+
+    def json(self, line: str, port: int = BASE + 1) -> Any:
+        return json.loads(self.run(f"{line} --json", port))
+
+    def nodes(self) -> list[int]:
+        """The process IDs, in the order of starting."""
+        threads = Path(f"/proc/{self.pid}/task").glob("*/children")
+        return [int(pid) for path in threads for pid in path.read_text().split()]
+
+    def is_balanced(self, count: int) -> bool:
+        try:
+            status = self.json("cluster status")
+        except subprocess.CalledProcessError:
+            return False
+        shares = [node["primaries"] for node in status["nodes"]]
+        return len(shares) == count and max(shares) - min(shares) <= 1 and not status["moves"]
+
+
+@contextmanager
+def demo(program: str, count: int = 3, factor: int = 2) -> Iterator[Demo]:
+    """Starts the nodes and waits until each has its share."""
+    options = f"demo --port-base {BASE} --nodes {count} --factor {factor}".split()
+    with subprocess.Popen([program, *options], stdout=subprocess.DEVNULL) as process:
+        try:
+            cluster, deadline = Demo(program, process.pid), time.monotonic() + 40
+            while not cluster.is_balanced(count):
+                if process.poll() is not None or time.monotonic() > deadline:
+                    raise SystemExit("the cluster did not form")
+                time.sleep(0.2)
+            yield cluster
+        finally:
+            process.send_signal(signal.SIGINT)
