@@ -104,7 +104,10 @@ fn partial_backup_warning(target: &Target) -> Option<String> {
     }
     (!shortfalls.is_empty()).then(|| {
         let (id, shortfalls) = (node.id, shortfalls.join(", "));
-        format!("this is the data of node {id}, {shortfalls}; back up the other nodes too, or use --cluster")
+        format!(
+            "this is the data of node {id}, {shortfalls}; back up the other nodes too, or use \
+             --cluster"
+        )
     })
 }
 

@@ -94,7 +94,9 @@ fn cluster_equals_each_kind_of_source_after_mixed_writes() {
             std::thread::park_timeout(Duration::from_millis(early));
             source.run((step * 5..step * 5 + 5).flat_map(writes));
         }
+        source.run(["SET last 1"]);
         let ended = clock::boot_millis();
+        eventually("the last write", || target.get::<u8>("EXISTS last") == 1);
         follow.finish();
         let (writing, waiting) = (ended - began, clock::boot_millis() - ended);
         eprintln!("{program}: 30,000 writes in {writing} ms, finished {waiting} ms after the last");
@@ -145,6 +147,22 @@ fn key_that_expires_on_a_lagging_target_is_repaired() {
     follow.signal("CONT");
     follow.finish();
     assert_equal(&contents(&mut target, &[0]), &contents(&mut source, &[0]));
+}
+
+#[test]
+fn hash_field_that_expires_on_a_lagging_target_is_repaired() {
+    let program = std::env::var("CRABCACHE_REFERENCE").unwrap_or("CRABCACHE_REFERENCE".into());
+    let Some(redis) = Redis::start_program(&program, DISKLESS) else { return };
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    follow.signal("STOP");
+    source.run(["MULTI", "HSET h f 5", "HPEXPIRE h 200 FIELDS 1 f", "HINCRBY h f 1"]);
+    source.run(["HEXPIRE h 9000 FIELDS 1 f", "EXEC", "SET timer 1 PX 300"]);
+    eventually("the first TTL", || source.get::<u8>("EXISTS timer") == 0);
+    follow.signal("CONT");
+    follow.finish();
+    assert_eq!(target.get::<u8>("HGET h f"), 6);
 }
 
 #[test]

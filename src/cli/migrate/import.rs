@@ -39,7 +39,7 @@ pub(in crate::cli) struct ImportOptions {
     /// Give a database another number, such as 0=16 for the standalone port. May be repeated.
     #[arg(long, value_name = "FROM=TO")]
     map: Vec<Renumbering>,
-    /// Overwrite keys that already exist.
+    /// Overwrite keys and function libraries that already exist.
     #[arg(long)]
     replace: bool,
     /// Verify the file and count what would be imported, without writing.
@@ -85,7 +85,13 @@ fn import(options: &ImportOptions) -> Result<bool, MigrateError> {
         Ok(())
     });
     let written = written.and_then(|()| finish(options, &file, &mut loader));
+    if written.is_ok() {
+        line.show(&bar(read, read));
+    }
     line.end();
+    if written.is_ok() && read > 0 && skipped == read {
+        eprintln!("crabcache: --match selects none of the file's keys");
+    }
     print(options, &loader.report, skipped);
     if let Some(warning) = partial_backup_warning(&file.contents.absent) {
         eprintln!("crabcache: {warning}");
@@ -131,12 +137,14 @@ fn finish(
     loader: &mut Loader,
 ) -> Result<(), MigrateError> {
     loader.flush()?;
+    let libraries = if options.pattern.is_none() { &file.contents.libraries[..] } else { &[] };
+    if !libraries.is_empty() {
+        loader.report.note(format!("function libraries: {}", libraries.len()));
+    }
     if options.dry_run {
         return Ok(());
     }
-    if options.pattern.is_none() {
-        file.contents.libraries.iter().try_for_each(|code| loader.add_library(code))?;
-    }
+    libraries.iter().try_for_each(|code| loader.add_library(code, options.replace))?;
     loader.target.check_no_evictions(&mut loader.report)?;
     loader.target.check_no_lost_writes(&mut loader.report)
 }

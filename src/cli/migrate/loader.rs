@@ -75,16 +75,19 @@ impl Loader {
     }
 
     /// Loads a function library.
-    pub(super) fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
+    pub(super) fn add_library(&mut self, code: &[u8], replace: bool) -> Result<(), MigrateError> {
         let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
-        words.extend(self.replace.then_some(b"REPLACE".as_slice()));
+        words.extend(replace.then_some(b"REPLACE".as_slice()));
         words.push(code);
-        if !self.is_dry_run
-            && let Some(Reply::Error(text)) = self.target.server.read(&[words])?.pop()
-            && (self.replace || !text.contains("already exists"))
-        {
-            let name = quoted(code.split(|byte| *byte == b'\n').next().unwrap_or_default());
-            self.report.problem(format!("not copied: function library {name}: {text}"));
+        let name = quoted(code.split(|byte| *byte == b'\n').next().unwrap_or_default());
+        match self.target.server.read(&[words])?.pop() {
+            Some(Reply::Error(text)) if !replace && text.contains("already exists") => {
+                self.report.note(format!("already present: function library {name}"));
+            }
+            Some(Reply::Error(text)) => {
+                self.report.problem(format!("not copied: function library {name}: {text}"));
+            }
+            _ => {}
         }
         Ok(())
     }

@@ -80,7 +80,22 @@ impl Replicated {
     }
 }
 
+/// Whether a DUMP payload has one of Redis's or Valkey's types for hashes whose fields expire.
+pub(super) fn has_field_ttls(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(22..=25))
+}
+
 impl Write {
+    /// Whether hash fields may expire after it.
+    pub(super) fn sets_field_ttls(&self) -> bool {
+        match self.name.as_str() {
+            "RESTORE" => self.words.get(3).is_some_and(|payload| has_field_ttls(payload)),
+            name => {
+                ["HEXPIRE", "HPEXPIRE", "HSETEX", "HGETEX"].iter().any(|it| name.starts_with(it))
+            }
+        }
+    }
+
     /// The same effect with one key per command, where that is possible. A cluster needs a round
     /// trip for each command on several slots, but forwards the others in batches.
     pub(super) fn split(self) -> Vec<Write> {

@@ -32,6 +32,8 @@ pub(super) struct Follower<'a> {
     /// Whether a copy was begun, and whether one has received any data.
     has_begun: bool,
     has_data: bool,
+    /// The address and run ID of the process that was last followed.
+    process: (String, Option<String>),
     /// When both servers last worked.
     worked_ms: u64,
 }
@@ -67,6 +69,7 @@ impl<'a> Follower<'a> {
             copy: None,
             has_begun: false,
             has_data: false,
+            process: Default::default(),
             worked_ms,
         }
     }
@@ -114,6 +117,15 @@ impl<'a> Follower<'a> {
         let target = Target::connect(self.run.to.clone()).map_err(retry)?;
         let from = self.copy.as_ref().map(|(_, position)| position);
         let mut link = Link::open(&mut source, from, &self.control.is_cancelled)?;
+        let run_id = source.info(&[b"server"])?.text("run_id").map(str::to_owned);
+        let before =
+            std::mem::replace(&mut self.process, (source.endpoint.address.clone(), run_id));
+        if link.is_full && self.has_data && before.0 == self.process.0 && before != self.process {
+            return Err(MigrateError::Fatal(format!(
+                "{source} has restarted and may have lost data. The target keeps its keys; run \
+                 again with --replace to copy the source as it is now"
+            )));
+        }
         let mut mirror = match self.copy.take().filter(|_| !link.is_full) {
             Some((mut mirror, _)) => {
                 self.run.console.event(&format!("resumed from {source} without a full copy"));
@@ -159,7 +171,7 @@ impl<'a> Follower<'a> {
         if is_empty && self.has_data {
             return Err(MigrateError::Fatal(format!(
                 "{source} is empty now, as after a restart without persistence. The target keeps \
-                 its keys; run again with --replace to delete them"
+                 its keys; flush it if they should be deleted"
             )));
         } else if is_empty {
             mirror.scope.clear(None, &mut mirror.loader)?;
@@ -167,7 +179,8 @@ impl<'a> Follower<'a> {
         self.has_data |= !is_empty;
         mirror.loader.flush()?;
         if selection.options.pattern.is_none() {
-            libraries.iter().try_for_each(|code| mirror.loader.add_library(code))?;
+            let replace = selection.options.replace;
+            libraries.iter().try_for_each(|code| mirror.loader.add_library(code, replace))?;
         }
         self.progress.lock().keys = mirror.loader.report.copied;
         Ok(mirror)
@@ -191,7 +204,9 @@ impl<'a> Follower<'a> {
             if now_ms - ticked_ms >= FOLLOW_TICK_MS {
                 link.acknowledge()?;
                 mirror.ledger.reached(applied);
+                let was_behind = !samples.is_empty();
                 samples.retain(|(offset, _)| *offset > applied);
+                let has_caught_up = was_behind && samples.is_empty();
                 // While the stream lags, the same keys would be repaired again and again.
                 if samples.is_empty() || mirror.ledger.len() > FOLLOW_STALE_KEYS_MAX / 2 {
                     repair(source, mirror)?;
@@ -203,6 +218,11 @@ impl<'a> Follower<'a> {
                     samples.push_back((offset, now_ms));
                 }
                 let is_equal = self.publish(mirror, offset.saturating_sub(applied), lag_ms);
+                if has_caught_up {
+                    mirror
+                        .ledger
+                        .prune(mirror.loader.target.now_ms().saturating_sub(FOLLOW_OUTAGE_MS_MAX));
+                }
                 if is_finishing && is_equal {
                     check_not_resharding(source)?;
                     return self.check(mirror, MIGRATE_REPLICA_WAIT_MS);

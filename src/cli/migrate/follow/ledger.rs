@@ -12,6 +12,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The source's database and name of a key.
 pub(super) type Key = (u64, Vec<u8>);
 
+/// The deadline of a hash whose fields expire, so that it may differ at any time.
+pub(super) const ANY_TIME: u64 = 0;
+
 #[derive(Default)]
 pub(super) struct Ledger {
     stale: BTreeSet<Key>,
@@ -19,6 +22,8 @@ pub(super) struct Ledger {
     ahead: HashMap<Key, u64>,
     /// Expiry times by the hash of their key. The source's DEL removes that of an expired key.
     deadlines: HashMap<u64, u64>,
+    /// Their number after they were last pruned.
+    pruned_len: usize,
     /// Whether there were too many expiry times to remember.
     pub(super) has_overflowed: bool,
 }
@@ -64,6 +69,15 @@ impl Ledger {
     /// The number of keys that are stale or ahead.
     pub(super) fn len(&self) -> usize {
         self.stale.len() + self.ahead.len()
+    }
+
+    /// Drops earlier deadlines, in amortised constant time. No DEL follows for a key that was
+    /// flushed, renamed or emptied.
+    pub(super) fn prune(&mut self, before_ms: u64) {
+        if self.deadlines.len() > 2 * self.pruned_len {
+            self.deadlines.retain(|_, deadline| *deadline == ANY_TIME || *deadline >= before_ms);
+            self.pruned_len = self.deadlines.len();
+        }
     }
 
     pub(super) fn deadline(&self, (database, name): &Key) -> Option<u64> {

@@ -1,8 +1,8 @@
 //! Applies one primary's keys and commands to the target, and repairs the keys of commands that
 //! cannot be replayed.
 
-use super::command::{Expiry, Replicated, Write};
-use super::ledger::{Key, Ledger};
+use super::command::{Expiry, Replicated, Write, has_field_ttls};
+use super::ledger::{ANY_TIME, Key, Ledger};
 use super::scope::{Scope, delete};
 use super::topology::offset_in_role;
 use crate::cli::client::{ClientError, Reply};
@@ -53,7 +53,9 @@ impl<'a> Mirror<'a> {
             return Ok(());
         }
         let to = self.scope.route(key.database, &mut self.loader)?;
-        self.ledger.set_deadline(key.database, &key.name, key.deadline_ms);
+        let fields_expire = key.payload.as_ref().is_ok_and(|payload| has_field_ttls(payload));
+        let deadline = if fields_expire { Some(ANY_TIME) } else { key.deadline_ms };
+        self.ledger.set_deadline(key.database, &key.name, deadline);
         key.name = self.scope.selection.options.target_name(&key.name);
         self.loader.add(to, key)
     }
@@ -133,6 +135,7 @@ impl<'a> Mirror<'a> {
         let is_current =
             |key: &Key| self.scope.contains(key.0, &key.1) && self.ledger.is_current(key, offset);
         !write.has_hidden_keys()
+            && !write.sets_field_ttls()
             && self.loader.target.check_length(write.words.iter().map(Bytes::len).sum()).is_ok()
             && self.keys(write, &write.keys).iter().all(is_current)
     }
@@ -159,10 +162,6 @@ impl<'a> Mirror<'a> {
             Reply::Error(text) => {
                 self.note_refusal(write, text, has_other_input);
                 true
-            }
-            // A hash field has expired here before its TTL was changed.
-            Reply::Array(results) if write.name.starts_with('H') => {
-                results.contains(&Reply::Integer(-2))
             }
             _ => false,
         };
@@ -198,7 +197,17 @@ impl<'a> Mirror<'a> {
         match words[1..] {
             _ if self.scope.selection.options.pattern.is_some() => {}
             [action, .., code] if action.eq_ignore_ascii_case(b"LOAD") => {
-                self.loader.add_library(code)?;
+                self.loader.add_library(code, true)?;
+            }
+            [action, ..]
+                if !action.eq_ignore_ascii_case(b"DELETE")
+                    && !self.scope.selection.options.replace =>
+            {
+                let action = quoted(action);
+                self.loader.report.problem(format!(
+                    "not copied without --replace, since it can delete other libraries: FUNCTION \
+                     {action}"
+                ));
             }
             // Each primary of a cluster sends the same change.
             _ => match self.loader.target.server.read(&[&words])?.pop() {
