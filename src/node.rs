@@ -19,6 +19,7 @@ mod listen;
 mod maintenance;
 mod memory;
 mod messages;
+mod modes;
 mod neighbours;
 mod relay;
 mod removal;
@@ -129,6 +130,7 @@ pub fn run_with(
     // Signals are ours before anybody can know that the node is there.
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let mut signals = Signals::new(&runtime)?;
+    let config = modes::restore(config);
     let membership = Membership::load(&config, protocols, &mut ports.certificates)?;
     let hash_seed = membership.as_ref().map_or_else(clock::random_u64, Membership::hash_seed);
     let shared = Arc::new(share(&config, workers, ports, hash_seed, users(&config, clustered)?));

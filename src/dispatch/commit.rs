@@ -6,6 +6,7 @@ use crate::clock;
 use crate::limits::{COMMIT_WAIT_MS_MAX, FORWARD_CALL_MS_MAX};
 use crate::wal::log::Log;
 use cluster::control::Position;
+use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::time::Millis;
@@ -76,6 +77,14 @@ impl CommitWait {
     }
 }
 
+impl ClusterView {
+    /// Whether any of these groups is synchronous.
+    pub(crate) fn has_sync(&self, groups: &GroupSet) -> bool {
+        let databases = self.synchronous();
+        !databases.is_empty() && groups.iter().any(|group| databases.contains(group.database()))
+    }
+}
+
 impl NodeContext {
     /// Whether a synchronous group that this node leads can serve at this monotonic time.
     #[inline]
@@ -90,7 +99,9 @@ impl Dispatch<'_> {
     #[inline(always)]
     pub(crate) fn commit(mut self, ended_nanos: u64) -> ReplyCondition {
         self.publish_stats(ended_nanos);
-if self.is_sampled { self.end_sample(); }
+        if self.is_sampled {
+            self.end_sample();
+        }
         self.write_audit_entries();
         self.condition
     }
@@ -108,7 +119,9 @@ if self.is_sampled { self.end_sample(); }
             self.condition.wrote = true;
             client.note_write(group);
         }
-if self.is_sampled { self.add_to_sample(group); }
+        if self.is_sampled {
+            self.add_to_sample(group);
+        }
         if self.log.is_some() || self.is_sync(group) {
             self.depend_on(group, seq(), writes);
         }
@@ -153,7 +166,8 @@ if self.is_sampled { self.add_to_sample(group); }
     /// Whether [`Dispatch::touch`] has anything to record.
     #[inline]
     pub(super) fn is_recording(&self, writes: bool) -> bool {
-        self.log.is_some() || self.view.is_some() && (writes || self.is_sampled || !self.synchronous.is_empty())
+        self.log.is_some()
+            || self.view.is_some() && (writes || self.is_sampled || !self.synchronous.is_empty())
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::admission::NodeState;
 use super::{
-    Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets, WriteDelay,
+    Buffers, GroupLoads, Left, NodeFlags, NodeStatus, Origin, Views, Waiters, WatchTickets,
+    WriteDelay,
 };
 use crate::acl::Acl;
 use crate::audit::Audit;

@@ -244,7 +244,10 @@ impl<'a> Dispatch<'a> {
         }
         let When { now, access, duty } = self.when(spec.is_write());
         let more = self.engine.go_on(&command, rest, duty, now, access, out)?;
-        self.touch_command(&command, false, client);
+        // The other kinds continue from what the command has already read.
+        if matches!(rest, Rest::Values { .. }) {
+            self.touch_command(&command, false, client);
+        }
         Ok(more)
     }
 

@@ -161,7 +161,7 @@ impl<'a> Dispatch<'a> {
             scope: None,
             log: node.log.as_deref().filter(|log| log.is_gating()),
             synchronous: view.map(ClusterView::synchronous).unwrap_or_default(),
-is_sampled: view.is_some() && tally.sample.begin(began),
+            is_sampled: view.is_some() && tally.sample.begin(began),
             lacks_replicas: Cell::new(false),
             now: clock::at(began),
             began,

@@ -67,7 +67,7 @@ impl Dispatch<'_> {
         let elsewhere = match &*plan {
             _ if view.protocol() < COLLECTIONS_PROTOCOL && writes && is_on_collections(plan) => {
                 // A node that is still catching up has not seen the current protocol.
- if self.is_leased { refused(MIXED) } else { Some(unleased(view)) }
+                if self.is_leased { refused(MIXED) } else { Some(unleased(view)) }
             }
             Plan::Key { key, .. } => self.route_slot(writes, key.slot),
             Plan::Data { command: Command::Key(key, _), .. } => {
@@ -169,6 +169,10 @@ impl Dispatch<'_> {
             here = here && self.route_slot(writes, slot).is_none();
         }
         match (many, self.caller.forwards && spans_slots(op)) {
+            (false, _) if here && let KeysOp::Transfer(op) = op => {
+                let group = op.database.group_of(op.to);
+                view.primary_of().contains(group).then(|| self.route_led(view, group))?
+            }
             (false, _) => self.route_slot(writes, first),
             (true, false) => refused(self.cross_slot_error()),
             (true, true) if !self.is_leased => Some(unleased(view)),

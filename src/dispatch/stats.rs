@@ -19,7 +19,7 @@ pub(crate) struct Tally {
     timed_nanos: u64,
     /// When the last of those ended.
     timed_until: u64,
-pub(super) sample: Sample,
+    pub(super) sample: Sample,
 }
 
 impl Tally {

@@ -184,7 +184,13 @@ impl Dispatch<'_> {
             }
             Some(running.used)
         })?;
-        let Some(used) = used else { return Ok(Some(NotExecuted::WatchedKeyChanged)) };
+        let Some(used) = used else {
+            // The reply reveals a write, which may not be committed yet.
+            let view = self.view;
+            let is_led = |group: &_| view.is_some_and(|it| it.primary_of().contains(*group));
+            self.touch_groups(watches.iter().flat_map(Watch::groups).filter(is_led), false, client);
+            return Ok(Some(NotExecuted::WatchedKeyChanged));
+        };
         let Some(used) = used else {
             return Ok(Some(NotExecuted::OutOfMemory(self.engine.out_of_memory())));
         };

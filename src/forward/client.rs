@@ -216,7 +216,9 @@ impl Exchange {
         }
         put(&Message::Forward(forward), &mut message);
         let is_script = needs_worker(&unit.request, unit.is_transaction);
-        let lane = Lane { is_script, is_sync: view.synchronous().contains(unit.caller.database) };
+        let is_sync =
+            view.synchronous().contains(unit.caller.database) || view.has_sync(&unit.groups);
+        let lane = Lane { is_script, is_sync };
         match self.queue(owner, lane).push(message, reports.reads.then_some(id)) {
             Some(ticket) => Sent::Away(owner, ticket),
             None => Sent::Over(Err(NotDone::failed(TOO_MUCH))),

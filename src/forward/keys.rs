@@ -3,7 +3,7 @@
 //! client reads, so that no node holds all values at once.
 
 use super::client::{Course, Exchange, NONSENSE, values};
-use super::{Request, error};
+use super::{PARTLY_DONE, Request, error};
 use crate::command::spec::Spec;
 use crate::limits::{
     FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX, FORWARD_VALUES_KEYS_MIN,
@@ -46,7 +46,17 @@ impl Exchange {
         }
         let answers = self.on_groups(&mut Course::of(taken_apart), usize::MAX).await;
         let places: Vec<&Vec<usize>> = parts.values().collect();
-        put_together(together, keys.len() / step, &places, &values(&answers).collect::<Vec<_>>())
+        let replies: Vec<Bytes> = values(&answers).collect();
+        let is_refused =
+            |reply: &Bytes| reply.starts_with(b"-") && !reply.starts_with(b"-UNCERTAIN");
+        if spec.is_write()
+            && replies.iter().any(is_refused)
+            && !replies.iter().all(is_refused)
+            && self.look().is_some_and(|view| view.synchronous().contains(whole.caller.database))
+        {
+            return error(PARTLY_DONE);
+        }
+        put_together(together, keys.len() / step, &places, &replies)
     }
 }
 

@@ -78,6 +78,7 @@ impl NotDone {
 
 /// Start of an error about a command that can be sent again.
 const NO_ANSWER: &str = "CLUSTERDOWN The node that owns the slot is not responding";
+const PARTLY_DONE: &str = "UNCERTAIN The command may have been executed for only some of its keys";
 const UNCERTAIN: &str = "UNCERTAIN The command may or may not have been executed";
 
 /// Encodes an error as a reply.

@@ -4,7 +4,7 @@
 
 use super::client::{Exchange, NONSENSE, RetryDeadline, Unit, harmless};
 use super::keys::sum;
-use super::{Request, error};
+use super::{PARTLY_DONE, Request, error};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
 use crate::command::reply::errors::{MANY_NAMES, NOT_SERVED};
@@ -38,9 +38,9 @@ impl Exchange {
                 // The groups say which databases are meant; a node need not have the selected one.
                 let caller = Caller::remote(Origin::Client, command.version, false, false);
                 let command = Request { caller, forwarding: command.forwarding.clone() };
-                self.everywhere(&command, view.groups_seen_by(numbering)).await
+                self.everywhere(spec, &command, view.groups_seen_by(numbering)).await
             }
-            None => self.everywhere(command, GroupSet::of(database)).await,
+            None => self.everywhere(spec, command, GroupSet::of(database)).await,
         };
         match replies {
             Ok(replies) => put_together(&replies).unwrap_or_else(|| error(NONSENSE)),
@@ -49,7 +49,14 @@ impl Exchange {
     }
 
     /// Replies of all primaries, each for its part of these groups, or an error if there is one.
-    async fn everywhere(&self, command: &Request, mut left: GroupSet) -> Result<Vec<Bytes>, Bytes> {
+    async fn everywhere(
+        &self,
+        spec: &Spec,
+        command: &Request,
+        mut left: GroupSet,
+    ) -> Result<Vec<Bytes>, Bytes> {
+        // Repeating a flush could erase writes that were acknowledged after the first one.
+        let is_sync_write = spec.is_write() && self.look().is_some_and(|view| view.has_sync(&left));
         let mut replies = Vec::new();
         let mut patience = RetryDeadline::new();
         loop {
@@ -58,7 +65,7 @@ impl Exchange {
             let outcomes = self.round(&units).await;
             let mut why = NOT_SERVED.into();
             for (unit, outcome) in units.iter().zip(outcomes) {
-                match outcome.or_else(harmless) {
+                match outcome.or_else(|it| it.or_error(!is_sync_write)) {
                     Ok(reply) if reply.first() == Some(&b'-') => return Err(reply),
                     Ok(reply) => {
                         replies.push(reply);
@@ -71,7 +78,11 @@ impl Exchange {
                 return Ok(replies);
             }
             if !self.pause(&mut patience).await {
-                return Err(error(&why));
+                return Err(error(if is_sync_write && !replies.is_empty() {
+                    PARTLY_DONE
+                } else {
+                    &why
+                }));
             }
         }
     }

@@ -33,7 +33,6 @@ use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
 use cluster::control::{DEPARTURES_PROTOCOL, GroupChange, Position, Settings, TokenHash};
-use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
@@ -156,7 +155,7 @@ impl Cluster {
             damaged,
             followers: followers.clone(),
             commits: shared.commits.clone(),
-            on_modes: applying_modes(&server),
+            on_modes: super::modes::follow(&server, &config.data.dir),
             on_delay: Box::new(move |ms| pressed.pressure.set(ms)),
         })
         .map_err(NodeError::System)?;
@@ -220,11 +219,6 @@ impl Parted {
 /// Adds changes of groups to a queue. If it is full, they will be proposed again.
 fn proposing(queue: mpsc::Sender<Vec<GroupChange>>) -> Box<dyn Fn(Vec<GroupChange>) + Send> {
     Box::new(move |changes| drop(queue.try_send(changes)))
-}
-
-fn applying_modes(server: &Arc<Server>) -> Box<dyn Fn(DatabaseSet) + Send> {
-    let server = Arc::downgrade(server);
-    Box::new(move |databases| server.upgrade().iter().for_each(|it| it.set_synchronous(databases)))
 }
 
 /// The control plane of a node whose vote may be lost when it ends: it has no disk, or is expected
@@ -294,7 +288,7 @@ fn calls(
             call_thread.run(Box::pin(async move { post.receive(from, body).await }))
         }
         MESSAGES_CALL => post.receive(from, body),
-SHARDS_CALL => post.add_shards(from, body),
+        SHARDS_CALL => post.add_shards(from, body),
         SUBSCRIBERS_CALL => post.answer(body),
         FEED_CALL => post.feeds.answer(from, body),
         TRACK_CALL => post.track(from, body),
@@ -354,7 +348,8 @@ fn start_control(
         },
         seeds: cluster.seeds.clone(),
         addresses,
-        zone: cluster.zone.clone(), weight: cluster.weight,
+        zone: cluster.zone.clone(),
+        weight: cluster.weight,
         protocol: membership.protocols,
         fingerprint: Some(membership.identity.fingerprint()),
         gone_after_ms: cluster.gone_after.as_millis().try_into().unwrap_or(u64::MAX),

@@ -186,3 +186,13 @@ fn script_on_a_replica_does_not_block_another_database() {
     until_reply(&mut nodes.client(3), &["SCRIPT", "KILL"], "+OK");
     until_reply(&mut cache, &["WAIT", "1", "1000"], ":1");
 }
+
+#[test]
+fn node_with_too_little_memory_refuses_to_load_instead_of_evicting() {
+    let mut nodes = start("0", &["wal.policy=sync"]);
+    let (mut client, value) = (nodes.plain(1), "v".repeat(200_000));
+    (0..220).for_each(|key| until_reply(&mut client, &["SET", &key.to_string(), &value], "+OK"));
+    nodes.kill(3);
+    nodes.start_with_more(3, &["memory.max_memory=16MiB".into()]);
+    within("the refusal", || nodes.said(3).contains("Nothing was changed"));
+}

@@ -10,8 +10,7 @@ mod faults;
 mod node;
 mod world;
 
-use crate::mutant::{ACTIVE, Mutant};
-use world::World;
+use crate::mutant::Mutant;
 
 /// A bug in the state machines, or in what surrounds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,56 +41,70 @@ impl Random {
     }
 }
 
-fn variable(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
+#[cfg(test)]
+mod tests {
+    use super::Bug;
+    use super::world::World;
+    use crate::mutant::{ACTIVE, Mutant};
 
-#[test]
-fn no_invariant_is_violated() {
-    let (first, count) = (variable("SEED").unwrap_or(0), variable("SEEDS").unwrap_or(500));
-    let (mut replies, mut epochs) = (0, 0);
-    for seed in first..first + count {
-        let mut world = World::new(seed, None);
-        assert_eq!(world.run(), Ok(()), "SEED={seed} at {} ms: {:?}", world.now, world.config());
-        replies += world.history.replies;
-        epochs += world.config().epoch.0 - 1;
+    fn variable(name: &str) -> Option<u64> {
+        std::env::var(name).ok().map(|text| text.parse().expect("a number"))
     }
-    println!("{count} seeds, {replies} replies, {epochs} changes of primary");
-    assert!(replies > 10 * count);
-}
 
-#[test]
-fn every_mutant_is_caught() {
-    let mutants = [
-        Mutant::AckBeforeSync,
-        Mutant::PromoteLearner,
-        Mutant::CommitBelowMinIsr,
-        Mutant::WaitWithoutEpoch,
-        Mutant::NoIndexRule,
-        Mutant::NoInSyncLease,
-        Mutant::NoWaitAfterFailover,
-        Mutant::HandoverBeforeCommit,
-        Mutant::NoCatchUpAcrossEpochs,
-        Mutant::PendingIgnoredForCommits,
-        Mutant::PendingIgnoredForLease,
-        Mutant::PendingForgotten,
-        Mutant::ExpandWhileLagging,
-        Mutant::NoIncarnationCheck,
-        Mutant::ShrinkWhenProposed,
-        Mutant::AnyRestoredDataCounts,
-        Mutant::MarkerRevived,
-        Mutant::LostMemberBlocksItsNode,
-        Mutant::RecreateLostGroup,
-        Mutant::SwitchKeepsProposals,
-    ];
-    let survives = |bug: &Bug| {
-        ACTIVE.set(if let Bug::Core(mutant) = *bug { Some(mutant) } else { None });
-        let violation = |seed| Some((seed, World::new(seed, Some(*bug)).run().err()?));
-        let caught = (0..10_000).find_map(violation);
-        ACTIVE.set(None);
-        println!("{bug:?}: {caught:?}");
-        caught.is_none_or(|(seed, _)| World::new(seed, None).run().is_err())
-    };
-    let bugs = mutants.map(Bug::Core).into_iter().chain([Bug::UngatedReads, Bug::ExcessiveDrift]);
-    assert_eq!(bugs.filter(survives).collect::<Vec<_>>(), []);
+    #[test]
+    fn no_invariant_is_violated() {
+        let (first, count) = (variable("SEED").unwrap_or(0), variable("SEEDS").unwrap_or(500));
+        let (mut replies, mut epochs) = (0, 0);
+        for seed in first..first + count {
+            let mut world = World::new(seed, None);
+            assert_eq!(
+                world.run(),
+                Ok(()),
+                "SEED={seed} at {} ms: {:?}",
+                world.now,
+                world.config()
+            );
+            replies += world.history.replies;
+            epochs += world.config().epoch.0 - 1;
+        }
+        println!("{count} seeds, {replies} replies, {epochs} changes of primary");
+        assert!(replies > 10 * count);
+    }
+
+    #[test]
+    fn every_mutant_is_caught() {
+        let mutants = [
+            Mutant::AckBeforeSync,
+            Mutant::PromoteLearner,
+            Mutant::CommitBelowMinIsr,
+            Mutant::WaitWithoutEpoch,
+            Mutant::NoIndexRule,
+            Mutant::NoInSyncLease,
+            Mutant::NoWaitAfterFailover,
+            Mutant::HandoverBeforeCommit,
+            Mutant::NoCatchUpAcrossEpochs,
+            Mutant::PendingIgnoredForCommits,
+            Mutant::PendingIgnoredForLease,
+            Mutant::PendingForgotten,
+            Mutant::ExpandWhileLagging,
+            Mutant::NoIncarnationCheck,
+            Mutant::ShrinkWhenProposed,
+            Mutant::AnyRestoredDataCounts,
+            Mutant::MarkerRevived,
+            Mutant::LostMemberBlocksItsNode,
+            Mutant::RecreateLostGroup,
+            Mutant::SwitchKeepsProposals,
+        ];
+        let survives = |bug: &Bug| {
+            ACTIVE.set(if let Bug::Core(mutant) = *bug { Some(mutant) } else { None });
+            let violation = |seed| Some((seed, World::new(seed, Some(*bug)).run().err()?));
+            let caught = (0..10_000).find_map(violation);
+            ACTIVE.set(None);
+            println!("{bug:?}: {caught:?}");
+            caught.is_none_or(|(seed, _)| World::new(seed, None).run().is_err())
+        };
+        let bugs =
+            mutants.map(Bug::Core).into_iter().chain([Bug::UngatedReads, Bug::ExcessiveDrift]);
+        assert_eq!(bugs.filter(survives).collect::<Vec<_>>(), []);
+    }
 }
