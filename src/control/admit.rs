@@ -9,9 +9,9 @@ use super::refusal::{ignored, told};
 use super::types::MemberStore;
 use super::{ControlError, codec};
 use crate::clock;
-use crate::limits::scale::DISCOVERY_SAMPLE;
+use crate::limits::scale::{DISCOVERY_ALL_MAX, DISCOVERY_SAMPLE, DISCOVERY_SLOWDOWN};
 use crate::limits::{CONTROL_LOST_MS, CONTROL_PROPOSAL_MS_MAX, CONTROL_SEEK_MS, CONTROL_UNLED_MS};
-use cluster::control::{ControlCommand, MESH_NODES_MAX, SCALE_PROTOCOL, Outcome, Rejection};
+use cluster::control::{ControlCommand, Outcome, Rejection, SCALE_PROTOCOL};
 use cluster::node::{NodeId, Phase};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -60,8 +60,11 @@ pub(super) async fn keep(core: Arc<Core>) {
             continue;
         }
         let trouble = if published.me.is_some() {
-            core.look_around(core.some_addresses()).await;
-            core.learn_of_removal().await;
+            // Handshakes from all nodes of a large cluster would delay the election.
+            if !(published.state.is_large() && core.shared.hears_majority()) {
+                core.look_around(core.some_addresses()).await;
+                core.learn_of_removal().await;
+            }
             Some(core.nobody().unwrap_or_else(|| core.why_unled("no leader is known")))
         } else {
             core.clone().enter().await
@@ -72,7 +75,9 @@ pub(super) async fn keep(core: Arc<Core>) {
         }
         // Not all at once.
         let wait_ms = CONTROL_SEEK_MS / 2 + clock::random_u64() % CONTROL_SEEK_MS;
-        sleep(Duration::from_millis(wait_ms)).await;
+        let slowdown =
+            if core.all_addresses().len() > DISCOVERY_ALL_MAX { DISCOVERY_SLOWDOWN } else { 1 };
+        sleep(Duration::from_millis(wait_ms * slowdown)).await;
     }
 }
 
@@ -83,7 +88,9 @@ impl Core {
         let decide = |answers: &[Answer]| decide(self.me(), &self.options.seeds, answers, &without);
         let mut answers = self.look_around(self.some_addresses()).await;
         // Any seed may belong to a cluster, so a sample is not enough to form one.
-        if answers.len() < self.options.seeds.len() && matches!(decide(&answers), Decision::Initialise(_)) {
+        if answers.len() < self.options.seeds.len()
+            && matches!(decide(&answers), Decision::Initialise(_))
+        {
             answers = self.look_around(self.all_addresses()).await;
         }
         let twin = self.twin.lock().clone();
@@ -177,11 +184,13 @@ impl Core {
     /// The same, or a sample if there are many: each question costs a TLS handshake.
     fn some_addresses(&self) -> BTreeSet<String> {
         let mut all = Vec::from_iter(self.all_addresses());
-        if all.len() > 2 * MESH_NODES_MAX {
+        if all.len() > DISCOVERY_ALL_MAX {
             all.sort_by_cached_key(|_| clock::random_u64());
             all.truncate(DISCOVERY_SAMPLE);
             all.extend(self.options.seeds.iter().take(DISCOVERY_SAMPLE).cloned());
-            all.extend(self.shared.get().voters.iter().filter_map(|id| self.address_of(*id)));
+            let voters =
+                self.state().voters().filter_map(|id| self.address_of(id)).collect::<Vec<_>>();
+            all.extend(voters);
             all.extend(self.elsewhere());
         }
         all.into_iter().collect()
@@ -192,7 +201,8 @@ impl Core {
         let (state, weight) = (self.state(), self.options.weight);
         if state.protocol >= SCALE_PROTOCOL
             && state.weight(self.me()) != weight
-            && let Err(error) = self.clone().propose(ControlCommand::Weight(self.me(), weight)).await
+            && let Err(error) =
+                self.clone().propose(ControlCommand::Weight(self.me(), weight)).await
         {
             tracing::debug!(%error, "cannot register this node's weight yet");
         }

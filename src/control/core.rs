@@ -110,7 +110,7 @@ impl Core {
             acknowledged: Arc::default(),
             liveness: Mutex::default(),
             seen: Mutex::default(),
-founders: Mutex::default(),
+            founders: Mutex::default(),
             without: Mutex::default(),
             seating: tokio::sync::Mutex::default(),
             reading: tokio::sync::Mutex::default(),

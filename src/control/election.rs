@@ -26,6 +26,8 @@ pub(super) struct Signs {
     pub(super) voted: Millis,
     /// When this node last started an election.
     pub(super) stood: Millis,
+    /// When this node last changed the voters as their leader.
+    pub(super) changed_voters: Millis,
     /// Whether this node is joining a cluster. It starts no election until it is admitted.
     pub(super) joins: bool,
     /// How long the last vote that was asked for was waited for in vain.

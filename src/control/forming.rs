@@ -103,7 +103,7 @@ fn initialise(
     match blank.first() {
         Some((_, first)) if first.registration.node == me => {
             let voters = blank.iter().take(VOTERS_MAX).map(|(_, iam)| iam.membership());
-Ok(Decision::Initialise(voters.collect()))
+            Ok(Decision::Initialise(voters.collect()))
         }
         Some((first, _)) => Err(Wait::First((*first).clone())),
         None => Err(Wait::Missing(Vec::new())),

@@ -110,7 +110,8 @@ impl Core {
         let config = metrics.membership_config.membership();
         let seats: Vec<(u64, u64)> = config.nodes().map(|(id, seat)| (*id, seat.store)).collect();
         if !late && self.add_founders(metrics).await {
- return; }
+            return;
+        }
         let mut nodes: Vec<Registration> = Vec::new();
         {
             let mut seen = self.seen.lock();

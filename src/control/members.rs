@@ -128,7 +128,15 @@ impl Core {
         let ending = self.shared.ending();
         let ends = |id| node(id).is_some_and(|id| ending.contains(&id));
         let may_vote = |id| self.is_there(id) && !ends(id);
-        let Some(step) = step(&self.state(), &metrics, may_vote) else { return };
+        let state = self.state();
+        let Some(step) = step(&state, &metrics, may_vote) else { return };
+        if state.is_large() && matches!(step, Change::ReplaceAllVoters(_)) {
+            let mut signs = self.signs.lock();
+            if now().since(signs.changed_voters) < 5 * u64::from(state.settings.heartbeat_ms) {
+                return;
+            }
+            signs.changed_voters = now();
+        }
         tracing::info!(?step, "changing Raft membership");
         if let Err(reason) = change(&raft, step, true).await {
             tracing::warn!(reason, "cannot change Raft membership");
@@ -231,6 +239,14 @@ fn step(state: &ControlState, metrics: &Metrics, may_vote: impl Fn(u64) -> bool)
         && let Some(new) = wanted.iter().copied().rfind(|id| !votes(id))
     {
         wanted.remove(&new);
+    }
+    // Non-voters have no grants from a new voter yet, so replacing several would end their leases.
+    if state.is_large()
+        && let [voters] = &joint[..]
+        && let Some(&new) = wanted.difference(voters).next()
+        && let Some(&old) = voters.difference(&wanted).min_by_key(|id| may_vote(**id))
+    {
+        wanted = voters.iter().map(|&id| if id == old { new } else { id }).collect();
     }
     if !wanted.is_empty() && (joint.len() > 1 || joint.first() != Some(&wanted)) {
         return Some(Change::ReplaceAllVoters(wanted));

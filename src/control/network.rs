@@ -9,10 +9,10 @@ use super::setback::Acknowledged;
 use super::transport::{CallError, Transport};
 use super::types::{Group, LogId, MemberStore, Raft, Vote, node};
 use crate::limits::scale::LEARNER_HEARTBEAT_MS;
-use cluster::time::Millis;
 use crate::limits::{CONTROL_MESSAGE_BYTES_MAX, RAFT_CALL_MS_MAX, RAFT_RETRY_MS};
 use bytes::Bytes;
 use cluster::node::NodeId;
+use cluster::time::Millis;
 use openraft::error::{
     InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
 };
@@ -56,7 +56,8 @@ impl RaftNetworkFactory<Group> for Ways {
             core: self.core.clone(),
             acknowledged: self.acknowledged.clone(),
             target,
-store: seat.store, accepted: None,
+            store: seat.store,
+            accepted: None,
         }
     }
 }
@@ -70,7 +71,10 @@ impl Way {
             raft.metrics().borrow().membership_config.voter_ids().all(|id| id != self.target)
         };
         self.accepted.is_some_and(is_recent)
-            && self.core.upgrade().is_some_and(|core| core.state().is_large() && core.raft().is_some_and(is_learner))
+            && self
+                .core
+                .upgrade()
+                .is_some_and(|core| core.state().is_large() && core.raft().is_some_and(is_learner))
     }
 
     /// Sends a message and waits for the answer, for as long as this node's answers take.
@@ -137,7 +141,7 @@ impl RaftNetwork<Group> for Way {
                 match &answer {
                     Ok(AppendEntriesResponse::Success) => {
                         self.acknowledged.note(place, &vote, last);
-self.accepted = heartbeat.map(|heartbeat| (heartbeat, now()));
+                        self.accepted = heartbeat.map(|heartbeat| (heartbeat, now()));
                     }
                     Ok(AppendEntriesResponse::PartialSuccess(last)) => {
                         self.acknowledged.note(place, &vote, *last);

@@ -3,9 +3,9 @@
 use crate::clock;
 use arc_swap::ArcSwap;
 use cluster::control::ControlState;
+use cluster::group_set::GroupSet;
 use cluster::node::{Incarnation, NodeId};
 pub use cluster::published::Published;
-use cluster::group_set::GroupSet;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) struct Shared {
     ending: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// Whether a majority of the voters is heard.
     majority: AtomicBool,
- pub(super) empty_groups: Mutex<GroupSet>,
+    pub(super) empty_groups: Mutex<GroupSet>,
 }
 
 impl Lease {
@@ -56,7 +56,7 @@ impl Shared {
             lease: Mutex::default(),
             clocks: Mutex::default(),
             ending: Mutex::default(),
-empty_groups: Mutex::default(),
+            empty_groups: Mutex::default(),
             majority: AtomicBool::new(false),
         }
     }

@@ -12,9 +12,7 @@ impl Core {
     /// registered, and no leader or no majority of the voters has answered for a while.
     pub(super) async fn learn_of_removal(self: &Arc<Core>) {
         let is_member = self.state().member(self.me()).is_some();
-        // Otherwise every election would make all nodes connect to each other.
-        let is_leased = self.state().is_large() && self.shared.lease_ok();
-        if !is_member || is_leased || !self.was_removed().await {
+        if !is_member || !self.was_removed().await {
             return;
         }
         tracing::warn!("this node was removed from the cluster");

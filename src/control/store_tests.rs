@@ -334,7 +334,6 @@ fn extended_settings_and_weights_keep_their_format() {
     state.apply(&ControlCommand::Stopped(member));
     state.settings.extended.min_isr = 3;
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control_state_7.bin");
-    std::fs::write(path, encoded(&state).unwrap()).unwrap();
     let stored = std::fs::read(path).unwrap();
     assert_eq!((stored[0], state.weight(member.node)), (7, 2));
     assert_eq!(decoded(&stored).unwrap(), state);

@@ -18,7 +18,8 @@ impl Core {
         let bytes = Bytes::from(message.to_bytes());
         let others = state.nodes.iter().filter(|(id, node)| node.is_member() && **id != from.node);
         let liveness = self.liveness.lock();
- let others = others.filter(|(id, _)| liveness.as_ref().is_none_or(|it| !it.is_unwatched(**id)));
+        let others =
+            others.filter(|(id, _)| liveness.as_ref().is_none_or(|it| !it.is_unwatched(**id)));
         others.for_each(|(id, _)| transport.send_datagram(*id, bytes.clone()));
     }
 

@@ -24,7 +24,11 @@ pub const ON_DEMAND_DIAL_MS_MAX: u64 = 250;
 pub const LEARNER_HEARTBEAT_MS: u64 = 2000;
 /// How many times less often a large cluster repeats unchanged lag reports.
 pub const LAG_SLOWDOWN: u32 = 5;
-/// Of many addresses, a node that looks for its cluster asks this many seeds and this many others.
+/// Most addresses that a node asks all at once when it looks for its cluster.
+pub const DISCOVERY_ALL_MAX: usize = 14;
+/// If there are more, it asks this many times less often.
+pub const DISCOVERY_SLOWDOWN: u64 = 8;
+/// It then asks the voters, this many seeds and this many others.
 pub const DISCOVERY_SAMPLE: usize = 2;
 /// How long a node relies on another one's list of shard subscriptions.
 pub const SHARD_FILTER_MS: u64 = 5000;

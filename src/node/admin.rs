@@ -26,8 +26,8 @@ impl ClusterAdmin for Admin {
     }
 
     fn set_empty_groups(&self, groups: GroupSet) {
-self.0.set_empty_groups(groups);
-}
+        self.0.set_empty_groups(groups);
+    }
 
     fn form_without(&self, seeds: Vec<String>) -> Result<(), String> {
         self.0.form_without(seeds).map_err(|error| error.to_string())

@@ -13,6 +13,7 @@ use super::vote::{self, Vote};
 use crate::clock;
 use crate::control::Control;
 use crate::engine::{Engine, StatsReader};
+use crate::limits::scale::LAG_SLOWDOWN;
 use crate::limits::{
     ANNOUNCED_NODES_MAX, FAREWELL_MS_MAX, HANDOVER_DECIDED_MS_MAX, HANDOVER_LOOK_MS,
     HANDOVER_MS_MAX, LAG_HEARD_MS_MAX, LAG_REPEATS, LAG_TELL_MS, LEASE_LOOK_MS, LEAVE_CUT_OFF_MS,
@@ -31,7 +32,6 @@ use cluster::replication::{Lag, Shortage};
 use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use crate::limits::scale::LAG_SLOWDOWN;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

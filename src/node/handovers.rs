@@ -94,7 +94,8 @@ pub(super) async fn finish_calls(shared: &Shared, endpoint: &Endpoint, calls: &C
     let body = Bytes::copy_from_slice(&view.topology().version().to_le_bytes());
     let longest = Duration::from_millis(HANDOVER_MS_MAX);
     let mut nodes: Vec<NodeId> = view.state().nodes.keys().copied().collect();
-    nodes.retain(|node| *node != view.me() && view.is_up(*node) && endpoint.ready(*node).is_ok());
+    let is_reachable = |node| view.state().is_large() || endpoint.ready(node).is_ok();
+    nodes.retain(|node| *node != view.me() && view.is_up(*node) && is_reachable(*node));
     let ask_all = || {
         join_all(nodes.iter().map(|node| endpoint.call(*node, VIEW_CALL, body.clone(), longest)))
     };

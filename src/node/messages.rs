@@ -20,9 +20,8 @@
 
 use super::feed::{self, Feed, NodeFeeds};
 use super::relay::{self, Relays};
-use super::streams;
 use super::shard_filters::{GivenFilters, ReceivedFilter};
-use cluster::group_set::GroupSet;
+use super::streams;
 use crate::clock;
 use crate::command::Value;
 use crate::dispatch::NodeContext;
@@ -39,6 +38,7 @@ use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::{Messenger, Shared};
 use bytes::{Buf, Bytes};
 use cluster::database::Database;
+use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -82,7 +82,7 @@ pub(super) struct Post {
     /// Nodes that have registered keys here.
     tracked: Mutex<BTreeMap<NodeId, Tracked>>,
     pub(super) relays: Relays,
-pub(super) given_filters: GivenFilters,
+    pub(super) given_filters: GivenFilters,
     pub(super) feeds: Arc<NodeFeeds>,
 }
 
@@ -120,14 +120,22 @@ struct Waiting {
     tracks: bool,
     /// Whether it may have missed changes.
     lost: bool,
-shards: ReceivedFilter,
+    shards: ReceivedFilter,
 }
 
 impl Post {
     pub(super) fn new(shared: &Arc<Shared>) -> Arc<Post> {
         let (queues, tracked, relays, given_filters) = Default::default();
         let (line, feeds) = (OnceLock::new(), NodeFeeds::new(shared));
-        Arc::new(Post { shared: shared.clone(), line, queues, tracked, relays, given_filters, feeds })
+        Arc::new(Post {
+            shared: shared.clone(),
+            line,
+            queues,
+            tracked,
+            relays,
+            given_filters,
+            feeds,
+        })
     }
 
     /// Lets the workers publish over `endpoint`. Call it within the endpoint's runtime.
@@ -307,7 +315,8 @@ impl Messenger for Outgoing {
         let message = Bytes::from(message);
         let queues = others.into_iter().filter_map(|node| self.0.queue(node));
         let view = self.0.shared.views.get().filter(|_| kind == Kind::Shard);
-        let shard = view.map(|view| (view, Database::SPREAD.group_of(channel), clock::boot_millis()));
+        let shard =
+            view.map(|view| (view, Database::SPREAD.group_of(channel), clock::boot_millis()));
         let wants = |queue: &Arc<Queue>| {
             shard.as_ref().is_none_or(|(view, group, now)| {
                 queue.waiting.lock().shards.passes(view.state().member(queue.node), *group, *now)
@@ -316,7 +325,10 @@ impl Messenger for Outgoing {
         queues.filter(wants).for_each(|queue| queue.add(message.clone()));
     }
 
-    fn request_shards(&self, groups: &GroupSet) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+    fn request_shards(
+        &self,
+        groups: &GroupSet,
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
         self.0.extend_filters(groups)
     }
 

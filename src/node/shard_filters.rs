@@ -91,7 +91,8 @@ impl Post {
         {
             return Bytes::new();
         }
-        let groups = self.shared.channels.map_names(Kind::Shard, |it| Database::SPREAD.group_of(it));
+        let groups =
+            self.shared.channels.map_names(Kind::Shard, |it| Database::SPREAD.group_of(it));
         let reply = [1].into_iter().chain(encode(&groups)).collect();
         given.insert(node, Filter { groups, expires_ms: now + SHARD_FILTER_MS });
         reply
@@ -99,13 +100,16 @@ impl Post {
 
     /// Adds the groups of new subscriptions to the given filters; `None` if none lacks them.
     pub(super) fn extend_filters(self: &Arc<Post>, groups: &GroupSet) -> Option<Later<()>> {
-        let (given, now, endpoint) = (self.given_filters.lock(), clock::boot_millis(), self.endpoint()?);
-        let lacking = given.iter().filter(|(_, it)| it.expires_ms > now && !groups.is_subset(&it.groups));
+        let (given, now, endpoint) =
+            (self.given_filters.lock(), clock::boot_millis(), self.endpoint()?);
+        let lacking =
+            given.iter().filter(|(_, it)| it.expires_ms > now && !groups.is_subset(&it.groups));
         let calls = lacking.map(|(&node, _)| {
             let (post, endpoint, groups) = (self.clone(), endpoint.clone(), groups.clone());
             // A task, because a subscription inside a transaction does not wait.
             tokio::spawn(async move {
-                let (body, time) = (encode(&groups).collect(), Duration::from_millis(RELAY_CALL_MS_MAX));
+                let (body, time) =
+                    (encode(&groups).collect(), Duration::from_millis(RELAY_CALL_MS_MAX));
                 if endpoint.call(node, SHARDS_CALL, body, time).await.is_ok()
                     && let Some(filter) = post.given_filters.lock().get_mut(&node)
                 {
@@ -129,7 +133,8 @@ mod tests {
         filter.begin_call(0);
         filter.extend(Bytes::from_static(&[2, 0]));
         filter.end_call(Bytes::from_static(&[1, 1, 0]));
-        let mut passed = |member, now| [1, 2, 3].map(|n| filter.passes(member, Group::new(n).unwrap(), now));
+        let mut passed =
+            |member, now| [1, 2, 3].map(|n| filter.passes(member, Group::new(n).unwrap(), now));
         assert_eq!(passed(None, 1), [true, true, false]);
         assert_eq!(passed(None, SHARD_FILTER_MS), [true; 3]);
         let restarted = NodeId::new(1).map(|node| Member { node, incarnation: Incarnation(2) });

@@ -5,8 +5,8 @@ use super::streams;
 use crate::acl::Acl;
 use crate::command::spec;
 use crate::config::{Config, WalPolicy};
-use crate::dispatch::{GroupLoads, 
-    Buffers, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
+use crate::dispatch::{
+    Buffers, GroupLoads, NodeContext, NodeStatus, Settings, Views, WatchTickets, WriteDelay,
 };
 use crate::engine::{self, Engine, EngineOptions};
 use crate::guard::Guard;
@@ -57,7 +57,7 @@ pub(super) fn share(
         channels,
         status: NodeStatus::new(Settings::of(config)),
         views: Views::default(),
-loads: GroupLoads::default(),
+        loads: GroupLoads::default(),
         commits: Arc::default(),
         pressure: WriteDelay::default(),
         waiters: Arc::default(),

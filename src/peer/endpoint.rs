@@ -285,7 +285,10 @@ impl Endpoint {
         let stream = timeout(time, opened).await.unwrap_or_else(|_| Err(link.unreachable()))?;
         let (sender, writing) = Sender::new(stream, self.core.message_bytes_max);
         let in_use = link.streams.clone();
-        self.core.runtime.spawn(async move { writing.await; drop(in_use); });
+        self.core.runtime.spawn(async move {
+            writing.await;
+            drop(in_use);
+        });
         Ok(sender)
     }
 

@@ -8,14 +8,14 @@ use super::{Handler, PeerError};
 use crate::security::{NodeName, Peer};
 use crate::{clock, limits};
 use cluster::topology::NodeId;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use quinn::rustls::pki_types::CertificateDer;
 use quinn::{Connection, ConnectionError};
 use std::io;
-use futures_util::FutureExt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
@@ -67,7 +67,9 @@ impl Link {
             wanted: Notify::new(),
             dropped: Notify::new(),
             calls: Semaphore::new(limits::PEER_CALLS_MAX as usize),
-heard: Mutex::default(), was_used: AtomicBool::new(false), streams: Arc::default(),
+            heard: Mutex::default(),
+            was_used: AtomicBool::new(false),
+            streams: Arc::default(),
         }
     }
 
@@ -113,7 +115,9 @@ heard: Mutex::default(), was_used: AtomicBool::new(false), streams: Arc::default
         let mut state = self.state.subscribe();
         loop {
             match &*state.borrow_and_update() {
-                State::Up(connection) if is_open(connection) => return Ok(self.hand_out(connection)),
+                State::Up(connection) if is_open(connection) => {
+                    return Ok(self.hand_out(connection));
+                }
                 State::Gone => return Err(PeerError::Unknown(self.node)),
                 State::Up(_) | State::Down(_) => self.wanted.notify_one(),
             }
@@ -174,7 +178,7 @@ heard: Mutex::default(), was_used: AtomicBool::new(false), streams: Arc::default
                 Ok(connection) => {
                     let since = clock::monotonic_nanos();
                     let Some(error) = self.hold(core, connection).await else { continue };
-let why = error.to_string();
+                    let why = error.to_string();
                     let lasted = clock::monotonic_nanos().saturating_sub(since);
                     redial.lasted(Duration::from_nanos(lasted));
                     self.state.send_replace(State::Down(Some(why.clone())));

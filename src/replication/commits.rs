@@ -29,7 +29,11 @@ impl Inner {
         if self.world.is_none() || self.synchronous != synchronous {
             self.synchronous = synchronous;
             // Clients of synchronous databases wait for this thread.
-            if synchronous.is_empty() { clock::give_way() } else { clock::restore_priority() }
+            if synchronous.is_empty() {
+                clock::give_way()
+            } else {
+                clock::restore_priority()
+            }
             self.engine.log_commands_whole(synchronous);
             (self.on_modes)(synchronous);
         }

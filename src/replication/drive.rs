@@ -117,9 +117,14 @@ impl Drive {
         inner.endpoint.set_peers(peers);
         let state = world.state.clone();
         inner.intake.applied(&state, world.me);
-inner.streams.set_partners(&state.partners(world.me.node));
+        inner.streams.set_partners(&state.partners(world.me.node));
         inner.apply_modes(state.settings.synchronous());
         let before = inner.world.replace(world).map(|world| world.state);
+        for node in inner.followers.ending() {
+            if before.as_ref().is_some_and(|before| before.member(node) != state.member(node)) {
+                inner.followers.set_ends(node, false);
+            }
+        }
         inner.handle(Input::Applied(&state));
         inner.apply_roles();
         match before {
@@ -169,8 +174,8 @@ inner.streams.set_partners(&state.partners(world.me.node));
         }
         let unused = inner.streams.unused(now);
         drop(inner);
- unused.into_iter().for_each(|node| self.reset(node));
-       self.open_streams();
+        unused.into_iter().for_each(|node| self.reset(node));
+        self.open_streams();
         self.flow();
     }
 

@@ -121,7 +121,10 @@ impl Inner {
             return;
         };
         streams.up = true;
-        self.followers.set_ends(node, false);
+        // In a large cluster, a node that is shutting down can still become a partner.
+        if self.world.as_ref().is_none_or(|world| !world.state.is_large()) {
+            self.followers.set_ends(node, false);
+        }
         tracing::debug!(node = node.number(), "replication stream established");
         self.handle(Input::PeerUp(member));
     }
@@ -233,8 +236,8 @@ impl Inner {
 
     /// Whether a resync may use any share of the CPU. That applies to a pinned database without
     /// another replica, which is lost if this node fails first, and to one whose last resync
-    /// failed, because its writes may outpace a slow copy for ever. It also applies to a synchronous
-    /// group that cannot serve meanwhile.
+    /// failed, because its writes may outpace a slow copy for ever. It also applies to a
+    /// synchronous group that cannot serve meanwhile.
     pub(super) fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
         let Some(world) = &self.world else { return false };
         if world.state.is_sync(group) && self.commits.get(group).lease <= now() {

@@ -1,13 +1,13 @@
 //! The ordered streams between this node and others, one in each direction. A node counts as
 //! connected while both exist. Interprets only the first message.
 
+use crate::limits::scale::UNUSED_LINK_MS;
 use crate::peer::Sender;
 use bytes::Bytes;
 use cluster::message::{HEAD_BYTES, Message};
 use cluster::node::{Member, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
 use cluster::time::Millis;
-use crate::limits::scale::UNUSED_LINK_MS;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Kind of a stream with records and messages about them.
 pub(super) const RECORDS: u8 = 1;

@@ -1,12 +1,14 @@
-//! Runs the balancer on the Raft leader: collects the nodes' loads, proposes its swaps and keeps its
-//! advice for operators. Decides nothing itself.
+//! Runs the balancer on the Raft leader: collects the nodes' loads, proposes its swaps and keeps
+//! its advice for operators. Decides nothing itself.
 
 use super::Server;
 use super::admin_cluster::status::numbers;
 use super::board::{brief, masked};
 use super::peers::PeerQuery;
 use crate::clock;
-use crate::limits::scale::{BALANCE_POLL_MS, LOAD_EVICTED_PERCENT, LOAD_FULL_PERCENT, LOAD_HOT_KEYS_MAX, SWAPS_SHOWN_MAX};
+use crate::limits::scale::{
+    BALANCE_POLL_MS, LOAD_EVICTED_PERCENT, LOAD_FULL_PERCENT, LOAD_HOT_KEYS_MAX, SWAPS_SHOWN_MAX,
+};
 use crate::metrics::Process;
 use crate::vitals::{Finding, SwapReport, balance_findings};
 use crate::worker::ClusterAdmin;
@@ -72,7 +74,10 @@ impl Server {
     }
 
     /// Queries this node and the others that are up, and waits as long as a call may last.
-    async fn ask_every_node<T: DeserializeOwned>(self: &Arc<Server>, query: PeerQuery) -> BTreeMap<NodeId, T> {
+    async fn ask_every_node<T: DeserializeOwned>(
+        self: &Arc<Server>,
+        query: PeerQuery,
+    ) -> BTreeMap<NodeId, T> {
         let (peers, server) = (self.peers(), self.clone());
         let mut nodes: Vec<_> = peers.up().into_iter().filter_map(NodeId::new).collect();
         let mut replies = join_all(nodes.iter().map(|id| peers.ask_while_up(*id, &query))).await;
@@ -82,7 +87,11 @@ impl Server {
         replies.filter_map(|(id, it)| Some((id, serde_json::from_slice(&it?).ok()?))).collect()
     }
 
-    async fn check_balance(self: &Arc<Server>, admin: &dyn ClusterAdmin, mut balancer: Balancer) -> Option<Balancer> {
+    async fn check_balance(
+        self: &Arc<Server>,
+        admin: &dyn ClusterAdmin,
+        mut balancer: Balancer,
+    ) -> Option<Balancer> {
         let (mut loads, mut hot_keys) = (BTreeMap::new(), Vec::new());
         for (node, report) in self.ask_every_node::<LoadReport>(PeerQuery::Load).await {
             loads.insert(node, report.load);
@@ -107,7 +116,12 @@ impl Server {
         for swap in advice.swaps.iter().rev() {
             let swap = SwapReport::new(swap, |it| numbers(&state.group(it).target), started_ms);
             if started_ms.is_some() {
-                tracing::info!(hot = swap.hot_slots, cold = swap.cold_slots, reason = swap.reason, "swapping slots");
+                tracing::info!(
+                    hot = swap.hot_slots,
+                    cold = swap.cold_slots,
+                    reason = swap.reason,
+                    "swapping slots"
+                );
             }
             shown.swaps.insert(0, swap);
         }
@@ -128,6 +142,10 @@ impl Server {
         let before = std::mem::replace(&mut self.balance.lock().reported, now);
         let ms = (now.0.saturating_sub(before.0) / 1_000_000).max(1);
         let worker_seconds = ms as f64 / 1e3 * self.shared.metrics.worker_count() as f64;
+        let free = match self.shared.status.flags().is_refusing() {
+            true => 0,
+            false => engine.capacity().map_or(u64::MAX, |it| it.free_bytes()),
+        };
         let bytes = |group| Some((group, engine.try_group_bytes(group, clock::now())?));
         let percent = engine.max_memory().unwrap_or(u64::MAX) / 100;
         let spare = (percent * LOAD_FULL_PERCENT).saturating_sub(self.shard_stats.used_bytes());
@@ -137,7 +155,7 @@ impl Server {
             cpu_percent: (100.0 * (now.1 - before.1) / worker_seconds) as u64,
             is_full: spare == 0,
             // A cache is always full, and makes space for a few ordinary groups by evicting.
-            spare_bytes: spare.max(percent * LOAD_EVICTED_PERCENT).min(engine.capacity().map_or(u64::MAX, |it| it.free_bytes())),
+            spare_bytes: spare.max(percent * LOAD_EVICTED_PERCENT).min(free),
         };
         Some(LoadReport { load, hot_keys: self.hottest_keys() })
     }
@@ -148,8 +166,13 @@ impl Server {
         let mut keys: Vec<_> = counts.hot_keys().collect();
         keys.sort_by_key(|(_, samples)| *samples);
         let entries = keys.into_iter().rev().take(LOAD_HOT_KEYS_MAX).map(|(key, samples)| {
-            let is_public = users.all().all(|it| !it.is_on() || it.may_read(Some(Database::SPREAD), key));
-            (samples, Database::SPREAD.group_of(key), if is_public { brief(key) } else { masked(key) })
+            let is_public =
+                users.all().all(|it| !it.is_on() || it.may_read(Some(Database::SPREAD), key));
+            (
+                samples,
+                Database::SPREAD.group_of(key),
+                if is_public { brief(key) } else { masked(key) },
+            )
         });
         entries.collect()
     }

@@ -86,7 +86,7 @@ pub struct Server {
     migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
-balance: Mutex<balance::BalanceState>,
+    balance: Mutex<balance::BalanceState>,
     noisy_clients: Mutex<NoisyClients>,
     /// Set in a cluster, for commands that continue after other nodes have replied.
     itself: OnceLock<Weak<Server>>,
@@ -141,7 +141,8 @@ impl Server {
             config_turn: Arc::default(),
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
-            board: board::Notes::default(), balance: Mutex::default(),
+            board: board::Notes::default(),
+            balance: Mutex::default(),
             noisy_clients: Mutex::default(),
             itself: OnceLock::new(),
             refusal_notice: primary::RefusalNotice::default(),

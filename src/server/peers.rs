@@ -3,10 +3,9 @@
 
 use super::admin_cluster::databases::DatabaseSizes;
 use super::admin_cluster::memory::NodeMemory;
+use super::admin_cluster::status::Seen;
 use super::admin_cluster::synchronous::NodeCommits;
 use super::board::Others;
-use super::admin_cluster::status::Seen;
-use cluster::replication::Lag;
 use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
 use super::{Server, keyspace};
@@ -14,6 +13,7 @@ use crate::limits::primary::URGENT_QUERY_BYTES_MAX;
 use crate::worker::{Shared, Source};
 use bytes::Bytes;
 use cluster::node::NodeId;
+use cluster::replication::Lag;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -95,7 +95,9 @@ impl Server {
             PeerQuery::Commits => serde_json::to_vec(&NodeCommits::of(&self.shared)),
             PeerQuery::Load => serde_json::to_vec(&self.load_report()?),
             PeerQuery::EmptyGroups => serde_json::to_vec(&self.empty_groups()?),
-            PeerQuery::Lags => serde_json::to_vec(&Vec::from_iter(self.shared.others.copies.get()?.all_behind())),
+            PeerQuery::Lags => {
+                serde_json::to_vec(&Vec::from_iter(self.shared.others.copies.get()?.all_behind()))
+            }
             PeerQuery::LastRecords => serde_json::to_vec(&wait_aof::last_records(&self.shared)),
             PeerQuery::SyncedGroups(records) => {
                 serde_json::to_vec(&wait_aof::synced_groups_soon(&self.shared, records))
@@ -134,7 +136,8 @@ impl Peers {
         if let Some(leader) = seen.published.leader.filter(|_| seen.published.state.is_large())
             && let Some(reply) = self.channel.ask_one(leader.number(), &PeerQuery::Lags).await
         {
-            seen.lags.extend(serde_json::from_slice::<Vec<(NodeId, Lag)>>(&reply).unwrap_or_default());
+            seen.lags
+                .extend(serde_json::from_slice::<Vec<(NodeId, Lag)>>(&reply).unwrap_or_default());
         }
     }
 

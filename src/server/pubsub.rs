@@ -190,7 +190,9 @@ impl Server {
         }
         let groups = || names.iter().map(|name| Database::SPREAD.group_of(name)).collect();
         let messenger = self.shared.others.messenger.get().filter(|_| kind == Kind::Shard);
-        if let Some(requested) = messenger.and_then(|it| it.request_shards(&groups())) && call.may_wait {
+        if let Some(requested) = messenger.and_then(|it| it.request_shards(&groups()))
+            && call.may_wait
+        {
             session.answer_later(requested.map(|()| confirmed));
             return Some(Pause::Reply);
         }

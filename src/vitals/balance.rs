@@ -25,7 +25,8 @@ pub struct SwapReport {
 impl SwapReport {
     /// Describes a swap, given the nodes of each group before it.
     pub fn new(swap: &Swap, nodes: impl Fn(Group) -> Vec<u64>, started_ms: Option<u64>) -> Self {
-        let (node, resource, [before, after]) = (swap.node.number(), name(swap.resource), swap.ratios);
+        let (node, resource, [before, after]) =
+            (swap.node.number(), name(swap.resource), swap.ratios);
         SwapReport {
             hot_slots: slots(swap.hot),
             cold_slots: slots(swap.cold),
@@ -50,7 +51,10 @@ fn slots(group: Group) -> String {
 }
 
 /// The findings for some advice. `hot_key` returns a group's most used key, if one stands out.
-pub fn balance_findings(advice: &Advice, hot_key: impl Fn(Group) -> Option<String>) -> Vec<Finding> {
+pub fn balance_findings(
+    advice: &Advice,
+    hot_key: impl Fn(Group) -> Option<String>,
+) -> Vec<Finding> {
     let imbalanced = advice.overloaded.map(|(node, resource, ratio)| {
         let (node, resource) = (node.number(), name(resource));
         let title = format!("node {node} has {ratio:.1} times the mean {resource}");

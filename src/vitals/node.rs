@@ -184,7 +184,7 @@ pub fn overview(mut overview: Overview, reports: &[Vitals]) -> Overview {
         Some(Level::Notice) | None => "well",
     };
     overview.total = total(reports);
-overview.swaps = reports.iter().flat_map(|vitals| vitals.swaps.clone()).collect();
+    overview.swaps = reports.iter().flat_map(|vitals| vitals.swaps.clone()).collect();
     overview
 }
 

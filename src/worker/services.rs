@@ -45,7 +45,8 @@ pub trait Messenger: Send + Sync {
     fn publish(&self, kind: Kind, channel: &[u8], value: &[u8]);
 
     /// Has the other nodes send the shard messages of these groups. `None` if they do so already.
-    fn request_shards(&self, groups: &GroupSet) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
+    fn request_shards(&self, groups: &GroupSet)
+    -> Option<Pin<Box<dyn Future<Output = ()> + Send>>>;
 
     /// Registers keys at their nodes, whose values a client is about to read and keep.
     fn track(

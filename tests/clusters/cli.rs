@@ -205,9 +205,9 @@ fn a_moved_group_stays_where_it_was_moved() {
 fn settings_are_shown_and_changed() {
     let desk = Desk::start(3, 0);
     let text = desk.well(&["config", "get"]);
-    assert!(text.contains("  down_to_lost        5m\n"), "{text}");
+    assert!(text.lines().any(|line| line.split_whitespace().eq(["down_to_lost", "5m"])), "{text}");
     assert!(
-        text.lines().any(|line| line.contains("replication  ") && line.ends_with("fixed")),
+        text.lines().any(|line| line.contains("virtual_nodes") && line.ends_with("fixed")),
         "{text}"
     );
     assert_eq!(desk.well(&["config", "set", "moves_max=32"]), "changed\n");

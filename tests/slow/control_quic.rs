@@ -47,7 +47,8 @@ fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<
         groups.iter().map(|group| (*group, at)).collect()
     };
     let started = Control::start(ControlOptions {
-        gone_after_ms: 0, weight: 1,
+        gone_after_ms: 0,
+        weight: 1,
         start: None,
         node: node(number),
         store: Store::Memory,

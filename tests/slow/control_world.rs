@@ -114,7 +114,8 @@ impl World {
     ) -> Result<(), StartError> {
         let address = &address(number);
         let mut options = ControlOptions {
-            gone_after_ms: 0, weight: 1,
+            gone_after_ms: 0,
+            weight: 1,
             start: None,
             node: node(number),
             store: Store::Folder(self.folder(number)),

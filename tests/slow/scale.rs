@@ -11,7 +11,8 @@ fn of_node(nodes: &Nodes, node: usize, field: &str) -> Value {
 
 /// Those of the keys whose primary is this node.
 fn led_by(nodes: &Nodes, node: usize, keys: &[String]) -> Vec<String> {
-    let ranges: Vec<[u16; 2]> = serde_json::from_value(of_node(nodes, node, "slots")).expect("slots");
+    let ranges: Vec<[u16; 2]> =
+        serde_json::from_value(of_node(nodes, node, "slots")).expect("slots");
     let is_led = |key: &&String| {
         let slot = Database::SPREAD.slot_of(key.as_bytes()).number();
         ranges.iter().any(|[first, last]| (*first..=*last).contains(&slot))
@@ -22,7 +23,8 @@ fn led_by(nodes: &Nodes, node: usize, keys: &[String]) -> Vec<String> {
 /// Keys in different groups of node 1.
 fn skewed_keys(nodes: &Nodes, count: usize) -> Vec<String> {
     let (mut groups, all) = (BTreeSet::new(), (0..500).map(|n| format!("key{n}")));
-    let keys: Vec<_> = all.filter(|it| groups.insert(Database::SPREAD.group_of(it.as_bytes()))).collect();
+    let keys: Vec<_> =
+        all.filter(|it| groups.insert(Database::SPREAD.group_of(it.as_bytes()))).collect();
     led_by(nodes, 1, &keys)[..count].to_vec()
 }
 
@@ -33,7 +35,9 @@ fn output(nodes: &Nodes, words: &[&str]) -> String {
 #[test]
 fn weight_two_gets_twice_the_share() {
     let nodes = Nodes::start_with(4, &[], (2, "cluster.weight=2"));
-    let has = |field, share: u64| of_node(&nodes, 2, field).as_u64().is_some_and(|n| n.abs_diff(share) <= 1);
+    let has = |field, share: u64| {
+        of_node(&nodes, 2, field).as_u64().is_some_and(|n| n.abs_diff(share) <= 1)
+    };
     within("two fifths", || has("primaries", 410) && has("copies", 819));
     assert!(output(&nodes, &["status"]).contains("up, weight 2"));
 }
@@ -41,7 +45,10 @@ fn weight_two_gets_twice_the_share() {
 #[test]
 fn skewed_load_is_advised_on_then_swapped_without_errors() {
     let nodes = Nodes::steady();
-    nodes.operate(1, &["config", "set", "balance=advise", "balance_interval=1s", "balance_min_cpu=0"]);
+    nodes.operate(
+        1,
+        &["config", "set", "balance=advise", "balance_interval=1s", "balance_min_cpu=0"],
+    );
     let (keys, mut client, mut count) = (skewed_keys(&nodes, 12), nodes.plain(3), 0);
     let mut load = |keys: &[String]| {
         let batch: String = keys.iter().map(|key| format!("INCR {key}\r\n")).collect();
@@ -70,7 +77,8 @@ fn skewed_load_is_advised_on_then_swapped_without_errors() {
 #[test]
 fn nearly_full_node_gives_away_large_groups() {
     let nodes = Nodes::start(3, &["cluster.replication_factor=1", "memory.policy=noeviction"]);
-    let (mut keys, mut client, value) = (skewed_keys(&nodes, 20), nodes.plain(2), "v".repeat(3 << 20));
+    let (mut keys, mut client, value) =
+        (skewed_keys(&nodes, 20), nodes.plain(2), "v".repeat(3 << 20));
     keys.retain(|key| answered(&mut client, &["SET", key, &value]) == "+OK");
     nodes.operate(1, &["config", "set", "balance_interval=1s"]);
     within("swaps", || led_by(&nodes, 1, &keys).len() <= keys.len() / 2);
@@ -100,7 +108,8 @@ fn large_cluster_delivers_shard_messages_and_survives_failures() {
         nodes.kill(victim);
         let is_down = |status: Value| status["nodes"][usize::from(victim) - 1]["up"] == false;
         within("the report", || nodes.status(9).is_some_and(is_down));
-        (10..60).for_each(|key| assert_eq!(answered(&mut client, &["EXISTS", &key.to_string()]), ":1"));
+        (10..60)
+            .for_each(|key| assert_eq!(answered(&mut client, &["EXISTS", &key.to_string()]), ":1"));
         nodes.start_one(victim);
         nodes.until_well();
     }

@@ -5,9 +5,9 @@ use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, Toke
 use super::functions::{FUNCTIONS_PROTOCOL, FunctionsChange};
 use super::pinned_moves::first_target;
 use super::placement::place;
-use super::successors::{Tolerance, spread};
 use super::settings::{ExtendedSettings, SYNC_PROTOCOL, Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
+use super::successors::{Tolerance, spread};
 use super::users::{USERS_PROTOCOL, UsersChange};
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
@@ -187,7 +187,9 @@ impl ControlState {
             self.begin_life(member, registration.restored, is_intact);
         }
         self.raise_protocol();
- if changed { self.retire_nodes(); }
+        if changed {
+            self.retire_nodes();
+        }
         self.touch(changed)?;
         Ok(Outcome::Registered(incarnation))
     }
@@ -290,7 +292,7 @@ impl ControlState {
     fn forget(&mut self, id: NodeId) {
         self.forget_restarts(id);
         self.stopped.remove(&id);
-self.weights.remove(&id);
+        self.weights.remove(&id);
         for config in &mut self.groups {
             if !config.is_holder(id) && !config.target.contains(&id) {
                 continue;

@@ -268,7 +268,11 @@ impl Map {
         let over = all().filter(|&at| self.primaries[at] > caps[at]);
         over.into_iter().find_map(|keeps| {
             let cap = caps[keeps] + 1;
-            let odd = |&at: &usize| self.weights[at] == self.weights[keeps] && caps[at] == cap && self.primaries[at] == cap;
+            let odd = |&at: &usize| {
+                self.weights[at] == self.weights[keeps]
+                    && caps[at] == cap
+                    && self.primaries[at] == cap
+            };
             Some((keeps, all().filter(odd).find(|&at| gives[at])?))
         })
     }

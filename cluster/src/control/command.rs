@@ -116,7 +116,13 @@ impl ControlCommand {
 
     /// Whether only nodes that speak [`super::SYNC_PROTOCOL`] can decode it.
     pub fn is_extended(&self) -> bool {
-        matches!(self, Self::Stopped(_) | Self::FormExtended(..) | Self::SettingsExtended(..) | Self::Weight(..))
+        matches!(
+            self,
+            Self::Stopped(_)
+                | Self::FormExtended(..)
+                | Self::SettingsExtended(..)
+                | Self::Weight(..)
+        )
     }
 
     /// Whether only nodes that support pinned databases can decode it.

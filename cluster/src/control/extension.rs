@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 pub struct Extension {
     stopped: BTreeMap<NodeId, Incarnation>,
     settings: ExtendedSettings,
- weights: BTreeMap<NodeId, u8>, retired: Option<Member>,
+    weights: BTreeMap<NodeId, u8>,
+    retired: Option<Member>,
 }
 
 impl ControlState {
@@ -23,11 +24,21 @@ impl ControlState {
 
     /// What must be stored beside the state.
     pub fn extension(&self) -> Extension {
-        Extension { stopped: self.stopped.clone(), settings: self.settings.extended, weights: self.weights.clone(), retired: self.retired }
+        Extension {
+            stopped: self.stopped.clone(),
+            settings: self.settings.extended,
+            weights: self.weights.clone(),
+            retired: self.retired,
+        }
     }
 
     /// Restores what [`ControlState::extension`] returned.
     pub fn restore_extension(&mut self, stored: Extension) {
-        Extension { stopped: self.stopped, settings: self.settings.extended, weights: self.weights, retired: self.retired } = stored;
+        Extension {
+            stopped: self.stopped,
+            settings: self.settings.extended,
+            weights: self.weights,
+            retired: self.retired,
+        } = stored;
     }
 }

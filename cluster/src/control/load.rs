@@ -108,7 +108,7 @@ impl Balancer {
             advice.swaps = choose(&mut layout, threshold, plateaus);
             if worst.is_none() && (advice.swaps.is_empty() || settings.balance != Balance::On) {
                 *streak = 0;
-plateaus.clear();
+                plateaus.clear();
                 advice.swaps.clear();
             }
         }
@@ -159,13 +159,18 @@ plateaus.clear();
 }
 
 /// The swaps of one check. Without any, all nodes are on a plateau until their load rises again.
-fn choose(layout: &mut Layout<'_>, threshold: f64, plateaus: &mut BTreeMap<NodeId, f64>) -> Vec<Swap> {
+fn choose(
+    layout: &mut Layout<'_>,
+    threshold: f64,
+    plateaus: &mut BTreeMap<NodeId, f64>,
+) -> Vec<Swap> {
     for (node, ratio) in layout.nodes_above(threshold) {
         plateaus.retain(|other, before| *other != node || ratio < *before * threshold);
     }
     let goal = 1.0 + (threshold - 1.0) * GOAL;
     let gain_min = |node| if plateaus.contains_key(&node) { GAIN_ON_PLATEAU_MIN } else { GAIN_MIN };
-    let swaps: Vec<_> = std::iter::from_fn(|| layout.swap(goal, gain_min)).take(SWAPS_MAX).collect();
+    let swaps: Vec<_> =
+        std::iter::from_fn(|| layout.swap(goal, gain_min)).take(SWAPS_MAX).collect();
     if swaps.is_empty() {
         for (node, ratio) in layout.nodes_above(0.0) {
             plateaus.entry(node).or_insert(ratio);

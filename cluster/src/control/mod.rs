@@ -38,16 +38,16 @@ pub use functions::{
 };
 pub use health::{Health, Position};
 pub use load::{Advice, Balancer, NodeLoad};
-pub use scale::{MESH_NODES_MAX, SCALE_PROTOCOL, WEIGHT_MAX};
-pub use swaps::{Resource, Swap};
 pub use pinned::PinnedState;
 pub use placement::{Candidate, place};
 pub use plan::plan;
+pub use scale::{SCALE_PROTOCOL, WEIGHT_MAX};
 pub use settings::{
-    Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, SYNC_PROTOCOL,
-    Setting, Settings, SettingsError, VIRTUAL_NODES_MAX,
+    Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS,
+    SYNC_PROTOCOL, Setting, Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
 pub use state::{ControlState, GroupConfig};
+pub use swaps::{Resource, Swap};
 pub use users::{LoginKey, Rules, USERS_BYTES_MAX, USERS_PROTOCOL, Users, UsersChange};
 pub use voters::wanted_voters;
 #[cfg(test)]

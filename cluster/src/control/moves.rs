@@ -6,11 +6,11 @@ use super::command::Change;
 use super::health::Health;
 use super::placement::{Candidate, place};
 use super::state::{ControlState, GroupConfig};
+use super::successors::{Tolerance, spread};
 use crate::database::Database;
 use crate::node::{Node, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
-use super::successors::{Tolerance, spread};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The next steps of the group towards its target.

@@ -45,7 +45,7 @@ pub(super) struct Map {
     /// The number of each node's zone.
     pub(super) zones: Vec<usize>,
     pub(super) gains: Vec<bool>,
-pub(super) weights: Vec<usize>,
+    pub(super) weights: Vec<usize>,
     /// How many replicas a group should have.
     factor: usize,
     pub(super) targets: Vec<Vec<usize>>,
@@ -91,7 +91,7 @@ impl Map {
             ids,
             zones,
             gains,
-weights: nodes.iter().map(|node| node.weight.into()).collect(),
+            weights: nodes.iter().map(|node| node.weight.into()).collect(),
             factor,
             targets,
             copies,

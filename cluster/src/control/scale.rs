@@ -1,5 +1,5 @@
-//! What changes with the size of a cluster: which nodes stay in contact, their weights, and how many
-//! former members are remembered.
+//! What changes with the size of a cluster: which nodes stay in contact, their weights, and how
+//! many former members are remembered.
 
 use super::command::Rejection;
 use super::placement::Candidate;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// The first protocol between nodes with weights, load reports and large clusters.
 pub const SCALE_PROTOCOL: u16 = 9;
 /// Most members that all stay connected to each other.
-pub const MESH_NODES_MAX: usize = 7;
+const MESH_NODES_MAX: usize = 7;
 /// Largest weight of a node.
 pub const WEIGHT_MAX: u8 = 100;
 /// Number of removed nodes that are remembered individually.

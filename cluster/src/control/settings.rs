@@ -113,7 +113,15 @@ pub struct ExtendedSettings {
 
 impl Default for ExtendedSettings {
     fn default() -> ExtendedSettings {
-        ExtendedSettings { sync_databases: DatabaseSet::default(), sync_factor: 3, min_isr: 2, balance: Balance::On, balance_threshold: 150, balance_interval_ms: 60_000, balance_min_cpu: 50 }
+        ExtendedSettings {
+            sync_databases: DatabaseSet::default(),
+            sync_factor: 3,
+            min_isr: 2,
+            balance: Balance::On,
+            balance_threshold: 150,
+            balance_interval_ms: 60_000,
+            balance_min_cpu: 50,
+        }
     }
 }
 

@@ -80,7 +80,7 @@ pub struct GroupConfig {
     pub learners: Vec<NodeId>,
     /// The nodes that should hold the group, the desired primary first.
     pub target: Vec<NodeId>,
-    /// Primaries deposed by failover since the last one that served. Only part of the stored format.
+    /// Primaries deposed by failover since the last one that served. Stored, but unused.
     pub unreleased: Vec<NodeId>,
     /// The last epoch that began empty: the first, or that of a [`super::Change::Recreate`]. In any
     /// other epoch, a primary without a complete replica resigns.
@@ -126,7 +126,9 @@ impl ControlState {
             groups_lost: 0,
             functions: Arc::default(),
             users: Arc::default(),
-stopped: BTreeMap::new(), weights: BTreeMap::new(), retired: None,
+            stopped: BTreeMap::new(),
+            weights: BTreeMap::new(),
+            retired: None,
             groups: vec![Arc::default(); usize::from(GROUPS_WITH_PINNED)],
             separate: BTreeSet::new(),
             restarted: Restarted::default(),

@@ -1,5 +1,5 @@
-//! Chooses a hot and a cold group that exchange their whole targets. That preserves the shares, zones
-//! and successors of all nodes, so placement has nothing to correct.
+//! Chooses a hot and a cold group that exchange their whole targets. That preserves the shares,
+//! zones and successors of all nodes, so placement has nothing to correct.
 
 use super::load::NodeLoad;
 use super::placement::Candidate;
@@ -120,7 +120,8 @@ impl<'a> Layout<'a> {
 
     /// Applies the best swap for the busiest node above `goal` whose load it lowers by `gain_min`.
     pub(super) fn swap(&mut self, goal: f64, gain_min: impl Fn(NodeId) -> f64) -> Option<Swap> {
-        let (node, hot, cold) = self.nodes_above(goal).find_map(|(id, _)| self.best_for(id, gain_min(id)))?;
+        let (node, hot, cold) =
+            self.nodes_above(goal).find_map(|(id, _)| self.best_for(id, gain_min(id)))?;
         let before = self.nodes[node].ratio_with(0.0);
         for (leaves, arrives) in [(hot, cold), (cold, hot)] {
             let more = self.cost(arrives) - self.cost(leaves);
@@ -144,7 +145,8 @@ impl<'a> Layout<'a> {
         own.sort_by(|a, b| self.cost(*b).total_cmp(&self.cost(*a)));
         own.truncate(HOT_GROUPS_MAX);
         let pairs = own.iter().flat_map(|hot| others.iter().map(|cold| (*hot, *cold)));
-        let scored = pairs.filter_map(|(hot, cold)| Some((self.score(node, hot, cold, gain_min)?, hot, cold)));
+        let scored = pairs
+            .filter_map(|(hot, cold)| Some((self.score(node, hot, cold, gain_min)?, hot, cold)));
         scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, hot, cold)| (node, hot, cold))
     }
 
@@ -159,7 +161,8 @@ impl<'a> Layout<'a> {
         let peak = takers.map(|&it| self.nodes[it].ratio_with(moved)).max_by(f64::total_cmp)?;
         let gain_min = (gain_min * before).max(GAIN_OF_MOVED_MIN * relief);
         let fits = |arrives, leaves| {
-            self.receivers(arrives, leaves).all(|it| self.bytes(arrives) <= self.nodes[it].spare_bytes)
+            self.receivers(arrives, leaves)
+                .all(|it| self.bytes(arrives) <= self.nodes[it].spare_bytes)
         };
         let bonus = if self.receivers(hot, cold).next().is_none() { NO_COPY_BONUS } else { 1.0 };
         (relief.min(before - peak) >= gain_min && fits(hot, cold) && fits(cold, hot))

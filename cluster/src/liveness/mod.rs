@@ -119,7 +119,10 @@ impl Liveness {
             applied_index: 0,
             refuses_replicas: false,
             voters: BTreeSet::new(),
-peers: BTreeMap::new(), unwatched: BTreeMap::new(), is_large: false, has_news: false,
+            peers: BTreeMap::new(),
+            unwatched: BTreeMap::new(),
+            is_large: false,
+            has_news: false,
             grants: Grants::default(),
             beat_at: now,
             woken: Millis(0),
@@ -226,9 +229,9 @@ peers: BTreeMap::new(), unwatched: BTreeMap::new(), is_large: false, has_news: f
             return true;
         }
         let Some(peer) = self.peers.get(&node) else {
-            let reports = |it: &&PeerHealth| it.silent.contains(&node) && !self.is_silent(it, now);
-            let needed = self.voters.len().clamp(1, 2);
-            return self.is_unwatched(node) && self.peers.values().filter(reports).count() < needed;
+            let voters = self.peers.values().filter(|voter| !self.is_silent(voter, now));
+            let reports = voters.clone().filter(|voter| voter.silent.contains(&node)).count();
+            return self.is_unwatched(node) && reports < voters.count().min(2);
         };
         if self.is_leaseless(peer, now) {
             return false;
@@ -253,7 +256,9 @@ peers: BTreeMap::new(), unwatched: BTreeMap::new(), is_large: false, has_news: f
     /// planner.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, Option<Millis>)> {
         let others = self.peers.iter().map(|(node, peer)| (*node, peer.down));
-        others.chain(self.unwatched.iter().map(|(node, down)| (*node, *down))).chain([(self.me.node, None)])
+        others
+            .chain(self.unwatched.iter().map(|(node, down)| (*node, *down)))
+            .chain([(self.me.node, None)])
     }
 
     /// The node's newest known incarnation; `None` if it is not a peer in the cluster.
@@ -338,7 +343,8 @@ peers: BTreeMap::new(), unwatched: BTreeMap::new(), is_large: false, has_news: f
         for (&node, peer) in &mut self.peers {
             if let Some(echo_sent) = peer.unacknowledged.take() {
                 let (from, applied_index) = (self.me, self.applied_index);
-                self.outputs.push_back(Output::Ack(node, HeartbeatAck { from, echo_sent, applied_index }));
+                self.outputs
+                    .push_back(Output::Ack(node, HeartbeatAck { from, echo_sent, applied_index }));
             }
             let heartbeat = Heartbeat {
                 from: self.me,
@@ -458,7 +464,8 @@ impl PeerHealth {
             down: None,
             silent: BTreeSet::new(),
             refuses_replicas: false,
-round_trip_ms: 0, unacknowledged: None,
+            round_trip_ms: 0,
+            unacknowledged: None,
         }
     }
 }

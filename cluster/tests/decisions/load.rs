@@ -76,7 +76,9 @@ impl World {
 
     fn peak(&self) -> f64 {
         let mut loads = BTreeMap::<NodeId, u64>::new();
-        self.state.groups().for_each(|(g, it)| *loads.entry(it.target[0]).or_default() += self.cpu[&g]);
+        self.state
+            .groups()
+            .for_each(|(g, it)| *loads.entry(it.target[0]).or_default() += self.cpu[&g]);
         let weight = |id: &NodeId| f64::from(self.state.weight(*id));
         let mean = self.cpu.values().sum::<u64>() as f64 / loads.keys().map(weight).sum::<f64>();
         loads.iter().map(|(id, load)| *load as f64 / weight(id) / mean).fold(0.0, f64::max)

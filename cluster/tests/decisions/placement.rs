@@ -21,7 +21,8 @@ fn zoned<'a>(nodes: impl IntoIterator<Item = (u64, &'a str)>) -> Vec<Candidate> 
     let candidate = |(number, zone): (u64, &str)| Candidate {
         id: node(number),
         zone: zone.to_owned(),
-        gains: true, weight: 1,
+        gains: true,
+        weight: 1,
     };
     nodes.into_iter().map(candidate).collect()
 }
@@ -272,7 +273,8 @@ fn who_may_not_gain_keeps_what_it_has() {
 
 #[test]
 fn shares_follow_weights_and_then_stay() {
-    let cases: [&[u8]; 5] = [&[2, 1, 1], &[1, 2, 1, 1], &[3, 2, 1, 1, 4, 1, 2], &[9, 1, 1], &[2, 3]];
+    let cases: [&[u8]; 5] =
+        [&[2, 1, 1], &[1, 2, 1, 1], &[3, 2, 1, 1, 4, 1, 2], &[9, 1, 1], &[2, 3]];
     for (weights, factor) in cases.into_iter().flat_map(|it| [1, 2, 3].map(|factor| (it, factor))) {
         let (mut all, settings) = (nodes(1..=weights.len() as u64), settings(4, factor));
         let even = place(&blank(), &all, &settings);

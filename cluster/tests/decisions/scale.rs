@@ -66,7 +66,8 @@ struct Network {
 
 impl Network {
     fn new(state: &ControlState) -> Network {
-        let start = |id: &NodeId| (*id, Liveness::new(state.member(*id).expect("known"), Millis(0)));
+        let start =
+            |id: &NodeId| (*id, Liveness::new(state.member(*id).expect("known"), Millis(0)));
         let nodes = state.nodes.keys().map(start).collect();
         let mut network = Network { nodes, in_flight: Vec::new(), now: Millis(0) };
         network.apply(state);

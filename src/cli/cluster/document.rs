@@ -47,7 +47,7 @@ pub(in crate::cli) struct Node {
     pub(in crate::cli) up: bool,
     pub(in crate::cli) phase: String,
     pub(in crate::cli) zone: String,
-#[serde(default)]
+    #[serde(default)]
     pub(in crate::cli) weight: u8,
     pub(in crate::cli) incarnation: u64,
     pub(in crate::cli) voter: bool,
@@ -121,7 +121,7 @@ pub(in crate::cli) struct Plan {
     pub(in crate::cli) handovers: u32,
     pub(in crate::cli) at_a_time: u32,
     pub(in crate::cli) nodes: Vec<Share>,
-#[serde(default)]
+    #[serde(default)]
     pub(in crate::cli) swaps: Vec<SwapReport>,
 }
 

@@ -130,7 +130,7 @@ fn row(node: &Node, status: &Status) -> Vec<String> {
     let percent = f64::from(node.primaries) * 100.0 / f64::from(status.groups.total.max(1));
     vec![
         node.id.to_string(),
- if node.weight > 1 { format!("{state}, weight {}", node.weight) } else { state },
+        if node.weight > 1 { format!("{state}, weight {}", node.weight) } else { state },
         node.address().unwrap_or("-").to_owned(),
         if node.zone.is_empty() { "-".into() } else { node.zone.clone() },
         raft.to_owned(),

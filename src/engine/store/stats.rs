@@ -2,10 +2,10 @@
 
 use super::Store;
 use super::admission::Admission;
+use crate::command::Time;
 use crate::engine::budget::Use;
 use crate::engine::division::Demand;
 use crate::engine::quotas::Demands;
-use crate::command::Time;
 use crate::limits::scale::LOAD_SAMPLE_ITEMS;
 use cluster::slot::Group;
 

@@ -150,13 +150,17 @@ impl Server {
     }
 
     /// The status with the findings of all nodes, for which it waits a little.
-    fn status(&self, mut seen: Seen) -> impl Future<Output = Result<String, String>> + Send + use<> {
+    fn status(
+        &self,
+        mut seen: Seen,
+    ) -> impl Future<Output = Result<String, String>> + Send + use<> {
         let findings = self.findings(Some(&seen));
         let sizes = self.database_sizes(&seen.published);
         let sync = synchronous::of_cluster(self.peers(), seen.sync());
         let peers = self.peers();
         async move {
-            let (findings, sizes, sync, ()) = tokio::join!(findings, sizes, sync, peers.add_lags(&mut seen));
+            let (findings, sizes, sync, ()) =
+                tokio::join!(findings, sizes, sync, peers.add_lags(&mut seen));
             Ok(status::json(&seen, &findings, &sizes, sync))
         }
     }

@@ -3,8 +3,8 @@
 
 use super::status::{numbers, slots};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
-use cluster::control::{ControlState, place};
 use crate::vitals::SwapReport;
+use cluster::control::{ControlState, place};
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use serde_json::{Value, json};

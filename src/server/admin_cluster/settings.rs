@@ -91,7 +91,7 @@ pub(super) fn changed(
         }
         self::value(row, value)
             .and_then(|value| row.set(&mut settings, value))
-.filter(|()| row.kind != Kind::Ratio || row.is_valid(&settings))
+            .filter(|()| row.kind != Kind::Ratio || row.is_valid(&settings))
             .ok_or_else(|| format!("ERR {name} is {value:?}, expected {}", expected(row)))?;
     }
     state.check_settings(&settings).map_err(|error| format!("ERR {}", explain(error)))?;

@@ -110,8 +110,10 @@ impl Server {
         async move {
             let (mut reports, sync) = tokio::join!(reports, sync);
             reports.push(own);
-if let Some(seen) = &mut seen { peers.add_lags(seen).await; }
-let nodes = seen.as_ref().map_or_else(|| vec![alone()], Seen::rows);
+            if let Some(seen) = &mut seen {
+                peers.add_lags(seen).await;
+            }
+            let nodes = seen.as_ref().map_or_else(|| vec![alone()], Seen::rows);
             overview(Overview { sync, nodes, ..start }, &reports)
         }
     }

@@ -76,8 +76,8 @@ impl Server {
     }
 
     fn is_large(&self) -> bool {
-self.shared.views.get().is_some_and(|view| view.state().is_large())
-}
+        self.shared.views.get().is_some_and(|view| view.state().is_large())
+    }
 
     /// The cluster as this node sees it; `None` without one.
     fn seen(&self) -> Option<Seen> {
@@ -111,9 +111,9 @@ self.shared.views.get().is_some_and(|view| view.state().is_large())
     pub async fn compare_policies(&self) {
         let Some(me) = self.number() else { return };
         if self.is_large() && !self.is_leader() {
-self.board.inner.lock().policies = None;
-return;
-}
+            self.board.inner.lock().policies = None;
+            return;
+        }
         let mut policies = self.peers().ask_all(&PeerQuery::EvictionPolicy).await;
         policies.push((me, self.eviction_policy()));
         let mut quotas = self.peers().ask_all(&PeerQuery::Quotas).await;
@@ -151,7 +151,9 @@ return;
         let inner = self.board.inner.lock();
         let mut findings = inner.own.clone();
         if self.is_large() && self.is_leader() {
-            findings.extend(inner.of_cluster.iter().filter(|it| OF_LEADER.contains(&&*it.code)).cloned());
+            findings.extend(
+                inner.of_cluster.iter().filter(|it| OF_LEADER.contains(&&*it.code)).cloned(),
+            );
         }
         Vitals {
             id: view.as_ref().map_or(0, |view| view.me().number()),
@@ -166,7 +168,8 @@ return;
             memory_max: facts.max_memory_bytes,
             clients_max: facts.max_clients,
             lines: Lines::of(&inner.history),
-findings, swaps: self.balance.lock().swaps.clone(),
+            findings,
+            swaps: self.balance.lock().swaps.clone(),
         }
     }
 

@@ -151,7 +151,7 @@ impl Server {
         };
         let mut own = signs.findings();
         own.extend(self.shortage_finding());
-own.extend(self.balance.lock().findings.clone());
+        own.extend(self.balance.lock().findings.clone());
         own.extend(self.noisy_client(signs.node, &inner.history));
         let syncs = facts.log.sync_latency.clone();
         let (items, traffic) = (sum(|shard| shard.items), counted);
