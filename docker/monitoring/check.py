@@ -304,14 +304,19 @@ def story(folder, disk, group):
 
 def lost(cluster):
     """A cluster loses its nodes one by one."""
+    cluster.admin("config", "set", "balance=advise", "balance_interval=1s", "balance_min_cpu=0")
+    hot = run(PROGRAM, "bench", "-p", cluster.base + 201, "-k", 1, "-P", 16, "-s", 300)
+    fires("CrabHotGroup")
+    end(hot)
     slow = delay(cluster.process(2), "data", "epoll_wait", 30)
     fires("CrabCopiesBehind")
     end(slow)
     within(300, "all copies are complete again", cluster.is_well)
-    cluster.admin("config", "set", "replication_factor=1")
+    cluster.admin("config", "set", "replication_factor=1", "sync_databases=1", "min_isr=3")
     within(300, "there is one copy of each item", cluster.is_well)
     os.kill(cluster.process(3), signal.SIGKILL)
-    fires("CrabGroupsUnserved", "CrabNodeDown")
+    fires("CrabGroupsUnserved", "CrabNodeDown", "CrabSyncUnavailable")
+    cluster.admin("config", "set", "sync_databases=")
     cluster.admin("config", "set", "replication_factor=3")
     fires("CrabOneCopyLeft")
     os.kill(cluster.process(2), signal.SIGKILL)

@@ -19,6 +19,16 @@ groups:
         for: 10s
         labels: {severity: page}
         annotations: {summary: "Some keys cannot be read or written", playbook: "groups_unserved"}
+      - alert: CrabSyncUnavailable
+        expr: max by (job) (crabcache_finding{code=~"sync_offline|below_min_isr"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "A synchronous database refuses commands", playbook: "sync_offline"}
+      - alert: CrabHotGroup
+        expr: max by (job) (crabcache_finding{code="hot_group"}) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "One group of slots overloads its node", playbook: "hot_group"}
       - alert: CrabOneCopyLeft
         expr: max by (job) (crabcache_finding{code="few_copies"}) > 0
         for: 10m

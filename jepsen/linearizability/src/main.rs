@@ -24,8 +24,8 @@ use workload::Workload;
 const CLIENTS: u64 = 18;
 const CHECK_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Checks that a cluster stays linearizable under faults. Exits with 1 if it does not, and with 2 if
-/// the run or the check could not finish.
+/// Checks that a cluster stays linearizable under faults. Exits with 1 if it does not, and with 2
+/// if the run or the check could not finish.
 #[derive(Parser)]
 struct Options {
     /// The `crabcache` binary to test.
