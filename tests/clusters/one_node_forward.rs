@@ -280,6 +280,8 @@ fn wait_waits_for_copies() {
     world.connect(0).check(&["PING"], "+PONG\r\n");
     client.check_nothing();
     copies.store(2, Ordering::Relaxed);
+    // Replication does this for every acknowledgement.
+    world.nodes[0].shared.commits.end_round();
     client.expect(":2\r\n$1\r\n1\r\n");
     // What happens to groups from now on is not about what has its copies.
     copies.store(TAKEN, Ordering::Relaxed);
