@@ -4,11 +4,11 @@ use crate::cluster_nodes::{Nodes, answered, within};
 use crate::common::Client;
 
 /// Its text does not show which keys it uses, so it holds all shards.
-const ON_ALL_SHARDS: &str =
+pub(crate) const ON_ALL_SHARDS: &str =
     "local call = redis.call call('PUBLISH', 'begun', 'x') while true do end";
 
 /// Sends a script that publishes to `begun`, and returns when `other` has seen that.
-fn begin(client: &mut Client, other: &mut Client, words: &[&str]) {
+pub(crate) fn begin(client: &mut Client, other: &mut Client, words: &[&str]) {
     other.send_command(&["SUBSCRIBE", "begun"]);
     other.skip(6);
     client.send_command(words);

@@ -171,19 +171,22 @@ fn moves_and_restarts_cause_no_errors() {
 #[cfg(feature = "scripts")]
 #[test]
 fn script_on_a_replica_does_not_block_another_database() {
-    let nodes = start("1", &[]);
+    use crate::long_scripts::{ON_ALL_SHARDS, begin};
+
+    // The second worker serves SCRIPT KILL.
+    let nodes = start("1", &["server.workers=2", "server.script_time=1h"]);
     nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
     nodes.operate(1, &["config", "set", "min_isr=3"]);
-    let (mut script, mut queue, mut cache) =
-        (nodes.client(3), select(&nodes, 1, "1"), nodes.client(1));
-    // Without keys it locks all of database 0, whose records from node 1 then have to wait.
-    script.send_command(&["EVAL", "while true do redis.pcall('DBSIZE') end", "0"]);
-    script.check_nothing();
+    let [mut script, mut other, mut cache] = [3, 3, 1].map(|node| nodes.client(node));
+    let mut queue = select(&nodes, 1, "1");
+    until_reply(&mut queue, &["SET", "a", "0"], "+OK");
+    // It locks all of database 0, whose records from node 1 then have to wait.
+    begin(&mut script, &mut other, &["EVAL", ON_ALL_SHARDS, "0"]);
     for count in 1..=100 {
         answered(&mut cache, &["SET", &count.to_string(), "1"]);
         queue.check(&["INCR", "a"], &format!(":{count}\r\n"));
     }
-    until_reply(&mut nodes.client(3), &["SCRIPT", "KILL"], "+OK");
+    until_reply(&mut other, &["SCRIPT", "KILL"], "+OK");
     until_reply(&mut cache, &["WAIT", "1", "1000"], ":1");
 }
 
