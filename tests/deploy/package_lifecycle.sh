@@ -23,7 +23,12 @@ unit=/lib/systemd/system/crabcache.service
 # Starts the unit's command as its user, and waits for the notification like systemd.
 start() {
     rm -f /run/notify
-    timeout 60 nc -klUu -W 1 /run/notify > /run/notified &
+    timeout 60 /usr/bin/python3 - > /run/notified <<'END' &
+import socket
+receiver = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+receiver.bind("/run/notify")
+print(receiver.recv(4096).decode())
+END
     local listener=$!
     timeout 60 sh -c 'until chmod 777 /run/notify; do sleep 0.1; done'
     # shellcheck disable=SC2046

@@ -7,7 +7,7 @@ ISOLATED = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child")
 
 class Packages(Case):
     def test_packages_install_upgrade_and_uninstall(self):
-        require("dpkg-shlibdeps", "rpmbuild", "lintian", "systemd-analyze", "redis-cli", "nc", "ip")
+        require("dpkg-shlibdeps", "rpmbuild", "lintian", "systemd-analyze", "redis-cli", "/usr/bin/python3", "ip")
         for revision in (1, 2):
             run(ROOT / "config/packages/build.sh", env={"BINARY": BINARY, "OUT": self.dir, "REVISION": revision})
         run("lintian", "--fail-on", "error,warning", *self.dir.glob("*-1_*.deb"))
