@@ -3,6 +3,8 @@
 use crate::cluster_nodes::{Nodes, answered, within};
 use crate::common::Client;
 use crate::import_support::Connection;
+use std::io::Write;
+use std::net::TcpStream;
 
 /// Three nodes on which these databases are synchronous and fully replicated.
 fn start(databases: &str, settings: &[&str]) -> Nodes {
@@ -165,6 +167,26 @@ fn moves_and_restarts_cause_no_errors() {
                 assert_eq!(client.get::<u64>(&format!("INCR key{}", count % 50)), count / 50 + 1);
             }
         }
+    });
+}
+
+#[test]
+fn stopping_node_does_not_report_a_filled_queue_as_empty() {
+    let nodes = start("16", &[]);
+    nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
+    until_reply(&mut select(&nodes, 2, "16"), &["RPUSH", "jobs", "a"], ":");
+    let stream = TcpStream::connect(("127.0.0.1", nodes.standalone_port(2)));
+    let mut worker = Client::new(stream.expect("a connection"));
+    worker.check(&["LINDEX", "jobs", "0"], "$1\r\na\r\n");
+    nodes.signal(2, "TERM");
+    within("the connection to close", || {
+        let is_open = worker.stream().write_all(b"BRPOPLPUSH jobs jobs 0.01\r\n").is_ok()
+            && worker.stream().peek(&mut [0]).is_ok_and(|count| count > 0);
+        if is_open {
+            assert_eq!(worker.line(), "$1");
+            assert_eq!(worker.line(), "a");
+        }
+        !is_open
     });
 }
 

@@ -13,7 +13,7 @@ use crate::command::{Args, Command, KeysOp, Time, spec};
 use crate::dispatch::{
     Caller, Notice, Registration, RemoteWait, Shedding, WaitKeys, Wants, encoded,
 };
-use crate::limits::{HELD_MS_MAX, WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
+use crate::limits::{HELD_MS_MAX, SHED_STEP_MS, WAIT_AGAIN_MS_MAX, WAIT_AGAIN_MS_MIN, WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope};
 use crate::worker::Later;
 use crate::worker::Shared;
@@ -26,7 +26,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// A command that waits.
 struct Waiting {
@@ -193,13 +193,16 @@ impl Waiting {
         loop {
             // After a change of the users the command is sent at once, so that it is checked again.
             is_again &= std::mem::replace(&mut users, sender.shared.acl.generation()) == users;
-            for i in 0..self.requests.len() {
-                if sender.gets_no_jobs() {
+            'requests: for i in 0..self.requests.len() {
+                while sender.gets_no_jobs() {
                     // Its turn passes to the clients of other nodes.
                     self.requests[i].registration = None;
                     match self.cut_short(&blank) {
                         Break(reply) => return whole(reply),
-                        Continue(()) => continue,
+                        Continue(()) if is_again => continue 'requests,
+                        // A timeout would report keys as empty that were never read, so the
+                        // command waits until its connection is closed.
+                        Continue(()) => sleep(Duration::from_millis(SHED_STEP_MS)).await,
                     }
                 }
                 if is_again {
