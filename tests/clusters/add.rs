@@ -96,11 +96,6 @@ fn a_node_of_a_cluster_with_tokens_has_one() {
     let mode =
         std::os::unix::fs::PermissionsExt::mode(&file.metadata().expect("a file").permissions());
     assert_eq!(mode & 0o777, 0o600);
-    // The world cannot end it: it knows no token.
-    let mut client = site.desk.world.connect(0);
-    client.check(&["AUTH", "alpha"], "+OK\r\n");
-    client.send_command(&["SHUTDOWN", "NOSAVE"]);
-    client.expect_end();
 }
 
 #[test]

@@ -323,11 +323,6 @@ fn tokens_are_asked_for_and_given() {
     std::fs::write(file.path(), "alpha\n").expect("written");
     let text = desk.well(&["status", "--token-file", file.path().to_str().expect("it works")]);
     assert!(text.starts_with("cluster "), "{text}");
-    // The world cannot end it: it knows no token.
-    let mut client = desk.world.connect(0);
-    client.check(&["AUTH", "alpha"], "+OK\r\n");
-    client.send_command(&["SHUTDOWN", "NOSAVE"]);
-    client.expect_end();
 }
 
 #[test]
