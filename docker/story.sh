@@ -45,22 +45,25 @@ fail() {
 }
 say() { echo "$(($(now) - begun)) ms: $*"; }
 
-# Repeats a command until it succeeds, for up to two minutes. Each attempt may take a second longer,
-# so a client soon gives up on a paused node, and still finishes on a slow machine.
-retry() {
-    last=$(($(now) + 120000))
-    seconds=2
+# How long a client may take for all keys. It is shorter in `within`, where a node may be paused.
+client_seconds=30
+
+# Repeats a command until it succeeds, for at most so many seconds.
+within() {
+    last=$(($(now) + $1 * 1000))
+    client_seconds=6
+    shift
     until "$@" > /dev/null 2>&1; do
         [ "$(now)" -lt "$last" ] || fail "never: $*"
-        seconds=$((seconds + 1))
         sleep 0.1
     done
+    client_seconds=30
 }
 healthy() { [ "$(docker inspect -f '{{.State.Health.Status}}' "$(node "$1")")" = healthy ]; }
 all_healthy() { healthy 1 && healthy 2 && healthy 3; }
 well() { admin status | grep -q '^healthy: '; }
 # As a program on this machine, at a node's outer listener; redirections lead to outer ones only.
-cluster() { timeout "$seconds" redis-cli -c -h 127.0.0.1 -p "1700$1"; }
+cluster() { timeout "$client_seconds" redis-cli -c -h 127.0.0.1 -p "1700$1"; }
 each() { seq "$keys" | sed "s/.*/$1/"; }
 write_all() { # VALUE [NODE]
     each "set key& $1" | cluster "${2:-1}" | grep -v '^->' | grep -cx OK | grep -qx "$keys"
@@ -90,14 +93,14 @@ serves() { # PORT
 begun=$(now)
 compose up -d crab1 crab2 crab3 > /dev/null || fail "compose up"
 say "compose up returned"
-retry all_healthy
+within 30 all_healthy
 say "three nodes are healthy"
-retry well
+within 10 well
 inside || fail "the health check inside a container"
 admin status
-retry write_all one
-retry read_all one
-retry plain_all one
+write_all one || fail "writing"
+read_all one || fail "reading"
+plain_all one || fail "reading by a plain client"
 say "$keys keys written and read by the outer listeners"
 docker exec "$(node 1)" /crabcache cluster status -a crab3:7001 | grep -q ' crab2:7001 ' ||
     fail "the inner listener"
@@ -105,45 +108,45 @@ docker exec "$(node 1)" /crabcache cluster status -a crab3:7001 | grep -q ' crab
 compose stop crab1 crab2 crab3 > /dev/null
 event=$(now)
 compose up -d crab1 crab2 crab3 > /dev/null
-retry all_healthy
-retry well
-retry read_all one
+within 60 all_healthy
+within 60 well
+read_all one || fail "reading after all were stopped"
 say "all stopped and started; healthy again after $(($(now) - event)) ms, with every key"
 
 docker kill "$(node 3)" > /dev/null
 event=$(now)
-retry write_all two
+within 10 write_all two
 say "node 3 killed; all slots take writes again after $(($(now) - event)) ms at most"
 docker start "$(node 3)" > /dev/null
-retry well
-retry read_all two 3
+within 60 well
+read_all two 3 || fail "reading after node 3 is back"
 say "node 3 is back"
 
 docker pause "$(node 2)" > /dev/null
 event=$(now)
-retry write_all three
+within 10 write_all three
 say "node 2 paused; all slots take writes again after $(($(now) - event)) ms at most"
 docker unpause "$(node 2)" > /dev/null
-retry well
-retry read_all three 2
+within 60 well
+read_all three 2 || fail "reading after node 2 goes on"
 say "node 2 goes on"
 
 admin config set resync_rate=0 moves_max=128 > /dev/null
 compose up -d crab4 > /dev/null
-retry healthy 4
+within 30 healthy 4
 admin rebalance --timeout 120 2> /dev/null
-retry read_all three 4
-retry write_all four 4
+read_all three 4 || fail "reading with four nodes"
+write_all four 4 || fail "writing with four nodes"
 say "a fourth node has its share"
-retry redis-cli -e -p 17401 rpush jobs four
+within 10 redis-cli -e -p 17401 rpush jobs four
 ports=$(for number in 1 2 3 4; do docker port "$(node $number)"; done | sed 's/.*://')
 [ -n "$ports" ] || fail "no port is published"
 for published in $ports; do
-    retry serves "$published"
+    within 10 serves "$published"
 done
 say "every published port serves its clients"
 admin remove 4 --timeout 120 2> /dev/null
-retry read_all four
+read_all four || fail "reading without the fourth node"
 compose stop crab4 > /dev/null
 say "it is removed and stopped"
 
