@@ -135,6 +135,36 @@ fn broken_link_resumes_or_starts_over_and_spares_other_keys() {
 }
 
 #[test]
+fn restarted_source_does_not_wipe_the_target() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (_node, to, mut target) = start_node(&[]);
+    redis.connect().run(["MSET a 1 b 2"]);
+    let mut follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    follow.signal("STOP");
+    let redis = redis.restart(DISKLESS);
+    redis.connect().run(["SET written-after-the-restart 1"]);
+    follow.signal("CONT");
+    follow.until(&["has restarted"]);
+    assert_eq!(follow.exit_code(), Some(1));
+    assert_eq!(target.get::<Vec<u8>>("MGET a b"), [1, 2]);
+}
+
+#[test]
+fn function_flush_on_the_source_spares_the_targets_libraries() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (_node, to, mut target) = start_node(&[]);
+    let library = b"#!lua name=own\nredis.register_function('seven', function() return 7 end)";
+    target.get_with::<String>("FUNCTION LOAD", &[library]);
+    let mut follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    redis.connect().run(["FUNCTION FLUSH"]);
+    follow.until(&["can delete other libraries"]);
+    follow.signal("INT");
+    assert_eq!((follow.exit_code(), target.get::<u8>("FCALL seven 0")), (Some(1), 7));
+}
+
+#[test]
 fn key_that_expires_on_a_lagging_target_is_repaired() {
     let Some(redis) = Redis::start(DISKLESS) else { return };
     let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));

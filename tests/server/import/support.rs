@@ -26,7 +26,18 @@ impl Redis {
 
     /// The same with another program, such as Valkey.
     pub(crate) fn start_program(program: &str, options: &str) -> Option<Redis> {
-        let (directory, port) = (tempfile::tempdir().expect("a directory"), ports::free_port());
+        Redis::start_on(program, options, ports::free_port())
+    }
+
+    /// Kills the server and starts an empty `redis-server` on the same port.
+    pub(crate) fn restart(self, options: &str) -> Redis {
+        let port = self.address.rsplit(':').next().and_then(|port| port.parse().ok());
+        drop(self);
+        Redis::start_on("redis-server", options, port.expect("a port")).expect("a Redis")
+    }
+
+    fn start_on(program: &str, options: &str, port: u16) -> Option<Redis> {
+        let directory = tempfile::tempdir().expect("a directory");
         let mut command = Command::new(program);
         command.args(["--port", &port.to_string(), "--save", "", "--bind", "127.0.0.1"]);
         command.args(options.split_whitespace()).current_dir(directory.path());

@@ -96,7 +96,17 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use super::Ledger;
+    use super::{ANY_TIME, Ledger};
+
+    #[test]
+    fn pruning_drops_only_past_deadlines() {
+        let mut ledger = Ledger::default();
+        let deadlines = [(b"past", 99), (b"next", 100), (b"hash", ANY_TIME)];
+        deadlines.iter().for_each(|(name, ms)| ledger.set_deadline(0, *name, Some(*ms)));
+        ledger.prune(100);
+        let kept = deadlines.map(|(name, _)| ledger.deadline(&(0, name.to_vec())));
+        assert_eq!(kept, [None, Some(100), Some(ANY_TIME)]);
+    }
 
     #[test]
     fn commands_that_a_repair_includes_are_skipped() {
