@@ -8,6 +8,9 @@ Release: %{crabcache_revision}
 Summary: Clustered in-memory cache that speaks the Redis protocol
 License: Apache-2.0
 Requires(pre): /usr/sbin/useradd
+# From 4.19 on, rpm requires these for the owners of files. The pre script creates both.
+Provides: user(crabcache)
+Provides: group(crabcache)
 
 %description
 CrabCache works with existing Redis and memcached clients. It has a

@@ -62,12 +62,15 @@ bash -ec '. /usr/share/bash-completion/completions/crabcache; complete -p crabca
 use_and_upgrade dpkg -i /run/crabcache_*-2_*.deb
 dpkg --remove crabcache
 [[ ! -e /usr/bin/crabcache && -d /var/lib/crabcache/wal ]]
+# The log directory is on a disk of its own.
+mkdir -p /var/log/crabcache && mount -t tmpfs none /var/log/crabcache
 dpkg --purge crabcache
 [ -z "$(find /etc /var/lib /usr/share/doc /lib/systemd -maxdepth 4 -name '*crabcache*')" ]
 
 userdel crabcache
 # The libraries belong to dpkg, so rpm does not know that they are installed.
 rpm --install --nodeps /run/crabcache-*-1.*.rpm
+rpm --query --whatprovides 'user(crabcache)' 'group(crabcache)'
 use_and_upgrade rpm --upgrade --nodeps /run/crabcache-*-2.*.rpm
 rpm --erase crabcache
 [ ! -e /usr/bin/crabcache ]
