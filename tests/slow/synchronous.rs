@@ -79,7 +79,7 @@ fn replies_wait_for_replicas_at_every_entry_point() {
 fn below_min_isr_nothing_is_executed_and_wrong_settings_are_explained() {
     let mut nodes = start("0,1", &[]);
     for (setting, reason) in [
-        ("min_isr=4", "min_isr 1 to sync_replication_factor"),
+        ("min_isr=4", "min_isr would be 4, but must be 1 to sync_replication_factor"),
         ("sync_databases=17", "databases from 0 to 16"),
         ("replication=sync sync_replication_factor=4", "fewer active nodes"),
         ("heartbeat=500ms", "heartbeat cannot change"),
@@ -97,6 +97,10 @@ fn below_min_isr_nothing_is_executed_and_wrong_settings_are_explained() {
         until_reply(&mut client, &["GET", "a"], "-NOREPLICAS");
         until_reply(&mut client, &["INCR", "a"], "-NOREPLICAS");
     }
+    within("the failover", || !has_finding(&nodes, "groups_unserved"));
+    nodes.operate(1, &["config", "set", "min_isr=2"]);
+    let raised = output(&nodes, 1, "config set min_isr=3");
+    assert!(raised.contains("of database 0 and database 1 will refuse commands"), "{raised}");
     nodes.operate(1, &["config", "set", "sync_databases="]);
     until_reply(&mut select(&nodes, 1, "1"), &["EXISTS", "a"], ":0");
 }
@@ -127,7 +131,9 @@ fn only_intact_nodes_resume_without_an_operator() {
     });
     within("the finding", || has_finding(&nodes, "sync_offline"));
     until_reply(&mut select(&nodes, 1, "2"), &["SET", "cache", "1"], "+OK");
-    assert!(output(&nodes, 1, "recover").contains("1 database can lose acknowledged writes"));
+    assert!(
+        output(&nodes, 1, "recover").contains("recovering database 1 can lose acknowledged writes")
+    );
     nodes.operate(1, &["recover", "--accept-data-loss"]);
     nodes.until_well();
     until_reply(&mut select(&nodes, 3, "1"), &["SCARD", "jobs"], ":2");

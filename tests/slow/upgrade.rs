@@ -163,6 +163,9 @@ fn rolling_upgrade_under_load_loses_no_key() {
             within("a node that is ready", || nodes.is(number, "--ready"));
             if number < 3 {
                 nodes.plain(number).check(&["SELECT", "1"], NOT_UPGRADED);
+                let refused = nodes.try_operate(number, &["config", "set", "replication=sync"]);
+                let reason = String::from_utf8_lossy(&refused.stderr);
+                assert!(reason.contains("a node runs an older version"), "{reason}");
             }
             // The upgraded node gets its share of primaries, so that the others forward to it.
             nodes.operate(number, &["rebalance"]);

@@ -47,6 +47,9 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
                     "{told}; the effective replication factor is {nodes} until more nodes are added"
                 );
             }
+            if let Some(warning) = synchronous::min_isr_warning(state, &settings, up) {
+                told = format!("{told}; {warning}");
+            }
             let at = Some(state.revision);
             Ok(Change::Order(Box::new(ControlCommand::settings(settings, at)), told))
         }
@@ -402,12 +405,12 @@ impl Wish<'_> {
 }
 
 /// Formats a number of groups.
-fn groups_text(count: usize) -> String {
+pub(super) fn groups_text(count: usize) -> String {
     plural(count as u64, "group", "groups")
 }
 
 /// Formats the numbers of slot groups and pinned databases among these groups.
-pub(super) fn held_text(groups: &[Group]) -> String {
+fn held_text(groups: &[Group]) -> String {
     let pinned = groups.iter().filter(|group| group.is_pinned()).count();
     let databases = plural(pinned as u64, "database", "databases");
     match (groups.len() - pinned, pinned) {

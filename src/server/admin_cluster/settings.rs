@@ -94,8 +94,20 @@ pub(super) fn changed(
             .filter(|()| row.kind != Kind::Ratio || row.is_valid(&settings))
             .ok_or_else(|| format!("ERR {name} is {value:?}, expected {}", expected(row)))?;
     }
-    state.check_settings(&settings).map_err(|error| format!("ERR {}", explain(error)))?;
-    Ok(settings)
+    match state.check_settings(&settings) {
+        Ok(()) => Ok(settings),
+        Err(SettingsError::Bounds) => Err(format!("ERR {}", out_of_range(&settings))),
+        Err(error) => Err(format!("ERR {}", explain(error))),
+    }
+}
+
+/// Names the settings that are out of range, each with its value and range.
+fn out_of_range(settings: &Settings) -> String {
+    let describe = |row: &Setting| {
+        Some(format!("{} would be {}, but must be {}", row.name, text(row, settings), row.range?))
+    };
+    let invalid = shown().filter(|row| !row.is_valid(settings));
+    invalid.filter_map(describe).collect::<Vec<_>>().join("; ")
 }
 
 /// Explains to people why settings are refused.
@@ -115,16 +127,7 @@ pub(super) fn explain(error: SettingsError) -> Cow<'static, str> {
         SettingsError::Unserved => {
             "a database cannot become synchronous while it lacks a primary".into()
         }
-        SettingsError::Bounds => {
-            let ranges = shown().filter(|row| !row.is_fixed);
-            let ranges = ranges.filter_map(|row| Some(format!("{} {}", row.name, row.range?)));
-            let ranges: Vec<String> = ranges.collect();
-            format!(
-                "these settings contradict each other or are out of range: {}",
-                ranges.join(", ")
-            )
-            .into()
-        }
+        SettingsError::Bounds => "a setting is out of range".into(),
         SettingsError::Fixed => "this setting cannot be changed after the cluster is formed".into(),
     }
 }
@@ -163,10 +166,14 @@ mod tests {
         assert!(refused("balance_threshold", "1").ends_with("a number from 1.05 to 100"));
         assert!(refused("join", "all").ends_with("expected token or certificate"));
         assert!(refused("leese", "1s").contains("unknown setting leese; available settings:"));
-        assert!(
-            refused("replication_factor", "9").contains("replication_factor 1 to 8, min_isr 1")
+        assert_eq!(
+            refused("replication_factor", "9"),
+            "ERR replication_factor would be 9, but must be 1 to 8"
         );
-        assert!(refused("lease", "100ms").contains("lease at least 4 heartbeats"));
+        assert_eq!(
+            refused("heartbeat", "400ms"),
+            "ERR lease would be 1s, but must be at least 4 heartbeats"
+        );
         assert!(refused("replication_factor", "999").ends_with("from 1 to 8"));
         assert!(refused("moves_max", "99999999").ends_with("from 1 to 1024"));
     }

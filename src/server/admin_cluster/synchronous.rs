@@ -1,6 +1,6 @@
 //! Synchronous databases for operators: their status, turning the mode on, and recovery.
 
-use super::changes::{Change, held_text};
+use super::changes::{Change, groups_text};
 use super::status::{Seen, live_copies};
 use crate::clock;
 use crate::limits::operators::{ADMIN_NEWS_LOOK_MS, ADMIN_SYNC_MS_MAX};
@@ -8,6 +8,7 @@ use crate::metrics::SyncFacts;
 use crate::server::peers::{PeerQuery, Peers};
 use crate::worker::Shared;
 use cluster::control::{self, ControlCommand, ControlState, GroupChange, GroupConfig, Settings};
+use cluster::database::{Database, name_databases};
 use cluster::node::{Node, NodeId};
 use cluster::slot::Group;
 use serde::{Deserialize, Serialize};
@@ -94,6 +95,35 @@ pub(super) fn check_switch(
     }
 }
 
+/// Warns if raising `min_isr` makes groups unavailable that can serve now.
+pub(super) fn min_isr_warning(
+    state: &ControlState,
+    settings: &Settings,
+    up: &BTreeSet<NodeId>,
+) -> Option<String> {
+    let is_blocked = |(group, config): &(Group, &GroupConfig)| {
+        let blocked = state.settings.floor(group.database())..settings.floor(group.database());
+        blocked.contains(&live_copies(state, config, up))
+    };
+    let blocked: Vec<Group> = groups(state).filter(is_blocked).map(|(group, _)| group).collect();
+    (!blocked.is_empty()).then(|| {
+        let (what, min_isr) = (name_groups(&blocked), settings.extended.min_isr);
+        format!("warning: {what} will refuse commands until {min_isr} copies are in sync")
+    })
+}
+
+/// Names pinned databases, and counts the groups of the spread one.
+fn name_groups(groups: &[Group]) -> String {
+    let pinned: Vec<Database> =
+        groups.iter().filter(|group| group.is_pinned()).map(|group| group.database()).collect();
+    let spread = || format!("{} of database 0", groups_text(groups.len() - pinned.len()));
+    match pinned.len() {
+        0 => spread(),
+        count if count == groups.len() => name_databases(&pinned),
+        _ => format!("{} and {}", spread(), name_databases(&pinned)),
+    }
+}
+
 /// Waits until every node that is up obeys the current settings and can commit.
 pub(super) async fn until_in_force(peers: &Peers) -> Result<(), String> {
     let Some(admin) = peers.shared.others.admin.get() else { return Ok(()) };
@@ -143,7 +173,7 @@ pub(super) fn recover(
     if changes.is_empty() {
         return Ok(Change::Nothing("every synchronous group has a primary".into()));
     }
-    let what = held_text(&changes.iter().map(|change| change.group).collect::<Vec<_>>());
+    let what = name_groups(&changes.iter().map(|change| change.group).collect::<Vec<_>>());
     if !accepts_loss {
         let advice = |id: &NodeId| format!("node {} is down and may have them; ", id.number());
         return Err(format!(
