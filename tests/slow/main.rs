@@ -29,6 +29,7 @@ mod follow;
 mod full_cluster;
 mod half_sent;
 mod http_clients;
+mod idle_links;
 #[path = "../server/import/support.rs"]
 mod import_support;
 mod jepsen;
@@ -40,6 +41,8 @@ mod memcached_client;
 mod memory_model;
 #[path = "../support/mount.rs"]
 mod mount;
+#[path = "../parts/peer_world.rs"]
+mod peer_world;
 #[path = "../support/ports.rs"]
 mod ports;
 mod redis_rs;
