@@ -1,4 +1,6 @@
-//! The only room that reads the time or draws random numbers.
+//! The only module that reads the time or draws random numbers.
+
+pub mod ticks;
 
 use crate::command::Time;
 use std::cell::Cell;

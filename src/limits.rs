@@ -297,7 +297,7 @@ pub const KEEPALIVE_PROBES: u32 = 3;
 /// Time between two rounds of upkeep of a busy worker.
 pub const UPKEEP_MS_MIN: u64 = 10;
 /// The same of an idle one.
-pub const UPKEEP_MS_MAX: u64 = 100;
+pub const UPKEEP_MS_MAX: u64 = 128;
 /// The same for the shard of a pinned database that holds no memory.
 pub const UPKEEP_UNUSED_MS: u64 = 1000;
 /// Steps of upkeep in a row before the timer is asked again.
@@ -407,7 +407,7 @@ pub const ERROR_CODE_BYTES_MAX: usize = 32;
 /// Samples for computing rates.
 pub const RATE_SAMPLES: usize = 16;
 /// Interval between these samples.
-pub const RATE_SAMPLE_MS: u64 = 100;
+pub const RATE_SAMPLE_MS: u64 = 128;
 /// A worker without a sign of life for this long counts as stalled, and the node as unhealthy.
 pub const WORKER_STALL_MS_MAX: u64 = 10_000;
 /// Most HTTP connections; a further one replaces the idlest.
@@ -431,7 +431,7 @@ const _: () = assert!(HTTP_HEAD_BYTES_MAX >= 8 * 1024);
 // Number of serving workers (`worker::scheduler::load`).
 
 /// Interval of measuring the load, in milliseconds.
-pub const LOAD_TICK_MS: u64 = 100;
+pub const LOAD_TICK_MS: u64 = RATE_SAMPLE_MS;
 /// Workers are saturated when each uses this share of a core.
 pub const LOAD_SATURATED: f64 = 0.85;
 /// Number of idle cores needed to add a worker.

@@ -34,6 +34,7 @@ mod vote;
 
 use crate::acl::Acl;
 use crate::clock;
+use crate::clock::ticks;
 use crate::config::{Config, Port};
 use crate::engine::{Engine, StatsReader};
 use crate::http::{self, HttpAccess, HttpServer, HttpState};
@@ -129,6 +130,7 @@ pub fn run_with(
 
     // Signals are ours before anybody can know that the node is there.
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    ticks::Origin::now().align_ticks();
     let mut signals = Signals::new(&runtime)?;
     let config = modes::restore(config);
     let membership = Membership::load(&config, protocols, &mut ports.certificates)?;
@@ -403,14 +405,12 @@ async fn watch_over(
     threads: &[Thread],
     mut meter: Option<DemandMeter>,
 ) -> Option<usize> {
-    let mut ticks = tokio::time::interval(Duration::from_millis(limits::RATE_SAMPLE_MS));
+    shared.metrics.sample(clock::monotonic_nanos());
     let mut elastic = Elastic::default();
     let mut parting = None;
     // Until then a signal is the same request once more: some supervisors signal the process and
     // its group.
     let mut repeats = tokio::time::Instant::now();
-    let load_tick = Duration::from_millis(limits::LOAD_TICK_MS);
-    let mut load = tokio::time::interval_at(tokio::time::Instant::now() + load_tick, load_tick);
     loop {
         tokio::select! {
             // The order matters: workers that were told to stop have not stopped unexpectedly.
@@ -436,15 +436,12 @@ async fn watch_over(
             () = async { parting.as_mut().expect("looked at").await }, if parting.is_some() => {
                 tracing::info!("stopping");
             }
-            _ = ticks.tick() => {
+            () = ticks::next(limits::RATE_SAMPLE_MS) => {
                 shared.observe();
                 shared.metrics.sample(clock::monotonic_nanos());
                 if let Some(index) = threads.iter().position(JoinHandle::is_finished) {
                     return Some(index);
                 }
-                continue;
-            }
-            _ = load.tick(), if meter.is_some() => {
                 if let Some(meter) = &mut meter {
                     weigh(shared, meter, &mut elastic);
                 }

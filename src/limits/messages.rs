@@ -32,7 +32,7 @@ pub const FEED_ATTACHED_READS_BYTES_MAX: usize = 1024 * 1024;
 /// Backlog of a feed above which commands for MONITOR are dropped.
 pub const FEED_MONITOR_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Interval at which a node asks the others again to relay events and changes.
-pub const RELAY_RENEW_MS: u64 = 250;
+pub const RELAY_RENEW_MS: u64 = 256;
 /// Longest wait for their answers.
 pub const RELAY_CALL_MS_MAX: u64 = 1000;
 /// Time after which a node relays nothing more to one that has not asked again.

@@ -62,7 +62,7 @@ pub const BACKLOG_BYTES_MIN: u64 = 16 * 1024 * 1024;
 pub const BACKLOG_ACKED_BYTES_MIN: u64 = 2 * 1024 * 1024;
 /// While nothing waits for the data thread, whether something does is looked at this often, in
 /// milliseconds.
-pub const FEED_REST_MS: u64 = 100;
+pub const FEED_REST_MS: u64 = 128;
 /// That records were dropped there is logged at most this often, in milliseconds.
 pub const FEED_WARNING_MS: u64 = 10_000;
 /// Longest time that a connection waits behind a write because copies are far behind, in

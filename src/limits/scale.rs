@@ -13,7 +13,7 @@ pub const LOAD_EVICTED_PERCENT: u64 = 5;
 /// Hot keys in a load report.
 pub const LOAD_HOT_KEYS_MAX: usize = 8;
 /// How often the leader checks whether a sample is due.
-pub const BALANCE_POLL_MS: u64 = 1000;
+pub const BALANCE_POLL_MS: u64 = 1024;
 /// Started swaps that the leader remembers for operators.
 pub const SWAPS_SHOWN_MAX: usize = 16;
 /// An unused connection, or the replication streams of a former partner, stay open this long.

@@ -41,7 +41,7 @@ pub const UNAVAILABLE_MS_MAX: u64 = 10_000;
 /// Time for which a node follows a channel after its last stream has closed.
 pub const LINGER_MS: u64 = 10_000;
 /// Interval at which old messages are dropped, and channels are routed to their primaries.
-pub const TICK_MS: u64 = 500;
+pub const TICK_MS: u64 = 512;
 
 /// Longest time for which a primary holds a poll that has nothing to return.
 pub const POLL_WAIT_MS: u64 = 1000;
@@ -56,7 +56,7 @@ pub const POLL_BYTES: usize = 256 * 1024;
 /// Time after which a primary forgets a node that has not polled.
 pub const SESSION_MS_MAX: u64 = 10_000;
 /// Interval at which a primary asks the other nodes whether they have dropped messages for it.
-pub const LOSS_CHECK_MS: u64 = 250;
+pub const LOSS_CHECK_MS: u64 = 256;
 /// Longest wait of a publisher for the ID of its message.
 pub const CLAIM_MS_MAX: u64 = 4000;
 

@@ -84,7 +84,7 @@ impl Wish {
 /// Repeats this node's wish and ends those that others have not repeated, while there is a post.
 pub(super) async fn renew(post: Weak<Post>) {
     loop {
-        tokio::time::sleep(Duration::from_millis(RELAY_RENEW_MS)).await;
+        clock::ticks::next(RELAY_RENEW_MS).await;
         let Some(post) = post.upgrade() else { return };
         let oldest = clock::monotonic_nanos().saturating_sub(RELAY_KEPT_MS * 1_000_000);
         post.relays.served.lock().retain(|_, served| served.heard >= oldest);

@@ -1,7 +1,7 @@
 //! Connects the event streams of this node to its cluster: carries their calls, and asks the other
 //! nodes whether they have dropped published messages.
 
-use crate::clock;
+use crate::clock::{self, ticks};
 use crate::dispatch::ClusterView;
 use crate::dispatch::MEMCACHED_PROTOCOL;
 use crate::limits::streams::{CALL_MS_MAX, LOSS_CHECK_MS, TICK_MS};
@@ -43,7 +43,7 @@ pub(super) fn start(runtime: &Runtime, shared: &Arc<Shared>, is_clustered: bool)
     runtime.spawn(streams.clone().follow());
     runtime.spawn(async move {
         loop {
-            sleep(Duration::from_millis(TICK_MS)).await;
+            ticks::next(TICK_MS).await;
             streams.tick();
         }
     });
@@ -63,7 +63,7 @@ pub(super) fn connect(shared: &Arc<Shared>, endpoint: Option<Endpoint>) {
 async fn check_losses(shared: Arc<Shared>) {
     let streams = &shared.streams;
     loop {
-        sleep(Duration::from_millis(LOSS_CHECK_MS)).await;
+        ticks::next(LOSS_CHECK_MS).await;
         let Some(view) = shared.views.get() else { continue };
         streams.set_members(&other_members(&view).map(NodeId::number).collect::<Vec<_>>());
         // A node that is down counts as silent without a call, so that it costs later logs no gap.

@@ -21,6 +21,7 @@ pub use endpoint::{Endpoint, EndpointOptions, LinkReport};
 pub use error::PeerError;
 pub use receiver::Receiver;
 pub use runtime::runtime;
+pub(crate) use runtime::runtime_with_origin;
 pub use sender::Sender;
 pub use transport::{Address, Plane};
 

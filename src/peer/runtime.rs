@@ -1,5 +1,6 @@
 //! The runtime that drives an endpoint. Knows no endpoint.
 
+use crate::clock::ticks::Origin;
 use std::io;
 use std::thread;
 use std::time::Duration;
@@ -15,9 +16,15 @@ const FOR_GOOD: Duration = Duration::from_secs(u32::MAX as u64);
 /// # Errors
 /// When the system refuses a thread or a file.
 pub fn runtime() -> io::Result<Runtime> {
+    runtime_with_origin().map(|(runtime, _)| runtime)
+}
+
+/// Like [`runtime`], with the origin of its timers.
+pub(crate) fn runtime_with_origin() -> io::Result<(Runtime, Origin)> {
     let runtime = Builder::new_current_thread().enable_all().thread_keep_alive(FOR_GOOD).build()?;
+    let origin = Origin::now();
     // The runtime would panic; this does not.
     let _ = thread::Builder::new().spawn(|| ())?.join();
     drop(runtime.spawn_blocking(|| ()));
-    Ok(runtime)
+    Ok((runtime, origin))
 }

@@ -215,7 +215,7 @@ impl Replicator {
         let (events, inbox) = mpsc::channel(limits::REPLICATION_EVENTS_MAX);
         let (calls, worlds) = (options.calls.clone(), options.worlds.clone());
         let handler = Arc::new(Incoming { events, calls, worlds });
-        let wire = peer::runtime()?;
+        let (wire, wire_origin) = peer::runtime_with_origin()?;
         let endpoint = {
             let _driven_by = wire.enter();
             let endpoint = Endpoint::bind(&options.endpoint, &options.identity, handler)?;
@@ -247,6 +247,7 @@ impl Replicator {
         begun.recv().map_err(|_| io::Error::other("the data thread exited during startup"))?;
         let drive = move || {
             let _nonblocking = NonBlocking::enter();
+            wire_origin.align_ticks();
             wire.block_on(async {
                 tokio::select! {
                     _ = ended => {}
@@ -304,9 +305,10 @@ async fn hold_writers_back(Watched { feed, delay }: Watched, engine: Option<Arc<
         }
         let waits = feed.look(engine.as_deref(), Millis(clock::boot_millis()));
         delay.set(Cause::Feed, waits.delay_ms);
-        let is_calm = waits.bytes == 0;
-        let rest_ms = if is_calm { limits::FEED_REST_MS } else { cluster::replication::TICK_MS };
-        tokio::time::sleep(Duration::from_millis(rest_ms)).await;
+        match waits.bytes {
+            0 => clock::ticks::next(limits::FEED_REST_MS).await,
+            _ => tokio::time::sleep(Duration::from_millis(cluster::replication::TICK_MS)).await,
+        }
     }
 }
 

@@ -225,6 +225,7 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
         .enable_time()
         .event_interval(limits::EVENT_INTERVAL)
         .build_local(LocalOptions::default())?;
+    clock::ticks::Origin::now().align_ticks();
     runtime.block_on(async {
         let WorkerOptions { index, shared, sessions, listeners, thread, mut ending } = options;
         // SAFETY: this only asks for an ID. The receiver is gone if the node failed to start.

@@ -372,9 +372,10 @@ impl<P: Piece> Replication<P> {
             let led = self.led.get(group).filter(|led| led.keeps(node));
             let Some((led, acked)) = led.zip(self.acked_by(node, group)) else { continue };
             lag.groups += 1;
-            lag.records += led.last.0.saturating_sub(acked.0);
-            let waits = self.waits_ms(group, acked, now).filter(|_| acked < led.last);
-            lag.ms = lag.ms.max(waits.unwrap_or(0));
+            if acked < led.last {
+                lag.records += led.last.0 - acked.0;
+                lag.ms = lag.ms.max(self.waits_ms(group, acked, now).unwrap_or(0));
+            }
         }
         lag
     }

@@ -17,7 +17,10 @@ pub(crate) async fn upkeep(worker: Rc<Worker>) {
     let (mut rest_ms, mut was_busy) = (0, true);
     let (mut due, mut more, mut unused_ms) = (Vec::new(), false, 0);
     loop {
-        tokio::time::sleep(Duration::from_millis(pace_ms)).await;
+        match pace_ms {
+            limits::UPKEEP_MS_MAX => clock::ticks::next(pace_ms).await,
+            _ => tokio::time::sleep(Duration::from_millis(pace_ms)).await,
+        }
         let metrics = worker.metrics();
         metrics.beat(clock::monotonic_nanos());
         clock::compare();
