@@ -170,6 +170,10 @@ impl Copies for Known {
         Box::pin(async move { known.ask(&groups, wanted, time).await })
     }
 
+    fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::Acquire)
+    }
+
     fn stay(&self) {
         self.leaving.store(false, Ordering::Release);
         self.leave.stay();

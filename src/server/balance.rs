@@ -22,7 +22,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::task::spawn_blocking;
 
 /// A node's reply to [`PeerQuery::Load`].
@@ -47,7 +46,7 @@ impl Server {
     pub async fn balance(self: Arc<Server>) {
         let (mut balancer, mut sampled_ms) = (Balancer::default(), clock::boot_millis());
         loop {
-            tokio::time::sleep(Duration::from_millis(BALANCE_POLL_MS)).await;
+            clock::ticks::next(BALANCE_POLL_MS).await;
             let Some(admin) = self.shared.others.admin.get() else { continue };
             let state = admin.published().state.clone();
             let leads = self.is_leader() && state.protocol >= SCALE_PROTOCOL;
@@ -135,8 +134,12 @@ impl Server {
         Some(view.primary_of().iter().filter(|it| self.shared.engine.is_group_empty(*it)).collect())
     }
 
-    /// What this node has measured since the last call.
+    /// What this node has measured since the last call. A stopping node reports nothing, which
+    /// pauses balancing.
     pub(super) fn load_report(&self) -> Option<LoadReport> {
+        if self.shared.others.copies.get().is_some_and(|copies| copies.is_leaving()) {
+            return None;
+        }
         let (view, engine) = (self.shared.views.get()?, &self.shared.engine);
         let now = (clock::monotonic_nanos(), Process::cpu_seconds());
         let before = std::mem::replace(&mut self.balance.lock().reported, now);

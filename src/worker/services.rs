@@ -98,6 +98,11 @@ pub trait Copies: Send + Sync {
     /// redirected there, within a limited time.
     fn leave(&self) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
+    /// Whether the node has begun to hand over its groups before it ends.
+    fn is_leaving(&self) -> bool {
+        false
+    }
+
     /// The node does not end after all.
     fn stay(&self);
 

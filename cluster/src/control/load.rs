@@ -81,6 +81,8 @@ impl Balancer {
         nodes.retain(|node| reports.contains_key(&node.id));
         let targets = state.targets();
         let may_swap = state.is_settled() && place(&targets, &nodes, &state.settings) == targets;
+        // A swap is two moves.
+        let swaps_max = usize::from(state.settings.moves_max / 2).clamp(1, SWAPS_MAX);
         for resource in [Resource::Memory, Resource::Cpu] {
             let mut layout = Layout::new(state, &nodes, reports, &costs, resource);
             let is_strained = |node: NodeId| match resource {
@@ -105,7 +107,7 @@ impl Balancer {
             }
             self.cooling.keys().for_each(|group| layout.exclude(*group));
             let plateaus = &mut self.plateaus[resource as usize];
-            advice.swaps = choose(&mut layout, threshold, plateaus);
+            advice.swaps = choose(&mut layout, threshold, swaps_max, plateaus);
             if worst.is_none() && (advice.swaps.is_empty() || settings.balance != Balance::On) {
                 *streak = 0;
                 plateaus.clear();
@@ -162,6 +164,7 @@ impl Balancer {
 fn choose(
     layout: &mut Layout<'_>,
     threshold: f64,
+    swaps_max: usize,
     plateaus: &mut BTreeMap<NodeId, f64>,
 ) -> Vec<Swap> {
     for (node, ratio) in layout.nodes_above(threshold) {
@@ -170,7 +173,7 @@ fn choose(
     let goal = 1.0 + (threshold - 1.0) * GOAL;
     let gain_min = |node| if plateaus.contains_key(&node) { GAIN_ON_PLATEAU_MIN } else { GAIN_MIN };
     let swaps: Vec<_> =
-        std::iter::from_fn(|| layout.swap(goal, gain_min)).take(SWAPS_MAX).collect();
+        std::iter::from_fn(|| layout.swap(goal, gain_min)).take(swaps_max).collect();
     if swaps.is_empty() {
         for (node, ratio) in layout.nodes_above(0.0) {
             plateaus.entry(node).or_insert(ratio);

@@ -135,6 +135,15 @@ fn moves_in_progress_missing_reports_and_idle_nodes_prevent_swaps() {
 }
 
 #[test]
+fn swaps_obey_moves_max() {
+    for (moves_max, swaps) in [(1, 1), (4, 2), (1024, 4)] {
+        let mut world = World::skewed();
+        world.state.settings.moves_max = moves_max;
+        assert_eq!(world.run(7).len(), 2 * swaps);
+    }
+}
+
+#[test]
 fn advice_changes_nothing() {
     let mut world = World::skewed();
     world.state.settings.extended.balance = Balance::Advise;
