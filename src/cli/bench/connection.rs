@@ -3,7 +3,7 @@
 
 use super::error::BenchError;
 use super::poll::{Poller, Ready};
-use super::wire::{Kind, Outcome, Scanner};
+use super::wire::{Kind, Outcome, Protocol, Scanner};
 use crate::cli::client::Stream;
 use crate::limits::BENCH_OUT_BYTES_MAX;
 use std::collections::VecDeque;
@@ -37,6 +37,7 @@ impl Connection {
     /// Takes over a connected stream.
     pub(super) fn new(
         stream: Stream,
+        protocol: Protocol,
         poller: &Poller,
         token: usize,
     ) -> Result<Connection, BenchError> {
@@ -49,7 +50,7 @@ impl Connection {
             token,
             out: Vec::new(),
             sent: 0,
-            scanner: Scanner::default(),
+            scanner: Scanner::new(protocol),
             waiting: VecDeque::new(),
             write_watched: false,
             sent_bytes: 0,

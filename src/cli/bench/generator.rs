@@ -56,7 +56,7 @@ impl Generator {
         let connections = streams
             .into_iter()
             .enumerate()
-            .map(|(token, stream)| Connection::new(stream, &poller, token))
+            .map(|(token, stream)| Connection::new(stream, workload.protocol(), &poller, token))
             .collect::<Result<_, _>>()?;
         Ok(Generator { poller, connections, workload, depth, gauge, abort })
     }

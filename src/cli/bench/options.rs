@@ -8,6 +8,7 @@ use super::replay::ReplayPlan;
 use super::report::Settings;
 use super::team::{Phase, Team};
 use super::trace::Format;
+use super::wire::Protocol;
 use super::workload::{Plan, Shape, Span};
 use crate::cli::client::{ConnectOptions, Endpoint, OptionNames, Url};
 use crate::config::without_brackets;
@@ -25,8 +26,10 @@ const WINDOW: usize = 64;
 const SECONDS_MAX: f64 = 30.0 * 24.0 * 3600.0;
 const RATE_MAX: f64 = 1e9;
 const TTL_SECONDS_MAX: u64 = 100 * 365 * 24 * 3600;
+/// memcached reads larger numbers as Unix times.
+const MEMCACHED_TTL_SECONDS_MAX: u64 = 30 * 24 * 3600;
 
-/// Benchmarks any server that speaks the Redis protocol.
+/// Benchmarks any server that speaks the Redis or memcached protocol.
 #[derive(Debug, Clone, clap::Args)]
 pub struct BenchOptions {
     /// Server host
@@ -43,6 +46,9 @@ pub struct BenchOptions {
     token: Option<String>,
     #[command(flatten)]
     connect: ConnectOptions,
+    /// Use memcached's text protocol
+    #[arg(long, conflicts_with_all = ["token", "token_file", "flush", "connect_rate", "trace"])]
+    memcached: bool,
     /// Total number of connections [default: 50]
     #[arg(short, long, value_name = "N")]
     connections: Option<usize>,
@@ -185,6 +191,7 @@ impl BenchOptions {
         }
         let connections = self.connections.unwrap_or(CONNECTIONS);
         let shape = Shape {
+            protocol: if self.memcached { Protocol::Memcached } else { Protocol::Redis },
             key_size: self.key_size,
             value_size: self.value_size.unwrap_or(VALUE_SIZE),
             ttl_seconds: self.ttl,
@@ -267,8 +274,9 @@ impl BenchOptions {
         let value_size = self.value_size.unwrap_or(VALUE_SIZE);
         within("--value-size", value_size.max, 0, VALUE_BYTES_MAX as u64)?;
         if let Some(ttl) = self.ttl {
-            within("--ttl", ttl.min, 1, TTL_SECONDS_MAX)?;
-            within("--ttl", ttl.max, 1, TTL_SECONDS_MAX)?;
+            let max = if self.memcached { MEMCACHED_TTL_SECONDS_MAX } else { TTL_SECONDS_MAX };
+            within("--ttl", ttl.min, 1, max)?;
+            within("--ttl", ttl.max, 1, max)?;
         }
         let digits = (self.keys - 1).to_string().len();
         if self.trace.is_none() && digits + 1 > self.key_size {
@@ -344,6 +352,7 @@ mod tests {
             "--key-size 70000",
             "-d 99999999999",
             "--ttl 0",
+            "--memcached --ttl 2592001",
             "--rate 0",
             "--connect-rate 0",
             "-s 0",

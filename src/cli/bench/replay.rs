@@ -12,7 +12,7 @@ use super::tally::Tally;
 use super::team::{CpuMeter, Measured};
 use super::trace::{Access, Format, Trace, TraceError};
 use super::watchdog::Watchdog;
-use super::wire::{Encoder, Kind, Outcome};
+use super::wire::{Encoder, Kind, Outcome, Protocol};
 use super::workload::Span;
 use crate::clock::monotonic_nanos;
 use crate::limits::{BENCH_READ_BYTES, VALUE_BYTES_MAX};
@@ -59,7 +59,7 @@ impl ReplayPlan {
     pub(super) fn run(&self, trace: Trace) -> Result<Replayed, BenchError> {
         let format = trace.format();
         let poller = Poller::new().map_err(BenchError::io("create an epoll instance"))?;
-        let connection = Connection::new(self.target.connect()?, &poller, 0)?;
+        let connection = Connection::new(self.target.connect()?, Protocol::Redis, &poller, 0)?;
         let mut meter = CpuMeter::new(self.target.control().ok());
         meter.start();
         let start = monotonic_nanos();
@@ -70,7 +70,7 @@ impl ReplayPlan {
             connection,
             watchdog: Watchdog::new(start),
             progress: Progress::new("replay", start),
-            encoder: Encoder::new(self.key_size, 0, &mut random),
+            encoder: Encoder::new(Protocol::Redis, self.key_size, 0, &mut random),
             key: KeyText::new(self.key_size),
             random,
             buffer: vec![0; BENCH_READ_BYTES],

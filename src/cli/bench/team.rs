@@ -8,6 +8,7 @@ use super::pace::{Arrivals, Schedule};
 use super::poll::process_cpu_nanos;
 use super::progress::{INTERVAL_NANOS, Progress};
 use super::tally::{Gauge, Tally};
+use super::wire::Protocol;
 use super::workload::{Plan, Shape, Workload};
 use crate::clock::monotonic_nanos;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ impl Team {
     pub(super) fn run(&self, phase: &Phase) -> Result<Measured, BenchError> {
         let gauges: Vec<Arc<Gauge>> = (0..self.threads).map(|_| Arc::default()).collect();
         let generators = self.generators(phase, &gauges)?;
-        let mut meter = CpuMeter::new(self.target.control().ok());
+        let has_info = self.shape.protocol == Protocol::Redis;
+        let mut meter = CpuMeter::new(has_info.then(|| self.target.control().ok()).flatten());
         let start = monotonic_nanos();
         let measure_from = start + phase.warmup_nanos;
         let stop_at = phase.length_nanos.map_or(u64::MAX, |length| measure_from + length);

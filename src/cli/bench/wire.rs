@@ -1,5 +1,5 @@
-//! The client's half of the Redis protocol, as much of it as a load generator needs: GET and SET
-//! out, simple replies in. Bodies of values are counted and skipped, never copied.
+//! The client's half of the Redis and memcached protocols, as much as a load generator needs: GET
+//! and SET out, simple replies in. Bodies of values are counted and skipped, never copied.
 
 use super::keys::KeyText;
 use super::random::Random;
@@ -12,11 +12,20 @@ pub(super) enum Kind {
     Set,
 }
 
+/// The protocol that a server speaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Redis,
+    /// memcached's text protocol.
+    Memcached,
+}
+
 /// Random bytes beyond the longest value, so that values start at different places.
 const NOISE_EXTRA_BYTES: usize = 64 * 1024;
 
 /// Writes requests. Everything that is the same in all of them is written once, beforehand.
 pub(super) struct Encoder {
+    protocol: Protocol,
     get_head: Vec<u8>,
     set_head: Vec<u8>,
     set_ttl_head: Vec<u8>,
@@ -28,11 +37,18 @@ pub(super) struct Encoder {
 impl Encoder {
     /// Creates an encoder for keys of exactly `key_size` bytes and values of mostly up to
     /// `value_size_usual`.
-    pub(super) fn new(key_size: usize, value_size_usual: usize, random: &mut Random) -> Encoder {
-        let head = |args: usize, name: &str| {
-            format!("*{args}\r\n$3\r\n{name}\r\n${key_size}\r\n").into_bytes()
+    pub(super) fn new(
+        protocol: Protocol,
+        key_size: usize,
+        value_size_usual: usize,
+        random: &mut Random,
+    ) -> Encoder {
+        let head = |args: usize, name: &str| match protocol {
+            Protocol::Redis => format!("*{args}\r\n$3\r\n{name}\r\n${key_size}\r\n").into_bytes(),
+            Protocol::Memcached => format!("{} ", name.to_lowercase()).into_bytes(),
         };
         let mut encoder = Encoder {
+            protocol,
             get_head: head(2, "GET"),
             set_head: head(3, "SET"),
             set_ttl_head: head(5, "SET"),
@@ -62,7 +78,14 @@ impl Encoder {
         let head = if ttl_seconds.is_some() { &self.set_ttl_head } else { &self.set_head };
         out.extend_from_slice(head);
         out.extend_from_slice(key.bytes());
-        out.extend_from_slice(b"\r\n$");
+        match self.protocol {
+            Protocol::Redis => out.extend_from_slice(b"\r\n$"),
+            Protocol::Memcached => {
+                out.extend_from_slice(b" 0 ");
+                out.extend_from_slice(self.decimal.format(ttl_seconds.unwrap_or(0)).as_bytes());
+                out.push(b' ');
+            }
+        }
         out.extend_from_slice(self.decimal.format(size).as_bytes());
         out.extend_from_slice(b"\r\n");
         if self.noise.len() < size {
@@ -71,7 +94,7 @@ impl Encoder {
         let start = random.below((self.noise.len() - size) as u64 + 1) as usize;
         out.extend_from_slice(&self.noise[start..start + size]);
         out.extend_from_slice(b"\r\n");
-        if let Some(seconds) = ttl_seconds {
+        if let (Protocol::Redis, Some(seconds)) = (self.protocol, ttl_seconds) {
             let text = self.decimal.format(seconds).as_bytes();
             out.extend_from_slice(b"$2\r\nEX\r\n$");
             out.extend_from_slice(itoa::Buffer::new().format(text.len()).as_bytes());
@@ -114,8 +137,9 @@ pub(super) enum Outcome<'a> {
 }
 
 /// Cuts a stream of bytes into replies, however the bytes come.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Scanner {
+    protocol: Protocol,
     /// Bytes of the current value, its line end included, that are still to come.
     skip: usize,
     /// The beginning of a line whose end has not come yet.
@@ -123,6 +147,10 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
+    pub(super) fn new(protocol: Protocol) -> Scanner {
+        Scanner { protocol, skip: 0, line: Vec::new() }
+    }
+
     /// Calls `each` for every reply that ends in `bytes`, in order. An error means that the other
     /// side does not speak the protocol; the connection is then of no use.
     pub(super) fn scan(
@@ -146,10 +174,10 @@ impl Scanner {
             let line = &bytes[..end + 1];
             bytes = &bytes[end + 1..];
             self.skip = if self.line.is_empty() {
-                read_line(line, &mut each)?
+                read_line(self.protocol, line, &mut each)?
             } else {
                 self.keep(line)?;
-                let skip = read_line(&self.line, &mut each)?;
+                let skip = read_line(self.protocol, &self.line, &mut each)?;
                 self.line.clear();
                 skip
             };
@@ -168,16 +196,39 @@ impl Scanner {
 
 /// Reads a reply's first line. Gives the bytes of a value behind it, or 0 when it is a whole
 /// reply, which has then been passed to `each`.
-fn read_line(line: &[u8], each: &mut impl FnMut(Outcome<'_>)) -> Result<usize, String> {
+fn read_line(
+    protocol: Protocol,
+    line: &[u8],
+    each: &mut impl FnMut(Outcome<'_>),
+) -> Result<usize, String> {
     let [first, text @ .., b'\r', b'\n'] = line else {
         return Err(format!("a line does not end with CRLF: {}", printable(line)));
     };
+    if protocol == Protocol::Memcached {
+        return read_memcached_line(&line[..=text.len()], each);
+    }
     match (first, text) {
         (b'$', b"-1") | (b'_', b"") => each(Outcome::Missing),
         (b'$', digits) => return read_length(digits).map(|length| length + 2),
         (b'+' | b':', _) => each(Outcome::Done),
         (b'-', text) => each(Outcome::Failed(text)),
         _ => return Err(format!("unexpected reply to GET or SET: {}", printable(line))),
+    }
+    Ok(0)
+}
+
+/// Like [`read_line`], for a line without its end.
+fn read_memcached_line(line: &[u8], each: &mut impl FnMut(Outcome<'_>)) -> Result<usize, String> {
+    let mut words = line.split(|byte| *byte == b' ');
+    match words.next().unwrap_or_default() {
+        b"VALUE" => {
+            let length = read_length(words.next_back().unwrap_or_default())?;
+            return Ok(length + b"\r\nEND\r\n".len());
+        }
+        b"END" => each(Outcome::Missing),
+        b"STORED" => each(Outcome::Done),
+        b"ERROR" | b"CLIENT_ERROR" | b"SERVER_ERROR" => each(Outcome::Failed(line)),
+        _ => return Err(format!("unexpected reply to get or set: {}", printable(line))),
     }
     Ok(0)
 }
@@ -209,7 +260,7 @@ mod tests {
     #[test]
     fn requests_read_as_redis_expects() {
         let mut random = Random::new(1);
-        let mut encoder = Encoder::new(4, 3, &mut random);
+        let mut encoder = Encoder::new(Protocol::Redis, 4, 3, &mut random);
         let mut key = KeyText::new(4);
         assert!(key.write(7));
         let mut out = Vec::new();
@@ -228,7 +279,7 @@ mod tests {
     }
 
     fn outcomes(pieces: &[&[u8]]) -> Result<Vec<String>, String> {
-        let mut scanner = Scanner::default();
+        let mut scanner = Scanner::new(Protocol::Redis);
         let mut seen = Vec::new();
         for piece in pieces {
             scanner.scan(piece, |outcome| seen.push(format!("{outcome:?}")))?;

@@ -3,7 +3,7 @@
 
 use super::keys::{Distribution, KeyChooser, KeyText};
 use super::random::Random;
-use super::wire::{Encoder, Kind};
+use super::wire::{Encoder, Kind, Protocol};
 use std::ops::Range;
 
 /// A size or a duration, fixed or drawn evenly from a range.
@@ -52,6 +52,7 @@ impl std::fmt::Display for Span {
 /// The shape of keys and values, the same in all phases of a run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shape {
+    pub(super) protocol: Protocol,
     pub(super) key_size: usize,
     pub(super) value_size: Span,
     pub(super) ttl_seconds: Option<Span>,
@@ -90,7 +91,12 @@ impl Workload {
         threads: usize,
     ) -> Workload {
         let mut random = Random::new(seed.wrapping_add(thread as u64));
-        let encoder = Encoder::new(shape.key_size, shape.value_size.max as usize, &mut random);
+        let encoder = Encoder::new(
+            shape.protocol,
+            shape.key_size,
+            shape.value_size.max as usize,
+            &mut random,
+        );
         let source = match plan {
             Plan::Fill { keys } => Source::Fill(part(keys, thread, threads)),
             Plan::Mix { keys, distribution, reads, requests } => {
@@ -103,6 +109,10 @@ impl Workload {
             }
         };
         Workload { source, shape, encoder, key: KeyText::new(shape.key_size), random }
+    }
+
+    pub(super) fn protocol(&self) -> Protocol {
+        self.shape.protocol
     }
 
     /// The kind and the key of the next request, or `None` when all have been made.
@@ -154,8 +164,12 @@ fn part(total: u64, thread: usize, threads: usize) -> Range<u64> {
 mod tests {
     use super::*;
 
-    const SHAPE: Shape =
-        Shape { key_size: 8, value_size: Span { min: 1, max: 9 }, ttl_seconds: None };
+    const SHAPE: Shape = Shape {
+        protocol: Protocol::Redis,
+        key_size: 8,
+        value_size: Span { min: 1, max: 9 },
+        ttl_seconds: None,
+    };
 
     #[test]
     fn spans_parse() {

@@ -368,3 +368,19 @@ fn readers_of_a_huge_value_share_its_memory() {
     assert!(node.resident_bytes() < before + (64 << 20));
     readers[0].expect(format!("{value}\r\nEND\r\n"));
 }
+
+#[test]
+fn bench_counts_hits_and_misses_over_the_text_protocol() {
+    let (node, port) = start(&[]);
+    let run = |options: &str| {
+        let line = format!("bench --memcached --port {port} -k 100 -n 500 -P 4 --json {options}");
+        let output = Command::new(env!("CARGO_BIN_EXE_crabcache")).args(line.split(' ')).output();
+        let report: serde_json::Value =
+            serde_json::from_slice(&output.expect("the binary runs").stdout).expect("JSON");
+        let all = &report["phases"].as_array().and_then(|it| it.last()).expect("a phase")["all"];
+        ["requests", "misses", "errors"].map(|name| all[name].as_u64().expect("a number"))
+    };
+    assert_eq!(run("--reads 1"), [500, 500, 0]);
+    assert_eq!(run("--fill --ttl 900 -d 0-9000"), [500, 0, 0]);
+    node.connect().check(&["DBSIZE"], ":100\r\n");
+}
