@@ -71,6 +71,9 @@ impl Nemesis {
 
     /// Injects these faults one after another, ends them together, and waits for the recovery.
     pub fn round(&mut self, faults: &[Fault]) -> Done {
+        if faults.contains(&Fault::FullDisk) {
+            self.until_started()?;
+        }
         for fault in faults {
             let began = now_ns();
             self.inject(*fault)?;
@@ -154,6 +157,13 @@ impl Nemesis {
             clock::eventually(WELL_NS_MAX, write).ok_or("no failover")?;
         }
         Ok(())
+    }
+
+    /// Waits for a node that was just added, which would exit if its disk were full at startup.
+    fn until_started(&self) -> Done {
+        let replies = |id: &u64| Status::of(self.nodes.clients(*id)).is_ok();
+        let have_started = || self.members.iter().all(replies).then_some(());
+        Ok(clock::eventually(WELL_NS_MAX, have_started).ok_or("a node does not start")?)
     }
 
     fn until_replicated(&self) -> Done {
