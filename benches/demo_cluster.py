@@ -46,9 +46,9 @@ class Demo:
 
 
 @contextmanager
-def demo(program: str, count: int = 3, factor: int = 2) -> Iterator[Demo]:
+def demo(program: str, count: int = 3, factor: int = 2, more_options: str = "") -> Iterator[Demo]:
     """Starts the nodes and waits until each has its share."""
-    options = f"demo --port-base {BASE} --nodes {count} --factor {factor}".split()
+    options = f"demo --port-base {BASE} --nodes {count} --factor {factor} {more_options}".split()
     with subprocess.Popen([program, *options], stdout=subprocess.DEVNULL) as process:
         try:
             cluster, deadline = Demo(program, process.pid), time.monotonic() + 40

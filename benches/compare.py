@@ -1,0 +1,258 @@
+#!/usr/bin/env python3
+"""Runs CrabCache beside Valkey, Redis and memcached in alternating rounds, and prints tables."""
+
+import argparse
+import json
+import shutil
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from itertools import cycle
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+import compare_servers as start
+from compare_report import Table, chart
+from compare_servers import OURS, Server, call
+from demo_cluster import BASE
+
+KEYS, PAYLOAD_BYTES = 1_000_000, 32 + 128
+LARGE_VALUES = "--keys 100000 --key-size 31 --value-size 4096"
+NODE_LOADS = {
+    "no pipeline": "",
+    "pipeline 16": "--pipeline 16",
+    "pipeline 64": "--pipeline 64",
+    "4 KiB values": LARGE_VALUES,
+    "1,000 connections": "--connections 1000",
+}
+# The command, the pipeline depth and the number of requests.
+CLUSTER_LOADS = {
+    "SET": ("set", 1, 40_000),
+    "GET": ("get", 1, 60_000),
+    "SET, pipeline 16": ("set", 16, 300_000),
+    "GET, pipeline 16": ("get", 16, 600_000),
+    "forwarded SET": ("set", 1, 40_000),
+    "forwarded GET": ("get", 1, 60_000),
+}
+COLLECTION_REQUESTS = 500_000
+FORWARD_PORT = BASE + 201
+EVICTION_MIB = 64
+RUN_SECONDS_MAX = 300
+CPU = "µs of CPU per request"
+
+
+@dataclass
+class Comparison:
+    crabcache: str
+    valkey: str
+    redis: str
+    memcached: str
+    rounds: int
+    seconds: float
+
+    def turns(self, servers: list[Server]) -> Iterator[Server]:
+        """Each server once per round, in reverse order every other round."""
+        for index in range(self.rounds):
+            yield from reversed(servers) if index % 2 else servers
+
+    def valkey_tool(self, name: str) -> str:
+        return str(Path(self.valkey).with_name(f"valkey-{name}"))
+
+    def bench(self, server: Server, options: str) -> Any:
+        """Runs `crabcache bench`, and returns the figures of all requests."""
+        words = [self.crabcache, "bench", "--json", f"--port={server.port}", *server.options]
+        output = subprocess.check_output([*words, *options.split()], timeout=RUN_SECONDS_MAX)
+        phase = json.loads(output)["phases"][-1]
+        if phase["errors"]:
+            raise SystemExit(f"{server.name} replied {phase['errors']}")
+        return phase["all"]
+
+    def timed(self, server: Server, options: str) -> Any:
+        return self.bench(server, f"--seconds {self.seconds} --warmup 0 {options}")
+
+    def fill(self, server: Server, options: str = "") -> None:
+        self.bench(server, f"--fill --requests 0 --pipeline 16 {options}")
+
+    def valkey_benchmark(self, server: Server, load: tuple[str, int, int], options: str) -> float:
+        """Returns the server's microseconds of CPU per request."""
+        command, pipeline, requests = load
+        # A cluster client also draws one of 16,384 hash tags, so both use about 100,000 keys.
+        keys = 6 if "--cluster" in options else 100_000
+        options += f" -t {command} -P {pipeline} -n {requests} -r {keys} -c 48 -q"
+        words, before = [self.valkey_tool("benchmark"), *options.split()], server.cpu_seconds()
+        subprocess.run(words, check=True, capture_output=True, timeout=RUN_SECONDS_MAX)
+        # Replicas and logs finish a little later.
+        time.sleep(0.1)
+        return (server.cpu_seconds() - before) / requests * 1e6
+
+    def nodes(self, stack: ExitStack, mib: int = 0) -> list[Server]:
+        """One of each server, which evicts above `mib`."""
+        limit = [f"memory.max_memory={mib}MiB"] if mib else []
+        options = f"--maxmemory {mib}mb --maxmemory-policy allkeys-lru" if mib else ""
+        return [
+            start.crabcache(stack, self.crabcache, "data.dir=data", "wal.policy=none", *limit),
+            *(start.redis(stack, program, options) for program in (self.valkey, self.redis)),
+            start.memcached(stack, self.memcached, mib or 4096),
+        ]
+
+    def node(self, stack: ExitStack) -> list[Table]:
+        cpu, memory = Table(CPU), Table("resident bytes")
+        rates = Table("requests per second", is_cost=False)
+        servers = self.nodes(stack)
+        for server in servers:
+            before = server.resident_bytes()
+            self.fill(server)
+            overhead = (server.resident_bytes() - before) / KEYS - PAYLOAD_BYTES
+            memory.add("per key, besides key and value", server.name, overhead)
+            self.fill(server, LARGE_VALUES)
+        for name, options in NODE_LOADS.items():
+            for server in self.turns(servers):
+                began = server.cpu_seconds()
+                found = self.timed(server, options)
+                cpu.add(name, server.name, (server.cpu_seconds() - began) / found["requests"] * 1e6)
+                rates.add(name, server.name, found["requests_per_second"])
+        return [cpu, rates, memory]
+
+    def collections(self, stack: ExitStack) -> list[Table]:
+        table, servers = Table(CPU), self.nodes(stack)[:-1]
+        for command in ("lpush", "hset", "sadd", "zadd"):
+            for server in self.turns(servers):
+                load = (command, 16, COLLECTION_REQUESTS)
+                micros = self.valkey_benchmark(server, load, f"-p {server.port} -d 16")
+                table.add(command.upper(), server.name, micros)
+        return [table]
+
+    def cluster(self, stack: ExitStack) -> list[Table]:
+        table, (ours, _) = Table(CPU), start.crabcache_cluster(stack, self.crabcache)
+        cli = self.valkey_tool("cli")
+        servers = [ours, *(start.redis_cluster(stack, it, cli) for it in (self.valkey, self.redis))]
+        for server in servers:
+            self.valkey_benchmark(server, ("set", 16, 600_000), f"--cluster -p {server.port} -d 128")
+        self.valkey_benchmark(ours, ("set", 16, 600_000), f"-p {FORWARD_PORT} -d 128")
+        for name, load in CLUSTER_LOADS.items():
+            for server in self.turns(servers):
+                is_forwarded = server is ours and name.startswith("forwarded")
+                target = f"-p {FORWARD_PORT}" if is_forwarded else f"--cluster -p {server.port}"
+                table.add(name, server.name, self.valkey_benchmark(server, load, f"{target} -d 128"))
+        return [table]
+
+    def log(self, stack: ExitStack) -> list[Table]:
+        table = Table("SETs per second at pipeline 16", is_cost=False)
+        servers = [
+            start.crabcache(stack, self.crabcache, "data.dir=data", f"wal.policy={it}", name=name)
+            for it, name in (("async", OURS), ("none", f"{OURS} without a log"))
+        ]
+        for server in servers:
+            self.fill(server)
+        for server in self.turns(servers):
+            found = self.timed(server, "--pipeline 16 --reads 0")
+            table.add("`wal.policy = async`", server.name, found["requests_per_second"])
+        return [table]
+
+    def latency(self, stack: ExitStack) -> list[Table]:
+        """At a third of the rate that the fastest peer reaches without a pipeline."""
+        servers, full = self.nodes(stack), self.nodes(stack, EVICTION_MIB)
+        for server in servers + full:
+            self.fill(server)
+        capacities = ([self.timed(it, "")["requests_per_second"] for _ in range(3)] for it in servers[1:])
+        rate = round(max(map(median, capacities)) / 3)
+        table = Table(f"µs at {rate:,} requests per second")
+
+        def measure(name: str, server: Server, options: str = "") -> None:
+            found = self.timed(server, f"--rate {rate} {options}")
+            table.add(f"{name}, p99", server.name, found["p99_us"])
+            table.add(f"{name}, p99.9", server.name, found["p999_us"])
+
+        for server in self.turns(servers):
+            measure("steady", server)
+        for server in self.turns(full):
+            measure("evicting", server, "--reads 0.5 --distribution uniform")
+        for server in self.turns(servers[:-1]):
+            with repeating(call, server.port, "BGSAVE"):
+                measure("snapshots", server)
+            wait_for_snapshot(server.port)
+        ours, cluster = start.crabcache_cluster(stack, self.crabcache)
+        ours.port = FORWARD_PORT
+        self.fill(ours)
+        targets = cycle((2, 3))
+        for server in self.turns([ours]):
+            measure("forwarding port", server)
+            with repeating(lambda: cluster.run(f"cluster move 0-191 --to {next(targets)}")):
+                measure("forwarding port during a move", server)
+        return [table]
+
+
+def wait_for_snapshot(port: int) -> None:
+    start.wait_until("a snapshot", lambda: "rdb_bgsave_in_progress:0" in call(port, "INFO persistence"))
+
+
+@contextmanager
+def repeating(action: Callable[..., object], *arguments: object) -> Iterator[None]:
+    """Repeats an action on another thread, with pauses of 0.1 s."""
+    stopped, failures = threading.Event(), []
+
+    def repeat() -> None:
+        try:
+            while not stopped.wait(0.1):
+                action(*arguments)
+        except (OSError, subprocess.SubprocessError) as error:
+            failures.append(error)
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        stopped.set()
+        thread.join()
+    if failures:
+        raise failures[0]
+
+
+# The methods of `Comparison` that are parts, with their headings.
+PARTS = {
+    "node": "One node",
+    "collections": "Large collections, pipeline 16",
+    "cluster": "Cluster with replicas and logs",
+    "log": "The cost of the log",
+    "latency": "Tail latency",
+}
+
+
+def program(name: str) -> str:
+    path = shutil.which(name)
+    if not path:
+        raise argparse.ArgumentTypeError(f"cannot find the program {name}")
+    return str(Path(path).absolute())
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("crabcache", type=program, help="a release build")
+    parser.add_argument("--valkey", type=program, default="valkey-server", help="with valkey-benchmark beside it")
+    parser.add_argument("--redis", type=program, default="redis-server")
+    parser.add_argument("--memcached", type=program, default="memcached")
+    parser.add_argument("--only", choices=PARTS, action="append", help="run only this part")
+    parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="1-99")
+    parser.add_argument("--seconds", type=float, default=1.0, help="the length of a turn")
+    parser.add_argument("--chart", type=Path, default=Path("benchmarks.svg"), help="the chart's file")
+    options = parser.parse_args()
+    programs = options.crabcache, options.valkey, options.redis, options.memcached
+    comparison, charted = Comparison(*programs, options.rounds, options.seconds), {}
+    for part in options.only or PARTS:
+        with ExitStack() as stack:
+            tables = getattr(comparison, part)(stack)
+        print(f"### {PARTS[part]}", *(table.markdown() + "\n" for table in tables), sep="\n", flush=True)
+        if tables[0].title == CPU:
+            charted[PARTS[part]] = tables[0]
+    if charted:
+        options.chart.write_text(chart(charted))
+        print(f"The chart is in {options.chart}.")
+
+
+if __name__ == "__main__":
+    main()
