@@ -2,9 +2,15 @@
 
 use super::Dispatch;
 use crate::clock;
-use crate::limits::scale::{LOAD_BATCH_NANOS, LOAD_SAMPLE_EVERY};
+use crate::limits::scale::{LOAD_BATCH_NANOS, LOAD_SAMPLE_EVERY, LOAD_SAMPLE_GAP_NANOS};
 use cluster::slot::Group;
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+thread_local! {
+    /// When this thread's previous batch began.
+    static PREVIOUS_NANOS: Cell<u64> = const { Cell::new(0) };
+}
 
 /// Nanoseconds by group.
 pub struct GroupLoads(Box<[AtomicU64]>);
@@ -28,20 +34,32 @@ impl GroupLoads {
 pub(super) struct Sample {
     /// CPU time of the thread, which unlike wall time leaves out preemption.
     began_nanos: u64,
+    /// The probability of being chosen, in parts of `LOAD_SAMPLE_GAP_NANOS`.
+    chance: u64,
     /// The group of each command.
     groups: Vec<Group>,
 }
 
 impl Sample {
-    /// Decides by a hash of its start time whether a batch is measured.
+    /// Decides by a hash of its start time whether a batch is measured. The rarer batches are, the
+    /// more of them are chosen, so that light load yields enough samples too.
     #[inline]
     pub(super) fn begin(&mut self, began: u64) -> bool {
-        let is_chosen = began.wrapping_mul(0x9E37_79B9_7F4A_7C15) < u64::MAX / LOAD_SAMPLE_EVERY;
+        let gap = began.saturating_sub(PREVIOUS_NANOS.replace(began));
+        let chance = gap.clamp(LOAD_SAMPLE_GAP_NANOS / LOAD_SAMPLE_EVERY, LOAD_SAMPLE_GAP_NANOS);
+        let hash = began.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let is_chosen = hash <= u64::MAX / LOAD_SAMPLE_GAP_NANOS * chance;
         if is_chosen {
+            self.chance = chance;
             self.groups.clear();
             self.began_nanos = clock::thread_nanos();
         }
         is_chosen
+    }
+
+    /// Extrapolates from this batch to those that were not chosen.
+    fn extrapolate(&self, nanos: u64) -> u64 {
+        nanos.saturating_mul(LOAD_SAMPLE_GAP_NANOS) / self.chance
     }
 }
 
@@ -54,13 +72,33 @@ impl Dispatch<'_> {
     /// Divides the batch's time among its commands.
     #[cold]
     pub(super) fn end_sample(&self) {
-        let (Sample { began_nanos, groups }, Some(view)) = (&self.tally.sample, self.view) else {
-            return;
-        };
-        let nanos = clock::thread_nanos().saturating_sub(*began_nanos) + LOAD_BATCH_NANOS;
-        let each = nanos * LOAD_SAMPLE_EVERY / groups.len().max(1) as u64;
-        for group in groups.iter().filter(|group| view.primary_of().contains(**group)) {
+        let (sample, Some(view)) = (&self.tally.sample, self.view) else { return };
+        let nanos = clock::thread_nanos().saturating_sub(sample.began_nanos) + LOAD_BATCH_NANOS;
+        let each = sample.extrapolate(nanos) / sample.groups.len().max(1) as u64;
+        for group in sample.groups.iter().filter(|group| view.primary_of().contains(**group)) {
             self.node.loads.0[usize::from(group.number())].fetch_add(each, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Sample;
+
+    #[test]
+    fn rare_batches_are_all_measured_and_the_estimate_is_unbiased() {
+        let (mut sample, mut now) = (Sample::default(), 1 << 40);
+        for (gap_nanos, expected) in [(5_000_003, 6400), (250_007, 1600), (1_009, 100)] {
+            let (mut chosen, mut estimate) = (0_u64, 0);
+            for _ in 0..6400 {
+                now += gap_nanos;
+                if sample.begin(now) {
+                    chosen += 1;
+                    estimate += sample.extrapolate(100);
+                }
+            }
+            assert!(chosen.abs_diff(expected) <= expected / 10, "{chosen} at {gap_nanos}");
+            assert!(estimate.abs_diff(640_000) <= 64_000, "{estimate} at {gap_nanos}");
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Limits of load balancing and of large clusters.
 
-/// One batch in this many is measured for the load of groups.
+/// At least one batch in this many is measured for the load of groups.
 pub const LOAD_SAMPLE_EVERY: u64 = 64;
+/// A batch that starts this long after its thread's previous one is always measured.
+pub const LOAD_SAMPLE_GAP_NANOS: u64 = 1_000_000;
 /// The assumed CPU time of receiving a batch and sending its replies.
 pub const LOAD_BATCH_NANOS: u64 = 4000;
 /// Items from which a group's memory is estimated.

@@ -32,7 +32,9 @@ impl SwapReport {
             cold_slots: slots(swap.cold),
             from: nodes(swap.hot),
             to: nodes(swap.cold),
-            reason: format!("{resource} of node {node}: {before:.2} to {after:.2} times the mean"),
+            reason: format!(
+                "lowers node {node}'s {resource} from {before:.2} to {after:.2} times the mean"
+            ),
             started_ms,
         }
     }

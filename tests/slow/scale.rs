@@ -60,7 +60,11 @@ fn skewed_load_is_advised_on_then_swapped_without_errors() {
     };
     within("advice", || {
         load(&keys);
-        output(&nodes, &["rebalance", "--plan"]).contains("load of node 1: 3.00 to")
+        output(&nodes, &["rebalance", "--plan"]).contains("lowers node 1's load from 3.00 to")
+    });
+    within("a hint at the advice", || {
+        load(&keys);
+        output(&nodes, &["rebalance"]).contains("shows the advised swaps")
     });
     assert_eq!(led_by(&nodes, 1, &keys), keys);
     nodes.operate(1, &["config", "set", "balance=on"]);
@@ -82,7 +86,7 @@ fn nearly_full_node_gives_away_large_groups() {
     keys.retain(|key| answered(&mut client, &["SET", key, &value]) == "+OK");
     nodes.operate(1, &["config", "set", "balance_interval=1s"]);
     within("swaps", || led_by(&nodes, 1, &keys).len() <= keys.len() / 2);
-    assert!(output(&nodes, &["rebalance", "--plan"]).contains("memory use of node 1"));
+    assert!(output(&nodes, &["rebalance", "--plan"]).contains("node 1's memory use"));
     for key in &keys {
         assert_eq!(answered(&mut client, &["STRLEN", key]), format!(":{}", value.len()));
     }

@@ -25,6 +25,8 @@ const GOAL: f64 = 0.4;
 const GAIN_MIN: f64 = 0.01;
 /// The same once no swap has helped, so that noise does not start it again.
 const GAIN_ON_PLATEAU_MIN: f64 = 0.3;
+/// A group whose latest load is below this part of its median is cooling down, and is not swapped.
+const LATEST_LOAD_MIN: f64 = 0.25;
 
 /// What a node has measured since its last report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -106,6 +108,11 @@ impl Balancer {
                 continue;
             }
             self.cooling.keys().for_each(|group| layout.exclude(*group));
+            if resource == Resource::Cpu {
+                let loads = Group::all().zip(costs.iter().zip(&self.samples[0]));
+                let faded = loads.filter(|(_, (cost, now))| now.cpu < cost.cpu * LATEST_LOAD_MIN);
+                faded.for_each(|(group, _)| layout.exclude(group));
+            }
             let plateaus = &mut self.plateaus[resource as usize];
             advice.swaps = choose(&mut layout, threshold, swaps_max, plateaus);
             if worst.is_none() && (advice.swaps.is_empty() || settings.balance != Balance::On) {

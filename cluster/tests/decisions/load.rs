@@ -111,6 +111,14 @@ fn uniform_load_and_bursts_move_nothing_with_unequal_weights() {
 }
 
 #[test]
+fn load_that_has_just_ended_moves_nothing() {
+    let mut world = World::skewed();
+    assert!(world.run(6).is_empty());
+    world.cpu.extend(world.led_by(1, 20, 100));
+    assert!(world.run(10).is_empty());
+}
+
+#[test]
 fn swapped_groups_stay_while_the_load_shifts() {
     let mut world = World::skewed();
     let first = world.run(14);

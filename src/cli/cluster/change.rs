@@ -257,7 +257,7 @@ pub(super) fn wait_if_asked(target: &Target, waiting: &Waiting) -> CallResult {
 
 /// Waits until no group is left to move and returns the cluster's status.
 pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<Status, CallError> {
-    let mut blocked = Blocked::default();
+    let (mut blocked, mut has_advice) = (Blocked::default(), false);
     let status = watch.until_asked(|watch, status| {
         let groups = |count: u32| plural(count.into(), "group", "groups");
         if status.groups.moving > 0 {
@@ -272,12 +272,15 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
         // Even if nothing moves, the leader may not have planned yet.
         let plan: Plan = read(&watch.ask(&["PLAN"])?)?;
         if plan.groups == 0 {
+            has_advice = plan.swaps.iter().any(|swap| swap.started_ms.is_none());
             return Ok(Progress::Done);
         }
         blocked.check(status, "")?;
         Ok(Progress::At(format!("{} still to move", groups(plan.groups))))
     })?;
-    say(target, "the cluster is balanced");
+    let advice = "every node has its share of groups, but not of the load: `crabcache cluster \
+                  rebalance --plan` shows the advised swaps, and `balance=on` performs them";
+    say(target, if has_advice { advice } else { "the cluster is balanced" });
     Ok(status)
 }
 

@@ -338,7 +338,7 @@ fn swaps(plan: &Plan) -> String {
         let when = age.map_or("advised".into(), |minutes| format!("{minutes} min ago"));
         vec![when, swap.hot_slots, list(&swap.from), list(&swap.to), swap.cold_slots, swap.reason]
     });
-    let head = ["swap", "slots", "from", "to", "in exchange for", "reason"];
+    let head = ["swap", "slots", "nodes before", "after", "in exchange for", "reason"];
     let mut text = String::new();
     if !plan.swaps.is_empty() {
         text.push('\n');

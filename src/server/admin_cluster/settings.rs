@@ -1,6 +1,6 @@
 //! CRABCACHE SETTINGS: the cluster's settings by name, in readable units. Pure.
 
-use crate::config::{format_duration, format_size, parse_duration, parse_size};
+use crate::config::{Key, format_duration, format_size, parse_duration, parse_size};
 use cluster::control::{ControlState, Kind, SETTINGS, Setting, Settings, SettingsError};
 use cluster::database::DatabaseSet;
 use serde_json::{Map, Value, json};
@@ -80,6 +80,12 @@ pub(super) fn changed(
             return Err(format!("ERR the cluster is at revision {now}, not {value}"));
         }
         let Some(row) = SETTINGS.iter().find(|row| row.name == name) else {
+            if let Some(key) = Key::find(name).or_else(|| Key::find(&format!("cluster.{name}"))) {
+                return Err(format!(
+                    "ERR {} is a setting of each node: put it in the node's configuration file",
+                    key.name
+                ));
+            }
             let names: Vec<&str> = shown().map(|row| row.name).collect();
             return Err(format!(
                 "ERR unknown setting {name}; available settings: {}",
@@ -166,6 +172,7 @@ mod tests {
         assert!(refused("balance_threshold", "1").ends_with("a number from 1.05 to 100"));
         assert!(refused("join", "all").ends_with("expected token or certificate"));
         assert!(refused("leese", "1s").contains("unknown setting leese; available settings:"));
+        assert!(refused("weight", "2").contains("cluster.weight is a setting of each node"));
         assert_eq!(
             refused("replication_factor", "9"),
             "ERR replication_factor would be 9, but must be 1 to 8"
