@@ -82,16 +82,22 @@ impl ClusterFacts {
             (1, _) => Some("1 group is migrating".to_owned()),
             (count, _) => Some(format!("{count} groups are migrating")),
         };
-        if let Some(title) = title.filter(|_| self.members.iter().all(|member| member.up)) {
+        let is_served = groups.without_primary + self.pinned_groups.without_primary == 0;
+        if let Some(title) = title.filter(|_| is_served && self.are_all_up()) {
             found.push(Finding::new("moving", None, title).detail("clients are not affected"));
         }
         found
     }
 
+    fn are_all_up(&self) -> bool {
+        self.members.iter().all(|member| member.up)
+    }
+
     /// What keeps clients from being served, or data from being safe.
     fn served(&self) -> Vec<Finding> {
         // A node without a majority takes the others for dead, and must not advise a recovery.
-        let mut found = self.sync.filter(|_| self.leased).map(sync_findings).unwrap_or_default();
+        let sync = self.sync.filter(|_| self.leased);
+        let mut found = sync.map(|it| sync_findings(it, self.are_all_up())).unwrap_or_default();
         let affected = |count: fn(&Groups) -> u32| {
             let kinds = [(&self.groups, "groups"), (&self.pinned_groups, "pinned databases")];
             let (groups, name) = kinds.into_iter().find(|(groups, _)| count(groups) > 0)?;
@@ -143,13 +149,20 @@ impl ClusterFacts {
     }
 }
 
-fn sync_findings(sync: SyncFacts) -> Vec<Finding> {
+fn sync_findings(sync: SyncFacts, are_all_up: bool) -> Vec<Finding> {
     let finding = |code, count: u32, state: &str| {
         let title = format!("{count} of {} synchronous groups have {state}", sync.groups);
         (count > 0).then(|| Finding::new(code, None, title))
     };
-    let offline = finding("sync_offline", sync.offline, "no in-sync replica")
-        .map(|it| it.detail("start any node that is down, or see `crabcache cluster recover`"));
+    let advice = match are_all_up {
+        true => {
+            "every node is up, but none can prove that it has all acknowledged writes; if this \
+             lasts, see `crabcache cluster recover`"
+        }
+        false => "start the nodes that are down, or see `crabcache cluster recover`",
+    };
+    let offline =
+        finding("sync_offline", sync.offline, "no in-sync replica").map(|it| it.detail(advice));
     let state = format!("fewer than {} in-sync copies", sync.min_isr);
     let below = finding("below_min_isr", sync.below_min_isr, &state)
         .map(|it| it.detail("they refuse commands until another replica has caught up"));
@@ -251,6 +264,16 @@ mod tests {
                 "groups_unserved 2 of 16 pinned databases have no primary",
                 "few_copies 3 of 16 pinned databases are under-replicated"
             ]
+        );
+    }
+
+    #[test]
+    fn a_database_without_a_primary_is_not_reported_as_migrating() {
+        let pinned_groups =
+            Groups { total: 16, without_primary: 1, moving: 1, ..Groups::default() };
+        assert_eq!(
+            lines(&ClusterFacts { pinned_groups, ..well() }),
+            ["groups_unserved 1 of 16 pinned databases have no primary"]
         );
     }
 

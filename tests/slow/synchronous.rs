@@ -97,7 +97,9 @@ fn below_min_isr_nothing_is_executed_and_wrong_settings_are_explained() {
         until_reply(&mut client, &["GET", "a"], "-NOREPLICAS");
         until_reply(&mut client, &["INCR", "a"], "-NOREPLICAS");
     }
-    within("the failover", || !has_finding(&nodes, "groups_unserved"));
+    within("the failover", || {
+        nodes.status(1).is_some_and(|it| !it["findings"].to_string().contains("groups_unserved"))
+    });
     nodes.operate(1, &["config", "set", "min_isr=2"]);
     let raised = output(&nodes, 1, "config set min_isr=3");
     assert!(raised.contains("of database 0 and database 1 will refuse commands"), "{raised}");
@@ -129,7 +131,7 @@ fn only_intact_nodes_resume_without_an_operator() {
             .status(1)
             .is_some_and(|status| (0..3).all(|index| status["nodes"][index]["incarnation"] == 4))
     });
-    within("the finding", || has_finding(&nodes, "sync_offline"));
+    within("the finding", || has_finding(&nodes, "every node is up, but none can prove"));
     until_reply(&mut select(&nodes, 1, "2"), &["SET", "cache", "1"], "+OK");
     assert!(
         output(&nodes, 1, "recover").contains("recovering database 1 can lose acknowledged writes")
