@@ -28,6 +28,9 @@ pub const PEER_REDIAL_MS_MIN: u64 = 50;
 pub const PEER_REDIAL_MS_MAX: u64 = 1000;
 /// Longest wait for other nodes to learn that a connection closes.
 pub const PEER_CLOSE_MS_MAX: u64 = 1000;
+/// Largest packet that the data plane probes for. Ten of them must fit into one offloaded send of
+/// 64 KiB.
+pub const PEER_PACKET_BYTES_MAX: u16 = 6000;
 /// Most unread data of a stream.
 pub const PEER_STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Most unread data of all streams of a connection, so that seven stalled readers leave space for

@@ -6,7 +6,8 @@ use crate::limits;
 use crate::security::{Identity, client_config, server_config};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TokioRuntime, TransportConfig, VarInt,
+    ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TokioRuntime,
+    TransportConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -89,21 +90,24 @@ pub(super) fn endpoint(
     plane: Plane,
     gso: bool,
 ) -> io::Result<quinn::Endpoint> {
-    let config = endpoint_config(identity, plane);
+    let config = endpoint_config(identity, plane)?;
     let server = server(identity, plane, gso)?;
     quinn::Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime))
 }
 
 /// After a restart, a node recognises packets of its earlier connections and resets them, so that
 /// other nodes need not wait for a timeout.
-fn endpoint_config(identity: &Identity, plane: Plane) -> EndpointConfig {
+fn endpoint_config(identity: &Identity, plane: Plane) -> io::Result<EndpointConfig> {
     let secret = identity.secret(&format!("stateless reset {}", plane.name()));
     let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &secret);
     let ids = identity.secret(&format!("connection ids {}", plane.name()));
     let ids = u64::from_le_bytes(*ids.first_chunk().unwrap_or(&[0; 8]));
     let mut config = EndpointConfig::new(Arc::new(key));
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
-    config
+    if plane == Plane::Data {
+        config.max_udp_payload_size(limits::PEER_PACKET_BYTES_MAX).map_err(io::Error::other)?;
+    }
+    Ok(config)
 }
 
 fn server(identity: &Identity, plane: Plane, gso: bool) -> io::Result<ServerConfig> {
@@ -149,6 +153,12 @@ fn transport(plane: Plane, gso: bool) -> TransportConfig {
         .datagram_receive_buffer_size(Some(limits::PEER_DATAGRAM_BYTES_MAX))
         .datagram_send_buffer_size(limits::PEER_DATAGRAM_BYTES_MAX)
         .enable_segmentation_offload(gso);
+    if plane == Plane::Data {
+        // Packets start at 1,200 bytes, and grow only as far as probes get through.
+        let mut discovery = MtuDiscoveryConfig::default();
+        discovery.upper_bound(limits::PEER_PACKET_BYTES_MAX);
+        config.mtu_discovery_config(Some(discovery));
+    }
     config
 }
 

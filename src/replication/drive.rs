@@ -151,10 +151,11 @@ impl Drive {
         }
     }
 
-    /// There are new log records.
-    pub(super) fn grown(&self) {
-        self.0.borrow_mut().take_log();
+    /// Sends new log records. If any were ready, returns how long to collect the next ones.
+    pub(super) fn grown(&self) -> Option<Duration> {
+        let has_records = self.0.borrow_mut().take_log();
         self.pump();
+        has_records.then(|| self.0.borrow().source.pause())
     }
 
     /// Handles the passing of time.

@@ -326,10 +326,12 @@ impl Inner {
         sender.try_send_beside(message.to_bytes().into())
     }
 
-    /// Takes what the log has grown by.
-    pub(super) fn take_log(&mut self) {
+    /// Takes new log records, and returns whether there were any.
+    pub(super) fn take_log(&mut self) -> bool {
         let fed = self.source.take();
+        let has_records = !fed.pieces.is_empty();
         self.logged(fed);
+        has_records
     }
 
     fn logged(&mut self, fed: Fed) {

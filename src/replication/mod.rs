@@ -344,7 +344,6 @@ async fn run(
     let mut rests = false;
     let mut wanted = Wanted::default();
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let pause = Duration::from_micros(limits::REPLICATION_PAUSE_US);
     loop {
         tokio::select! {
             biased;
@@ -378,9 +377,8 @@ async fn run(
                 ticks.reset_after(tick);
             }
             () = grown.notified() => {
-                drive.grown();
                 // Records that arrive now are sent with the next message.
-                if !commits.is_hurried() {
+                if let Some(pause) = drive.grown().filter(|_| !commits.is_hurried()) {
                     let _ = tokio::time::timeout(pause, commits.hurried()).await;
                 }
                 tokio::task::yield_now().await;

@@ -18,6 +18,7 @@ pub(super) struct Source {
     engine: Arc<Engine>,
     log: Option<Arc<Log>>,
     feed: Arc<Feed>,
+    grown: Arc<Notify>,
     /// The newest record of each group that was given.
     given: Box<[Seq]>,
 }
@@ -32,21 +33,21 @@ impl Source {
         grown: &Arc<Notify>,
     ) -> Source {
         let given = vec![Seq(0); usize::from(GROUPS_WITH_PINNED)].into();
-        let grown = grown.clone();
+        let (grown, recorded) = (grown.clone(), grown.clone());
         let Some(log) = log else {
-            engine.on_log(move || grown.notify_one());
-            return Source { engine, log: None, feed, given };
+            engine.on_log(move || recorded.notify_one());
+            return Source { engine, log: None, feed, grown, given };
         };
-        let (pieces, recorded) = (feed.clone(), grown.clone());
+        let (pieces, tapped) = (feed.clone(), grown.clone());
         log.set_tap(Box::new(move |piece| {
             pieces.push(piece.clone());
-            grown.notify_one();
+            tapped.notify_one();
         }));
         // Under `sync`, a writer that waits for the disk requests a round itself.
         if log.policy() != WalPolicy::Sync {
             engine.on_log(move || recorded.notify_one());
         }
-        Source { engine, log: Some(log), feed, given }
+        Source { engine, log: Some(log), feed, grown, given }
     }
 
     /// Whether the log fails and has no place for more: what this node follows would only take
@@ -71,20 +72,36 @@ impl Source {
 
     /// Takes the records logged since the last call.
     pub(super) fn take(&mut self) -> Fed {
-        match &self.log {
-            None => self.feed.fill(&self.engine),
-            Some(log) => {
-                // The log thread would poll by itself, but replicas should not lag that much. Under
-                // `sync` it batches many replies, and the waiters request a round.
-                let looks = log.policy() != WalPolicy::Sync;
-                if looks && self.engine.log_waits() && log.state() == LogState::Well {
-                    log.ring();
-                }
-            }
+        if self.log.is_none() {
+            self.feed.fill(&self.engine);
         }
         let fed = self.feed.take();
+        // The log thread would poll by itself, but replicas should not lag that much. Under `sync`
+        // it batches many replies, and the waiters request a round.
+        if let Some(log) = self.async_log()
+            && self.engine.log_waits()
+            && log.state() == LogState::Well
+        {
+            match fed.pieces.is_empty() {
+                true => log.ring(),
+                // Start the next round after the pause, so that its records are sent at once.
+                false => self.grown.notify_one(),
+            }
+        }
         self.note(&fed);
         fed
+    }
+
+    fn async_log(&self) -> Option<&Log> {
+        self.log.as_deref().filter(|log| log.policy() != WalPolicy::Sync)
+    }
+
+    /// How long to collect further records after some were taken.
+    pub(super) fn pause(&self) -> Duration {
+        Duration::from_micros(match self.async_log() {
+            Some(_) => limits::REPLICATION_LOGGED_PAUSE_US,
+            None => limits::REPLICATION_PAUSE_US,
+        })
     }
 
     /// Something was recorded for which no client waits.

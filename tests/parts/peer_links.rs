@@ -10,6 +10,8 @@ use crabcache::security::Authority;
 use crabcache::{clock, limits};
 use peer_world::{ECHO, Event, LONG, NEVER, Node, REFUSED, WHO, any_port, id, pair, run};
 use std::slice::from_ref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 #[test]
@@ -29,6 +31,36 @@ fn three_nodes_call_each_other() {
         let long = vec![7; 3_000_000];
         assert_eq!(nodes[0].call(&nodes[1], ECHO, &long).await.unwrap(), long);
         assert_eq!(nodes[0].call(&nodes[1], ECHO, b"").await.unwrap(), "");
+    });
+}
+
+#[test]
+fn packets_grow_and_shrink_with_the_path() {
+    run(async {
+        let (a, b) = pair();
+        let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        a.endpoint.set_peers(vec![(b.id, relay.local_addr().unwrap().to_string())]);
+        let ends = (a.endpoint.local_address(), b.endpoint.local_address());
+        let sizes = Arc::new((AtomicUsize::new(9000), AtomicUsize::new(0)));
+        let shared = sizes.clone();
+        tokio::spawn(async move {
+            let ((mtu, largest), mut packet) = (&*shared, vec![0; 65_536]);
+            while let Ok((len, from)) = relay.recv_from(&mut packet).await {
+                if len <= mtu.load(Relaxed) {
+                    largest.fetch_max(len, Relaxed);
+                    let to = if from == ends.0 { ends.1 } else { ends.0 };
+                    let _ = relay.send_to(&packet[..len], to).await;
+                }
+            }
+        });
+        let ((mtu, largest), body) = (&*sizes, vec![7; 300_000]);
+        while largest.load(Relaxed) < 5000 {
+            assert_eq!(a.call(&b, ECHO, &body).await.unwrap(), body);
+        }
+        mtu.store(1400, Relaxed);
+        for _ in 0..3 {
+            assert_eq!(a.call(&b, ECHO, &body).await.unwrap(), body);
+        }
     });
 }
 
