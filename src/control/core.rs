@@ -381,13 +381,17 @@ impl Watcher for Applier {
             // After a restart, the log is applied again from its snapshot. The rest of the node has
             // already seen later states and must not go back.
             core.register_addresses(&published.state);
+            // Catching up may need a new leader, and voters elect one only if they hear each other.
+            if core.liveness.lock().is_none() {
+                core.follow_lives(published.applied_index, &published.state, &published.voters);
+            }
             return;
         }
         core.register_addresses(&state);
-        core.follow_lives(index, applied);
+        let voters = applied.voters();
+        core.follow_lives(index, &state, &voters);
         let registered = core.is_registered(&state);
         let me = state.member(core.me()).filter(|_| registered);
-        let voters = applied.voters();
         core.shared.update(|published| {
             if published.state.version != state.version {
                 published.topology = Arc::new(state.topology());

@@ -2,7 +2,6 @@
 
 use super::core::{Core, is_impostor};
 use super::election::are_majority;
-use super::machine::Applied;
 use super::transport::Caller;
 use crate::clock;
 use crate::limits::{CLOCK_SENT_MS, CONTROL_PULSE_MS_MAX, CONTROL_PULSE_MS_MIN};
@@ -121,19 +120,17 @@ impl Core {
     }
 
     /// Starts the liveness when this process is registered, and passes every new state to it.
-    pub(super) fn follow_lives(&self, index: u64, applied: &Applied) {
-        let state = &applied.state;
+    pub(super) fn follow_lives(&self, index: u64, state: &ControlState, voters: &BTreeSet<NodeId>) {
         let Some(member) = state.member(self.me()).filter(|_| self.is_registered(state)) else {
             *self.liveness.lock() = None;
             self.shared.end_lease();
             return;
         };
         self.liveness.lock().get_or_insert_with(|| Liveness::new(member, now()));
-        let voters = applied.voters();
         if voters.is_empty() || state.voters().eq(voters.iter().copied()) {
             self.live(&Input::Applied(index, state));
         } else {
-            self.live(&Input::Applied(index, &with_voters(state, &voters)));
+            self.live(&Input::Applied(index, &with_voters(state, voters)));
         }
     }
 }

@@ -261,7 +261,7 @@ fn a_node_that_was_killed_and_restarted_tells_its_old_connections() {
         // The first life of the node, on a thread and runtime that end without a word.
         let (told, first) = std::sync::mpsc::channel();
         let (end, ended) = tokio::sync::oneshot::channel::<()>();
-        let key = std::sync::Arc::new(identity);
+        let key = Arc::new(identity);
         let its_key = key.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -175,6 +175,26 @@ fn a_full_disk_under_the_log_of_the_leader() {
 }
 
 #[test]
+fn a_voter_whose_disk_was_full_helps_to_replace_a_dead_leader() {
+    let mut world = World::new(3);
+    let disks = ALL.map(|number| with_disk(&mut world, number));
+    ALL.into_iter().for_each(|number| back(&world, number, 1));
+    let first = world.leader(&ALL);
+    let disk = &disks[usize::try_from(first - 1).unwrap()];
+    // The failure loses the record that this entry was committed.
+    world.set_moves(first, 43);
+    disk.store(true, Ordering::Relaxed);
+    let _ = world.runtime.block_on(world.control(first).propose(phase(first, Phase::Active)));
+    troubled(&world, first, "the control store");
+    world.set_moves(others(first)[0], 44);
+    let second = world.leader(&others(first));
+    world.stop(second);
+    disk.store(false, Ordering::Relaxed);
+    world.set_moves(first, 45);
+    world.all_know(&others(second), 45);
+}
+
+#[test]
 fn full_disks_everywhere_lose_nothing_that_was_decided() {
     let mut world = World::new(3);
     let disks: Vec<Arc<AtomicBool>> =
