@@ -25,8 +25,6 @@ const GOAL: f64 = 0.4;
 const GAIN_MIN: f64 = 0.01;
 /// The same once no swap has helped, so that noise does not start it again.
 const GAIN_ON_PLATEAU_MIN: f64 = 0.3;
-/// A group whose latest load is below this part of its median is cooling down, and is not swapped.
-const LATEST_LOAD_MIN: f64 = 0.25;
 
 /// What a node has measured since its last report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -104,15 +102,11 @@ impl Balancer {
                 let hot = layout.hottest_group().filter(|(_, ratio)| *ratio > threshold);
                 advice.hot_group = advice.hot_group.or(hot.map(|it| (it.0, resource, it.1)));
             }
-            if !may_swap || !advice.swaps.is_empty() {
+            let latest = Layout::new(state, &nodes, reports, &self.samples[0], resource);
+            if !may_swap || !advice.swaps.is_empty() || is_subsiding(&layout, &latest, threshold) {
                 continue;
             }
             self.cooling.keys().for_each(|group| layout.exclude(*group));
-            if resource == Resource::Cpu {
-                let loads = Group::all().zip(costs.iter().zip(&self.samples[0]));
-                let faded = loads.filter(|(_, (cost, now))| now.cpu < cost.cpu * LATEST_LOAD_MIN);
-                faded.for_each(|(group, _)| layout.exclude(group));
-            }
             let plateaus = &mut self.plateaus[resource as usize];
             advice.swaps = choose(&mut layout, threshold, swaps_max, plateaus);
             if worst.is_none() && (advice.swaps.is_empty() || settings.balance != Balance::On) {
@@ -167,6 +161,19 @@ impl Balancer {
     }
 }
 
+/// The ratio to the mean at which balancing ends.
+fn goal(threshold: f64) -> f64 {
+    1.0 + (threshold - 1.0) * GOAL
+}
+
+/// Whether the busiest node has lost half of its excess in the latest sample. The medians follow
+/// within two checks, and until then would cause needless swaps.
+fn is_subsiding(medians: &Layout<'_>, latest: &Layout<'_>, threshold: f64) -> bool {
+    medians.nodes_above(goal(threshold)).next().is_some_and(|(busiest, ratio)| {
+        latest.nodes_above(1.0_f64.midpoint(ratio)).all(|(node, _)| node != busiest)
+    })
+}
+
 /// The swaps of one check. Without any, all nodes are on a plateau until their load rises again.
 fn choose(
     layout: &mut Layout<'_>,
@@ -177,7 +184,7 @@ fn choose(
     for (node, ratio) in layout.nodes_above(threshold) {
         plateaus.retain(|other, before| *other != node || ratio < *before * threshold);
     }
-    let goal = 1.0 + (threshold - 1.0) * GOAL;
+    let goal = goal(threshold);
     let gain_min = |node| if plateaus.contains_key(&node) { GAIN_ON_PLATEAU_MIN } else { GAIN_MIN };
     let swaps: Vec<_> =
         std::iter::from_fn(|| layout.swap(goal, gain_min)).take(swaps_max).collect();

@@ -119,6 +119,17 @@ fn load_that_has_just_ended_moves_nothing() {
 }
 
 #[test]
+fn one_quiet_check_only_delays_balancing() {
+    let mut world = World::skewed();
+    world.run(6);
+    world.cpu.extend(world.led_by(1, 20, 100));
+    assert!(world.run(1).is_empty());
+    world.cpu.extend(world.led_by(1, 20, 1300));
+    world.run(10);
+    assert!(world.peak() <= 1.3, "{}", world.peak());
+}
+
+#[test]
 fn swapped_groups_stay_while_the_load_shifts() {
     let mut world = World::skewed();
     let first = world.run(14);

@@ -278,8 +278,8 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
         blocked.check(status, "")?;
         Ok(Progress::At(format!("{} still to move", groups(plan.groups))))
     })?;
-    let advice = "every node has its share of groups, but not of the load: `crabcache cluster \
-                  rebalance --plan` shows the advised swaps, and `balance=on` performs them";
+    let advice = "every node has its share of groups, but load or memory use is uneven: \
+                  `crabcache cluster rebalance --plan` shows the advised swaps";
     say(target, if has_advice { advice } else { "the cluster is balanced" });
     Ok(status)
 }
