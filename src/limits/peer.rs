@@ -77,3 +77,4 @@ const _: () = assert!(PEER_DIAL_MS_MAX < PEER_IDLE_MS_MAX);
 const _: () = assert!(PEER_REDIAL_MS_MIN < PEER_REDIAL_MS_MAX);
 const _: () = assert!(PEER_COPY_BYTES_MAX < PEER_PIECE_BYTES);
 const _: () = assert!(PEER_DATA_MESSAGE_BYTES_MAX < u32::MAX as usize);
+const _: () = assert!(10 * PEER_PACKET_BYTES_MAX as usize <= 65_507);

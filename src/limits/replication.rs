@@ -6,7 +6,8 @@ use super::PEER_QUEUE_BYTES_MAX;
 pub const REPLICATION_EVENTS_MAX: usize = 4096;
 /// Time for which records are collected before they are sent, in microseconds.
 pub const REPLICATION_PAUSE_US: u64 = 500;
-/// The same with an asynchronous log, where each batch also costs a write on every node.
+/// Microseconds for which records are collected with an asynchronous log, where each batch also
+/// costs a write on every node.
 pub const REPLICATION_LOGGED_PAUSE_US: u64 = 2000;
 /// Attempts to get the last records of a group from the log's thread, …
 pub const REPLICATION_FLUSH_TRIES: u32 = 50;

@@ -4,6 +4,7 @@
 use super::frame::LENGTH_BYTES;
 use crate::limits;
 use crate::security::{Identity, client_config, server_config};
+use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TokioRuntime,
@@ -158,6 +159,10 @@ fn transport(plane: Plane, gso: bool) -> TransportConfig {
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(limits::PEER_PACKET_BYTES_MAX);
         config.mtu_discovery_config(Some(discovery));
+        // With the default, only one large packet would fit, and then wait for a delayed ACK.
+        let mut cubic = CubicConfig::default();
+        cubic.initial_window(10 * u64::from(limits::PEER_PACKET_BYTES_MAX));
+        config.congestion_controller_factory(Arc::new(cubic));
     }
     config
 }

@@ -155,7 +155,7 @@ impl Drive {
     pub(super) fn grown(&self) -> Option<Duration> {
         let has_records = self.0.borrow_mut().take_log();
         self.pump();
-        has_records.then(|| self.0.borrow().source.pause())
+        self.0.borrow().source.pause().filter(|_| has_records)
     }
 
     /// Handles the passing of time.

@@ -19,6 +19,8 @@ pub(super) struct Source {
     log: Option<Arc<Log>>,
     feed: Arc<Feed>,
     grown: Arc<Notify>,
+    /// Whether a round of the log was requested and its records have not arrived.
+    awaits_round: bool,
     /// The newest record of each group that was given.
     given: Box<[Seq]>,
 }
@@ -36,7 +38,7 @@ impl Source {
         let (grown, recorded) = (grown.clone(), grown.clone());
         let Some(log) = log else {
             engine.on_log(move || recorded.notify_one());
-            return Source { engine, log: None, feed, grown, given };
+            return Source { engine, log: None, feed, grown, awaits_round: false, given };
         };
         let (pieces, tapped) = (feed.clone(), grown.clone());
         log.set_tap(Box::new(move |piece| {
@@ -47,7 +49,7 @@ impl Source {
         if log.policy() != WalPolicy::Sync {
             engine.on_log(move || recorded.notify_one());
         }
-        Source { engine, log: Some(log), feed, grown, given }
+        Source { engine, log: Some(log), feed, grown, awaits_round: false, given }
     }
 
     /// Whether the log fails and has no place for more: what this node follows would only take
@@ -78,14 +80,18 @@ impl Source {
         let fed = self.feed.take();
         // The log thread would poll by itself, but replicas should not lag that much. Under `sync`
         // it batches many replies, and the waiters request a round.
+        let ends_round = self.awaits_round && !fed.pieces.is_empty();
+        self.awaits_round &= !ends_round;
         if let Some(log) = self.async_log()
             && self.engine.log_waits()
             && log.state() == LogState::Well
         {
-            match fed.pieces.is_empty() {
-                true => log.ring(),
+            if ends_round {
                 // Start the next round after the pause, so that its records are sent at once.
-                false => self.grown.notify_one(),
+                self.grown.notify_one();
+            } else {
+                log.ring();
+                self.awaits_round = true;
             }
         }
         self.note(&fed);
@@ -96,12 +102,13 @@ impl Source {
         self.log.as_deref().filter(|log| log.policy() != WalPolicy::Sync)
     }
 
-    /// How long to collect further records after some were taken.
-    pub(super) fn pause(&self) -> Duration {
-        Duration::from_micros(match self.async_log() {
+    /// How long to collect further records after some were taken; `None` if more are on their way.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        let micros = match self.async_log() {
             Some(_) => limits::REPLICATION_LOGGED_PAUSE_US,
             None => limits::REPLICATION_PAUSE_US,
-        })
+        };
+        (!self.awaits_round).then(|| Duration::from_micros(micros))
     }
 
     /// Something was recorded for which no client waits.
