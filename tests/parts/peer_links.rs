@@ -94,8 +94,8 @@ fn datagrams_arrive_once_there_is_a_connection() {
         }
         let Event::Datagram(from, body) = b.event().await else { unreachable!("a datagram") };
         assert_eq!((from, &body[..]), (a.id, &b"beat"[..]));
-        let long = a.endpoint.send_datagram(b.id, Bytes::from(vec![0; 2000]));
-        assert!(matches!(long, Err(PeerError::TooLong { bytes: 2000, max }) if max > 1000));
+        let long = a.endpoint.send_datagram(b.id, Bytes::from(vec![0; 7000]));
+        assert!(matches!(long, Err(PeerError::TooLong { bytes: 7000, max }) if max > 1000));
     });
 }
 
