@@ -24,9 +24,9 @@ class Demo:
     program: str
     pid: int
 
-    def run(self, line: str, port: int = BASE + 1) -> str:
+    def run(self, line: str, port: int = BASE + 1, check: bool = True) -> str:
         words = [self.program, *line.split(), "--address", f"127.0.0.1:{port}"]
-        return subprocess.run(words, check=True, capture_output=True, text=True, timeout=600).stdout
+        return subprocess.run(words, check=check, capture_output=True, text=True, timeout=600).stdout
 
     def json(self, line: str, port: int = BASE + 1) -> Any:
         return json.loads(self.run(f"{line} --json", port))

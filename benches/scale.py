@@ -6,6 +6,7 @@ scale.py PROGRAM balance NODES
 """
 
 import binascii
+import json
 import random
 import socket
 import sys
@@ -29,13 +30,17 @@ def idle(cluster: Demo) -> None:
 
 
 def primaries(cluster: Demo, keys: list[bytes]) -> list[int]:
-    nodes = cluster.json("cluster status")["nodes"]
+    # The exit status is 1 while there is a finding.
+    nodes = json.loads(cluster.run("cluster status --json", check=False))["nodes"]
     owners = {slot: it["id"] for it in nodes for a, b in it["slots"] for slot in range(a, b + 1)}
     return [owners[binascii.crc_hqx(key, 0) % 16384] for key in keys]
 
 
 def balance(cluster: Demo) -> None:
-    """Checks every 2 s instead of every minute, so the burst lasts 2 s too."""
+    """Checks every 2 s instead of every minute, so the burst lasts 2 s too.
+
+    Peaks count requests, while the balancer measures CPU time. Without a pipeline the two agree.
+    """
     cluster.run("cluster config set balance_interval=2s balance_min_cpu=0")
     uniform = [b"key%d" % number for number in range(10_000)]
     owners = primaries(cluster, uniform)
@@ -47,9 +52,8 @@ def balance(cluster: Demo) -> None:
         for name, keys, seconds in [*phases, *[("skewed", skewed, it) for it in (1, 45, 70)]]:
             deadline, errors = time.monotonic() + seconds, 0
             while time.monotonic() < deadline:
-                batch = random.choices(keys, k=500)
-                connection.sendall(b"".join(b"INCR %b\r\n" % key for key in batch))
-                errors += sum(not replies.readline().startswith(b":") for _ in batch)
+                connection.sendall(b"INCR %b\r\n" % random.choice(keys))
+                errors += not replies.readline().startswith(b":")
             before, owners, served = owners, primaries(cluster, uniform), primaries(cluster, keys)
             peak = max(map(served.count, set(served))) * len(cluster.nodes()) / len(keys)
             moved = sum(a != b for a, b in zip(before, owners, strict=True))
