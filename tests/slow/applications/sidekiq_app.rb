@@ -53,7 +53,7 @@ def produce
     begin
       Record.perform_async(count)
       count += 1
-    rescue Redis::BaseError
+    rescue Redis::BaseError, SystemCallError # redis-rb passes on a reset during connect.
       sleep 0.05
     end
     sleep 0.005
