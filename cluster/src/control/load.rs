@@ -19,8 +19,9 @@ const CHECKS_ABOVE: u32 = 3;
 const SWAPS_MAX: usize = 4;
 /// Checks during which a swapped group stays where it is.
 const COOLDOWN_CHECKS: u64 = 30;
-/// Balancing ends at this part of the way from the mean to the threshold.
-const GOAL: f64 = 0.4;
+/// Balancing ends at this part of the way from the mean to the threshold. It leaves a margin,
+/// because a hot key runs from warm caches and so measures below its share of the requests.
+const GOAL: f64 = 0.3;
 /// A swap must lower a node's load by this part.
 const GAIN_MIN: f64 = 0.01;
 /// The same once no swap has helped, so that noise does not start it again.
@@ -63,6 +64,8 @@ pub struct Balancer {
     streaks: [u32; 2],
     /// The check until which each recently swapped group stays.
     cooling: BTreeMap<Group, u64>,
+    /// For each resource, the check until which samples from before its last swap are in use.
+    stale_until: [u64; 2],
     /// For each resource, the ratios of the nodes when no swap helped any more.
     plateaus: [BTreeMap<NodeId, f64>; 2],
 }
@@ -102,15 +105,19 @@ impl Balancer {
                 let hot = layout.hottest_group().filter(|(_, ratio)| *ratio > threshold);
                 advice.hot_group = advice.hot_group.or(hot.map(|it| (it.0, resource, it.1)));
             }
-            let latest = Layout::new(state, &nodes, reports, &self.samples[0], resource);
-            if !may_swap || !advice.swaps.is_empty() || is_subsiding(&layout, &latest, threshold) {
+            let latest = || Layout::new(state, &nodes, reports, &self.samples[0], resource);
+            if !may_swap || !advice.swaps.is_empty() || is_subsiding(&layout, &latest(), threshold)
+            {
                 continue;
             }
             self.cooling.keys().for_each(|group| layout.exclude(*group));
             let plateaus = &mut self.plateaus[resource as usize];
             advice.swaps = choose(&mut layout, threshold, swaps_max, plateaus);
             if worst.is_none() && (advice.swaps.is_empty() || settings.balance != Balance::On) {
-                *streak = 0;
+                // A busy node spends less per request, so old samples understate what it has kept.
+                if self.checks >= self.stale_until[resource as usize] {
+                    *streak = 0;
+                }
                 plateaus.clear();
                 advice.swaps.clear();
             }
@@ -151,6 +158,9 @@ impl Balancer {
     }
 
     fn start(&mut self, state: &ControlState, swaps: &[Swap]) -> ControlCommand {
+        for swap in swaps {
+            self.stale_until[swap.resource as usize] = self.checks + SAMPLES as u64;
+        }
         let halves = swaps.iter().flat_map(|swap| [(swap.hot, swap.cold), (swap.cold, swap.hot)]);
         let changes = halves.map(|(group, other)| {
             self.cooling.insert(group, self.checks + COOLDOWN_CHECKS);

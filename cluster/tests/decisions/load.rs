@@ -130,6 +130,21 @@ fn one_quiet_check_only_delays_balancing() {
 }
 
 #[test]
+fn balancing_continues_if_fresh_samples_exceed_the_prediction() {
+    for (quiet_checks, continues) in [(0, true), (10, false)] {
+        let mut world = World::skewed();
+        world.run(6);
+        while !world.run(1).is_empty() {}
+        assert!(world.run(quiet_checks).is_empty());
+        for (group, _) in world.led_by(1, 1024, 0) {
+            world.cpu.entry(group).and_modify(|cost| *cost += *cost / 4);
+        }
+        assert!((1.25..1.45).contains(&world.peak()), "{}", world.peak());
+        assert_eq!(!world.run(10).is_empty(), continues);
+    }
+}
+
+#[test]
 fn swapped_groups_stay_while_the_load_shifts() {
     let mut world = World::skewed();
     let first = world.run(14);
