@@ -136,7 +136,7 @@ pub(crate) struct Dispatch<'a> {
 
 impl<'a> Dispatch<'a> {
     /// Begins a batch at this time of [`clock::monotonic_nanos`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(
         node: &'a NodeContext,
         worker: Option<WorkerParts<'a>>,

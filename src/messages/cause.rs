@@ -18,12 +18,24 @@ pub struct Cause {
     pub sets_deadline: bool,
 }
 
-thread_local! {
-    static CURRENT: Cell<Cause> = const {
-        Cell::new(Cause { client: 0, command: "", sets_deadline: false })
-    };
+/// The causes of a thread.
+struct Causes {
+    current: Cell<Cause>,
     /// How many causes are in force, one within the other.
-    static DEPTH: Cell<u32> = const { Cell::new(0) };
+    depth: Cell<u32>,
+}
+
+thread_local! {
+    static CAUSES: Causes = const {
+        let current = Cell::new(Cause { client: 0, command: "", sets_deadline: false });
+        Causes { current, depth: Cell::new(0) }
+    };
+}
+
+/// Unlike `LocalKey::with`, this is inlined in every codegen unit, which saves 2 % of an EXEC.
+#[inline]
+fn with_causes<T>(act: impl FnOnce(&Causes) -> T) -> T {
+    CAUSES.try_with(act).expect("the value has no destructor")
 }
 
 /// A cause in force, until this is dropped.
@@ -35,9 +47,11 @@ pub struct InForce {
 
 impl Drop for InForce {
     fn drop(&mut self) {
-        CURRENT.set(self.before);
-        DEPTH.set(DEPTH.get() - 1);
-        if DEPTH.get() == 0 {
+        let was_outermost = with_causes(|causes| {
+            causes.current.set(self.before);
+            causes.depth.replace(causes.depth.get() - 1) == 1
+        });
+        if was_outermost {
             together::send();
         }
     }
@@ -58,17 +72,19 @@ impl Cause {
 
     /// Makes this the cause of all changes by this thread while the returned value exists.
     pub fn begin(self) -> InForce {
-        DEPTH.set(DEPTH.get() + 1);
-        InForce { before: CURRENT.replace(self) }
+        with_causes(|causes| {
+            causes.depth.set(causes.depth.get() + 1);
+            InForce { before: causes.current.replace(self) }
+        })
     }
 
     /// Whether any cause is in force on this thread.
     pub(super) fn is_known() -> bool {
-        DEPTH.get() > 0
+        with_causes(|causes| causes.depth.get()) > 0
     }
 
     /// The present cause.
     pub(super) fn current() -> Cause {
-        CURRENT.get()
+        with_causes(|causes| causes.current.get())
     }
 }
