@@ -264,3 +264,21 @@ fn info_counts_expired_fields() {
     client.check(&["CONFIG", "RESETSTAT"], "+OK\r\n");
     assert!(client.text(&["INFO", "stats"]).contains("expired_subkeys:0\r\n"));
 }
+
+#[test]
+fn pipelined_hset_counts_the_new_fields_of_a_large_hash() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    client.check(&["HSET", "hash", "f0", "old"], ":1\r\n");
+    // One existing field, and a new one twice.
+    let set = |i: usize| format!("HSET hash f{} a f{i} b f{i} c\r\n", i / 2);
+    client.send((1..5000).map(set).collect::<String>());
+    client.expect(":1\r\n".repeat(4999));
+    client.check(&["HPEXPIRE", "hash", "1", "FIELDS", "1", "f7"], "*1\r\n:1\r\n");
+    eventually("the field expires", || {
+        client.send_command(&["HEXISTS", "hash", "f7"]);
+        client.line() == ":0"
+    });
+    client.check(&["HSET", "hash", "f7", "new", "f8", "old"], ":1\r\n");
+    client.check(&["HLEN", "hash"], ":5000\r\n");
+}

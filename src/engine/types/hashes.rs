@@ -109,13 +109,21 @@ fn get_delete(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyWriter) -
 /// HSET, HMSET. Setting a field removes its deadline.
 fn set(at: &mut Target<'_>, pairs: Args<'_>, is_old: bool, out: &mut dyn ReplyWriter) -> Done {
     let (view, mut edits, mut new) = (at.look(Kind::Hash)?, Edits::new(), 0);
-    let mut given = Given::default();
+    // Unless fields can have expired, the growth of a large hash counts the new ones without a
+    // second search.
+    let has_exact_len = view.as_large().is_some() && view.first_deadline().is_none();
+    let (len_before, mut given) = (view.len(), Given::default());
     for i in (0..pairs.len()).step_by(2) {
         let (name, value) = (pairs.get(i), pairs.get(i + 1));
-        new += i64::from(live(view, name, at.now).is_none() && given.is_new(name));
+        if !has_exact_len {
+            new += i64::from(live(view, name, at.now).is_none() && given.is_new(name));
+        }
         edits.field(&Field { name, value, deadline: None });
     }
     at.change(Kind::Hash, &edits)?;
+    if has_exact_len {
+        new = at.look(Kind::Hash)?.len().saturating_sub(len_before) as i64;
+    }
     if is_old {
         out.simple("OK")
     } else {
