@@ -17,8 +17,8 @@ use crate::dispatch::{
     ReplyCondition, Reports, WakeupBudget, needs_worker,
 };
 use crate::limits::{
-    FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
-    FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
+    FORWARD_CALL_BYTES_MAX, FORWARD_FLUSH_BYTES, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX,
+    FORWARD_REPLY_BYTES_MAX, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
 };
 use crate::peer::Endpoint;
 use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
@@ -218,8 +218,13 @@ impl Exchange {
         let is_script = needs_worker(&unit.request, unit.is_transaction);
         let is_sync =
             view.synchronous().contains(unit.caller.database) || view.has_sync(&unit.groups);
-        let lane = Lane { is_script, is_sync };
-        match self.queue(owner, lane).push(message, reports.reads.then_some(id)) {
+        let queue = self.queue(owner, Lane { is_script, is_sync });
+        let ticket = queue.push(message, reports.reads.then_some(id));
+        if unit.on_all_keys || unit.request.len() >= FORWARD_FLUSH_BYTES {
+            // The other nodes work on their parts while this task executes the local one.
+            queue.flush();
+        }
+        match ticket {
             Some(ticket) => Sent::Away(owner, ticket),
             None => Sent::Over(Err(NotDone::failed(TOO_MUCH))),
         }
@@ -234,8 +239,7 @@ impl Exchange {
         queues.entry((node, lane)).or_insert_with(new).clone()
     }
 
-    /// Executes the units that belong to this node, while other nodes work on theirs. Nothing is
-    /// executed while the log does not accept more.
+    /// Executes the units that belong to this node, unless the log does not accept more.
     async fn execute_here(&self, units: &[Unit<'_>], sent: &mut [Sent]) {
         let is_here = |sent: &Sent| matches!(sent, Sent::Here);
         if !sent.iter().any(is_here) || !self.server.wait_for_log_space().await {
@@ -332,12 +336,14 @@ pub(super) fn harmless(not_done: NotDone) -> Result<Bytes, String> {
     not_done.or_error(true)
 }
 
+type CommandState = Result<Bytes, Cow<'static, str>>;
+
 /// A connection's forwarded commands, with their results so far.
 pub struct Course {
     commands: Request,
     /// The reply to each command, or the error to return if it is not executed in time. Empty
     /// before the first round.
-    states: Vec<Result<Bytes, String>>,
+    states: Vec<CommandState>,
     /// Commands that were not executed yet.
     open: Vec<usize>,
     /// Number of commands whose replies were returned.
@@ -392,7 +398,7 @@ impl Course {
 
     /// Takes the next replies, up to the first missing one.
     fn take_ready(&mut self) -> Bytes {
-        let mut ready = Vec::new();
+        let mut ready = Vec::with_capacity(self.states.len() - self.told);
         while let Some(Ok(answer)) = self.states.get_mut(self.told) {
             ready.push(std::mem::take(answer));
             self.told += 1;
@@ -437,7 +443,7 @@ impl Exchange {
                     course.end();
                     return reply;
                 }
-                states.resize_with(open.len(), || Err(NO_ANSWER.into()));
+                states.resize_with(open.len(), || Err(Cow::Borrowed(NO_ANSWER)));
             }
             for (load, outcome) in loads.iter().zip(outcomes) {
                 commands.note(load, outcome, states);
@@ -515,7 +521,7 @@ impl Request {
     }
 
     /// Records the result of commands that were sent together.
-    fn note(&self, load: &Load<'_>, outcome: Outcome, states: &mut [Result<Bytes, String>]) {
+    fn note(&self, load: &Load<'_>, outcome: Outcome, states: &mut [CommandState]) {
         match outcome {
             Ok(reply) => {
                 let answered = load.places.iter().zip(values(&reply));
@@ -523,7 +529,8 @@ impl Request {
             }
             Err(not_done) => {
                 for place in &load.places {
-                    states[*place] = not_done.clone().or_error(self.may_repeat(*place, load));
+                    let state = not_done.clone().or_error(self.may_repeat(*place, load));
+                    states[*place] = state.map_err(Cow::Owned);
                 }
             }
         }

@@ -18,6 +18,7 @@ use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -41,6 +42,9 @@ struct Queue {
     callers: usize,
     /// Number of those whose call is slow.
     slow: usize,
+    /// The thread that last scheduled a flush, until that runs. Other threads do not rely on it,
+    /// because a script may block it.
+    flusher: Option<ThreadId>,
 }
 
 impl Queue {
@@ -99,7 +103,9 @@ impl NodeQueue {
         NodeQueue { node, endpoint, runtime, feeds, queue: Mutex::default() }
     }
 
-    /// Queues a message with its length; `None` if the queue is full.
+    /// Queues a message with its length; `None` if the queue is full. It is sent once the calling
+    /// task yields, together with those of the worker's other connections. If the endpoint's thread
+    /// were woken at once, it would send the first message in a call of its own.
     pub(super) fn push(
         self: &Arc<NodeQueue>,
         message: Vec<u8>,
@@ -114,12 +120,25 @@ impl NodeQueue {
         }
         queue.bytes += message.len();
         queue.items.push_back(Item { message, reader, state: state.clone(), outcome: sender });
+        let this_thread = thread::current().id();
+        let is_scheduled = queue.flusher.replace(this_thread) == Some(this_thread);
+        drop(queue);
+        if !is_scheduled {
+            let queue = self.clone();
+            tokio::spawn(async move { queue.flush() });
+        }
+        Some(Ticket { state, outcome })
+    }
+
+    /// Starts to send the queued messages, unless enough calls are in flight.
+    pub(super) fn flush(self: &Arc<NodeQueue>) {
+        let mut queue = self.queue.lock();
+        queue.flusher = None;
         let hires = queue.hires();
         drop(queue);
         if hires {
             self.runtime.spawn(self.clone().empty());
         }
-        Some(Ticket { state, outcome })
     }
 
     /// Sends queued messages, one call after another, until the queue is empty. While a call is

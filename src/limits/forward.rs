@@ -35,6 +35,8 @@ pub const FORWARD_CALLS_MAX: usize = 8;
 /// Most such calls younger than [`FORWARD_QUICK_MS`]. With more calls, fewer commands would share
 /// the cost of each.
 pub const FORWARD_QUICK_CALLS_MAX: usize = 2;
+/// A request of this size is sent without waiting for those of other connections.
+pub const FORWARD_FLUSH_BYTES: usize = 4096;
 /// Age at which a call no longer delays the next one.
 pub const FORWARD_QUICK_MS: u64 = 2;
 /// Most bytes of commands in a call.

@@ -120,10 +120,11 @@ impl Batch<'_> {
         plans: &[Plan<'_>],
         commands: Commands<'_>,
     ) -> usize {
-        if plans.first().and_then(forwarded).is_none() {
+        if plans.len() < 2 || forwarded(&plans[0]).is_none() {
             return 0;
         }
         let mut forwarding = Forwarding::new(session.version, session.readonly);
+        forwarding.commands.reserve(plans.len());
         for (i, plan) in plans.iter().enumerate() {
             // The values of many keys are fetched in steps, apart from everything else.
             if commands.args(i).len() > FORWARD_VALUES_KEYS_MIN {

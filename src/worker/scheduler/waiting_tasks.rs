@@ -2,7 +2,7 @@
 //! If another thread completes many waits at once, this task is woken only once. Knows no
 //! connection.
 
-use futures_util::future::{AbortHandle, abortable};
+use futures_util::future::{AbortHandle, FutureExt, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::cell::RefCell;
 use std::fmt;
@@ -24,10 +24,8 @@ impl WaitingTasks {
     /// Starts a wait, and returns a way to end it early.
     pub(crate) fn add(&self, wait: impl Future<Output = ()> + 'static) -> AbortHandle {
         let (wait, handle) = abortable(wait);
-        self.new.borrow_mut().push(Box::pin(async move {
-            // A wait that ends early only drops what it held.
-            let _ = wait.await;
-        }));
+        // An async block would store the large future twice.
+        self.new.borrow_mut().push(Box::pin(wait.map(drop)));
         if let Some(waker) = &*self.waker.borrow() {
             waker.wake_by_ref();
         }
