@@ -266,7 +266,7 @@ impl Engine {
 
     /// Decodes a payload and copies its large values to buffers, without a lock.
     fn read<'p>(&self, group: Group, payload: &'p [u8]) -> Result<Vec<Ready<'p>>, FollowError> {
-        let (mut rest, mut effects) = (payload, Vec::new());
+        let (mut rest, mut effects) = (payload, Vec::with_capacity(1));
         while !rest.is_empty() {
             let bad = |error| FollowError::Payload(ApplyError::Effect(error));
             let effect = Effect::decode(&mut rest).map_err(bad)?;

@@ -35,21 +35,20 @@ impl Source {
         grown: &Arc<Notify>,
     ) -> Source {
         let given = vec![Seq(0); usize::from(GROUPS_WITH_PINNED)].into();
-        let (grown, recorded) = (grown.clone(), grown.clone());
-        let Some(log) = log else {
-            engine.on_log(move || recorded.notify_one());
-            return Source { engine, log: None, feed, grown, awaits_round: false, given };
-        };
-        let (pieces, tapped) = (feed.clone(), grown.clone());
-        log.set_tap(Box::new(move |piece| {
-            pieces.push(piece.clone());
-            tapped.notify_one();
-        }));
-        // Under `sync`, a writer that waits for the disk requests a round itself.
-        if log.policy() != WalPolicy::Sync {
-            engine.on_log(move || recorded.notify_one());
+        if let Some(log) = &log {
+            let (feed, grown) = (feed.clone(), grown.clone());
+            log.set_tap(Box::new(move |pieces| {
+                pieces.iter().for_each(|piece| feed.push(piece.clone()));
+                grown.notify_one();
+            }));
         }
-        Source { engine, log: Some(log), feed, grown, awaits_round: false, given }
+        let source = Source { engine, log, feed, grown: grown.clone(), awaits_round: false, given };
+        // Under `sync`, a writer that waits for the disk requests a round itself.
+        if source.log.is_none() || source.async_log().is_some() {
+            let grown = grown.clone();
+            source.engine.on_log(move || grown.notify_one());
+        }
+        source
     }
 
     /// Whether the log fails and has no place for more: what this node follows would only take

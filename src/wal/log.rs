@@ -85,8 +85,8 @@ pub struct Log {
     tap: OnceLock<Tap>,
 }
 
-/// Receives each piece of the log once, in order, on the log's thread.
-pub type Tap = Box<dyn Fn(&LogPiece) + Send + Sync>;
+/// Receives the new pieces of each round, in order, on the log's thread.
+pub type Tap = Box<dyn Fn(&[LogPiece]) + Send + Sync>;
 
 impl Log {
     /// Creates the log of an engine, without starting it.
@@ -374,8 +374,8 @@ impl Writer {
             // Writers that wait for space can continue now, before the data is on disk.
             self.log.rounds.end();
         }
-        if let Some(tap) = self.log.tap.get() {
-            self.unsynced[known..].iter().for_each(tap);
+        if let Some(tap) = self.log.tap.get().filter(|_| self.unsynced.len() > known) {
+            tap(&self.unsynced[known..]);
         }
         while let Some(piece) = self.unsynced.get(self.written) {
             let bytes = put(&mut self.lane, piece)?;

@@ -8,6 +8,9 @@ use crate::slot::{GROUPS_WITH_PINNED, Group};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+/// Number of a group's newest ranges that are searched linearly.
+const RECENT_RANGES: usize = 8;
+
 /// A piece of the log as the engine made it.
 pub trait Piece {
     /// A large value: shared and cheap to clone.
@@ -142,7 +145,12 @@ impl<P: Piece> Backlog<P> {
     /// The piece that holds this record of the group, if it and all later records are available.
     pub fn find(&self, group: Group, seq: Seq) -> Option<u64> {
         let places = &self.places[usize::from(group.number())];
-        let at = places.partition_point(|place| place.last < seq);
+        // Most searches are for recent records. Each step of a binary search misses the cache.
+        let recent = places.iter().rev().take(RECENT_RANGES).position(|place| place.last < seq);
+        let at = match recent {
+            Some(newer) => places.len() - newer,
+            None => places.partition_point(|place| place.last < seq),
+        };
         places.get(at).filter(|place| place.first <= seq).map(|place| place.piece)
     }
 
