@@ -11,7 +11,9 @@ use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::types::{SeveralOp, SeveralStreams, WaitOp};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
-use crate::engine::{Duty, Key, Outside, Rest, ShardGuard, Transaction, Unserved, When};
+use crate::engine::{
+    Duty, Key, Outside, Prefetcher, Rest, ShardGuard, Transaction, Unserved, When,
+};
 use crate::messages::{Cause, InForce};
 use cluster::group_set::GroupSet;
 
@@ -78,6 +80,7 @@ impl<'a> Dispatch<'a> {
     pub(crate) fn execute_run(
         &mut self,
         plans: &[Plan<'_>],
+        prefetcher: &mut Prefetcher<'_>,
         output_max: usize,
         client: &mut impl ClientSession,
         out: &mut Answer<'_>,
@@ -90,6 +93,7 @@ impl<'a> Dispatch<'a> {
                 return (i, None);
             }
             let Some(locked) = self.keep_locked(&mut held, *shard) else { return (i, None) };
+            prefetcher.advance();
             let group = key.group();
             if op.grows() && locked.needs_room(key, op, self.now)
                 || self.view.is_some()

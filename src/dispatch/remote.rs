@@ -19,9 +19,9 @@ use crate::clock;
 use crate::command::parse::parse;
 use crate::command::reply::ReplyWriter;
 use crate::command::{Arg, Args, Command, SpaceOp, Time};
-use crate::engine::Engine;
+use crate::engine::{Engine, Prefetcher};
 use crate::limits::{
-    FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, SHARED_VALUE_BYTES_MIN,
+    BATCH_COMMANDS_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, SHARED_VALUE_BYTES_MIN,
     VALUE_BYTES_MAX_RELAXED,
 };
 use crate::resp::{DecodeLimits, Decoder, Output, Step, Version, split_command};
@@ -99,6 +99,9 @@ impl RemoteRequest<'_> {
         }
         dispatch.scope = self.groups;
         let words = Words::of(&node.engine, self.commands, dispatch.now).ok_or(Undone::Refused)?;
+        if words.ends.len() > 1 && !self.is_transaction {
+            words.prefetch(dispatch.engine);
+        }
         let mut output = Output::new();
         let out = &mut Answer::uncounted(&mut output, self.caller.version);
         let first = words.commands().next().filter(|_| self.is_transaction);
@@ -267,6 +270,16 @@ impl<'a> Words<'a> {
             }
         }
         Some(Words { buffer: request, args, ends })
+    }
+
+    /// Prefetches the first argument of each command, which is usually its key.
+    fn prefetch(&self, engine: &Engine) {
+        let mut prefetcher = Prefetcher::new(engine);
+        for args in self.commands().take(BATCH_COMMANDS_MAX).filter(|args| args.len() > 1) {
+            prefetcher.add(&engine.key(args.get(1)), 0);
+        }
+        prefetcher.start();
+        prefetcher.finish();
     }
 
     /// The commands in order.

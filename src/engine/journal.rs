@@ -168,6 +168,12 @@ impl Journal {
         (log.epoch, log.seq, log.time)
     }
 
+    /// Where that position is stored, for prefetching.
+    #[inline]
+    pub(super) fn position_address(&self, group: Group) -> *const u8 {
+        (&raw const self.groups[self.local(group)].seq).cast()
+    }
+
     /// Reports the last record of each group.
     pub(super) fn each_position(&self, mut tell: impl FnMut(Group, Seq)) {
         for (local, log) in self.groups.iter().enumerate() {

@@ -48,7 +48,7 @@ impl<'a> Key<'a> {
 }
 
 #[inline]
-fn hash(bytes: &[u8], seed: &HashSeed) -> u64 {
+pub(super) fn hash(bytes: &[u8], seed: &HashSeed) -> u64 {
     rapidhash::v3::rapidhash_v3_seeded(bytes, &seed.0)
 }
 

@@ -26,6 +26,11 @@ impl ShardPeek<'_> {
         self.0.store.prefetch_item(key);
     }
 
+    /// Prefetches the elements with these names, if the key holds a large collection.
+    pub(crate) fn prefetch_elements(&self, key: &Key<'_>, names: &[&[u8]]) {
+        self.0.store.prefetch_elements(key, names);
+    }
+
     /// Also prefetches the next `bytes` of the shard's log, if it records.
     #[inline]
     pub fn prefetch_log(&self, bytes: usize) {

@@ -15,11 +15,13 @@ use crate::dispatch::{
     Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
     WakeupBudget, needs_worker,
 };
+use crate::engine::Prefetcher;
 use crate::limits::{
-    FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX, FORWARD_REPLY_BYTES_MAX,
-    FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, FORWARD_WAIT_MS_MAX, PEER_DATA_MESSAGE_BYTES_MAX,
+    BATCH_COMMANDS_MAX, FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX,
+    FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, FORWARD_WAIT_MS_MAX,
+    PEER_DATA_MESSAGE_BYTES_MAX,
 };
-use crate::resp::{Version, outcomes, value_end};
+use crate::resp::{Version, likely_key, outcomes, value_end};
 use crate::trace::SpanKind;
 use crate::{clock, peer};
 use bytes::{Buf, Bytes};
@@ -89,6 +91,7 @@ impl ForwardServer {
         let mut turn = clock::monotonic_nanos();
         let (mut out, mut condition) = (Vec::new(), ReplyCondition::new(turn));
         let mut budget = WakeupBudget::default();
+        self.prefetch(body.clone());
         // They end with the reply.
         let mut spans = Vec::new();
         while !body.is_empty() {
@@ -141,6 +144,27 @@ impl ForwardServer {
             Some(_) | None => {}
         }
         Some(out.into())
+    }
+
+    /// Prefetches the first key of the first messages of a call.
+    fn prefetch(&self, mut body: Bytes) {
+        let messages = std::iter::from_fn(|| {
+            take_trace(&mut body);
+            take_header(&mut body)?;
+            take(&mut body)
+        });
+        let engine = &*self.node().engine;
+        let mut prefetcher = Prefetcher::new(engine);
+        for message in messages.take(BATCH_COMMANDS_MAX) {
+            if let Some(Forward { request, caller, .. }) = decode(&message)
+                && let Some(database) = Database::new(caller.database)
+                && let Some(key) = likely_key(request)
+            {
+                prefetcher.add(&engine.database(database).key(&request[key]), 0);
+            }
+        }
+        prefetcher.start();
+        prefetcher.finish();
     }
 
     /// The user whose rules apply to a message. Senders name only restricted users.

@@ -5,6 +5,7 @@ use super::commits::BusyShards;
 use super::drive::ResyncId;
 use super::feed::{Cause, Delay, Fed};
 use super::pace::Pace;
+use super::prefetch::prefetched;
 use super::source::Source;
 use super::staging::{Part, Staging};
 use super::streams::{AllStreams, records_of};
@@ -18,8 +19,9 @@ use bytes::Bytes;
 use cluster::control::{GroupChange, Position};
 use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
-use cluster::message::{Hello, Message, Plane, ResyncEnd};
+use cluster::message::{Hello, Message, Plane, ResyncEnd, STREAM_SALT};
 use cluster::node::{ClusterId, NodeId};
+use cluster::record::frame::Frame;
 use cluster::record::select::Selection;
 use cluster::replication::{Digester, Input, Intake, Output, Replication};
 use cluster::slot::Group;
@@ -144,7 +146,10 @@ impl Inner {
         let is_stuck = self.source.is_stuck();
         let (Some(core), engine) = (&mut self.core, &self.engine) else { return Ok(()) };
         let (mut void, time) = (Vec::new(), clock::now());
-        let applied = core.append_or_defer(from, &frame, now(), |record| {
+        let checked = Frame::read(&frame, STREAM_SALT).map_err(|error| {
+            tracing::warn!(node = from.number(), ?error, "invalid replication records");
+        })?;
+        core.append_or_defer(from, prefetched(engine, checked.records()), now(), |record| {
             let payload = frame.slice_ref(record.payload);
             if is_stuck {
                 void.push(record.header.group);
@@ -171,9 +176,7 @@ impl Inner {
         });
         // Nobody may treat such a replica as complete, especially in a failover.
         void.into_iter().for_each(|group| self.begin_copy(group));
-        applied.map_err(|error| {
-            tracing::warn!(node = from.number(), ?error, "invalid replication records");
-        })
+        Ok(())
     }
 
     /// Handles a message about records or copies, and records acknowledgements.

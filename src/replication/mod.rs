@@ -10,6 +10,7 @@ mod followers;
 mod inner;
 mod memory;
 mod pace;
+mod prefetch;
 mod resync;
 mod source;
 mod staging;

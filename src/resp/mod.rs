@@ -4,6 +4,7 @@
 mod decode;
 mod encode;
 mod error;
+mod guess;
 mod inline;
 mod length;
 mod output;
@@ -13,6 +14,7 @@ mod values;
 pub use decode::{DecodeLimits, Decoder, Step};
 pub use encode::{Encoder, Version};
 pub use error::ProtocolError;
+pub(crate) use guess::{begins_with_script, has_further_command, likely_key};
 pub use output::{Mark, Output};
 pub use request::{Forwarding, HangUp, Routed, Scope, split_command, write_command};
 pub use values::{number, outcomes, replay, value_end};

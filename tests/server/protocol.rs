@@ -195,3 +195,29 @@ fn a_malformed_request_closes_the_connection_while_the_client_still_writes() {
         admin.text(&["INFO", "clients"]).contains("connected_clients:1\r\n")
     });
 }
+
+#[test]
+fn requests_that_are_read_together_stay_with_their_connections() {
+    let node = Node::start(&["server.workers=1"]);
+    let mut clients: Vec<Client> = (0..100).map(|_| node.connect()).collect();
+    let mut busy = node.connect();
+    busy.check(&["SET", "long", &"x".repeat(2000)], "+OK\r\n");
+    for round in 0..8 {
+        // Runs of short requests, with long and incomplete ones in between.
+        let value =
+            |i: usize| format!("{round}{i:03}").repeat(if i % 40 == round { 20_000 } else { i });
+        let request = |i: usize| {
+            let key = format!("key{i}");
+            [resp(&["SET", &key, &value(i)]), resp(&["GET", &key])].concat()
+        };
+        let split = |i: usize| request(i).len() - if i % 3 == round % 3 { i % 40 } else { 0 };
+        // The requests pile up while the worker runs this.
+        busy.send_command(&["LCS", "long", "long", "LEN"]);
+        clients.iter_mut().enumerate().for_each(|(i, it)| it.send(&request(i)[..split(i)]));
+        busy.expect(":2000\r\n");
+        for (i, client) in clients.iter_mut().enumerate() {
+            client.send(&request(i)[split(i)..]);
+            client.expect(format!("+OK\r\n${}\r\n{}\r\n", value(i).len(), value(i)));
+        }
+    }
+}

@@ -136,24 +136,22 @@ impl<P: Piece> Replication<P> {
         now: Millis,
         mut apply: impl FnMut(&Record<'_>) -> bool,
     ) -> Result<(), FrameError> {
-        self.append_or_defer(from, frame, now, |record| Some(apply(record)))
+        let records = Frame::read(frame, STREAM_SALT)?.records();
+        self.append_or_defer(from, records, now, |record| Some(apply(record)));
+        Ok(())
     }
 
-    /// Like [`Replication::append`], but `apply` may return `None` to skip the group's records
-    /// until [`Replication::resume`].
-    ///
-    /// # Errors
-    /// When the frame is invalid.
-    pub fn append_or_defer(
+    /// Like [`Replication::append`], for the records of a valid frame. `apply` may return `None` to
+    /// skip the group's records until [`Replication::resume`].
+    pub fn append_or_defer<'r>(
         &mut self,
         from: NodeId,
-        frame: &[u8],
+        records: impl Iterator<Item = Record<'r>>,
         now: Millis,
         mut apply: impl FnMut(&Record<'_>) -> Option<bool>,
-    ) -> Result<(), FrameError> {
-        let frame = Frame::read(frame, STREAM_SALT)?;
-        let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
-        for record in frame.records() {
+    ) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        for record in records {
             let header = &record.header;
             let held = &mut self.groups[usize::from(header.group.number())];
             let fit = held.fit(from, header, self.synchronous.contains(header.group.database()));
@@ -183,7 +181,6 @@ impl<P: Piece> Replication<P> {
                 Fit::Gap | Fit::Foreign => {}
             }
         }
-        Ok(())
     }
 
     /// Requests the skipped records of the groups that can take them now.

@@ -81,6 +81,13 @@ impl Large {
         }
     }
 
+    /// Passes to `fetch` the addresses that searches for these fields or members will read.
+    pub fn prefetch(&self, names: &[&[u8]], fetch: impl Fn(*const u8) + Copy) {
+        if let Some(named) = self.named() {
+            named.prefetch(names, fetch);
+        }
+    }
+
     /// The deadlines of a hash's fields; none of others.
     pub(crate) fn deadlines(&self) -> &Deadlines {
         &self.deadlines

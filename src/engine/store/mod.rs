@@ -1,6 +1,7 @@
 //! The items of one shard. Segments contain them, the index finds them, and the policy chooses
 //! which to evict. Pure: time is an argument; knows no command, lock, socket or file.
 
+mod addresses;
 mod admission;
 mod arena;
 mod big;

@@ -14,7 +14,7 @@ use crate::command::spec::Spec;
 use crate::dispatch::{
     Answer, Dispatch, EXEC, Plan, Refusal, ReplyCondition, Retry, SessionCommand, has_woken_clients,
 };
-use crate::engine::Rest;
+use crate::engine::{Prefetcher, Rest};
 use crate::worker::Worker;
 use crate::worker::session::{Call, Session};
 use std::ops::ControlFlow;
@@ -58,16 +58,19 @@ impl Batch<'_> {
         plans: &[Plan<'_>],
         commands: Commands<'_>,
     ) -> (usize, Option<Pause>) {
-        prefetch::batch(&self.worker.shared.engine, plans);
+        let engine = &*self.worker.shared.engine;
+        let prefetcher = &mut Prefetcher::new(engine);
+        prefetch::start(engine, plans, prefetcher);
         let mut done = 0;
         while let Some(plan) = plans.get(done) {
             let mut count = 0;
             if let Plan::Key { .. } = plan {
                 let (client, out) = (&mut self.worker.client(session), &mut self.answer);
                 (count, self.last.rest) =
-                    self.dispatch.execute_run(&plans[done..], output_max, client, out);
+                    self.dispatch.execute_run(&plans[done..], prefetcher, output_max, client, out);
             }
             if count == 0 {
+                prefetcher.finish();
                 count = match self.execute_first(session, &plans[done..], commands.from(done)) {
                     ControlFlow::Continue(count) => count,
                     ControlFlow::Break((count, pause)) => return (done + count, pause),

@@ -6,6 +6,7 @@ pub(crate) mod demand;
 pub(crate) mod event_loop;
 pub(crate) mod handover;
 pub(crate) mod load;
+mod read_ahead;
 pub(crate) mod relief;
 pub(crate) mod sweep;
 pub(crate) mod upkeep;

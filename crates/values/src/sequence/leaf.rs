@@ -50,9 +50,15 @@ impl Leaf {
     /// wait for one after the other.
     #[inline]
     pub(super) fn fetched_elements(&self) -> &[u8] {
-        let lines = self.0.iter().step_by(64).take(LEAF_BYTES_MAX / 64);
+        let lines = self.searched_bytes().iter().step_by(64);
         std::hint::black_box(lines.fold(0, |all, byte| all | byte));
         self.elements()
+    }
+
+    /// The bytes that are worth fetching before a search. Never empty, and found without a read.
+    #[inline]
+    pub(super) fn searched_bytes(&self) -> &[u8] {
+        &self.0[..self.0.len().min(LEAF_BYTES_MAX)]
     }
 
     /// Memory that it takes.

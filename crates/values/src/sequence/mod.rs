@@ -8,6 +8,7 @@ mod check;
 mod leaf;
 mod order;
 mod pack;
+mod prefetch;
 mod read;
 
 use std::sync::Arc;

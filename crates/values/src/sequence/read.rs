@@ -199,13 +199,19 @@ impl Sequence {
 
 /// Number of entries whose mark is at most this hash. Hashes are spread evenly, so a guess is a few
 /// entries off, and reads fewer cache lines than a binary search.
-fn count_up_to(entries: &[Entry], hash: u64) -> usize {
+pub(super) fn count_up_to(entries: &[Entry], hash: u64) -> usize {
+    let (before, from) = entries.split_at(estimate_up_to(entries, hash));
+    before.len() + from.iter().take_while(|entry| entry.mark <= hash).count()
+        - before.iter().rev().take_while(|entry| entry.mark > hash).count()
+}
+
+/// Estimates [`count_up_to`] by interpolation.
+#[inline]
+pub(super) fn estimate_up_to(entries: &[Entry], hash: u64) -> usize {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return 0 };
     // Hashes have 52 bits and chunks at most 256 entries, so this does not overflow.
     let part = (hash.clamp(first.mark, last.mark) - first.mark) * entries.len() as u64;
-    let (before, from) = entries.split_at((part / (last.mark - first.mark + 1)) as usize);
-    before.len() + from.iter().take_while(|entry| entry.mark <= hash).count()
-        - before.iter().rev().take_while(|entry| entry.mark > hash).count()
+    (part / (last.mark - first.mark + 1)) as usize
 }
 
 /// The entry with a place in a chunk of `len` elements, or the last one, searched from the nearer

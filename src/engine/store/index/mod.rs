@@ -198,7 +198,7 @@ impl Index {
     #[inline]
     pub(super) fn likely(&self, group: usize, hash: u64) -> Option<Word> {
         let mut word = None;
-        self.find(group, hash, |w| {
+        self.leaves[self.leaf_of(group, hash)? as usize].find(&self.chunks, tag_of(hash), |w| {
             word = Some(w);
             true
         });
