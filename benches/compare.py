@@ -5,6 +5,7 @@ import argparse
 import json
 import shutil
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -67,8 +68,11 @@ class Comparison:
         words = [self.crabcache, "bench", "--json", f"--port={server.port}", *server.options]
         output = subprocess.check_output([*words, *options.split()], timeout=RUN_SECONDS_MAX)
         phase = json.loads(output)["phases"][-1]
-        if phase["errors"]:
-            raise SystemExit(f"{server.name} replied {phase['errors']}")
+        for error in phase["errors"]:
+            print(f"{server.name} replied {error['count']} times: {error['text']}", file=sys.stderr)
+            # A full Redis refuses a few writes in spite of its eviction policy.
+            if server.name.startswith(OURS) or not error["text"].startswith("OOM"):
+                raise SystemExit(1)
         return phase["all"]
 
     def timed(self, server: Server, options: str) -> Any:
