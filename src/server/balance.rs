@@ -112,7 +112,11 @@ impl Server {
         let mut shown = self.balance.lock();
         shown.findings = balance_findings(&advice, hottest);
         shown.swaps.retain(|swap| swap.started_ms.is_some());
-        for swap in advice.swaps.iter().rev() {
+        // Advice is listed in order of execution, and started swaps newest first.
+        if started_ms.is_none() {
+            advice.swaps.reverse();
+        }
+        for swap in &advice.swaps {
             let swap = SwapReport::new(swap, |it| numbers(&state.group(it).target), started_ms);
             if started_ms.is_some() {
                 tracing::info!(

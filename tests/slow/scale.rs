@@ -60,7 +60,8 @@ fn skewed_load_is_advised_on_then_swapped_without_errors() {
     };
     within("advice", || {
         load(&keys);
-        output(&nodes, &["rebalance", "--plan"]).contains("lowers node 1's load from 3.00 to")
+        let plan = output(&nodes, &["rebalance", "--plan"]);
+        plan.contains("is uneven") && plan.contains("lowers node 1's load from 3.00 to")
     });
     within("a hint at the advice", || {
         load(&keys);

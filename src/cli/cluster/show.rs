@@ -299,7 +299,11 @@ pub(super) fn plan(plan: &Plan, moving: u32) -> String {
         some => format!("{} already migrating\n", plural(some.into(), "group", "groups")),
     };
     if plan.groups == 0 && !plan.swaps.is_empty() {
-        return format!("{under_way}every node has its share of groups\n{}", swaps(plan));
+        let about = match plan.swaps.iter().any(|swap| swap.started_ms.is_none()) {
+            true => ", but load or memory use is uneven",
+            false => "; the latest swaps, newest first",
+        };
+        return format!("{under_way}every node has its share of groups{about}:\n{}", swaps(plan));
     }
     if plan.groups == 0 {
         let nothing = if moving == 0 { "the cluster is balanced: nothing" } else { "nothing more" };
