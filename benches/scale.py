@@ -11,6 +11,7 @@ import random
 import socket
 import sys
 import time
+from contextlib import ExitStack
 from statistics import median
 
 from demo_cluster import BASE, Demo, cpu_seconds, demo
@@ -39,7 +40,8 @@ def primaries(cluster: Demo, keys: list[bytes]) -> list[int]:
 def balance(cluster: Demo) -> None:
     """Checks every 2 s instead of every minute, so the burst lasts 2 s too.
 
-    Peaks count requests, while the balancer measures CPU time. Without a pipeline the two agree.
+    Peaks count requests, while the balancer measures CPU time. So that all requests cost about the
+    same, they have no pipeline and enter at a random node.
     """
     cluster.run("cluster config set balance_interval=2s balance_min_cpu=0")
     uniform = [b"key%d" % number for number in range(10_000)]
@@ -47,11 +49,14 @@ def balance(cluster: Demo) -> None:
     hot = [key for key, node in zip(uniform, owners, strict=True) if node == 1][:20]
     skewed = uniform + hot * 120
     phases = [("uniform", uniform, 20), ("burst", hot, 2), ("uniform", uniform, 14)]
-    with socket.create_connection(("127.0.0.1", BASE + 202), 10) as connection:
-        replies = connection.makefile("rb")
+    with ExitStack() as stack:
+        addresses = [("127.0.0.1", BASE + 201 + index) for index in range(len(cluster.nodes()))]
+        sockets = [stack.enter_context(socket.create_connection(it, 10)) for it in addresses]
+        clients = [(it, it.makefile("rb")) for it in sockets]
         for name, keys, seconds in [*phases, *[("skewed", skewed, it) for it in (1, 45, 70)]]:
             deadline, errors = time.monotonic() + seconds, 0
             while time.monotonic() < deadline:
+                connection, replies = random.choice(clients)
                 connection.sendall(b"INCR %b\r\n" % random.choice(keys))
                 errors += not replies.readline().startswith(b":")
             before, owners, served = owners, primaries(cluster, uniform), primaries(cluster, keys)
