@@ -19,9 +19,8 @@ const CHECKS_ABOVE: u32 = 3;
 const SWAPS_MAX: usize = 4;
 /// Checks during which a swapped group stays where it is.
 const COOLDOWN_CHECKS: u64 = 30;
-/// Balancing ends at this part of the way from the mean to the threshold. It leaves a margin,
-/// because a hot key runs from warm caches and so measures below its share of the requests.
-const GOAL: f64 = 0.3;
+/// Balancing ends at this part of the way from the mean to the threshold.
+const GOAL: f64 = 0.4;
 /// A swap must lower a node's load by this part.
 const GAIN_MIN: f64 = 0.01;
 /// The same once no swap has helped, so that noise does not start it again.

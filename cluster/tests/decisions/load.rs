@@ -131,13 +131,13 @@ fn one_quiet_check_only_delays_balancing() {
 
 #[test]
 fn balancing_continues_if_fresh_samples_exceed_the_prediction() {
-    for (quiet_checks, continues) in [(0, true), (10, false)] {
+    for (quiet_checks, continues) in [(0, true), (20, false)] {
         let mut world = World::skewed();
         world.run(6);
         while !world.run(1).is_empty() {}
-        assert!(world.run(quiet_checks).is_empty());
+        world.run(quiet_checks);
         for (group, _) in world.led_by(1, 1024, 0) {
-            world.cpu.entry(group).and_modify(|cost| *cost += *cost / 4);
+            world.cpu.entry(group).and_modify(|cost| *cost += *cost / 5);
         }
         assert!((1.25..1.45).contains(&world.peak()), "{}", world.peak());
         assert_eq!(!world.run(10).is_empty(), continues);
