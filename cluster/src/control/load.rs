@@ -25,6 +25,8 @@ const GOAL: f64 = 0.4;
 const GAIN_MIN: f64 = 0.01;
 /// The same once no swap has helped, so that noise does not start it again.
 const GAIN_ON_PLATEAU_MIN: f64 = 0.3;
+/// Balancing is abandoned when the total falls to this part of what it was during the overload.
+const REMAINING_LOAD_MIN: f64 = 0.25;
 
 /// What a node has measured since its last report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -65,6 +67,8 @@ pub struct Balancer {
     cooling: BTreeMap<Group, u64>,
     /// For each resource, the check until which samples from before its last swap are in use.
     stale_until: [u64; 2],
+    /// For each resource, the total of all nodes when one was last overloaded.
+    overload_totals: [f64; 2],
     /// For each resource, the ratios of the nodes when no swap helped any more.
     plateaus: [BTreeMap<NodeId, f64>; 2],
 }
@@ -103,6 +107,12 @@ impl Balancer {
                 advice.overloaded.get_or_insert((node, resource, ratio));
                 let hot = layout.hottest_group().filter(|(_, ratio)| *ratio > threshold);
                 advice.hot_group = advice.hot_group.or(hot.map(|it| (it.0, resource, it.1)));
+                self.overload_totals[resource as usize] = layout.total();
+            }
+            if layout.total() < self.overload_totals[resource as usize] * REMAINING_LOAD_MIN {
+                *streak = 0;
+                self.plateaus[resource as usize].clear();
+                continue;
             }
             let latest = || Layout::new(state, &nodes, reports, &self.samples[0], resource);
             if !may_swap || !advice.swaps.is_empty() || is_subsiding(&layout, &latest(), threshold)
@@ -183,17 +193,22 @@ fn is_subsiding(medians: &Layout<'_>, latest: &Layout<'_>, threshold: f64) -> bo
     })
 }
 
-/// The swaps of one check. Without any, all nodes are on a plateau until their load rises again.
+/// The swaps of one check. Without any, all nodes are on a plateau until their load rises again,
+/// or a large gain becomes possible because memory is free or a cooldown has ended.
 fn choose(
     layout: &mut Layout<'_>,
     threshold: f64,
     swaps_max: usize,
     plateaus: &mut BTreeMap<NodeId, f64>,
 ) -> Vec<Swap> {
-    for (node, ratio) in layout.nodes_above(threshold) {
-        plateaus.retain(|other, before| *other != node || ratio < *before * threshold);
-    }
     let goal = goal(threshold);
+    for (node, ratio) in layout.nodes_above(threshold) {
+        let Some(before) = plateaus.get(&node) else { continue };
+        let worthwhile = goal.max(ratio * (1.0 - GAIN_ON_PLATEAU_MIN));
+        if ratio >= before * threshold || layout.can_reach(node, worthwhile, GAIN_MIN) {
+            plateaus.remove(&node);
+        }
+    }
     let gain_min = |node| if plateaus.contains_key(&node) { GAIN_ON_PLATEAU_MIN } else { GAIN_MIN };
     let swaps: Vec<_> =
         std::iter::from_fn(|| layout.swap(goal, gain_min)).take(swaps_max).collect();

@@ -49,6 +49,7 @@ pub(super) struct Cost {
     pub(super) bytes: f64,
 }
 
+#[derive(Clone)]
 struct NodeUse {
     id: NodeId,
     used: f64,
@@ -64,6 +65,7 @@ impl NodeUse {
 }
 
 /// The use of one resource once all groups have reached their targets.
+#[derive(Clone)]
 pub(super) struct Layout<'a> {
     resource: Resource,
     costs: &'a [Cost],
@@ -120,8 +122,23 @@ impl<'a> Layout<'a> {
 
     /// Applies the best swap for the busiest node above `goal` whose load it lowers by `gain_min`.
     pub(super) fn swap(&mut self, goal: f64, gain_min: impl Fn(NodeId) -> f64) -> Option<Swap> {
-        let (node, hot, cold) =
-            self.nodes_above(goal).find_map(|(id, _)| self.best_for(id, gain_min(id)))?;
+        self.nodes_above(goal).find_map(|(id, _)| self.relieve(id, gain_min(id)))
+    }
+
+    /// Whether a series of swaps would bring a node down to this ratio.
+    pub(super) fn can_reach(&self, id: NodeId, ratio: f64, gain_min: f64) -> bool {
+        let mut trial = self.clone();
+        std::iter::from_fn(|| trial.relieve(id, gain_min)).any(|swap| swap.ratios[1] <= ratio)
+    }
+
+    /// What all nodes use together.
+    pub(super) fn total(&self) -> f64 {
+        self.nodes.iter().map(|node| node.used).sum()
+    }
+
+    /// Applies the best swap for one node.
+    fn relieve(&mut self, id: NodeId, gain_min: f64) -> Option<Swap> {
+        let (node, hot, cold) = self.best_for(id, gain_min)?;
         let before = self.nodes[node].ratio_with(0.0);
         for (leaves, arrives) in [(hot, cold), (cold, hot)] {
             let more = self.cost(arrives) - self.cost(leaves);

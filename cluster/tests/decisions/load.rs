@@ -14,6 +14,7 @@ struct World {
     cpu: BTreeMap<Group, u64>,
     bytes: BTreeMap<Group, u64>,
     memory_max: u64,
+    has_spare_memory: bool,
     noise: u64,
 }
 
@@ -21,7 +22,15 @@ impl World {
     fn new(count: u64) -> World {
         let even = || Group::all().map(|group| (group, 100)).collect();
         let (state, balancer) = (formed(count, SCALE_PROTOCOL), Balancer::default());
-        World { state, balancer, cpu: even(), bytes: even(), memory_max: 1 << 40, noise: 1 }
+        World {
+            state,
+            balancer,
+            cpu: even(),
+            bytes: even(),
+            memory_max: 1 << 40,
+            has_spare_memory: true,
+            noise: 1,
+        }
     }
 
     /// Nine nodes, of which the first has 2.5 times the mean load.
@@ -46,6 +55,7 @@ impl World {
             let report = reports.entry(config.target[0]).or_insert_with_key(|id| {
                 let spare_bytes = self.memory_max.checked_sub(self.memory(*id)).expect("it fits");
                 let is_full = spare_bytes < self.memory_max / 5;
+                let spare_bytes = if self.has_spare_memory { spare_bytes } else { 0 };
                 NodeLoad { cpu_percent: 60, is_full, spare_bytes, ..NodeLoad::default() }
             });
             self.noise = self.noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -134,14 +144,52 @@ fn balancing_continues_if_fresh_samples_exceed_the_prediction() {
     for (quiet_checks, continues) in [(0, true), (20, false)] {
         let mut world = World::skewed();
         world.run(6);
-        while !world.run(1).is_empty() {}
+        assert!((0..10).any(|_| world.run(1).is_empty()));
+        // Noise in the confirming samples may cause another swap, but none follows them.
         world.run(quiet_checks);
+        assert!(world.run(quiet_checks).is_empty());
         for (group, _) in world.led_by(1, 1024, 0) {
             world.cpu.entry(group).and_modify(|cost| *cost += *cost / 5);
         }
         assert!((1.25..1.45).contains(&world.peak()), "{}", world.peak());
         assert_eq!(!world.run(10).is_empty(), continues);
     }
+}
+
+#[test]
+fn balancing_resumes_when_other_nodes_have_memory_again() {
+    let mut world = World::new(9);
+    // Without copying, these groups can only be divided between their two nodes.
+    let hot = world.state.groups().filter(|(_, it)| it.target[..] == [node(1), node(2)]);
+    world.cpu.extend(hot.map(|(group, _)| (group, 3500)));
+    world.has_spare_memory = false;
+    world.run(50);
+    assert!(world.peak() > 1.5, "{}", world.peak());
+    world.has_spare_memory = true;
+    world.run(15);
+    assert!(world.peak() <= 1.3, "{}", world.peak());
+}
+
+#[test]
+fn a_skewed_trickle_after_the_load_has_ended_moves_nothing() {
+    let mut world = World::skewed();
+    assert!(!world.run(8).is_empty());
+    world.state.settings.extended.balance_min_cpu = 61;
+    world.cpu.values_mut().for_each(|cost| *cost = 0);
+    world.cpu.extend(world.led_by(2, 20, 10));
+    assert!(world.run(20).is_empty());
+}
+
+#[test]
+fn skew_is_removed_in_proportion_to_the_weights() {
+    let mut world = World::new(9);
+    world.state.apply(&ControlCommand::Weight(node(2), 3));
+    settle(&mut world.state);
+    world.cpu.extend(world.led_by(1, 20, 1300));
+    assert!(world.peak() > 2.0);
+    world.run(25);
+    assert!(world.peak() <= 1.3, "{}", world.peak());
+    assert!(world.run(40).is_empty());
 }
 
 #[test]
