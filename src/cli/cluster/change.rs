@@ -272,7 +272,7 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
         // Even if nothing moves, the leader may not have planned yet.
         let plan: Plan = read(&watch.ask(&["PLAN"])?)?;
         if plan.groups == 0 {
-            has_advice = plan.swaps.iter().any(|swap| swap.started_ms.is_none());
+            has_advice = plan.has_advice();
             return Ok(Progress::Done);
         }
         blocked.check(status, "")?;

@@ -125,6 +125,13 @@ pub(in crate::cli) struct Plan {
     pub(in crate::cli) swaps: Vec<SwapReport>,
 }
 
+impl Plan {
+    /// Whether the balancer advises swaps that it has not started.
+    pub(in crate::cli) fn has_advice(&self) -> bool {
+        self.swaps.iter().any(|swap| swap.started_ms.is_none())
+    }
+}
+
 /// What a node stores now, and after the plan.
 #[derive(Clone, Debug, Deserialize)]
 pub(in crate::cli) struct Share {

@@ -249,7 +249,7 @@ fn moves(status: &Status, text: &mut String) {
     }
     text.push_str("\nmigrations\n");
     for (way, count) in ways {
-        let _ = writeln!(text, "  {:>4} {way}", count);
+        let _ = writeln!(text, "  {:>11} {way}", plural(count.into(), "group", "groups"));
     }
     let told = u32::try_from(status.moves.len()).unwrap_or(u32::MAX);
     if let Some(more @ 1..) = status.groups.moving.checked_sub(told) {
@@ -283,7 +283,7 @@ fn way(one: &Move) -> String {
     let old = one.holders.iter().find(|node| !one.target.contains(node));
     match (old, new) {
         (Some(old), Some(new)) => format!("from node {old} to node {new}"),
-        (None, Some(new)) => format!("new replica on node {new}"),
+        (None, Some(new)) => format!("getting a new replica on node {new}"),
         (Some(old), None) => format!("leaving node {old}"),
         (None, None) => match one.target.first() {
             Some(first) => format!("returning to node {first} as primary"),
@@ -299,7 +299,7 @@ pub(super) fn plan(plan: &Plan, moving: u32) -> String {
         some => format!("{} already migrating\n", plural(some.into(), "group", "groups")),
     };
     if plan.groups == 0 && !plan.swaps.is_empty() {
-        let about = match plan.swaps.iter().any(|swap| swap.started_ms.is_none()) {
+        let about = match plan.has_advice() {
             true => ", but load or memory use is uneven",
             false => "; the latest swaps, newest first",
         };
@@ -440,8 +440,8 @@ clock skew: node 2 is 61 s behind; keys expire by their primary's clock
          1     5  0.0 MiB        1  2, 3 (DOWN)
 
 migrations
-     1 from node 2 to node 3; waiting for node 3
-     1 returning to node 3 as primary; waiting for node 3
+      1 group from node 2 to node 3; waiting for node 3
+      1 group returning to node 3 as primary; waiting for node 3
 ";
         assert_eq!(text(&status(&json)), wanted);
     }
