@@ -72,24 +72,20 @@ impl Store {
     /// Prefetches the index leaf of a key, before the first stage.
     #[inline]
     pub fn prefetch_leaf(&self, key: &Key<'_>) {
-        if let Some(leaf) = self.index.leaf(self.local(key.group()), key.hash) {
-            prefetch(leaf);
-        }
+        prefetch(self.leaf_address(key.group(), key.hash));
     }
 
     /// First stage: prefetches the cache line of a key in the index.
     #[inline]
     pub fn prefetch_slot(&self, key: &Key<'_>) {
-        if let Some(home) = self.index.home(self.local(key.group()), key.hash) {
-            prefetch(home);
-        }
+        prefetch(self.bucket_address(key.group(), key.hash));
     }
 
     /// Second stage: prefetches the item, if the first stage found its slot.
     #[inline]
     pub fn prefetch_item(&self, key: &Key<'_>) {
-        if let Some(word) = self.index.likely(self.local(key.group()), key.hash) {
-            let at = self.segments.address(word.offset());
+        let at = self.item_address(key.group(), key.hash);
+        if !at.is_null() {
             prefetch(at);
             prefetch(at.wrapping_add(64));
             prefetch(at.wrapping_add(128));

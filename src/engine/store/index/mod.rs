@@ -197,12 +197,7 @@ impl Index {
     /// The first slot in the bucket that may belong to this hash, to prefetch the item.
     #[inline]
     pub(super) fn likely(&self, group: usize, hash: u64) -> Option<Word> {
-        let mut word = None;
-        self.leaves[self.leaf_of(group, hash)? as usize].find(&self.chunks, tag_of(hash), |w| {
-            word = Some(w);
-            true
-        });
-        word
+        self.find(group, hash, |_| true).map(|at| self.get(&at))
     }
 
     /// Finds an item by its hash; `is_it` compares the key.
