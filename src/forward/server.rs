@@ -148,14 +148,16 @@ impl ForwardServer {
 
     /// Prefetches the first key of the first messages of a call.
     fn prefetch(&self, mut body: Bytes) {
-        let messages = std::iter::from_fn(|| {
+        let mut messages = std::iter::from_fn(|| {
             take_trace(&mut body);
             take_header(&mut body)?;
             take(&mut body)
         });
+        // A single lookup has nothing to overlap with.
+        let (Some(first), Some(second)) = (messages.next(), messages.next()) else { return };
         let engine = &*self.node().engine;
         let mut prefetcher = Prefetcher::new(engine);
-        for message in messages.take(BATCH_COMMANDS_MAX) {
+        for message in [first, second].into_iter().chain(messages).take(BATCH_COMMANDS_MAX) {
             if let Some(Forward { request, caller, .. }) = decode(&message)
                 && let Some(database) = Database::new(caller.database)
                 && let Some(key) = likely_key(request)
