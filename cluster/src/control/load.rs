@@ -204,7 +204,7 @@ fn choose(
     let goal = goal(threshold);
     for (node, ratio) in layout.nodes_above(threshold) {
         let Some(before) = plateaus.get(&node) else { continue };
-        let worthwhile = goal.max(ratio * (1.0 - GAIN_ON_PLATEAU_MIN));
+        let worthwhile = goal.midpoint(threshold).max(ratio * (1.0 - GAIN_ON_PLATEAU_MIN));
         if ratio >= before * threshold || layout.can_reach(node, worthwhile, GAIN_MIN) {
             plateaus.remove(&node);
         }
