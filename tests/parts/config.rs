@@ -295,3 +295,9 @@ fn copied_code_fence_is_named_as_the_cause() {
         assert!(error.starts_with(&expected), "{error}");
     }
 }
+
+#[test]
+fn weight_zero_is_refused_with_the_allowed_range() {
+    let error = load("", &[], &["cluster.weight=0"]).expect_err("out of range");
+    assert!(error.contains("between 1 and 100"), "{error}");
+}

@@ -77,6 +77,13 @@ fn skewed_load_is_advised_on_then_swapped_without_errors() {
         load(&keys[..1]);
         output(&nodes, &["status"]).contains(&format!("their hottest key is {:?}", keys[0]))
     });
+    nodes.operate(1, &["config", "set", "balance=off"]);
+    within("neither findings nor swaps", || {
+        load(&keys[..1]);
+        let (status, plan) =
+            (output(&nodes, &["status"]), output(&nodes, &["rebalance", "--plan"]));
+        !status.contains("hottest key") && plan.contains("nothing would move")
+    });
 }
 
 #[test]
