@@ -221,3 +221,22 @@ fn requests_that_are_read_together_stay_with_their_connections() {
         }
     }
 }
+
+#[test]
+fn single_commands_of_many_connections_get_their_own_replies() {
+    let node = Node::start(&["server.workers=1"]);
+    let mut clients: Vec<Client> = (0..100).map(|_| node.connect()).collect();
+    let mut busy = node.connect();
+    busy.check(&["SET", "long", &"x".repeat(2000)], "+OK\r\n");
+    for round in 1..=8 {
+        // The requests pile up while the worker runs this, and are then read in full batches.
+        busy.send_command(&["LCS", "long", "long", "LEN"]);
+        for (i, client) in clients.iter_mut().enumerate() {
+            client.send_command(&["INCRBY", &format!("key{i}"), &i.to_string()]);
+        }
+        busy.expect(":2000\r\n");
+        for (i, client) in clients.iter_mut().enumerate() {
+            client.expect(format!(":{}\r\n", i * round));
+        }
+    }
+}
