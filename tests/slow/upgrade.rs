@@ -1,7 +1,7 @@
 //! A rolling upgrade from the previous release under load. `CRABCACHE_PREVIOUS` is the path of that
 //! release's binary, which `.ci/previous` builds.
 
-use crate::cluster_nodes::{Nodes, check_answered, within};
+use crate::cluster_nodes::{Nodes, STEADY, check_answered, within};
 use crate::common::{PATIENCE, resp};
 use crate::replies::{Frame, read_frame};
 use crabcache::config::Config;
@@ -128,22 +128,21 @@ fn assert_databases_work(nodes: &Nodes) {
     }
 }
 
-#[test]
-fn rolling_upgrade_under_load_loses_no_key() {
-    let Some(previous) = std::env::var_os("CRABCACHE_PREVIOUS").map(PathBuf::from) else {
+fn previous_release() -> Option<PathBuf> {
+    let path = std::env::var_os("CRABCACHE_PREVIOUS").map(PathBuf::from);
+    if path.is_none() {
         eprintln!("not run: CRABCACHE_PREVIOUS does not name the previous release's binary");
-        return;
-    };
-    let mut nodes = Nodes::prepare(3, &["cluster.leave_wait=1m"], (0, ""));
-    (1..=3).for_each(|number| nodes.start_program(number, &previous));
-    nodes.until_well();
-    nodes.steady_from_now();
-    nodes.hurry();
+    }
+    path
+}
+
+/// Runs `upgrade` while clients write through three nodes, then checks the acknowledged keys.
+/// `upgrade` receives a function that waits for more writes through each of these nodes.
+fn under_load(nodes: &mut Nodes, entries: [u16; 3], upgrade: impl FnOnce(&mut Nodes, &dyn Fn())) {
     let (stop, rounds) = (AtomicBool::new(false), [(); 3].map(|()| AtomicUsize::new(0)));
     let keys = thread::scope(|scope| {
-        let writers = [1, 2, 3].map(|number| {
-            let (port, rounds) = (nodes.forward_port(number), &rounds[usize::from(number) - 1]);
-            let stop = &stop;
+        let writers = [0, 1, 2].map(|index| {
+            let (port, rounds, stop) = (nodes.forward_port(entries[index]), &rounds[index], &stop);
             scope.spawn(move || write(port, rounds, stop))
         });
         let stopper = Stop(&stop);
@@ -157,10 +156,40 @@ fn rolling_upgrade_under_load_loses_no_key() {
             }
         };
         write_more();
+        upgrade(nodes, &write_more);
+        write_more();
+        drop(stopper);
+        writers.map(|writer| writer.join().expect("a writer")).concat()
+    });
+    nodes.until_well();
+    entries.into_iter().for_each(|number| assert_all_stored(nodes, number, &keys));
+    println!("{} acknowledged keys survived the upgrade", keys.len());
+}
+
+fn upgrade_node(nodes: &mut Nodes, number: u16) {
+    nodes.stop(number);
+    nodes.start_one(number);
+    within("a node that is ready", || nodes.is(number, "--ready"));
+}
+
+fn wait_for_newest_protocol(nodes: &Nodes, count: u16) {
+    let newest = Environment::new(&Config::default()).protocols.max;
+    within("the newest protocol", || {
+        (1..=count).all(|number| nodes.status(number).is_some_and(|s| s["protocol"] == newest))
+    });
+}
+
+#[test]
+fn rolling_upgrade_under_load_loses_no_key() {
+    let Some(previous) = previous_release() else { return };
+    let mut nodes = Nodes::prepare(3, &["cluster.leave_wait=1m"], (0, ""));
+    (1..=3).for_each(|number| nodes.start_program(number, &previous));
+    nodes.until_well();
+    nodes.steady_from_now();
+    nodes.hurry();
+    under_load(&mut nodes, [1, 2, 3], |nodes, write_more| {
         for number in 1..=3 {
-            nodes.stop(number);
-            nodes.start_one(number);
-            within("a node that is ready", || nodes.is(number, "--ready"));
+            upgrade_node(nodes, number);
             if number < 3 {
                 nodes.plain(number).check(&["SELECT", "1"], NOT_UPGRADED);
                 let refused = nodes.try_operate(number, &["config", "set", "replication=sync"]);
@@ -170,19 +199,31 @@ fn rolling_upgrade_under_load_loses_no_key() {
             // The upgraded node gets its share of primaries, so that the others forward to it.
             nodes.operate(number, &["rebalance"]);
             write_more();
-            assert_tracking_works(&nodes, 1, 3);
-            assert_tracking_works(&nodes, 3, 1);
+            assert_tracking_works(nodes, 1, 3);
+            assert_tracking_works(nodes, 3, 1);
         }
-        let newest = Environment::new(&Config::default()).protocols.max;
-        within("the newest protocol", || {
-            (1..=3).all(|number| nodes.status(number).is_some_and(|s| s["protocol"] == newest))
-        });
-        assert_databases_work(&nodes);
-        write_more();
-        drop(stopper);
-        writers.map(|writer| writer.join().expect("a writer")).concat()
+        wait_for_newest_protocol(nodes, 3);
+        assert_databases_work(nodes);
     });
+}
+
+/// Eight nodes give up the full mesh of heartbeats and connections once the last one is upgraded.
+#[test]
+fn large_cluster_serves_before_and_after_its_last_upgrade() {
+    let Some(previous) = previous_release() else { return };
+    let mut nodes = Nodes::prepare(8, &["cluster.leave_wait=1m"], (0, ""));
+    // A voter, so that the cluster cannot form without it at a newer protocol.
+    nodes.start_program(5, &previous);
+    (1..=8).filter(|number| *number != 5).for_each(|number| nodes.start_one(number));
+    within("a cluster", || nodes.status(1).is_some_and(|status| status["lease"] == true));
+    nodes.operate(1, STEADY);
+    nodes.hurry();
     nodes.until_well();
-    (1..=3).for_each(|number| assert_all_stored(&nodes, number, &keys));
-    println!("{} acknowledged keys survived the upgrade", keys.len());
+    nodes.operate(1, &["rebalance"]);
+    under_load(&mut nodes, [1, 5, 8], |nodes, _| {
+        nodes.plain(1).check(&["SELECT", "1"], NOT_UPGRADED);
+        upgrade_node(nodes, 5);
+        wait_for_newest_protocol(nodes, 8);
+        nodes.operate(1, &["rebalance"]);
+    });
 }
