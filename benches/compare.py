@@ -18,8 +18,7 @@ from typing import Any
 
 import compare_servers as start
 from compare_report import Table, chart
-from compare_servers import OURS, Server, call
-from demo_cluster import BASE
+from compare_servers import OURS, OURS_PGO, Server, call
 
 KEYS, PAYLOAD_BYTES = 1_000_000, 32 + 128
 LARGE_VALUES = "--keys 100000 --key-size 31 --value-size 4096"
@@ -40,7 +39,8 @@ CLUSTER_LOADS = {
     "forwarded GET": ("get", 1, 60_000),
 }
 COLLECTION_REQUESTS = 500_000
-FORWARD_PORT = BASE + 201
+# From a demo node's cluster port to its forwarding port.
+FORWARD_OFFSET = 200
 EVICTION_MIB = 64
 RUN_SECONDS_MAX = 300
 CPU = "µs of CPU per request"
@@ -48,7 +48,8 @@ CPU = "µs of CPU per request"
 
 @dataclass
 class Comparison:
-    crabcache: str
+    # CrabCache's binaries by name.
+    builds: dict[str, str]
     valkey: str
     redis: str
     memcached: str
@@ -65,7 +66,7 @@ class Comparison:
 
     def bench(self, server: Server, options: str) -> Any:
         """Runs `crabcache bench`, and returns the figures of all requests."""
-        words = [self.crabcache, "bench", "--json", f"--port={server.port}", *server.options]
+        words = [self.builds[OURS], "bench", "--json", f"--port={server.port}", *server.options]
         output = subprocess.check_output([*words, *options.split()], timeout=RUN_SECONDS_MAX)
         phase = json.loads(output)["phases"][-1]
         for error in phase["errors"]:
@@ -96,9 +97,10 @@ class Comparison:
     def nodes(self, stack: ExitStack, mib: int = 0) -> list[Server]:
         """One of each server, which evicts above `mib`."""
         limit = [f"memory.max_memory={mib}MiB"] if mib else []
+        settings = ["data.dir=data", "wal.policy=none", *limit]
         options = f"--maxmemory {mib}mb --maxmemory-policy allkeys-lru" if mib else ""
         return [
-            start.crabcache(stack, self.crabcache, "data.dir=data", "wal.policy=none", *limit),
+            *(start.crabcache(stack, it, *settings, name=name) for name, it in self.builds.items()),
             *(start.redis(stack, program, options) for program in (self.valkey, self.redis)),
             start.memcached(stack, self.memcached, mib or 4096),
         ]
@@ -131,23 +133,24 @@ class Comparison:
         return [table]
 
     def cluster(self, stack: ExitStack) -> list[Table]:
-        table, (ours, _) = Table(CPU), start.crabcache_cluster(stack, self.crabcache)
-        cli = self.valkey_tool("cli")
-        servers = [ours, *(start.redis_cluster(stack, it, cli) for it in (self.valkey, self.redis))]
+        table, cli = Table(CPU), self.valkey_tool("cli")
+        ours = [start.crabcache_cluster(stack, it, name)[0] for name, it in self.builds.items()]
+        servers = [*ours, *(start.redis_cluster(stack, it, cli) for it in (self.valkey, self.redis))]
         for server in servers:
             self.valkey_benchmark(server, ("set", 16, 600_000), f"--cluster -p {server.port} -d 128")
-        self.valkey_benchmark(ours, ("set", 16, 600_000), f"-p {FORWARD_PORT} -d 128")
+        for server in ours:
+            self.valkey_benchmark(server, ("set", 16, 600_000), f"-p {server.port + FORWARD_OFFSET} -d 128")
         for name, load in CLUSTER_LOADS.items():
             for server in self.turns(servers):
-                is_forwarded = server is ours and name.startswith("forwarded")
-                target = f"-p {FORWARD_PORT}" if is_forwarded else f"--cluster -p {server.port}"
+                is_forwarded = server in ours and name.startswith("forwarded")
+                target = f"-p {server.port + FORWARD_OFFSET}" if is_forwarded else f"--cluster -p {server.port}"
                 table.add(name, server.name, self.valkey_benchmark(server, load, f"{target} -d 128"))
         return [table]
 
     def log(self, stack: ExitStack) -> list[Table]:
         table = Table("SETs per second at pipeline 16", is_cost=False)
         servers = [
-            start.crabcache(stack, self.crabcache, "data.dir=data", f"wal.policy={it}", name=name)
+            start.crabcache(stack, self.builds[OURS], "data.dir=data", f"wal.policy={it}", name=name)
             for it, name in (("async", OURS), ("none", f"{OURS} without a log"))
         ]
         for server in servers:
@@ -157,36 +160,42 @@ class Comparison:
             table.add("`wal.policy = async`", server.name, found["requests_per_second"])
         return [table]
 
+    def moderate_rate(self, servers: list[Server]) -> int:
+        """A third of the rate that the fastest of these servers reaches without a pipeline."""
+        capacities = ([self.timed(it, "")["requests_per_second"] for _ in range(3)] for it in servers)
+        return round(max(map(median, capacities)) / 3)
+
+    def add_latency(self, table: Table, name: str, server: Server, options: str) -> None:
+        found = self.timed(server, options)
+        table.add(f"{name}, p99", server.name, found["p99_us"])
+        table.add(f"{name}, p99.9", server.name, found["p999_us"])
+
     def latency(self, stack: ExitStack) -> list[Table]:
-        """At a third of the rate that the fastest peer reaches without a pipeline."""
         servers, full = self.nodes(stack), self.nodes(stack, EVICTION_MIB)
         for server in servers + full:
             self.fill(server)
-        capacities = ([self.timed(it, "")["requests_per_second"] for _ in range(3)] for it in servers[1:])
-        rate = round(max(map(median, capacities)) / 3)
-        table = Table(f"µs at {rate:,} requests per second")
-
-        def measure(name: str, server: Server, options: str = "") -> None:
-            found = self.timed(server, f"--rate {rate} {options}")
-            table.add(f"{name}, p99", server.name, found["p99_us"])
-            table.add(f"{name}, p99.9", server.name, found["p999_us"])
-
+        rate = self.moderate_rate(servers[len(self.builds) :])
+        table, options = Table(f"µs at {rate:,} requests per second"), f"--rate {rate}"
         for server in self.turns(servers):
-            measure("steady", server)
+            self.add_latency(table, "steady", server, options)
         for server in self.turns(full):
-            measure("evicting", server, "--reads 0.5 --distribution uniform")
+            self.add_latency(table, "evicting", server, f"{options} --reads 0.5 --distribution uniform")
         for server in self.turns(servers[:-1]):
             with repeating(call, server.port, "BGSAVE"):
-                measure("snapshots", server)
+                self.add_latency(table, "snapshots", server, options)
             wait_for_snapshot(server.port)
-        ours, cluster = start.crabcache_cluster(stack, self.crabcache)
-        ours.port = FORWARD_PORT
+        return [table]
+
+    def move(self, stack: ExitStack) -> list[Table]:
+        ours, cluster = start.crabcache_cluster(stack, self.builds[OURS])
+        ours.port += FORWARD_OFFSET
         self.fill(ours)
-        targets = cycle((2, 3))
+        rate, targets = self.moderate_rate([ours]), cycle((2, 3))
+        table, options = Table(f"µs at {rate:,} requests per second"), f"--rate {rate}"
         for server in self.turns([ours]):
-            measure("forwarding port", server)
+            self.add_latency(table, "steady", server, options)
             with repeating(lambda: cluster.run(f"cluster move 0-191 --to {next(targets)}")):
-                measure("forwarding port during a move", server)
+                self.add_latency(table, "moving slots", server, options)
         return [table]
 
 
@@ -224,6 +233,7 @@ PARTS = {
     "cluster": "Cluster with replicas and logs",
     "log": "The cost of the log",
     "latency": "Tail latency",
+    "move": "Tail latency through a forwarding port",
 }
 
 
@@ -237,6 +247,7 @@ def program(name: str) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("crabcache", type=program, help="a release build")
+    parser.add_argument("--pgo", type=program, help="also run this build from config/packages/pgo.sh")
     parser.add_argument("--valkey", type=program, default="valkey-server", help="with valkey-benchmark beside it")
     parser.add_argument("--redis", type=program, default="redis-server")
     parser.add_argument("--memcached", type=program, default="memcached")
@@ -245,7 +256,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1.0, help="the length of a turn")
     parser.add_argument("--chart", type=Path, default=Path("benchmarks.svg"), help="the chart's file")
     options = parser.parse_args()
-    programs = options.crabcache, options.valkey, options.redis, options.memcached
+    builds = {OURS: options.crabcache} | ({OURS_PGO: options.pgo} if options.pgo else {})
+    programs = builds, options.valkey, options.redis, options.memcached
     comparison, charted = Comparison(*programs, options.rounds, options.seconds), {}
     for part in options.only or PARTS:
         with ExitStack() as stack:
@@ -253,8 +265,8 @@ def main() -> None:
         print(f"### {PARTS[part]}", *(table.markdown() + "\n" for table in tables), sep="\n", flush=True)
         if tables[0].title == CPU:
             charted[PARTS[part]] = tables[0]
+            options.chart.write_text(chart(charted))
     if charted:
-        options.chart.write_text(chart(charted))
         print(f"The chart is in {options.chart}.")
 
 

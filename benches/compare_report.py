@@ -4,10 +4,10 @@ from dataclasses import dataclass, field
 from html import escape
 from statistics import median
 
-from compare_servers import OURS
+from compare_servers import OURS, OURS_PGO
 
-# By the first word of a server's name.
-COLOURS = {OURS: "#d9480f", "Valkey": "#4263eb", "Redis": "#868e96", "memcached": "#0ca678"}
+# By a server's name without its version.
+COLOURS = {OURS: "#d9480f", OURS_PGO: "#f59f00", "Valkey": "#4263eb", "Redis": "#868e96", "memcached": "#0ca678"}
 LABEL_WIDTH, UNIT_WIDTH, RATIO_MAX = 250, 150, 3.0
 BAR_HEIGHT, ROW_GAP = 9, 9
 
@@ -38,10 +38,12 @@ class Table:
         lines = [[self.title, *servers], ["---"] * (len(servers) + 1)]
         for name, row in self.rows.items():
             lines.append([name, *(number(median(row[it])) if it in row else "" for it in servers)])
-        ratios = [self.ratios(name, OURS) for name in self.rows]
-        if self.is_cost and any(ratios):
+        for build, heading in ((OURS, "to the best peer"), (OURS_PGO, "with PGO")):
+            ratios = [self.ratios(name, build) for name in self.rows if build in servers]
+            if not (self.is_cost and any(ratios)):
+                continue
             cells = [f"{median(it):.2f} ({min(it):.2f}-{max(it):.2f})" if it else "" for it in ratios]
-            for line, cell in zip(lines, ["to the best peer", "---", *cells], strict=True):
+            for line, cell in zip(lines, [heading, "---", *cells], strict=True):
                 line.append(cell)
         return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
@@ -55,7 +57,7 @@ def text(x: float, y: float, content: str, attributes: str = "") -> str:
 
 
 def bar(x: float, y: float, width: float, server: str) -> str:
-    colour = COLOURS.get(server.split()[0], "#000")
+    colour = COLOURS.get(server.rstrip(" .0123456789"), "#000")
     return f'<rect x="{x:.0f}" y="{y:.0f}" width="{width:.0f}" height="{BAR_HEIGHT - 1}" fill="{colour}"/>'
 
 

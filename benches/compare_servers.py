@@ -12,7 +12,7 @@ from pathlib import Path
 
 from demo_cluster import BASE, Demo, cpu_seconds, demo
 
-OURS = "CrabCache"
+OURS, OURS_PGO = "CrabCache", "CrabCache PGO"
 WAIT_SECONDS_MAX = 60
 
 
@@ -96,13 +96,14 @@ def memcached(stack: ExitStack, program: str, mib: int) -> Server:
     return server
 
 
-def crabcache_cluster(stack: ExitStack, program: str) -> tuple[Server, Demo]:
+def crabcache_cluster(stack: ExitStack, program: str, name: str = OURS) -> tuple[Server, Demo]:
     """Three nodes with two copies of each key and an asynchronous log."""
     directory = stack.enter_context(tempfile.TemporaryDirectory())
-    cluster = stack.enter_context(demo(program, more_options=f"--memory 1GiB --dir {directory}/demo"))
-    if "yes" not in call(BASE + 1, "CONFIG GET appendonly"):
+    base, options = BASE if name == OURS else BASE + 10, f"--memory 1GiB --dir {directory}/demo"
+    cluster = stack.enter_context(demo(program, more_options=options, base=base))
+    if "yes" not in call(base + 1, "CONFIG GET appendonly"):
         raise SystemExit("the cluster has no log")
-    return Server(OURS, BASE + 1, cluster.nodes()), cluster
+    return Server(name, base + 1, cluster.nodes()), cluster
 
 
 def redis_cluster(stack: ExitStack, program: str, cli: str) -> Server:

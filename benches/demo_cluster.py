@@ -23,12 +23,13 @@ def cpu_seconds(pid: int) -> float:
 class Demo:
     program: str
     pid: int
+    base: int
 
-    def run(self, line: str, port: int = BASE + 1, check: bool = True) -> str:
-        words = [self.program, *line.split(), "--address", f"127.0.0.1:{port}"]
+    def run(self, line: str, port: int | None = None, check: bool = True) -> str:
+        words = [self.program, *line.split(), "--address", f"127.0.0.1:{port or self.base + 1}"]
         return subprocess.run(words, check=check, capture_output=True, text=True, timeout=600).stdout
 
-    def json(self, line: str, port: int = BASE + 1) -> Any:
+    def json(self, line: str, port: int | None = None) -> Any:
         return json.loads(self.run(f"{line} --json", port))
 
     def nodes(self) -> list[int]:
@@ -46,12 +47,12 @@ class Demo:
 
 
 @contextmanager
-def demo(program: str, count: int = 3, factor: int = 2, more_options: str = "") -> Iterator[Demo]:
+def demo(program: str, count: int = 3, factor: int = 2, more_options: str = "", base: int = BASE) -> Iterator[Demo]:
     """Starts the nodes and waits until each has its share."""
-    options = f"demo --port-base {BASE} --nodes {count} --factor {factor} {more_options}".split()
+    options = f"demo --port-base {base} --nodes {count} --factor {factor} {more_options}".split()
     with subprocess.Popen([program, *options], stdout=subprocess.DEVNULL) as process:
         try:
-            cluster, deadline = Demo(program, process.pid), time.monotonic() + 40
+            cluster, deadline = Demo(program, process.pid, base), time.monotonic() + 40
             while not cluster.is_balanced(count):
                 if process.poll() is not None or time.monotonic() > deadline:
                     raise SystemExit("the cluster did not form")
