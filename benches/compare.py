@@ -55,10 +55,13 @@ class Comparison:
     memcached: str
     rounds: int
     seconds: float
+    # Changes with each round: repeated requests would find their keys cached, and evict nothing.
+    seed: int = 1
 
     def turns(self, servers: list[Server]) -> Iterator[Server]:
         """Each server once per round, in reverse order every other round."""
         for index in range(self.rounds):
+            self.seed += 1
             yield from reversed(servers) if index % 2 else servers
 
     def valkey_tool(self, name: str) -> str:
@@ -77,7 +80,9 @@ class Comparison:
         return phase["all"]
 
     def timed(self, server: Server, options: str) -> Any:
-        return self.bench(server, f"--seconds {self.seconds} --warmup 0 {options}")
+        # Opening many connections must be a small part of the turn.
+        seconds = self.seconds * (4 if "--connections" in options else 1)
+        return self.bench(server, f"--seconds {seconds} --warmup 0 --seed {self.seed} {options}")
 
     def fill(self, server: Server, options: str = "") -> None:
         self.bench(server, f"--fill --requests 0 --pipeline 16 {options}")
@@ -156,6 +161,8 @@ class Comparison:
         for server in servers:
             self.fill(server)
         for server in self.turns(servers):
+            # A snapshot that compacts the log must not slow down the other server's turn.
+            start.wait_until("an idle server", servers[0].is_idle)
             found = self.timed(server, "--pipeline 16 --reads 0")
             table.add("`wal.policy = async`", server.name, found["requests_per_second"])
         return [table]
@@ -179,11 +186,13 @@ class Comparison:
         for server in self.turns(servers):
             self.add_latency(table, "steady", server, options)
         for server in self.turns(full):
-            self.add_latency(table, "evicting", server, f"{options} --reads 0.5 --distribution uniform")
+            with increasing(server, "evicted_keys|evictions"):
+                self.add_latency(table, "evicting", server, f"{options} --reads 0.5 --distribution uniform")
         for server in self.turns(servers[:-1]):
-            with repeating(call, server.port, "BGSAVE"):
-                self.add_latency(table, "snapshots", server, options)
-            wait_for_snapshot(server.port)
+            with increasing(server, "rdb_saves"):
+                with repeating(call, server.port, "BGSAVE"):
+                    self.add_latency(table, "snapshots", server, options)
+                wait_for_snapshot(server)
         return [table]
 
     def move(self, stack: ExitStack) -> list[Table]:
@@ -199,8 +208,19 @@ class Comparison:
         return [table]
 
 
-def wait_for_snapshot(port: int) -> None:
-    start.wait_until("a snapshot", lambda: "rdb_bgsave_in_progress:0" in call(port, "INFO persistence"))
+def wait_for_snapshot(server: Server) -> None:
+    start.wait_until("a snapshot", lambda: server.counter("rdb_bgsave_in_progress") == 0)
+    if "rdb_last_bgsave_status:ok" not in call(server.port, "INFO persistence"):
+        raise SystemExit(f"{server.name} failed to write a snapshot")
+
+
+@contextmanager
+def increasing(server: Server, counter: str) -> Iterator[None]:
+    """Fails unless the counter shows that the work to be measured took place."""
+    before = server.counter(counter)
+    yield
+    if server.counter(counter) <= before:
+        raise SystemExit(f"{counter} of {server.name} did not increase")
 
 
 @contextmanager

@@ -32,6 +32,19 @@ class Server:
     def resident_bytes(self) -> int:
         return sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids) * 4096
 
+    def is_idle(self) -> bool:
+        before = self.cpu_seconds()
+        time.sleep(0.2)
+        return self.cpu_seconds() - before < 0.015
+
+    def counter(self, name: str) -> int:
+        """A number from INFO or memcached's `stats`. `name` is a regular expression."""
+        reply = call(self.port, "stats" if self.options else "INFO stats persistence")
+        found = re.search(rf"\s(?:{name})[: ](\d+)", reply)
+        if not found:
+            raise SystemExit(f"{self.name} does not report {name}")
+        return int(found[1])
+
 
 def call(port: int, command: str) -> str:
     """Sends an inline command, and returns the first packet of the reply."""
