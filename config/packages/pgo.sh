@@ -2,8 +2,8 @@
 # Builds target/pgo/crabcache with profile-guided optimization: compiles with counters, runs the
 # load in train.sh, and compiles again with the counts.
 #
-# Needs redis-benchmark, and an llvm-profdata that is as new as rustc's LLVM. LLVM_PROFDATA=FILE,
-# PROFILE=NAME (default dist), RUSTFLAGS and train.sh's PORT_BASE are optional.
+# Needs redis-benchmark, redis-cli, and an llvm-profdata that is as new as rustc's LLVM.
+# LLVM_PROFDATA=FILE, PROFILE=NAME (default dist), RUSTFLAGS and train.sh's PORT_BASE are optional.
 set -euo pipefail
 
 fail() { echo "$*" >&2; exit 1; }
@@ -17,7 +17,9 @@ PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin:$PATH
 profdata=${LLVM_PROFDATA:-llvm-profdata}
 advice='run `rustup component add llvm-tools`, or set LLVM_PROFDATA'
 command -v "$profdata" > /dev/null || fail "cannot find $profdata: $advice"
-command -v redis-benchmark > /dev/null || fail "cannot find redis-benchmark"
+for tool in redis-benchmark redis-cli; do
+    command -v $tool > /dev/null || fail "cannot find $tool"
+done
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
