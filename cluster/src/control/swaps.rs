@@ -125,10 +125,14 @@ impl<'a> Layout<'a> {
         self.nodes_above(goal).find_map(|(id, _)| self.relieve(id, gain_min(id)))
     }
 
-    /// Whether a series of swaps would bring a node down to this ratio.
+    /// Whether a series of swaps would bring a node down to this ratio, and raise none above it.
     pub(super) fn can_reach(&self, id: NodeId, ratio: f64, gain_min: f64) -> bool {
         let mut trial = self.clone();
-        std::iter::from_fn(|| trial.relieve(id, gain_min)).any(|swap| swap.ratios[1] <= ratio)
+        let is_reached =
+            std::iter::from_fn(|| trial.relieve(id, gain_min)).any(|swap| swap.ratios[1] <= ratio);
+        let is_raised_above =
+            |(old, new): (&NodeUse, &NodeUse)| new.used > old.used && new.ratio_with(0.0) > ratio;
+        is_reached && !self.nodes.iter().zip(&trial.nodes).any(is_raised_above)
     }
 
     /// What all nodes use together.

@@ -15,6 +15,7 @@ struct World {
     bytes: BTreeMap<Group, u64>,
     memory_max: u64,
     has_spare_memory: bool,
+    is_noisy: bool,
     noise: u64,
 }
 
@@ -29,6 +30,7 @@ impl World {
             bytes: even(),
             memory_max: 1 << 40,
             has_spare_memory: true,
+            is_noisy: true,
             noise: 1,
         }
     }
@@ -38,6 +40,20 @@ impl World {
         let mut world = World::new(9);
         world.cpu.extend(world.led_by(1, 20, 1300));
         world
+    }
+
+    /// Nodes 1 and 2 are equally overloaded by groups that they share, and balancing has come to
+    /// rest for lack of memory, which is now free again.
+    fn on_plateau(base_cost: u64, hot_groups: usize, hot_cost: u64) -> World {
+        let mut world = World { has_spare_memory: false, is_noisy: false, ..World::new(9) };
+        for (primary, replica) in [(1, 2), (2, 1)] {
+            world.cpu.extend(world.led_by(primary, 1024, base_cost));
+            let pair = [node(primary), node(replica)];
+            let shared = world.state.groups().filter(|(_, it)| it.target[..] == pair);
+            world.cpu.extend(shared.take(hot_groups).map(|(group, _)| (group, hot_cost)));
+        }
+        assert!(world.run(10).is_empty() && world.peak() > 1.6, "{}", world.peak());
+        World { has_spare_memory: true, ..world }
     }
 
     fn led_by(&self, number: u64, count: usize, cost: u64) -> Vec<(Group, u64)> {
@@ -59,7 +75,8 @@ impl World {
                 NodeLoad { cpu_percent: 60, is_full, spare_bytes, ..NodeLoad::default() }
             });
             self.noise = self.noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            report.cpu.push((group, self.cpu[&group] * (70 + (self.noise >> 33) % 61) / 100));
+            let percent = if self.is_noisy { 70 + (self.noise >> 33) % 61 } else { 100 };
+            report.cpu.push((group, self.cpu[&group] * percent / 100));
             report.bytes.push((group, self.bytes[&group]));
         }
         reports
@@ -168,6 +185,18 @@ fn balancing_resumes_when_other_nodes_have_memory_again() {
     world.has_spare_memory = true;
     world.run(15);
     assert!(world.peak() <= 1.3, "{}", world.peak());
+}
+
+#[test]
+fn balancing_resumes_if_it_gets_well_below_the_threshold_but_not_to_the_goal() {
+    let mut world = World::on_plateau(150, 4, 1500);
+    world.run(10);
+    assert!((1.2..1.3).contains(&world.peak()), "{}", world.peak());
+}
+
+#[test]
+fn balancing_does_not_resume_to_pass_an_overload_to_another_node() {
+    assert_eq!(World::on_plateau(130, 1, 11_000).run(10), []);
 }
 
 #[test]
