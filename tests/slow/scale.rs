@@ -84,6 +84,13 @@ fn skewed_load_is_advised_on_then_swapped_without_errors() {
             (output(&nodes, &["status"]), output(&nodes, &["rebalance", "--plan"]));
         !status.contains("hottest key") && plan.contains("nothing would move")
     });
+    nodes.operate(1, &["config", "set", "balance=advise"]);
+    within("an imbalance that no swap can fix", || {
+        load(&keys[..1]);
+        [&["status"][..], &["rebalance"], &["rebalance", "--plan"]].iter().all(|words| {
+            output(&nodes, words).contains("mean load: no swap of groups can lower it")
+        })
+    });
 }
 
 #[test]

@@ -280,7 +280,11 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
     })?;
     let advice = "every node has its share of groups, but load or memory use is uneven: \
                   `crabcache cluster rebalance --plan` shows the advised swaps";
-    say(target, if has_advice { advice } else { "the cluster is balanced" });
+    match status.imbalance() {
+        _ if has_advice => say(target, advice),
+        Some(line) => say(target, &format!("every node has its share of groups, but {line}")),
+        None => say(target, "the cluster is balanced"),
+    }
     Ok(status)
 }
 
@@ -365,8 +369,7 @@ pub(super) fn rebalance(options: &Rebalance) -> CallResult {
     if options.target.json {
         print(&format!("{answer}\n"));
     } else {
-        let moving = Status::of(&options.target)?.groups.moving;
-        print(&show::plan(&read(&answer)?, moving));
+        print(&show::plan(&read(&answer)?, &Status::of(&options.target)?));
     }
     Ok(())
 }

@@ -169,6 +169,11 @@ impl Status {
         headline(told.unwrap_or_else(|| self.facts().findings()))
     }
 
+    /// Describes the node whose load or memory use stays far above the mean, if there is one.
+    pub(in crate::cli) fn imbalance(&self) -> Option<String> {
+        self.findings().iter().find(|finding| finding.code == "imbalanced").map(Finding::line)
+    }
+
     fn facts(&self) -> ClusterFacts {
         let member = |node: &Node| Member {
             node: node.id,

@@ -175,6 +175,9 @@ fn attention(status: &Status, text: &mut String) {
     attention.for_each(|one| {
         let _ = writeln!(text, "warning: {}", one.line());
     });
+    if let Some(line) = status.imbalance() {
+        let _ = writeln!(text, "notice: {line}");
+    }
 }
 
 /// Appends a summary: healthy, or one problem per line.
@@ -293,7 +296,8 @@ fn way(one: &Move) -> String {
 }
 
 /// What would move, in addition to the groups that are already moving.
-pub(super) fn plan(plan: &Plan, moving: u32) -> String {
+pub(super) fn plan(plan: &Plan, status: &Status) -> String {
+    let moving = status.groups.moving;
     let under_way = match moving {
         0 => String::new(),
         some => format!("{} already migrating\n", plural(some.into(), "group", "groups")),
@@ -306,6 +310,9 @@ pub(super) fn plan(plan: &Plan, moving: u32) -> String {
         return format!("{under_way}every node has its share of groups{about}:\n{}", swaps(plan));
     }
     if plan.groups == 0 {
+        if let Some(line) = status.imbalance() {
+            return format!("{under_way}every node has its share of groups, but {line}\n");
+        }
         let nothing = if moving == 0 { "the cluster is balanced: nothing" } else { "nothing more" };
         return format!("{under_way}{nothing} would move\n");
     }
