@@ -265,15 +265,16 @@ def program(name: str) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("crabcache", type=program, help="a release build")
     parser.add_argument("--pgo", type=program, help="also run this build from config/packages/pgo.sh")
-    parser.add_argument("--valkey", type=program, default="valkey-server", help="with valkey-benchmark beside it")
-    parser.add_argument("--redis", type=program, default="redis-server")
-    parser.add_argument("--memcached", type=program, default="memcached")
-    parser.add_argument("--only", choices=PARTS, action="append", help="run only this part")
-    parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="1-99")
-    parser.add_argument("--seconds", type=float, default=1.0, help="the length of a turn")
+    beside = "Valkey's server, with valkey-benchmark and valkey-cli in the same directory"
+    parser.add_argument("--valkey", type=program, default="valkey-server", help=beside)
+    parser.add_argument("--redis", type=program, default="redis-server", help="Redis's server")
+    parser.add_argument("--memcached", type=program, default="memcached", help="memcached's server")
+    parser.add_argument("--only", choices=PARTS, action="append", help="a part to run; can be repeated")
+    parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="1-99", help="samples per figure")
+    parser.add_argument("--seconds", type=float, default=1.0, help="the duration of a sample")
     parser.add_argument("--chart", type=Path, default=Path("benchmarks.svg"), help="the chart's file")
     options = parser.parse_args()
     builds = {OURS: options.crabcache} | ({OURS_PGO: options.pgo} if options.pgo else {})
