@@ -61,6 +61,7 @@ pub fn balance_findings(
         let (node, resource) = (node.number(), name(resource));
         let title = format!("node {node} has {ratio:.1} times the mean {resource}");
         Finding::new("imbalanced", Some(node), title).detail(match advice.swaps.is_empty() {
+            true if advice.is_deferred => "balancing waits for moves to end or the load to settle",
             true => "no swap of groups can lower it now",
             false => "`crabcache cluster rebalance --plan` shows the swaps",
         })

@@ -77,6 +77,14 @@ fn skewed_load_is_advised_on_then_swapped_without_errors() {
         load(&keys[..1]);
         output(&nodes, &["status"]).contains(&format!("their hottest key is {:?}", keys[0]))
     });
+    let is_imbalance_shown = || {
+        let commands = [&["status"][..], &["rebalance"], &["rebalance", "--plan"]];
+        commands.iter().all(|it| output(&nodes, it).contains("mean load: no swap of groups can"))
+    };
+    within("the imbalance, after swaps", || {
+        load(&keys[..1]);
+        is_imbalance_shown()
+    });
     nodes.operate(1, &["config", "set", "balance=off"]);
     within("neither findings nor swaps", || {
         load(&keys[..1]);
@@ -85,11 +93,9 @@ fn skewed_load_is_advised_on_then_swapped_without_errors() {
         !status.contains("hottest key") && plan.contains("nothing would move")
     });
     nodes.operate(1, &["config", "set", "balance=advise"]);
-    within("an imbalance that no swap can fix", || {
+    within("the imbalance, without swaps", || {
         load(&keys[..1]);
-        [&["status"][..], &["rebalance"], &["rebalance", "--plan"]].iter().all(|words| {
-            output(&nodes, words).contains("mean load: no swap of groups can lower it")
-        })
+        is_imbalance_shown()
     });
 }
 

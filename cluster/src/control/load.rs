@@ -48,6 +48,8 @@ pub struct NodeLoad {
 pub struct Advice {
     /// The node that has stayed furthest above the threshold, with its ratio to the mean.
     pub overloaded: Option<(NodeId, Resource, f64)>,
+    /// Whether no swaps were sought for that node, because groups are moving or its load subsides.
+    pub is_deferred: bool,
     /// A group that would put any node above the threshold, with its ratio to the mean.
     pub hot_group: Option<(Group, Resource, f64)>,
     /// The swaps that would help.
@@ -117,6 +119,7 @@ impl Balancer {
             let latest = || Layout::new(state, &nodes, reports, &self.samples[0], resource);
             if !may_swap || !advice.swaps.is_empty() || is_subsiding(&layout, &latest(), threshold)
             {
+                advice.is_deferred |= advice.overloaded.is_some_and(|it| it.1 == resource);
                 continue;
             }
             self.cooling.keys().for_each(|group| layout.exclude(*group));

@@ -196,7 +196,10 @@ fn balancing_resumes_if_it_gets_well_below_the_threshold_but_not_to_the_goal() {
 
 #[test]
 fn balancing_does_not_resume_to_pass_an_overload_to_another_node() {
-    assert_eq!(World::on_plateau(130, 1, 11_000).run(10), []);
+    let mut world = World::on_plateau(130, 1, 11_000);
+    assert_eq!(world.run(10), []);
+    let advice = world.check();
+    assert!(advice.overloaded.is_some() && !advice.is_deferred);
 }
 
 #[test]
@@ -236,6 +239,7 @@ fn swapped_groups_stay_while_the_load_shifts() {
 fn moves_in_progress_missing_reports_and_idle_nodes_prevent_swaps() {
     let mut world = World::skewed();
     assert_eq!((0..20).map(|_| world.check().swaps.len()).sum::<usize>(), 4);
+    assert!(world.check().is_deferred);
     settle(&mut world.state);
     let mut reports = world.reports();
     reports.remove(&node(5));

@@ -303,9 +303,10 @@ pub(super) fn plan(plan: &Plan, status: &Status) -> String {
         some => format!("{} already migrating\n", plural(some.into(), "group", "groups")),
     };
     if plan.groups == 0 && !plan.swaps.is_empty() {
-        let about = match plan.has_advice() {
-            true => ", but load or memory use is uneven",
-            false => "; the latest swaps, newest first",
+        let about = match status.imbalance() {
+            _ if plan.has_advice() => ", but load or memory use is uneven".to_owned(),
+            Some(line) => format!(", but {line}\nthe latest swaps, newest first"),
+            None => "; the latest swaps, newest first".to_owned(),
         };
         return format!("{under_way}every node has its share of groups{about}:\n{}", swaps(plan));
     }
