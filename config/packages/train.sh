@@ -47,7 +47,9 @@ start() {
 
 # Prints a command's output, and the end of the server's, only if it fails.
 quietly() {
-    timeout 600 "$@" > output 2>&1 || { tail log output >&2; echo "failed: $*" >&2; exit 1; }
+    timeout 600 "$@" > output 2>&1 && return
+    { tail log; cat output; echo "failed: $*"; } >&2
+    exit 1
 }
 bench() { quietly "$binary" bench --warmup 0 --keys $((requests * 5)) "$@"; }
 redis() { quietly redis-benchmark -q -n "$requests" -r $((requests / 4)) "$@"; }
