@@ -34,7 +34,8 @@ class Server:
 
     def ready(self, timeout=120):
         """Seconds from the start of the process until it serves data."""
-        while time.time() < self.began + timeout:
+        deadline = time.time() + timeout
+        while time.time() < deadline:
             try:
                 if self.call("DBSIZE", timeout=5).startswith(":"):
                     return time.time() - self.began
