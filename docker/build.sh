@@ -3,10 +3,10 @@
 # builds faster, for experiments; BINARY=FILE takes a binary that is there already.
 set -eu
 cd "$(dirname "$0")/.."
-# A static binary takes a named target: this machine's own, be it x86-64 or ARM.
-target=$(rustc -vV | sed -n 's/^host: //p')
 profile=${PROFILE:-dist}
 if [ -z "${BINARY:-}" ]; then
+    # A static binary takes a named target: this machine's own, be it x86-64 or ARM.
+    target=$(rustc -vV | sed -n 's/^host: //p')
     RUSTFLAGS='-C target-feature=+crt-static --cfg getrandom_backend="linux_getrandom"' \
         cargo build --profile "$profile" --locked --target "$target" --bin crabcache
     BINARY=${CARGO_TARGET_DIR:-target}/$target/$profile/crabcache

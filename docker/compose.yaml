@@ -1,6 +1,6 @@
 # Three nodes that are one cache; a fourth with `--profile more`. For `docker compose` and for
 # docker-compose 1.29; .env beside it names the project.
-#   docker/build.sh && docker compose -f docker/compose.yaml up -d
+#   docker compose -f docker/compose.yaml up -d --wait
 #   redis-cli -c -p 17001      from this machine, by the outer listeners
 #   curl localhost:18001/v1/keys/hello      the REST API; crab1:8000 for containers
 #   redis-cli -p 17201         the same for clients that know no cluster
@@ -8,8 +8,12 @@
 #   nc localhost 17701         memcached's protocols
 # Containers of this network use the inner ones: crab1:7001, 7201, 7401, 26379 and 11211.
 
-x-node: &node
+x-image: &image
   image: ${CRABCACHE_IMAGE:-crabcache:latest}
+  pull_policy: ${CRABCACHE_PULL_POLICY:-never}
+
+x-node: &node
+  <<: *image
   restart: unless-stopped
   stop_grace_period: 15s
   mem_limit: 384m
@@ -20,7 +24,8 @@ x-node: &node
     interval: 1s
     timeout: 2s
     retries: 3
-    start_period: 10s
+    # `--wait` fails if a node needs longer than this to load its data and find its peers.
+    start_period: 5m
 
 x-settings: &settings
   CRABCACHE_SERVER__BIND: 0.0.0.0
@@ -42,7 +47,15 @@ x-settings: &settings
 services:
   # Makes the certificate authority and an identity for each node, once.
   ca:
-    image: ${CRABCACHE_IMAGE:-crabcache:latest}
+    <<: *image
+    # Every node depends on this service, so the image is built here, once.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
+      args:
+        BASE_IMAGE: ${CRABCACHE_BASE_IMAGE:-rust:1.95-bookworm}
+        CRABCACHE_COMMIT: ${CRABCACHE_COMMIT:-}
+        PROFILE: release
     command: ["cluster", "ca", "prepare", "--dir", "/pki", "--nodes", "4"]
     volumes: ["pki:/pki"]
     network_mode: none
