@@ -7,6 +7,8 @@
 #   redis-cli -p 17401         a standalone Redis, for job queues; 17501 is its Sentinel port
 #   nc localhost 17701         memcached's protocols
 # Containers of this network use the inner ones: crab1:7001, 7201, 7401, 26379 and 11211.
+# The outer ones advertise 127.0.0.1: given `localhost`, redis-py reconnects whenever it reloads its
+# slot map and leaves old connections open, for which `cluster remove` then waits.
 
 x-image: &image
   image: ${CRABCACHE_IMAGE:-crabcache:latest}
@@ -80,10 +82,10 @@ services:
       CRABCACHE_SERVER__ADVERTISE: crab1
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab1
       CRABCACHE_SERVER__LISTENERS: >-
-        outer 0.0.0.0:17001 advertise localhost:17001,
-        outer-plain 0.0.0.0:17201 advertise localhost:17201 forward,
-        outer-standalone 0.0.0.0:17401 advertise localhost:17401 database 16,
-        outer-sentinel 0.0.0.0:17501 advertise localhost:17501 sentinel,
+        outer 0.0.0.0:17001 advertise 127.0.0.1:17001,
+        outer-plain 0.0.0.0:17201 advertise 127.0.0.1:17201 forward,
+        outer-standalone 0.0.0.0:17401 advertise 127.0.0.1:17401 database 16,
+        outer-sentinel 0.0.0.0:17501 advertise 127.0.0.1:17501 sentinel,
         memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab1
       CRABCACHE_CLUSTER__CA: /pki/node-1/ca.crt
@@ -108,10 +110,10 @@ services:
       CRABCACHE_SERVER__ADVERTISE: crab2
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab2
       CRABCACHE_SERVER__LISTENERS: >-
-        outer 0.0.0.0:17002 advertise localhost:17002,
-        outer-plain 0.0.0.0:17202 advertise localhost:17202 forward,
-        outer-standalone 0.0.0.0:17402 advertise localhost:17402 database 16,
-        outer-sentinel 0.0.0.0:17502 advertise localhost:17502 sentinel,
+        outer 0.0.0.0:17002 advertise 127.0.0.1:17002,
+        outer-plain 0.0.0.0:17202 advertise 127.0.0.1:17202 forward,
+        outer-standalone 0.0.0.0:17402 advertise 127.0.0.1:17402 database 16,
+        outer-sentinel 0.0.0.0:17502 advertise 127.0.0.1:17502 sentinel,
         memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab2
       CRABCACHE_CLUSTER__CA: /pki/node-2/ca.crt
@@ -136,10 +138,10 @@ services:
       CRABCACHE_SERVER__ADVERTISE: crab3
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab3
       CRABCACHE_SERVER__LISTENERS: >-
-        outer 0.0.0.0:17003 advertise localhost:17003,
-        outer-plain 0.0.0.0:17203 advertise localhost:17203 forward,
-        outer-standalone 0.0.0.0:17403 advertise localhost:17403 database 16,
-        outer-sentinel 0.0.0.0:17503 advertise localhost:17503 sentinel,
+        outer 0.0.0.0:17003 advertise 127.0.0.1:17003,
+        outer-plain 0.0.0.0:17203 advertise 127.0.0.1:17203 forward,
+        outer-standalone 0.0.0.0:17403 advertise 127.0.0.1:17403 database 16,
+        outer-sentinel 0.0.0.0:17503 advertise 127.0.0.1:17503 sentinel,
         memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab3
       CRABCACHE_CLUSTER__CA: /pki/node-3/ca.crt
@@ -165,10 +167,10 @@ services:
       CRABCACHE_SERVER__ADVERTISE: crab4
       CRABCACHE_SERVER__FORWARD_ADVERTISE: crab4
       CRABCACHE_SERVER__LISTENERS: >-
-        outer 0.0.0.0:17004 advertise localhost:17004,
-        outer-plain 0.0.0.0:17204 advertise localhost:17204 forward,
-        outer-standalone 0.0.0.0:17404 advertise localhost:17404 database 16,
-        outer-sentinel 0.0.0.0:17504 advertise localhost:17504 sentinel,
+        outer 0.0.0.0:17004 advertise 127.0.0.1:17004,
+        outer-plain 0.0.0.0:17204 advertise 127.0.0.1:17204 forward,
+        outer-standalone 0.0.0.0:17404 advertise 127.0.0.1:17404 database 16,
+        outer-sentinel 0.0.0.0:17504 advertise 127.0.0.1:17504 sentinel,
         memcached 0.0.0.0:11211 memcached
       CRABCACHE_CLUSTER__ADVERTISE: crab4
       CRABCACHE_CLUSTER__CA: /pki/node-4/ca.crt
