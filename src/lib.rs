@@ -13,14 +13,25 @@
 //! an example of each, which keeps compiling in later releases. All other modules are public only
 //! for the project's own tests and benchmarks, and may change in any release.
 
-pub mod command;
-pub mod config;
-pub mod engine;
 pub mod node;
-pub mod resp;
+
+#[doc(inline)]
+pub use crabcache_common::config;
+#[doc(inline)]
+pub use crabcache_engine::engine;
+#[doc(inline)]
+pub use crabcache_protocol::{command, resp};
 
 #[doc(hidden)]
-pub mod acl;
+pub use crabcache_common::{acl, clock, folder, metrics, security, vitals};
+#[doc(hidden)]
+pub use crabcache_control::{control, peer};
+use crabcache_engine::nonblocking;
+#[doc(hidden)]
+pub use crabcache_protocol::memcached;
+#[doc(hidden)]
+pub use crabcache_wal::wal;
+
 #[doc(hidden)]
 pub mod api;
 #[doc(hidden)]
@@ -28,13 +39,7 @@ pub mod audit;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
-pub mod clock;
-#[doc(hidden)]
-pub mod control;
-#[doc(hidden)]
 pub mod dispatch;
-#[doc(hidden)]
-pub mod folder;
 #[doc(hidden)]
 pub mod forward;
 #[doc(hidden)]
@@ -44,28 +49,15 @@ pub mod http;
 #[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
-pub mod memcached;
-#[doc(hidden)]
 pub mod messages;
-#[doc(hidden)]
-pub mod metrics;
-mod nonblocking;
-#[doc(hidden)]
-pub mod peer;
 #[doc(hidden)]
 pub mod replication;
 #[doc(hidden)]
 pub mod script;
 #[doc(hidden)]
-pub mod security;
-#[doc(hidden)]
 pub mod server;
 mod spare;
 #[doc(hidden)]
 pub mod trace;
-#[doc(hidden)]
-pub mod vitals;
-#[doc(hidden)]
-pub mod wal;
 #[doc(hidden)]
 pub mod worker;

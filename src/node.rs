@@ -67,8 +67,8 @@ use storage::{Loaded, Restored, Running, Storage};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
 
-/// Where a node of a cluster keeps what the cluster agreed on, below its data folder.
-pub const CONTROL_FOLDER: &str = "control";
+#[doc(inline)]
+pub use crate::folder::CONTROL_FOLDER;
 
 /// See [`limits::SIGNAL_REPEAT_MS`].
 const SIGNAL_REPEAT: Duration = Duration::from_millis(limits::SIGNAL_REPEAT_MS);

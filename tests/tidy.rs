@@ -5,10 +5,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of `src/`, each with the modules it may use, which must be listed before it. A new
+/// The crates of the server, which share one namespace of modules with `src/`.
+const SERVER_CRATES: &[&str] = &["protocol", "engine", "common", "wal", "control", "tools"];
+
+/// The server's modules, each with the modules it may use, which must be listed before it. A new
 /// dependency needs half a page in docs/decisions.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("limits", &[]),
+    ("logging", &[]),
     ("folder", &[]),
     ("nonblocking", &[]),
     ("spare", &["limits"]),
@@ -25,11 +29,11 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("config", &["acl", "engine", "folder", "limits"]),
     ("audit", &["config", "clock", "limits"]),
     ("trace", &["config", "clock", "limits"]),
-    ("wal", &["config", "engine", "command", "metrics", "clock", "folder", "limits"]),
+    ("wal", &["config", "engine", "command", "metrics", "clock", "folder", "logging", "limits"]),
     ("guard", &["config", "clock", "limits"]),
-    ("security", &["config", "clock", "folder"]),
-    ("peer", &["security", "clock", "limits"]),
-    ("control", &["peer", "security", "clock", "folder", "nonblocking", "limits"]),
+    ("security", &["config", "clock", "folder", "logging"]),
+    ("peer", &["security", "clock", "logging", "limits"]),
+    ("control", &["peer", "security", "clock", "folder", "nonblocking", "logging", "limits"]),
     (
         "replication",
         &[
@@ -161,10 +165,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 
 /// Directories whose code takes time, randomness and bytes as arguments.
 const PURE: &[&str] = &[
-    "src/engine",
-    "src/resp",
-    "src/memcached",
-    "src/command",
+    "crates/engine/src/engine",
+    "crates/protocol/src",
     "cluster/src",
     "crates/rdb/src",
     "crates/values/src",
@@ -198,10 +200,15 @@ struct Source {
 }
 
 impl Source {
-    /// The top-level module of `src/` that contains the file.
+    /// The path below `src/` if the file belongs to the server.
+    fn server_path(&self) -> Option<&str> {
+        let in_crate = |name| self.path.strip_prefix(&format!("crates/{name}/src/"));
+        self.path.strip_prefix("src/").or_else(|| SERVER_CRATES.iter().find_map(in_crate))
+    }
+
+    /// The server's top-level module that contains the file.
     fn module(&self) -> Option<&str> {
-        let below = self.path.strip_prefix("src/")?;
-        below.split('/').next()?.split('.').next()
+        self.server_path()?.split('/').next()?.split('.').next()
     }
 
     /// The code before the test module, which comes last.
@@ -211,8 +218,7 @@ impl Source {
 
     /// How many `super::` lead out of the top-level module.
     fn depth(&self) -> usize {
-        let parts = self.path.trim_end_matches("/mod.rs").matches('/').count();
-        parts.max(1)
+        self.server_path().unwrap_or_default().trim_end_matches("/mod.rs").split('/').count()
     }
 }
 
@@ -284,8 +290,9 @@ fn modules_use_only_listed_dependencies() {
 /// The top-level modules that a file names with `crate::` or an unindented `use super::`.
 fn modules_used(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
-    for prefix in ["crate::", "crabcache::"] {
-        for (at, _) in source.code.match_indices(prefix) {
+    let crates = SERVER_CRATES.iter().map(|name| format!("crabcache_{name}::"));
+    for prefix in crates.chain(["crate::".into(), "crabcache::".into()]) {
+        for (at, _) in source.code.match_indices(&prefix) {
             heads(&source.code[at + prefix.len()..], &mut found);
         }
     }
@@ -367,7 +374,7 @@ const EXECUTING_CALLS: &[&str] = &[
 
 /// Code outside `dispatch` that executes commands which no client has sent: the dashboard describes
 /// a key, and `restore` fills an engine that serves no clients.
-const OWN_COMMANDS: &[&str] = &["src/server/board/key.rs", "src/wal/backup/"];
+const OWN_COMMANDS: &[&str] = &["src/server/board/key.rs", "crates/wal/src/wal/backup/"];
 
 #[test]
 fn only_dispatch_executes_client_commands() {
@@ -390,7 +397,8 @@ fn pure_crates_depend_on_no_runtime() {
     for directory in PURE.iter().filter_map(|path| path.strip_suffix("/src")) {
         let path = root().join(directory).join("Cargo.toml");
         let manifest = fs::read_to_string(path).expect("a manifest");
-        let found = names.iter().filter(|name| manifest.contains(&format!("\n{name} =")));
+        let keys: Vec<_> = manifest.lines().filter_map(|l| l.split([' ', '.']).next()).collect();
+        let found = names.iter().filter(|name| keys.contains(name));
         findings.extend(found.map(|name| format!("{directory}: {name}")));
     }
     report(findings, "pure crates depend on no runtime");
@@ -420,6 +428,16 @@ fn packages_and_images_are_portable() {
 }
 
 #[test]
+fn release_profile_names_every_server_crate() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("a manifest");
+    let (_, rest) = manifest.split_once("[profile.release.package]").expect("the profile");
+    let profile = rest.split("\n[").next().unwrap_or_default();
+    let packages = SERVER_CRATES.iter().map(|name| format!("crabcache-{name}"));
+    let missing = packages.filter(|package| !profile.contains(package));
+    report(missing.collect(), "packages that the release profile omits are barely optimised");
+}
+
+#[test]
 fn jepsen_is_a_black_box() {
     let manifest = fs::read_to_string(root().join("jepsen/Cargo.toml")).expect("a manifest");
     assert!(!manifest.contains("\ncrabcache ="), "jepsen sees nodes only from outside");
@@ -434,7 +452,7 @@ fn every_file_has_a_module_comment() {
 #[test]
 fn files_and_lines_are_short() {
     let mut findings = Vec::new();
-    for source in sources() {
+    for source in sources().iter().filter(|s| !s.text.starts_with("//! Generated by")) {
         let lines = source.code_without_tests().lines().count();
         if lines > FILE_LINES_MAX {
             findings.push(format!("{}: {lines} lines", source.path));

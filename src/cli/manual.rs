@@ -1,9 +1,9 @@
 //! Generates shell completions and man pages from the definition of the command line.
 
 use super::Cli;
-use super::backup::{fail, say};
 use clap::CommandFactory;
 use clap_complete::Shell;
+use crabcache_tools::cli::{fail, say};
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,26 +1,17 @@
-//! The command line: parses arguments and settings and calls the module that does the work.
+//! The entry point of the command line: parses the arguments, and runs a node or a tool.
 
-mod backup;
-pub mod bench;
-mod client;
-mod cluster;
-mod demo;
-mod healthcheck;
 mod logging;
 mod manual;
-mod migrate;
-mod restore;
-mod wal;
 
-use crate::config::{Config, ConfigError};
+pub use crabcache_tools::cli::bench;
+
+use crate::config::Config;
 use crate::node;
 use clap::error::{ContextKind, ContextValue};
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
+use crabcache_tools::cli::{Settings, Tool, with_config};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-
-/// Exit code for wrong arguments, the same as clap's.
-const WRONG_USE: u8 = 2;
 
 /// A cache that speaks the Redis protocol. Without a subcommand it runs a node.
 #[derive(Debug, Parser)]
@@ -36,26 +27,8 @@ struct Cli {
 enum Command {
     /// Run a node (the default).
     Server(Settings),
-    /// Run a local multi-process cluster for trying CrabCache out.
-    Demo(demo::DemoOptions),
-    /// Generate load and measure throughput, latency and hit ratio.
-    Bench(Box<bench::BenchOptions>),
-    /// Check the health of a node on this machine; the exit code is the result.
-    Healthcheck(healthcheck::HealthOptions),
-    /// Back up all keys of a running node or cluster to a file and verify it.
-    Backup(backup::BackupOptions),
-    /// Create a data directory from a backup, or from the files of Redis or Valkey.
-    Restore(restore::RestoreOptions),
-    /// Write the keys of a backup, a snapshot or an RDB file to a running node or cluster.
-    Import(migrate::import::ImportOptions),
-    /// Copy all keys of a running Redis, Valkey, Dragonfly or CrabCache to a running CrabCache.
-    Migrate(migrate::MigrateOptions),
-    /// Inspect, check and repair the write-ahead log of a stopped node.
-    #[command(subcommand)]
-    Wal(wal::WalCommand),
-    /// Create, inspect and change a cluster.
-    #[command(subcommand)]
-    Cluster(cluster::ClusterCommand),
+    #[command(flatten)]
+    Tool(Box<Tool>),
     /// Print the completion script for a shell.
     Completions {
         /// The shell that will load the script.
@@ -68,27 +41,6 @@ enum Command {
     },
 }
 
-/// Sources of settings. Later ones override earlier ones: defaults, file, environment
-/// (CRABCACHE_SECTION__KEY), --set.
-#[derive(Args, Clone, Debug, Default)]
-struct Settings {
-    /// Configuration file in TOML; config/crabcache.toml documents all settings.
-    #[arg(long, short, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// A single setting, such as server.port=7002 or memory.max_memory=512MiB; may be repeated.
-    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
-    sets: Vec<String>,
-}
-
-impl Settings {
-    fn load(&self) -> Result<Config, ConfigError> {
-        let env = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        Config::load(self.config.as_deref(), env, &self.sets)
-    }
-}
-
 /// Runs the command that the process's arguments name.
 pub fn main() -> ExitCode {
     let cli = Cli::try_parse().unwrap_or_else(|error| without_credentials(error).exit());
@@ -96,19 +48,9 @@ pub fn main() -> ExitCode {
         Command::Server(settings) => {
             with_config(&settings, |config| serve(config, settings.config.as_deref()))
         }
-        Command::Healthcheck(options) => {
-            with_config(&options.settings, |config| healthcheck::run(&config, &options))
-        }
-        Command::Demo(options) => demo::run(&options),
-        Command::Bench(options) => bench::run(*options),
-        Command::Backup(options) => backup::backup(&options),
-        Command::Restore(options) => restore::run(&options),
-        Command::Migrate(options) => migrate::run(&options),
-        Command::Import(options) => migrate::import::run(&options),
+        Command::Tool(tool) => tool.run(),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),
-        Command::Wal(options) => wal::run(options),
-        Command::Cluster(options) => cluster::run(&options),
     }
 }
 
@@ -125,16 +67,6 @@ fn without_credentials(mut error: clap::Error) -> clap::Error {
         }
     }
     error
-}
-
-fn with_config(settings: &Settings, run: impl FnOnce(Config) -> ExitCode) -> ExitCode {
-    match settings.load() {
-        Ok(config) => run(config),
-        Err(error) => {
-            eprintln!("crabcache: {error}");
-            ExitCode::from(WRONG_USE)
-        }
-    }
 }
 
 fn serve(config: Config, file: Option<&Path>) -> ExitCode {
@@ -172,15 +104,5 @@ mod tests {
         assert_eq!(cli.settings.sets, ["server.port=1", "a=b"]);
         let cli = Cli::parse_from(["crabcache", "server", "--config", "x.toml"]);
         assert!(matches!(cli.command, Some(Command::Server(s)) if s.config.is_some()));
-    }
-
-    #[test]
-    fn health_is_asked_of_the_same_settings() {
-        let cli = Cli::parse_from(["crabcache", "healthcheck", "--ready", "--set", "http.port=1"]);
-        let Some(Command::Healthcheck(options)) = cli.command else {
-            unreachable!("healthcheck was asked for")
-        };
-        assert!(options.ready);
-        assert_eq!(options.settings.sets, ["http.port=1"]);
     }
 }

@@ -1,7 +1,7 @@
-//! Limits of the REST API. Holds numbers only.
+//! Limits of the REST API.
 
-/// Default of `api.max_connections`.
-pub const CONNECTIONS_DEFAULT: usize = 12_000;
+pub use crabcache_common::limits::api::*;
+
 /// The API's connections get at most one in so many of the open files.
 pub const FILES_PER_CONNECTION: u64 = 3;
 /// Open files of the API's listener and runtime.

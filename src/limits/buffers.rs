@@ -22,13 +22,9 @@ pub const BUFFERS_COMMAND_PART: u64 = 4;
 pub const BUFFERS_COMMAND_TIMES: u64 = 2;
 /// … but for so many bytes of a command that is not whole, which each connection may have.
 pub const BUFFERS_COMMAND_BYTES_MIN: usize = 32 * 1024;
-/// Keys of a long MGET that are looked at in a further step of its answer.
-pub const LONG_STEP_KEYS_MAX: usize = 16 * 1024;
 /// A long command that finds no space beside those of other clients waits for it so long, …
 pub const ROOM_WAIT_MS_MAX: u64 = 1000;
 /// … and looks this often.
 pub const ROOM_POLL_MS: u64 = 10;
-/// Memory for the names of an answer to KEYS is taken in pieces of this size.
-pub const NAMES_PIECE_BYTES: usize = 64 * 1024;
 
 const _: () = assert!(BULK_BYTES_MAX_UNAUTHENTICATED <= BUFFERS_COMMAND_BYTES_MIN);

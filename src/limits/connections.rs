@@ -2,9 +2,8 @@
 //! TLS.
 
 use super::READ_BYTES;
+pub use crabcache_common::limits::connections::*;
 
-/// Most networks in one list of section `guard`.
-pub const NETWORKS_MAX: usize = 16 * 1024;
 /// Longest PROXY header of version 2, with its extensions.
 pub const PROXY_HEADER_BYTES_MAX: usize = 4096;
 

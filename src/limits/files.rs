@@ -1,4 +1,4 @@
-//! Open files that a node needs beside those of its clients. Holds numbers only.
+//! Open files that a node needs beside those of its clients.
 
 /// Of the process itself: its runtimes, signals and snapshots.
 pub const FILES_OF_NODE: u64 = 10;

@@ -4,8 +4,6 @@ use super::{PEER_CALLS_MAX, PEER_DATA_MESSAGE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED
 
 /// Most nodes in a topology reply.
 pub const ANNOUNCED_NODES_MAX: usize = 1024;
-/// Longest host name or address that clients are told; the longest name in DNS.
-pub const HOST_BYTES_MAX: usize = 253;
 /// Longest wait of WAIT; also applies to clients that ask for no limit.
 pub const WAIT_MS_MAX: u64 = 3_600_000;
 /// Interval at which WAIT checks the replicas.

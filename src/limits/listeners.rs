@@ -1,17 +1,5 @@
 //! Limits of listeners for clients, and of the Sentinel port.
 
-/// Most listeners in `server.listeners`.
-pub const LISTENERS_MAX: usize = 16;
-/// Longest name of a listener.
-pub const LISTENER_NAME_BYTES_MAX: usize = 32;
-
-// Five more listeners have settings of their own.
-const _: () = assert!(LISTENERS_MAX + 5 <= u8::MAX as usize);
-
-/// Most names in `sentinel.masters`.
-pub const SENTINEL_MASTERS_MAX: usize = 64;
-/// Longest of these names.
-pub const SENTINEL_NAME_BYTES_MAX: usize = 64;
 /// Most memory for the subscriptions of one Sentinel listener. Further ones are refused.
 pub const SENTINEL_SUBSCRIPTIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Longest time that SENTINEL waits for a primary to reply or be replaced. A failover takes

@@ -1,22 +1,14 @@
-//! Bounds of operators' commands: `server::admin_cluster`, `cli::cluster`, `cli::demo`. Contains
-//! numbers only.
+//! Bounds of operators' commands: `server::admin_cluster`, `cli::cluster`, `cli::demo`.
+
+pub use crabcache_tools::limits::operators::*;
 
 /// Most groups that a reply about a cluster lists individually.
 pub const ADMIN_MOVES_TOLD_MAX: usize = 64;
-/// Longest wait of the command line for a connection or a reply.
-pub const ADMIN_CALL_MS_MAX: u64 = 8000;
-/// Longest reply that the command line accepts.
-pub const ADMIN_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Interval at which a waiting command queries the cluster.
-pub const ADMIN_POLL_MS: u64 = 250;
 
 /// Default lifetime of a one-time token.
 pub const JOIN_TOKEN_MS: u64 = 10 * 60 * 1000;
 /// Longest lifetime of a one-time token.
 pub const JOIN_TOKEN_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-
-/// How often a command retries groups that changed meanwhile.
-pub const ADMIN_ASKS_MAX: u32 = 5;
 
 /// How often a node decides about a request while others change the cluster.
 pub const ADMIN_DECISIONS_MAX: u32 = 4;
@@ -26,101 +18,6 @@ pub const ADMIN_NEWS_MS_MAX: u64 = 1000;
 pub const ADMIN_NEWS_LOOK_MS: u64 = 10;
 
 const _: () = assert!(super::CONTROL_PROPOSAL_MS_MAX < ADMIN_CALL_MS_MAX);
-/// Time without a reply from any node after which a waiting command fails.
-pub const ADMIN_SILENT_MS_MAX: u64 = 5000;
-/// Time without progress for lack of memory after which a waiting command fails.
-pub const ADMIN_BLOCKED_MS_MAX: u64 = 5000;
-/// Interval of progress lines that are not overwritten.
-pub const ADMIN_LINE_MS: u64 = 1000;
-
-/// Most nodes of a demo.
-pub const DEMO_NODES_MAX: u64 = 64;
-/// Longest wait until a demo is healthy.
-pub const DEMO_START_MS_MAX: u64 = 30_000;
-/// Longest wait until the nodes of a demo stop by themselves.
-pub const DEMO_STOP_MS_MAX: u64 = 5000;
-/// Interval at which a demo checks its nodes.
-pub const DEMO_POLL_MS: u64 = 25;
-/// Number of checks, a tenth of a second apart, after which a demo looks for removed nodes.
-pub const DEMO_LOOK_ROUNDS: u64 = 5;
-/// Lines of a node's log that are shown if it ends unexpectedly.
-pub const DEMO_LOG_LINES_TOLD: usize = 5;
-
-/// Bytes of commands that the command line collects before it sends them.
-pub const CLIENT_OUT_BYTES_MAX: usize = 256 * 1024;
-/// Longest line of a reply that the command line reads.
-pub const CLIENT_LINE_BYTES_MAX: usize = 64 * 1024;
-/// Deepest nesting of arrays in such a reply.
-pub const CLIENT_REPLY_DEPTH_MAX: u32 = 8;
-/// Most bytes of an incomplete TLS record, which become plaintext with a later read.
-pub const CLIENT_TLS_PENDING_BYTES_MAX: usize = 32 * 1024;
-const _: () = assert!(4 * CLIENT_TLS_PENDING_BYTES_MAX <= super::BENCH_READ_BYTES);
-/// Threads that open the connections of `crabcache bench --connect-rate`, each one at a time.
-pub const BENCH_CONNECT_THREADS: usize = 32;
-/// Longest wait of `crabcache backup` and `crabcache migrate` for a connection or a reply.
-pub const TRANSFER_CALL_MS_MAX: u64 = 30_000;
-/// Longest reply that they accept.
-pub const TRANSFER_REPLY_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-/// Keys that `crabcache migrate` asks for in one SCAN.
-pub const MIGRATE_SCAN_KEYS: usize = 512;
-/// Bytes that it requests from the source at once, if the source has the memory for the replies.
-pub const MIGRATE_BUDGET_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Bytes that it requests at once from a source without free memory.
-pub const MIGRATE_BUDGET_BYTES_MIN: u64 = 64 * 1024;
-/// Largest key that it reads with DUMP when it cannot be copied in pieces.
-pub const MIGRATE_DUMP_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Most elements in a piece of a collection, and how many the source samples to estimate its size.
-pub const MIGRATE_PIECE_ELEMENTS_MAX: u64 = 1024;
-/// Pending entries of a stream that travel in one RESTORE, at about 41 bytes each.
-pub const MIGRATE_PENDING_RESTORED_MAX: usize = 500_000;
-/// How often it starts the copy of a large key that changes meanwhile.
-pub const MIGRATE_LARGE_TRIES_MAX: u32 = 3;
-/// How long a partly copied collection stays on the target after its last piece.
-pub const MIGRATE_STAGING_TTL_MS: u64 = 10 * 60 * 1000;
-/// Difference up to which the clocks of source and target count as equal.
-pub const MIGRATE_CLOCK_TOLERANCE_MS: u64 = 250;
-/// Keys and hash fields that expire this soon are left out of the final check.
-pub const MIGRATE_EXPIRY_MARGIN_MS: u64 = 1000;
-/// How often it tries to copy a key while a server says that it cannot serve for now.
-pub const MIGRATE_TRIES_MAX: u32 = 10;
-/// Pause between these tries.
-pub const MIGRATE_PAUSE_MS: u64 = 500;
-/// Values in a row for which the target has no room, after which it skips the database.
-pub const MIGRATE_FULL_MAX: u32 = 8;
-/// How long it waits at the end for a replica of the target to have all overwritten keys.
-pub const MIGRATE_REPLICA_WAIT_MS: u64 = 1000;
-/// Keys that it compares at the end.
-pub const MIGRATE_SAMPLE_KEYS: usize = 1000;
-/// Most failed keys that it remembers, so as to report each only once.
-pub const MIGRATE_FAILED_KEYS_MAX: usize = 1_000_000;
-
-/// Most groups that `backup --cluster` requests at once, and so reads again after a failover.
-pub const BACKUP_RUN_GROUPS_MAX: usize = 32;
-/// How often it requests groups that have no reachable primary.
-pub const BACKUP_TRIES_MAX: u32 = 30;
-
-/// Most commands in a pipeline of `import` and `migrate --follow`.
-pub const LOAD_BATCH_COMMANDS_MAX: usize = 1024;
-/// Size at which such a pipeline is sent. A larger collection is written in pieces.
-pub const LOAD_BATCH_BYTES_MAX: usize = 1024 * 1024;
-/// How often `migrate --follow` acknowledges the stream and measures its lag.
-pub const FOLLOW_TICK_MS: u64 = 100;
-/// How often it checks the source's slots, and the target for lost writes.
-pub const FOLLOW_CHECK_MS: u64 = 1000;
-/// A replication link that is silent for this long is broken. Redis sends a PING every 10 s.
-pub const FOLLOW_SILENCE_MS_MAX: u64 = 60_000;
-/// How long it tries to reach a server again before it gives up.
-pub const FOLLOW_OUTAGE_MS_MAX: u64 = 600_000;
-/// How long it tries to catch up after a signal.
-pub const FOLLOW_FINISH_MS_MAX: u64 = 10_000;
-/// Longest command in the stream.
-pub const FOLLOW_COMMAND_BYTES_MAX: usize = 1 << 30;
-/// Most offsets of the source that it remembers to measure its lag.
-pub const FOLLOW_SAMPLES_MAX: usize = 36_000;
-/// Most keys per primary that wait to be read again. With more, it starts over.
-pub const FOLLOW_STALE_KEYS_MAX: usize = 1_000_000;
-/// Most expiry times that it remembers per primary, at about 20 bytes each.
-pub const FOLLOW_DEADLINES_MAX: usize = 50_000_000;
 
 /// How long a change of the settings waits until synchronous databases serve on all nodes.
 pub const ADMIN_SYNC_MS_MAX: u64 = 5000;

@@ -1,5 +1,4 @@
 //! Bounds of the commands about a pinned database that a node sends to the database's primary.
-//! Contains numbers only.
 
 /// A longer command, which can only be SCRIPT LOAD, is executed by the client's node alone.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;

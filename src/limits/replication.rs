@@ -1,4 +1,4 @@
-//! Bounds of replication and of a node's role in a cluster. Contains numbers only.
+//! Bounds of replication and of a node's role in a cluster.
 
 use super::PEER_QUEUE_BYTES_MAX;
 
@@ -80,12 +80,11 @@ pub const LAG_TELL_MS: u64 = 500;
 pub const LAG_REPEATS: u32 = 3;
 /// … and how long such a message is valid.
 pub const LAG_HEARD_MS_MAX: u64 = 3000;
+
 const _: () = assert!(LAG_HEARD_MS_MAX >= 2 * LAG_REPEATS as u64 * LAG_TELL_MS);
+
 /// Other nodes respect this node's memory once less than this part of its limit is free.
 pub const ROOM_SHORT_PART: u64 = 8;
-/// A node reports the shares of pinned databases in steps of this part of its limit. A primary
-/// ignores a report that is less than two of its own steps below its own share.
-pub const SHARE_STEP_PART: u64 = 64;
 /// A snapshot is written when no copy of a group has arrived for this many milliseconds.
 pub const RESYNC_SNAPSHOT_MS: u64 = 5000;
 /// A node that is asked whether it applies a topology checks at this interval, in milliseconds, …
@@ -93,19 +92,19 @@ pub const HANDOVER_LOOK_MS: u64 = 2;
 /// … for at most this long. Clients of groups that were handed over to it wait meanwhile, and are
 /// then redirected in any case. Shorter than the wait of a command for a primary.
 pub const HANDOVER_MS_MAX: u64 = 1000;
+
 const _: () = assert!(HANDOVER_MS_MAX < super::FORWARD_WAIT_MS_MAX);
+
 /// How long a stopping node waits for the result of its last handovers, in milliseconds.
 pub const HANDOVER_DECIDED_MS_MAX: u64 = 60;
 /// Interval at which a node checks whether it has memory for more replicas, in milliseconds.
 pub const CAPACITY_CHECK_MS: u64 = 250;
-// A node gets an overdraft back from other nodes, and can load what it has got back.
-const _: () = assert!(cluster::replication::RESTORE_OVERDRAFT_PART < super::OVERDRAFT_PART);
+
 const _: () = assert!(
     1024 / cluster::replication::RESTORE_OVERDRAFT_PART
         < 1024 / super::RECOVERY_SPARE_PART + 1024 / super::OVERDRAFT_PART
 );
-/// For how long after a client has begun to wait for replicas records are sent without a pause.
-pub const REPLICATION_URGENT_MS: u64 = 5;
+
 /// How long a reply waits for its records to commit. Then its outcome is unknown.
 pub const COMMIT_WAIT_MS_MAX: u64 = 10_000;
 /// How long replication waits for a shard while synchronous groups depend on it. Then it skips that

@@ -1,9 +1,5 @@
 //! Limits of scripts and functions, beside those of the crate `scripts`.
 
-/// Longest time that a script runs before others are told of it, by default. After twice this time
-/// it is stopped.
-pub const SCRIPT_MS_MAX_DEFAULT: u64 = 5000;
-
 /// Shortest time between telling others of a script and stopping it: clients can end it meanwhile.
 pub const SCRIPT_GRACE_MS_MIN: u64 = 2000;
 

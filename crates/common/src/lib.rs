@@ -1,0 +1,16 @@
+//! Settings, users, certificates, metrics and the clock.
+//!
+//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+
+pub mod acl;
+pub mod clock;
+pub mod config;
+pub mod folder;
+pub mod limits;
+pub mod logging;
+pub mod metrics;
+pub mod security;
+pub mod vitals;
+
+use crabcache_engine::engine;
+use crabcache_protocol::command;

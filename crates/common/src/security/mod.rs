@@ -1,0 +1,30 @@
+//! Access control: tokens of clients, certificates of nodes, and where a node may listen without
+//! them. Knows no socket and no session.
+
+mod ca;
+mod certificates;
+mod client_tls;
+mod core_dumps;
+mod error;
+mod files;
+mod identity;
+mod join;
+mod name;
+mod pem;
+mod tls;
+mod token;
+mod x509;
+
+pub use ca::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_KEY, ephemeral_ca};
+pub use certificates::{Certificates, Expiry};
+pub use client_tls::ClientTls;
+pub use cluster::node::ClusterId;
+pub use core_dumps::disable_core_dumps;
+pub use error::SecurityError;
+pub use files::is_written;
+pub use identity::{Identity, Peer};
+pub use join::{JOIN_TOKEN, JoinToken};
+pub use name::{NodeName, any_node};
+pub use pem::PemFile;
+pub use tls::{ALPN, client_config, server_config};
+pub use token::{Tokens, check_listeners, requires_password};

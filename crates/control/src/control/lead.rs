@@ -1,0 +1,264 @@
+//! The work of the leader: forms the cluster, asks how far replicas are, and proposes the planner's
+//! changes. Decides nothing itself.
+
+use super::core::{Core, leader};
+use super::message::{AskPositions, Iam, Proposed};
+use super::positions::Answer;
+use super::publish::Published;
+use super::pulse::now;
+use super::types::Metrics;
+use crate::clock;
+use crate::limits::{
+    CONTROL_FORM_MS_MAX, CONTROL_LOOK_MS, CONTROL_LOOK_MS_MIN, CONTROL_PLANNED_MS, CONTROL_REST_MS,
+    RAFT_FUNCTIONS_BYTES_MAX,
+};
+use crate::logging;
+use cluster::control::{
+    ControlCommand, ControlState, Health, Position, SYNC_PROTOCOL, plan, plan_departure,
+    positions_wanted,
+};
+use cluster::node::{ClusterId, NodeId, Registration};
+use cluster::slot::Group;
+use cluster::time::Millis;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// The leader's view when it last found nothing to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Rest {
+    applied_index: u64,
+    health: Health,
+    since: Millis,
+}
+
+/// Leads whenever this node is the leader, for ever.
+pub(super) async fn lead(core: Arc<Core>) {
+    let mut changes = core.shared.changes();
+    let (mut term, mut planned, mut rest) = (None, Millis(0), None);
+    loop {
+        let published = core.shared.get();
+        let is_leader = published.leader == Some(core.me());
+        // Where nothing is to be done, only changes are worth a look, and now and then the time.
+        let pause_ms = if is_leader && rest.is_none() { CONTROL_LOOK_MS } else { CONTROL_REST_MS };
+        let pause = Duration::from_millis(pause_ms - CONTROL_LOOK_MS_MIN);
+        let _ = timeout(pause, changes.changed()).await;
+        sleep(Duration::from_millis(CONTROL_LOOK_MS_MIN)).await;
+        changes.mark_unchanged();
+        core.shorten_log().await;
+        let metrics = core.metrics().filter(|metrics| leader(metrics) == Some(core.me()));
+        let Some(metrics) = metrics else {
+            (term, rest) = (None, None);
+            core.has_looked.store(false, Ordering::Relaxed);
+            continue;
+        };
+        let begun = || Term { since: now(), log_end: metrics.last_log_index };
+        let term = *term.get_or_insert_with(begun);
+        if !term.has_applied_past(&metrics) {
+            continue;
+        }
+        let state = core.state();
+        if state.is_formed() {
+            core.look(&state, &mut planned, &mut rest).await;
+            core.has_looked.store(true, Ordering::Relaxed);
+            core.follow_voters().await;
+        } else {
+            core.form(&metrics, now().since(term.since) >= CONTROL_FORM_MS_MAX).await;
+        }
+    }
+}
+
+/// The time in which this node leads.
+#[derive(Clone, Copy)]
+struct Term {
+    since: Millis,
+    /// The end of its log when it began.
+    log_end: Option<u64>,
+}
+
+impl Term {
+    /// Whether everything is applied that may have been committed before. An applied entry of the
+    /// present term does not say so: a leader that starts again soon enough leads on in its term.
+    fn has_applied_past(&self, metrics: &Metrics) -> bool {
+        let applied = metrics.last_applied;
+        applied.map(|applied| applied.leader_id.term) == Some(metrics.current_term)
+            && applied.map(|applied| applied.index) >= self.log_end
+    }
+}
+
+impl Core {
+    /// Cuts the log of this node, after a snapshot, if libraries of functions make it long.
+    async fn shorten_log(&self) {
+        if self.log.text_bytes() < RAFT_FUNCTIONS_BYTES_MAX / 2 {
+            return;
+        }
+        let (Some(raft), Some(metrics)) = (self.raft(), self.metrics()) else { return };
+        // If openraft has ended, that is detected elsewhere.
+        if metrics.last_applied > metrics.snapshot {
+            let _ = raft.trigger().snapshot().await;
+        }
+        if let Some(covered) = metrics.snapshot {
+            let _ = raft.trigger().purge_log(covered.index).await;
+        }
+    }
+
+    /// Proposes the first entry when all voters have identified themselves, or after some time
+    /// without the rest, who can join later.
+    async fn form(&self, metrics: &Metrics, late: bool) {
+        let config = metrics.membership_config.membership();
+        let seats: Vec<(u64, u64)> = config.nodes().map(|(id, seat)| (*id, seat.store)).collect();
+        if !late && self.add_founders(metrics).await {
+            return;
+        }
+        let mut nodes: Vec<Registration> = Vec::new();
+        {
+            let mut seen = self.seen.lock();
+            seen.insert(self.me(), self.iam());
+            let of_seat = |iam: &&Iam| seats.contains(&(iam.registration.node.number(), iam.store));
+            nodes.extend(seen.values().filter(of_seat).map(|iam| iam.registration.clone()));
+        }
+        if nodes.len() < seats.len() && !late {
+            return;
+        }
+        let half = || u128::from(clock::random_u64());
+        let chance = || (half() << 64) | half();
+        let cluster = self.options.cluster.unwrap_or_else(|| ClusterId(chance().max(1)));
+        let mut settings = self.options.settings.clone();
+        if settings.hash_seed == 0 {
+            settings.hash_seed = clock::random_u64();
+        }
+        if settings.are_extended() && nodes.iter().any(|node| node.protocol.max < SYNC_PROTOCOL) {
+            let reason = "a seed runs an older version without synchronous replication";
+            return self.shared.trouble(Some(reason.into()));
+        }
+        let formed = self.write(ControlCommand::form(cluster, settings, nodes)).await;
+        logging::info!(%cluster, ?formed, "forming the cluster");
+    }
+
+    /// Checks the whole cluster once. `planned` is when something was last planned; only groups
+    /// without a primary cannot wait. The view in `rest` is not planned again until time may have
+    /// changed the result.
+    async fn look(
+        self: &Arc<Core>,
+        state: &ControlState,
+        planned: &mut Millis,
+        rest: &mut Option<Rest>,
+    ) {
+        let Some(mut health) = self.health() else { return };
+        let seen = Rest {
+            applied_index: self.shared.get().applied_index,
+            health: health.clone(),
+            since: rest.as_ref().map_or(now(), |rest| rest.since),
+        };
+        if rest.as_ref() == Some(&seen) && now().since(seen.since) < CONTROL_REST_MS {
+            return;
+        }
+        *rest = None;
+        let wanted = positions_wanted(state, &health);
+        if wanted.is_empty() && now().since(*planned) < CONTROL_PLANNED_MS {
+            return;
+        }
+        let is_at_rest = wanted.is_empty();
+        self.ask_positions(wanted, state, &mut health).await;
+        let mut commands = plan(state, &health, now());
+        commands.extend(plan_departure(state, &health, self.options.gone_after_ms, now()));
+        if is_at_rest && commands.is_empty() {
+            *rest = Some(Rest { since: now(), ..seen });
+        }
+        for command in commands {
+            *planned = now();
+            let proposed = self.write(command).await;
+            // The first one has the groups without a primary.
+            self.has_looked.store(true, Ordering::Relaxed);
+            if !matches!(proposed, Proposed::Done(..)) {
+                logging::warn!(?proposed, "cannot apply the placement plan");
+                return;
+            }
+        }
+    }
+
+    /// Health of the other nodes as seen by this one; `None` before it is registered.
+    fn health(&self) -> Option<Health> {
+        let guard = self.liveness.lock();
+        let liveness = guard.as_ref()?;
+        let empty_groups = self.shared.empty_groups.lock().clone();
+        let mut health = Health { ending: self.shared.ending(), empty_groups, ..Health::default() };
+        for (node, down) in liveness.nodes() {
+            match down {
+                Some(since) => drop(health.down_since.insert(node, since)),
+                None => drop(health.up.insert(node)),
+            }
+            if liveness.is_pressed(node) {
+                health.refuses_replicas.insert(node);
+            }
+        }
+        Some(health)
+    }
+
+    /// Asks possible successors for their log positions. Nodes that do not answer in time are not
+    /// chosen.
+    async fn ask_positions(
+        self: &Arc<Core>,
+        wanted: BTreeMap<NodeId, Vec<Group>>,
+        state: &ControlState,
+        health: &mut Health,
+    ) {
+        let mut asked = JoinSet::new();
+        for (node, groups) in wanted {
+            let (core, ask) = (self.clone(), AskPositions { groups });
+            asked.spawn(async move { (node, core.positions_of(node, ask).await) });
+        }
+        for (node, answer) in asked.join_all().await {
+            let start = state.nodes.get(&node).map(|known| known.start);
+            let answer = match answer {
+                Answer::Positions(answer) if start == Some(answer.start) => answer,
+                Answer::Positions(_) | Answer::Silent => continue,
+                Answer::Busy => {
+                    health.busy.insert(node);
+                    continue;
+                }
+            };
+            health.answered.insert(node);
+            for (group, epoch, seq) in answer.copies {
+                health.positions.insert((node, group), Position { epoch, seq });
+            }
+        }
+    }
+
+    /// Whether this node has recently received anything from another node, or is that node.
+    pub(super) fn hears(&self, node: NodeId, now: Millis) -> bool {
+        node == self.me()
+            || self.liveness.lock().as_ref().is_some_and(|liveness| liveness.hears(node, now))
+    }
+
+    /// The voters that this node hears, and itself. One without a lease counts as down, but it can
+    /// vote, and it may be the only one that can win: leases end also where the leader does.
+    pub(super) fn heard_voters(&self, published: &Published) -> Vec<NodeId> {
+        published.voters.iter().copied().filter(|voter| self.hears(*voter, now())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Metrics, Millis, Term};
+    use crate::control::types::LogId;
+    use openraft::CommittedLeaderId;
+
+    #[test]
+    fn a_leader_plans_once_it_has_applied_what_it_found_in_its_log() {
+        let at = |term, index| Some(LogId::new(CommittedLeaderId::new(term, 1), index));
+        let begun = Term { since: Millis(0), log_end: Some(9) };
+        let ready = |last_applied| {
+            let mut metrics = Metrics::new_initial(1);
+            (metrics.current_term, metrics.last_applied) = (3, last_applied);
+            begun.has_applied_past(&metrics)
+        };
+        assert!(!ready(None));
+        assert!(!ready(at(2, 9)), "an entry of its own comes first");
+        assert!(!ready(at(3, 8)), "started again in the same term, it has not caught up");
+        assert!(ready(at(3, 9)) && ready(at(3, 12)));
+    }
+}

@@ -1,0 +1,148 @@
+//! Heartbeats and the lease: runs `cluster::liveness` over datagrams. Decides nothing.
+
+use super::core::{Core, is_impostor};
+use super::election::are_majority;
+use super::transport::Caller;
+use crate::clock;
+use crate::limits::{CLOCK_SENT_MS, CONTROL_PULSE_MS_MAX, CONTROL_PULSE_MS_MIN};
+use crate::logging;
+use bytes::Bytes;
+use cluster::control::ControlState;
+use cluster::liveness::{Input, Liveness, Output};
+use cluster::message::Message;
+use cluster::node::NodeId;
+use cluster::time::Millis;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Current time of the clock used for leases.
+pub(super) fn now() -> Millis {
+    Millis(clock::boot_millis())
+}
+
+/// Reports the passing of time, forever.
+pub(super) async fn beat(core: Arc<Core>) {
+    let mut clock_told = None;
+    loop {
+        core.live(&Input::Tick);
+        core.tell_down();
+        if clock_told.is_none_or(|told| now().since(told) >= CLOCK_SENT_MS) {
+            core.send_clock();
+            clock_told = Some(now());
+        }
+        let next = core.liveness.lock().as_ref().map(Liveness::next_tick);
+        let wait_ms = next.map_or(CONTROL_PULSE_MS_MAX, |next| next.since(now()));
+        let wait_ms = wait_ms.clamp(CONTROL_PULSE_MS_MIN, CONTROL_PULSE_MS_MAX);
+        sleep(Duration::from_millis(wait_ms)).await;
+    }
+}
+
+impl Core {
+    /// Receives a datagram. Its sender may speak only for itself, with its registered certificate.
+    pub(super) fn hear(&self, caller: &Caller, body: &[u8]) {
+        let from = caller.node;
+        if is_impostor(&self.state(), caller) {
+            logging::debug!(%from, "ignoring a datagram: its sender's certificate is not the \
+                                    registered one");
+            return;
+        }
+        match Message::decode(body) {
+            Ok(Message::Heartbeat(beat)) if beat.from.node == from => {
+                self.live(&Input::Heartbeat(beat));
+                // It may report a silent node from which this node receives nothing either.
+                let has_news = self.liveness.lock().as_mut().is_some_and(Liveness::take_news);
+                if has_news {
+                    self.tell_down();
+                }
+            }
+            Ok(Message::HeartbeatAck(ack)) if ack.from.node == from => self.live(&Input::Ack(ack)),
+            Ok(Message::WallClock(clock)) if clock.from.node == from => self.compare(clock),
+            Ok(_) | Err(_) => {
+                logging::debug!(%from, "ignoring a datagram that is not a valid heartbeat")
+            }
+        }
+    }
+
+    /// Hands the liveness what happened, sends what it wants sent and notes the lease.
+    pub(super) fn live(&self, input: &Input<'_>) {
+        let mut guard = self.liveness.lock();
+        let Some(liveness) = guard.as_mut() else { return };
+        let now = now();
+        liveness.handle(input.clone(), now);
+        let mut out = Vec::new();
+        while let Some(output) = liveness.poll() {
+            out.push(match output {
+                Output::Heartbeat(to, beat) => (to, Message::Heartbeat(beat).to_bytes()),
+                Output::Ack(to, ack) => (to, Message::HeartbeatAck(ack).to_bytes()),
+            });
+        }
+        let (until, index) = (liveness.acts_until(now), liveness.applied_index());
+        self.shared.extend_lease(until.0, index, now.0);
+        drop(guard);
+        if let Some(transport) = self.transport() {
+            for (to, bytes) in out {
+                transport.send_datagram(to, Bytes::from(bytes));
+            }
+        }
+    }
+
+    /// Publishes which nodes are down, if that has changed. Only the passing of time can change it.
+    fn tell_down(&self) {
+        let published = self.shared.get();
+        let down: BTreeSet<NodeId> = match self.liveness.lock().as_ref() {
+            Some(liveness) => {
+                let heard = published.voters.iter().filter(|voter| liveness.hears(**voter, now()));
+                self.shared.set_majority(are_majority(&published, heard.count()));
+                let found = liveness.nodes().filter(|(_, down)| down.is_some());
+                let mut down: BTreeSet<NodeId> = found.map(|(node, _)| node).collect();
+                // Without a majority, this node decides nothing, and every node it cannot reach may
+                // be down.
+                if !liveness.lease_ok(now()) {
+                    down.extend(liveness.silent(now()));
+                }
+                down
+            }
+            None => BTreeSet::new(),
+        };
+        let before = &published.down;
+        if *before != down {
+            let state = &published.state;
+            for node in down.difference(before) {
+                let at = state.nodes.get(node).map_or("", |known| &known.addresses.control);
+                logging::warn!(node = node.number(), at, "a node is unreachable");
+            }
+            for node in before.difference(&down) {
+                logging::info!(node = node.number(), "a node is reachable again, or was removed");
+            }
+            self.shared.update(|published| published.down = down);
+        }
+    }
+
+    /// Starts the liveness when this process is registered, and passes every new state to it.
+    pub(super) fn follow_lives(&self, index: u64, state: &ControlState, voters: &BTreeSet<NodeId>) {
+        let Some(member) = state.member(self.me()).filter(|_| self.is_registered(state)) else {
+            *self.liveness.lock() = None;
+            self.shared.end_lease();
+            return;
+        };
+        self.liveness.lock().get_or_insert_with(|| Liveness::new(member, now()));
+        if voters.is_empty() || state.voters().eq(voters.iter().copied()) {
+            self.live(&Input::Applied(index, state));
+        } else {
+            self.live(&Input::Applied(index, &with_voters(state, voters)));
+        }
+    }
+}
+
+/// The state, with the real voters instead of the planned ones. The nodes that grant leases must be
+/// those that vote in Raft; otherwise a failover could be decided without the lease holder's
+/// knowledge.
+fn with_voters(state: &ControlState, voters: &BTreeSet<NodeId>) -> ControlState {
+    let mut state = state.clone();
+    for (id, node) in &mut state.nodes {
+        node.voter = voters.contains(id);
+    }
+    state
+}

@@ -1,0 +1,10 @@
+//! QUIC connections between nodes, and the Raft group that stores the slot map.
+//!
+//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+
+pub mod control;
+pub mod limits;
+pub mod peer;
+
+use crabcache_common::{clock, folder, logging, security};
+use crabcache_engine::nonblocking;

@@ -1,0 +1,9 @@
+//! The storage engine: items, index, eviction, expiry, and what each command does.
+//!
+//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+
+pub mod engine;
+pub mod limits;
+pub mod nonblocking;
+
+use crabcache_protocol::command;

@@ -1,0 +1,191 @@
+//! The limits of the engine.
+//! The limits of the crates below this one are re-exported.
+
+pub mod commands;
+pub mod scale;
+
+pub use crabcache_protocol::limits::*;
+
+// Cost of a single command in the engine.
+
+/// Largest table of LCS, in cells of one bit (Redis: four bytes each, up to `proto-max-bulk-len`).
+/// It also bounds the time: a cell takes a few nanoseconds of one worker, without a lock.
+pub const LCS_CELLS_MAX: usize = VALUE_BYTES_MAX / 4;
+/// Most steps for matching a channel or setting against a pattern. More count as no match.
+pub const GLOB_STEPS_MAX: usize = 1024 * 1024;
+/// Items that SCAN or KEYS visits while it holds a lock.
+pub const WALK_ITEMS_PER_LOCK: usize = 256;
+/// Memory that a thread keeps for assembling small values. Larger ones get a buffer of their own.
+pub const SCRATCH_BYTES_MAX: usize = 2 * SHARED_VALUE_BYTES_MIN;
+
+const _: () = assert!(SHARED_VALUE_BYTES_MIN <= SCRATCH_BYTES_MAX);
+
+// Steps of the engine. They are counted, so that none takes long however large a shard is.
+
+/// Memory that is made resident ahead of its use, beyond the huge page in use, at most …
+pub const ARENA_AHEAD_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// … and at most this part of the memory limit.
+pub const ARENA_AHEAD_PART: u64 = 256;
+/// Free blocks whose pages are returned to the system after each use of a shard.
+pub const ARENA_TRIM_BLOCKS_MAX: usize = 8;
+/// Items examined by a step of expiry or of cleaning.
+pub const UPKEEP_ITEMS_MAX: usize = 256;
+/// Parts of a removed large collection that are freed in one step.
+pub const LARGE_PARTS_PER_STEP: usize = 256;
+/// Elements of a large collection that one step writes to a reply.
+pub const LONG_STEP_ELEMENTS_MAX: usize = 2048;
+/// Bytes of elements that RESTORE reads before it adds them to the new collection.
+pub const RESTORE_STEP_BYTES: usize = 64 * 1024;
+/// Memory that the value of a RESTORE may take while it is built: as much as its shard holds and
+/// could borrow, within these bounds.
+pub const RESTORE_MEMORY_MIN: u64 = 64 * 1024 * 1024;
+/// The upper of these bounds.
+pub const RESTORE_MEMORY_MAX: u64 = 4 * 1024 * 1024 * 1024;
+/// Size of a change that describes a part of a large collection.
+pub const LARGE_EXPORT_BYTES: usize = 8 * 1024;
+/// Largest collection whose elements are written to the log or to a walk while its shard is locked.
+pub const LARGE_AT_ONCE_BYTES_MAX: usize = 128 * 1024;
+/// Large collections that a walk copies in steps when they appear behind its cursor. Further ones
+/// are copied at once if they fit into half of [`WALK_FORWARD_BYTES_MAX`].
+pub const WALK_ADDED_FEW: usize = 8;
+/// Most such collections that a walk copies in steps; with more, it starts again.
+pub const WALK_ADDED_MAX: usize = 1024;
+/// Items examined by a step after the node's role for a group changed.
+pub const ROLE_ITEMS_MAX: usize = 128;
+/// Milliseconds before a replica looks again at a segment with items past their deadline whose
+/// expiry the primary has not reported yet.
+pub const REPLICA_EXPIRY_MS: u64 = 1000;
+/// Blocks released by a maintenance step.
+pub const UPKEEP_BLOCKS_MAX: usize = 4;
+/// Index leaves examined by a step in total.
+pub const STEP_LEAVES_MAX: usize = 2 * COMPACT_LEAVES_MAX;
+/// Segments compared by a step that searches for one to clean.
+pub const WEIGH_SEGMENTS_MAX: usize = 1024;
+/// A step of the engine ends after examining this many live items (finishing what it began may take
+/// as many again) …
+pub const STEP_ITEMS_MAX: usize = 1024;
+/// … or after moving this many bytes …
+pub const STEP_BYTES_MAX: usize = 512 * 1024;
+/// … or after passing this many bytes of dead items, at most a cache line for each.
+pub const STEP_DEAD_BYTES_MAX: usize = 1024 * 1024;
+/// Leaves examined by a step that empties a block of the index.
+pub const COMPACT_LEAVES_MAX: usize = 1024;
+/// Index blocks examined in search of the sparsest one.
+pub const COMPACT_BLOCKS_MAX: usize = 1024;
+
+// Work that a step does before it checks its progress: expiry, cleaning, and an eviction that
+// searches both regions.
+const _: () = assert!(
+    2 * UPKEEP_ITEMS_MAX + ROLE_ITEMS_MAX + 3 * SECOND_CHANCES_MAX as usize <= STEP_ITEMS_MAX
+);
+const _: () = assert!(KEY_BYTES_MAX + SHARED_VALUE_BYTES_MIN <= STEP_BYTES_MAX / 8);
+
+// Workers and sessions.
+
+/// Longest wait for a shard by a thread that must not block, once per long command.
+pub const SHARD_TRY_LOCK_MS_MAX: u64 = 5;
+
+// Recording of the log in the engine.
+
+/// A frame of the log ends with the command that makes it this long.
+pub const LOG_FRAME_BYTES: usize = 64 * 1024;
+/// Interval at which a group's expiry is recorded.
+pub const LOG_EXPIRED_MS: u64 = 1000;
+/// Small values that the commands of a transaction may write to a shard, since they are kept for
+/// its log until the last one is done.
+pub const TRANSACTION_LOG_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// In all shards together they may take this part of the memory limit, …
+pub const TRANSACTION_LOG_PART: u64 = 4;
+/// … or this much if that is more.
+pub const TRANSACTION_LOG_BYTES_MIN: usize = 16 * 1024 * 1024;
+/// Names that KEYS may find in a transaction.
+pub const TRANSACTION_NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// What a large collection counts while it waits for a log that is not behind.
+pub const LOG_POSTPONED_BYTES: u64 = 4 * 1024 * 1024;
+/// Memory that a shard keeps for its next records.
+pub const LOG_PIECE_KEPT_BYTES_MAX: usize = 256 * 1024;
+/// Changes that wait for the next step of a walk; with more, the walk starts again.
+pub const WALK_FORWARD_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// While large collections are copied, changes may take one in so many of their bytes, if that is
+/// more: those of the collections themselves wait until they are complete.
+pub const WALK_HELD_PART: usize = 16;
+
+const _: () = assert!(LOG_FRAME_BYTES <= LOG_PIECE_KEPT_BYTES_MAX);
+
+// The log's thread.
+
+/// How far the time of a command may be behind that of its record, which others had moved on.
+pub const REPLAY_LATE_MS: u64 = 1000;
+/// Payloads from this length on are shared with the log instead of copied into it.
+pub const LOG_SPLICE_BYTES_MIN: usize = 64 * 1024;
+/// Items of a flushed group that one step frees, rounded up to whole index leaves.
+pub const CLEAR_ITEMS_PER_LOCK: usize = 256;
+/// Items of a group that a digest covers while a lock is held.
+pub const DIGEST_ITEMS_PER_LOCK: usize = 512;
+
+// Bounds of what answers and commands of clients take while they wait, all connections together.
+
+/// Keys of a long MGET that are looked at in a further step of its answer.
+pub const LONG_STEP_KEYS_MAX: usize = 16 * 1024;
+/// Memory for the names of an answer to KEYS is taken in pieces of this size.
+pub const NAMES_PIECE_BYTES: usize = 64 * 1024;
+
+// Bounds of replication and of a node's role in a cluster.
+
+/// A node reports the shares of pinned databases in steps of this part of its limit. A primary
+/// ignores a report that is less than two of its own steps below its own share.
+pub const SHARE_STEP_PART: u64 = 64;
+
+// A node gets an overdraft back from other nodes, and can load what it has got back.
+const _: () = assert!(cluster::replication::RESTORE_OVERDRAFT_PART < OVERDRAFT_PART);
+
+// Bounds of the memory pool: overdrafts, eviction, and large values outside of the shards.
+
+/// Values outside of the shards may take this part of the memory limit. A single value may take all
+/// of it.
+pub const LOOSE_PART: u64 = 2;
+/// Space for values larger than this part of the limit is made before their shard is locked.
+pub const RESERVATION_PART: u64 = 128;
+/// From this length on, APPEND and SETRANGE assemble the new value before they lock the shard.
+pub const CHANGE_AHEAD_BYTES_MIN: usize = 256 * 1024;
+/// A large string and its copy must leave this part of the limit to other keys.
+pub const COPY_LEAVES_PART: u64 = 8;
+/// Where nothing can be evicted, scripts and transactions that have begun to write, and changes of
+/// TTLs, may exceed the limit by this part of it. Scripts that first remove data begin until half
+/// of that is used.
+pub const OVERDRAFT_PART: u64 = 8;
+/// Debt that replicas or overhead cause does not reduce that overdraft, up to this part of the
+/// limit.
+pub const EXCUSED_DEBT_PART: u64 = 16;
+/// Scripts and transactions evict nothing until they have exceeded the limit by this part of it.
+pub const DEFERRED_EVICTION_PART: u64 = 16;
+/// If replicas fill a node, this part of the limit beyond it is for the groups that the node leads.
+pub const RESERVE_PART: u64 = 64;
+/// Database 0 keeps this part of a limit, whatever the other databases need. If its shards need
+/// more memory to work, it keeps that, …
+pub const SPREAD_MIN_PART: u64 = 64;
+/// … but at most this part.
+pub const SPREAD_MIN_PART_MAX: u64 = 4;
+/// A database evicts while the largest one exceeds it by at most this part.
+pub const SHARE_TOLERANCE_PART: u64 = 64;
+/// Memory outside the engine displaces at most this part of the limit.
+pub const OVERHEAD_PART: u64 = 4;
+/// While a log is loaded, this many times its largest value may exceed the limit before anything is
+/// evicted or refused. A value counts as at most a third of the limit.
+pub const LOADING_LARGE_VALUES: u64 = 2;
+/// Accesses are counted for eviction once less than this part of the limit is free.
+pub const TRACKING_FREE_PART: u64 = 5;
+/// For this long after a group's role has changed, a shard cleans more before it evicts.
+pub const ROLE_CHANGE_MS: u64 = 10_000;
+/// If other nodes have less memory than this one, the memory of the groups it leads counts at most
+/// this part more for memory that is allocated but empty.
+pub const CEILING_LOOSE_PART: u64 = 8;
+/// Most steps in which space is made for one write. Each takes a lock again.
+pub const ROOM_STEPS_MAX: u32 = 64 * 1024;
+
+const _: () = assert!(CHANGE_AHEAD_BYTES_MIN >= SHARED_VALUE_BYTES_MIN);
+
+/// How often eviction skips an item that a command is using.
+pub const PINNED_PASSES_MAX: u32 = 64;
+/// Most items skipped in search of a victim for one candidate.
+pub const SECOND_CHANCES_MAX: u32 = 128;

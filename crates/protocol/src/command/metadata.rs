@@ -1,0 +1,135 @@
+//! What memcached clients store beside a string, and its encoding in items and records:
+//! `descriptor | [client flags] | [CAS]`, little-endian.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Bits of the descriptor that belong to whoever embeds it.
+#[doc(hidden)]
+pub const OWNER_MASK: u8 = 0x03;
+/// The client flags have 0, 1, 2 or 4 bytes.
+const WIDTH_MASK: u8 = 0x0c;
+const WIDTH_SHIFT: u32 = 2;
+const HAS_CAS: u8 = 0x10;
+const STALE: u8 = 0x20;
+const CLAIMED: u8 = 0x40;
+
+/// What memcached clients store beside a string. The default takes no memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Metadata {
+    /// The client's flags, which usually say how the value is serialised.
+    pub flags: u32,
+    /// The stored CAS token; 0 if the token is computed from the value.
+    pub cas: u64,
+    /// Whether the value was invalidated, and may be served until it is replaced.
+    pub is_stale: bool,
+    /// Whether a client was told to fetch a new value.
+    pub is_claimed: bool,
+}
+
+impl Metadata {
+    /// No metadata.
+    pub const NONE: Metadata = Metadata { flags: 0, cas: 0, is_stale: false, is_claimed: false };
+
+    /// Itself, unless there is nothing to store.
+    #[inline]
+    pub fn stored(&self) -> Option<&Metadata> {
+        (*self != Metadata::NONE).then_some(self)
+    }
+
+    /// What is left of it when the value changes or gets another key.
+    #[must_use]
+    #[inline]
+    pub fn after_change(self) -> Metadata {
+        Metadata { flags: self.flags, ..Metadata::NONE }
+    }
+
+    /// The CAS token of a value with this metadata. It is never 0.
+    pub fn token(&self, value: &[u8]) -> u64 {
+        if self.cas != 0 { self.cas } else { token_of(value, self.flags.into()) }
+    }
+
+    /// The first byte of its encoding.
+    #[doc(hidden)]
+    pub fn descriptor(&self) -> u8 {
+        let width = match self.flags {
+            0 => 0,
+            1..=0xff => 1,
+            0x100..=0xffff => 2,
+            _ => 3,
+        };
+        let bit = |is_set, bit| if is_set { bit } else { 0 };
+        width << WIDTH_SHIFT
+            | bit(self.cas != 0, HAS_CAS)
+            | bit(self.is_stale, STALE)
+            | bit(self.is_claimed, CLAIMED)
+    }
+
+    /// Length of an encoding that begins with this descriptor.
+    #[doc(hidden)]
+    pub fn encoded_bytes(descriptor: u8) -> usize {
+        1 + flags_bytes(descriptor) + if descriptor & HAS_CAS == 0 { 0 } else { 8 }
+    }
+
+    /// Writes the encoding to the start of `out`, and returns its length.
+    #[doc(hidden)]
+    pub fn write(&self, out: &mut [u8]) -> usize {
+        out[0] = self.descriptor();
+        let (width, len) = (flags_bytes(out[0]), Metadata::encoded_bytes(out[0]));
+        out[1..=width].copy_from_slice(&self.flags.to_le_bytes()[..width]);
+        out[1 + width..len].copy_from_slice(&self.cas.to_le_bytes()[..len - 1 - width]);
+        len
+    }
+
+    /// Reads the encoding at the start of `bytes`; `None` if it is incomplete.
+    #[doc(hidden)]
+    pub fn read(bytes: &[u8]) -> Option<Metadata> {
+        let descriptor = *bytes.first()?;
+        let fields = bytes.get(1..Metadata::encoded_bytes(descriptor))?;
+        let (flags, cas) = fields.split_at(flags_bytes(descriptor));
+        Some(Metadata {
+            flags: flags.iter().rfold(0, |number, byte| number << 8 | u32::from(*byte)),
+            cas: cas.first_chunk().map_or(0, |cas| u64::from_le_bytes(*cas)),
+            is_stale: descriptor & STALE != 0,
+            is_claimed: descriptor & CLAIMED != 0,
+        })
+    }
+
+    /// Applies [`Metadata::after_change`] to the encoding at the start of `bytes`, in its size.
+    #[doc(hidden)]
+    pub fn change_in_place(bytes: &mut [u8]) {
+        let descriptor = bytes[0];
+        bytes[0] &= !(STALE | CLAIMED);
+        bytes[1 + flags_bytes(descriptor)..Metadata::encoded_bytes(descriptor)].fill(0);
+    }
+}
+
+/// A token from 1 to 2^63 - 1, since some clients parse tokens as signed numbers.
+#[doc(hidden)]
+pub fn token_of(bytes: &[u8], seed: u64) -> u64 {
+    (xxh3_64_with_seed(bytes, seed) >> 1).max(1)
+}
+
+fn flags_bytes(descriptor: u8) -> usize {
+    [0, 1, 2, 4][usize::from((descriptor & WIDTH_MASK) >> WIDTH_SHIFT)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Metadata;
+
+    #[test]
+    fn encoding_round_trips() {
+        for (flags, len) in [(0, 1), (255, 2), (256, 3), (65_536, 5), (u32::MAX, 5)] {
+            for (cas, more) in [(0, 0), (u64::MAX - 1, 8)] {
+                let metadata = Metadata { flags, cas, is_stale: cas == 0, is_claimed: true };
+                let mut bytes = [0xff; 16];
+                assert_eq!(metadata.write(&mut bytes), len + more);
+                assert_eq!(Metadata::read(&bytes[..len + more]), Some(metadata));
+                assert_eq!(Metadata::read(&bytes[..len + more - 1]), None);
+                Metadata::change_in_place(&mut bytes);
+                assert_eq!(Metadata::read(&bytes), Some(metadata.after_change()));
+                assert_eq!(Metadata::encoded_bytes(bytes[0]), len + more);
+            }
+        }
+    }
+}

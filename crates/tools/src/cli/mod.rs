@@ -1,0 +1,120 @@
+//! The subcommands that do not run a node, and the options that they share with `server`.
+
+mod backup;
+pub mod bench;
+mod client;
+mod cluster;
+mod demo;
+mod healthcheck;
+mod migrate;
+mod restore;
+mod wal;
+
+pub use backup::{fail, say};
+
+use crate::config::{Config, ConfigError};
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+/// Exit code for wrong arguments, the same as clap's.
+const WRONG_USE: u8 = 2;
+
+// Not a doc comment, which clap would show as the description of the whole program.
+#[derive(Debug, Subcommand)]
+#[allow(missing_docs, private_interfaces, reason = "callers only parse a tool and run it")]
+pub enum Tool {
+    /// Run a local multi-process cluster for trying CrabCache out.
+    Demo(demo::DemoOptions),
+    /// Generate load and measure throughput, latency and hit ratio.
+    Bench(Box<bench::BenchOptions>),
+    /// Check the health of a node on this machine; the exit code is the result.
+    Healthcheck(healthcheck::HealthOptions),
+    /// Back up all keys of a running node or cluster to a file and verify it.
+    Backup(backup::BackupOptions),
+    /// Create a data directory from a backup, or from the files of Redis or Valkey.
+    Restore(restore::RestoreOptions),
+    /// Write the keys of a backup, a snapshot or an RDB file to a running node or cluster.
+    Import(migrate::import::ImportOptions),
+    /// Copy all keys of a running Redis, Valkey, Dragonfly or CrabCache to a running CrabCache.
+    Migrate(migrate::MigrateOptions),
+    /// Inspect, check and repair the write-ahead log of a stopped node.
+    #[command(subcommand)]
+    Wal(wal::WalCommand),
+    /// Create, inspect and change a cluster.
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+}
+
+impl Tool {
+    /// Runs the subcommand to its end.
+    pub fn run(self) -> ExitCode {
+        match self {
+            Tool::Healthcheck(options) => {
+                with_config(&options.settings, |config| healthcheck::run(&config, &options))
+            }
+            Tool::Demo(options) => demo::run(&options),
+            Tool::Bench(options) => bench::run(*options),
+            Tool::Backup(options) => backup::backup(&options),
+            Tool::Restore(options) => restore::run(&options),
+            Tool::Migrate(options) => migrate::run(&options),
+            Tool::Import(options) => migrate::import::run(&options),
+            Tool::Wal(options) => wal::run(options),
+            Tool::Cluster(options) => cluster::run(&options),
+        }
+    }
+}
+
+/// Sources of settings. Later ones override earlier ones: defaults, file, environment
+/// (CRABCACHE_SECTION__KEY), --set.
+#[derive(Args, Clone, Debug, Default)]
+pub struct Settings {
+    /// Configuration file in TOML; config/crabcache.toml documents all settings.
+    #[arg(long, short, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// A single setting, such as server.port=7002 or memory.max_memory=512MiB; may be repeated.
+    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+    pub sets: Vec<String>,
+}
+
+impl Settings {
+    fn load(&self) -> Result<Config, ConfigError> {
+        let env = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Config::load(self.config.as_deref(), env, &self.sets)
+    }
+}
+
+/// Calls `run` with the loaded settings, or reports why they are invalid.
+pub fn with_config(settings: &Settings, run: impl FnOnce(Config) -> ExitCode) -> ExitCode {
+    match settings.load() {
+        Ok(config) => run(config),
+        Err(error) => {
+            eprintln!("crabcache: {error}");
+            ExitCode::from(WRONG_USE)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Tool;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Cli {
+        #[command(subcommand)]
+        command: Option<Tool>,
+    }
+
+    #[test]
+    fn health_is_asked_of_the_same_settings() {
+        let cli = Cli::parse_from(["crabcache", "healthcheck", "--ready", "--set", "http.port=1"]);
+        let Some(Tool::Healthcheck(options)) = cli.command else {
+            unreachable!("healthcheck was asked for")
+        };
+        assert!(options.ready);
+        assert_eq!(options.settings.sets, ["http.port=1"]);
+    }
+}

@@ -1,0 +1,49 @@
+//! The limits of the command-line tools.
+//! The limits of the crates below this one are re-exported.
+
+pub mod operators;
+
+pub use crabcache_wal::limits::*;
+
+// `crabcache bench`, the load generator.
+
+/// Most keys, because key numbers are scattered by 64-bit products.
+pub const BENCH_KEYS_MAX: u64 = u32::MAX as u64;
+/// Most connections of a run, all threads together.
+pub const BENCH_CONNECTIONS_MAX: usize = 50_000;
+/// Most threads of a run.
+pub const BENCH_THREADS_MAX: usize = 256;
+/// Most requests in flight on one connection.
+pub const BENCH_PIPELINE_MAX: usize = 100_000;
+/// A connection with this much unsent output gets no further request.
+pub const BENCH_OUT_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes read from a socket at once.
+pub const BENCH_READ_BYTES: usize = 256 * 1024;
+/// Longest line of a reply, not counting values.
+pub const BENCH_REPLY_LINE_BYTES_MAX: usize = 64 * 1024;
+/// Longest whole reply to a command of the set-up (AUTH, FLUSHALL, INFO).
+pub const BENCH_CONTROL_REPLY_BYTES_MAX: usize = 1024 * 1024;
+/// Most requests in a window of a trace replay.
+pub const BENCH_WINDOW_MAX: usize = 10_000;
+/// Longest line of a trace.
+pub const BENCH_TRACE_LINE_BYTES_MAX: usize = 64 * 1024;
+/// Time limit for connecting, and for replies during the set-up.
+pub const BENCH_CONNECT_MS_MAX: u64 = 10_000;
+/// A server that sends no reply for this long ends the run.
+pub const BENCH_STALL_MS_MAX: u64 = 30_000;
+/// Number of different error texts quoted in a report.
+pub const BENCH_ERROR_TEXTS_MAX: usize = 5;
+
+const _: () = assert!(BENCH_OUT_BYTES_MAX <= VALUE_BYTES_MAX);
+
+// Command line (`cli`).
+
+/// Time limit of `crabcache healthcheck` for each step.
+pub const HEALTHCHECK_MS_MAX: u64 = 3000;
+/// Bytes of an answer that it reads.
+pub const HEALTHCHECK_BYTES_MAX: u64 = 64 * 1024;
+
+// Files of the log (`wal`).
+
+/// Interval of the progress messages of `crabcache backup` and `crabcache restore`.
+pub const BACKUP_TOLD_MS: u64 = 1000;

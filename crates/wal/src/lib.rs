@@ -1,0 +1,10 @@
+//! The write-ahead log, snapshots, recovery and backups.
+//!
+//! This crate is a part of CrabCache and may change in any release. Programs use `crabcache`.
+
+pub mod limits;
+pub mod wal;
+
+use crabcache_common::{clock, config, folder, logging, metrics};
+use crabcache_engine::engine;
+use crabcache_protocol::command;
