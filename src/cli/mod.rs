@@ -15,7 +15,8 @@ use std::process::ExitCode;
 
 /// A cache that speaks the Redis protocol. Without a subcommand it runs a node.
 #[derive(Debug, Parser)]
-#[command(name = "crabcache", version, args_conflicts_with_subcommands = true)]
+#[command(name = "crabcache", version = env!("CRABCACHE_VERSION"))]
+#[command(args_conflicts_with_subcommands = true)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
