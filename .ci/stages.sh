@@ -1,0 +1,75 @@
+# Runs the functions `stage_NAME` of .ci/run side by side, and reports their results and times.
+
+# The output of the last run stays here.
+logs=$cache/logs
+rm -rf "$logs"
+mkdir "$logs"
+: > "$logs/results"
+
+# Each sequence of stages has a process group of its own, which ends with this script.
+groups=()
+trap 'for group in "${groups[@]}"; do kill -- "-$group" 2> /dev/null || true; done' EXIT
+trap 'exit 130' INT TERM
+
+# Runs one stage, and prints its output in one piece when it ends.
+run_stage() {
+    local name=$1 result=passed wall user system TIMEFORMAT='%0R %0U %0S'
+    echo "== $name started after $SECONDS s; its output is in $logs/$name.log"
+    # Not in a condition, where bash would ignore `set -e` within the stage.
+    set +e
+    { time (set -e; "stage_$name") > "$logs/$name.log" 2>&1; } 2> "$logs/$name.time"
+    [ $? -eq 0 ] || result=FAILED
+    set -e
+    read -r wall user system < <(tail -n 1 "$logs/$name.time")
+    printf '%-16s %6d %6d  %s\n' "$name" "$wall" "$((user + system))" "$result" >> "$logs/results"
+    echo "== $name $result in $wall s" | flock "$logs" cat "$logs/$name.log" -
+}
+
+# start [--idle] STAGE...: runs the stages one after another in the background. With --idle they
+# get only CPU time that nothing else wants.
+start() {
+    set -m
+    (
+        set +m
+        if [ "$1" = --idle ]; then
+            local shell=$BASHPID
+            chrt --idle --pid 0 "$shell" || renice -n 19 -p "$shell" > /dev/null
+            shift
+        fi
+        for name; do run_stage "$name"; done
+    ) < /dev/null &
+    groups+=($!)
+    set +m
+}
+
+# Waits for all stages that were started.
+finish() {
+    local group
+    for group in "${groups[@]}"; do wait "$group"; done
+    groups=()
+}
+
+# Prints the slowest tests, without the time that they waited for other tests' clusters.
+slowest_tests() {
+    touch "$logs/slots"
+    awk 'FILENAME ~ /slots$/ { waited[$3] += $1; next }
+        /^test .* <[0-9.]+s>$/ { printf "%6.0f  %s\n", substr($NF, 2) - waited[$2], $2 }' \
+        "$logs/slots" "$logs"/*.log | sort -rn | sed -n '1 i\\n== slowest tests, in seconds
+            1,15p'
+}
+
+report() {
+    slowest_tests
+    printf '\n%-16s %6s %6s\n' "== stage" "wall s" "CPU s"
+    cat "$logs/results"
+    printf '%-16s %6d\n\n' total "$SECONDS"
+    grep -hE '^(test .* \.\.\. FAILED|(FAIL|ERROR): test)' "$logs"/*.log || true
+    awk '/^test result: / { passed += $4; failed += $6 }
+        END { if (passed + failed) printf "Rust: %d passed, %d failed\n", passed, failed }' "$logs"/*.log
+}
+
+stop_if_failed() {
+    grep -q FAILED "$logs/results" || return 0
+    report
+    exit 1
+}
