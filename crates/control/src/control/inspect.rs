@@ -1,6 +1,6 @@
 //! Whether the bytes of a control store are as they were written. redb compares its checksums only
 //! after a crash, and meets other damage with assertions; here every file is inspected as if after
-//! a crash, in a copy. Pure: knows the header of redb's format (its `docs/design.md`), and no file.
+//! a crash, in a copy. Pure: knows the header of redb's format (its `design.md`), and no file.
 
 use super::DiskError;
 use redb::backends::InMemoryBackend;
