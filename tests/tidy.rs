@@ -1,6 +1,6 @@
 //! Checks the structure of the code: dependencies between modules, what pure modules may use, and
-//! the size of files. docs/architecture.md explains the rules. Clippy checks the length of
-//! functions and the `SAFETY:` comments.
+//! the size of files. docs/internals/architecture.md explains the rules. Clippy checks the length
+//! of functions and the `SAFETY:` comments.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 const SERVER_CRATES: &[&str] = &["protocol", "engine", "common", "wal", "control", "tools"];
 
 /// The server's modules, each with the modules it may use, which must be listed before it. A new
-/// dependency needs half a page in docs/decisions.
+/// dependency needs half a page in docs/internals/decisions.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("logging", &[]),
@@ -501,8 +501,11 @@ fn tests_do_not_sleep_and_are_not_ignored() {
 
 #[test]
 fn architecture_page_is_short_and_describes_every_module() {
-    let text = fs::read_to_string(root().join("docs/architecture.md")).expect("the page");
-    assert!(text.lines().count() <= ARCHITECTURE_LINES_MAX, "docs/architecture.md is too long");
+    let text = fs::read_to_string(root().join("docs/internals/architecture.md")).expect("the page");
+    assert!(
+        text.lines().count() <= ARCHITECTURE_LINES_MAX,
+        "docs/internals/architecture.md is too long"
+    );
     let missing =
         DEPENDENCIES.iter().filter(|(module, _)| !text.contains(&format!("**`{module}`**")));
     report(

@@ -1,5 +1,5 @@
 # Default values. values-dev.yaml, values-staging.yaml and values-prod.yaml override some of them.
-# docs/kubernetes.md explains how to install, scale and upgrade.
+# docs/operate/kubernetes.md explains how to install, scale and upgrade.
 
 # Number of nodes: 1, or at least 3.
 replicas: 3

@@ -1,6 +1,6 @@
 # Alerts for CrabCache. Severity `page` needs immediate action; `ticket` can wait for working hours.
 # Nodes detect most problems themselves (crabcache_finding); these rules add what a node cannot see.
-# docs/playbooks.md has a playbook for each alert, and every node's dashboard links to it.
+# docs/operate/playbooks.md has a playbook for each alert, and every node's dashboard links to it.
 groups:
   - name: crabcache
     rules:

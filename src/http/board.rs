@@ -32,7 +32,7 @@ const CSS: &str = include_str!("board/board.css");
 const SCRIPT: &str = include_str!("board/board.js");
 const ADMIN_SCRIPT: &str = include_str!("board/admin.js");
 /// What to do about each finding.
-const PLAYBOOKS: &str = include_str!("../../docs/playbooks.md");
+const PLAYBOOKS: &str = include_str!("../../docs/operate/playbooks.md");
 
 /// Nothing comes from elsewhere, and text is never read as markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; \

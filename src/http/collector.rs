@@ -82,8 +82,8 @@ pub(super) fn families(reading: &Reading, ready: bool, redis_compat: bool) -> Ve
 
 /// All findings from the start, so that an alert sees them begin.
 fn findings(out: &mut Families, reading: &Reading) {
-    let help =
-        "Whether the node reports this finding about itself or its cluster; see docs/playbooks.md.";
+    let help = "Whether the node reports this finding about itself or its cluster; see \
+        docs/operate/playbooks.md.";
     for (code, level) in CODES {
         let is_found = reading.facts.findings.iter().any(|(found, _)| found == code);
         let labels = [("code", code), ("level", level.name())];

@@ -17,7 +17,7 @@ pub(super) struct Health {
     stalled_workers: Vec<usize>,
     loading: bool,
     log: Log,
-    /// Codes of what operators should know; see docs/playbooks.md.
+    /// Codes of what operators should know; see docs/operate/playbooks.md.
     findings: Vec<String>,
 }
 

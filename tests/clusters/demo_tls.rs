@@ -30,7 +30,7 @@ fn paste_commands(demo: &Demo) {
     }
 }
 
-/// Writes to all nodes as docs/tls-clients.md shows for redis-rs.
+/// Writes to all nodes as docs/security/tls-clients.md shows for redis-rs.
 fn write_with_redis_rs(demo: &Demo) {
     let read = |name: &str| fs::read(demo.dir.join("tls").join(name)).expect(name);
     let client_tls =

@@ -1,4 +1,5 @@
-//! The differences from Redis that are intended. `docs/compatibility.md` lists each of them.
+//! The differences from Redis that are intended. `docs/reference/compatibility.md` lists each of
+//! them.
 
 use crate::wire::{Command, Reply};
 

@@ -210,7 +210,7 @@ fn tokens(text: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn documented_examples_work() {
     let (_node, port) = start(&[]);
-    let page = include_str!("../../docs/event-streams.md");
+    let page = include_str!("../../docs/use/event-streams.md");
     let blocks = page.split("```console").skip(1).filter_map(|rest| rest.split("\n```").next());
     let steps: Vec<&str> = blocks.flat_map(|block| block.split("\n$ ").skip(1)).collect();
     assert!(steps.len() >= 8);

@@ -1,6 +1,6 @@
-//! docs/tutorial.md and docs/rest-api.md work as printed: their `console` blocks are typed in and
-//! what comes back is compared, with `...` for anything. What needs a program that is not installed
-//! is left out, and said so.
+//! docs/start/tutorial.md and docs/use/rest-api.md work as printed: their `console` blocks are
+//! typed in and what comes back is compared, with `...` for anything. What needs a program that is
+//! not installed is left out, and said so.
 #![allow(clippy::unwrap_used)]
 
 use crate::ports;
@@ -32,12 +32,12 @@ const CLIENTS: [(&str, &str, &str); 6] = [
 
 #[test]
 fn the_tutorial_works_as_printed() {
-    check_page("docs/tutorial.md");
+    check_page("docs/start/tutorial.md");
 }
 
 #[test]
 fn the_rest_examples_work_as_printed() {
-    check_page("docs/rest-api.md");
+    check_page("docs/use/rest-api.md");
 }
 
 fn check_page(page: &str) {

@@ -1,5 +1,5 @@
-//! Bad days of the control plane, one test each; docs/failures.md describes what operators see.
-//! Knows no wire and no data.
+//! Bad days of the control plane, one test each; docs/operate/failures.md describes what operators
+//! see. Knows no wire and no data.
 
 use crate::control_world;
 

@@ -1,5 +1,5 @@
-//! The examples of docs/clients.md print what the page says, against a cluster of real processes.
-//! Those whose language or library is not installed say "not run".
+//! The examples of docs/use/clients.md print what the page says, against a cluster of real
+//! processes. Those whose language or library is not installed say "not run".
 
 use crate::demo_world::Demo;
 use std::path::{Path, PathBuf};
@@ -114,7 +114,7 @@ fn output(example: &Example, dir: &Path) -> Result<Output, &'static str> {
 
 #[test]
 fn the_examples_print_what_the_page_says() {
-    let page = include_str!("../../docs/clients.md");
+    let page = include_str!("../../docs/use/clients.md");
     let examples = examples(page);
     assert_eq!(examples.len(), 7);
     let dir = tempfile::tempdir().expect("a folder");

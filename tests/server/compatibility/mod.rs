@@ -1,5 +1,5 @@
-//! Checks docs/compatibility.md against the commands and options of Redis and Valkey: the page
-//! lists exactly those that a node lacks.
+//! Checks docs/reference/compatibility.md against the commands and options of Redis and Valkey: the
+//! page lists exactly those that a node lacks.
 //!
 //! `commands.tsv` has the facts, so no reference server is needed. To update it:
 //! `python3 generate.py path/to/redis-server path/to/valkey-server > commands.tsv`
@@ -9,7 +9,8 @@ use crabcache::command::spec::{self, Argument, Spec, lookup_full};
 use crabcache::engine::glob_match;
 
 const FACTS: &str = include_str!("commands.tsv");
-const PAGE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/compatibility.md"));
+const PAGE: &str =
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/compatibility.md"));
 
 /// A command or one of its options.
 struct Fact {

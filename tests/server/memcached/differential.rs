@@ -1,8 +1,8 @@
 //! Random requests get the same replies as from memcached. `CRABCACHE_SEED` selects others.
 //!
 //! Tokens differ, so each server is given its own. Counters have keys of their own that are not
-//! read as values, because memcached pads them, and `ma` gets no `T`. docs/memcached.md lists these
-//! differences.
+//! read as values, because memcached pads them, and `ma` gets no `T`. docs/use/memcached.md lists
+//! these differences.
 
 use crate::common::{Client, eventually, seed};
 use crate::memcached_client::{NO_OP, Response, ask, connect, packet, response, token};

@@ -1,4 +1,5 @@
-//! Memcached clients on one node: the examples of docs/memcached.md, users, limits and stored data.
+//! Memcached clients on one node: the examples of docs/use/memcached.md, users, limits and stored
+//! data.
 
 mod differential;
 
@@ -23,7 +24,7 @@ fn start(sets: &[&str]) -> (Node, u16) {
 fn examples_of_the_page_are_true() {
     let (node, port) = start(&[]);
     let (mut client, mut redis, mut count) = (connect(port), node.connect(), 0);
-    for block in include_str!("../../../docs/memcached.md").split("```memcached\n").skip(1) {
+    for block in include_str!("../../../docs/use/memcached.md").split("```memcached\n").skip(1) {
         let mut lines = block.lines().take_while(|line| *line != "```");
         while let Some(line) = lines.next() {
             count += 1;

@@ -1,5 +1,5 @@
 //! A finding: something that operators should know, with its urgency. The codes are the headings
-//! of docs/playbooks.md.
+//! of docs/operate/playbooks.md.
 
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
