@@ -25,9 +25,19 @@ pub const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
 /// Large values of a copy are sent in pieces of this many bytes, so that other data for the same
 /// node can pass in between.
 pub const RESYNC_PIECE_BYTES: usize = 256 * 1024;
-/// Copying groups to other nodes takes one part in this many of the machine's processors. Receiving
-/// them takes several times as much.
+/// On a busy node, walking groups for full syncs takes one part in this many of the machine's
+/// processors. Sending and receiving them takes several times as much.
 pub const RESYNC_PART: u64 = 128;
+/// Commands per second and core from which a node counts as busy.
+pub const RESYNC_BUSY_COMMANDS: u64 = 500;
+/// Bytes of client traffic per second and core from which a node counts as busy.
+pub const RESYNC_BUSY_BYTES: u64 = 4 * 1024 * 1024;
+/// Large values are sent by reference, so walking them takes no time. This many of their bytes
+/// count as one nanosecond of walking, which allows a busy node about 30 MiB/s per core.
+pub const RESYNC_BYTES_PER_NS: u64 = 4;
+/// The token buckets of full syncs hold the tokens of this many milliseconds, which makes up for
+/// late timers.
+pub const RESYNC_BURST_MS: u64 = 10;
 /// Interval at which a paused copy checks whether it must still wait, in milliseconds.
 pub const RESYNC_LOOK_MS: u64 = 1000;
 /// What of a copy dies within so many milliseconds is not compared: it may go while it is counted.

@@ -24,7 +24,9 @@ use crate::dispatch::Lease;
 use crate::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
 use crate::limits;
 use crate::peer::{self, Plane};
-use crate::replication::{Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, World};
+use crate::replication::{
+    Calls, Followers, Replicator, ReplicatorOptions, SaveCopy, Traffic, World,
+};
 use crate::security::{Certificates, Identity, JoinToken};
 use crate::server::Server;
 use crate::trace::ClusterSpans;
@@ -157,6 +159,7 @@ impl Cluster {
             commits: shared.commits.clone(),
             on_modes: super::modes::follow(&server, &config.data.dir),
             on_delay: Box::new(move |ms| pressed.pressure.set(ms)),
+            traffic: traffic(shared.clone()),
         })
         .map_err(NodeError::System)?;
         let voter = voter(config, &control);
@@ -219,6 +222,15 @@ impl Parted {
 /// Adds changes of groups to a queue. If it is full, they will be proposed again.
 fn proposing(queue: mpsc::Sender<Vec<GroupChange>>) -> Box<dyn Fn(Vec<GroupChange>) + Send> {
     Box::new(move |changes| drop(queue.try_send(changes)))
+}
+
+/// Reads the node's recent client traffic.
+fn traffic(shared: Arc<Shared>) -> Box<dyn Fn() -> Traffic + Send> {
+    Box::new(move || {
+        let rates = shared.metrics.rates();
+        let bytes = rates.bytes_in_per_sec + rates.bytes_out_per_sec;
+        Traffic { commands: rates.ops_per_sec as u64, bytes: bytes as u64 }
+    })
 }
 
 /// The control plane of a node whose vote may be lost when it ends: it has no disk, or is expected

@@ -66,6 +66,7 @@ impl Drive {
             streams: AllStreams::default(),
             resyncs: BTreeMap::new(),
             pace: Pace::new(machine::cores()),
+            traffic: options.traffic,
             unsent: GroupSet::default(),
             selection: Selection::default(),
             roles,
@@ -508,8 +509,7 @@ impl Drive {
     /// Records the time and size of a part that was sent.
     pub(super) fn resync_spent(&self, resync: ResyncId, took_ns: u64, bytes: usize) {
         let mut inner = self.0.borrow_mut();
-        let rate = inner.resync_rate();
-        let took_ns = if inner.is_urgent(resync) { 0 } else { took_ns };
-        inner.pace.spent(clock::monotonic_nanos(), took_ns, bytes, rate);
+        let conditions = inner.pace_conditions(resync);
+        inner.pace.spent(clock::monotonic_nanos(), took_ns, bytes, conditions);
     }
 }

@@ -4,7 +4,7 @@
 use super::commits::BusyShards;
 use super::drive::ResyncId;
 use super::feed::{Cause, Delay, Fed};
-use super::pace::Pace;
+use super::pace::{Conditions, Pace, Traffic};
 use super::prefetch::prefetched;
 use super::source::Source;
 use super::staging::{Part, Staging};
@@ -45,6 +45,7 @@ pub(super) struct Inner {
     pub(super) streams: AllStreams,
     pub(super) resyncs: BTreeMap<ResyncId, AbortHandle>,
     pub(super) pace: Pace,
+    pub(super) traffic: Box<dyn Fn() -> Traffic + Send>,
     /// Groups whose last resync could not be sent completely.
     pub(super) unsent: GroupSet,
     pub(super) selection: Selection<Bytes>,
@@ -222,26 +223,27 @@ impl Inner {
         self.followers.set_lags(Lags { records: core.records(), nodes });
     }
 
-    /// Most bytes of copies sent per second; 0: no limit.
-    pub(super) fn resync_rate(&self) -> u64 {
-        self.world.as_ref().map_or(0, |world| world.state.settings.resync_bytes_per_second)
+    /// What determines the pace of a resync now. A node that is shutting down has no limit, since
+    /// data that it has not sent in time may be lost.
+    pub(super) fn pace_conditions(&self, resync: ResyncId) -> Conditions {
+        let world = self.world.as_ref().filter(|_| !self.leaving);
+        Conditions {
+            rate: world.map_or(0, |world| world.state.settings.resync_bytes_per_second),
+            traffic: (self.traffic)(),
+            is_urgent: self.is_urgent(resync),
+        }
     }
 
-    /// How long to wait before producing the next part of a resync. A node that is shutting down
-    /// does not wait, since data that it has not sent in time may be lost.
+    /// How long to wait before producing the next part of a resync.
     pub(super) fn resync_wait_ns(&self, resync: ResyncId, now_ns: u64) -> u64 {
-        match (self.leaving, self.is_urgent(resync)) {
-            (true, _) => 0,
-            (false, true) => self.pace.urgent_wait_ns(now_ns, self.resync_rate()),
-            (false, false) => self.pace.wait_ns(now_ns, self.resync_rate()),
-        }
+        self.pace.wait_ns(now_ns, self.pace_conditions(resync))
     }
 
     /// Whether a resync may use any share of the CPU. That applies to a pinned database without
     /// another replica, which is lost if this node fails first, and to one whose last resync
     /// failed, because its writes may outpace a slow copy for ever. It also applies to a
     /// synchronous group that cannot serve meanwhile.
-    pub(super) fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
+    fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
         let Some(world) = &self.world else { return false };
         if world.state.is_sync(group) && self.commits.get(group).lease <= now() {
             return true;

@@ -34,6 +34,7 @@ use cluster::time::Millis;
 use drive::Drive;
 use feed::{Cause, Delay, Feed};
 pub use followers::{Followers, Lags};
+pub use pace::Traffic;
 use parking_lot::Mutex;
 use std::io;
 use std::rc::Rc;
@@ -99,6 +100,8 @@ pub struct ReplicatorOptions {
     pub on_modes: Box<dyn Fn(DatabaseSet) + Send>,
     /// Receives the delay for each write in milliseconds, whenever it changes.
     pub on_delay: Box<dyn Fn(u64) + Send>,
+    /// Returns the node's recent client traffic. Full syncs slow down while it is high.
+    pub traffic: Box<dyn Fn() -> Traffic + Send>,
 }
 
 /// Asks the thread to hand over this node's groups.

@@ -1,91 +1,184 @@
-//! Limits how fast groups are copied to other nodes. All copies together use a small part of the
-//! machine: each costs the receiver several times as much as the sender, and clients need the same
-//! cores. Knows no clock.
+//! Decides when the next part of a full sync may be sent. One token bucket limits the bytes of all
+//! syncs together. A second one limits their CPU time, but only while clients keep the node busy.
+//! The caller passes in the time and the load.
 
-use crate::limits::RESYNC_PART;
+use crate::limits::{RESYNC_BURST_MS, RESYNC_BUSY_BYTES, RESYNC_BUSY_COMMANDS, RESYNC_PART};
 
-/// When the next part of any copy may be sent.
+const BURST_NS: u64 = RESYNC_BURST_MS * 1_000_000;
+
+/// The pace of all outgoing full syncs of a node.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Nanoseconds of pause for each nanosecond of work.
-    rest: u64,
-    next_ns: u64,
-    /// The same for urgent copies, which pause only for their bytes. Other copies wait for them.
-    urgent_next_ns: u64,
-    /// Limit in bytes per second that determined the current pause; 0: none.
+    cores: u64,
+    /// The limit in bytes per second at which `bytes` was last charged.
     rate: u64,
+    bytes: Bucket,
+    cpu: Bucket,
+}
+
+/// The recent client traffic of a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// Commands per second, including those executed for other nodes.
+    pub commands: u64,
+    /// Bytes per second read from clients and written to them.
+    pub bytes: u64,
+}
+
+/// What determines the pace of one full sync at the moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Conditions {
+    /// The limit in bytes per second; 0 removes both limits.
+    pub(super) rate: u64,
+    pub(super) traffic: Traffic,
+    /// Whether the sync is exempt from the CPU limit, and gets its bytes before other syncs.
+    pub(super) is_urgent: bool,
+}
+
+/// A token bucket whose tokens are measured in the time that it takes to refill them. It can go
+/// into debt, so a part that is larger than the bucket is sent at once and paid for afterwards.
+#[derive(Debug, Default)]
+struct Bucket {
+    full_at_ns: u64,
+}
+
+impl Bucket {
+    fn take(&mut self, now_ns: u64, refill_ns: u64) {
+        self.full_at_ns = self.full_at_ns.max(now_ns).saturating_add(refill_ns);
+    }
+
+    /// The time until a bucket of this capacity is out of debt.
+    fn wait_ns(&self, now_ns: u64, capacity_ns: u64) -> u64 {
+        self.full_at_ns.saturating_sub(now_ns).saturating_sub(capacity_ns)
+    }
 }
 
 impl Pace {
-    /// Creates the state for a machine with this number of cores.
+    /// Creates full buckets for a machine with this number of cores.
     pub(super) fn new(cores: usize) -> Pace {
-        Pace {
-            rest: (RESYNC_PART / cores.max(1) as u64).max(1),
-            next_ns: 0,
-            urgent_next_ns: 0,
-            rate: 0,
+        let (bytes, cpu) = Default::default();
+        Pace { cores: cores.max(1) as u64, rate: 0, bytes, cpu }
+    }
+
+    /// Nanoseconds to wait; 0 to continue. A new rate cancels all debt, so that an operator can
+    /// correct one that was far too low.
+    pub(super) fn wait_ns(&self, now_ns: u64, conditions: Conditions) -> u64 {
+        if conditions.rate != self.rate {
+            return 0;
+        }
+        // An urgent sync draws deeper, which keeps the bucket empty for the others.
+        let capacity_ns = if conditions.is_urgent { 2 * BURST_NS } else { BURST_NS };
+        let for_bytes = self.bytes.wait_ns(now_ns, capacity_ns);
+        match self.limits_cpu(conditions) {
+            true => for_bytes.max(self.cpu.wait_ns(now_ns, BURST_NS)),
+            false => for_bytes,
         }
     }
 
-    /// Nanoseconds to wait; 0 to continue. A pause ends if the limit has changed since.
-    pub(super) fn wait_ns(&self, now_ns: u64, rate: u64) -> u64 {
-        if rate == self.rate { self.next_ns.saturating_sub(now_ns) } else { 0 }
-    }
-
-    /// Like [`Pace::wait_ns`], for a copy that only the rate limits.
-    pub(super) fn urgent_wait_ns(&self, now_ns: u64, rate: u64) -> u64 {
-        if rate == self.rate { self.urgent_next_ns.saturating_sub(now_ns) } else { 0 }
-    }
-
-    /// Records a part that was sent, with its duration and size, and the limit in bytes per second.
-    /// Without a limit there is no pause.
-    pub(super) fn spent(&mut self, now_ns: u64, took_ns: u64, bytes: usize, rate: u64) {
-        if std::mem::replace(&mut self.rate, rate) != rate {
-            (self.next_ns, self.urgent_next_ns) = (0, 0);
+    /// Records the CPU time and the size of a part.
+    pub(super) fn spent(&mut self, now_ns: u64, cpu_ns: u64, bytes: usize, conditions: Conditions) {
+        if std::mem::replace(&mut self.rate, conditions.rate) != conditions.rate {
+            (self.bytes, self.cpu) = Default::default();
         }
-        let Some(by_bytes) = (bytes as u64 * 1_000_000_000).checked_div(rate) else { return };
-        let rest_ns = by_bytes.max(took_ns.saturating_mul(self.rest));
-        self.next_ns = self.next_ns.max(now_ns).saturating_add(rest_ns);
-        self.urgent_next_ns = self.urgent_next_ns.max(now_ns).saturating_add(by_bytes);
+        if self.rate == 0 {
+            return;
+        }
+        self.bytes.take(now_ns, (bytes as u64).saturating_mul(1_000_000_000) / self.rate);
+        if self.limits_cpu(conditions) {
+            // The thread also sends records, so syncs get at most half of it.
+            self.cpu.take(now_ns, cpu_ns.saturating_mul((RESYNC_PART / self.cores).max(2)));
+        }
+    }
+
+    /// The load is judged by traffic and not by the workers' CPU time, which omits forwarded
+    /// commands and includes freeing the groups that have just moved away.
+    fn limits_cpu(&self, Conditions { traffic, is_urgent, .. }: Conditions) -> bool {
+        let is_busy = traffic.commands >= RESYNC_BUSY_COMMANDS * self.cores
+            || traffic.bytes >= RESYNC_BUSY_BYTES * self.cores;
+        is_busy && !is_urgent
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Pace;
-    use crate::limits::RESYNC_PART;
+    use super::{BURST_NS, Conditions, Pace, Traffic};
+    use crate::limits::{RESYNC_BURST_MS, RESYNC_BUSY_BYTES, RESYNC_BUSY_COMMANDS, RESYNC_PART};
+
+    const MS: u64 = 1_000_000;
+
+    /// 1,000 bytes per millisecond, without clients.
+    fn idle() -> Conditions {
+        Conditions { rate: 1_000_000, traffic: Traffic::default(), is_urgent: false }
+    }
+
+    /// The least traffic that keeps this number of cores busy.
+    fn busy(cores: u64) -> Conditions {
+        let commands = cores * RESYNC_BUSY_COMMANDS;
+        Conditions { traffic: Traffic { commands, ..Traffic::default() }, ..idle() }
+    }
+
+    /// The wait after a part that took 100 ms of CPU time.
+    fn wait_after_work(cores: usize, conditions: Conditions) -> u64 {
+        let mut pace = Pace::new(cores);
+        pace.spent(0, 100 * MS, 1, conditions);
+        pace.wait_ns(0, conditions)
+    }
 
     #[test]
-    fn copies_rest_by_their_bytes_or_by_what_they_cost() {
-        let mut pace = Pace::new(2);
-        assert_eq!(pace.wait_ns(5, 1_000_000), 0);
-        pace.spent(1000, 10, 1000, 1_000_000);
-        assert_eq!(pace.wait_ns(1000, 1_000_000), 1_000_000, "a thousandth of a second");
-        // Another one has gone on at the same time: it rests too.
-        pace.spent(1000, 100_000, 1, 1_000_000);
-        assert_eq!(pace.wait_ns(1_001_000, 1_000_000), 100_000 * RESYNC_PART / 2);
-        let mut fast = Pace::new(2 * RESYNC_PART as usize);
-        fast.spent(0, 7, 0, 1);
-        assert_eq!(fast.wait_ns(0, 1), 7, "never more than half of a core");
-        fast.spent(0, 1_000_000, 1_000_000, 0);
-        assert_eq!(fast.wait_ns(0, 0), 0, "no bound");
+    fn the_rate_is_reached_in_spite_of_work_and_late_timers() {
+        let (mut pace, mut now) = (Pace::new(2), 0);
+        for _ in 0..1000 {
+            now += pace.wait_ns(now, idle()).next_multiple_of(3 * MS) + MS / 2;
+            pace.spent(now, MS / 2, 1000, idle());
+        }
+        assert!((999 - RESYNC_BURST_MS..=1000).contains(&(now / MS)), "{now}");
+    }
+
+    #[test]
+    fn a_part_larger_than_the_bucket_is_paid_for_afterwards() {
+        let (mut pace, later) = (Pace::new(2), 3_600_000 * MS);
+        pace.spent(0, 0, 1, idle());
+        assert_eq!(pace.wait_ns(later, idle()), 0);
+        pace.spent(later, 0, 5_000_000, idle());
+        assert_eq!(pace.wait_ns(later, idle()), 5000 * MS - BURST_NS, "an hour saves one burst");
+    }
+
+    #[test]
+    fn cpu_time_is_limited_only_while_the_node_is_busy() {
+        let limited = 100 * MS * RESYNC_PART / 2 - BURST_NS;
+        assert_eq!(wait_after_work(2, idle()), 0);
+        assert_eq!(wait_after_work(2, busy(1)), 0);
+        assert_eq!(wait_after_work(2, busy(2)), limited);
+        let traffic = Traffic { bytes: 2 * RESYNC_BUSY_BYTES, ..Traffic::default() };
+        assert_eq!(wait_after_work(2, Conditions { traffic, ..idle() }), limited);
+        assert_eq!(wait_after_work(256, busy(256)), 200 * MS - BURST_NS, "half of one core");
+        assert_eq!(wait_after_work(2, Conditions { rate: 0, ..busy(2) }), 0);
+    }
+
+    #[test]
+    fn a_change_of_load_carries_no_wait_over() {
+        for (before, after) in [(idle(), busy(2)), (busy(2), idle())] {
+            let mut pace = Pace::new(2);
+            pace.spent(0, 100 * MS, 1, before);
+            assert_eq!(pace.wait_ns(0, after), 0);
+        }
     }
 
     #[test]
     fn urgent_copies_pause_only_for_bytes() {
-        let mut pace = Pace::new(2);
-        pace.spent(0, 1_000_000, 1000, 1_000_000);
-        assert_eq!(pace.urgent_wait_ns(0, 1_000_000), 1_000_000);
-        assert_eq!(pace.wait_ns(0, 1_000_000), 1_000_000 * RESYNC_PART / 2);
+        let (mut pace, urgent) = (Pace::new(2), Conditions { is_urgent: true, ..busy(2) });
+        pace.spent(0, 100 * MS, 1_000_000, busy(2));
+        assert_eq!(pace.wait_ns(0, urgent), 1000 * MS - 2 * BURST_NS);
+        assert!(pace.wait_ns(0, urgent) < pace.wait_ns(0, idle()), "they are served first");
     }
 
     #[test]
-    fn another_bound_ends_the_rest_that_the_one_before_asked_for() {
-        let mut pace = Pace::new(2);
-        pace.spent(0, 1, 16_384, 64);
-        assert_eq!(pace.wait_ns(0, 64), 256_000_000_000, "a bound that was a mistake");
-        assert_eq!(pace.wait_ns(0, 64 * 1024 * 1024), 0);
-        pace.spent(5, 0, 64, 64 * 1_000_000);
-        assert_eq!(pace.wait_ns(5, 64 * 1_000_000), 1_000);
+    fn a_new_rate_cancels_the_debt() {
+        let (mut pace, mistake) = (Pace::new(2), Conditions { rate: 64, ..idle() });
+        pace.spent(0, 1, 16_384, mistake);
+        assert_eq!(pace.wait_ns(0, mistake), 256_000 * MS - BURST_NS);
+        assert_eq!(pace.wait_ns(0, idle()), 0);
+        pace.spent(5, 0, 100_000, idle());
+        assert_eq!(pace.wait_ns(5, idle()), 100 * MS - BURST_NS);
     }
 }

@@ -156,9 +156,9 @@ async fn send_chunk(
             sender.send(&parts).await?;
             continue;
         }
-        let turn = async |bytes| {
+        let turn = async |bytes: usize| {
             drive.resync_turn(resync).await;
-            drive.resync_spent(resync, 0, bytes);
+            drive.resync_spent(resync, bytes as u64 / limits::RESYNC_BYTES_PER_NS, bytes);
         };
         sender.send_in_turns(&parts, limits::RESYNC_PIECE_BYTES, turn).await?;
     }

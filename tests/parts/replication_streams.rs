@@ -75,6 +75,7 @@ fn replicator_with(
         commits: Arc::default(),
         on_modes: Box::new(drop),
         on_delay: Box::new(drop),
+        traffic: Box::new(Default::default),
     };
     change(&mut options);
     let replicator = Replicator::start(options).expect("a replicator");
