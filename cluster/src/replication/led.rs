@@ -2,7 +2,7 @@
 
 use super::commit::{Commit, Pending};
 use super::planned::Fence;
-use super::{RESYNC_RETRY_MS_MAX, RESYNC_RETRY_MS_MIN};
+use super::{PROPOSE_RETRY_MS, RESYNC_RETRY_MS_MAX, RESYNC_RETRY_MS_MIN};
 use crate::control::Position;
 use crate::node::{Member, NodeId};
 use crate::record::{Epoch, Header, Seq};
@@ -131,6 +131,11 @@ impl Led {
     pub(super) fn has_record(&self, header: &Header) -> bool {
         let precedes = |base: Position| header.epoch == base.epoch && header.seq <= base.seq;
         header.epoch == self.epoch || self.base.is_some_and(precedes)
+    }
+
+    /// Whether a change was proposed so recently that it is still expected to take effect.
+    pub(super) fn awaits_proposal(&self, now: Millis) -> bool {
+        self.proposed.is_some_and(|at| now.since(at) < PROPOSE_RETRY_MS)
     }
 
     /// All nodes that hold the group.

@@ -65,7 +65,8 @@ pub const PROPOSE_RETRY_MS: u64 = 300;
 /// A replica that sees a gap in its records repeats its request after this long.
 pub const ASK_RETRY_MS: u64 = 200;
 /// How often a primary checks its groups for changes to propose. They are batched, since each
-/// command costs a disk write on every voter and a new topology on every node.
+/// command costs a disk write on every voter and a new topology on every node. A move takes its
+/// next step sooner if nothing else could join the batch.
 pub const PLANNED_MS: u64 = 200;
 /// Replaces [`PLANNED_MS`] while a synchronous group cannot serve.
 pub const PLANNED_BLOCKED_MS: u64 = 40;

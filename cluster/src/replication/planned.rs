@@ -32,20 +32,24 @@ impl<P: Piece> Replication<P> {
         let interval_ms = if self.tick_commits(now) { PLANNED_BLOCKED_MS } else { PLANNED_MS };
         let groups = self.restless.clone();
         groups.iter().for_each(|group| self.abort_fence(group, now));
-        if now.since(self.planned) < interval_ms && !self.leaving {
+        let is_due = now.since(self.planned) >= interval_ms || self.leaving;
+        if is_due {
+            self.planned = now;
+        } else if !self.is_batch_complete(now) {
             return;
         }
-        self.planned = now;
         let mut changes = Vec::new();
         let is_fenced = |group| self.led.get(group).is_some_and(|led| led.fence.is_some());
         let mut fenced = groups.iter().filter(|group| is_fenced(*group)).count();
         for group in groups.iter() {
+            if !is_due && !self.can_advance(group, now) {
+                continue;
+            }
             let Some(led) = self.led.get(group).filter(|led| !self.rests(group, led, now)) else {
                 self.restless.remove(group);
                 continue;
             };
-            let may_propose = led.proposed.is_none_or(|at| now.since(at) >= PROPOSE_RETRY_MS);
-            if !may_propose {
+            if led.awaits_proposal(now) {
                 continue;
             }
             let change = match &led.fence {
@@ -64,6 +68,21 @@ impl<P: Piece> Replication<P> {
             }
         }
         self.proposals.extend(changes);
+    }
+
+    /// Whether waiting would add nothing to the next proposal, because no resync is in progress and
+    /// all earlier proposals are decided. The latter also keeps a slow leader from being flooded.
+    fn is_batch_complete(&self, now: Millis) -> bool {
+        let awaits = |group| self.led.get(group).is_some_and(|led| led.awaits_proposal(now));
+        self.resyncs.is_empty() && !self.restless.iter().any(awaits)
+    }
+
+    /// Whether a learner of the group has caught up, or its next primary is in sync.
+    fn can_advance(&self, group: Group, now: Millis) -> bool {
+        self.led.get(group).is_some_and(|led| {
+            let moves_away = led.wanted != Some(self.me.node) && self.heir(group, led).is_some();
+            moves_away || self.near_learners(group, led, now).next().is_some()
+        })
     }
 
     /// Whether this node was chosen to lead a group with existing data, but has lost its complete

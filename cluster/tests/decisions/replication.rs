@@ -156,6 +156,33 @@ fn a_group_that_is_written_to_all_the_time_gets_a_copy_all_the_same() {
 }
 
 #[test]
+fn a_learner_is_added_at_the_next_tick_unless_more_can_join_the_proposal() {
+    for obstacle in ["none", "resync", "proposal"] {
+        let mut pair = Pair::formed();
+        let (by, remove) = (member(1), pair.replica.node);
+        let led = pair.state.groups().filter(|(_, config)| config.primary == Some(by));
+        let other = led.last().unwrap().0;
+        let shrinks = [pair.group, other].map(|group| GroupChange {
+            group,
+            version: pair.state.group(group).version,
+            change: Change::Shrink { by, remove, clear: true },
+        });
+        pair.state.apply(&ControlCommand::Change(shrinks.into()));
+        pair.primary.handle(Input::Applied(&pair.state), pair.now);
+        if obstacle != "none" {
+            let position = (obstacle == "proposal").then(Position::default);
+            pair.says(Message::Have(vec![Have { group: other, epoch: Epoch(1), position }]));
+        }
+        assert_eq!(pair.passes(20), [""; 0]);
+        pair.has(Some(Position::default()));
+        if obstacle != "none" {
+            assert_eq!(pair.passes(180), [""; 0], "{obstacle}");
+        }
+        assert_eq!(pair.passes(20), ["expand"], "{obstacle}");
+    }
+}
+
+#[test]
 fn a_disk_may_take_its_time_with_a_copy() {
     let mut pair = Pair::formed();
     pair.log(1, 1);
