@@ -336,8 +336,8 @@ impl Default for Settings {
             linger_ms: 30_000,
             hash_seed: 0,
             virtual_nodes: 8,
-            moves_max: 12,
-            resync_bytes_per_second: 64 * 1024 * 1024,
+            moves_max: 48,
+            resync_bytes_per_second: 256 * 1024 * 1024,
             join: Join::Token,
             extended: ExtendedSettings::default(),
         }

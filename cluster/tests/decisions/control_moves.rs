@@ -100,7 +100,9 @@ fn a_node_that_cannot_take_copies_keeps_no_other_waiting() {
     // As many as may move at a time are on their way to node 3.
     let most = usize::from(state.settings.moves_max);
     let kept = |of: u64| state.groups().filter(move |(_, config)| config.target[0] == node(of));
-    let stuck: Vec<Group> = kept(3).map(|(group, _)| group).take(most).collect();
+    // A move to node 1 would stop counting when that node drains below.
+    let counted = kept(3).filter(|(_, config)| !config.target.contains(&node(1)));
+    let stuck: Vec<Group> = counted.map(|(group, _)| group).take(most).collect();
     for &group in &stuck {
         let (by, to) =
             (state.group(group).primary.expect("a primary"), state.group(group).target[1]);

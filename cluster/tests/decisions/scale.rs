@@ -173,7 +173,7 @@ fn moves_are_limited_per_node_unless_groups_are_empty() {
         plan(&state, health, Millis(0)).iter().for_each(|it| drop(state.apply(it)));
         [11, 12].map(|id| state.groups().filter(|(_, it)| it.is_holder(node(id))).count())
     };
-    assert_eq!(copies(&all_up(&state)), [12, 12]);
+    assert_eq!(copies(&all_up(&state)), [48, 48]);
     let empty = Health { empty_groups: Group::all().collect(), ..all_up(&state) };
     assert!(copies(&empty).iter().all(|count| *count >= 170));
 }

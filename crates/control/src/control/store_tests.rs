@@ -278,12 +278,17 @@ fn libraries_of_functions_have_a_format_of_their_own() {
     assert_eq!(decoded(&bytes).unwrap(), state);
 }
 
+/// The settings with which the stored states were formed.
+fn stored_settings() -> Settings {
+    Settings { moves_max: 12, resync_bytes_per_second: 64 << 20, ..Settings::default() }
+}
+
 #[test]
 fn pinned_databases_have_a_format_of_their_own() {
     let node = |number| NodeId::new(number).unwrap();
     let protocol = Protocols { min: 1, max: DATABASES_PROTOCOL };
     let nodes = (1..=2).map(|n| Registration { protocol, ..Registration::new(node(n), n) });
-    let (cluster, settings) = (ClusterId(7), Settings::default());
+    let (cluster, settings) = (ClusterId(7), stored_settings());
     let mut state = ControlState::blank();
     state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });
     let group = cluster::slot::Group::from_number(1026).unwrap();
@@ -313,7 +318,7 @@ fn users_have_a_format_of_their_own() {
     let mut state = ControlState::blank();
     state.apply(&ControlCommand::Form {
         cluster: ClusterId(7),
-        settings: Settings::default(),
+        settings: stored_settings(),
         nodes,
     });
     assert_eq!(encoded(&state).unwrap()[0], 5, "a cluster without users keeps its format");

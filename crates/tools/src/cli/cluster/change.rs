@@ -65,8 +65,8 @@ pub(in crate::cli) struct Rebalance {
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Move {
     /// A slot from 0 to 16383, or a range such as 0-31. Slots move in groups of 16, at most
-    /// `moves_max` groups at a time (12 by default): 0-191, then 192-383; or raise it with `config
-    /// set moves_max=N`.
+    /// `moves_max` groups at a time (48 by default): 0-767, then 768-1535; or raise it with
+    /// `config set moves_max=N`.
     #[arg(required_unless_present_any = ["db", "follow"], conflicts_with = "db")]
     slots: Option<String>,
     /// A pinned database from 1 to 16, instead of slots. Database 16 also moves all that have not
