@@ -318,9 +318,12 @@ fn run(
 ) {
     while let Some(first) = queue.blocking_recv() {
         let mut jobs = vec![first];
-        while jobs.len() < CONTROL_DISK_BATCH_MAX
-            && let Ok(next) = queue.try_recv()
-        {
+        while jobs.len() < CONTROL_DISK_BATCH_MAX {
+            // Unsynced changes become durable only with the next sync, so they wait for it and
+            // save a transaction.
+            let is_awaited = jobs.iter().any(|job| job.synced);
+            let next = if is_awaited { queue.try_recv().ok() } else { queue.blocking_recv() };
+            let Some(next) = next else { break };
             jobs.push(next);
         }
         let begun = clock::monotonic_nanos();
