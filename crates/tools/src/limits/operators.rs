@@ -4,7 +4,9 @@
 pub const ADMIN_CALL_MS_MAX: u64 = 8000;
 /// Longest reply that the command line accepts.
 pub const ADMIN_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Interval at which a waiting command queries the cluster.
+/// Interval at which a waiting command queries the cluster's progress.
+pub const ADMIN_PROGRESS_MS: u64 = 100;
+/// Pause before a command repeats a failed request, or forgets a node whose clients have left.
 pub const ADMIN_POLL_MS: u64 = 250;
 
 /// How often a command retries groups that changed meanwhile.

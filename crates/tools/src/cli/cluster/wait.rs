@@ -5,7 +5,9 @@ use super::Waiting;
 use super::document::Status;
 use crate::cli::client::{CallError, Target};
 use crate::clock;
-use crate::limits::operators::{ADMIN_LINE_MS, ADMIN_POLL_MS, ADMIN_SILENT_MS_MAX};
+use crate::limits::operators::{
+    ADMIN_LINE_MS, ADMIN_POLL_MS, ADMIN_PROGRESS_MS, ADMIN_SILENT_MS_MAX,
+};
 use std::io::{IsTerminal, Write};
 use std::thread;
 use std::time::Duration;
@@ -93,7 +95,7 @@ impl<'a> Watch<'a> {
                 }
                 Progress::At(text) => self.line.show(&text),
             }
-            pause(ADMIN_POLL_MS);
+            pause(ADMIN_PROGRESS_MS);
         }
     }
 
