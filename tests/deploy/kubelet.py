@@ -33,7 +33,7 @@ class Kubelet:
         self.thread.start()
 
     def watch(self):
-        while not self.stopping.wait(0.3):
+        while not self.stopping.wait(0.5):
             for manifest in self.api("GET", f"{self.base}/pods")["items"]:
                 uid = manifest["metadata"]["uid"]
                 if uid not in self.pods:

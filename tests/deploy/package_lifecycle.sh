@@ -23,21 +23,21 @@ unit=/lib/systemd/system/crabcache.service
 # Starts the unit's command as its user, and waits for the notification like systemd.
 start() {
     rm -f /run/notify
-    timeout 60 /usr/bin/python3 - > /run/notified <<'END' &
+    timeout 240 /usr/bin/python3 - > /run/notified <<'END' &
 import socket
 receiver = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
 receiver.bind("/run/notify")
 print(receiver.recv(4096).decode())
 END
     local listener=$!
-    timeout 60 sh -c 'until chmod 777 /run/notify; do sleep 0.1; done'
+    timeout 240 sh -c 'until chmod 777 /run/notify; do sleep 0.1; done'
     # shellcheck disable=SC2046
     NOTIFY_SOCKET=/run/notify setpriv --reuid "$(sed -n 's/^User=//p' $unit)" --regid crabcache --clear-groups \
         $(sed -n 's/^ExecStart=//p' $unit) &
     node=$!
     wait $listener
     grep -x READY=1 /run/notified
-    timeout 60 sh -c 'until crabcache healthcheck --ready; do sleep 0.1; done'
+    timeout 240 sh -c 'until crabcache healthcheck --ready; do sleep 0.1; done'
 }
 stop() { kill $node && wait $node; }
 use_and_upgrade() {

@@ -1,10 +1,13 @@
 """Processes, waits and local clusters for the deployment tests."""
 
+import atexit
 import functools
 import os
+import shlex
 import shutil
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 import unittest
@@ -12,14 +15,17 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = Path(os.environ.get("CRABCACHE_BINARY", ROOT / "target/debug/crabcache")).resolve()
-PATIENCE = 240
+PATIENCE = 480
+# Cluster settings under which a stall of a busy machine is not a failure.
+STEADY = ("config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s")
 
 
 def attempt(*words, env=None, **options):
     environment = {**os.environ, **{key: str(value) for key, value in (env or {}).items()}}
     return subprocess.run(
         [str(word) for word in words],
-        env=environment, capture_output=True, text=True, timeout=900, check=False, **options,
+        env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=1800,
+        check=False, **options,
     )
 
 
@@ -29,7 +35,7 @@ def run(*words, **options):
     return done.stdout
 
 
-def until(what, condition, step=0.1):
+def until(what, condition, step=0.25):
     deadline = time.monotonic() + PATIENCE
     while not (result := condition()):
         assert time.monotonic() < deadline, f"timed out: {what}"
@@ -37,10 +43,58 @@ def until(what, condition, step=0.1):
     return result
 
 
+def require_that(is_present, what):
+    """The only way to skip a test. With CRABCACHE_REQUIRE_ALL=1 the test fails instead."""
+    if not is_present:
+        is_required = os.environ.get("CRABCACHE_REQUIRE_ALL") == "1"
+        raise (AssertionError if is_required else unittest.SkipTest)(f"not run: needs {what}")
+
+
 def require(*programs):
     for program in programs:
-        if not shutil.which(program):
-            raise unittest.SkipTest(f"not run: no {program}")
+        require_that(shutil.which(program), program)
+
+
+def require_docker():
+    require("docker")
+    require_that(attempt("docker", "info").returncode == 0, "a running Docker")
+
+
+def find_compose(is_legacy):
+    """Returns the first docker-compose on PATH that has version 1, or that has a later one."""
+    programs = (shutil.which("docker-compose", path=path) for path in os.get_exec_path())
+    found = next((
+        program for program in programs
+        if program and attempt(program, "version", "--short").stdout.startswith("1.") == is_legacy
+    ), None)
+    require_that(found, "docker-compose 1.29" if is_legacy else "Docker Compose 2 or newer")
+    return found
+
+
+@functools.cache
+def compose_environment():
+    """Returns variables under which `docker compose` works, even if it is not yet a plugin."""
+    require_docker()
+    if attempt("docker", "compose", "version").returncode == 0:
+        return {}
+    config = Path(tempfile.mkdtemp())
+    atexit.register(shutil.rmtree, config)
+    (config / "cli-plugins").mkdir()
+    (config / "cli-plugins/docker-compose").symlink_to(find_compose(is_legacy=False))
+    host = run("docker", "context", "inspect", "--format", "{{.Endpoints.docker.Host}}")
+    return {"DOCKER_CONFIG": config, "DOCKER_HOST": host.strip()}
+
+
+def documented(page, start, containing=""):
+    """Returns the words of the first such command on a page of the documentation."""
+    for line in (ROOT / page).read_text().replace("\\\n", "").splitlines():
+        if line.startswith(start) and containing in line:
+            return shlex.split(line, comments=True)
+    raise AssertionError(f"{page} has no command `{start} ... {containing}`")
+
+
+def report(what, since):
+    print(f"[{what}: {time.monotonic() - since:.1f} s]", end=" ", file=sys.stderr, flush=True)
 
 
 def is_listening(port):
@@ -59,15 +113,14 @@ def free_port():
 @functools.cache
 def image():
     """Builds an image around the binary, and returns its name."""
-    require("docker")
-    if attempt("docker", "info").returncode:
-        raise unittest.SkipTest("not run: Docker is not running")
+    require_docker()
     run(ROOT / "docker/build.sh", env={"BINARY": BINARY, "IMAGE": "crabcache:test"})
     return "crabcache:test"
 
 
 class Case(unittest.TestCase):
     def setUp(self):
+        self.addCleanup(report, self.id(), time.monotonic())
         self.dir = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def spawn(self, name, *words):
@@ -91,6 +144,7 @@ class Cluster:
         run(BINARY, "cluster", "ca", "prepare", "--dir", case.dir, "--nodes", 4)
         for node in (1, 2, 3):
             self.start(node)
+        until("the settings", lambda: self.operate(*STEADY).returncode == 0)
         self.wait_until_healthy()
 
     def start(self, node):

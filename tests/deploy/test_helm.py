@@ -14,12 +14,14 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support import (
     ROOT,
+    STEADY,
     Case,
     attempt,
     free_port,
     image,
     is_listening,
     require,
+    require_that,
     run,
     until,
 )
@@ -60,8 +62,7 @@ class Installed(Case):
     def setUp(self):
         super().setUp()
         require("helm", "etcd", "kube-apiserver", "kube-controller-manager", "openssl")
-        if os.geteuid():
-            self.skipTest("not run: volumes need root")
+        require_that(os.geteuid() == 0, "root, for the volumes")
         self.image, self.port, self.token = image(), free_port(), secrets.token_hex()
         clients, peers = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
         self.spawn("etcd", "etcd", "--data-dir", self.dir / "etcd", "--unsafe-no-fsync",
@@ -116,8 +117,7 @@ class Installed(Case):
                         # Pods are reached by address. Commands in the pods check the names.
                         "ssl_check_hostname": False,
                     }
-                self.operate("config", "set", "resync_rate=0", "moves_max=128", "heartbeat=500ms",
-                             "lease=5s", "in_sync_timeout=3s")
+                self.operate(*STEADY, "resync_rate=0", "moves_max=128")
                 yield
             except BaseException:
                 print(self.kubelet.logs())

@@ -7,7 +7,7 @@ from pathlib import Path
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from support import ROOT, Case, Cluster, free_port, require, until
+from support import ROOT, Case, Cluster, free_port, require, require_that, until
 
 STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 
@@ -37,8 +37,7 @@ class LoadBalancers(Case):
 
     def test_clients_are_served_after_a_node_is_killed(self):
         require("haproxy", "nginx")
-        if not STREAM_MODULE.exists():
-            self.skipTest("not run: no stream module for nginx")
+        require_that(STREAM_MODULE.exists(), "the stream module of nginx")
         cluster = Cluster(self)
         main = f"load_module {STREAM_MODULE}; daemon off; master_process off; pid pid; events {{}}\n"
         ports = self.configure("haproxy.cfg", cluster) + self.configure("nginx.conf", cluster, main)

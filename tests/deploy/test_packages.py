@@ -1,6 +1,6 @@
 """The .deb and the .rpm."""
 
-from support import BINARY, ROOT, Case, attempt, require, run
+from support import BINARY, ROOT, Case, attempt, require, require_that, run
 
 ISOLATED = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child")
 
@@ -11,6 +11,5 @@ class Packages(Case):
         for revision in (1, 2):
             run(ROOT / "config/packages/build.sh", env={"BINARY": BINARY, "OUT": self.dir, "REVISION": revision})
         run("lintian", "--fail-on", "error,warning", *self.dir.glob("*-1_*.deb"))
-        if attempt(*ISOLATED, "true").returncode:
-            self.skipTest("not run: cannot create namespaces")
+        require_that(attempt(*ISOLATED, "true").returncode == 0, "the right to create namespaces")
         run(*ISOLATED, ROOT / "tests/deploy/package_lifecycle.sh", self.dir)

@@ -11,7 +11,7 @@ import redis
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
 )
-from support import BINARY, Case, Cluster, free_port, is_listening, until
+from support import BINARY, PATIENCE, Case, Cluster, free_port, is_listening, until
 
 
 def attributes(message):
@@ -44,12 +44,8 @@ class Tracing(Case):
         self.receiver.spans = []
         threading.Thread(target=self.receiver.serve_forever).start()
         self.addCleanup(self.receiver.shutdown)
-        cluster = Cluster(self, f"trace.endpoint=http://127.0.0.1:{self.receiver.server_port}",
-                          "trace.sample=0", "trace.headers=x-key=a=b", "slowlog.threshold=off")
-        steady = ("config", "set", "heartbeat=500ms", "lease=5s", "in_sync_timeout=3s")
-        until("the settings", lambda: cluster.operate(*steady).returncode == 0)
-        cluster.wait_until_healthy()
-        return cluster
+        return Cluster(self, f"trace.endpoint=http://127.0.0.1:{self.receiver.server_port}",
+                       "trace.sample=0", "trace.headers=x-key=a=b", "slowlog.threshold=off")
 
     def spans(self, **fields):
         return [span for span in self.receiver.spans if fields.items() <= vars(span).items()]
@@ -76,7 +72,8 @@ class Tracing(Case):
 
     def test_requests_continue_their_callers_traces(self):
         ports = self.start_cluster().ports[1]
-        client = self.enterContext(redis.Redis("127.0.0.1", ports["server.forward_port"]))
+        client = self.enterContext(redis.Redis("127.0.0.1", ports["server.forward_port"],
+                                               socket_timeout=PATIENCE))
         api = self.enterContext(contextlib.closing(http.client.HTTPConnection("127.0.0.1", ports["api.port"])))
         for number in range(30):
             for header in (traceparent(9, "00"), "invalid", traceparent(1)):
@@ -106,7 +103,7 @@ class Tracing(Case):
         node = self.spawn("node", BINARY, f"--set=server.port={port}", "--set=http.port=0", "--set=slowlog.threshold=0s",
                           f"--set=trace.endpoint=http://127.0.0.1:{stalled.getsockname()[1]}")
         until("the node", lambda: is_listening(port))
-        with redis.Redis("127.0.0.1", port) as client:
+        with redis.Redis("127.0.0.1", port, socket_timeout=30) as client:
             self.assertEqual([client.incr("a") for _ in range(6000)][-1], 6000)
         until("the warning", lambda: "cannot export spans" in (self.dir / "node.log").read_text())
         node.terminate()
