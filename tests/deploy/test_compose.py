@@ -1,11 +1,141 @@
-"""Runs the scenario for docker/compose.yaml."""
+"""The cluster of docker/compose.yaml, operated with the documented commands."""
 
-from support import ROOT, Case, image, run
+import contextlib
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+from support import (
+    PATIENCE,
+    ROOT,
+    STEADY,
+    Case,
+    attempt,
+    compose_environment,
+    documented,
+    image,
+    report,
+    require,
+    run,
+    until,
+)
+
+KEYS = 10_000
+COMPOSE = ("docker", "compose", "-f", "docker/compose.yaml", "--profile", "more")
+FOURTH_PORT = 17004
+
+
+def connect():
+    """Returns a client that follows redirects, but hides no failure by trying again."""
+    return redis.RedisCluster(
+        "localhost", 17001, decode_responses=True, retry=Retry(NoBackoff(), 0),
+        socket_timeout=PATIENCE, socket_connect_timeout=PATIENCE)
+
+
+class Writer:
+    """Increments counters in turn, so that a lost or repeated write shows in their values."""
+
+    def __init__(self, client):
+        self.client, self.stopping, self.writes = client, threading.Event(), 0
+        self.expected = {f"counter:{number}": 1 for number in range(KEYS)}
+        client.mset_nonatomic(self.expected)
+
+    def write(self):
+        while not self.stopping.wait(0.002):
+            key = f"counter:{self.writes % KEYS}"
+            self.expected[key] += 1
+            assert self.client.incr(key) == self.expected[key], key
+            self.writes += 1
+
+    @contextlib.contextmanager
+    def running(self):
+        with ThreadPoolExecutor(1) as pool:
+            self.task = pool.submit(self.write)
+            try:
+                yield
+            finally:
+                self.stopping.set()
+                self.task.result()
+
+    def until(self, what, condition):
+        until(what, lambda: self.task.result() if self.task.done() else condition())
+
+    def wait_for_writes(self):
+        wanted = self.writes + 200
+        self.until("further writes", lambda: self.writes > wanted)
+
+    def uses(self, port):
+        """Whether the client's slot map, which only redirects update, leads to this port."""
+        keys = (f"counter:{number}" for number in range(0, KEYS, 10))
+        return any(self.client.get_node_from_key(key).port == port for key in keys)
 
 
 class Compose(Case):
+    """Both tests use the project of story.sh, so the second finds the cluster running."""
+
+    @classmethod
+    def setUpClass(cls):
+        require("redis-cli", "curl", "nc")
+        cls.options = {"cwd": ROOT, "env": {
+            **compose_environment(), "COMPOSE_PROJECT_NAME": "crabstory",
+            "CRABCACHE_IMAGE": image(), "CRABCACHE_REQUIRE_ALL": 1,
+        }}
+        down = (*COMPOSE, "down", "--volumes", "--timeout", 0)
+        # An interrupted run may have left its containers behind.
+        run(*down, **cls.options)
+        cls.addClassCleanup(run, *down, **cls.options)
+
+    def compose(self, containing, page="docker/README.md"):
+        done = attempt(*documented(page, "docker compose", containing), **self.options)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        return done.stderr
+
+    def operate(self, *words):
+        command = (*COMPOSE, "exec", "crab1", "/crabcache", "cluster", *words)
+        until(words, lambda: attempt(*command, **self.options).returncode == 0, 1)
+
+    @contextlib.contextmanager
+    def logs_on_failure(self):
+        try:
+            yield
+        except BaseException:
+            print(attempt(*COMPOSE, "logs", "--tail", 25, **self.options).stdout)
+            raise
+
+    def add_and_remove_a_node(self, writer):
+        writer.wait_for_writes()
+        start = time.monotonic()
+        self.compose("--wait crab4")
+        report("starting the container", start)
+        self.compose("cluster rebalance")
+        report("adding the node, with that start", start)
+        writer.until("a redirect to node 4", lambda: writer.uses(FOURTH_PORT))
+        writer.wait_for_writes()
+        start = time.monotonic()
+        progress = self.compose("cluster remove 4")
+        report("removing the node", start)
+        # This shows how much of that time was spent waiting for the client to disconnect.
+        print(*progress.splitlines()[-1:], file=sys.stderr)
+        self.compose("stop crab4")
+        writer.wait_for_writes()
+        self.assertFalse(writer.uses(FOURTH_PORT))
+
+    def test_client_writes_while_a_node_is_added_and_removed(self):
+        with self.logs_on_failure():
+            self.compose("up -d --wait", "README.md")
+            self.operate(*STEADY)
+            self.operate("status")
+            self.assertEqual(run(*documented("README.md", "redis-cli -c -p 17001")), "OK\n")
+            writer = Writer(self.enterContext(connect()))
+            with writer.running():
+                self.add_and_remove_a_node(writer)
+            values = self.enterContext(connect()).mget_nonatomic(list(writer.expected))
+            pairs = zip(writer.expected.items(), values, strict=True)
+            self.assertEqual([key for (key, count), value in pairs if value != str(count)][:20], [])
+
     def test_compose_file_as_shipped(self):
-        output = run(ROOT / "docker/story.sh", env={"CRABCACHE_IMAGE": image()})
-        if output.startswith("not run"):
-            self.skipTest(output)
-        self.assertIn("every published port", output)
+        self.assertIn("every published port", run(ROOT / "docker/story.sh", **self.options))
