@@ -3,7 +3,7 @@
 
 #![no_main]
 
-#[path = "../../tests/parts/resp_stream.rs"]
+#[path = "../../crates/protocol/tests/resp/resp_stream.rs"]
 mod resp_stream;
 
 use crabcache::resp::DecodeLimits;

@@ -1,10 +1,10 @@
 //! The audit log and rate limits in a real cluster, where replies come from other nodes.
 
-use crate::acl::{as_user, ask, next, ok};
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::common::Client;
 use serde_json::Value;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::acl::{as_user, ask, next, ok};
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, eventually};
 
 fn forwarding(nodes: &Nodes, number: u16) -> Client {
     Client::new(
@@ -43,7 +43,7 @@ fn forwarded_commands_are_audited_and_limited_at_the_clients_node() {
     for (number, database) in [(1, "0"), (1, "3"), (2, "3")] {
         let mut client = forwarding(&nodes, number);
         assert_eq!(answered(&mut client, &["SELECT", database]), "+OK");
-        within("a flush in a transaction", || {
+        eventually("a flush in a transaction", || {
             client.send("MULTI\r\nSET a 1\r\nFLUSHDB\r\nEXEC\r\n");
             client.skip(3);
             next(&mut client) == "[+OK +OK]"
@@ -55,7 +55,9 @@ fn forwarded_commands_are_audited_and_limited_at_the_clients_node() {
         assert_eq!(own[0]["object"], format!("database {database}"));
     }
 
-    within("the user on both nodes", || ask(&mut forwarding(&nodes, 2), "AUTH app pw") == "+OK");
+    eventually("the user on both nodes", || {
+        ask(&mut forwarding(&nodes, 2), "AUTH app pw") == "+OK"
+    });
     for number in 1..=2 {
         let mut app = as_user(forwarding(&nodes, number), "app");
         app.send((0..200).map(|i| format!("SET k{i} 1\r\n")).collect::<String>());

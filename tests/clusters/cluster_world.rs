@@ -2,8 +2,6 @@
 //! it, without a control plane. And replies as values.
 #![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
-use crate::common::Client;
-use crate::replies::read_reply;
 use cluster::control::ControlState;
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, Incarnation, Node, NodeId, Phase, Protocols};
@@ -11,7 +9,6 @@ use cluster::published::Published;
 use cluster::record::Epoch;
 use cluster::slot::{GROUPS, Group};
 use cluster::topology::{Holders, Topology};
-use crabcache::command::reply::Reply;
 use crabcache::config::Config;
 use crabcache::dispatch::{CALLER_PROTOCOL, ClusterView, Lease, ViewParts};
 use crabcache::node::{self, Environment};
@@ -21,6 +18,8 @@ use std::cell::Cell;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
+use testkit::Client;
+use testkit::replies::{Reply, read_reply};
 
 /// Settings of every node: small, and on ports that are free.
 const SETS: &[&str] = &[

@@ -1,9 +1,9 @@
 //! Collections in a cluster: forwarded, copied to replicas, moved to new nodes and taken over,
 //! small and large.
 
-use crate::cluster_nodes::{Nodes, answered, check_answered, within};
-use crate::common::Client;
 use std::ops::Range;
+use testkit::nodes::{Nodes, answered, check_answered};
+use testkit::{Client, eventually};
 
 const SMALL: usize = 60;
 const LARGE: usize = 5000;
@@ -110,11 +110,11 @@ fn a_client_waits_for_a_list_of_another_node() {
         let key = format!("queue:{i}");
         let mut gone = nodes.plain(1);
         gone.send_command(&["BLPOP", &key, "0"]);
-        within("a client waits", || {
+        eventually("a client waits", || {
             reader.text(&["INFO", "clients"]).contains("blocked_clients:1\r\n")
         });
         drop(gone);
-        within("it has gone", || {
+        eventually("it has gone", || {
             reader.text(&["INFO", "clients"]).contains("blocked_clients:0\r\n")
         });
         writer.check(&["RPUSH", &key, "job"], ":1\r\n");
@@ -126,7 +126,7 @@ fn a_client_waits_for_a_list_of_another_node() {
     let mut other = nodes.plain(1);
     for i in 0..4 {
         reader.send_command(&["BLPOP", &format!("queue:{i}"), "0"]);
-        within("it is unblocked", || {
+        eventually("it is unblocked", || {
             other.send_command(&["CLIENT", "UNBLOCK", &id, "ERROR"]);
             other.line() == ":1"
         });

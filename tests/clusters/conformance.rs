@@ -5,14 +5,13 @@
 //! errors; a transaction with a refused command is refused as a whole.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::common::{Client, eventually, resp};
 use crate::forward::{Link, PLAIN, link};
-use crate::ports;
-use crate::rest::Http;
 use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
 use serde_json::json;
 use std::sync::Arc;
 use tempfile::TempDir;
+use testkit::rest::Http;
+use testkit::{Client, eventually, ports, resp};
 
 /// The node that leads the slot of `{foo}`, and the other one.
 const OWNER: usize = 1;

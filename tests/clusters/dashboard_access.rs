@@ -1,9 +1,10 @@
 //! The dashboard of a real cluster: logins on any node, key names of other nodes, and actions.
 
-use crate::acl::{as_user, ask, ok};
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::dashboard::{Browser, VIEWS};
 use serde_json::{Value, json};
+use testkit::acl::{as_user, ask, ok};
+use testkit::dashboard::{Browser, VIEWS};
+use testkit::eventually;
+use testkit::nodes::{Nodes, answered};
 
 fn add_user(nodes: &Nodes, rules: &str) {
     let words: Vec<&str> = ["ACL", "SETUSER"].into_iter().chain(rules.split(' ')).collect();
@@ -28,7 +29,7 @@ fn a_restricted_user_learns_no_other_key_names() {
     }
     // Only the other nodes have the clients, and thus the samples of most keys.
     let mut seen = String::new();
-    within("hot keys and slow commands of other nodes", || {
+    eventually("hot keys and slow commands of other nodes", || {
         for client in &mut clients[1..] {
             for key in keys {
                 (0..100).for_each(|_| client.send_command(&["EXISTS", key]));
@@ -49,7 +50,7 @@ fn a_restricted_user_learns_no_other_key_names() {
     assert!(ask(&mut as_user(nodes.plain(2), "other"), "GET secret").starts_with("-NOPERM"));
     ask(&mut clients[1], "DEBUG OBJECT secret");
     assert_eq!(everything.post("/v1/value", &json!({ "name": "secret" })).json()["value"], "v");
-    within("the audit log of another node", || {
+    eventually("the audit log of another node", || {
         let entries = everything.get("/v1/audit").body;
         entries.contains("DEBUG OBJECT secret") && entries.contains("\"object\":\"secret\"")
     });
@@ -76,12 +77,14 @@ fn one_login_operates_the_cluster_from_any_node() {
     let mut nodes = Nodes::start(3, &[]);
     add_user(&nodes, "ops on >pw +@observe +@operate +acl|getuser");
     let ops = Browser::new(nodes.http_port(2)).login("ops", "pw").at(nodes.http_port(1));
-    within("the login on another node", || ops.get("/v1/session").json()["user"] == "ops");
-    within("its time", || ops.get("/v1/users").json()[1]["passwords"][0]["last_used_ms"].is_u64());
+    eventually("the login on another node", || ops.get("/v1/session").json()["user"] == "ops");
+    eventually("its time", || {
+        ops.get("/v1/users").json()[1]["passwords"][0]["last_used_ms"].is_u64()
+    });
 
     let mut victim = nodes.client(3);
     ok(&mut victim, "CLIENT SETNAME victim");
-    within("the client of another node", || ops.kill_request("victim").is_some());
+    eventually("the client of another node", || ops.kill_request("victim").is_some());
     assert_eq!(ops.act(ops.kill_request("victim").expect("a client")).status, 200);
     victim.expect_end();
     let snapshot = ops.act(json!({ "action": "snapshot", "node": 2 }));
@@ -98,16 +101,16 @@ fn one_login_operates_the_cluster_from_any_node() {
     ops.post("/v1/actions", &drain).assert_refused(400, "revision");
     drain["revision"] = plan["revision"].clone();
     nodes.operate(1, &["config", "set", "moves_max=13"]);
-    within("the new revision", || {
+    eventually("the new revision", || {
         ops.post("/v1/plan", &drain).json()["revision"] != plan["revision"]
     });
     ops.post("/v1/actions", &drain).assert_refused(409, "has changed since this plan");
     assert_eq!(ops.act(drain).json()["changed"], true);
-    within("the drain", || phase(&nodes, 3) == "draining");
+    eventually("the drain", || phase(&nodes, 3) == "draining");
     assert_eq!(ops.act(json!({ "action": "undrain", "node": 3 })).json()["changed"], true);
-    within("its end", || phase(&nodes, 3) == "active");
+    eventually("its end", || phase(&nodes, 3) == "active");
     let moved = |node: u64| ops.act(json!({ "action": "move", "node": node, "slots": "0-15" }));
-    within("a move", || [1, 2].into_iter().any(|node| moved(node).body.contains("will be")));
+    eventually("a move", || [1, 2].into_iter().any(|node| moved(node).body.contains("will be")));
 
     let mut failover = json!({ "action": "failover", "node": 3 });
     ops.post("/v1/plan", &failover).assert_refused(409, "FORCE");
@@ -121,7 +124,7 @@ fn one_login_operates_the_cluster_from_any_node() {
     failover["confirm"] = json!("node 3");
     assert!(ops.act(failover).body.contains("failed over"));
     assert_eq!(ops.act(json!({ "action": "remove", "node": 3 })).json()["changed"], true);
-    within("the removal", || phase(&nodes, 3) == "leaving");
+    eventually("the removal", || phase(&nodes, 3) == "leaving");
 
     // Without a majority, old logins and new ones still work.
     [2, 3].into_iter().for_each(|node| nodes.kill(node));

@@ -1,15 +1,15 @@
 //! Commands in pinned databases on a real cluster, through their primary and through other nodes.
 
-use crate::cluster_nodes::Nodes;
-use crate::database_scenarios::{check, run_all};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::thread;
+use testkit::database_scenarios::{check, run_all};
+use testkit::nodes::Nodes;
 
 #[test]
 fn pinned_databases_behave_the_same_on_every_node() {
     let nodes = Nodes::steady();
     for number in 1..=3 {
-        run_all(&|| nodes.plain(number));
+        run_all(cfg!(feature = "scripts"), &|| nodes.plain(number));
     }
 
     // A connection that redirects forwards while it has a pinned database selected.

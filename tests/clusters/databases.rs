@@ -1,13 +1,12 @@
 //! Pinned databases in a real cluster: they stay consistent and complete while their nodes fail,
 //! restart, join and leave, and operators can place them.
 
-use crate::cluster_nodes::{Nodes, check_answered, within};
-use crate::common::Client;
-use crate::replies::read_reply;
-use crabcache::command::reply::Reply;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use testkit::nodes::{Nodes, check_answered};
+use testkit::replies::{Reply, read_reply};
+use testkit::{Client, eventually};
 
 /// Keys without a hash tag, in different slots.
 const ACCOUNTS: [&str; 3] = ["alice", "bob", "carol"];
@@ -81,7 +80,7 @@ fn transfer_during(mut clients: [Client; 3], disturb: impl FnOnce()) {
         for ((client, transfer), left) in clients.iter_mut().zip(transfers).zip(&left) {
             scope.spawn(move || {
                 let mut round = 0;
-                within("enough transfers", || {
+                eventually("enough transfers", || {
                     round += 1;
                     let is_done = transfer(client, round % 3, (round + 1) % 3).is_some();
                     is_done && left.fetch_sub(1, Ordering::Relaxed) == 1
@@ -95,7 +94,7 @@ fn transfer_during(mut clients: [Client; 3], disturb: impl FnOnce()) {
 
 #[test]
 fn transfers_keep_their_total_while_the_primary_is_killed_and_moved() {
-    let mut nodes = Nodes::with_default_timeouts(3, &[]);
+    let mut nodes = Nodes::steady();
     nodes.hurry();
     nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
     let mut client = select(&nodes, 3, "1");
@@ -108,11 +107,10 @@ fn transfers_keep_their_total_while_the_primary_is_killed_and_moved() {
     transfer_during(clients(&nodes), || {
         nodes.start_one(1);
         nodes.until_well();
-        nodes.steady_from_now();
         nodes.operate(2, &["move", "--db", "1", "--to", "3"]);
     });
     assert_eq!(primary(&nodes, 2, 1), 3);
-    within("the balances", || balances(&mut client).is_some());
+    eventually("the balances", || balances(&mut client).is_some());
 }
 
 #[test]
@@ -143,7 +141,7 @@ fn no_key_is_lost_when_nodes_restart_join_and_leave_or_a_database_is_moved() {
     for number in 1..=3 {
         nodes.stop(number);
         nodes.start_with_seeds(number, &seeds);
-        within("a node that is ready", || nodes.is(number, "--ready"));
+        eventually("a node that is ready", || nodes.is(number, "--ready"));
         check_keys(&nodes, number);
     }
 
@@ -152,7 +150,7 @@ fn no_key_is_lost_when_nodes_restart_join_and_leave_or_a_database_is_moved() {
     nodes.operate(4, &["move", "--db", "1", "--to", "4"]);
     nodes.operate(4, &["move", "--db", "16", "--to", "1"]);
     assert_eq!([1, 2, 16].map(|database| primary(&nodes, 4, database)), [4, 1, 1]);
-    within("the databases in the status", || {
+    eventually("the databases in the status", || {
         let status = nodes.status(4).expect("a status");
         let row = |one: &Value| json!([one["database"], one["keys"], one["separate"]]);
         let rows: Value = status["databases"].as_array().expect("a list").iter().map(row).collect();
@@ -181,7 +179,7 @@ fn a_database_is_kept_within_the_memory_of_its_replica() {
         check_answered(&mut client, &["SET", &i.to_string(), &value, "EX", "9000"], "+OK\r\n");
     }
     client.check(&["WAIT", "1", "60000"], ":1\r\n");
-    within("a replica within its limit", || {
+    eventually("a replica within its limit", || {
         let info = nodes.client(2).text(&["INFO", "memory"]);
         let used = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
         let used: u64 = used.and_then(|bytes| bytes.parse().ok()).expect("used_memory");
@@ -205,7 +203,7 @@ fn a_flood_of_database_0_evicts_nothing_from_a_queue_on_primary_or_replica() {
     }
     queue.check(&["WAIT", "1", "60000"], ":1\r\n");
     for number in [1, 2] {
-        within("all jobs and a part of the cache", || {
+        eventually("all jobs and a part of the cache", || {
             let metrics = nodes.page(number, "/metrics");
             let keys = |database: u8| {
                 let name = format!("crabcache_db_items{{db=\"{database}\"}} ");
@@ -214,34 +212,4 @@ fn a_flood_of_database_0_evicts_nothing_from_a_queue_on_primary_or_replica() {
             keys(1) == Some(JOBS) && keys(0).is_some_and(|keys| (1..2 * JOBS).contains(&keys))
         });
     }
-}
-
-#[test]
-fn a_stale_replica_takes_over_only_when_an_operator_forgets_the_primary() {
-    let sets = ["wal.policy=async", "cluster.replication_factor=2"];
-    let mut nodes = Nodes::with_default_timeouts(3, &sets);
-    nodes.hurry();
-    nodes.operate(3, &["config", "set", "lost_group_after=1s"]);
-    nodes.operate(3, &["move", "--db", "16", "--to", "1"]);
-    let mut client = select(&nodes, 1, "1");
-    check_answered(&mut client, &["RPUSH", "queue", "replicated"], ":1\r\n");
-    client.check(&["WAITAOF", "1", "1", "0"], "*2\r\n:1\r\n:1\r\n");
-    let replicas = |nodes: &Nodes| nodes.status(1).expect("a status")["databases"][0].clone();
-    within("the database in the status", || replicas(&nodes)["replicas"][0].is_u64());
-    let replica = replicas(&nodes)["replicas"][0].as_u64().expect("a replica") as u16;
-    nodes.pause(replica);
-    check_answered(&mut client, &["SET", "missed", "1"], "+OK\r\n");
-    within("a stale replica", || replicas(&nodes)["replicas"] == json!([]));
-    nodes.kill(1);
-    nodes.signal(replica, "CONT");
-    // The slot groups recover after `lost_group_after`.
-    within("only the databases waiting", || {
-        nodes.status(replica).is_some_and(|status| {
-            status["groups"]["without_primary"] == 0
-                && status["pinned_groups"]["without_primary"] != 0
-                && status["findings"].to_string().contains("`crabcache cluster forget 1 --force`")
-        })
-    });
-    nodes.operate(replica, &["forget", "1", "--force"]);
-    check_answered(&mut select(&nodes, replica, "1"), &["LLEN", "queue"], ":1\r\n");
 }

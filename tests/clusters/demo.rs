@@ -1,15 +1,12 @@
 //! `crabcache demo` as people run it: three processes that form a cluster and lose a member.
 
-use crate::cluster_nodes::{HURRY, answered};
-use crate::common;
-use crate::demo_world;
-use crate::ports::ClusterLock;
 use std::io::{BufRead, BufReader, Lines};
 use std::net::TcpStream;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use common::eventually;
-use demo_world::{Demo, crabcache, free_base, within_patience};
+use testkit::demo::{Demo, free_base};
+use testkit::nodes::{HURRY, STEADY_AT_START, answered};
+use testkit::{Slots, crabcache, eventually, within_patience};
 
 /// Writes where it belongs, following redirections.
 fn set(demo: &Demo, key: &str, value: &str) -> u16 {
@@ -109,19 +106,19 @@ impl Drop for Watched {
     }
 }
 
-fn connect(port: u16) -> common::Client {
-    common::Client::new(TcpStream::connect(("127.0.0.1", port)).expect("a node"))
+fn connect(port: u16) -> testkit::Client {
+    testkit::Client::new(TcpStream::connect(("127.0.0.1", port)).expect("a node"))
 }
 
 #[test]
 fn demo_without_the_default_user_starts_and_takes_a_login() {
-    let (_lock, dir, base) = (ClusterLock::acquire(), tempfile::tempdir().unwrap(), free_base());
+    let (_slot, dir, base) = (Slots::one(), tempfile::tempdir().unwrap(), free_base());
     let (name, port) = (dir.path().to_str().unwrap(), base.to_string());
     let demo = |words: &[&str]| {
         crabcache(&[&["demo"], words, &["--dir", name, "--port-base", &port]].concat())
     };
     let error_of_add = || String::from_utf8(demo(&["add"]).output().unwrap().stderr).unwrap();
-    let mut first = Watched::start(&mut demo(&["--nodes", "1"]));
+    let mut first = Watched::start(demo(&["--nodes", "1"]).envs(STEADY_AT_START.iter().copied()));
     first.expect("Ctrl-C");
     let mut client = connect(base + 1);
     for rules in [&["ops", "on", ">pw", "~*", "+@all"][..], &["default", "off"]] {
@@ -146,7 +143,7 @@ fn demo_without_the_default_user_starts_and_takes_a_login() {
 
 #[test]
 fn demo_stops_with_its_shell_unless_it_runs_under_nohup() {
-    let _lock = ClusterLock::acquire();
+    let _slot = Slots::one();
     for prefix in ["", "nohup"] {
         let (dir, base) = (tempfile::tempdir().unwrap(), free_base());
         let line =

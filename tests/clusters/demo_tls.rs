@@ -1,14 +1,14 @@
 //! `crabcache demo --tls`, and operators' commands on its TLS ports.
 
-use crate::cluster_nodes::{HURRY, answered};
-use crate::common::eventually;
-use crate::demo_world::{Demo, crabcache};
 use ::redis::cluster::ClusterClient;
 use ::redis::{ClientTlsConfig, Commands, TlsCertificates};
 use crabcache::config::Config;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use testkit::demo::Demo;
+use testkit::nodes::{HURRY, answered};
+use testkit::{crabcache, eventually, require_program};
 
 /// Runs the TLS commands that the demo has printed, as a shell would.
 fn paste_commands(demo: &Demo) {
@@ -16,10 +16,9 @@ fn paste_commands(demo: &Demo) {
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
     let lines: Vec<_> = demo.output.iter().filter(|line| line.contains("--cacert")).collect();
     assert_eq!(lines.len(), 3, "{:#?}", demo.output);
-    let has_redis_cli = Command::new("redis-cli").arg("--version").output().is_ok();
+    let has_redis_cli = require_program("redis-cli");
     for (line, expected) in lines.into_iter().zip(["OK", "healthy", "world"]) {
         if !has_redis_cli && line.contains("redis-cli") {
-            eprintln!("not run: no redis-cli");
             continue;
         }
         eventually(line, || {

@@ -2,13 +2,11 @@
 //! process of the test: all scopes, hand-overs that clients do not notice, and bad days.
 
 use crate::cluster_world;
-use crate::common;
 
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster::slot::{GROUPS, Group, Slot};
 use cluster_world::{Value, World, ask, reply};
-use common::{Client, eventually};
 use crabcache::clock::monotonic_nanos;
 use crabcache::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
 use crabcache::limits::FORWARD_WAIT_MS_MAX;
@@ -22,6 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+use testkit::{Client, eventually};
 
 /// A listener that always forwards, behind the usual one.
 pub(crate) const PLAIN: &str = "server.listeners=plain 127.0.0.1:0 forward";
@@ -421,7 +420,7 @@ fn what_was_not_sent_waits_for_who_comes_next() {
 #[test]
 fn nobody_waits_for_ever() {
     // If each command waited separately, `eventually` would give up.
-    const COMMANDS: usize = 60;
+    const COMMANDS: usize = 200;
     let (world, mut links) = linked(2);
     let of_foo = group_of(HIGH);
     links[1].stop();
@@ -432,7 +431,7 @@ fn nobody_waits_for_ever() {
     assert!(matches!(&answer, Value::Error(t) if t.starts_with("CLUSTERDOWN ")), "{answer:?}");
     world.publish(&move |group| if group == of_foo { vec![] } else { vec![0] });
     for client in [&mut plain, &mut direct] {
-        client.send(common::resp(&["GET", HIGH]).repeat(COMMANDS));
+        client.send(testkit::resp(&["GET", HIGH]).repeat(COMMANDS));
         client.send_command(&["PING"]);
     }
     for client in [&mut plain, &mut direct] {
@@ -455,7 +454,7 @@ fn what_goes_together_travels_together() {
     let mut client: Client = world.nodes[0].connect(1);
     client.check(&["SET", HIGH, "0"], "+OK\r\n");
     let before = links[1].calls.load(Ordering::Relaxed);
-    client.send(common::resp(&["INCR", HIGH]).repeat(1000));
+    client.send(testkit::resp(&["INCR", HIGH]).repeat(1000));
     for i in 1..=1000 {
         assert_eq!(reply(&mut client), Value::Integer(i));
     }
@@ -493,7 +492,7 @@ fn a_forwarded_pipeline_is_written_whole_before_it_is_read() {
     client.check(&["SET", HIGH, &page], "+OK\r\n");
     for key in [HIGH, LOW] {
         let commands = [&["GET", HIGH][..], &["SET", key, &page], &["GET", key]];
-        client.send(commands.map(common::resp).concat());
+        client.send(commands.map(testkit::resp).concat());
         client.expect(format!("{answer}+OK\r\n{answer}"));
     }
 }
@@ -529,7 +528,8 @@ fn a_group_that_moves_away_leaves_the_others_of_its_message_alone() {
     let other = other.into_iter().find(is_other).expect("a key");
     client.check(&["SET", HIGH, "0"], "+OK\r\n");
     links[1].silent.store(true, Ordering::Relaxed);
-    client.send([common::resp(&["SET", HIGH, "1"]), common::resp(&["SET", &other, "1"])].concat());
+    client
+        .send([testkit::resp(&["SET", HIGH, "1"]), testkit::resp(&["SET", &other, "1"])].concat());
     waiting(&world, 0, 1);
     let of_high = group_of(HIGH);
     let half = |group: Group| usize::from(group.number() >= GROUPS / 2);

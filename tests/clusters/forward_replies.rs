@@ -1,8 +1,8 @@
 //! A forwarded reply is built whole on the node of its keys, so it may repeat only so many bytes.
 
-use crate::common::resp;
 use crate::forward::{HIGH, LOW, linked};
 use crabcache::command::reply::errors::{COSTLY_PATTERN, MANY_REPEATS};
+use testkit::resp;
 
 #[test]
 fn forwarded_replies_that_repeat_a_value_too_often_are_refused() {

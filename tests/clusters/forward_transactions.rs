@@ -1,11 +1,11 @@
 //! Transactions on keys of another node, over real links: which node executes them, what a watch
 //! notices, and what happens when the slot moves.
 
-use crate::common::{Client, eventually};
 use crate::forward::{HIGH, LOW, linked};
 
 use std::sync::Arc;
 use std::thread;
+use testkit::{Client, eventually};
 
 const CROSSED: &str = "-CROSSSLOT Keys in request don't hash to the same slot; use the \
         standalone port or a database from 1 to 15\r\n";

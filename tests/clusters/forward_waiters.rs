@@ -1,13 +1,13 @@
 //! Clients that are blocked on keys of another node, over real links: the primary notifies them.
 
 use crate::cluster_world::{Value, World, ask, reply};
-use crate::common::{Client, eventually};
 use crate::forward::{HIGH, LOW, linked};
 use cluster::database::DATABASES_PROTOCOL;
 use cluster::slot::Group;
 use cluster::topology::{Holders, Topology};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use testkit::{Client, eventually};
 
 /// The node of the blocked clients, and the primary of [`HIGH`].
 const NEAR: usize = 0;

@@ -1,8 +1,8 @@
 //! No replica is placed on a node that has no memory for it and may not evict.
 
-use crate::cluster_nodes::{Nodes, check_answered, within};
-use crate::common::resp;
 use cluster::slot::Slot;
+use testkit::nodes::{Nodes, check_answered};
+use testkit::{eventually, resp};
 
 const MIB: u64 = 1 << 20;
 const NO_EVICTION: &str = "memory.policy=noeviction";
@@ -73,7 +73,7 @@ fn drain_evicts_keys_with_a_ttl_under_a_volatile_policy() {
     let kept: Vec<String> = (0..500).map(|i| format!("kept{i}")).collect();
     let exists: Vec<&str> = ["EXISTS"].into_iter().chain(kept.iter().map(String::as_str)).collect();
     check_answered(&mut nodes.plain(1), &exists, ":500\r\n");
-    within("nodes within their limits", || (1..=2).all(|n| used_bytes(&nodes, n) <= 16 * MIB));
+    eventually("nodes within their limits", || (1..=2).all(|n| used_bytes(&nodes, n) <= 16 * MIB));
 }
 
 #[test]
@@ -91,12 +91,12 @@ fn drain_stops_at_a_full_node_and_continues_when_it_has_memory() {
 
     nodes.stop(2);
     nodes.start_one(2);
-    within("a ready node", || nodes.is(2, "--ready"));
-    within("the finding after the restart", || lacks_memory(&nodes, 2));
+    eventually("a ready node", || nodes.is(2, "--ready"));
+    eventually("the finding after the restart", || lacks_memory(&nodes, 2));
     assert!(used_bytes(&nodes, 2) <= 16 * MIB);
 
     set_limit(&nodes, 2, 64);
-    within("the end of the finding", || !lacks_memory(&nodes, 2));
+    eventually("the end of the finding", || !lacks_memory(&nodes, 2));
     nodes.operate(1, &["drain", "3"]);
     check_keys(&nodes, 4500);
 }
@@ -107,9 +107,9 @@ fn stopped_drain_can_be_cancelled() {
     nodes.hurry();
     fill(&nodes, "key", 4500, &[]);
     nodes.operate(1, &["drain", "3", "--no-wait"]);
-    within("the finding", || lacks_memory(&nodes, 2));
+    eventually("the finding", || lacks_memory(&nodes, 2));
     nodes.operate(1, &["undrain", "3"]);
-    within("the end of the finding", || !lacks_memory(&nodes, 2));
+    eventually("the end of the finding", || !lacks_memory(&nodes, 2));
     check_keys(&nodes, 4500);
 }
 
@@ -128,7 +128,7 @@ fn group_that_is_too_large_for_a_node_stays_where_it_is() {
     let slot = Slot::of(tag.as_bytes()).number().to_string();
     let error = failure(&nodes, &["move", &slot, "--to", "3"]);
     assert!(error.contains("stopped: node 3 has no memory for"), "{error}");
-    within("the end of the partial replica", || used_bytes(&nodes, 3) < 4 * MIB);
+    eventually("the end of the partial replica", || used_bytes(&nodes, 3) < 4 * MIB);
     check_keys(&nodes, 5000);
 
     // Moving the slots to the node that was to give them up cancels the move, also where the full
@@ -139,7 +139,7 @@ fn group_that_is_too_large_for_a_node_stays_where_it_is() {
     for to in [&holders[1 - source], &holders[source]] {
         nodes.operate(1, &["move", &slot, "--to", &to.to_string(), "--no-wait"]);
     }
-    within("the end of the move", || {
+    eventually("the end of the move", || {
         let now = nodes.status(1).expect("a status");
         let moves = now["moves"].as_array().expect("moves");
         moves.iter().all(|one| one["group"] != status["moves"][0]["group"])
@@ -154,7 +154,7 @@ fn replicas_of_a_lost_node_are_rebuilt_only_as_far_as_they_fit() {
     fill(&nodes, "key", 4500, &[]);
     nodes.kill(3);
     nodes.operate(1, &["remove", "3", "--force"]);
-    within("the findings", || lacks_memory(&nodes, 1) && lacks_memory(&nodes, 2));
+    eventually("the findings", || lacks_memory(&nodes, 1) && lacks_memory(&nodes, 2));
     (1..=2).for_each(|number| assert!(used_bytes(&nodes, number) <= 16 * MIB));
     check_keys(&nodes, 4500);
     (1..=2).for_each(|number| set_limit(&nodes, number, 64));

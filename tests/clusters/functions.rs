@@ -1,8 +1,9 @@
 //! Libraries of functions on real nodes: loaded once, they are on all nodes, whoever was there.
 
-use crate::cluster_nodes::{Nodes, answered, check_answered, within};
 use std::fs;
 use std::thread;
+use testkit::eventually;
+use testkit::nodes::{Nodes, answered, check_answered};
 
 /// A library with one function of the same name, which replies with a number.
 fn library(name: &str, number: u32) -> String {
@@ -22,9 +23,9 @@ fn load(nodes: &Nodes, number: u16, name: &str, reply: u32) {
 
 /// Waits until a node calls the function like this.
 fn until_called(nodes: &Nodes, number: u16, name: &str, reply: &str) {
-    within("a node that answers", || nodes.status(number).is_some());
+    eventually("a node that answers", || nodes.status(number).is_some());
     let mut client = nodes.client(number);
-    within(&format!("{reply} from {name} on node {number}"), || {
+    eventually(&format!("{reply} from {name} on node {number}"), || {
         answered(&mut client, &["FCALL", name, "0"]) == reply
     });
 }
@@ -95,7 +96,7 @@ fn cluster_clients_can_send_a_change_to_every_primary() {
         let head = format!("*3\r\n$8\r\nFUNCTION\r\n$7\r\nRESTORE\r\n${}\r\n", payload.len());
         for number in 1..=2 {
             let mut client = nodes.client(number);
-            within("a reply other than TRYAGAIN", || {
+            eventually("a reply other than TRYAGAIN", || {
                 client.send([head.as_bytes(), &payload, b"\r\n"].concat());
                 let line = client.line();
                 assert!(line == reply || line.starts_with("-TRYAGAIN "), "{line}");
@@ -117,7 +118,7 @@ fn two_nodes_that_load_at_once_lose_nothing() {
         }
     });
     for number in 1..=2 {
-        within("all libraries", || names(&nodes, number) == all);
+        eventually("all libraries", || names(&nodes, number) == all);
     }
 }
 

@@ -2,8 +2,6 @@
 //! repeat a command only if their connection closed before its reply. So every job must arrive
 //! exactly once.
 
-use crate::cluster_nodes::{Nodes, within};
-use crate::common::resp;
 use crabcache::clock::monotonic_nanos;
 use crabcache::limits::SHED_IDLE_MS;
 use std::io::{BufRead, BufReader, Write};
@@ -12,6 +10,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering::SeqCst};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
+use testkit::nodes::Nodes;
+use testkit::{eventually, resp};
 
 /// Most jobs in the queue.
 const QUEUED_MAX: usize = 2000;
@@ -115,7 +115,7 @@ impl Queue {
     /// Repeats `step` on a connection until it returns `None`, and then on a new one.
     fn repeat(&self, route: Route, mut step: impl FnMut(&mut Connection) -> Option<bool>) {
         let mut connection = None;
-        within("the end of a client", || {
+        eventually("the end of a client", || {
             connection = connection.take().or_else(|| self.connect(route));
             while let Some(open) = &mut connection {
                 match step(open) {
@@ -177,7 +177,7 @@ impl Queue {
             let clients: Vec<_> = routes.iter().flat_map(start).collect();
             let progress = || {
                 let before = self.popped();
-                within("more jobs", || {
+                eventually("more jobs", || {
                     assert!(!clients.iter().any(ScopedJoinHandle::is_finished), "a client failed");
                     self.popped() > before + 50
                 });
@@ -273,7 +273,7 @@ fn a_stopping_node_answers_a_pipeline_completely_or_not_at_all() {
     thread::scope(|scope| {
         let producers: Vec<_> =
             (20..60).step_by(5).map(|ms| scope.spawn(move || produce(ms))).collect();
-        within("jobs", || pushed.load(SeqCst) > 50);
+        eventually("jobs", || pushed.load(SeqCst) > 50);
         nodes.stop(1);
         for producer in producers {
             let (is_torn, pause_ms) = producer.join().expect("no panic");

@@ -1,13 +1,13 @@
 //! Memcached clients in a cluster: forwarding, users, older nodes, failover and resync.
 
-use crate::acl;
-use crate::cluster_nodes::{Nodes, within};
 use crate::cluster_world::World;
 use crate::forward::link;
-use crate::memcached_client::{GET, ask, call, check, connect, contents, fill, listener};
-use crate::ports::free_port;
 use crabcache::dispatch::MEMCACHED_PROTOCOL;
 use std::sync::Arc;
+use testkit::memcached::{GET, ask, call, check, connect, contents, fill, listener};
+use testkit::nodes::Nodes;
+use testkit::ports::free_port;
+use testkit::{acl, eventually};
 
 #[test]
 fn requests_are_refused_until_all_nodes_are_upgraded() {
@@ -77,6 +77,6 @@ fn any_node_serves_all_keys_also_after_failover_and_resync() {
     nodes.until_well();
     assert!(all(0) == expected);
     nodes.kill(2);
-    within("all items after the failover", || all(0) == expected);
+    eventually("all items after the failover", || all(0) == expected);
     check(&mut connect(ports[2]), &format!("flush_all|get{keys}"), "OK|END");
 }

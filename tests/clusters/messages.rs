@@ -1,9 +1,9 @@
 //! Messages between the nodes of a cluster: published ones, and changes of keys for clients that
 //! keep copies.
 
-use crate::cluster_nodes::{Nodes, check_answered, within};
-use crate::common::Client;
 use std::collections::BTreeSet;
+use testkit::nodes::{Nodes, check_answered};
+use testkit::{Client, eventually};
 
 /// A connection that forwards and speaks RESP3.
 fn newer(nodes: &Nodes, number: u16) -> Client {
@@ -24,7 +24,7 @@ fn messages_reach_subscribers_of_every_node_in_order() {
     }
     let mut writer = nodes.plain(2);
     // A node that does not answer in time is left out.
-    within("three subscribers", || {
+    eventually("three subscribers", || {
         writer.send_command(&["PUBSUB", "NUMSUB", "a", "b"]);
         writer.expect("*4\r\n$1\r\na\r\n");
         let count = writer.line();
@@ -93,7 +93,7 @@ fn copies_are_true_whichever_node_has_the_key() {
     };
     assert!(leads(&nodes).is_some_and(|count| count > 0));
     nodes.kill(3);
-    within("a failover", || leads(&nodes) == Some(0));
+    eventually("a failover", || leads(&nodes) == Some(0));
     // At least the keys of the groups that moved are told.
     assert_eq!(reader.line(), ">2");
 }
@@ -119,11 +119,11 @@ fn a_plain_client_hears_of_the_prefixes_of_all_nodes() {
         }
         until_told(&mut reader, keys())
     };
-    within("all keys", || hears_of_all(&nodes));
+    eventually("all keys", || hears_of_all(&nodes));
     nodes.kill(3);
     nodes.start_one(3);
     nodes.until_well();
-    within("all keys after a restart", || hears_of_all(&nodes));
+    eventually("all keys after a restart", || hears_of_all(&nodes));
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! MIGRATE out of a real cluster, through each kind of port.
 
-use crate::cluster_nodes::Nodes;
-use crate::common::{Client, Node};
-use crate::database_scenarios::check;
 use std::net::TcpListener;
+use testkit::database_scenarios::check;
+use testkit::nodes::Nodes;
+use testkit::{Client, Node};
 
 /// Keys whose slots are spread over all nodes.
 const KEYS: &str = "a b c d e f g h i j k l";

@@ -2,17 +2,16 @@
 //! whole keyspaces as. Two real nodes that believe in a cluster made by hand.
 
 use crate::cluster_world;
-use crate::common;
 
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::slot::{GROUPS, Slot};
 use cluster_world::{Value, World, ask};
-use common::eventually;
 use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
 use crabcache::{clock, node};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use testkit::eventually;
 
 /// A key of the first node of two, and one of the second.
 const LOW: &str = "bar";
@@ -30,7 +29,7 @@ fn a_key_of_another_node_is_told_by_the_address_that_clients_see() {
     world.connect(1).check(&["SET", HIGH, "1"], "+OK\r\n");
     world.connect(1).check(&["MGET", HIGH, "{foo}2"], "*2\r\n$1\r\n1\r\n$-1\r\n");
     // Mixed in one pipeline, each gets its own answer in its place.
-    client.send([common::resp(&["GET", LOW]), common::resp(&["GET", HIGH])].concat().repeat(100));
+    client.send([testkit::resp(&["GET", LOW]), testkit::resp(&["GET", HIGH])].concat().repeat(100));
     client.expect(format!("$1\r\n1\r\n{moved}").repeat(100));
     let info = client.text(&["INFO", "commandstats"]);
     assert!(info.contains("rejected_calls=101"), "{info}");
@@ -169,7 +168,7 @@ fn what_waits_for_the_disk_is_not_acknowledged_under_another_lease() {
         matches!(ask(&mut world.connect(0), &["SET", LOW, "0"]), Value::Simple(_))
     });
     let mut client = world.connect(0);
-    let write = |client: &mut common::Client, value: &str, meanwhile: &dyn Fn()| {
+    let write = |client: &mut testkit::Client, value: &str, meanwhile: &dyn Fn()| {
         let stuck = disk.stick();
         let before = node.shared.engine.log_position(group).1;
         client.send_command(&["SET", LOW, value]);
@@ -424,7 +423,7 @@ fn what_changes_a_redis_cluster_names_the_command_to_use() {
 
 #[test]
 fn a_node_alone_is_no_cluster() {
-    let node = common::Node::start(&[]);
+    let node = testkit::Node::start(&[]);
     let mut client = node.connect();
     let disabled = "-ERR This instance has cluster support disabled\r\n";
     for words in [

@@ -2,59 +2,22 @@
 //! Redis where one is installed, each field that some client breaks without, and the tools at work.
 
 use crate::cluster_world;
-use crate::common;
-use crate::ports;
 
 use cluster::slot::SLOTS;
 use cluster_world::{Value, World, ask, reply};
-use common::{Client, resp};
-use std::io::{BufRead, BufReader};
-use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+use testkit::{Client, Redis, eventually, ports, require_some, resp};
 
 /// A Redis node that keeps all slots of a cluster of its own.
-struct Redis {
-    process: Child,
-    port: u16,
-    _folder: tempfile::TempDir,
-}
-
-impl Redis {
-    fn start() -> Option<Redis> {
-        let folder = tempfile::tempdir().expect("a folder");
-        // The port of its bus must be free too, and cannot be chosen by the system.
-        let (port, bus) = (ports::free_port(), ports::free_port());
-        let mut command = Command::new("redis-server");
-        command.args(["--port", &port.to_string(), "--cluster-port", &bus.to_string()]);
-        command.args(["--cluster-enabled", "yes", "--save", "", "--bind", "127.0.0.1"]);
-        command.args(["--cluster-announce-ip", "127.0.0.1"]);
-        let command = command.current_dir(folder.path()).stdout(Stdio::piped());
-        let Ok(mut process) = command.spawn() else {
-            eprintln!("not run: no redis-server");
-            return None;
-        };
-        let log = BufReader::new(process.stdout.as_mut().expect("its output"));
-        let ready = |line: &String| line.contains("eady to accept connections");
-        log.lines().map_while(Result::ok).find(ready).expect("a Redis that starts");
-        let redis = Redis { process, port, _folder: folder };
-        redis.connect().check(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"], "+OK\r\n");
-        let mut client = redis.connect();
-        common::eventually("a Redis that serves", || {
-            client.text(&["CLUSTER", "INFO"]).starts_with("cluster_state:ok")
-        });
-        Some(redis)
-    }
-
-    fn connect(&self) -> Client {
-        Client::new(TcpStream::connect(("127.0.0.1", self.port)).expect("it listens"))
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+fn redis_cluster() -> Option<Redis> {
+    let options = "--cluster-enabled yes --cluster-announce-ip 127.0.0.1";
+    let redis = Redis::start(&format!("{options} --cluster-port {}", ports::free_port()))?;
+    let mut client = redis.client();
+    client.check(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"], "+OK\r\n");
+    eventually("a Redis that serves", || {
+        client.text(&["CLUSTER", "INFO"]).starts_with("cluster_state:ok")
+    });
+    Some(redis)
 }
 
 /// What is asked of both.
@@ -95,10 +58,10 @@ const QUESTIONS: &[&str] = &[
 
 #[test]
 fn replies_have_the_shapes_of_redis() {
-    let Some(redis) = Redis::start() else { return };
+    let Some(redis) = redis_cluster() else { return };
     let world = World::start(1, &[]);
     for protocol in ["2", "3"] {
-        let (mut theirs, mut ours) = (redis.connect(), world.connect(0));
+        let (mut theirs, mut ours) = (redis.client(), world.connect(0));
         ask(&mut theirs, &["HELLO", protocol]);
         ask(&mut ours, &["HELLO", protocol]);
         for line in QUESTIONS {
@@ -246,10 +209,8 @@ fn redirections_name_the_hosts_that_slots_name() {
 
 /// A program of Redis's, or `None` where there is none.
 fn tool(name: &str, args: &[&str]) -> Option<String> {
-    let Ok(output) = Command::new(name).args(args).stdin(Stdio::null()).output() else {
-        eprintln!("not run: no {name}");
-        return None;
-    };
+    let output =
+        require_some(name, Command::new(name).args(args).stdin(Stdio::null()).output().ok())?;
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text).into_owned();
     assert!(output.status.success(), "{name} {args:?}: {text}");

@@ -2,7 +2,6 @@
 //! WAIT. Other nodes are asked by a stand-in over their client port.
 
 use crate::cluster_world;
-use crate::common;
 use crabcache::dispatch::{Caller, encoded};
 
 use bytes::Bytes;
@@ -12,7 +11,6 @@ use cluster::record::Seq;
 use cluster::replication::Lag;
 use cluster::slot::{GROUPS, Group};
 use cluster_world::{Value, World, ask};
-use common::Client;
 use crabcache::command::reply::ReplyWriter;
 use crabcache::resp::{Forwarding, Scope};
 use crabcache::worker::{Copies, Forwarder, Later};
@@ -26,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
+use testkit::Client;
 
 /// A listener that always forwards, behind the usual one.
 const PLAIN: &str = "server.listeners=plain 127.0.0.1:0 forward";
@@ -102,7 +101,7 @@ fn errors_of_forwarded_commands_are_counted_where_they_were_asked_for() {
     client.check(&["INCR", "foo"], refused);
     let several = [&["GET", "foo"][..], &["INCR", "foo"], &["GET", "foo"], &["INCR", "foo"]];
     let value = "$13\r\n-ERR no error\r\n";
-    client.send(several.map(common::resp).concat());
+    client.send(several.map(testkit::resp).concat());
     client.expect([value, refused].concat().repeat(2));
     let info = client.text(&["INFO", "errorstats", "commandstats"]);
     assert!(info.contains("errorstat_ERR:count=3\r\n"), "{info}");
@@ -118,7 +117,7 @@ fn answers_come_in_order_wherever_they_come_from() {
     let mut client = world.nodes[0].connect(1);
     client.check(&["SET", "foo", "there"], "+OK\r\n");
     client.check(&["SET", "bar", "here"], "+OK\r\n");
-    let both = [common::resp(&["GET", "foo"]), common::resp(&["GET", "bar"])].concat();
+    let both = [testkit::resp(&["GET", "foo"]), testkit::resp(&["GET", "bar"])].concat();
     client.send(both.repeat(50));
     client.expect("$5\r\nthere\r\n$4\r\nhere\r\n".repeat(50));
     // Who wants no answers gets none, late ones neither.
@@ -260,7 +259,7 @@ fn copied(folder: &Path, copies: &Arc<AtomicU32>) -> World {
     let others = &world.nodes[0].shared.others;
     assert!(others.copies.set(Box::new(Everything(copies.clone()))).is_ok());
     let mut client = world.connect(0);
-    common::eventually("a node that has loaded", || {
+    testkit::eventually("a node that has loaded", || {
         ask(&mut client, &["SET", "foo", "1"]) == Value::Simple("OK".into())
     });
     world
@@ -303,11 +302,11 @@ fn who_hangs_up_is_not_waited_for() {
     let world = copied(folder.path(), &Arc::new(AtomicU32::new(1)));
     let mut watcher = world.connect(0);
     let mut shows = |what: &str| {
-        common::eventually(what, || watcher.text(&["INFO", "clients"]).contains(what));
+        testkit::eventually(what, || watcher.text(&["INFO", "clients"]).contains(what));
     };
     let [mut gone, mut sleeper, mut reader] = [0; 3].map(|_| world.connect(0));
     for (client, key) in [(&mut gone, "gone"), (&mut reader, "reader")] {
-        client.send([common::resp(&["WAIT", "2", "0"]), common::resp(&["INCR", key])].concat());
+        client.send([testkit::resp(&["WAIT", "2", "0"]), testkit::resp(&["INCR", key])].concat());
     }
     sleeper.send_command(&["DEBUG", "SLEEP", "600"]);
     shows("blocked_clients:3\r\n");

@@ -1,9 +1,10 @@
 //! The routes for operators' programs on a real cluster.
 
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::rest::Http;
 use serde_json::json;
 use std::io::BufRead;
+use testkit::eventually;
+use testkit::nodes::{Nodes, answered};
+use testkit::rest::Http;
 
 #[test]
 fn a_node_is_drained_at_the_current_revision_by_an_operator_only() {
@@ -23,8 +24,8 @@ fn a_node_is_drained_at_the_current_revision_by_an_operator_only() {
     assert_eq!(drain(&[], cluster()["revision"].clone()), 403);
     assert_eq!(drain(&[mark], json!(1_000_000)), 409);
     let before = cluster()["nodes"][2]["phase"].clone();
-    within("an accepted change", || drain(&[mark], cluster()["revision"].clone()) == 202);
-    within("another phase", || cluster()["nodes"][2]["phase"] != before);
+    eventually("an accepted change", || drain(&[mark], cluster()["revision"].clone()) == 202);
+    eventually("another phase", || cluster()["nodes"][2]["phase"] != before);
     assert!(call("GET /v1/slow", &[], "").json()[0]["command"].is_string());
 
     let document = call("GET /v1/openapi.json", &[], "").json();

@@ -1,8 +1,8 @@
 //! The REST API in a cluster: every node serves every key.
 
-use crate::demo_world::Demo;
-use crate::rest::Http;
 use serde_json::json;
+use testkit::demo::Demo;
+use testkit::rest::Http;
 
 #[test]
 fn every_node_of_the_demo_serves_every_key() {

@@ -1,9 +1,6 @@
 //! The standalone and Sentinel ports.
 
-use crate::cluster_nodes::{Nodes, answered, within};
 use crate::cluster_world::World;
-use crate::common::{Client, eventually};
-use crate::replies::{Frame, read_frame};
 use cluster::database::DATABASES_PROTOCOL;
 use cluster::published::Published;
 use cluster::record::Epoch;
@@ -11,10 +8,12 @@ use cluster::slot::Group;
 use cluster::topology::{Holders, Topology};
 use crabcache::config::Config;
 use crabcache::node::{Environment, run_with};
-use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::nodes::Nodes;
+use testkit::replies::{Frame, read_frame};
+use testkit::{Client, eventually};
 
 /// Listeners after the first, in the order of the constants below.
 const LISTENERS: &str = "server.listeners=all 127.0.0.1:0 database 16,watch 127.0.0.1:0 sentinel,\
@@ -266,41 +265,9 @@ fn a_node_that_has_never_had_a_lease_is_not_a_sentinel_yet() {
     let mut nodes = Nodes::prepare(3, &[], (0, ""));
     nodes.start_one(1);
     let connect = || TcpStream::connect(("127.0.0.1", nodes.sentinel_port(1)));
-    within("a node that listens", || connect().is_ok());
+    eventually("a node that listens", || connect().is_ok());
     let mut client = Client::new(connect().expect("the node listens"));
     client.send("PING\r\nSENTINEL MASTERS\r\n");
     assert_eq!(next(&mut client), "+PONG");
     client.expect_end();
-}
-
-#[test]
-fn a_paused_primary_is_replaced_and_confirms_no_write_that_its_successor_lacks() {
-    let nodes = Nodes::with_default_timeouts(3, &[]);
-    let connect = |port| Client::new(TcpStream::connect(("127.0.0.1", port)).expect("a listener"));
-    let master = |asked| {
-        let mut client = connect(nodes.sentinel_port(asked));
-        assert_eq!(
-            answered(&mut client, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]),
-            "*2"
-        );
-        client.skip(3);
-        let port = client.line();
-        (1..=3).find(|number| nodes.standalone_port(*number).to_string() == port).expect("a node")
-    };
-    let old = master(1);
-    let (other, mut stale) = (old % 3 + 1, connect(nodes.standalone_port(old)));
-    assert_eq!(answered(&mut stale, &["SET", "before", "1"]), "+OK");
-    nodes.pause(old);
-    within("another master", || master(other) != old);
-    let mut client = connect(nodes.standalone_port(master(other)));
-    assert_eq!(answered(&mut client, &["SET", "during", "1"]), "+OK");
-
-    stale.send_command(&["SET", "stale", "1"]);
-    nodes.signal(old, "CONT");
-    let mut reply = [0; 5];
-    if stale.stream().read_exact(&mut reply).is_ok() {
-        assert_eq!(&reply, b"+OK\r\n");
-        assert_eq!(answered(&mut client, &["EXISTS", "stale"]), ":1");
-    }
-    within("Sentinels that agree", || master(old) == master(other));
 }

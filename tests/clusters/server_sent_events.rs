@@ -1,26 +1,22 @@
 //! Server-sent events in a real cluster: every client receives each message, or a gap.
 
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::event_streams::{Response, get, open, post};
-use crate::ports::free_port;
+use testkit::event_streams::{Response, get, open, post};
+use testkit::eventually;
+use testkit::nodes::{Nodes, answered};
+use testkit::ports::free_port;
 
 /// Enough for several nodes to be their primaries.
 const CHANNELS: usize = 12;
 
 /// Starts three nodes, and returns the `api.port` of each.
 fn start() -> (Nodes, [u16; 3]) {
-    let (nodes, ports) = start_with_default_timeouts();
-    nodes.steady_from_now();
-    (nodes, ports)
-}
-
-fn start_with_default_timeouts() -> (Nodes, [u16; 3]) {
     let mut nodes = Nodes::prepare(3, &[], (0, ""));
     let ports = [(); 3].map(|()| free_port());
     for (number, port) in (1..).zip(ports) {
         nodes.start_with_more(number, &[format!("api.port={port}")]);
     }
     nodes.until_well();
+    nodes.steady_from_now();
     (nodes, ports)
 }
 
@@ -119,13 +115,13 @@ impl Listener {
 fn until_served(port: u16) {
     for channel in 0..CHANNELS {
         let same_slot = format!("/v1/channels/%7Bc{channel}%7D");
-        within("a primary", || post(port, &same_slot, "", b"").0 == 202);
+        eventually("a primary", || post(port, &same_slot, "", b"").0 == 202);
     }
 }
 
 #[test]
 fn killed_node_causes_no_silent_loss() {
-    let (mut nodes, ports) = start_with_default_timeouts();
+    let (mut nodes, ports) = start();
     let mut listeners = Listener::all(300, &ports);
     (0..20).for_each(|number| publish(&nodes, 1, number));
     nodes.kill(3);
@@ -159,7 +155,7 @@ fn moved_slots_cause_no_silent_loss() {
     nodes.hurry();
     nodes.operate(1, &["drain", &primary_of_first_channel(&nodes).to_string()]);
     let mut number = 1;
-    within("a gap in a channel that has moved", || {
+    eventually("a gap in a channel that has moved", || {
         publish(&nodes, 1, number);
         number += 1;
         for listener in &mut listeners {

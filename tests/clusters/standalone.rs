@@ -1,10 +1,10 @@
 //! Commands about the server on the standalone port of a node that is not the primary: they
 //! describe and change the primary, as if it were the only node.
 
-use crate::cluster_nodes::{Nodes, within};
-use crate::common::Client;
-use crate::database_scenarios::check;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::database_scenarios::check;
+use testkit::nodes::Nodes;
+use testkit::{Client, eventually};
 
 /// A cluster of three nodes, by their roles for the standalone port's database 0.
 pub(crate) struct Cluster {
@@ -20,7 +20,7 @@ impl Cluster {
         // The status lists only databases that have keys.
         check(&mut nodes.plain(1), "SELECT 16|SET key value", "+OK|+OK");
         let mut roles = None;
-        within("the nodes of the database", || {
+        eventually("the nodes of the database", || {
             let database = &nodes.status(1).expect("a status")["databases"][0];
             roles = database["primary"].as_u64().zip(database["replicas"][0].as_u64());
             roles.is_some()
@@ -94,7 +94,7 @@ fn settings_reach_the_primary_and_its_successors(cluster: &Cluster) {
     let twice =
         "MULTI|CONFIG SET stream-node-max-entries 5|CONFIG SET stream-node-max-entries 7|EXEC";
     check(client, twice, "+OK|+QUEUED|+QUEUED|*2|+OK|+OK");
-    within("the setting of a transaction", || {
+    eventually("the setting of a transaction", || {
         cluster.values("stream-node-max-entries") == ["7"; 3]
     });
 
@@ -116,7 +116,7 @@ fn info_describes_the_primary(cluster: &Cluster) {
         info(&mut cluster.nodes.client(cluster.other), "process_id")
     );
     for number in 1..=3 {
-        within("the keys of the databases", || {
+        eventually("the keys of the databases", || {
             let text = cluster.connect(number).text(&["INFO", "keyspace"]);
             let lines = text.lines().filter_map(|line| Some(line.split_once(",avg_ttl=")?.0));
             lines.eq(["db0:keys=2,expires=1", "db3:keys=1,expires=0"])
@@ -135,7 +135,7 @@ fn snapshots_are_written_by_the_primary(cluster: &Cluster) {
     check(client, "SET a 2", "+OK");
     assert_eq!(info(client, "rdb_changes_since_last_save"), "1");
     check(client, "BGSAVE", "+Background saving started");
-    within("the snapshot", || info(primary, "rdb_changes_since_last_save") == "0");
+    eventually("the snapshot", || info(primary, "rdb_changes_since_last_save") == "0");
 }
 
 fn the_primary_logs_slow_commands(cluster: &Cluster) {
@@ -170,7 +170,7 @@ fn a_busy_script_can_be_killed(cluster: &Cluster) {
     for (kind, run) in runs {
         check_error(client, &[kind, "KILL"], "-NOTBUSY ");
         runner.send_command(&run);
-        within("BUSY", || {
+        eventually("BUSY", || {
             client.send_command(&["PING"]);
             client.line().starts_with("-BUSY ")
         });
@@ -202,6 +202,6 @@ fn every_node_stands_for_the_primary() {
     let client = &mut cluster.connect(cluster.other);
     check(client, "CONFIG SET maxmemory 72mb", "+OK");
     cluster.nodes.stop(cluster.primary);
-    within("the limit of the new primary", || setting(client, "maxmemory") == "75497472");
+    eventually("the limit of the new primary", || setting(client, "maxmemory") == "75497472");
     assert_eq!(setting(client, "maxmemory-policy"), "noeviction");
 }

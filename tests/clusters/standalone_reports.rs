@@ -1,9 +1,8 @@
 //! Invalidations, MONITOR and statistics on the standalone port of a node that is not the primary.
 
-use crate::cluster_nodes::within;
-use crate::common::Client;
-use crate::database_scenarios::check;
 use crate::standalone::{Cluster, info};
+use testkit::database_scenarios::check;
+use testkit::{Client, eventually};
 
 /// Repetitions of what a race could get right by chance.
 const ROUNDS: usize = 20;
@@ -88,7 +87,7 @@ fn an_invalidation_follows_the_reply_of_a_blocked_command(cluster: &Cluster, nod
     for _ in 0..ROUNDS {
         check(mover, "LLEN to", ":0");
         mover.send("BLMOVE from to LEFT LEFT 0\r\n");
-        within("the blocked client", || info(pusher, "total_blocking_keys") == "1");
+        eventually("the blocked client", || info(pusher, "total_blocking_keys") == "1");
         check(pusher, "RPUSH from job", ":1");
         mover.expect(format!("$3|job|{}|", invalidation(&["to"])).replace('|', "\r\n"));
         check(pusher, "DEL to", ":1");
@@ -198,7 +197,7 @@ fn broadcasts_follow_select_and_pass_a_frozen_primary() {
     let primary = &mut cluster.nodes.client(cluster.primary);
     check(primary, "CLIENT PAUSE 600000 WRITE", "+OK");
     reader.send("BLPOP jobs 0\r\n");
-    within("the blocked client", || info(local, "blocked_clients") == "1");
+    eventually("the blocked client", || info(local, "blocked_clients") == "1");
     check(local, &format!("SET {key} 1"), "+OK");
     reader.expect(format!("{}|", invalidation(&[&key])).replace('|', "\r\n"));
     check(primary, "CLIENT UNPAUSE|SELECT 16|RPUSH jobs a", "+OK|+OK|:1");
@@ -214,7 +213,7 @@ fn a_blocked_command_is_counted_and_logged_when_served(cluster: &Cluster) {
     };
     check(client, "XGROUP CREATE s g $ MKSTREAM|CONFIG SET slowlog-log-slower-than 0", "+OK|+OK");
     waiter.send("XREADGROUP GROUP g c BLOCK 0 STREAMS s >\r\n");
-    within("the blocked client", || info(client, "total_blocking_keys_on_nokey") == "1");
+    eventually("the blocked client", || info(client, "total_blocking_keys_on_nokey") == "1");
     assert_eq!((info(client, "total_blocking_keys"), is_logged(client)), ("1".into(), 0));
     check(client, "XADD s 1-1 f v", "$3|1-1");
     while waiter.line() != "v" {}
@@ -278,7 +277,7 @@ fn a_forwarded_command_is_not_blocked(cluster: &Cluster) {
     let [node, primary] = &mut [cluster.other, cluster.primary].map(|it| cluster.nodes.client(it));
     check(primary, "CLIENT PAUSE 600000 WRITE", "+OK");
     writer.send("SET late 1\r\n");
-    within("the waiting client", || info(node, "blocked_clients") == "1");
+    eventually("the waiting client", || info(node, "blocked_clients") == "1");
     assert_eq!(info(client, "blocked_clients"), "0");
     check(primary, "CLIENT UNPAUSE", "+OK");
 }

@@ -1,12 +1,12 @@
 //! TLS on every port of a real cluster, and the renewal of node certificates.
 
-use crate::certificates::Pki;
-use crate::cluster_nodes::{Nodes, check_answered, may_try_again, within};
-use crate::demo_world::crabcache;
-use crate::ports::free_port;
 use redis::Commands;
 use redis::cluster::ClusterClientBuilder;
 use std::process::Command;
+use testkit::certificates::Pki;
+use testkit::nodes::{Nodes, check_answered, may_try_again};
+use testkit::ports::free_port;
+use testkit::{crabcache, eventually};
 
 /// Starts three nodes, and returns the `tls.port` of each.
 fn start(pki: &Pki, sets: &[&str]) -> (Nodes, [u16; 3]) {
@@ -59,7 +59,7 @@ fn tls_clients_get_tls_addresses() {
     let forwarded = ask(&pki, nodes.forward_port(2), "MGET 1 2 3");
     assert_eq!(forwarded, "*3\r\n$1\r\n1\r\n$1\r\n2\r\n$1\r\n3\r\n+OK\r\n");
 
-    within("a primary that accepts writes", || {
+    eventually("a primary that accepts writes", || {
         let reply = ask(&pki, nodes.sentinel_port(1), "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
         let port = reply.lines().nth(4).and_then(|port| port.parse().ok());
         port.is_some_and(|port| ask(&pki, port, "SET job 1") == "+OK\r\n+OK\r\n")
@@ -76,7 +76,7 @@ fn renewed_node_certificate_is_accepted_without_a_restart() {
     };
     let before = expiry(&nodes);
     // Validity has a resolution of a second.
-    within("a certificate that expires later", || {
+    eventually("a certificate that expires later", || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
         command.args(["cluster", "ca", "issue", "--renew", "--node", "1"]);
         command.arg("--dir").arg(nodes.authority()).arg("--out").arg(nodes.folder(1));
@@ -111,7 +111,7 @@ fn our_commands_avoid_proxy_listeners() {
     // `remove` connects to the node to count its clients.
     let url = format!("rediss://127.0.0.1:{}", ports[0]);
     let words = ["cluster", "remove", "3", "-a", &url, "--cacert", &pki.path("ca.crt")];
-    within("the removal", || {
+    eventually("the removal", || {
         let output = crabcache(&words).output().expect("the binary runs");
         assert!(output.status.success() || may_try_again(&output), "{output:?}");
         output.status.success()

@@ -4,12 +4,12 @@
 //! The commands are built from their documented arguments, and not from the key specifications that
 //! the check uses.
 
-use crate::acl::{as_user, ask, call, next, ok};
-use crate::cluster_nodes::Nodes;
-use crate::common::{Client, resp};
 use crabcache::command::spec::docs::Kind;
 use crabcache::command::spec::{self, Argument, Spec};
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::acl::{as_user, ask, call, next, ok};
+use testkit::nodes::Nodes;
+use testkit::{Client, resp};
 
 /// In the names and values of everything that the user must not see.
 const SECRET: &str = "s3cret";

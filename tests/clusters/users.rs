@@ -1,13 +1,13 @@
 //! Users in a real cluster: they reach every node, survive restarts, and are revoked everywhere.
 
-use crate::acl::{as_user, ask, next, ok};
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::common::Client;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::acl::{as_user, ask, next, ok};
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, eventually};
 
 fn connect(port: u16) -> Client {
     let mut stream = None;
-    within("a listening node", || {
+    eventually("a listening node", || {
         stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok();
         stream.is_some()
     });
@@ -29,18 +29,18 @@ fn users_reach_all_nodes_and_survive_restarts() {
     assert_eq!(retried(&mut admin, "ACL SETUSER app on >pw ~app:* +@all"), "+OK");
     assert_eq!(retried(&mut admin, "CONFIG SET requirepass pw"), "+OK");
     let knows_app = |port| ask(&mut connect(port), "AUTH app pw") == "+OK";
-    within("the user on the other node", || knows_app(nodes.port(2)));
+    eventually("the user on the other node", || knows_app(nodes.port(2)));
 
     // The new node's configuration has no password.
     nodes.start_with_seeds(3, &seeds);
-    within("the user on the new node", || knows_app(nodes.port(3)));
+    eventually("the user on the new node", || knows_app(nodes.port(3)));
     assert!(ask(&mut nodes.client(3), "PING").starts_with("-NOAUTH"));
 
     let has_copy = |number| {
         let copy = std::fs::read_to_string(nodes.folder(number).join("data/control/users.acl"));
         copy.is_ok_and(|text| !text.contains("nopass"))
     };
-    within("copies on disk", || (1..=3).all(has_copy));
+    eventually("copies on disk", || (1..=3).all(has_copy));
     (1..=3).for_each(|number| nodes.kill(number));
     // Alone, it cannot learn anything from Raft.
     nodes.start_with_seeds(2, &seeds);
@@ -57,13 +57,13 @@ fn users_reach_all_nodes_and_survive_restarts() {
 fn revocation_reaches_all_nodes() {
     let nodes = Nodes::start_with(3, &[], (2, "server.users=app on >pw ~* +blpop +acl +ping"));
     let knows_app = |number| ask(&mut nodes.client(number), "AUTH app pw") == "+OK";
-    within("the configured user on all nodes", || (1..=3).all(knows_app));
+    eventually("the configured user on all nodes", || (1..=3).all(knows_app));
     // At least two of these wait on another node than their own.
     let mut blocked = [1, 2, 3].map(|number| as_user(nodes.plain(number), "app"));
     let mut admins = [1, 2, 3].map(|number| nodes.plain(number));
     for (client, admin) in blocked.iter_mut().zip(&mut admins) {
         client.send_command(&["BLPOP", "jobs", "0"]);
-        within("a blocked client", || ask(admin, "CLIENT LIST USER app").contains("flags=b"));
+        eventually("a blocked client", || ask(admin, "CLIENT LIST USER app").contains("flags=b"));
     }
     ok(&mut admins[0], "ACL SETUSER app resetkeys");
     for client in &mut blocked {

@@ -1,17 +1,14 @@
 //! Nodes of different versions as one cluster. They are whole nodes that run as a part of the test,
 //! and say that they speak other protocols than this program does.
 
-use crate::cluster_nodes;
-use crate::event_streams;
-use crate::ports;
-
 use cluster::node::Protocols;
-use cluster_nodes::{Nodes, check_answered, within};
 use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
+use testkit::nodes::{Nodes, check_answered};
+use testkit::{event_streams, eventually, ports};
 
 /// Keys that are written before anything happens.
 const KEYS: u32 = 500;
@@ -43,7 +40,7 @@ impl World {
     /// Waits until all that run say that all is well, and speak this protocol.
     #[track_caller]
     fn until_well(&self, protocol: u16) {
-        within("a cluster that is well", || {
+        eventually("a cluster that is well", || {
             self.running.keys().all(|number| {
                 let speaks = |status: Value| status["protocol"] == protocol;
                 self.nodes.is_well(*number) && self.nodes.status(*number).is_some_and(speaks)
@@ -55,7 +52,7 @@ impl World {
     fn until_refused(&self, number: u16, why: &str) {
         let tells =
             |status: Value| status["trouble"].as_str().is_some_and(|trouble| trouble.contains(why));
-        within(why, || self.nodes.status(number).is_some_and(tells));
+        eventually(why, || self.nodes.status(number).is_some_and(tells));
     }
 
     /// Waits until the others have taken over what a node led that is gone.
@@ -65,7 +62,7 @@ impl World {
             status["groups"]["without_primary"] == 0
                 && !status["nodes"].as_array().expect("nodes").iter().any(leads)
         };
-        within("others that take over", || {
+        eventually("others that take over", || {
             self.running.keys().all(|number| self.nodes.status(*number).is_some_and(follows))
         });
     }

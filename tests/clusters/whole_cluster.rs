@@ -1,7 +1,8 @@
 //! Commands that report on all nodes of a cluster.
 
-use crate::cluster_nodes::{Nodes, check_answered, within};
 use std::process::Command;
+use testkit::eventually;
+use testkit::nodes::{Nodes, check_answered};
 
 #[test]
 fn forwarding_port_reports_on_the_whole_cluster() {
@@ -19,7 +20,7 @@ fn info_counts_each_key_once(nodes: &Nodes) {
         check_answered(&mut client, &["SET", key, "5", "EX", "9000"], "+OK\r\n");
     }
     // The number of keys with a TTL is exact once the replicas have them.
-    within("the keys of all nodes", || {
+    eventually("the keys of all nodes", || {
         client.text(&["INFO", "keyspace"]).contains("db0:keys=6,expires=2,avg_ttl=8")
     });
     assert!(client.text(&["INFO", "everything"]).contains("# Keyspace\r\ndb0:keys="));
@@ -48,7 +49,7 @@ fn backups_contain_the_pinned_databases_of_their_nodes(nodes: &Nodes) {
         assert_eq!(warning.contains("databases 1 to 16"), text.contains("without database 3"));
         (text.contains(": 2 items"), text.contains("without database 3"))
     };
-    within("the database in every status", || {
+    eventually("the database in every status", || {
         (1..=3).all(|n| nodes.status(n).is_some_and(|all| all["databases"][0]["database"] == 3))
     });
     let mut found = [1, 2, 3].map(backup);
@@ -62,7 +63,7 @@ fn different_policies_are_a_finding(nodes: &Nodes) {
     };
     let metric = "crabcache_finding{code=\"policies_differ\",level=\"attention\"} 1";
     set(1);
-    within("the finding", || {
+    eventually("the finding", || {
         nodes.page(2, "/metrics").contains(metric)
             && nodes.page(2, "/v1/findings").contains("node 1 has noeviction, node 2 has allkeys")
     });
@@ -71,11 +72,11 @@ fn different_policies_are_a_finding(nodes: &Nodes) {
         nodes.plain(node).check(&["CONFIG", "SET", "databases.max_memory", "1=32MiB"], "+OK\r\n");
     };
     set_quota(1);
-    within("the finding about quotas", || {
+    eventually("the finding about quotas", || {
         nodes.page(2, "/v1/findings").contains("node 1 has 1=32MiB, node 2 has no quotas")
     });
     [2, 3].into_iter().for_each(set_quota);
-    within("its end", || !nodes.page(2, "/metrics").contains(metric));
+    eventually("its end", || !nodes.page(2, "/metrics").contains(metric));
 }
 
 fn waitaof_counts_primaries_and_replicas(nodes: &Nodes) {
@@ -91,7 +92,7 @@ fn waitaof_counts_primaries_and_replicas(nodes: &Nodes) {
         return {redis.call('WAIT', 2, 0), redis.call('WAITAOF', 1, 2, 0)}";
     let nothing = "*2\r\n:0\r\n*2\r\n:0\r\n:0\r\n";
     nodes.plain(1).check(&["EVAL", script, "1", "a"], nothing);
-    within("WAIT in a script counts the replica", || {
+    eventually("WAIT in a script counts the replica", || {
         let mut client = nodes.plain(1);
         client.send_command(&["EVAL", "return redis.call('WAIT', 2, 0)", "0"]);
         client.line() == ":1"

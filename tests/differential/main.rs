@@ -12,10 +12,6 @@
 //! Commands come in short test cases, each on empty servers, so one run finds many differences. It
 //! reports each kind once, with the few commands that reproduce it.
 
-#[path = "../support/cluster_nodes.rs"]
-mod cluster_nodes;
-#[path = "../support/common.rs"]
-mod common;
 mod compare;
 mod dialogue;
 mod generate;
@@ -23,8 +19,6 @@ mod grammar;
 mod intended;
 mod normalise;
 mod pair;
-#[path = "../support/ports.rs"]
-mod ports;
 mod servers;
 mod wire;
 
@@ -33,6 +27,7 @@ use grammar::Grammar;
 use pair::{Case, Pair};
 use servers::{Reference, Server, Target};
 use std::collections::BTreeMap;
+use testkit::require;
 
 const GRAMMAR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential/commands.txt");
 const CASE_COMMANDS: usize = 150;
@@ -48,11 +43,13 @@ fn forwarding_port_replies_like_redis() {
 }
 
 fn run(target: Target, default_count: usize) {
-    let Some(reference) = Reference::find() else {
-        println!("not run: set CRABCACHE_REFERENCE to a redis-server of version 8 or later");
-        return;
-    };
-    let seed = common::seed();
+    let reference = Reference::find();
+    require(
+        "Redis 8.8 or later (CRABCACHE_REFERENCE)",
+        reference.as_ref().is_some_and(|it| it.is_current),
+    );
+    let Some(reference) = reference else { return };
+    let seed = testkit::seed();
     let count = std::env::var("CRABCACHE_COMMANDS");
     let count = count.map_or(default_count, |count| count.parse().expect("a number of commands"));
     let mut features = Vec::from_iter(reference.is_current.then_some("redis"));

@@ -1,19 +1,17 @@
 //! Starts the servers that are compared, and sends them pipelines.
 
-use crate::cluster_nodes::Nodes;
-use crate::common::{Client, Node, eventually};
-use crate::ports::free_port;
 use crate::wire::{Command, Reply};
 use std::any::Any;
 use std::io::{BufReader, Write};
-use std::net::{Ipv4Addr, TcpStream};
-use std::path::PathBuf;
-use std::process::{self, Child, Stdio};
+use std::net::TcpStream;
+use std::process::{self};
+use testkit::nodes::Nodes;
+use testkit::{Client, Node, Redis, variable};
 
 /// A Redis or Valkey program of version 8 or later.
 #[derive(Clone)]
 pub(crate) struct Reference {
-    program: PathBuf,
+    program: String,
     /// What `--version` prints, up to the number.
     pub(crate) version: String,
     /// Whether it is Redis 8.8 or later, which CrabCache follows. Other versions lack some options
@@ -22,18 +20,21 @@ pub(crate) struct Reference {
 }
 
 impl Reference {
-    /// The program in `CRABCACHE_REFERENCE`, or else one on the PATH.
+    /// The program in `CRABCACHE_REFERENCE`, or else one on the PATH or in `CRABCACHE_VALKEY`.
     pub(crate) fn find() -> Option<Reference> {
-        match std::env::var_os("CRABCACHE_REFERENCE").filter(|path| !path.is_empty()) {
+        match variable("CRABCACHE_REFERENCE") {
             Some(path) => {
-                let reference = Reference::at(path.into());
+                let reference = Reference::at(path);
                 Some(reference.expect("CRABCACHE_REFERENCE names Redis or Valkey 8 or later"))
             }
-            None => ["redis-server", "valkey-server"].iter().find_map(|p| Reference::at(p.into())),
+            None => {
+                let valkey = variable("CRABCACHE_VALKEY").unwrap_or("valkey-server".into());
+                ["redis-server".into(), valkey].into_iter().find_map(Reference::at)
+            }
         }
     }
 
-    fn at(program: PathBuf) -> Option<Reference> {
+    fn at(program: String) -> Option<Reference> {
         let output = process::Command::new(&program).arg("--version").output().ok()?;
         let version = String::from_utf8_lossy(&output.stdout).split(" sha=").next()?.to_owned();
         let mut parts = version.split_once("v=")?.1.split('.').map(str::parse::<u32>);
@@ -59,19 +60,14 @@ pub(crate) struct Server {
     _processes: Box<dyn Any>,
 }
 
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 impl Server {
     pub(crate) fn start(target: Target) -> Server {
         let (mut client, processes): (Client, Box<dyn Any>) = match &target {
-            Target::Reference(reference) => start_reference(reference),
+            Target::Reference(reference) => {
+                // Blocked commands time out at the next tick.
+                let redis = Redis::start_program(&reference.program, "--hz 500");
+                (redis.client(), Box::new(redis))
+            }
             Target::SingleNode => {
                 let node = Node::start(&["server.workers=1", "memory.max_memory=256MiB"]);
                 (node.connect(), Box::new(node))
@@ -108,24 +104,4 @@ impl Server {
         }
         replies
     }
-}
-
-fn start_reference(reference: &Reference) -> (Client, Box<dyn Any>) {
-    let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
-    let child = process::Command::new(&reference.program)
-        .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""])
-        // Blocked commands time out at the next tick.
-        .args(["--hz", "500"])
-        .current_dir(directory.path())
-        // SORT ALPHA follows the locale.
-        .env("LC_ALL", "C")
-        .stdout(Stdio::null())
-        .spawn();
-    let child = KillOnDrop(child.expect("the reference starts"));
-    let mut stream = None;
-    eventually("the reference listens", || {
-        stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok();
-        stream.is_some()
-    });
-    (Client::new(stream.expect("a connection")), Box::new((child, directory)))
 }

@@ -1,11 +1,11 @@
 //! Address lists, the limit of connections per address, and the PROXY protocol. Clients get
 //! addresses other than loopback from PROXY headers.
 
-use crate::certificates::Pki;
-use crate::common::{Client, Node, eventually};
-use crate::ports::free_port;
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::certificates::Pki;
+use testkit::ports::free_port;
+use testkit::{Client, Node, eventually};
 
 const PONG: &str = "+PONG\r\n";
 const OK: &str = "+OK\r\n";

@@ -1,9 +1,7 @@
 //! What an administrator does: looks at clients, ends them, pauses them, changes settings, ends
 //! the node.
 
-use crate::common;
-
-use common::{Node, resp};
+use testkit::{Node, resp};
 
 #[test]
 fn clients_are_listed_and_ended() {
@@ -271,7 +269,7 @@ fn who_must_not_touch_leaves_no_trace() {
     // The oldest that nobody was seen to use are gone.
     other.check(&["MGET", "a", "f"], "*2\r\n$-1\r\n$-1\r\n");
     other.check(&["EXISTS", "b", "c", "d", "e", "g", "h", "i", "j"], ":8\r\n");
-    let hits = |client: &mut common::Client| {
+    let hits = |client: &mut testkit::Client| {
         let info = client.text(&["INFO", "stats"]);
         let line = info.lines().find_map(|line| line.strip_prefix("keyspace_hits:"));
         line.expect("hits").parse::<u64>().expect("a number")

@@ -1,9 +1,7 @@
 //! Clients that write all before they read, that read late or never, and that ask for much at once:
 //! they get their answers, and the node stays within its memory.
 
-use crate::common;
-
-use common::{Client, Node, resp};
+use testkit::{Client, Node, resp};
 
 const MIB: usize = 1 << 20;
 

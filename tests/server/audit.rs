@@ -1,13 +1,13 @@
 //! The audit log of a single node.
 
-use crate::acl::{as_user, ask, call, ok};
-use crate::common::{Node, eventually};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
+use testkit::acl::{as_user, ask, call, ok};
+use testkit::{Node, eventually};
 
 fn start(sets: &[&str]) -> (Node, PathBuf, TempDir) {
     let folder = tempfile::tempdir().expect("a directory");

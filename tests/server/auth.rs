@@ -1,10 +1,8 @@
 //! Before authentication: little is answered, little is kept, and not for long.
 
-use crate::common;
-
-use common::{Node, resp};
 use std::io::Write;
 use std::time::Duration;
+use testkit::{Node, resp};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.\r\n";

@@ -1,9 +1,6 @@
 //! `crabcache backup` and `restore` as an operator sees them: a copy of a node that is written to
 //! meanwhile is whole and comes back; a copy with any damage is refused.
 
-use crate::common;
-
-use common::{Client, Node};
 use crabcache::clock::random_u64;
 use crabcache::wal::backup::verify;
 use std::path::Path;
@@ -11,6 +8,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
+use testkit::{Client, Node};
 
 fn crabcache(words: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
@@ -106,7 +104,7 @@ fn a_node_that_is_written_to_comes_back_from_its_backup() {
         client.check(&["SET", "late", "stays", "EX", "1000"], "+OK\r\n");
         client.check(&["SET", "binary", "a\r\nb"], "+OK\r\n");
         let writer = Writer::start(&node, KEYS);
-        common::eventually("it is written to", || writer.now().iter().sum::<u64>() > 100);
+        testkit::eventually("it is written to", || writer.now().iter().sum::<u64>() > 100);
         let before = writer.now();
         let told = good(&backup(&node, &file, &[]));
         let after = writer.now();

@@ -66,7 +66,7 @@ impl Server {
 
     /// One that is not there: nobody else gets its port.
     pub(crate) fn absent() -> Server {
-        let port = crate::ports::free_port();
+        let port = testkit::ports::free_port();
         let (cache, log) = (Mutex::default(), Mutex::default());
         Server { port, state: Arc::new(State { manners: Manners::default(), cache, log }) }
     }

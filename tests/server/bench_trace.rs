@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
+use testkit::require_some;
 
 #[derive(Parser)]
 struct Line {
@@ -246,8 +247,7 @@ fn compressed_traces_are_known_by_their_first_bytes() {
     let plain = write(&folder, "plain", lirs(&ids));
     let expected = hits(Manners::default(), &plain, "");
     for program in ["gzip", "xz", "zstd"] {
-        let Some(packed) = pack(program, &plain) else {
-            println!("not run: no {program}");
+        let Some(packed) = require_some(program, pack(program, &plain)) else {
             continue;
         };
         let trace = write(&folder, "packed", &packed);

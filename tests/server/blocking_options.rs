@@ -1,6 +1,6 @@
 //! Blocking commands with `+` and CLAIM, and inside scripts.
 
-use crate::common::Node;
+use testkit::Node;
 
 const ENTRY: &str = "$3\r\n5-1\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n";
 

@@ -1,7 +1,7 @@
 //! The binary from outside: what it prints and how it ends when it is not to run a node.
 
-use crate::ports;
 use std::process::{Command, Output};
+use testkit::ports;
 
 fn crabcache(args: &[&str], env: &[(&str, &str)]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_crabcache"))

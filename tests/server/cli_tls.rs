@@ -1,11 +1,12 @@
 //! Our own commands as TLS clients and as named users, against a node and against Redis.
 
-use crate::common::{Node, eventually};
-use crate::import::support::{Action, Connection, Redis, Run, migrate, noise, proxy, start_node};
-use crate::ports::free_port;
+use crate::import::proxy::{Action, proxy};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::fs;
 use std::sync::mpsc;
+use testkit::import::{Connection, Run, migrate, noise, start_node};
+use testkit::ports::free_port;
+use testkit::{Node, Redis, eventually};
 
 /// A CA `ca`, a certificate `server` for localhost only, a certificate `client`, and the same
 /// three of another CA with the prefix `other-`.

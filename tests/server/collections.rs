@@ -1,43 +1,12 @@
 //! Lists, sets, sorted sets and hashes on one node: the replies of Redis, where one is installed,
 //! what a restart keeps, and commands that wait for elements.
 
-use crate::common::{Client, Node, eventually, seed};
-use crate::ports;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::thread;
+use testkit::{Client, Node, Redis, eventually, python, seed};
 
 const BESIDE_REDIS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/beside_redis.py");
-
-/// A Redis server; ends with the test.
-struct Redis {
-    process: Child,
-    port: u16,
-}
-
-impl Redis {
-    fn start(folder: &Path) -> Option<Redis> {
-        let port = ports::free_port();
-        let mut command = Command::new("redis-server");
-        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
-        let Ok(process) = command.current_dir(folder).stdout(Stdio::null()).spawn() else {
-            eprintln!("not run: no redis-server");
-            return None;
-        };
-        let redis = Redis { process, port };
-        eventually("a Redis that listens", || {
-            std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
-        Some(redis)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
 
 /// Under `sync` thousands of commands would each wait for the disk, and deadlines would differ by
 /// that time from those of Redis. The node that is killed has written nothing since its start.
@@ -52,13 +21,8 @@ fn start(folder: &Path) -> Node {
 
 /// Runs the comparison with these words, and shows what it says if it fails.
 fn beside(words: &[&str]) -> bool {
-    let output = match Command::new("python3").arg(BESIDE_REDIS).args(words).output() {
-        Ok(output) => output,
-        Err(_) => {
-            eprintln!("not run: no python3");
-            return false;
-        }
-    };
+    let Some(python) = python("socket") else { return false };
+    let output = Command::new(python).arg(BESIDE_REDIS).args(words).output().expect("Python runs");
     let said = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&said));
     true
@@ -67,7 +31,7 @@ fn beside(words: &[&str]) -> bool {
 #[test]
 fn replies_are_those_of_redis_and_a_restart_keeps_all() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(redis) = Redis::start(folder.path()) else { return };
+    let Some(redis) = Redis::start("") else { return };
     let data = folder.path().join("data");
     let mut node = start(&data);
     // Few members make small collections, many make large ones.

@@ -1,11 +1,10 @@
 //! The dashboard of a single node: logins, permissions, values and actions.
 
-use crate::acl::{as_user, ask, call, ok};
-use crate::common::{Client, Node, eventually};
-use crate::dashboard::{Browser, VIEWS};
-use crate::ports;
 use serde_json::json;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::acl::{as_user, ask, call, ok};
+use testkit::dashboard::{Browser, VIEWS};
+use testkit::{Client, Node, eventually, ports};
 
 /// A node, a connection as `default` with the token `pw` if it has one, and a browser.
 fn start(sets: &[&str]) -> (Node, Client, Browser) {

@@ -1,9 +1,8 @@
 //! Policies, quotas and statistics of numbered databases on a real node.
 
-use crate::common::{Client, Node, eventually};
-use crate::database_scenarios::check;
-use crate::ports;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::database_scenarios::check;
+use testkit::{Client, Node, eventually, ports};
 
 const FULL: &str = "Database 3 is full: see databases.max_memory and databases.policy.";
 

@@ -1,12 +1,12 @@
 //! Numbered databases on a single node.
 
-use crate::common::Node;
-use crate::database_scenarios::{check, run_all};
+use testkit::Node;
+use testkit::database_scenarios::{check, run_all};
 
 #[test]
 fn pinned_databases_behave_like_those_of_redis() {
     let node = Node::start(&[]);
-    run_all(&|| node.connect());
+    run_all(cfg!(feature = "scripts"), &|| node.connect());
 }
 
 #[test]

@@ -1,13 +1,11 @@
 //! Connections that change their worker while they are used: nothing is lost, doubled or out of
 //! order, and nobody notices but CLIENT LIST.
 
-use crate::common;
-
-use common::{Client, Node, eventually, resp};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use testkit::{Client, Node, eventually, resp};
 
 /// Four workers, of which as many serve as the test says.
 fn node(sets: &[&str]) -> (Node, Client) {

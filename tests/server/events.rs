@@ -1,7 +1,7 @@
 //! Events of keys whose names or order the name of their command does not tell. They are those of
 //! Redis 8.
 
-use crate::common::{Client, Node};
+use testkit::{Client, Node};
 
 /// What exists before each case.
 const KEYS: &str = "FLUSHALL|SET s 1|RPUSH l a b|RPUSH one a|SADD e a b|SADD f b|ZADD z 1 a 2 b|\

@@ -1,11 +1,6 @@
 //! A running node whose disk fails: what it says, what it refuses, what it still has afterwards,
 //! and that it goes on by itself once the disk is well.
 
-use crate::common;
-use crate::mount::Mount;
-use crate::ports;
-
-use common::{Client, Node};
 use crabcache::config::Config;
 use crabcache::node::{Environment, NodeError, run_with};
 use crabcache::wal::files::{Call, Fault, FaultyFiles, Outcome, SystemFiles};
@@ -15,6 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use testkit::mount::Mount;
+use testkit::{Client, Node, ports};
 
 /// Without an answer for so long, a command waits for the disk.
 const SILENCE: Duration = Duration::from_millis(200);
@@ -48,7 +45,7 @@ impl Site {
         let environment = Environment { files: of_node, ..Environment::new(&config) };
         let thread = std::thread::spawn(move || run_with(config, None, environment, |_, _| {}));
         let mut thread = Some(thread);
-        common::eventually("its data is loaded", || {
+        testkit::eventually("its data is loaded", || {
             if let Some(ended) = thread.take_if(|thread| thread.is_finished()) {
                 panic!("it ended: {:?}", ended.join());
             }
@@ -86,7 +83,7 @@ impl Site {
     fn stop(self) -> Result<(), NodeError> {
         if let Ok(mut stream) = TcpStream::connect(self.address) {
             // It may be ending already.
-            let _ = stream.write_all(&common::resp(&["SHUTDOWN", "NOSAVE"]));
+            let _ = stream.write_all(&testkit::resp(&["SHUTDOWN", "NOSAVE"]));
         }
         self.thread.join().expect("no panic")
     }
@@ -139,7 +136,7 @@ fn read_only_refuses_writes_says_so_and_goes_on_once_the_disk_is_well() {
         site.fail(calls, outcome);
         let mut waiting = site.connect();
         waiting.send_command(&["SET", "during", "acknowledged"]);
-        common::eventually("writes are refused", || {
+        testkit::eventually("writes are refused", || {
             let mut other = site.connect();
             other.send_command(&["APPEND", "other", "x"]);
             other.stream().set_read_timeout(Some(SILENCE)).expect("a socket");
@@ -165,7 +162,7 @@ fn read_only_refuses_writes_says_so_and_goes_on_once_the_disk_is_well() {
 
         site.mend();
         waiting.expect("+OK\r\n");
-        common::eventually("it is well", || site.get("/health").contains(r#""state":"ok""#));
+        testkit::eventually("it is well", || site.get("/health").contains(r#""state":"ok""#));
         let mut client = site.connect();
         set(&mut client, "after");
         assert!(site.get("/metrics").contains("crabcache_wal_failing 0"));
@@ -188,7 +185,7 @@ fn who_waits_for_the_disk_holds_up_no_other_keys_and_is_not_taken_for_one_that_d
     site.fail(&[Call::Sync], Outcome::Error(libc::EIO));
     let mut waiting = site.connect();
     waiting.send_command(&["SET", "during", "acknowledged"]);
-    common::eventually("the log fails", || site.get("/health").contains("log_failing"));
+    testkit::eventually("the log fails", || site.get("/health").contains("log_failing"));
     // Nothing of theirs is on its way to the disk.
     client.check(&["MGET", "before"], "*1\r\n$12\r\nacknowledged\r\n");
     client.check(&["EXISTS", "before", "none"], ":1\r\n");
@@ -229,7 +226,7 @@ fn continue_without_wal_goes_on_and_says_that_nothing_is_kept() {
         site.fail(calls, outcome);
         let mut client = site.connect();
         set(&mut client, "during");
-        common::eventually("it says so", || {
+        testkit::eventually("it says so", || {
             site.get("/health").contains(r#""status":"log_given_up""#)
         });
         set(&mut client, "after");
@@ -282,13 +279,13 @@ fn save_holds_up_its_own_connection_only() {
     site.fail(&[Call::Sync, Call::Rename], Outcome::Error(libc::EIO));
     let mut waiting = site.connect();
     waiting.send_command(&["SET", "b", "acknowledged"]);
-    common::eventually("the log fails", || site.get("/health").contains("log_failing"));
+    testkit::eventually("the log fails", || site.get("/health").contains("log_failing"));
     site.fail(&[Call::Rename], Outcome::Error(libc::EIO));
     let mut saving = site.connect();
     saving.send_command(&["SAVE"]);
     // There is one worker.
     let mut other = site.connect();
-    common::eventually("it saves", || {
+    testkit::eventually("it saves", || {
         other.text(&["INFO", "persistence"]).contains("rdb_bgsave_in_progress:1")
     });
     other.check(&["PING"], "+PONG\r\n");

@@ -1,10 +1,9 @@
 //! A node without a log warns when its snapshot will not fit, and fails if it cannot save it.
 
-use crate::common::{Client, Node, eventually, resp};
-use crate::mount::Mount;
-use crate::ports;
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
+use testkit::mount::Mount;
+use testkit::{Client, Node, eventually, ports, resp};
 
 fn start(directory: &Path, sets: &[&str]) -> Node {
     let dir = format!("data.dir={}", directory.display());

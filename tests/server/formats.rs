@@ -2,11 +2,11 @@
 //! snapshot and a log, and a backup. The files of each version were written by the commit that the
 //! table in docs/operate/upgrades.md names for it.
 
-use crate::common::{Client, Node, eventually};
-use crate::memcached_client::{GET, call};
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
+use testkit::memcached::{GET, call};
+use testkit::{Client, Node, eventually};
 
 /// As long as the node had made it: what it had not written yet is zeros.
 const SEGMENT_BYTES: u64 = 64 << 20;

@@ -1,42 +1,31 @@
 //! A node at its memory limit: scripts and transactions are refused before their first write or run
 //! to their end, and a restart keeps every key.
 
-use crate::common::{Node, resp};
-use crate::replies::read_reply;
-use crabcache::cli::bench::Random;
-use crabcache::command::reply::Reply;
-use std::io::{BufReader, Write};
-use std::net::TcpStream;
+use testkit::replies::Reply;
+use testkit::{Node, Random};
 
 const LIMIT: u64 = 32 << 20;
 const NO_EVICTION: [&str; 3] =
     ["memory.max_memory=32MiB", "memory.policy=noeviction", "memory.shards=4"];
 
-struct Client(BufReader<TcpStream>);
+struct Client(testkit::Client);
 
 impl Client {
     fn of(node: &Node) -> Client {
-        let stream = TcpStream::connect(node.address()).expect("the node listens");
-        stream.set_nodelay(true).expect("an option");
-        Client(BufReader::new(stream))
+        Client(node.connect())
     }
 
     /// Sends commands at once, and returns the reply to the last one.
     fn run_all(&mut self, commands: &[&[&str]]) -> Reply {
-        let bytes: Vec<u8> = commands.iter().flat_map(|words| resp(words)).collect();
-        self.0.get_mut().write_all(&bytes).expect("sent");
-        commands.iter().map(|_| read_reply(&mut self.0)).reduce(|_, last| last).expect("a command")
+        self.0.run_all(commands).pop().expect("a command")
     }
 
     fn run(&mut self, words: &[&str]) -> Reply {
-        self.run_all(&[words])
+        self.0.run(words)
     }
 
     fn number(&mut self, words: &[&str]) -> u64 {
-        match self.run(words) {
-            Reply::Integer(number) => number.unsigned_abs(),
-            other => panic!("{words:?}: {other:?}"),
-        }
+        self.0.number(words)
     }
 
     fn info(&mut self, field: &str) -> u64 {
@@ -258,7 +247,7 @@ fn a_full_node_that_evicts_has_every_key_after_a_crash() {
         }
         assert!(round == 3 || client.info("evicted_keys") > 0);
         // Maintenance evicts until the node is within its limit; a write syncs those records.
-        crate::common::eventually("eviction has ended", || {
+        testkit::eventually("eviction has ended", || {
             let before = client.number(&["DBSIZE"]);
             client.run(&["SET", "last", "1"]);
             keys = client.number(&["DBSIZE"]);

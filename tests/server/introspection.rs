@@ -1,6 +1,6 @@
 //! Options and subcommands of the commands that report on a node and its clients.
 
-use crate::common::{Client, Node, eventually};
+use testkit::{Client, Node, eventually};
 
 #[test]
 fn waitaof_checks_its_arguments_and_needs_a_log() {

@@ -1,12 +1,10 @@
 //! Bad input and bad manners: a clear error or a closed connection with a log line, bounded
 //! memory, and other clients that notice nothing.
 
-use crate::common;
-
-use common::{Client, Node, PATIENCE, resp};
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
+use testkit::{Client, Node, PATIENCE, require, resp};
 
 /// Sends bytes and expects this error, the end, and a log line; then that others are served.
 #[track_caller]
@@ -178,7 +176,7 @@ fn many_clients_that_never_read() {
     other.check(&["STRLEN", "k"], ":1000\r\n");
     drop(deaf);
     // Nobody asks for anything then, and yet it is given back.
-    common::eventually("the memory is given back", || {
+    testkit::eventually("the memory is given back", || {
         node.resident_bytes().saturating_sub(before) < 16 << 20
     });
 }
@@ -240,9 +238,7 @@ fn ten_thousand_idle_connections() {
     let wanted = 10_000;
     let allowed = raise_descriptor_limit(wanted as u64 + 500) as usize;
     let count = wanted.min(allowed.saturating_sub(500));
-    if count < wanted {
-        println!("not run with {wanted} connections but with {count}: the system allows no more");
-    }
+    require("a limit of 10,500 open files", count == wanted);
     let node = Node::start(&["server.max_clients=20000", "server.tcp_backlog=4096"]);
     node.connect().check(&["PING"], "+PONG\r\n");
     let before = node.resident_bytes();

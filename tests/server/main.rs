@@ -1,7 +1,5 @@
 //! One node as a process, from outside: commands, limits, faults, restarts, the command line.
 
-#[path = "../support/acl.rs"]
-mod acl;
 mod addresses;
 mod admin;
 mod answers;
@@ -9,27 +7,17 @@ mod audit;
 mod auth;
 mod backup;
 mod bench_load;
-#[path = "../support/bench_server.rs"]
 mod bench_server;
+mod bench_trace;
 mod blocking_options;
-#[path = "../support/certificates.rs"]
-mod certificates;
 mod cli;
 mod cli_tls;
 mod collections;
-#[path = "../support/common.rs"]
-mod common;
 mod compatibility;
-#[path = "../support/dashboard.rs"]
-mod dashboard;
 mod dashboard_access;
 mod database_memory;
-#[path = "../support/database_scenarios.rs"]
-mod database_scenarios;
 mod databases;
 mod elastic;
-#[path = "../support/event_streams.rs"]
-mod event_streams;
 mod events;
 mod faults;
 mod final_save;
@@ -39,27 +27,18 @@ mod import;
 mod introspection;
 mod limits;
 mod memcached;
-#[path = "../support/memcached.rs"]
-mod memcached_client;
 mod messages;
-#[path = "../support/mount.rs"]
-mod mount;
 mod open_files;
-#[path = "../support/ports.rs"]
-mod ports;
+#[path = "../../crates/control/tests/peer/peer_world.rs"]
+mod peer_world;
+mod playbooks;
 #[cfg(feature = "scripts")]
 mod probes;
 mod protocol;
 mod rate_limits;
 mod rdb;
-#[path = "../parts/engine_ops/redis.rs"]
-#[allow(dead_code, unreachable_pub, reason = "each test program uses its part")]
-mod redis;
-#[path = "../support/replies.rs"]
-mod replies;
+mod replication_streams;
 mod reply_bounds;
-#[path = "../support/rest.rs"]
-mod rest;
 mod rest_access;
 mod rest_api;
 #[cfg(feature = "scripts")]

@@ -1,7 +1,7 @@
 //! Publish and subscribe, byte by byte as Redis answers, and clients that do not read.
 
-use crate::common::{Client, Node, PATIENCE, eventually};
 use std::io::Read;
+use testkit::{Client, Node, PATIENCE, eventually};
 
 /// What a message to a channel looks like.
 fn message(kind: char, words: &[&str]) -> String {

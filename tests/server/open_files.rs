@@ -1,14 +1,11 @@
 //! A node where few files may be open: clients get what the log, snapshots and the health check do
 //! not need, and one client too many is told so.
 
-use crate::common;
-use crate::ports;
-
-use common::{Client, Node, eventually};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use testkit::{Client, Node, eventually, ports};
 
 const TOO_MANY: &str = "-ERR max number of clients reached\r\n";
 /// Lets a process raise its own hard limit.
@@ -43,7 +40,7 @@ fn config(client: &mut Client, name: &str) -> usize {
 /// The status line and the rest of what the HTTP listener answers.
 fn get(port: u16, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    stream.set_read_timeout(Some(common::PATIENCE)).expect("a socket");
+    stream.set_read_timeout(Some(testkit::PATIENCE)).expect("a socket");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("sent");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("an answer");

@@ -1,8 +1,7 @@
 //! Health probes, metrics and the dashboard answer while shards are locked for a long time.
 
-use crate::common::{Client, Node, eventually};
-use crate::ports;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::{Client, Node, eventually, ports};
 
 /// Its text does not show which keys it uses, so it holds all shards.
 const ENDLESS: &str = "local call = redis.call call('PUBLISH', 'begun', 'x') while true do end";

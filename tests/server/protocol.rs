@@ -1,9 +1,7 @@
 //! What clients send and get, byte by byte: pipelines, any split, both protocols, plain text.
 
-use crate::common;
-
-use common::{Client, Node, resp};
 use std::io::Read;
+use testkit::{Client, Node, resp};
 
 #[test]
 fn a_session_as_people_type_it() {
@@ -188,7 +186,7 @@ fn a_malformed_request_closes_the_connection_while_the_client_still_writes() {
     // A connection that lingers would be counted for as long as input arrives.
     let mut admin = node.connect();
     let mut written = 0;
-    common::eventually("a closed connection", || {
+    testkit::eventually("a closed connection", || {
         written += 1;
         assert!(written < 5000, "the connection outlasts its error reply");
         let _ = std::io::Write::write_all(client.stream(), b"more");

@@ -1,11 +1,11 @@
 //! Rate limits of users and addresses, and connection limits of users.
 
-use crate::acl::{as_user, ask, call, next, ok};
-use crate::certificates::Pki;
-use crate::common::{Client, Node, eventually, resp};
-use crate::ports::free_port;
 use crabcache::clock::monotonic_nanos;
 use std::net::{Ipv4Addr, TcpStream};
+use testkit::acl::{as_user, ask, call, next, ok};
+use testkit::certificates::Pki;
+use testkit::ports::free_port;
+use testkit::{Client, Node, eventually, resp};
 
 const OVER_LIMIT: &str = "-ERR max number of connections reached for user app (connections:1)";
 

@@ -1,56 +1,15 @@
 //! Values that come from a real Redis and go back, by DUMP and RESTORE, by `crabcache migrate`, and
 //! by `crabcache restore --rdb`, where one is installed.
 
-use crate::common;
-use crate::ports;
-use crate::replies::{Frame, read_frame};
-
-use common::{Client, Node};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-
-struct Redis {
-    process: Child,
-    port: u16,
-    folder: tempfile::TempDir,
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-impl Redis {
-    fn start(more: &[&str]) -> Option<Redis> {
-        let (folder, port) = (tempfile::tempdir().expect("a folder"), ports::free_port());
-        let mut command = Command::new("redis-server");
-        command.args(["--port", &port.to_string(), "--save", "", "--bind", "127.0.0.1"]).args(more);
-        let command = command.current_dir(folder.path()).stdout(Stdio::piped());
-        let Ok(mut process) = command.spawn() else {
-            eprintln!("not run: no redis-server");
-            return None;
-        };
-        let log = BufReader::new(process.stdout.as_mut().expect("its output"));
-        let ready = |line: &String| line.contains("eady to accept connections");
-        log.lines().map_while(Result::ok).find(ready).expect("a Redis that starts");
-        Some(Redis { process, port, folder })
-    }
-
-    fn connect(&self) -> Client {
-        Client::new(TcpStream::connect(("127.0.0.1", self.port)).expect("it listens"))
-    }
-
-    fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
-    }
-}
+use testkit::replies::{Frame, read_frame};
+use testkit::{Client, Node, Redis, ports};
 
 /// A string reply; none for null.
 fn bulk(client: &mut Client) -> Option<Vec<u8>> {
@@ -158,9 +117,9 @@ fn dump(client: &mut Client, key: &str) -> Vec<u8> {
 
 #[test]
 fn a_dump_is_restored_here_and_there() {
-    let Some(redis) = Redis::start(&[]) else { return };
+    let Some(redis) = Redis::start("") else { return };
     let node = Node::start(&[]);
-    let (mut there, mut here) = (redis.connect(), node.connect());
+    let (mut there, mut here) = (redis.client(), node.connect());
     fill(&mut there);
     let keys = [
         "string", "integer", "expires", "list", "long", "numbers", "set", "sorted", "hash",
@@ -193,9 +152,9 @@ fn bytes_of(words: &[&[u8]]) -> Vec<u8> {
 
 #[test]
 fn wrong_restores_get_the_errors_of_redis() {
-    let Some(redis) = Redis::start(&[]) else { return };
+    let Some(redis) = Redis::start("") else { return };
     let node = Node::start(&[]);
-    let (mut there, mut here) = (redis.connect(), node.connect());
+    let (mut there, mut here) = (redis.client(), node.connect());
     there.check(&["SET", "key", "value"], "+OK\r\n");
     let payload = dump(&mut there, "key");
     let mut damaged = payload.clone();
@@ -228,14 +187,14 @@ fn wrong_restores_get_the_errors_of_redis() {
 
 #[test]
 fn a_running_redis_moves_in() {
-    let Some(redis) = Redis::start(&["--requirepass", "secret"]) else { return };
+    let Some(redis) = Redis::start("--requirepass secret") else { return };
     let node = Node::start(&[]);
-    let (mut there, mut here) = (redis.connect(), node.connect());
+    let (mut there, mut here) = (redis.client(), node.connect());
     there.check(&["AUTH", "secret"], "+OK\r\n");
     fill(&mut there);
-    let password = redis.folder.path().join("password");
+    let password = redis.directory().join("password");
     std::fs::write(&password, "secret\n").expect("a file");
-    let (from, to) = (redis.address(), node.address().to_string());
+    let (from, to) = (redis.address.clone(), node.address().to_string());
     let password = password.display().to_string();
     let words = ["migrate", "--from", &from, "--to", &to, "--from-password-file", &password];
     let migrate = |more: &[&str]| crabcache(&[&words[..], more].concat());
@@ -260,9 +219,9 @@ fn a_running_redis_moves_in() {
 
 #[test]
 fn what_cannot_move_in_is_told() {
-    let Some(redis) = Redis::start(&["--requirepass", "secret"]) else { return };
+    let Some(redis) = Redis::start("--requirepass secret") else { return };
     let node = Node::start(&[]);
-    let (from, to) = (redis.address(), node.address().to_string());
+    let (from, to) = (redis.address.clone(), node.address().to_string());
     let code = |words: &[&str]| {
         let out = crabcache(&[&["migrate"], words].concat());
         (out.status.code(), said(&out))
@@ -283,11 +242,11 @@ fn restore(file: &Path, folder: &Path, more: &[&str]) -> Output {
 
 #[test]
 fn a_node_starts_from_an_rdb_file() {
-    let Some(redis) = Redis::start(&[]) else { return };
-    let mut there = redis.connect();
+    let Some(redis) = Redis::start("") else { return };
+    let mut there = redis.client();
     fill(&mut there);
     there.check(&["SAVE"], "+OK\r\n");
-    let (file, folder) = (redis.folder.path().join("dump.rdb"), tempfile::tempdir().expect("one"));
+    let (file, folder) = (redis.directory().join("dump.rdb"), tempfile::tempdir().expect("one"));
     let data = folder.path().join("data");
     let told = good(&restore(&file, &data, &[]));
     assert!(told.contains("2010 items"), "{told}");

@@ -1,6 +1,5 @@
 //! A node's replication against a primary that the test plays, over a real link.
 
-use crate::engine_ops;
 use crate::peer_world;
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::slot::{Group, Slot};
 use crabcache::clock;
-use crabcache::command::reply::Reply;
+use crabcache::command::Value;
 use crabcache::engine::{Engine, EngineOptions};
 use crabcache::peer::{Receiver, Sender};
 use crabcache::replication::{Followers, Replicator, ReplicatorOptions, World};
@@ -20,6 +19,7 @@ use crabcache::security::Authority;
 use peer_world::{LONG, Node, any_port, id, run};
 use std::net::UdpSocket;
 use std::sync::Arc;
+use testkit::eventually;
 use tokio::sync::watch;
 
 /// The kind of the streams of records.
@@ -135,15 +135,6 @@ fn a_copy_that_could_not_take_a_record_is_no_whole_one_for_anybody() {
     });
 }
 
-/// Asks until the answer is yes, for a while.
-fn eventually(what: &str, ask: impl Fn() -> bool) {
-    let began = clock::monotonic_nanos();
-    while !ask() {
-        assert!(clock::monotonic_nanos() - began < LONG.as_nanos() as u64, "never: {what}");
-        std::thread::yield_now();
-    }
-}
-
 #[test]
 fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
     const BACKLOG: u64 = 1 << 20;
@@ -181,8 +172,11 @@ fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
     // Dropped before the replicator, which waits for its threads, also when an assertion fails.
     let gate = release;
     let write = || {
-        let words = [b"SET".to_vec(), name.clone(), vec![b'v'; 10_000]];
-        engine_ops::run(&engine, &words, clock::now()) == Reply::Simple("OK".into())
+        engine
+            .lock(shard)
+            .store()
+            .set(&engine.key(&name), Value::Slice(&[b'v'; 10_000]), None, clock::now())
+            .is_ok()
     };
     eventually("it leads the group", || engine.lock(shard).serves(group));
     for _ in 0..20 {

@@ -1,9 +1,9 @@
 //! Commands whose reply can be much larger than their data: it is written in steps or refused, and
 //! the node's memory stays bounded.
 
-use crate::common::{Client, Node, resp};
 use crabcache::command::reply::errors::{LONG_TRANSACTION, MANY_REPEATS, REPLY_DROPPED};
 use std::io::{BufRead, BufReader, Read};
+use testkit::{Client, Node, resp};
 
 const MIB: usize = 1 << 20;
 const LIMIT: usize = 32 * MIB;

@@ -1,12 +1,12 @@
 //! Who may use the REST API: users, web pages, addresses, certificates, and clients of nginx.
 
-use crate::certificates::Pki;
-use crate::common::eventually;
-use crate::ports::free_port;
-use crate::rest::Http;
 use crate::rest_api::start;
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Child, Command};
+use testkit::certificates::Pki;
+use testkit::ports::free_port;
+use testkit::rest::Http;
+use testkit::{eventually, require_program};
 
 const USER: &str = "server.users=app on >secret ~app:* +get +set +incrby cert:app";
 /// `app:secret`.
@@ -124,8 +124,8 @@ impl Drop for Nginx {
 
 #[test]
 fn the_nginx_example_works() {
-    if Command::new("nginx").arg("-v").output().is_err() {
-        return eprintln!("not run: no nginx");
+    if !require_program("nginx") {
+        return;
     }
     let (_node, api) = start(&[TOKENS, "guard.trusted_proxies=127.0.0.1"]);
     let (pki, port) = (Pki::new(), free_port());

@@ -1,10 +1,10 @@
 //! The REST API of one node: keys, batches, commands and limits.
 
-use crate::common::{Node, eventually};
-use crate::ports::free_port;
-use crate::rest::Http;
 use serde_json::json;
 use std::io::Read;
+use testkit::ports::free_port;
+use testkit::rest::Http;
+use testkit::{Node, eventually};
 
 /// A node, and the port of its API.
 pub(crate) fn start(sets: &[&str]) -> (Node, u16) {

@@ -1,6 +1,6 @@
 //! The memory of scripts and function libraries on a running node: its limit, lifetime and report.
 
-use crate::common::{Client, Node, eventually};
+use testkit::{Client, Node, eventually};
 
 const MIB: u64 = 1 << 20;
 

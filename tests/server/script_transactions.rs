@@ -1,11 +1,10 @@
 //! Scripts between MULTI and EXEC: replies as Redis gives them, their limits, and what is on disk.
 
-use crate::common;
 use crate::transactions::{compare, kill_amid};
 
-use common::{Client, Node, resp};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use testkit::{Client, Node, resp};
 
 /// The SHA-1 of `return 1`.
 const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";

@@ -1,11 +1,9 @@
 //! Scripts and functions on a running node: what they change, what a restart keeps, and how those
 //! that never end are ended.
 
-use crate::common;
-
-use common::{Client, Node, eventually};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use testkit::{Client, Node, eventually};
 
 /// The SHA-1 of `return 1`.
 const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -405,7 +403,7 @@ fn commands_behind_a_slow_script_have_their_own_time() {
     // The first ones let the batches grow.
     let mut all = b"GET none\r\n".repeat(20);
     all.extend(b"SET a 1 PX 20\r\n");
-    all.extend(common::resp(&["EVAL", slow, "0"]));
+    all.extend(testkit::resp(&["EVAL", slow, "0"]));
     all.extend(b"GET a\r\n");
     client.send(all);
     client.expect(format!("{}+OK\r\n$-1\r\n$-1\r\n", "$-1\r\n".repeat(20)));
@@ -483,9 +481,9 @@ fn the_slow_log_names_the_script_that_was_slow() {
     client.check(&["CONFIG", "SET", "slowlog-log-slower-than", "300"], "+OK\r\n");
     let slow = "local function now() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end \
                 local began = now() while now() < began + 400 do end return 1";
-    let mut all = common::resp(&["EVAL", "return 1", "0"]).repeat(20);
-    all.extend(common::resp(&["EVAL", slow, "0", "this one"]));
-    all.extend(common::resp(&["EVAL", "return 1", "0"]));
+    let mut all = testkit::resp(&["EVAL", "return 1", "0"]).repeat(20);
+    all.extend(testkit::resp(&["EVAL", slow, "0", "this one"]));
+    all.extend(testkit::resp(&["EVAL", "return 1", "0"]));
     client.send(all);
     client.expect(":1\r\n".repeat(22));
     client.send("SLOWLOG GET 99\r\nECHO end\r\n");

@@ -1,11 +1,11 @@
 //! Server-sent events on a single node.
 
-use crate::common::{Node, eventually, resp};
-use crate::event_streams::{get, open, post};
-use crate::ports::free_port;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
+use testkit::event_streams::{get, open, post};
+use testkit::ports::free_port;
+use testkit::{Node, eventually, resp};
 
 const NEWS: &str = "/v1/channels/news/events";
 /// `app:secret`.

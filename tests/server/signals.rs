@@ -1,8 +1,8 @@
 //! Signals that do not mean the end of a node, and terminals that go away.
 
-use crate::common::Node;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+use testkit::Node;
 
 #[test]
 fn a_terminal_that_closes_and_log_rotation_end_no_node() {

@@ -1,8 +1,8 @@
 //! What the clients of a node receive when it stops.
 
-use crate::common::{Node, eventually};
 use std::io::Write;
 use std::net::TcpStream;
+use testkit::{Node, eventually};
 
 #[test]
 fn a_popped_job_reaches_a_client_that_writes_before_it_reads() {

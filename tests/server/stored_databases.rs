@@ -1,12 +1,12 @@
 //! Numbered databases in the log, snapshots and backups, compared with a model. All databases use
 //! the same binary key names.
 
-use crate::common::{Node, seed};
 use ::redis::{Connection, cmd};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use testkit::{Node, seed};
 
 const DATABASES: [u8; 5] = [0, 1, 2, 15, 16];
 const KEYS: [&[u8]; 6] = [b"", b"plain", b"\0", b"\x01\0plain", b"{tag}\xff\r\n", b"{tag}\x10"];

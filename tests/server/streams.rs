@@ -1,14 +1,9 @@
 //! Streams: random commands get the replies of Redis, where one is installed, and a restart keeps
 //! entries, groups and what is pending.
 
-use crate::common;
-use crate::replies::{Frame, read_frame};
-
-use common::{Node, resp, seed};
-use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
+use testkit::replies::Frame;
+use testkit::{Client, Node, Redis, seed};
 
 const COMMANDS: usize = 3000;
 
@@ -20,13 +15,11 @@ enum Sent {
 }
 
 /// A connection to any server.
-struct Peer<S: Read + Write>(BufReader<S>);
+struct Peer(Client);
 
-impl<S: Read + Write> Peer<S> {
+impl Peer {
     fn run(&mut self, words: &[String]) -> Sent {
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        self.0.get_mut().write_all(&resp(&words)).expect("sent");
-        read_frame(&mut self.0).into()
+        self.0.frames(&[words]).remove(0).into()
     }
 }
 
@@ -37,40 +30,6 @@ impl From<Frame> for Sent {
             Frame::String(_, bytes) => Sent::Text(String::from_utf8_lossy(&bytes).into_owned()),
             Frame::Aggregate(_, frames) => Sent::List(frames.into_iter().map(Sent::from).collect()),
         }
-    }
-}
-
-/// A Redis of its own; ends with the test.
-struct Redis {
-    process: Child,
-    folder: tempfile::TempDir,
-}
-
-impl Redis {
-    fn start() -> Option<Redis> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut command = Command::new("redis-server");
-        command.args(["--port", "0", "--save", "", "--unixsocket", "socket"]);
-        let Ok(mut process) = command.current_dir(&folder).stdout(Stdio::piped()).spawn() else {
-            eprintln!("not run: no redis-server");
-            return None;
-        };
-        let log = BufReader::new(process.stdout.take().expect("its output"));
-        let is_ready = |line: &String| line.contains("eady to accept connections");
-        log.lines().map_while(Result::ok).find(is_ready).expect("a Redis that starts");
-        Some(Redis { process, folder })
-    }
-
-    fn connect(&self) -> Peer<UnixStream> {
-        let socket = UnixStream::connect(self.folder.path().join("socket"));
-        Peer(BufReader::new(socket.expect("a connection")))
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -251,12 +210,9 @@ fn consumer(words: &[String]) -> Option<Vec<String>> {
 
 #[test]
 fn random_commands_have_the_replies_of_redis() {
-    let Some(redis) = Redis::start() else { return };
+    let Some(redis) = Redis::start("") else { return };
     let node = Node::start(&[]);
-    let (mut ours, mut theirs) = (
-        Peer(BufReader::new(TcpStream::connect(node.address()).expect("connected"))),
-        redis.connect(),
-    );
+    let (mut ours, mut theirs) = (Peer(node.connect()), Peer(redis.client()));
     let seed = seed();
     let (mut dice, mut done) = (Dice(seed), Vec::new());
     for _ in 0..COMMANDS {
@@ -278,7 +234,7 @@ fn words(line: &str) -> Vec<String> {
 }
 
 /// All that can be known about the streams.
-fn state(peer: &mut Peer<TcpStream>) -> [Sent; 3] {
+fn state(peer: &mut Peer) -> [Sent; 3] {
     ["{k}1", "{k}2", "{k}long"]
         .map(|key| peer.run(&words(&format!("XINFO STREAM {key} FULL COUNT 0"))))
 }
@@ -294,7 +250,7 @@ fn a_restart_keeps_streams() {
             !client.line().starts_with("-LOADING")
         });
         let stream = TcpStream::connect(node.address()).expect("connected");
-        (node, Peer(BufReader::new(stream)))
+        (node, Peer(Client::new(stream)))
     };
     let seed = seed();
     let (mut dice, (mut node, mut peer)) = (Dice(seed), start());

@@ -1,13 +1,11 @@
 //! A node on the machines that people have: where other programs have its ports, and where a
 //! control group counts its memory.
 
-use crate::common;
-
-use common::{Node, eventually, resp};
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use testkit::{Node, eventually, require_some, resp};
 
 const MIB: u64 = 1 << 20;
 
@@ -64,8 +62,7 @@ impl Drop for Group {
 
 #[test]
 fn a_control_group_is_not_charged_for_what_was_deleted() {
-    let Some(group) = Group::new() else {
-        println!("not run: no control group for memory can be made here");
+    let Some(group) = require_some("permission to create a memory cgroup", Group::new()) else {
         return;
     };
     // Join before the server starts: a group is not charged for memory that was touched earlier.

@@ -1,8 +1,5 @@
 //! TLS for clients: handshakes, records, client certificates, HTTPS and rotation.
 
-use crate::certificates::{Pki, TlsClient};
-use crate::common::{Client, Node, eventually, resp};
-use crate::ports::free_port;
 use ::redis::Commands;
 use crabcache::limits::connections::HANDSHAKES_MAX;
 use rustls::pki_types::CertificateDer;
@@ -12,6 +9,9 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use testkit::certificates::{Pki, TlsClient};
+use testkit::ports::free_port;
+use testkit::{Client, Node, eventually, resp};
 
 const PONG: &str = "+PONG\r\n";
 const OK: &str = "+OK\r\n";

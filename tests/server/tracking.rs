@@ -1,6 +1,6 @@
 //! Clients that keep copies, events of keys, and MONITOR.
 
-use crate::common::{Client, Node, eventually};
+use testkit::{Client, Node, eventually};
 
 /// A connection that speaks RESP3.
 fn newer(node: &Node) -> Client {

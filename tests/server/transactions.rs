@@ -1,16 +1,13 @@
 //! Transactions of one node: replies as Redis gives them, beside other clients, and on disk.
 
-use crate::common;
-use crate::redis::Redis;
-use crate::replies::read_reply;
-
-use common::{Node, eventually, resp};
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
+use testkit::replies::read_reply;
+use testkit::{Client, Node, Redis, eventually, resp};
 
 /// What two clients do, one line a command; those of the second begin with `>`.
 const STORIES: &[&str] = &[
@@ -57,7 +54,7 @@ const STORIES: &[&str] = &[
 ];
 
 /// Plays a story to two connections of a server, and returns all replies.
-fn play(story: &str, clients: &mut [BufReader<impl Read + Write>; 2]) -> String {
+fn play(story: &str, clients: &mut [Client; 2]) -> String {
     let mut all = String::new();
     for line in story.split('|') {
         let (client, command) = match line.strip_prefix('>') {
@@ -65,8 +62,7 @@ fn play(story: &str, clients: &mut [BufReader<impl Read + Write>; 2]) -> String 
             None => (&mut clients[0], line),
         };
         let words: Vec<&str> = command.split(' ').collect();
-        client.get_mut().write_all(&resp(&words)).expect("the server takes commands");
-        all.push_str(&format!("{line}: {:?}\n", read_reply(client)));
+        all.push_str(&format!("{line}: {:?}\n", client.run(&words)));
         if command == "QUIT" {
             break;
         }
@@ -81,15 +77,15 @@ fn replies_are_those_of_redis() {
 
 /// Plays stories to a node and to Redis, if it is installed, and compares all replies.
 pub(crate) fn compare(stories: &[&str]) {
-    let Some(redis) = Redis::start() else { return };
+    let Some(redis) = Redis::start("") else { return };
     for shards in ["memory.shards=1", "memory.shards=16"] {
         let node = Node::start(&[shards]);
         for story in stories {
-            let ours = || BufReader::new(TcpStream::connect(node.address()).expect("it listens"));
-            let (mut ours, mut theirs) = ([ours(), ours()], [redis.connect(), redis.connect()]);
+            let ours = || node.connect();
+            let (mut ours, mut theirs) = ([ours(), ours()], [redis.client(), redis.client()]);
             assert_eq!(play(story, &mut ours), play(story, &mut theirs), "{shards}");
             node.connect().check(&["FLUSHALL"], "+OK\r\n");
-            play("FLUSHALL", &mut [redis.connect(), redis.connect()]);
+            play("FLUSHALL", &mut [redis.client(), redis.client()]);
         }
     }
 }
@@ -392,7 +388,7 @@ fn how_transactions_are_cut_into_writes_changes_no_reply() {
     ];
     const RARE: &[&str] =
         &["DISCARD", "WATCH a", "PING", "MGET a b", "GET", "SET a 1 XY", "NOSUCH"];
-    let mut state = common::seed() | 1;
+    let mut state = testkit::seed() | 1;
     let mut pick = |count: usize| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) as usize % count

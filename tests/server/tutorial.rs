@@ -3,9 +3,6 @@
 //! not installed is left out, and said so.
 #![allow(clippy::unwrap_used)]
 
-use crate::ports;
-
-use crabcache::clock;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{Read, Write};
@@ -14,8 +11,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
+use testkit::{eventually, ports, require};
 
-/// How long a node may take to start, and one command of the page to end.
+/// How long one command of the page may take.
 const WAIT: Duration = Duration::from_secs(60);
 /// What a line begins with that is typed into a running program.
 const PROMPTS: [&str; 2] = ["127.0.0.1:7001> ", ">>> "];
@@ -49,12 +47,10 @@ fn check_page(page: &str) {
     for step in steps {
         let typed = step.input.iter().chain([&step.command]);
         let words: Vec<&str> = typed.flat_map(|line| line.split_whitespace()).collect();
-        let missing = CLIENTS.iter().find(|(word, _, probe)| {
-            words.contains(word) && !node.shell(probe).output().unwrap().status.success()
-        });
-        match missing {
-            Some((_, client, _)) => say(&format!("line {} not run: no {client}", step.line)),
-            None => wrong.extend(node.check(&step).err()),
+        let mut needed = CLIENTS.iter().filter(|(word, ..)| words.contains(word));
+        let works = |probe| node.shell(probe).output().unwrap().status.success();
+        if needed.all(|(_, client, probe)| require(client, works(probe))) {
+            wrong.extend(node.check(&step).err());
         }
     }
     assert!(wrong.is_empty(), "not as printed:\n{wrong}");
@@ -120,16 +116,18 @@ impl Node {
 
     fn wait_until_ready(&mut self) {
         let ask = format!("crabcache healthcheck --ready --set http.port={}", self.http_port);
-        let deadline = clock::monotonic_nanos() + WAIT.as_nanos() as u64;
-        while !self.shell(&ask).output().unwrap().status.success() {
+        eventually("a node that is ready", || {
             assert_eq!(self.process.try_wait().unwrap(), None, "the node ended");
-            assert!(clock::monotonic_nanos() < deadline, "the node does not become ready");
-        }
+            self.shell(&ask).output().unwrap().status.success()
+        });
     }
 
     fn shell(&self, command: &str) -> Command {
         let mut shell = Command::new("sh");
-        shell.args(["-c", command]).current_dir(&self.directory).env("PATH", &self.path);
+        // The pages call the interpreter `python3`, whatever its name is here.
+        let python = r#"python3() { command "${CRABCACHE_PYTHON:-python3}" "$@"; }"#;
+        shell.args(["-c", &format!("{python}\n{command}")]);
+        shell.current_dir(&self.directory).env("PATH", &self.path);
         shell
     }
 
@@ -231,12 +229,6 @@ fn line_matches(expected: &str, printed: &str) -> bool {
     };
     let tails = printed.char_indices().map(|(at, _)| at).chain([printed.len()]);
     tails.into_iter().any(|at| line_matches(rest, &printed[at..]))
-}
-
-/// Says it to whoever runs the tests, whether they pass or not.
-fn say(text: &str) {
-    let mut everybody = std::io::stderr();
-    writeln!(everybody, "tutorial: {text}").unwrap();
 }
 
 #[test]

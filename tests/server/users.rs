@@ -1,10 +1,10 @@
 //! Users on a single node: logins, revocation, and where users are stored.
 
-use crate::acl::{as_user, ask, call, next, ok};
-use crate::common::{Client, Node, eventually};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+use testkit::acl::{as_user, ask, call, next, ok};
+use testkit::{Client, Node, eventually};
 
 const NO_KEY: &str = "-NOPERM No permissions to access a key";
 

@@ -1,6 +1,6 @@
 //! The order in which blocked clients and the clients that wake them are served.
 
-use crate::common::{Client, Node};
+use testkit::{Client, Node};
 
 fn block(node: &Node, count: usize, command: &[&str]) -> Client {
     let mut client = node.connect();

@@ -2,9 +2,6 @@
 //! acknowledged under `sync` is there; nobody saw what a restart took back.
 //! CRABCACHE_KILLS says how many times the killing tests kill; the default is few.
 
-use crate::common;
-
-use common::{Client, Node};
 use crabcache::clock::random_u64;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,6 +10,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+use testkit::{Client, Node};
 
 fn start(folder: &Path, sets: &[&str]) -> Node {
     let dir = format!("data.dir={}", folder.display());
@@ -83,7 +81,7 @@ fn who_meets_a_full_log_again_and_again_goes_on_each_time() {
         let mut client = node.connect();
         let value = "v".repeat(10_000);
         for round in 0..rounds {
-            let set = |i: usize| common::resp(&["SET", &format!("k:{round}:{i}"), &value]);
+            let set = |i: usize| testkit::resp(&["SET", &format!("k:{round}:{i}"), &value]);
             // Three times what the log takes. Nothing comes behind it that would wake anybody.
             client.send((0..300).flat_map(set).collect::<Vec<u8>>());
             client.expect("+OK\r\n".repeat(300));
@@ -108,7 +106,7 @@ fn with_less_memory_nothing_old_and_nothing_deleted_comes_back() {
     for round in 0..2 {
         for (part, names) in names.chunks(1000).enumerate() {
             let value = |i: usize| written(round * names.len() + part + i);
-            let set = |(i, name): (usize, &String)| common::resp(&["SET", name, &value(i)]);
+            let set = |(i, name): (usize, &String)| testkit::resp(&["SET", name, &value(i)]);
             client.send(names.iter().enumerate().flat_map(set).collect::<Vec<u8>>());
             client.expect("+OK\r\n".repeat(names.len()));
         }
@@ -152,7 +150,7 @@ fn with_less_memory_nothing_old_and_nothing_deleted_comes_back() {
     }
     assert!((1..39_000).contains(&kept), "{kept} are kept");
     for names in names.chunks(1000) {
-        let del = names.iter().flat_map(|name| common::resp(&["DEL", name])).collect::<Vec<u8>>();
+        let del = names.iter().flat_map(|name| testkit::resp(&["DEL", name])).collect::<Vec<u8>>();
         client.send(del);
         names.iter().for_each(|_| drop(client.line()));
     }
@@ -178,7 +176,7 @@ fn what_fills_its_memory_to_the_brim_is_read_back() {
             0 => format!("{{one}}{part}:{i}"),
             _ => format!("{part}:{i}"),
         };
-        let set = |i: usize| common::resp(&["SET", &name(i), &written(i)]);
+        let set = |i: usize| testkit::resp(&["SET", &name(i), &written(i)]);
         client.send((0..1000).flat_map(set).collect::<Vec<u8>>());
         kept += (0..1000).filter(|_| client.line() == "+OK").count();
     }
@@ -197,13 +195,13 @@ fn a_snapshot_makes_the_log_short_and_a_restart_begins_with_it() {
         let node = start(folder.path(), &[policy]);
         let mut client = node.connect();
         client.check(&["FLUSHALL"], "+OK\r\n");
-        let set = |i: usize| common::resp(&["SET", &format!("key:{i}"), &value]);
+        let set = |i: usize| testkit::resp(&["SET", &format!("key:{i}"), &value]);
         client.send((0..500).flat_map(set).collect::<Vec<u8>>());
         client.expect("+OK\r\n".repeat(500));
         client.check(&["DEL", "key:7"], ":1\r\n");
         // A snapshot that begins while a slow disk still lacks much of the log keeps more of it
         // than the next one.
-        common::eventually("segments are put away", || {
+        testkit::eventually("segments are put away", || {
             client.check(&["SAVE"], "+OK\r\n");
             segments(folder.path()) <= 2
         });
@@ -250,7 +248,7 @@ fn count_up(node: &Node, name: String, from: u64, acked: Arc<AtomicU64>) -> thre
         loop {
             number += 1;
             let value = number.to_string();
-            if stream.write_all(&common::resp(&["SET", &name, &value])).is_err() {
+            if stream.write_all(&testkit::resp(&["SET", &name, &value])).is_err() {
                 return;
             }
             let mut answer = [0; 5];
@@ -267,7 +265,7 @@ fn look(node: &Node, names: Vec<String>, seen: Arc<Vec<AtomicU64>>) -> thread::J
     let mut stream = TcpStream::connect(node.address()).expect("the node listens");
     thread::spawn(move || {
         for i in (0..names.len()).cycle() {
-            if stream.write_all(&common::resp(&["GET", &names[i]])).is_err() {
+            if stream.write_all(&testkit::resp(&["GET", &names[i]])).is_err() {
                 return;
             }
             let mut bytes = [0; 64];
@@ -305,7 +303,7 @@ fn killed_under_sync_it_has_all_that_was_acknowledged_or_seen() {
             threads.push(count_up(&node, name.clone(), from, acked[i].clone()));
         }
         let enough = 1 + random_u64() % 400;
-        common::eventually("the counters count", || {
+        testkit::eventually("the counters count", || {
             acked.iter().map(|n| n.load(Ordering::SeqCst)).sum::<u64>()
                 >= newest.iter().sum::<u64>() + enough
         });
@@ -333,10 +331,10 @@ fn killed_under_async_it_has_all_but_the_last_moment() {
             let mut files = files.map(|f| std::fs::read(f.path()).unwrap_or_default());
             files.any(|bytes| bytes.windows(first.len()).any(|w| w == first.as_bytes()))
         };
-        common::eventually("it is written", written);
+        testkit::eventually("it is written", written);
         let acked = Arc::new(AtomicU64::new(0));
         let thread = count_up(&node, "counter".into(), 0, acked.clone());
-        common::eventually("it counts", || acked.load(Ordering::SeqCst) > 100);
+        testkit::eventually("it counts", || acked.load(Ordering::SeqCst) > 100);
         node.signal("SIGKILL");
         node.ended();
         thread.join().expect("it ends");

@@ -1,11 +1,9 @@
 //! Files of the log that somebody has taken away: a start says which, and loses nothing silently.
 
-use crate::common;
-
-use common::Node;
 use crabcache::wal::recovery::repair::{Repair, repair};
 use crabcache::wal::recovery::verify;
 use std::path::{Path, PathBuf};
+use testkit::Node;
 
 fn sets(folder: &Path) -> [String; 3] {
     let dir = format!("data.dir={}", folder.display());
@@ -77,7 +75,7 @@ fn a_log_that_a_snapshot_has_made_needless_is_not_missed() {
     let node = start(folder.path());
     let mut client = node.connect();
     client.check(&["SAVE"], "+OK\r\n");
-    common::eventually("the log is shorter", || segments(folder.path()).len() < before);
+    testkit::eventually("the log is shorter", || segments(folder.path()).len() < before);
     client.check(&["SET", "k", "4"], "+OK\r\n");
     drop(node);
     assert!(verify(&folder.path().join("wal")).expect("it can be read").is_sound());

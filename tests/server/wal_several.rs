@@ -1,15 +1,13 @@
 //! Commands on several keys beside commands on one of them, on a node that keeps its data on disk:
 //! what was acknowledged is there after an orderly end, and under `sync` after any.
 
-use crate::common;
-
-use common::{Node, resp};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+use testkit::{Node, resp};
 
 /// Each writer has keys of its own, which are of several shards.
 const WRITERS: usize = 6;
@@ -85,7 +83,7 @@ fn ends(policy: &str, signal: &str) {
         let threads: Vec<_> = writers
             .map(|(writer, (count, from))| count_up(&node, writer, *from, count.clone()))
             .collect();
-        common::eventually("the writers write", || {
+        testkit::eventually("the writers write", || {
             counts.iter().zip(&acked).all(|(n, from)| n.load(Ordering::SeqCst) >= from + 20)
         });
         node.signal(signal);

@@ -1,13 +1,10 @@
 //! All nodes of a cluster die at once, while groups go from one node to another or a moment after:
 //! what their logs bring back. Real nodes as processes.
 
-use crate::cluster_nodes;
-use crate::common;
-
 use cluster::slot::Slot;
-use cluster_nodes::{Nodes, answered, within};
-use common::Client;
 use std::collections::{BTreeMap, BTreeSet};
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, eventually};
 
 /// Slots that change hands, with both ends, and of how many groups they are.
 const MOVED: (u16, u16) = (0, 255);
@@ -87,7 +84,7 @@ impl Story {
 
     /// Waits until all that was sent is on the disks.
     fn sync(&mut self) {
-        within("logs that are on disk", || {
+        eventually("logs that are on disk", || {
             (1..=3).all(|number| {
                 let info = self.nodes.client(number).text(&["INFO", "persistence"]);
                 info.contains("aof_buffer_length:0\r\n")
@@ -118,7 +115,7 @@ impl Story {
         let mut client = self.nodes.plain(to % 3 + 1);
         let (first, last, id) = (MOVED.0.to_string(), MOVED.1.to_string(), to.to_string());
         // Groups that change meanwhile are asked for again.
-        within("a move that begins", || {
+        eventually("a move that begins", || {
             let mut operator = self.nodes.client(to);
             operator.send_command(&["CRABCACHE", "MOVE", &first, &last, &id]);
             let said =
@@ -129,7 +126,7 @@ impl Story {
             );
             said.contains("\"failed\":0")
         });
-        within(&format!("{moment:?} of what was moved"), || {
+        eventually(&format!("{moment:?} of what was moved"), || {
             self.write(&mut client, true);
             match moment {
                 Moment::First => self.owned(to) > before,
@@ -153,7 +150,7 @@ impl Story {
         self.nodes.operate(1, &["rebalance"]);
         self.sync();
         let mut plain = self.nodes.plain(1);
-        within("copies of everything", || {
+        eventually("copies of everything", || {
             answered(&mut plain, &["SET", "last", "one"]);
             plain.send_command(&["WAIT", "1", "1000"]);
             plain.line() == ":1"

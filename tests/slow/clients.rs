@@ -1,31 +1,18 @@
 //! Client libraries and Redis's own tools against a cluster of real processes: that they work, and
 //! what their users notice when nodes come, go and die. Those that are not installed say "not run".
 
-use crate::cluster_nodes::answered;
-use crate::common;
-use crate::demo_world;
 use crate::redis_rs;
 
 use cluster::slot::Slot;
-use common::Client;
 use crabcache::clock::monotonic_nanos;
-use demo_world::{Demo, within_patience};
 use redis::ProtocolVersion;
 use redis_rs::{Busy, Seen};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-
-/// An interpreter that knows redis-py: `CRABCACHE_PYTHON`, or python3.
-fn python() -> Option<String> {
-    let program = std::env::var("CRABCACHE_PYTHON").unwrap_or_else(|_| "python3".into());
-    let has = Command::new(&program).args(["-c", "import redis.cluster"]).output();
-    if has.is_ok_and(|output| output.status.success()) {
-        return Some(program);
-    }
-    eprintln!("not run: no python3 with redis-py");
-    None
-}
+use testkit::demo::Demo;
+use testkit::nodes::answered;
+use testkit::{Client, demo, python, within_patience};
 
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/redis_py.py");
 
@@ -84,7 +71,7 @@ impl Drop for Steady {
 
 #[test]
 fn redis_py_works() {
-    let Some(python) = python() else { return };
+    let Some(python) = python("redis.cluster") else { return };
     let dir = tempfile::tempdir().expect("a folder");
     let demo = Demo::start(dir.path());
     let port = (demo.base + 1).to_string();
@@ -96,7 +83,7 @@ fn redis_py_works() {
 
 #[test]
 fn redis_py_notices_nothing_when_nodes_come_and_go() {
-    let Some(python) = python() else { return };
+    let Some(python) = python("redis.cluster") else { return };
     let dir = tempfile::tempdir().expect("a folder");
     let mut demo = Demo::start(dir.path());
     let mut client = Steady::start(&python, demo.base + 1);
@@ -110,27 +97,6 @@ fn redis_py_notices_nothing_when_nodes_come_and_go() {
     eprintln!("redis-py, a node added and removed: {told}");
     assert_eq!(told["errors"], serde_json::json!({}), "{told}");
     assert_eq!((told["wrong"].as_u64(), told["lost"].as_u64()), (Some(0), Some(0)), "{told}");
-    demo.stop();
-}
-
-#[test]
-fn redis_py_goes_on_when_a_node_dies() {
-    let Some(python) = python() else { return };
-    let dir = tempfile::tempdir().expect("a folder");
-    let mut demo = Demo::with_default_timeouts(dir.path());
-    let mut client = Steady::start(&python, demo.base + 1);
-    demo.kill(3);
-    client.go_on(1000);
-    demo.bring_back(3);
-    demo.well(3);
-    client.go_on(1000);
-    let told = client.end();
-    eprintln!("redis-py, a node killed and back: {told}");
-    // Its own retries bear what happens; what it may show is that the connection broke.
-    let errors = told["errors"].as_object().expect("an object");
-    let known = ["ConnectionError", "TimeoutError", "ClusterDownError", "UNCERTAIN"];
-    let is_known = |name: &String| known.iter().any(|known| name.contains(known));
-    assert!(errors.keys().all(is_known), "{told}");
     demo.stop();
 }
 
@@ -164,7 +130,7 @@ fn redis_rs_notices_nothing_when_nodes_come_and_go() {
 #[test]
 fn redis_rs_goes_on_when_a_node_dies() {
     let dir = tempfile::tempdir().expect("a folder");
-    let mut demo = Demo::with_default_timeouts(dir.path());
+    let mut demo = Demo::start(dir.path());
     let clients = PROTOCOLS.map(|protocol| Busy::start(demo.base + 1, protocol));
     demo.kill(3);
     clients.iter().for_each(|client| client.go_on(1000));
@@ -235,4 +201,29 @@ fn everybody_is_told_of_a_new_owner() {
     let (middle, most) = (late_micros[MOVES / 2], late_micros[MOVES - 1]);
     eprintln!("the last node names a new owner {middle} us after it serves, {most} us at most");
     demo.stop();
+}
+
+mod quiet {
+    use super::{Demo, Steady, python};
+
+    #[test]
+    fn redis_py_goes_on_when_a_node_dies() {
+        let Some(python) = python("redis.cluster") else { return };
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut demo = Demo::with_default_timeouts(dir.path());
+        let mut client = Steady::start(&python, demo.base + 1);
+        demo.kill(3);
+        client.go_on(1000);
+        demo.bring_back(3);
+        demo.well(3);
+        client.go_on(1000);
+        let told = client.end();
+        eprintln!("redis-py, a node killed and back: {told}");
+        // Its own retries bear what happens; what it may show is that the connection broke.
+        let errors = told["errors"].as_object().expect("an object");
+        let known = ["ConnectionError", "TimeoutError", "ClusterDownError", "UNCERTAIN"];
+        let is_known = |name: &String| known.iter().any(|known| name.contains(known));
+        assert!(errors.keys().all(is_known), "{told}");
+        demo.stop();
+    }
 }

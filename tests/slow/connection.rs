@@ -1,10 +1,7 @@
-//! A buffered connection that sends pipelines and returns their replies as values.
+//! Builds commands and interprets replies for the tests of full nodes.
 
-use crate::common::{Client, resp};
-use crate::replies::read_reply;
-use crabcache::command::reply::Reply;
-use std::io::{BufReader, Write};
-use std::net::TcpStream;
+use testkit::Client;
+use testkit::replies::Reply;
 
 /// A command with its arguments.
 pub(crate) type Words = Vec<String>;
@@ -32,37 +29,16 @@ pub(crate) struct Usage {
     pub(crate) evictions: u64,
 }
 
-pub(crate) struct Connection(BufReader<TcpStream>);
+/// Reads figures from INFO.
+pub(crate) trait Info {
+    fn usage(&mut self) -> Usage;
+    /// Number of keys on the node, including replicas. Not for a forwarding port.
+    fn stored_keys(&mut self) -> u64;
+}
 
-impl Connection {
-    pub(crate) fn new(mut client: Client) -> Connection {
-        Connection(BufReader::new(client.stream().try_clone().expect("a socket")))
-    }
-
-    pub(crate) fn send(&mut self, commands: &[Words]) {
-        let encode = |words: &Words| resp(&words.iter().map(String::as_str).collect::<Vec<_>>());
-        let bytes = commands.iter().map(encode).collect::<Vec<_>>().concat();
-        self.0.get_mut().write_all(&bytes).expect("the node accepts commands");
-    }
-
-    pub(crate) fn run_all(&mut self, commands: &[Words]) -> Vec<Reply> {
-        self.send(commands);
-        commands.iter().map(|_| read_reply(&mut self.0)).collect()
-    }
-
-    pub(crate) fn run(&mut self, command: &[&str]) -> Reply {
-        self.run_all(&[words(command)]).remove(0)
-    }
-
-    pub(crate) fn number(&mut self, command: &[&str]) -> u64 {
-        match self.run(command) {
-            Reply::Integer(number) => number.unsigned_abs(),
-            other => panic!("{command:?}: {other:?}"),
-        }
-    }
-
-    pub(crate) fn usage(&mut self) -> Usage {
-        let info = self.info(&["INFO", "memory", "stats", "crabcache"]);
+impl Info for Client {
+    fn usage(&mut self) -> Usage {
+        let info = self.text(&["INFO", "memory", "stats", "crabcache"]);
         let field = |name| number_after(&info, name).expect(name);
         Usage {
             bytes: field("used_memory:"),
@@ -71,16 +47,8 @@ impl Connection {
         }
     }
 
-    /// Number of keys on the node, including replicas. Not for a forwarding port.
-    pub(crate) fn stored_keys(&mut self) -> u64 {
-        number_after(&self.info(&["INFO", "keyspace"]), "db0:keys=").unwrap_or(0)
-    }
-
-    fn info(&mut self, command: &[&str]) -> String {
-        match self.run(command) {
-            Reply::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
-            other => panic!("{command:?}: {other:?}"),
-        }
+    fn stored_keys(&mut self) -> u64 {
+        number_after(&self.text(&["INFO", "keyspace"]), "db0:keys=").unwrap_or(0)
     }
 }
 

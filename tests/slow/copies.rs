@@ -1,13 +1,10 @@
 //! Copies on other nodes as clients and operators meet them: WAIT, a copy that answers nothing, a
 //! disk that is damaged. Real nodes as processes.
 
-use crate::cluster_nodes;
-use crate::common;
-use crate::mount::Mount;
-
-use cluster_nodes::{Nodes, answered, check_answered, within};
-use common::Client;
 use std::path::Path;
+use testkit::mount::Mount;
+use testkit::nodes::{Nodes, answered, check_answered};
+use testkit::{Client, eventually, nodes};
 
 /// Keys of all slots.
 fn key(i: usize) -> String {
@@ -20,7 +17,7 @@ fn write(client: &mut Client, count: usize, value: &str) -> bool {
     for i in 0..count {
         // What a node did not answer that has died is not known: the same again.
         let mut last = String::new();
-        within("a write", || {
+        eventually("a write", || {
             client.send_command(&["SET", &key(i), value]);
             // A node that lost its lease meanwhile closes the connection.
             let Some(line) = client.line_or_end() else {
@@ -57,7 +54,7 @@ fn wait_counts_the_nodes_that_have_what_was_written() {
     assert!([":1", ":2"].contains(&plain.line().as_str()));
     // No more copies than there are, and not for longer than was asked.
     write_copied(&mut plain, 20, "a third", 2);
-    within("as many copies as there are", || {
+    eventually("as many copies as there are", || {
         plain.send_command(&["WAIT", "3", "100"]);
         let said = plain.line();
         // Of a node that does not answer in that time none is known.
@@ -94,7 +91,7 @@ fn wait_tells_of_groups_that_went_from_another_node_to_a_third() {
 /// Reads until everybody's answer is that.
 fn read(client: &mut Client, count: usize, value: &str) {
     for i in 0..count {
-        within(&format!("the value of {}", key(i)), || {
+        eventually(&format!("the value of {}", key(i)), || {
             client.send_command(&["GET", &key(i)]);
             let mut last = client.line();
             if last.starts_with('$') && last != "$-1" {
@@ -142,86 +139,6 @@ fn what_is_damaged_on_disk_is_fetched_from_the_other_copy() {
 }
 
 #[test]
-fn a_copy_that_answers_nothing_stops_nobody() {
-    let nodes = Nodes::with_default_timeouts(3, &[]);
-    let mut plain = nodes.plain(1);
-    write_copied(&mut plain, 100, "before", 1);
-    nodes.pause(3);
-    // More than what copies may be behind.
-    let value = "v".repeat(1024 * 1024);
-    for i in 0..60 {
-        check_answered(&mut plain, &["SET", &key(i % 12), &value], "+OK\r\n");
-    }
-    check_answered(&mut plain, &["GET", &key(50)], "$6\r\nbefore\r\n");
-    // When it is back, it gets all of that.
-    nodes.signal(3, "CONT");
-    nodes.until_well();
-    // It may have had to be replaced meanwhile.
-    plain.send_command(&["WAIT", "1", "60000"]);
-    let said = plain.line();
-    assert!(said == ":1" || said.starts_with("-UNCERTAIN "), "{said}");
-    write_copied(&mut plain, 1, "after", 1);
-}
-
-#[test]
-fn who_was_paused_while_others_took_over_takes_no_more_writes() {
-    let nodes = Nodes::with_default_timeouts(3, &[]);
-    // However long it had been promised.
-    nodes.operate(1, &["config", "set", "lease=5s"]);
-    let (mut client, mut other) = (nodes.client(3), nodes.client(3));
-    let is_set = |client: &mut Client, key: &str| {
-        client.send_command(&["SET", key, "before"]);
-        client.line() == "+OK"
-    };
-    let key = (0..100).map(key).find(|key| is_set(&mut client, key)).expect("a key of node 3");
-    client.check(&["WAIT", "1", "60000"], ":1\r\n");
-    assert!(is_set(&mut other, &key));
-    nodes.pause(3);
-    client.send_command(&["SET", &key, "lost"]);
-    let mut plain = nodes.plain(1);
-    within("a successor", || {
-        plain.send_command(&["SET", &key, "after"]);
-        plain.line() == "+OK"
-    });
-    nodes.signal(3, "CONT");
-    let said = client.line();
-    if said.starts_with("-CLUSTERDOWN ") || said.starts_with("-TRYAGAIN ") {
-        // It heard of its successor too late for that command, and may have the key again by now.
-        let said = answered(&mut client, &["GET", &key]);
-        assert!(said.starts_with("-MOVED ") || said == "$5", "{said}");
-    } else {
-        assert!(said.starts_with("-MOVED "), "{said}");
-    }
-    // What nobody had a copy of is lost, and who asks is told.
-    other.send_command(&["WAIT", "1", "1000"]);
-    let said = other.line();
-    assert!(said.starts_with("-UNCERTAIN "), "{said}");
-    check_answered(&mut plain, &["GET", &key], "$5\r\nafter\r\n");
-}
-
-#[test]
-fn the_largest_values_are_copied() {
-    let mut nodes = Nodes::start(3, &["memory.max_memory=512MiB", "memory.shards=16"]);
-    let mut plain = nodes.plain(1);
-    // More than an even part of the bound for each shard.
-    let value = "L".repeat(63 * 1024 * 1024);
-    write(&mut plain, 2, &value);
-    nodes.until_well();
-    plain.check(&["WAIT", "1", "60000"], ":1\r\n");
-    // Whole copies of them, too.
-    nodes.kill(3);
-    within("a primary for all", || {
-        nodes.status(1).is_some_and(|status| status["groups"]["without_primary"] == 0)
-    });
-    nodes.start_one(3);
-    nodes.until_well();
-    nodes.kill(2);
-    for i in 0..2 {
-        check_answered(&mut plain, &["STRLEN", &key(i)], &format!(":{}\r\n", value.len()));
-    }
-}
-
-#[test]
 fn a_node_that_dies_while_it_is_given_copies_gets_them_again() {
     let mut nodes = Nodes::start(3, &[]);
     nodes.hurry();
@@ -238,10 +155,12 @@ fn a_node_that_dies_while_it_is_given_copies_gets_them_again() {
     for _ in 0..2 {
         let was = |node: &serde_json::Value| node["incarnation"].as_u64().unwrap_or(0);
         let is_left = |node: &serde_json::Value| node["primaries"] == 0;
-        within("a node that leads nothing", || third(&nodes).is_some_and(|node| is_left(&node)));
+        eventually("a node that leads nothing", || {
+            third(&nodes).is_some_and(|node| is_left(&node))
+        });
         let before = third(&nodes).map_or(0, |node| was(&node));
         nodes.start_one(3);
-        within("copies that are on their way", || {
+        eventually("copies that are on their way", || {
             let has = |node: &serde_json::Value| was(node) > before && node["copies"] != 0;
             third(&nodes).is_some_and(|node| has(&node))
         });
@@ -273,11 +192,11 @@ fn what_a_small_node_has_no_room_for_its_primaries_give_up() {
         let line = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
         line.and_then(|bytes| bytes.parse::<u64>().ok()).expect("a number")
     };
-    within("a small node that is within its bound", || used(3) < 26 * 1024 * 1024);
+    eventually("a small node that is within its bound", || used(3) < 26 * 1024 * 1024);
     // What the primaries have given up is gone from the copies too.
     nodes.until_well();
     write_copied(&mut plain, 1, "last", 1);
-    within("a small node that stays within its bound", || used(3) < 26 * 1024 * 1024);
+    eventually("a small node that stays within its bound", || used(3) < 26 * 1024 * 1024);
 }
 
 #[test]
@@ -285,7 +204,7 @@ fn who_is_behind_is_told() {
     let nodes = Nodes::start(3, &[]);
     let mut plain = nodes.plain(1);
     write_copied(&mut plain, 100, "a value", 1);
-    within("copies that are as they should be", || {
+    eventually("copies that are as they should be", || {
         (1..=3).all(|asked| {
             nodes.status(asked).is_some_and(|status| {
                 let all = status["nodes"].as_array().expect("a list");
@@ -358,10 +277,94 @@ fn a_full_disk_stops_writes_and_nothing_else() {
     let errors = metric(&nodes, 3, "crabcache_wal_errors_total");
     assert!(errors < 1000, "it tries again without a pause: {errors}");
     std::fs::remove_file(&ballast).expect("removed");
-    within("it takes writes again", || {
+    eventually("it takes writes again", || {
         (0..100).all(|i| {
             client.send_command(&["SET", &key(i), "after"]);
             client.line() == "+OK"
         })
     });
+}
+
+mod quiet {
+    use super::{Client, Nodes, answered, check_answered, eventually, key, write, write_copied};
+
+    #[test]
+    fn a_copy_that_answers_nothing_stops_nobody() {
+        let nodes = Nodes::with_default_timeouts(3, &[]);
+        let mut plain = nodes.plain(1);
+        write_copied(&mut plain, 100, "before", 1);
+        nodes.pause(3);
+        // More than what copies may be behind.
+        let value = "v".repeat(1024 * 1024);
+        for i in 0..60 {
+            check_answered(&mut plain, &["SET", &key(i % 12), &value], "+OK\r\n");
+        }
+        check_answered(&mut plain, &["GET", &key(50)], "$6\r\nbefore\r\n");
+        // When it is back, it gets all of that.
+        nodes.signal(3, "CONT");
+        nodes.until_well();
+        // It may have had to be replaced meanwhile.
+        plain.send_command(&["WAIT", "1", "60000"]);
+        let said = plain.line();
+        assert!(said == ":1" || said.starts_with("-UNCERTAIN "), "{said}");
+        write_copied(&mut plain, 1, "after", 1);
+    }
+
+    #[test]
+    fn who_was_paused_while_others_took_over_takes_no_more_writes() {
+        let nodes = Nodes::with_default_timeouts(3, &[]);
+        // However long it had been promised.
+        nodes.operate(1, &["config", "set", "lease=5s"]);
+        let (mut client, mut other) = (nodes.client(3), nodes.client(3));
+        let is_set = |client: &mut Client, key: &str| {
+            client.send_command(&["SET", key, "before"]);
+            client.line() == "+OK"
+        };
+        let key = (0..100).map(key).find(|key| is_set(&mut client, key)).expect("a key of node 3");
+        client.check(&["WAIT", "1", "60000"], ":1\r\n");
+        assert!(is_set(&mut other, &key));
+        nodes.pause(3);
+        client.send_command(&["SET", &key, "lost"]);
+        let mut plain = nodes.plain(1);
+        eventually("a successor", || {
+            plain.send_command(&["SET", &key, "after"]);
+            plain.line() == "+OK"
+        });
+        nodes.signal(3, "CONT");
+        let said = client.line();
+        if said.starts_with("-CLUSTERDOWN ") || said.starts_with("-TRYAGAIN ") {
+            // It heard of its successor too late for that command, and may have the key again.
+            let said = answered(&mut client, &["GET", &key]);
+            assert!(said.starts_with("-MOVED ") || said == "$5", "{said}");
+        } else {
+            assert!(said.starts_with("-MOVED "), "{said}");
+        }
+        // What nobody had a copy of is lost, and who asks is told.
+        other.send_command(&["WAIT", "1", "1000"]);
+        let said = other.line();
+        assert!(said.starts_with("-UNCERTAIN "), "{said}");
+        check_answered(&mut plain, &["GET", &key], "$5\r\nafter\r\n");
+    }
+
+    #[test]
+    fn the_largest_values_are_copied() {
+        let mut nodes = Nodes::start(3, &["memory.max_memory=512MiB", "memory.shards=16"]);
+        let mut plain = nodes.plain(1);
+        // More than an even part of the bound for each shard.
+        let value = "L".repeat(63 * 1024 * 1024);
+        write(&mut plain, 2, &value);
+        nodes.until_well();
+        plain.check(&["WAIT", "1", "60000"], ":1\r\n");
+        // Whole copies of them, too.
+        nodes.kill(3);
+        eventually("a primary for all", || {
+            nodes.status(1).is_some_and(|status| status["groups"]["without_primary"] == 0)
+        });
+        nodes.start_one(3);
+        nodes.until_well();
+        nodes.kill(2);
+        for i in 0..2 {
+            check_answered(&mut plain, &["STRLEN", &key(i)], &format!(":{}\r\n", value.len()));
+        }
+    }
 }

@@ -1,11 +1,8 @@
 //! The life of a demo cluster: restarts, a failover, and a node that is added and removed.
 
-use crate::cluster_nodes::check_answered;
-use crate::common;
-use crate::demo_world;
-
-use common::Client;
-use demo_world::{Demo, crabcache, within_patience};
+use testkit::demo::Demo;
+use testkit::nodes::check_answered;
+use testkit::{Client, crabcache, within_patience};
 
 /// Enough that each node is primary of many.
 const KEYS: usize = 300;

@@ -1,9 +1,10 @@
 //! The examples of docs/use/clients.md print what the page says, against a cluster of real
 //! processes. Those whose language or library is not installed say "not run".
 
-use crate::demo_world::Demo;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use testkit::demo::Demo;
+use testkit::{python, require};
 
 /// Seconds that an example may take.
 const SECONDS_MAX: &str = "60";
@@ -47,13 +48,6 @@ pub(crate) fn works(words: &[&str]) -> bool {
     run(words).status.success()
 }
 
-/// A Python that has this module.
-pub(crate) fn python(module: &str) -> Option<String> {
-    let own = std::env::var("CRABCACHE_PYTHON").ok();
-    let known = own.into_iter().chain(["python3".into(), "/usr/bin/python3".into()]);
-    known.into_iter().find(|program| works(&[program, "-c", &format!("import {module}")]))
-}
-
 /// The copies of redis-rs that were built for these tests.
 fn redis_rs() -> Vec<PathBuf> {
     let folder = std::env::current_exe().expect("a program").with_file_name("");
@@ -67,36 +61,36 @@ fn redis_rs() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Runs an example in `dir`. The error is what is missing.
-fn output(example: &Example, dir: &Path) -> Result<Output, &'static str> {
+/// Runs an example in `dir`, unless its language or library is missing.
+fn output(example: &Example, dir: &Path) -> Option<Output> {
     let path = |name: &str| dir.join(name).to_str().expect("text").to_owned();
     let (source, program) = (path(&format!("example.{}", example.language)), path("example"));
     std::fs::write(&source, &example.code).expect("written");
-    let needs = |words: &[&str], missing| if works(words) { Ok(()) } else { Err(missing) };
+    let needs = |words: &[&str], missing| require(missing, works(words)).then_some(());
     match &*example.language {
         "python" if example.code.contains("django") => {
             let python = python("redis, django.core.cache.backends.redis");
-            Ok(run(&[&python.ok_or("Django 4 and redis-py")?, &source]))
+            Some(run(&[&python?, &source]))
         }
-        "python" => Ok(run(&[&python("redis.cluster").ok_or("redis-py")?, &source])),
+        "python" => Some(run(&[&python("redis.cluster")?, &source])),
         "js" => {
             needs(&["node", "-e", "require('redis')"], "node-redis")?;
-            Ok(run(&["node", &source]))
+            Some(run(&["node", &source]))
         }
         "ruby" => {
             needs(&["ruby", "-e", "require 'redis'"], "redis-rb")?;
-            Ok(run(&["ruby", &source]))
+            Some(run(&["ruby", &source]))
         }
         "php" => {
             let check = "exit(extension_loaded('redis') ? 0 : 1);";
             needs(&["php", "-r", check], "phpredis")?;
-            Ok(run(&["php", &source]))
+            Some(run(&["php", &source]))
         }
         "c" => {
             let compile = ["cc", &source, "-lhiredis", "-o", &program];
             needs(&["sh", "-c", "echo '#include <hiredis/hiredis.h>' | cc -E -"], "hiredis")?;
             assert!(works(&compile), "{}", String::from_utf8_lossy(&run(&compile).stderr));
-            Ok(run(&[&program]))
+            Some(run(&[&program]))
         }
         "rust" => {
             let is_built = redis_rs().iter().any(|library| {
@@ -106,7 +100,7 @@ fn output(example: &Example, dir: &Path) -> Result<Output, &'static str> {
                 works(&[&words[..], &["-o", &program]].concat())
             });
             assert!(is_built, "it does not compile");
-            Ok(run(&[&program]))
+            Some(run(&[&program]))
         }
         other => panic!("nobody knows how to run {other}"),
     }
@@ -124,15 +118,11 @@ fn the_examples_print_what_the_page_says() {
         for (port, here) in [("7001", demo.base + 1), ("7201", demo.base + 201)] {
             example.code = example.code.replace(port, &here.to_string());
         }
-        match output(&example, dir.path()) {
-            Err(missing) => eprintln!("not run: no {missing}"),
-            Ok(output) => {
-                let (told, errors) = (output.stdout, String::from_utf8_lossy(&output.stderr));
-                let told = String::from_utf8_lossy(&told);
-                if told != example.printed {
-                    wrong += &format!("{}: {told}{errors}\n", example.language);
-                }
-            }
+        let Some(output) = output(&example, dir.path()) else { continue };
+        let (told, errors) = (output.stdout, String::from_utf8_lossy(&output.stderr));
+        let told = String::from_utf8_lossy(&told);
+        if told != example.printed {
+            wrong += &format!("{}: {told}{errors}\n", example.language);
         }
     }
     assert!(wrong.is_empty(), "{wrong}");

@@ -1,14 +1,13 @@
 //! `crabcache migrate --follow` from real Redis and Valkey servers.
 
-use crate::cluster_nodes::{Nodes, within};
-use crate::common::{Running, eventually};
-use crate::import_support::{Connection, Redis, migrate, start_node};
-use crate::ports;
 use crate::rollback::{Contents, assert_equal, contents};
 use crabcache::clock;
 use std::process::Command;
 use std::time::Duration;
 use tempfile::NamedTempFile;
+use testkit::import::{Connection, migrate, start_node};
+use testkit::nodes::Nodes;
+use testkit::{Redis, Running, eventually, ports};
 
 const DISKLESS: &str = "--repl-diskless-sync-delay 0";
 
@@ -41,7 +40,7 @@ impl Follow {
     }
 
     fn exit_code(&mut self) -> Option<i32> {
-        within("the end of migrate", || self.0.0.try_wait().expect("a child").is_some());
+        eventually("the end of migrate", || self.0.0.try_wait().expect("a child").is_some());
         self.0.0.wait().expect("a child").code()
     }
 
@@ -75,10 +74,8 @@ fn cluster_equals_each_kind_of_source_after_mixed_writes() {
     let nodes = Nodes::steady();
     let to = format!("127.0.0.1:{}", nodes.port(1));
     let mut target = Connection::to(&format!("127.0.0.1:{}", nodes.forward_port(2)));
-    let named = ["CRABCACHE_REFERENCE", "CRABCACHE_VALKEY"]
-        .map(|it| std::env::var(it).unwrap_or(it.into()));
-    for program in ["redis-server", &named[0], &named[1]] {
-        let Some(redis) = Redis::start_program(program, DISKLESS) else { continue };
+    for program in Redis::all_programs() {
+        let redis = Redis::start_program(&program, DISKLESS);
         let mut source = redis.connect();
         source.run((0..100).flat_map(writes));
         source.run(["SELECT 2", "SET flushed 1", "SELECT 0", "XGROUP CREATE g g 0 MKSTREAM"]);
@@ -181,8 +178,8 @@ fn key_that_expires_on_a_lagging_target_is_repaired() {
 
 #[test]
 fn hash_field_that_expires_on_a_lagging_target_is_repaired() {
-    let program = std::env::var("CRABCACHE_REFERENCE").unwrap_or("CRABCACHE_REFERENCE".into());
-    let Some(redis) = Redis::start_program(&program, DISKLESS) else { return };
+    let Some(program) = Redis::reference() else { return };
+    let redis = Redis::start_program(&program, DISKLESS);
     let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
     let follow = Follow::start(&redis.address, &to, &[]);
     follow.until(&["in sync"]);

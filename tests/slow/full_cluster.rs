@@ -1,13 +1,12 @@
 //! Clusters at or near their memory limit: rolling restarts, skewed writes, and job queues behind a
 //! forwarding port. `CRABCACHE_ROUNDS` sets the number of rolling restarts; the default is 1.
 
-use crate::cluster_nodes::{Nodes, within};
-use crate::common::seed;
-use crate::connection::{Connection, Usage, Words, is_oom, is_retryable, words};
-use crabcache::cli::bench::Random;
-use crabcache::command::reply::Reply;
+use crate::connection::{Info, Usage, Words, is_oom, is_retryable, words};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
+use testkit::nodes::Nodes;
+use testkit::replies::Reply;
+use testkit::{Client, Random, eventually, seed};
 
 const MIB: u64 = 1 << 20;
 /// The limit of the nodes that are restarted.
@@ -15,7 +14,7 @@ const LIMIT: u64 = 64 * MIB;
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 fn usage(nodes: &Nodes) -> [Usage; 3] {
-    [1, 2, 3].map(|number| Connection::new(nodes.client(number)).usage())
+    [1, 2, 3].map(|number| nodes.client(number).usage())
 }
 
 fn value(key: usize, version: u32) -> String {
@@ -28,7 +27,7 @@ fn set(key: usize, version: u32) -> Words {
 
 /// Writes keys until the fullest node uses 95 % of its limit, and returns their number.
 fn fill_to_95_percent(nodes: &Nodes) -> usize {
-    let (mut client, mut keys) = (Connection::new(nodes.plain(1)), 0);
+    let (mut client, mut keys) = (nodes.plain(1), 0);
     while usage(nodes).iter().all(|node| node.bytes < LIMIT * 95 / 100) {
         let batch: Vec<Words> = (keys..keys + 200).map(|key| set(key, 0)).collect();
         assert!(client.run_all(&batch).iter().all(|reply| *reply == Reply::Simple("OK".into())));
@@ -40,7 +39,7 @@ fn fill_to_95_percent(nodes: &Nodes) -> usize {
 
 /// A client that overwrites random keys through a node that stays up.
 struct Writer {
-    client: Connection,
+    client: Client,
     random: Random,
     /// The last acknowledged version of each key.
     versions: Vec<u32>,
@@ -51,7 +50,7 @@ impl Writer {
         while stop.recv_timeout(WRITE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let key = self.random.below(self.versions.len() as u64) as usize;
             self.versions[key] += 1;
-            within("an acknowledged write", || {
+            eventually("an acknowledged write", || {
                 let reply = self.client.run_all(&[set(key, self.versions[key])]).remove(0);
                 let is_ok = reply == Reply::Simple("OK".into());
                 let is_uncertain = matches!(&reply, Reply::Error(e) if e.starts_with("UNCERTAIN"));
@@ -82,18 +81,18 @@ fn check_rolling_restarts(storage: &str) {
     nodes.hurry();
     let versions = vec![0; fill_to_95_percent(&nodes)];
     println!("CRABCACHE_SEED={}: {} keys, {:?}", seed(), versions.len(), usage(&nodes));
-    let client = Connection::new(nodes.plain(1));
+    let client = nodes.plain(1);
     let mut writer = Writer { client, random: Random::new(seed()), versions };
     for round in 1..=rounds {
         for number in 1..=3 {
-            writer.client = Connection::new(nodes.plain(number % 3 + 1));
+            writer.client = nodes.plain(number % 3 + 1);
             std::thread::scope(|scope| {
                 let (_running, stop) = mpsc::channel();
                 let writer = &mut writer;
                 scope.spawn(move || writer.write_until(&stop));
                 nodes.stop(number);
                 nodes.start_one(number);
-                within("a node that is ready", || nodes.is(number, "--ready"));
+                eventually("a node that is ready", || nodes.is(number, "--ready"));
                 nodes.until_well();
             });
             let usage = usage(&nodes);
@@ -105,39 +104,10 @@ fn check_rolling_restarts(storage: &str) {
     }
 }
 
-#[test]
-fn a_rolling_restart_at_95_percent_loses_no_key_with_disks() {
-    check_rolling_restarts("wal.policy=async");
-}
-
-#[test]
-fn a_rolling_restart_at_95_percent_loses_no_key_without_disks() {
-    check_rolling_restarts("data.dir=");
-}
-
-#[test]
-fn skewed_pushes_through_a_forwarding_port_evict_and_never_fail() {
-    println!("CRABCACHE_SEED={}", seed());
-    let nodes = Nodes::start(3, &["memory.max_memory=32MiB", "data.dir="]);
-    let (mut client, mut random) = (Connection::new(nodes.plain(1)), Random::new(seed()));
-    let element = "e".repeat(3000);
-    // Five times what the cluster can hold.
-    for batch in 0..1000 {
-        let mut push = |_| {
-            let key = format!("l{}", (600.0 * random.unit().powi(3)) as u32);
-            words(&["RPUSH", &key, &element, &element, &element, &element, &element])
-        };
-        for reply in client.run_all(&(0..16).map(&mut push).collect::<Vec<_>>()) {
-            assert!(matches!(reply, Reply::Integer(_)), "batch {batch}: {reply:?}");
-        }
-    }
-    assert!(usage(&nodes).iter().all(|node| node.evictions > 0));
-}
-
 /// A `noeviction` cluster whose nodes all refuse writes, with `jobs` in the list `{q}wait`.
 fn full_queue(jobs: u64) -> Nodes {
     let nodes = Nodes::start(3, &["memory.max_memory=32MiB", "memory.policy=noeviction"]);
-    let mut client = Connection::new(nodes.plain(1));
+    let mut client = nodes.plain(1);
     let push = |job| words(&["LPUSH", "{q}wait", &format!("{job:0200}")]);
     client.run_all(&(0..jobs).map(push).collect::<Vec<_>>());
     let is_refused = (0..200).any(|batch| {
@@ -149,8 +119,8 @@ fn full_queue(jobs: u64) -> Nodes {
 }
 
 /// One connection to each forwarding port: one node executes the commands, two forward them.
-fn forwarding_clients(nodes: &Nodes) -> [Connection; 3] {
-    [1, 2, 3].map(|number| Connection::new(nodes.plain(number)))
+fn forwarding_clients(nodes: &Nodes) -> [Client; 3] {
+    [1, 2, 3].map(|number| nodes.plain(number))
 }
 
 #[cfg(feature = "scripts")]
@@ -188,4 +158,37 @@ fn forwarded_transactions_are_applied_completely_or_refused() {
     }
     assert!((1..3000).contains(&added), "{added}");
     assert_eq!(clients[0].run(&["LLEN", "{q}wait"]), Reply::Integer(added));
+}
+
+mod quiet {
+    use super::{Nodes, Random, Reply, check_rolling_restarts, seed, usage, words};
+
+    #[test]
+    fn a_rolling_restart_at_95_percent_loses_no_key_with_disks() {
+        check_rolling_restarts("wal.policy=async");
+    }
+
+    #[test]
+    fn a_rolling_restart_at_95_percent_loses_no_key_without_disks() {
+        check_rolling_restarts("data.dir=");
+    }
+
+    #[test]
+    fn skewed_pushes_through_a_forwarding_port_evict_and_never_fail() {
+        println!("CRABCACHE_SEED={}", seed());
+        let nodes = Nodes::start(3, &["memory.max_memory=32MiB", "data.dir="]);
+        let (mut client, mut random) = (nodes.plain(1), Random::new(seed()));
+        let element = "e".repeat(3000);
+        // Five times what the cluster can hold.
+        for batch in 0..1000 {
+            let mut push = |_| {
+                let key = format!("l{}", (600.0 * random.unit().powi(3)) as u32);
+                words(&["RPUSH", &key, &element, &element, &element, &element, &element])
+            };
+            for reply in client.run_all(&(0..16).map(&mut push).collect::<Vec<_>>()) {
+                assert!(matches!(reply, Reply::Integer(_)), "batch {batch}: {reply:?}");
+            }
+        }
+        assert!(usage(&nodes).iter().all(|node| node.evictions > 0));
+    }
 }

@@ -1,8 +1,8 @@
 //! Many clients that send half of a large command, which makes the node pause reading.
 
-use crate::common::{Node, resp};
 use std::io::Write;
 use std::net::TcpStream;
+use testkit::{Node, resp};
 
 #[test]
 fn commands_half_sent_by_many_stay_within_the_bound() {

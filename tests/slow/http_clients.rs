@@ -1,13 +1,14 @@
 //! The REST API with OpenAPI tools, a browser and many streams. Tools that are not installed say
 //! "not run".
 
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::common::{Node, Running};
-use crate::event_streams::{Response, open};
-use crate::examples::{python, run, works};
-use crate::ports::free_port;
+use crate::browser::chromium;
+use crate::examples::run;
 use crabcache::server::raise_open_files;
 use std::process::Command;
+use testkit::event_streams::{Response, open};
+use testkit::nodes::{Nodes, answered};
+use testkit::ports::free_port;
+use testkit::{Node, Running, eventually, python, require, require_program};
 
 const VALIDATE: &str = "import json, sys, urllib.request, openapi_spec_validator as v
 v.validate(json.load(urllib.request.urlopen(sys.argv[1])))";
@@ -16,8 +17,8 @@ from schemathesis.cli import schemathesis
 os.chdir(sys.argv.pop(1))
 schemathesis()";
 
-fn cluster(sets: &[&str]) -> (Nodes, [u16; 3]) {
-    let (mut nodes, ports) = (Nodes::prepare(3, sets, (0, "")), [(); 3].map(|()| free_port()));
+fn cluster(mut nodes: Nodes) -> (Nodes, [u16; 3]) {
+    let ports = [(); 3].map(|()| free_port());
     for (number, port) in (1..).zip(ports) {
         nodes.start_with_more(number, &[format!("api.port={port}")]);
     }
@@ -28,7 +29,7 @@ fn cluster(sets: &[&str]) -> (Nodes, [u16; 3]) {
 #[test]
 fn a_node_conforms_to_its_openapi_document() {
     let Some(python) = python("openapi_spec_validator, schemathesis") else {
-        return eprintln!("not run: no python3 with openapi-spec-validator and schemathesis");
+        return;
     };
     let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
     let _node = Node::start(&[&format!("api.port={port}")]);
@@ -50,12 +51,13 @@ fn a_node_conforms_to_its_openapi_document() {
 
 #[test]
 fn a_browser_receives_a_message_of_another_node() {
-    if !works(&["chromium", "--version"]) {
-        return eprintln!("not run: no chromium");
+    let Some(python) = python("http.server") else { return };
+    if !require_program("chromium") {
+        return;
     }
     let (site, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
     let origin = format!("http://127.0.0.1:{site}");
-    let (nodes, ports) = cluster(&[&format!("api.origins={origin}")]);
+    let (nodes, ports) = cluster(Nodes::prepare(3, &[&format!("api.origins={origin}")], (0, "")));
     nodes.steady_from_now();
     let [a, b, c] = ports.map(|port| format!("http://127.0.0.1:{port}/v1"));
     let page = format!(
@@ -66,19 +68,11 @@ fn a_browser_receives_a_message_of_another_node() {
     );
     std::fs::write(directory.path().join("index.html"), page).expect("a file");
     let serve = ["-m", "http.server", "--bind", "127.0.0.1", &site.to_string()];
-    let _site = Running::start(Command::new("python3").args(serve).current_dir(&directory));
-    within("the page", || std::net::TcpStream::connect(("127.0.0.1", site)).is_ok());
-    let _browser = Running::start(Command::new("chromium").args([
-        "--headless",
-        "--no-sandbox",
-        "--disable-gpu",
-        "--disable-background-networking",
-        "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-        &format!("--user-data-dir={}/profile", directory.path().display()),
-        &origin,
-    ]));
+    let _site = Running::start(Command::new(python).args(serve).current_dir(&directory));
+    eventually("the page", || std::net::TcpStream::connect(("127.0.0.1", site)).is_ok());
+    let _browser = Running::start(chromium(directory.path()).arg(&origin));
     let mut client = nodes.plain(1);
-    within("the message", || answered(&mut client, &["EXISTS", "seen"]).starts_with(":1"));
+    eventually("the message", || answered(&mut client, &["EXISTS", "seen"]).starts_with(":1"));
     assert_eq!(client.text(&["GET", "seen"]), "two\nlines");
 }
 
@@ -96,34 +90,38 @@ fn read_numbers(stream: &mut Response, next: &mut usize, last: usize) -> Option<
     Some(false)
 }
 
-#[test]
-fn ten_thousand_streams_have_every_message_or_a_gap_after_a_kill() {
-    const STREAMS: usize = 10_000;
-    const CHANNELS: usize = 50;
-    const LAST: usize = 9;
-    if raise_open_files(20_000) < 20_000 {
-        return eprintln!("not run: too few open files are allowed");
-    }
-    let (mut nodes, ports) = cluster(&[]);
-    let path = |i: usize| format!("/v1/channels/c{}/events", i % CHANNELS);
-    let streams: Vec<_> = (0..STREAMS).map(|i| open(ports[i % 3], &path(i), "")).collect();
-    for number in 0..=LAST {
-        if number == LAST / 2 {
-            nodes.kill(3);
+mod quiet {
+    use super::{Nodes, answered, cluster, open, raise_open_files, read_numbers, require};
+
+    #[test]
+    fn ten_thousand_streams_have_every_message_or_a_gap_after_a_kill() {
+        const STREAMS: usize = 10_000;
+        const CHANNELS: usize = 50;
+        const LAST: usize = 9;
+        if !require("a limit of 20,000 open files", raise_open_files(20_000) >= 20_000) {
+            return;
         }
-        let mut client = nodes.client(1);
-        for channel in 0..CHANNELS {
-            answered(&mut client, &["PUBLISH", &format!("c{channel}"), &number.to_string()]);
+        let (mut nodes, ports) = cluster(Nodes::prepare_with_default_timeouts(3, &[]));
+        let path = |i: usize| format!("/v1/channels/c{}/events", i % CHANNELS);
+        let streams: Vec<_> = (0..STREAMS).map(|i| open(ports[i % 3], &path(i), "")).collect();
+        for number in 0..=LAST {
+            if number == LAST / 2 {
+                nodes.kill(3);
+            }
+            let mut client = nodes.client(1);
+            for channel in 0..CHANNELS {
+                answered(&mut client, &["PUBLISH", &format!("c{channel}"), &number.to_string()]);
+            }
         }
+        let mut gaps = 0;
+        for (i, mut stream) in streams.into_iter().enumerate() {
+            let mut next = 0;
+            let has_gap = read_numbers(&mut stream, &mut next, LAST).or_else(|| {
+                let last = format!("Last-Event-ID: {}\r\n", stream.id);
+                read_numbers(&mut open(ports[i % 2], &path(i), &last), &mut next, LAST)
+            });
+            gaps += usize::from(has_gap.expect("a stream of a running node"));
+        }
+        println!("{} streams had every message, and {gaps} a gap", STREAMS - gaps);
     }
-    let mut gaps = 0;
-    for (i, mut stream) in streams.into_iter().enumerate() {
-        let mut next = 0;
-        let has_gap = read_numbers(&mut stream, &mut next, LAST).or_else(|| {
-            let last = format!("Last-Event-ID: {}\r\n", stream.id);
-            read_numbers(&mut open(ports[i % 2], &path(i), &last), &mut next, LAST)
-        });
-        gaps += usize::from(has_gap.expect("a stream of a running node"));
-    }
-    println!("{} streams had every message, and {gaps} a gap", STREAMS - gaps);
 }

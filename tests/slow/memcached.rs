@@ -1,10 +1,10 @@
 //! memccapable and Python's memcached clients, on one node and on a cluster. Those that are not
 //! installed say "not run".
 
-use crate::cluster_nodes::Nodes;
-use crate::common::Node;
-use crate::examples::{python, run, works};
-use crate::ports::free_port;
+use crate::examples::run;
+use testkit::nodes::Nodes;
+use testkit::ports::free_port;
+use testkit::{Node, python, require_program};
 
 /// Comes before each script. The arguments are the memcached port and a port for Redis clients.
 const PRELUDE: &str = r#"
@@ -74,13 +74,11 @@ assert caches["default"].get("n") is None
 
 fn use_clients(text: u16, redis: u16) {
     let (text, redis) = (text.to_string(), redis.to_string());
-    if works(&["sh", "-c", "command -v memccapable"]) {
+    if require_program("memccapable") {
         for (port, only) in [(&text, "-a"), (&text, "-b"), (&redis, "-b")] {
             let done = run(&["memccapable", "-h", "127.0.0.1", "-p", port, "-t", "30", only]);
             assert!(done.status.success(), "{done:?}");
         }
-    } else {
-        eprintln!("not run: no memccapable");
     }
     for (modules, script) in [
         ("pymemcache", PYMEMCACHE),
@@ -89,7 +87,6 @@ fn use_clients(text: u16, redis: u16) {
         ("django, pymemcache, pylibmc", DJANGO),
     ] {
         let Some(python) = python(modules) else {
-            eprintln!("not run: no python3 with {modules}");
             continue;
         };
         let done = run(&[&python, "-c", &format!("{PRELUDE}{script}"), &text, &redis]);

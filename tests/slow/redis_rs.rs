@@ -1,7 +1,6 @@
 //! redis-rs with cluster-async as its users have it: once through what it offers, or at work in a
 //! thread while nodes come and go, until it is asked what it saw.
 
-use crate::demo_world::within_patience;
 use redis::cluster::ClusterClientBuilder;
 use redis::cluster_async::ClusterConnection;
 use redis::{AsyncCommands, ProtocolVersion, RedisError, RedisResult};
@@ -10,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+use testkit::within_patience;
 use tokio::task::JoinSet;
 
 /// Tasks that write and read back over one connection.

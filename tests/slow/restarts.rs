@@ -1,7 +1,7 @@
 //! Restarts of nodes that keep their data in memory only, by scripts that know little.
 
-use crate::cluster_nodes::{Nodes, check_answered, within};
-use crate::common::resp;
+use testkit::nodes::{Nodes, check_answered};
+use testkit::{eventually, resp};
 
 const KEYS: usize = 20_000;
 
@@ -33,7 +33,7 @@ fn restarts_that_wait_only_for_readiness_lose_nothing() {
     for number in 1..=3 {
         nodes.stop(number);
         nodes.start_one(number);
-        within("a node that is ready", || nodes.is(number, "--ready"));
+        eventually("a node that is ready", || nodes.is(number, "--ready"));
         assert!(nodes.is(number, "--settled"));
     }
     has_all(&nodes);
@@ -55,7 +55,7 @@ fn two_of_three_nodes_end_at_once_and_the_third_has_everything() {
     [2, 3].into_iter().for_each(|number| nodes.signal(number, "TERM"));
     [2, 3].into_iter().for_each(|number| nodes.ended(number));
     // It may have to be told that it decides alone now.
-    within("one node that has everything", || {
+    eventually("one node that has everything", || {
         let mut client = nodes.plain(1);
         client.send_command(&["DBSIZE"]);
         client.line() == format!(":{KEYS}")
@@ -66,28 +66,13 @@ fn two_of_three_nodes_end_at_once_and_the_third_has_everything() {
 }
 
 #[test]
-fn a_voter_that_returns_with_a_shorter_log_restores_the_majority() {
-    let mut nodes = Nodes::with_default_timeouts(3, &[]);
-    let commits = |nodes: &Nodes, setting: &str| {
-        within("a committed change", || {
-            nodes.try_operate(3, &["config", "set", setting]).status.success()
-        });
-    };
-    nodes.kill(2);
-    commits(&nodes, "resync_rate=500000");
-    nodes.kill(1);
-    nodes.start_one(2);
-    commits(&nodes, "resync_rate=600000");
-}
-
-#[test]
 fn two_nodes_are_restarted_in_turn() {
     // One of them has the only vote, which it keeps in memory.
     let mut nodes = filled(2, &[]);
     for number in [1, 2, 1] {
         nodes.stop(number);
         nodes.start_one(number);
-        within("a node that is ready", || nodes.is(number, "--ready"));
+        eventually("a node that is ready", || nodes.is(number, "--ready"));
     }
     has_all(&nodes);
 }
@@ -97,4 +82,23 @@ fn a_whole_cluster_ends_without_waiting() {
     let mut nodes = filled(3, &["cluster.leave_wait=10m"]);
     (1..=3).for_each(|number| nodes.signal(number, "TERM"));
     (1..=3).for_each(|number| nodes.ended(number));
+}
+
+mod quiet {
+    use super::{Nodes, eventually};
+
+    #[test]
+    fn a_voter_that_returns_with_a_shorter_log_restores_the_majority() {
+        let mut nodes = Nodes::with_default_timeouts(3, &[]);
+        let commits = |nodes: &Nodes, setting: &str| {
+            eventually("a committed change", || {
+                nodes.try_operate(3, &["config", "set", setting]).status.success()
+            });
+        };
+        nodes.kill(2);
+        commits(&nodes, "resync_rate=500000");
+        nodes.kill(1);
+        nodes.start_one(2);
+        commits(&nodes, "resync_rate=600000");
+    }
 }

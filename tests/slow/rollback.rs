@@ -1,12 +1,11 @@
 //! `crabcache backup --cluster` and `crabcache import`.
 
-use crate::cluster_nodes::{Nodes, within};
-use crate::common::Node;
-use crate::import_support::{Connection, Redis, Run, noise, start_node};
-use crate::{memcached_client, ports};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use testkit::import::{Connection, Run, noise, start_node};
+use testkit::nodes::Nodes;
+use testkit::{Node, Redis, eventually, ports};
 
 /// Values and expiry times, by database and key.
 pub(crate) type Contents = BTreeMap<(u8, String), (rdb::Value, i64)>;
@@ -94,12 +93,12 @@ fn backup_of_three_nodes_restores_five_after_a_flush() {
 fn previous_snapshot_undoes_a_flush_and_keeps_memcached_flags() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), ports::free_port());
     let data = format!("data.dir={}", dir.path().display());
-    let node = Node::start(&[&data, &memcached_client::listener(port, "")]);
+    let node = Node::start(&[&data, &testkit::memcached::listener(port, "")]);
     let address = node.address().to_string();
-    within("loading", || Connection::to(&address).info("loading") == 0);
-    let (mut server, mut memcached) = (Connection::to(&address), memcached_client::connect(port));
+    eventually("loading", || Connection::to(&address).info("loading") == 0);
+    let (mut server, mut memcached) = (Connection::to(&address), testkit::memcached::connect(port));
     server.run(["SAVE", "SAVE"]);
-    memcached_client::check(&mut memcached, "set pickled 5 9000 1|x", "STORED");
+    testkit::memcached::check(&mut memcached, "set pickled 5 9000 1|x", "STORED");
     server.run(["SAVE", "FLUSHALL", "SAVE"]);
     let previous = fs::read_dir(dir.path().join("previous-snapshots")).expect("a directory");
     let files: Vec<_> = previous.flatten().map(|file| file.path()).collect();
@@ -107,7 +106,7 @@ fn previous_snapshot_undoes_a_flush_and_keeps_memcached_flags() {
     for expected in ["imported: 1 keys", "overwrites them): 1"] {
         import(files.iter().max().expect("a file"), &address, &[]).expect(0, &[expected]);
     }
-    memcached_client::check(&mut memcached, "get pickled", "VALUE pickled 5 1|x|END");
+    testkit::memcached::check(&mut memcached, "get pickled", "VALUE pickled 5 1|x|END");
     assert!((8000..=9001).contains(&server.get::<i64>("TTL pickled")));
 }
 

@@ -1,15 +1,16 @@
 //! Nodes that are far from each other, or reach each other badly. Real nodes as processes, and a
 //! relay between them.
 
-use crate::cluster_nodes::{Nodes, check_answered, within};
 use crate::relay::{HOST, Relay};
 use crabcache::clock::monotonic_nanos;
 use std::sync::atomic::Ordering;
+use testkit::eventually;
+use testkit::nodes::{Nodes, check_answered};
 
 /// Three nodes with a relay between them that holds each packet back for so long, and how long they
 /// took to become a cluster.
 fn far_apart(hold_ms: u64, change: impl FnOnce(&Relay)) -> (Nodes, Relay, u64) {
-    let mut nodes = Nodes::prepare(3, &[], (0, ""));
+    let mut nodes = Nodes::prepare_with_default_timeouts(3, &[]);
     let relay = Relay::start(&nodes.reach_by(HOST), hold_ms);
     change(&relay);
     let begun = monotonic_nanos();
@@ -25,14 +26,14 @@ fn since(begun: u64) -> u64 {
 /// Ends the leader; how long it took until another one leads and all groups have a primary.
 fn fail_over(nodes: &mut Nodes) -> u64 {
     let mut leader = 0;
-    within("a leader", || {
+    eventually("a leader", || {
         let told = nodes.status(1).and_then(|status| status["leader"].as_u64());
         leader = told.map_or(0, |number| u16::try_from(number).expect("small"));
         leader > 0
     });
     let (asked, begun) = (leader % 3 + 1, monotonic_nanos());
     nodes.kill(leader);
-    within("another leader", || {
+    eventually("another leader", || {
         nodes.status(asked).is_some_and(|status| {
             let others = status["leader"].as_u64().is_some_and(|now| now != u64::from(leader));
             others && status["lease"] == true && status["groups"]["without_primary"] == 0
@@ -44,16 +45,6 @@ fn fail_over(nodes: &mut Nodes) -> u64 {
     took
 }
 
-#[test]
-fn nodes_form_a_cluster_and_fail_over_at_any_distance() {
-    // Within a region, and over a continent.
-    for round_trip_ms in [2, 100] {
-        let (mut nodes, _relay, formed_ms) = far_apart(round_trip_ms / 2, |_| {});
-        let failed_ms = fail_over(&mut nodes);
-        println!("{round_trip_ms} ms: formed in {formed_ms} ms, failed over in {failed_ms} ms");
-    }
-}
-
 /// Lists that node 2 leads.
 fn lists_of_node_2(nodes: &Nodes) -> impl Iterator<Item = String> {
     let mut owner = nodes.client(2);
@@ -61,64 +52,6 @@ fn lists_of_node_2(nodes: &Nodes) -> impl Iterator<Item = String> {
         owner.send_command(&["LLEN", key]);
         owner.line() == ":0"
     })
-}
-
-#[test]
-fn a_client_that_hangs_up_loses_no_element_of_a_distant_list() {
-    // Requests of node 1 are on their way for most of the time.
-    let (nodes, _relay, _) = far_apart(40, |_| {});
-    nodes.steady_from_now();
-    let (mut near, mut far) = (nodes.plain(1), nodes.plain(2));
-    let mut until_blocked = |clients: u8| {
-        let line = format!("blocked_clients:{clients}\r\n");
-        within(&line, || near.text(&["INFO", "clients"]).contains(&line));
-    };
-    for (round_trips, key) in lists_of_node_2(&nodes).take(6).enumerate() {
-        let mut gone = nodes.plain(1);
-        gone.send(format!("BLPOP {key} 0\r\nRPUSH {key} behind\r\n"));
-        until_blocked(1);
-        let mut other = nodes.plain(1);
-        (0..round_trips).for_each(|_| check_answered(&mut other, &["LLEN", &key], ":0\r\n"));
-        gone.finish();
-        // What was on its way when the command began may still take an element.
-        if round_trips < 2 {
-            until_blocked(0);
-        }
-        check_answered(&mut far, &["RPUSH", &key, "job"], ":1\r\n");
-        assert_eq!(gone.rest(), b"-UNBLOCKED The client closed the connection\r\n");
-        check_answered(&mut other, &["LLEN", &key], ":1\r\n");
-
-        // A client that closes only its sending side, as `nc` does, gets what it has taken.
-        other.send_command(&["BLPOP", &key, "0"]);
-        other.finish();
-        other.expect(format!("*2\r\n${}\r\n{key}\r\n$3\r\njob\r\n", key.len()));
-    }
-
-    // A command that the other node has refused is not sent again.
-    let (key, mut gone) = (lists_of_node_2(&nodes).next().expect("a key"), nodes.plain(1));
-    let mut owner = nodes.client(2);
-    owner.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
-    gone.send_command(&["BLPOP", &key, "0"]);
-    until_blocked(1);
-    gone.finish();
-    (0..3).for_each(|_| nodes.plain(1).check(&["LLEN", &key], ":0\r\n"));
-    owner.send(format!("CLIENT UNPAUSE\r\nRPUSH {key} job\r\n"));
-    owner.expect("+OK\r\n:1\r\n");
-    assert!(gone.rest().starts_with(b"-"));
-    owner.check(&["LLEN", &key], ":1\r\n");
-}
-
-#[test]
-fn a_bad_network_is_enough() {
-    let bad = |relay: &Relay| {
-        relay.way.lost_percent.store(5, Ordering::Relaxed);
-        relay.way.jitter_ms.store(40, Ordering::Relaxed);
-        // The least that IPv6 promises, less its headers.
-        relay.way.bytes_max.store(1280 - 48, Ordering::Relaxed);
-    };
-    let (mut nodes, _relay, formed_ms) = far_apart(10, bad);
-    let failed_ms = fail_over(&mut nodes);
-    println!("formed in {formed_ms} ms, failed over in {failed_ms} ms");
 }
 
 #[test]
@@ -134,7 +67,7 @@ fn nodes_whose_addresses_have_all_changed_say_what_to_do() {
         status["trouble"].as_str().map(str::to_owned)
     };
     for number in 1..=3 {
-        within("a node that says what to do", || {
+        eventually("a node that says what to do", || {
             trouble(&nodes, number).is_some_and(|why| {
                 why.contains("cluster.seeds") && old.iter().all(|address| why.contains(address))
             })
@@ -146,4 +79,78 @@ fn nodes_whose_addresses_have_all_changed_say_what_to_do() {
     nodes.start_with_seeds(2, &now);
     nodes.until_well();
     assert_eq!(nodes.status(1).expect("a status")["cluster"], cluster);
+}
+
+mod quiet {
+    use super::{
+        Ordering, Relay, check_answered, eventually, fail_over, far_apart, lists_of_node_2,
+    };
+
+    #[test]
+    fn nodes_form_a_cluster_and_fail_over_at_any_distance() {
+        // Within a region, and over a continent.
+        for round_trip_ms in [2, 100] {
+            let (mut nodes, _relay, formed_ms) = far_apart(round_trip_ms / 2, |_| {});
+            let failed_ms = fail_over(&mut nodes);
+            println!("{round_trip_ms} ms: formed in {formed_ms} ms, failed over in {failed_ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_client_that_hangs_up_loses_no_element_of_a_distant_list() {
+        // Requests of node 1 are on their way for most of the time.
+        let (nodes, _relay, _) = far_apart(40, |_| {});
+        nodes.steady_from_now();
+        let (mut near, mut far) = (nodes.plain(1), nodes.plain(2));
+        let mut until_blocked = |clients: u8| {
+            let line = format!("blocked_clients:{clients}\r\n");
+            eventually(&line, || near.text(&["INFO", "clients"]).contains(&line));
+        };
+        for (round_trips, key) in lists_of_node_2(&nodes).take(6).enumerate() {
+            let mut gone = nodes.plain(1);
+            gone.send(format!("BLPOP {key} 0\r\nRPUSH {key} behind\r\n"));
+            until_blocked(1);
+            let mut other = nodes.plain(1);
+            (0..round_trips).for_each(|_| check_answered(&mut other, &["LLEN", &key], ":0\r\n"));
+            gone.finish();
+            // What was on its way when the command began may still take an element.
+            if round_trips < 2 {
+                until_blocked(0);
+            }
+            check_answered(&mut far, &["RPUSH", &key, "job"], ":1\r\n");
+            assert_eq!(gone.rest(), b"-UNBLOCKED The client closed the connection\r\n");
+            check_answered(&mut other, &["LLEN", &key], ":1\r\n");
+
+            // A client that closes only its sending side, as `nc` does, gets what it has taken.
+            other.send_command(&["BLPOP", &key, "0"]);
+            other.finish();
+            other.expect(format!("*2\r\n${}\r\n{key}\r\n$3\r\njob\r\n", key.len()));
+        }
+
+        // A command that the other node has refused is not sent again.
+        let (key, mut gone) = (lists_of_node_2(&nodes).next().expect("a key"), nodes.plain(1));
+        let mut owner = nodes.client(2);
+        owner.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
+        gone.send_command(&["BLPOP", &key, "0"]);
+        until_blocked(1);
+        gone.finish();
+        (0..3).for_each(|_| nodes.plain(1).check(&["LLEN", &key], ":0\r\n"));
+        owner.send(format!("CLIENT UNPAUSE\r\nRPUSH {key} job\r\n"));
+        owner.expect("+OK\r\n:1\r\n");
+        assert!(gone.rest().starts_with(b"-"));
+        owner.check(&["LLEN", &key], ":1\r\n");
+    }
+
+    #[test]
+    fn a_bad_network_is_enough() {
+        let bad = |relay: &Relay| {
+            relay.way.lost_percent.store(5, Ordering::Relaxed);
+            relay.way.jitter_ms.store(40, Ordering::Relaxed);
+            // The least that IPv6 promises, less its headers.
+            relay.way.bytes_max.store(1280 - 48, Ordering::Relaxed);
+        };
+        let (mut nodes, _relay, formed_ms) = far_apart(10, bad);
+        let failed_ms = fail_over(&mut nodes);
+        println!("formed in {formed_ms} ms, failed over in {failed_ms} ms");
+    }
 }

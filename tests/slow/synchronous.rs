@@ -1,17 +1,17 @@
 //! Synchronous databases on real nodes. `jepsen/linearizability` tests them under random faults.
 
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::common::Client;
-use crate::import_support::Connection;
 use std::io::Write;
 use std::net::TcpStream;
+use testkit::import::Connection;
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, eventually};
 
 /// Three nodes on which these databases are synchronous and fully replicated.
 fn start(databases: &str, settings: &[&str]) -> Nodes {
     let nodes = Nodes::start(3, settings);
     nodes.hurry();
     let words = ["config", "set", &format!("sync_databases={databases}")];
-    within("synchronous mode", || nodes.try_operate(1, &words).status.success());
+    eventually("synchronous mode", || nodes.try_operate(1, &words).status.success());
     nodes.until_well();
     nodes
 }
@@ -21,14 +21,14 @@ fn output(nodes: &Nodes, asked: u16, line: &str) -> String {
     String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into()
 }
 
-fn select(nodes: &Nodes, node: u16, database: &str) -> Client {
+pub(crate) fn select(nodes: &Nodes, node: u16, database: &str) -> Client {
     let mut client = nodes.plain(node);
     assert_eq!(answered(&mut client, &["SELECT", database]), "+OK");
     client
 }
 
 fn until_reply(client: &mut Client, words: &[&str], start: &str) {
-    within(start, || answered(client, words).starts_with(start));
+    eventually(start, || answered(client, words).starts_with(start));
 }
 
 fn has_finding(nodes: &Nodes, code: &str) -> bool {
@@ -41,7 +41,7 @@ fn replies_wait_for_replicas_at_every_entry_point() {
     nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
     nodes.operate(1, &["config", "set", "min_isr=3"]);
     assert!(output(&nodes, 2, "status").contains("synchronous: database 1; at least 3 of 3"));
-    within("metrics", || nodes.page(1, "/metrics").contains("crabcache_sync_in_sync_min 3"));
+    eventually("metrics", || nodes.page(1, "/metrics").contains("crabcache_sync_in_sync_min 3"));
     let requests = [
         ("SET a 1", "+OK"),
         ("MSET b 1 c 2", "+OK"),
@@ -90,14 +90,14 @@ fn below_min_isr_nothing_is_executed_and_wrong_settings_are_explained() {
     }
     assert!(output(&nodes, 1, "drain 3").contains("min_isr = 3"));
     nodes.kill(3);
-    within("the finding", || has_finding(&nodes, "below_min_isr"));
+    eventually("the finding", || has_finding(&nodes, "below_min_isr"));
     assert!(output(&nodes, 1, "config set replication=sync").contains("node 3 is down"));
     for node in [1, 2] {
         let mut client = select(&nodes, node, "1");
         until_reply(&mut client, &["GET", "a"], "-NOREPLICAS");
         until_reply(&mut client, &["INCR", "a"], "-NOREPLICAS");
     }
-    within("the failover", || {
+    eventually("the failover", || {
         nodes.status(1).is_some_and(|it| !it["findings"].to_string().contains("groups_unserved"))
     });
     nodes.operate(1, &["config", "set", "min_isr=2"]);
@@ -126,12 +126,12 @@ fn only_intact_nodes_resume_without_an_operator() {
 
     (1..=3).for_each(|node| nodes.kill(node));
     restart(&mut nodes, "async");
-    within("all nodes", || {
+    eventually("all nodes", || {
         nodes
             .status(1)
             .is_some_and(|status| (0..3).all(|index| status["nodes"][index]["incarnation"] == 4))
     });
-    within("the finding", || has_finding(&nodes, "every node is up, but none can prove"));
+    eventually("the finding", || has_finding(&nodes, "every node is up, but none can prove"));
     until_reply(&mut select(&nodes, 1, "2"), &["SET", "cache", "1"], "+OK");
     assert!(
         output(&nodes, 1, "recover").contains("recovering database 1 can lose acknowledged writes")
@@ -187,7 +187,7 @@ fn stopping_node_does_not_report_a_filled_queue_as_empty() {
     let mut worker = Client::new(stream.expect("a connection"));
     worker.check(&["LINDEX", "jobs", "0"], "$1\r\na\r\n");
     nodes.signal(2, "TERM");
-    within("the connection to close", || {
+    eventually("the connection to close", || {
         let is_open = worker.stream().write_all(b"BRPOPLPUSH jobs jobs 0.01\r\n").is_ok()
             && worker.stream().peek(&mut [0]).is_ok_and(|count| count > 0);
         if is_open {
@@ -227,5 +227,5 @@ fn node_with_too_little_memory_refuses_to_load_instead_of_evicting() {
     (0..220).for_each(|key| until_reply(&mut client, &["SET", &key.to_string(), &value], "+OK"));
     nodes.kill(3);
     nodes.start_with_more(3, &["memory.max_memory=16MiB".into()]);
-    within("the refusal", || nodes.said(3).contains("Nothing was changed"));
+    eventually("the refusal", || nodes.said(3).contains("Nothing was changed"));
 }

@@ -1,10 +1,11 @@
 //! redis-cli, redis-py and node-redis over TLS: as plain and as cluster clients, with and without a
 //! client certificate. Those that are not installed say "not run".
 
-use crate::certificates::Pki;
-use crate::cluster_nodes::Nodes;
-use crate::examples::{python, run, works};
-use crate::ports::free_port;
+use crate::examples::{run, works};
+use testkit::certificates::Pki;
+use testkit::nodes::Nodes;
+use testkit::ports::free_port;
+use testkit::{python, require, require_program};
 
 /// Arguments: the port, the mode, the authority, and optionally a certificate and its key.
 const REDIS_PY: &str = r#"
@@ -50,7 +51,7 @@ fn assert_prints(words: &[&str], expected: &str) {
 fn use_clients(port: u16, mode: &str, files: &[&str]) {
     let port = port.to_string();
     let arguments = [&[&*port, mode], files].concat();
-    if works(&["redis-cli", "--version"]) {
+    if require_program("redis-cli") {
         let mut words = vec!["redis-cli", "--tls", "-p", &port];
         words.extend((mode == "cluster").then_some("-c"));
         let options = ["--cacert", "--cert", "--key"].into_iter().zip(files);
@@ -59,18 +60,12 @@ fn use_clients(port: u16, mode: &str, files: &[&str]) {
             assert_prints(&[&words[..], &["SET", key, mode]].concat(), "OK");
             assert_prints(&[&words[..], &["GET", key]].concat(), mode);
         }
-    } else {
-        eprintln!("not run: no redis-cli");
     }
-    match python("redis.cluster") {
-        Some(python) => {
-            assert_prints(&[&[&*python, "-c", REDIS_PY], &arguments[..]].concat(), "done")
-        }
-        None => eprintln!("not run: no python3 with redis-py"),
+    if let Some(python) = python("redis.cluster") {
+        assert_prints(&[&[&*python, "-c", REDIS_PY], &arguments[..]].concat(), "done");
     }
-    match works(&["node", "-e", "require('redis')"]) {
-        true => assert_prints(&[&["node", "-e", NODE_REDIS], &arguments[..]].concat(), "done"),
-        false => eprintln!("not run: no node-redis"),
+    if require("node-redis", works(&["node", "-e", "require('redis')"])) {
+        assert_prints(&[&["node", "-e", NODE_REDIS], &arguments[..]].concat(), "done");
     }
 }
 

@@ -1,17 +1,16 @@
 //! Whom the nodes of a cluster speak to: a certificate of the cluster is not enough. And what they
 //! say to a member that sends its clients after a group.
 
-use crate::cluster_nodes;
-
 use bytes::Bytes;
 use cluster::node::NodeId;
-use cluster_nodes::{Nodes, check_answered, within};
 use crabcache::peer::{Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use crabcache::security::{Authority, Identity, Peer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::nodes::{Nodes, check_answered};
+use testkit::{eventually, nodes};
 
 /// Says nothing to anybody.
 struct Mute;
@@ -52,7 +51,7 @@ async fn is_let_in(endpoint: &Endpoint) -> bool {
 
 /// Removes a node that does not answer.
 fn forget_third(nodes: &Nodes) {
-    within("the end of node 3", || {
+    eventually("the end of node 3", || {
         let mut client = nodes.client(1);
         client.send_command(&["CRABCACHE", "FORGET", "3", "FORCE"]);
         client.line();
@@ -71,14 +70,14 @@ fn neither_a_removed_node_nor_another_certificate_of_a_member_is_let_in() {
     let runtime = runtime.expect("a runtime");
     let _inside = runtime.enter();
     let third = endpoint(&nodes, &identity(&ca, &folder));
-    within("a member, with its certificate", || runtime.block_on(is_let_in(&third)));
+    eventually("a member, with its certificate", || runtime.block_on(is_let_in(&third)));
     let authority = Authority::load(&nodes.authority()).expect("an authority");
     let other = authority.identity(id(2)).expect("an identity");
     let other = endpoint(&nodes, &other);
     assert!(!runtime.block_on(is_let_in(&other)), "a certificate that nobody has registered");
     forget_third(&nodes);
     // The connection that it had is closed, and it gets no other.
-    within("no word with a removed node", || !runtime.block_on(is_let_in(&third)));
+    eventually("no word with a removed node", || !runtime.block_on(is_let_in(&third)));
     assert!(!runtime.block_on(is_let_in(&third)));
     runtime.block_on(async {
         third.close().await;
@@ -106,32 +105,13 @@ fn a_node_says_that_it_goes_by_a_topology_only_when_it_does() {
         status["version"].as_u64().expect("a number")
     };
     let before = version(&nodes);
-    within("an answer", || goes_by(before));
+    eventually("an answer", || goes_by(before));
     assert!(!goes_by(before + 1_000_000), "nobody has heard of that one");
     nodes.operate(1, &["config", "set", "moves_max=13"]);
-    within("a later topology", || version(&nodes) > before);
+    eventually("a later topology", || version(&nodes) > before);
     let after = version(&nodes);
-    within("the next one", || goes_by(after));
+    eventually("the next one", || goes_by(after));
     runtime.block_on(third.close());
-}
-
-#[test]
-fn a_second_process_with_the_certificate_of_a_running_node_ends_and_disturbs_nobody() {
-    let mut nodes = Nodes::with_default_timeouts(3, &[]);
-    let started = |nodes: &Nodes| {
-        let status = nodes.status(1).expect("a node that answers");
-        status["nodes"].as_array().expect("a list")[2]["incarnation"].clone()
-    };
-    let before = started(&nodes);
-    let mut client = nodes.plain(3);
-    check_answered(&mut client, &["SET", "kept", "by the first"], "+OK\r\n");
-    let from = nodes.said(1).len();
-    let said = nodes.run_second(3);
-    assert!(said.contains("cannot join a cluster: node 3 is already running at 127.0.0.1:"));
-    nodes.until_well();
-    assert_eq!(started(&nodes), before);
-    assert!(!nodes.said(1)[from..].contains("a node is unreachable"), "{}", nodes.said(1));
-    check_answered(&mut client, &["GET", "kept"], "$12\r\nby the first\r\n");
 }
 
 #[test]
@@ -140,9 +120,32 @@ fn a_node_that_missed_its_removal_learns_of_it() {
     nodes.pause(3);
     forget_third(&nodes);
     nodes.signal(3, "CONT");
-    within("a node that says that it was removed", || {
+    eventually("a node that says that it was removed", || {
         let mut client = nodes.client(3);
         client.send_command(&["GET", "key"]);
         client.line_or_end().is_some_and(|line| line.ends_with("was removed from its cluster"))
     });
+}
+
+mod quiet {
+    use super::{Nodes, check_answered};
+
+    #[test]
+    fn a_second_process_with_the_certificate_of_a_running_node_ends_and_disturbs_nobody() {
+        let mut nodes = Nodes::with_default_timeouts(3, &[]);
+        let started = |nodes: &Nodes| {
+            let status = nodes.status(1).expect("a node that answers");
+            status["nodes"].as_array().expect("a list")[2]["incarnation"].clone()
+        };
+        let before = started(&nodes);
+        let mut client = nodes.plain(3);
+        check_answered(&mut client, &["SET", "kept", "by the first"], "+OK\r\n");
+        let from = nodes.said(1).len();
+        let said = nodes.run_second(3);
+        assert!(said.contains("cannot join a cluster: node 3 is already running at 127.0.0.1:"));
+        nodes.until_well();
+        assert_eq!(started(&nodes), before);
+        assert!(!nodes.said(1)[from..].contains("a node is unreachable"), "{}", nodes.said(1));
+        check_answered(&mut client, &["GET", "kept"], "$12\r\nby the first\r\n");
+    }
 }

@@ -1,17 +1,18 @@
-//! A rolling upgrade from the previous release under load. `CRABCACHE_PREVIOUS` is the path of that
-//! release's binary, which `.ci/previous` builds.
+//! Rolling upgrades under load. `CRABCACHE_PREVIOUS` is the binary of the previous release, and
+//! `CRABCACHE_OLDEST` that of the oldest supported one, which speaks an older protocol.
 
-use crate::cluster_nodes::{Nodes, STEADY, check_answered, within};
-use crate::common::{PATIENCE, resp};
-use crate::replies::{Frame, read_frame};
 use crabcache::config::Config;
 use crabcache::node::Environment;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
+use testkit::acl::{as_user, call};
+use testkit::nodes::{Nodes, STEADY, check_answered};
+use testkit::replies::{Frame, read_frame};
+use testkit::{PATIENCE, eventually, require_some, resp, variable};
 
 /// Most rounds of a writer, and the pause that keeps its load light.
 const ROUNDS_MAX: usize = 30_000;
@@ -24,6 +25,9 @@ const SCRIPT: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
 const TRANSIENT: [&str; 4] = ["-CLUSTERDOWN ", "-TRYAGAIN ", "-UNCERTAIN ", "-LOADING "];
 const NOT_UPGRADED: &str =
     "-ERR databases other than 0 are available once all nodes are upgraded\r\n";
+const UNKNOWN_TO_OLDEST: &[&str] = &["server.standalone_port", "server.sentinel_port"];
+/// A pinned database with asynchronous replication, and a synchronous one.
+const DATABASES: [&str; 2] = ["2", "3"];
 
 /// Ends the writers, also when the test fails.
 struct Stop<'a>(&'a AtomicBool);
@@ -112,7 +116,7 @@ fn assert_tracking_works(nodes: &Nodes, reader: u16, writer: u16) {
 
 /// Writes through each node to a pinned database, and reads the result through the next.
 fn assert_databases_work(nodes: &Nodes) {
-    within("the groups of the pinned databases", || {
+    eventually("the groups of the pinned databases", || {
         (1..=3)
             .all(|number| nodes.status(number).is_some_and(|s| s["pinned_groups"]["total"] == 16))
     });
@@ -128,12 +132,21 @@ fn assert_databases_work(nodes: &Nodes) {
     }
 }
 
-fn previous_release() -> Option<PathBuf> {
-    let path = std::env::var_os("CRABCACHE_PREVIOUS").map(PathBuf::from);
-    if path.is_none() {
-        eprintln!("not run: CRABCACHE_PREVIOUS does not name the previous release's binary");
-    }
-    path
+fn release(name: &str) -> Option<PathBuf> {
+    require_some(&format!("the binary of an earlier release ({name})"), variable(name))
+        .map(PathBuf::from)
+}
+
+/// Three nodes of an earlier release.
+fn start_release(program: &Path, unknown: &[&str]) -> Nodes {
+    let mut nodes = Nodes::prepare(3, &["cluster.leave_wait=1m"], (0, ""));
+    (1..=3).for_each(|number| nodes.start_program(number, program, unknown));
+    // The cluster may form with the default timeouts, and fail over before they are changed.
+    eventually("steady timeouts", || nodes.try_operate(1, STEADY).status.success());
+    nodes.hurry();
+    nodes.until_well();
+    nodes.operate(1, &["rebalance"]);
+    nodes
 }
 
 /// Runs `upgrade` while clients write through three nodes, then checks the acknowledged keys.
@@ -149,7 +162,7 @@ fn under_load(nodes: &mut Nodes, entries: [u16; 3], upgrade: impl FnOnce(&mut No
         let write_more = || {
             for (count, writer) in rounds.iter().zip(&writers) {
                 let goal = count.load(Ordering::Relaxed) + ROUNDS_PER_STAGE;
-                within("writes through every node", || {
+                eventually("writes through every node", || {
                     assert!(!writer.is_finished(), "a writer has failed");
                     count.load(Ordering::Relaxed) >= goal
                 });
@@ -169,24 +182,20 @@ fn under_load(nodes: &mut Nodes, entries: [u16; 3], upgrade: impl FnOnce(&mut No
 fn upgrade_node(nodes: &mut Nodes, number: u16) {
     nodes.stop(number);
     nodes.start_one(number);
-    within("a node that is ready", || nodes.is(number, "--ready"));
+    eventually("a node that is ready", || nodes.is(number, "--ready"));
 }
 
 fn wait_for_newest_protocol(nodes: &Nodes, count: u16) {
     let newest = Environment::new(&Config::default()).protocols.max;
-    within("the newest protocol", || {
+    eventually("the newest protocol", || {
         (1..=count).all(|number| nodes.status(number).is_some_and(|s| s["protocol"] == newest))
     });
 }
 
 #[test]
 fn rolling_upgrade_under_load_loses_no_key() {
-    let Some(previous) = previous_release() else { return };
-    let mut nodes = Nodes::prepare(3, &["cluster.leave_wait=1m"], (0, ""));
-    (1..=3).for_each(|number| nodes.start_program(number, &previous));
-    nodes.until_well();
-    nodes.steady_from_now();
-    nodes.hurry();
+    let Some(oldest) = release("CRABCACHE_OLDEST") else { return };
+    let mut nodes = start_release(&oldest, UNKNOWN_TO_OLDEST);
     under_load(&mut nodes, [1, 2, 3], |nodes, write_more| {
         for number in 1..=3 {
             upgrade_node(nodes, number);
@@ -207,23 +216,93 @@ fn rolling_upgrade_under_load_loses_no_key() {
     });
 }
 
-/// Eight nodes give up the full mesh of heartbeats and connections once the last one is upgraded.
-#[test]
-fn large_cluster_serves_before_and_after_its_last_upgrade() {
-    let Some(previous) = previous_release() else { return };
-    let mut nodes = Nodes::prepare(8, &["cluster.leave_wait=1m"], (0, ""));
-    // A voter, so that the cluster cannot form without it at a newer protocol.
-    nodes.start_program(5, &previous);
-    (1..=8).filter(|number| *number != 5).for_each(|number| nodes.start_one(number));
-    within("a cluster", || nodes.status(1).is_some_and(|status| status["lease"] == true));
-    nodes.operate(1, STEADY);
-    nodes.hurry();
-    nodes.until_well();
-    nodes.operate(1, &["rebalance"]);
-    under_load(&mut nodes, [1, 5, 8], |nodes, _| {
-        nodes.plain(1).check(&["SELECT", "1"], NOT_UPGRADED);
-        upgrade_node(nodes, 5);
-        wait_for_newest_protocol(nodes, 8);
-        nodes.operate(1, &["rebalance"]);
+/// Creates a user through one node. The user then writes to [`DATABASES`] through every node.
+fn add_user_and_keys(nodes: &Nodes, asked: u16, user: &str) {
+    let words = ["ACL", "SETUSER", user, "on", ">pw", &format!("~{user}:*"), "+@all"];
+    check_answered(&mut nodes.client(asked), &words, "+OK\r\n");
+    for number in 1..=3 {
+        let (mut client, key) = (nodes.plain(number), format!("{user}:{number}"));
+        eventually("the user on every node", || {
+            call(&mut client, &["ACL", "USERS"]).contains(user)
+        });
+        let mut client = as_user(client, user);
+        for database in DATABASES {
+            check_answered(&mut client, &["SELECT", database], "+OK\r\n");
+            check_answered(&mut client, &["SET", &key, database], "+OK\r\n");
+        }
+    }
+}
+
+/// Checks through every node what [`add_user_and_keys`] has created.
+fn assert_user_and_keys(nodes: &Nodes, user: &str) {
+    for number in 1..=3 {
+        let mut client = as_user(nodes.plain(number), user);
+        assert!(call(&mut client, &["GET", "other"]).starts_with("-NOPERM"));
+        for database in DATABASES {
+            check_answered(&mut client, &["SELECT", database], "+OK\r\n");
+            for key in (1..=3).map(|writer| format!("{user}:{writer}")) {
+                check_answered(&mut client, &["GET", &key], &format!("$1\r\n{database}\r\n"));
+            }
+        }
+    }
+}
+
+fn wait_for_synchronous_replicas(nodes: &Nodes) {
+    eventually("three synchronous copies", || {
+        (1..=3).all(|number| nodes.status(number).is_some_and(|s| s["sync"]["in_sync_min"] == 3))
     });
+}
+
+#[test]
+fn rolling_upgrade_from_the_previous_release_keeps_keys_users_and_databases() {
+    let Some(previous) = release("CRABCACHE_PREVIOUS") else { return };
+    let mut nodes = start_release(&previous, &[]);
+    let words = ["config", "set", &format!("sync_databases={}", DATABASES[1])];
+    eventually("synchronous mode", || nodes.try_operate(1, &words).status.success());
+    wait_for_synchronous_replicas(&nodes);
+    add_user_and_keys(&nodes, 1, "app0");
+    under_load(&mut nodes, [1, 2, 3], |nodes, write_more| {
+        for number in 1..=3 {
+            upgrade_node(nodes, number);
+            nodes.operate(number, &["rebalance"]);
+            // The primary of the databases is an old node in the first round, then an upgraded one.
+            nodes.operate(number, &["move", "--db", "16", "--to", "2"]);
+            wait_for_synchronous_replicas(nodes);
+            write_more();
+            add_user_and_keys(nodes, 2, &format!("app{number}"));
+            (0..=number).for_each(|round| assert_user_and_keys(nodes, &format!("app{round}")));
+            assert_tracking_works(nodes, 1, 3);
+            assert_tracking_works(nodes, 3, 1);
+        }
+        wait_for_newest_protocol(nodes, 3);
+        assert_databases_work(nodes);
+    });
+}
+
+mod quiet {
+    use super::{
+        NOT_UPGRADED, Nodes, STEADY, UNKNOWN_TO_OLDEST, eventually, release, under_load,
+        upgrade_node, wait_for_newest_protocol,
+    };
+
+    /// Eight nodes give up the full mesh of heartbeats and connections once all are upgraded.
+    #[test]
+    fn large_cluster_serves_before_and_after_its_last_upgrade() {
+        let Some(oldest) = release("CRABCACHE_OLDEST") else { return };
+        let mut nodes = Nodes::prepare(8, &["cluster.leave_wait=1m"], (0, ""));
+        // A voter, so that the cluster cannot form without it at a newer protocol.
+        nodes.start_program(5, &oldest, UNKNOWN_TO_OLDEST);
+        (1..=8).filter(|number| *number != 5).for_each(|number| nodes.start_one(number));
+        eventually("a cluster", || nodes.status(1).is_some_and(|status| status["lease"] == true));
+        nodes.operate(1, STEADY);
+        nodes.hurry();
+        nodes.until_well();
+        nodes.operate(1, &["rebalance"]);
+        under_load(&mut nodes, [1, 5, 8], |nodes, _| {
+            nodes.plain(1).check(&["SELECT", "1"], NOT_UPGRADED);
+            upgrade_node(nodes, 5);
+            wait_for_newest_protocol(nodes, 8);
+            nodes.operate(1, &["rebalance"]);
+        });
+    }
 }

@@ -1,10 +1,8 @@
 //! Deadlines while a node reads its log back: what counts is what the log says in the end, not what
 //! the clock makes of a record half-way.
 
-use crate::common;
-
-use common::{Node, eventually, resp};
 use crabcache::clock;
+use testkit::{Node, eventually, resp};
 
 const KEYS: usize = 100_000;
 const AT_ONCE: usize = 1_000;

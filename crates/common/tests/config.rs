@@ -1,11 +1,11 @@
 //! Settings from outside: the documented file, the layers, and what each mistake is answered.
 
-use crabcache::config::{Config, Effective, KEYS, MaxMemory, Secret};
-use crabcache::engine::Policy;
+use crabcache_common::config::{Config, Effective, KEYS, MaxMemory, Secret};
+use crabcache_engine::engine::Policy;
 use std::path::Path;
 use std::time::Duration;
 
-const DOCUMENTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/config/crabcache.toml");
+const DOCUMENTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/crabcache.toml");
 
 fn load(toml: impl AsRef<[u8]>, env: &[(&str, &str)], sets: &[&str]) -> Result<Config, String> {
     let dir = tempfile::tempdir().expect("a directory");
@@ -30,7 +30,7 @@ fn the_documented_file_says_the_defaults() {
 /// The documented file of commit dead436.
 #[test]
 fn settings_of_earlier_versions_are_read() {
-    let old = include_bytes!("../data/format-1/crabcache.toml");
+    let old = include_bytes!("../../../tests/data/format-1/crabcache.toml");
     assert_eq!(load(old, &[], &[]), Ok(Config::default()));
 }
 
@@ -111,7 +111,7 @@ fn every_way_to_write_a_value() {
 #[test]
 fn tokens_are_shown_nowhere() {
     let config = load("server.tokens = [\"s3cret\"]", &[], &[]).expect("a configuration");
-    let shown = crabcache::config::redis::get(&config, &[b"server.tokens", b"requirepass"]);
+    let shown = crabcache_common::config::redis::get(&config, &[b"server.tokens", b"requirepass"]);
     assert!(!format!("{config:?} {shown:?}").contains("s3cret"));
     assert!(!mistake("server.tokens = [\"s3cret\", \"\"]").contains("s3cret"));
 }
@@ -239,7 +239,7 @@ fn a_mistake_is_told_with_its_line_and_what_was_expected() {
 
 #[test]
 fn a_log_needs_a_place_and_a_pace() {
-    use crabcache::config::{OnError, WalPolicy};
+    use crabcache_common::config::{OnError, WalPolicy};
     for policy in ["async", "sync"] {
         assert_eq!(
             mistake(format!("[wal]\npolicy = \"{policy}\"\n")),
@@ -260,7 +260,7 @@ fn a_log_needs_a_place_and_a_pace() {
     assert_eq!((config.wal.policy, config.wal.on_error), (WalPolicy::Sync, OnError::Stop));
     assert_eq!(config.wal.interval, Duration::from_millis(20));
     assert_eq!(config.wal.snapshot_rate, 0);
-    let shown = crabcache::config::redis::get(&config, &[b"append*", b"dir"]);
+    let shown = crabcache_common::config::redis::get(&config, &[b"append*", b"dir"]);
     let shown: Vec<&str> = shown.iter().map(|(_, value)| value.as_str()).collect();
     assert_eq!(shown, ["always", "yes", "/var/lib/crab cache"]);
 }

@@ -4,101 +4,23 @@
 use rdb::{Field, Reader, Value, dump_for, load};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-
-#[derive(Clone, Debug, PartialEq)]
-enum Reply {
-    Line(String),
-    Error(String),
-    Bytes(Vec<u8>),
-    Null,
-    Array(Vec<Reply>),
-}
-
-impl Reply {
-    fn bytes(self) -> Vec<u8> {
-        match self {
-            Reply::Bytes(bytes) => bytes,
-            other => panic!("not a string: {other:?}"),
-        }
-    }
-
-    fn array(self) -> Vec<Reply> {
-        match self {
-            Reply::Array(replies) => replies,
-            other => panic!("not an array: {other:?}"),
-        }
-    }
-}
+use testkit::replies::Reply;
+use testkit::{Client, Redis, variable};
 
 struct Server {
-    process: Child,
-    stream: BufReader<UnixStream>,
-    folder: PathBuf,
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        let _ = std::fs::remove_dir_all(&self.folder);
-    }
+    redis: Redis,
+    client: Client,
 }
 
 impl Server {
-    fn start(name: &str) -> Option<Server> {
-        let folder = format!("crabcache-rdb-{}-{name}", std::process::id());
-        let folder = std::env::temp_dir().join(folder);
-        std::fs::create_dir_all(&folder).expect("a folder");
-        let socket = folder.join("redis.sock");
-        let program = std::env::var_os("CRABCACHE_REDIS_SERVER");
-        let mut command = Command::new(program.unwrap_or_else(|| "redis-server".into()));
-        command.args(["--port", "0", "--save", "", "--unixsocket"]).arg(&socket);
-        let Ok(mut process) = command.current_dir(&folder).stdout(Stdio::piped()).spawn() else {
-            eprintln!("not run: no redis-server");
-            return None;
-        };
-        let log = BufReader::new(process.stdout.take().expect("its output"));
-        let ready = |line: &String| line.contains("eady to accept connections");
-        let mut lines = log.lines().map_while(Result::ok);
-        lines.find(ready).expect("a server that starts");
-        // What it says later is read, so that it never waits for that.
-        std::thread::spawn(move || lines.for_each(drop));
-        let stream = BufReader::new(UnixStream::connect(&socket).expect("a connection"));
-        Some(Server { process, stream, folder })
+    fn start() -> Option<Server> {
+        let program = variable("CRABCACHE_REDIS_SERVER").or_else(Redis::installed)?;
+        let redis = Redis::start_program(&program, "");
+        Some(Server { client: redis.client(), redis })
     }
 
     fn run<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Reply {
-        let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words.iter().map(AsRef::as_ref) {
-            bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            bytes.extend_from_slice(word);
-            bytes.extend_from_slice(b"\r\n");
-        }
-        self.stream.get_mut().write_all(&bytes).expect("sent");
-        self.reply()
-    }
-
-    fn reply(&mut self) -> Reply {
-        let mut line = String::new();
-        self.stream.read_line(&mut line).expect("a reply");
-        let (kind, rest) = line.trim_end().split_at(1);
-        let number = || rest.parse::<i64>().expect("a number");
-        match kind {
-            "-" => Reply::Error(rest.into()),
-            "$" | "*" if number() < 0 => Reply::Null,
-            "$" => {
-                let mut bytes = vec![0; number() as usize + 2];
-                self.stream.read_exact(&mut bytes).expect("a string");
-                bytes.truncate(bytes.len() - 2);
-                Reply::Bytes(bytes)
-            }
-            "*" => Reply::Array((0..number()).map(|_| self.reply()).collect()),
-            _ => Reply::Line(rest.into()),
-        }
+        self.client.run(words)
     }
 
     /// The strings that a command answers with.
@@ -108,7 +30,7 @@ impl Server {
 
     /// What a key holds, by the commands of its type; nothing for streams.
     fn value(&mut self, key: &str) -> Option<Value> {
-        let Reply::Line(kind) = self.run(&["TYPE", key]) else { panic!("TYPE {key}") };
+        let Reply::Simple(kind) = self.run(&["TYPE", key]) else { panic!("TYPE {key}") };
         let pairs = |strings: Vec<Vec<u8>>| -> Vec<(Vec<u8>, Vec<u8>)> {
             strings.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
         };
@@ -137,7 +59,7 @@ impl Server {
         let words = [b"HPEXPIRETIME", key.as_bytes(), b"FIELDS", b"1", &field.name];
         match self.run(&words) {
             Reply::Array(replies) => match &replies[0] {
-                Reply::Line(deadline) => deadline.parse().ok(),
+                Reply::Integer(deadline) => u64::try_from(*deadline).ok(),
                 other => panic!("no deadline: {other:?}"),
             },
             _ => None,
@@ -207,7 +129,7 @@ fn fill(server: &mut Server) {
 
 #[test]
 fn values_come_from_a_server_and_go_back() {
-    let Some(mut server) = Server::start("values") else { return };
+    let Some(mut server) = Server::start() else { return };
     fill(&mut server);
     let keys = server.strings(&["KEYS", "*"]);
     assert!(keys.len() > 30, "{keys:?}");
@@ -224,7 +146,7 @@ fn values_come_from_a_server_and_go_back() {
         }
         let ours = dump_for(&value, version).expect("a form for this server");
         let words = [b"RESTORE".as_slice(), b"copy", b"0", &ours, b"REPLACE"];
-        assert_eq!(server.run(&words), Reply::Line("OK".into()), "{key}");
+        assert_eq!(server.run(&words), Reply::Simple("OK".into()), "{key}");
         assert_eq!(server.value("copy").map(ordered), held, "{key}");
         if matches!(value, Value::Stream(_)) {
             assert_eq!(stream(&mut server, "copy"), stream(&mut server, &key), "{key}");
@@ -238,7 +160,7 @@ fn values_come_from_a_server_and_go_back() {
 fn stream(server: &mut Server, key: &str) -> Vec<Reply> {
     let mut told = server.run(&["XINFO", "STREAM", key, "FULL", "COUNT", "0"]).array();
     for part in ["radix-tree-keys", "radix-tree-nodes"] {
-        let is_it = |reply: &Reply| matches!(reply, Reply::Bytes(name) if name == part.as_bytes());
+        let is_it = |reply: &Reply| matches!(reply, Reply::Bulk(name) if name == part.as_bytes());
         let at = told.iter().position(is_it).expect("its parts");
         told.drain(at..at + 2);
     }
@@ -247,12 +169,12 @@ fn stream(server: &mut Server, key: &str) -> Vec<Reply> {
 
 #[test]
 fn a_whole_file_is_read() {
-    let Some(mut server) = Server::start("file") else { return };
+    let Some(mut server) = Server::start() else { return };
     fill(&mut server);
     server.run(&["SET", "other", "database"]);
     server.run(&["MOVE", "other", "3"]);
-    assert_eq!(server.run(&["SAVE"]), Reply::Line("OK".into()));
-    let file = File::open(server.folder.join("dump.rdb")).expect("the file");
+    assert_eq!(server.run(&["SAVE"]), Reply::Simple("OK".into()));
+    let file = File::open(server.redis.directory().join("dump.rdb")).expect("the file");
     let mut reader = Reader::new(file, 1 << 30).expect("its head");
     let mut found = BTreeMap::new();
     while let Some(item) = reader.next_item().expect("an item") {

@@ -1,21 +1,21 @@
 //! Shorthand for tests of users: commands as lines, and replies as text.
-#![allow(dead_code, reason = "each test program uses a part of it")]
 
-use crate::common::Client;
+use crate::Client;
 use crate::replies::{Frame, read_frame};
 
 /// Sends a command whose words are separated by spaces, and returns the reply as text.
-pub(crate) fn ask(client: &mut Client, line: &str) -> String {
+pub fn ask(client: &mut Client, line: &str) -> String {
     call(client, &line.split(' ').collect::<Vec<_>>())
 }
 
-pub(crate) fn call(client: &mut Client, words: &[&str]) -> String {
+/// Sends a command and returns the reply as text.
+pub fn call(client: &mut Client, words: &[&str]) -> String {
     client.send_command(words);
     next(client)
 }
 
 /// The next reply or message. Aggregates are in brackets.
-pub(crate) fn next(client: &mut Client) -> String {
+pub fn next(client: &mut Client) -> String {
     text(&read_frame(client.stream()))
 }
 
@@ -29,14 +29,15 @@ fn text(frame: &Frame) -> String {
     }
 }
 
+/// Sends a command line and expects `+OK`.
 #[track_caller]
-pub(crate) fn ok(client: &mut Client, line: &str) {
+pub fn ok(client: &mut Client, line: &str) {
     assert_eq!(ask(client, line), "+OK", "{line}");
 }
 
 /// Logs in as a user whose password is `pw`.
 #[track_caller]
-pub(crate) fn as_user(mut client: Client, user: &str) -> Client {
+pub fn as_user(mut client: Client, user: &str) -> Client {
     ok(&mut client, &format!("AUTH {user} pw"));
     client
 }

@@ -1,7 +1,6 @@
 //! Certificates for TLS clients and servers, and clients that use them.
-#![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
-use crate::common::{PATIENCE, resp};
+use crate::{PATIENCE, resp};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -22,6 +21,7 @@ pub struct Pki {
 
 impl Pki {
     /// Creates the authority and the files.
+    #[allow(clippy::new_without_default, reason = "it writes files")]
     pub fn new() -> Pki {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut params = CertificateParams::default();
@@ -95,12 +95,12 @@ impl Pki {
     }
 
     /// The certificates in the form of redis-rs.
-    pub fn for_redis_rs(&self, name: Option<&str>) -> ::redis::TlsCertificates {
-        let client_tls = name.map(|name| ::redis::ClientTlsConfig {
+    pub fn for_redis_rs(&self, name: Option<&str>) -> redis::TlsCertificates {
+        let client_tls = name.map(|name| redis::ClientTlsConfig {
             client_cert: self.read(&format!("{name}.crt")),
             client_key: self.read(&format!("{name}.key")),
         });
-        ::redis::TlsCertificates { client_tls, root_cert: Some(self.read("ca.crt")) }
+        redis::TlsCertificates { client_tls, root_cert: Some(self.read("ca.crt")) }
     }
 }
 

@@ -1,197 +1,9 @@
-//! A real node in a process of its own, and a client that speaks bytes to it.
-#![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
+//! A connection that sends commands or raw bytes, and reads replies as bytes or as values.
 
-use crabcache::clock::monotonic_nanos;
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Condvar, Mutex};
-use std::thread;
-use std::time::Duration;
-
-/// Longest wait for anything, on a machine that does much else: beyond it the test fails.
-pub const PATIENCE: Duration = Duration::from_secs(90);
-
-/// A time in which something has to happen.
-struct Deadline(u64);
-
-impl Deadline {
-    fn new() -> Deadline {
-        Deadline(monotonic_nanos() + PATIENCE.as_nanos() as u64)
-    }
-
-    /// What is left of it.
-    fn left(&self) -> Duration {
-        Duration::from_nanos(self.0.saturating_sub(monotonic_nanos()))
-    }
-}
-
-/// Between two questions. Without it, who asks takes a core from the node that is to answer.
-const PAUSE: Duration = Duration::from_millis(1);
-
-/// From what random commands are made: the same ones each time, unless `CRABCACHE_SEED` says
-/// otherwise.
-pub fn seed() -> u64 {
-    std::env::var("CRABCACHE_SEED").map_or(1, |seed| seed.parse().expect("a number"))
-}
-
-/// Asks until the answer is yes.
-pub fn eventually(what: &str, mut ask: impl FnMut() -> bool) {
-    let until = Deadline::new();
-    while !ask() {
-        assert!(!until.left().is_zero(), "never: {what}");
-        thread::park_timeout(PAUSE);
-    }
-}
-
-/// A running node; ends with the test.
-pub struct Node {
-    child: Child,
-    address: SocketAddr,
-    log: Arc<Log>,
-}
-
-/// What a node said.
-#[derive(Default)]
-struct Log {
-    lines: Mutex<Vec<String>>,
-    more: Condvar,
-}
-
-impl Log {
-    /// Waits for the first line that `pick` takes something from.
-    fn wait<T>(&self, what: &str, pick: impl Fn(&str) -> Option<T>) -> T {
-        let until = Deadline::new();
-        let mut lines = self.lines.lock().expect("the log");
-        loop {
-            if let Some(found) = lines.iter().find_map(|line| pick(line)) {
-                return found;
-            }
-            let left = until.left();
-            assert!(!left.is_zero(), "no log line with {what} in: {lines:#?}");
-            lines = self.more.wait_timeout(lines, left).expect("the log").0;
-        }
-    }
-}
-
-impl Node {
-    /// Starts a node on any free port, with these settings.
-    pub fn start(sets: &[&str]) -> Node {
-        Node::start_from(None, sets)
-    }
-
-    /// The same, from a file with settings.
-    pub fn start_from(file: Option<&Path>, sets: &[&str]) -> Node {
-        Node::run(Command::new(env!("CARGO_BIN_EXE_crabcache")), file, sets)
-    }
-
-    /// The same, where this command runs the program.
-    pub fn run(mut command: Command, file: Option<&Path>, sets: &[&str]) -> Node {
-        command.args(["server", "--set", "server.port=0", "--set", "http.port=0"]);
-        sets.iter().for_each(|set| {
-            command.args(["--set", set]);
-        });
-        file.iter().for_each(|file| {
-            command.arg("--config").arg(file);
-        });
-        Node::start_as(command)
-    }
-
-    /// A node from a command line that has all its settings.
-    pub fn start_as(mut command: Command) -> Node {
-        command.env_clear().stdout(Stdio::piped()).stderr(Stdio::piped()).stdin(Stdio::null());
-        let mut child = command.spawn().expect("the binary runs");
-        let log = Arc::new(Log::default());
-        collect(child.stdout.take().expect("a pipe"), log.clone());
-        collect(child.stderr.take().expect("a pipe"), log.clone());
-        let address = log.wait("an address", |line| {
-            let (_, rest) = line.split_once(" address=")?;
-            rest.split_whitespace().next()?.parse().ok()
-        });
-        Node { child, address, log }
-    }
-
-    /// Its number.
-    pub fn process(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Where it listens.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// A new connection.
-    pub fn connect(&self) -> Client {
-        Client::new(TcpStream::connect(self.address).expect("the node listens"))
-    }
-
-    /// Waits for a log line with these words.
-    pub fn logged(&self, words: &str) {
-        self.log.wait(words, |line| line.contains(words).then_some(()));
-    }
-
-    /// Bytes of memory it holds.
-    pub fn resident_bytes(&self) -> u64 {
-        self.memory("VmRSS:")
-    }
-
-    /// The most that it has held.
-    pub fn resident_bytes_max(&self) -> u64 {
-        self.memory("VmHWM:")
-    }
-
-    fn memory(&self, name: &str) -> u64 {
-        let path = format!("/proc/{}/status", self.child.id());
-        let text = std::fs::read_to_string(path).expect("a running process");
-        let line = text.lines().find(|line| line.starts_with(name)).expect(name);
-        let kib: u64 = line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("KiB");
-        kib * 1024
-    }
-
-    /// Sends a signal: SIGTERM, SIGINT.
-    pub fn signal(&self, name: &str) {
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill").args(["-s", name, &pid]).status().expect("kill runs");
-        assert!(sent.success());
-    }
-
-    /// Waits for its end.
-    pub fn ended(&mut self) -> ExitStatus {
-        let until = Deadline::new();
-        loop {
-            if let Some(status) = self.child.try_wait().expect("a child") {
-                return status;
-            }
-            assert!(!until.left().is_zero(), "the node does not end");
-            thread::park_timeout(PAUSE);
-        }
-    }
-
-    /// Asks until the answer is as it should be.
-    pub fn until(&self, what: &str, mut ask: impl FnMut(&mut Client) -> bool) {
-        let mut client = self.connect();
-        eventually(what, || ask(&mut client));
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn collect(pipe: impl Read + Send + 'static, log: Arc<Log>) {
-    thread::spawn(move || {
-        for line in BufReader::new(pipe).lines().map_while(Result::ok) {
-            log.lines.lock().expect("the log").push(line);
-            log.more.notify_all();
-        }
-    });
-}
+use crate::PATIENCE;
+use crate::replies::{Frame, Reply, read_frame};
+use std::io::{BufReader, ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, Shutdown, TcpStream};
 
 /// A connection to a node.
 pub struct Client {
@@ -205,6 +17,43 @@ impl Client {
         stream.set_write_timeout(Some(PATIENCE)).expect("a socket");
         stream.set_nodelay(true).expect("a socket");
         Client { stream }
+    }
+
+    /// Connects to a port on loopback.
+    pub fn connect(port: u16) -> Client {
+        Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("the server listens"))
+    }
+
+    /// Executes a command and returns its reply.
+    pub fn run(&mut self, words: &[impl AsRef<[u8]>]) -> Reply {
+        self.run_all(&[words]).remove(0)
+    }
+
+    /// Executes a pipeline and returns its replies.
+    pub fn run_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Vec<Reply> {
+        self.frames(commands).into_iter().map(Reply::from).collect()
+    }
+
+    /// Executes a pipeline and returns its replies as they were sent. Nothing else may arrive.
+    pub fn frames<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Vec<Frame> {
+        self.send_all(commands);
+        let mut reader = BufReader::new(&self.stream);
+        let frames = commands.iter().map(|_| read_frame(&mut reader)).collect();
+        assert_eq!(show(reader.buffer()), "", "more replies than commands");
+        frames
+    }
+
+    /// Sends a pipeline.
+    pub fn send_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) {
+        self.send(commands.iter().map(|words| encode(words.as_ref())).collect::<Vec<_>>().concat());
+    }
+
+    /// Executes a command and returns the absolute value of its integer reply.
+    pub fn number(&mut self, words: &[&str]) -> u64 {
+        match self.run(words) {
+            Reply::Integer(number) => number.unsigned_abs(),
+            other => panic!("{words:?}: {other:?}"),
+        }
     }
 
     /// The socket.
@@ -332,9 +181,15 @@ impl Client {
 
 /// A command as RESP.
 pub fn resp(words: &[&str]) -> Vec<u8> {
+    encode(words)
+}
+
+fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
+    for word in words.iter().map(AsRef::as_ref) {
+        bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        bytes.extend_from_slice(word);
+        bytes.extend_from_slice(b"\r\n");
     }
     bytes
 }
@@ -342,20 +197,4 @@ pub fn resp(words: &[&str]) -> Vec<u8> {
 fn show(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(2000)];
     shown.escape_ascii().to_string()
-}
-
-/// Any program, which is killed when this is dropped.
-pub struct Running(pub Child);
-
-impl Running {
-    /// Starts it, and discards its output.
-    pub fn start(command: &mut Command) -> Running {
-        Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs"))
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
 }

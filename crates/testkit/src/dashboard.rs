@@ -1,12 +1,11 @@
 //! A client for the dashboard's HTTP routes.
-#![allow(dead_code, reason = "each test program uses a part of it")]
 
-use crate::common::Client;
+use crate::Client;
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpStream};
 
 /// The routes that a user with `@observe` may read.
-pub(crate) const VIEWS: [&str; 7] = [
+pub const VIEWS: [&str; 7] = [
     "/v1/vitals",
     "/v1/findings",
     "/v1/clients",
@@ -16,64 +15,75 @@ pub(crate) const VIEWS: [&str; 7] = [
     "/v1/session",
 ];
 
+/// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Response {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    pub(crate) body: String,
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The status line and headers.
+    pub head: String,
+    /// The body.
+    pub body: String,
 }
 
 impl Response {
     /// The body of a successful response.
     #[track_caller]
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         assert_eq!(self.status, 200, "{}", self.body);
         serde_json::from_str(&self.body).expect("JSON")
     }
 
+    /// Expects this status, and the reason in the body.
     #[track_caller]
-    pub(crate) fn assert_refused(&self, status: u16, reason: &str) {
+    pub fn assert_refused(&self, status: u16, reason: &str) {
         assert!(self.status == status && self.body.contains(reason), "{self:?}");
     }
 }
 
 /// Sends the same headers with each request.
 #[derive(Clone)]
-pub(crate) struct Browser {
+pub struct Browser {
     port: u16,
     headers: Vec<(&'static str, String)>,
 }
 
 impl Browser {
-    pub(crate) fn new(port: u16) -> Browser {
+    /// A client of this port with the headers that the dashboard's script sends.
+    pub fn new(port: u16) -> Browser {
         Browser { port, headers: Vec::new() }.with("Host", "localhost").with("Crab-Request", "1")
     }
 
-    pub(crate) fn with(&self, name: &'static str, value: &str) -> Browser {
+    /// A copy that sets this header.
+    pub fn with(&self, name: &'static str, value: &str) -> Browser {
         let mut browser = self.without(name);
         browser.headers.push((name, value.into()));
         browser
     }
 
-    pub(crate) fn without(&self, name: &str) -> Browser {
+    /// A copy that omits this header.
+    pub fn without(&self, name: &str) -> Browser {
         let headers = self.headers.iter().filter(|(known, _)| *known != name).cloned().collect();
         Browser { headers, ..*self }
     }
 
     /// The same headers for another node.
-    pub(crate) fn at(&self, port: u16) -> Browser {
+    pub fn at(&self, port: u16) -> Browser {
         Browser { port, ..self.clone() }
     }
 
-    pub(crate) fn get(&self, path: &str) -> Response {
+    /// Sends a GET request.
+    pub fn get(&self, path: &str) -> Response {
         self.send("GET", path, "")
     }
 
-    pub(crate) fn post(&self, path: &str, body: &Value) -> Response {
+    /// Sends a POST request.
+    pub fn post(&self, path: &str, body: &Value) -> Response {
         self.send("POST", path, &body.to_string())
     }
 
-    pub(crate) fn send(&self, method: &str, path: &str, body: &str) -> Response {
+    /// Sends a request on a new connection.
+    pub fn send(&self, method: &str, path: &str, body: &str) -> Response {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).expect("an HTTP port");
         let mut client = Client::new(stream);
         let lines = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n"));
@@ -88,13 +98,14 @@ impl Browser {
         Response { status, head: head.into(), body: body.into() }
     }
 
-    pub(crate) fn try_login(&self, user: &str, password: &str) -> Response {
+    /// Attempts a login.
+    pub fn try_login(&self, user: &str, password: &str) -> Response {
         self.post("/v1/login", &json!({ "user": user, "password": password }))
     }
 
     /// A browser that has the cookie of this login.
     #[track_caller]
-    pub(crate) fn login(&self, user: &str, password: &str) -> Browser {
+    pub fn login(&self, user: &str, password: &str) -> Browser {
         let response = self.try_login(user, password);
         assert_eq!(response.status, 200, "{}", response.body);
         let cookie = response.head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
@@ -104,13 +115,13 @@ impl Browser {
 
     /// Plans an action, and performs it at the plan's revision.
     #[track_caller]
-    pub(crate) fn act(&self, mut action: Value) -> Response {
+    pub fn act(&self, mut action: Value) -> Response {
         action["revision"] = self.post("/v1/plan", &action).json()["revision"].clone();
         self.post("/v1/actions", &action)
     }
 
     /// The request to kill the client with this name.
-    pub(crate) fn kill_request(&self, name: &str) -> Option<Value> {
+    pub fn kill_request(&self, name: &str) -> Option<Value> {
         let clients = self.get("/v1/clients").json();
         let row = clients.as_array()?.iter().find(|client| client["name"] == name)?;
         let (node, id, address) = (&row["node"], &row["id"], &row["address"]);

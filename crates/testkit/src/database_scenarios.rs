@@ -1,7 +1,7 @@
 //! What a client of pinned databases sees, the same on a single node and on any node of a cluster.
 //! Each scenario takes a function that connects to a port that shows databases 1 and 2.
 
-use crate::common::{Client, eventually};
+use crate::{Client, eventually};
 
 type Connect<'a> = &'a dyn Fn() -> Client;
 
@@ -9,7 +9,7 @@ const FIXED: &str = "-ERR a transaction or script cannot change the database";
 
 /// Sends commands, separated by `|`, as one pipeline and expects these lines, separated likewise.
 #[track_caller]
-pub(crate) fn check(client: &mut Client, commands: &str, replies: &str) {
+pub fn check(client: &mut Client, commands: &str, replies: &str) {
     client.send(format!("{}\r\n", commands.replace('|', "\r\n")));
     client.expect(format!("{}\r\n", replies.replace('|', "\r\n")));
 }
@@ -68,7 +68,6 @@ fn any_keys_can_be_used_together(connect: Connect<'_>) {
     check(client, "MULTI|SELECT 2|FLUSHDB|EXEC|DBSIZE", &replies);
 }
 
-#[cfg(feature = "scripts")]
 fn scripts_may_use_undeclared_keys(connect: Connect<'_>) {
     let client = &mut emptied(connect, 1);
     let fill =
@@ -147,12 +146,13 @@ fn tracking_is_per_database(connect: Connect<'_>) {
 }
 
 /// All scenarios, one after another.
-pub(crate) fn run_all(connect: Connect<'_>) {
+pub fn run_all(has_scripts: bool, connect: Connect<'_>) {
     databases_are_separate(connect);
     scan_returns_every_key_once(connect);
     any_keys_can_be_used_together(connect);
-    #[cfg(feature = "scripts")]
-    scripts_may_use_undeclared_keys(connect);
+    if has_scripts {
+        scripts_may_use_undeclared_keys(connect);
+    }
     a_watch_stays_with_its_database(connect);
     keys_move_between_databases(connect);
     blocked_clients_wait_in_their_database(connect);

@@ -1,29 +1,27 @@
 //! `crabcache demo` as people run it: nodes as processes on loopback that are one cache and end
 //! with the test. Kills, brings back, adds; asks as clients and as operators do.
-#![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
-use crate::cluster_nodes::{STEADY, may_try_again};
-use crate::common::{Client, eventually};
-use crate::ports::{self, ClusterLock};
-use crabcache::clock::monotonic_nanos;
+use crate::nodes::{STEADY, STEADY_AT_START, may_try_again};
+use crate::{Client, Slots, crabcache, eventually, ports, within_patience};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::thread;
-use std::time::Duration;
 
 /// A demo that runs.
 pub struct Demo {
     child: Child,
+    /// Node `n` has the client port `base + n`.
     pub base: u16,
+    /// The directory of all nodes.
     pub dir: PathBuf,
     /// What it printed when it was ready.
     pub output: Vec<String>,
     /// Nodes that were started beside it.
     others: BTreeMap<u16, Child>,
-    _lock: ClusterLock,
+    _slots: Slots,
 }
 
 /// Reserves the ports of a demo with up to four nodes.
@@ -31,13 +29,6 @@ pub fn free_base() -> u16 {
     let offsets = (1..=4)
         .flat_map(|i| [0, 100, 200, 300, 400, 500, 600, 700, 800, 2089].map(|offset| offset + i));
     ports::reserve(&offsets.collect::<Vec<_>>())
-}
-
-/// The program, with nothing of this process's environment.
-pub fn crabcache(words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
-    command.args(words).env_clear();
-    command
 }
 
 /// Starts it and waits for a line with these words; all up to there. All that it said where it
@@ -61,34 +52,36 @@ fn told(mut command: Command, words: &str) -> Result<(Child, Vec<String>), Vec<S
 impl Demo {
     /// Three [`STEADY`] nodes that keep their data in `dir`.
     pub fn start(dir: &Path) -> Demo {
-        let demo = Demo::with_default_timeouts(dir);
+        let demo = Demo::start_at(dir, free_base());
         demo.text(STEADY);
         demo
     }
 
-    /// The same for tests of failure detection.
+    /// The same with the default timeouts, which need [`Slots::all`].
     pub fn with_default_timeouts(dir: &Path) -> Demo {
-        Demo::start_at(dir, free_base())
+        let _slots = Slots::all();
+        Demo::start_with(dir, free_base(), &[], &[])
     }
 
     /// The same with these ports: the nodes that were there before.
     pub fn start_at(dir: &Path, base: u16) -> Demo {
-        Demo::start_with(dir, base, &[])
+        Demo::start_with(dir, base, &[], STEADY_AT_START)
     }
 
     /// Three [`STEADY`] nodes with TLS ports.
     pub fn with_tls(dir: &Path) -> Demo {
-        let demo = Demo::start_with(dir, free_base(), &["--tls"]);
+        let demo = Demo::start_with(dir, free_base(), &["--tls"], STEADY_AT_START);
         demo.text(STEADY);
         demo
     }
 
-    fn start_with(dir: &Path, base: u16, options: &[&str]) -> Demo {
+    fn start_with(dir: &Path, base: u16, options: &[&str], timeouts: &[(&str, &str)]) -> Demo {
         let (name, port) = (dir.to_str().expect("a name"), base.to_string());
         let words = ["demo", "--dir", name, "--port-base", &port, "--memory", "32MiB"];
-        let lock = ClusterLock::acquire();
-        let (child, told) =
-            told(crabcache(&[&words, options].concat()), "Ctrl-C").expect("a demo that starts");
+        let slots = Slots::for_this_test();
+        let mut command = crabcache(&[&words, options].concat());
+        command.envs(timeouts.iter().copied());
+        let (child, told) = told(command, "Ctrl-C").expect("a demo that starts");
         assert!(told.iter().any(|line| line.contains(" nodes is ready")), "{told:#?}");
         Demo {
             child,
@@ -96,7 +89,7 @@ impl Demo {
             dir: dir.to_owned(),
             output: told,
             others: BTreeMap::new(),
-            _lock: lock,
+            _slots: slots,
         }
     }
 
@@ -220,20 +213,6 @@ impl Demo {
         self.dir.clone()
     }
 }
-
-/// Whether it happens in time; there is much, since whole groups move.
-pub fn within_patience(mut ask: impl FnMut() -> bool) -> bool {
-    let until = monotonic_nanos() + PATIENCE_NANOS;
-    while !ask() {
-        if monotonic_nanos() > until {
-            return false;
-        }
-        thread::park_timeout(Duration::from_millis(20));
-    }
-    true
-}
-
-const PATIENCE_NANOS: u64 = 300_000_000_000;
 
 fn signal(pid: &str, name: &str) {
     let sent = Command::new("kill").args(["-s", name, pid]).status().expect("kill runs");

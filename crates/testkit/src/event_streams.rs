@@ -1,6 +1,6 @@
 //! A client for event streams and the requests around them.
-#![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
+use crate::wait::Stopwatch;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -75,12 +75,12 @@ pub fn open(port: u16, path: &str, headers: &str) -> Response {
 impl Response {
     /// The next event; `None` when the stream has ended.
     pub fn event(&mut self) -> Option<Event> {
-        let until = crabcache::clock::monotonic_nanos() + PATIENCE.as_nanos() as u64;
+        let waited = Stopwatch::start();
         loop {
             if let Some(event) = self.block()? {
                 return Some(event);
             }
-            assert!(crabcache::clock::monotonic_nanos() < until, "only comments arrive");
+            assert!(waited.elapsed() < PATIENCE, "only comments arrive");
         }
     }
 

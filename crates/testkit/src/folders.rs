@@ -4,7 +4,7 @@
 use tempfile::TempDir;
 
 /// An empty folder, on disk where the system has none in memory.
-pub(crate) fn in_memory() -> TempDir {
+pub fn in_memory() -> TempDir {
     let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     folder.expect("a folder")
 }

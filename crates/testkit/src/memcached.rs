@@ -1,45 +1,50 @@
 //! A memcached client for tests: text requests, and binary ones.
-#![allow(dead_code, reason = "each test program uses a part of it")]
 
-use crate::common::Client;
+use crate::Client;
 use std::io::Read;
 use std::net::{Ipv4Addr, TcpStream};
 
-pub(crate) const GET: u8 = 0x00;
-pub(crate) const SET: u8 = 0x01;
-pub(crate) const NO_OP: u8 = 0x0a;
-pub(crate) const SASL_AUTH: u8 = 0x21;
+/// The opcode of Get.
+pub const GET: u8 = 0x00;
+/// The opcode of Set.
+pub const SET: u8 = 0x01;
+/// The opcode of No-op.
+pub const NO_OP: u8 = 0x0a;
+/// The opcode of SASL Auth.
+pub const SASL_AUTH: u8 = 0x21;
 
 /// The setting for a listener on this port, with further options.
-pub(crate) fn listener(port: u16, options: &str) -> String {
+pub fn listener(port: u16, options: &str) -> String {
     format!("server.listeners=mc 127.0.0.1:{port} memcached {options}")
 }
 
-pub(crate) fn connect(port: u16) -> Client {
+/// Connects to a port on loopback.
+pub fn connect(port: u16) -> Client {
     Client::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a listener"))
 }
 
 /// Sends lines that are separated by `|`, and returns all lines of the replies in the same form.
-pub(crate) fn ask(client: &mut Client, lines: &str) -> String {
+pub fn ask(client: &mut Client, lines: &str) -> String {
     client.send(format!("{}\r\nmn\r\n", lines.replace('|', "\r\n")));
     let lines = std::iter::repeat_with(|| client.line()).take_while(|line| line != "MN");
     lines.collect::<Vec<_>>().join("|")
 }
 
+/// Like [`ask`], and expects these replies.
 #[track_caller]
-pub(crate) fn check(client: &mut Client, lines: &str, replies: &str) {
+pub fn check(client: &mut Client, lines: &str, replies: &str) {
     assert_eq!(ask(client, lines), replies, "{lines:.200}");
 }
 
 /// The CAS token of a key, or 0 if there is no such item.
-pub(crate) fn token(client: &mut Client, key: &str) -> u64 {
+pub fn token(client: &mut Client, key: &str) -> u64 {
     let reply = ask(client, &format!("gets {key}"));
     let header = reply.split('|').next().expect("a line");
     header.split(' ').nth(4).map_or(0, |token| token.parse().expect("a token"))
 }
 
 /// A binary request with this CAS token, and with extras, key and value.
-pub(crate) fn packet(opcode: u8, cas: u64, parts: [&[u8]; 3]) -> Vec<u8> {
+pub fn packet(opcode: u8, cas: u64, parts: [&[u8]; 3]) -> Vec<u8> {
     let body = parts.concat();
     let mut bytes = vec![0x80, opcode];
     bytes.extend((parts[1].len() as u16).to_be_bytes());
@@ -52,15 +57,19 @@ pub(crate) fn packet(opcode: u8, cas: u64, parts: [&[u8]; 3]) -> Vec<u8> {
 
 /// A binary response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Response {
-    pub(crate) opcode: u8,
-    pub(crate) status: u16,
-    pub(crate) cas: u64,
+pub struct Response {
+    /// The opcode of the request.
+    pub opcode: u8,
+    /// Zero on success.
+    pub status: u16,
+    /// The item's CAS token.
+    pub cas: u64,
     /// Extras, key and value.
-    pub(crate) parts: [Vec<u8>; 3],
+    pub parts: [Vec<u8>; 3],
 }
 
-pub(crate) fn response(client: &mut Client) -> Response {
+/// Reads a binary response.
+pub fn response(client: &mut Client) -> Response {
     let mut head = [0; 24];
     client.stream().read_exact(&mut head).expect("a header");
     let number = |from, to| head[from..to].iter().fold(0, |all, byte| all << 8 | u64::from(*byte));
@@ -73,13 +82,14 @@ pub(crate) fn response(client: &mut Client) -> Response {
     Response { opcode: head[1], status, cas, parts: [extras, key, value] }
 }
 
-pub(crate) fn call(client: &mut Client, opcode: u8, parts: [&[u8]; 3]) -> Response {
+/// Sends a binary request and reads its response.
+pub fn call(client: &mut Client, opcode: u8, parts: [&[u8]; 3]) -> Response {
     client.send(packet(opcode, 0, parts));
     response(client)
 }
 
 /// Stores items with every kind of metadata, whose keys begin with `prefix`.
-pub(crate) fn fill(client: &mut Client, prefix: &str) {
+pub fn fill(client: &mut Client, prefix: &str) {
     let large = "x".repeat(20_000);
     for i in 0..40 {
         let (key, flags) = (format!("{prefix}{i}"), [0, 1, 300, u32::MAX][i % 4]);
@@ -97,6 +107,6 @@ pub(crate) fn fill(client: &mut Client, prefix: &str) {
 }
 
 /// All that clients can learn about the items of [`fill`], except their TTL.
-pub(crate) fn contents(client: &mut Client, prefix: &str) -> Vec<String> {
+pub fn contents(client: &mut Client, prefix: &str) -> Vec<String> {
     (0..40).map(|i| ask(client, &format!("mg {prefix}{i} f c v"))).collect()
 }

@@ -4,23 +4,20 @@ use std::path::Path;
 use std::process::Command;
 
 /// A file system of its own, as long as this lives.
-pub(crate) struct Mount(tempfile::TempDir);
+pub struct Mount(tempfile::TempDir);
 
 impl Mount {
     /// In memory, with these options. `None` where that is not allowed.
-    pub(crate) fn new(options: &str) -> Option<Mount> {
+    pub fn new(options: &str) -> Option<Mount> {
         let folder = tempfile::tempdir().expect("a folder");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(folder.path());
         let mounted = mount.output().is_ok_and(|out| out.status.success());
-        if !mounted {
-            eprintln!("not run: cannot mount");
-        }
-        mounted.then(|| Mount(folder))
+        crate::require("permission to mount a tmpfs", mounted).then(|| Mount(folder))
     }
 
     /// Where it is.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.0.path()
     }
 }

@@ -1,27 +1,24 @@
 //! A few nodes as processes that are one real cluster, for tests that kill, damage and restart
 //! them. Every node keeps its data in a folder of its own.
-#![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
-use crate::common::{Client, resp};
-use crate::ports::{self, ClusterLock};
-use crabcache::clock::monotonic_nanos;
+use crate::{Client, Running, Slots, binary, crabcache, eventually, ports, resp};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::mpsc;
-use std::time::Duration;
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_crabcache");
-/// Longest wait for a cluster to become as it should be, on a machine that does much else.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// Time between two looks.
-const STEP: Duration = Duration::from_millis(20);
 
 /// Cluster settings under which a stall of a busy machine is not a failure.
 pub const STEADY: &[&str] = &["config", "set", "heartbeat=1s", "lease=10s", "in_sync_timeout=4s"];
+/// An environment in which a debug build forms its cluster with [`STEADY`] already applied.
+pub const STEADY_AT_START: &[(&str, &str)] = &[
+    ("CRABCACHE_TEST_HEARTBEAT_MS", "1000"),
+    ("CRABCACHE_TEST_LEASE_MS", "10000"),
+    ("CRABCACHE_TEST_IN_SYNC_TIMEOUT_MS", "4000"),
+];
+/// A cluster of this many nodes needs the whole machine.
+const LARGE_CLUSTER: u16 = 8;
 /// Cluster settings under which groups move as fast as possible.
 pub const HURRY: &[&str] = &["config", "set", "resync_rate=0", "moves_max=256"];
 
@@ -38,28 +35,9 @@ pub struct Nodes {
     host: &'static str,
     /// Where they listen for each other.
     bind: &'static str,
-    _lock: ClusterLock,
-}
-
-/// A process that does not outlive a failed test.
-struct Ends(Child);
-
-impl Drop for Ends {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Looks again and again until it is so.
-pub fn within(what: &str, mut look: impl FnMut() -> bool) {
-    let until = monotonic_nanos() + PATIENCE.as_nanos() as u64;
-    // Nobody ever says anything: the time passes.
-    let (_keep, nothing) = mpsc::channel::<()>();
-    while !look() {
-        assert!(monotonic_nanos() < until, "never: {what}");
-        let _ = nothing.recv_timeout(STEP);
-    }
+    /// The environment of the nodes.
+    timeouts: &'static [(&'static str, &'static str)],
+    _slots: Slots,
 }
 
 /// Sends a command until a node carries it out, and returns the first line of the answer. On a busy
@@ -68,7 +46,7 @@ pub fn within(what: &str, mut look: impl FnMut() -> bool) {
 pub fn answered(client: &mut Client, words: &[&str]) -> String {
     let passing = ["-CLUSTERDOWN ", "-TRYAGAIN ", "-UNCERTAIN ", "-LOADING "];
     let mut line = String::new();
-    within(&format!("an answer to {}", words[..words.len().min(2)].join(" ")), || {
+    eventually(&format!("an answer to {}", words[..words.len().min(2)].join(" ")), || {
         client.send_command(words);
         let Some(said) = client.line_or_end() else {
             client.reconnect();
@@ -100,16 +78,6 @@ fn free_base(count: u16) -> u16 {
     ports::reserve(&of_nodes.chain(81..=84).collect::<Vec<_>>())
 }
 
-fn crabcache(words: &[&str]) -> Command {
-    command(Path::new(PROGRAM), words)
-}
-
-fn command(program: &Path, words: &[&str]) -> Command {
-    let mut command = Command::new(program);
-    command.args(words).env_clear().stdin(Stdio::null());
-    command
-}
-
 impl Nodes {
     /// Starts them, with these settings each, and waits until they are one [`STEADY`] cluster.
     pub fn start(count: u16, sets: &[&str]) -> Nodes {
@@ -127,15 +95,23 @@ impl Nodes {
 
     /// Like [`Nodes::start`] with the default timeouts, for tests of failure detection.
     pub fn with_default_timeouts(count: u16, sets: &[&str]) -> Nodes {
-        let mut nodes = Nodes::prepare(count, sets, (0, ""));
+        let mut nodes = Nodes::prepare_with_default_timeouts(count, sets);
         (1..=count).for_each(|number| nodes.start_one(number));
         nodes.until_well();
         nodes
     }
 
+    /// Like [`Nodes::prepare`] with the default timeouts, which need [`Slots::all`].
+    pub fn prepare_with_default_timeouts(count: u16, sets: &[&str]) -> Nodes {
+        let _slots = Slots::all();
+        let mut nodes = Nodes::prepare(count, sets, (0, ""));
+        nodes.timeouts = &[];
+        nodes
+    }
+
     /// Certificates, folders and ports: all that they need to start.
     pub fn prepare(count: u16, sets: &[&str], special: (u16, &str)) -> Nodes {
-        let lock = ClusterLock::acquire();
+        let slots = if count < LARGE_CLUSTER { Slots::for_this_test() } else { Slots::all() };
         let dir = tempfile::tempdir().expect("a folder");
         let ca = dir.path().join("ca").display().to_string();
         let done = crabcache(&["cluster", "ca", "init", "--dir", &ca]).output().expect("it runs");
@@ -152,7 +128,8 @@ impl Nodes {
             running: Vec::new(),
             host: "127.0.0.1",
             bind: "127.0.0.1",
-            _lock: lock,
+            timeouts: STEADY_AT_START,
+            _slots: slots,
         };
         for number in 1..=count {
             let (name, out) = (number.to_string(), nodes.folder(number).display().to_string());
@@ -235,25 +212,22 @@ impl Nodes {
         sets
     }
 
-    /// Starts a node from another binary.
-    pub fn start_program(&mut self, number: u16, program: &Path) {
-        self.spawn(number, program, &[]);
+    /// Starts a node from another binary, without the settings that it does not know.
+    pub fn start_program(&mut self, number: u16, program: &Path, unknown: &[&str]) {
+        let mut sets = self.settings(number);
+        sets.retain(|set| !unknown.iter().any(|name| set.starts_with(name)));
+        self.spawn(number, program, &sets);
     }
 
     /// Starts a node with settings that override the common ones.
     pub fn start_with_more(&mut self, number: u16, more: &[String]) {
-        self.spawn(number, Path::new(PROGRAM), more);
+        self.spawn(number, &binary(), &[&self.settings(number), more].concat());
     }
 
-    fn spawn(&mut self, number: u16, program: &Path, more: &[String]) {
-        let mut sets = [&self.settings(number), more].concat();
-        if program != Path::new(PROGRAM) {
-            // The previous release does not know these settings.
-            let newer = ["server.standalone_port=", "server.sentinel_port="];
-            sets.retain(|set| !newer.iter().any(|name| set.starts_with(name)));
-        }
+    fn spawn(&mut self, number: u16, program: &Path, sets: &[String]) {
         let log = File::options().create(true).append(true).open(self.log(number)).expect("a file");
-        let mut command = command(program, &["server"]);
+        let mut command = Command::new(program);
+        command.arg("server").env_clear().envs(self.timeouts.iter().copied()).stdin(Stdio::null());
         sets.iter().for_each(|set| {
             command.args(["--set", set]);
         });
@@ -280,8 +254,8 @@ impl Nodes {
         self.start_with_more(number, &sets);
         let second = self.running[usize::from(number) - 1].take().expect("started");
         self.running[usize::from(number) - 1] = first;
-        let mut second = Ends(second);
-        within("the end of the second", || second.0.try_wait().expect("a child").is_some());
+        let mut second = Running(second);
+        eventually("the end of the second", || second.0.try_wait().expect("a child").is_some());
         assert_eq!(second.0.wait().expect("ended").code(), Some(1));
         self.said(number)
     }
@@ -325,7 +299,7 @@ impl Nodes {
     /// Waits until a node has ended that was told to.
     pub fn ended(&mut self, number: u16) {
         if let Some(mut child) = self.running[usize::from(number) - 1].take() {
-            within("the end of a node", || child.try_wait().expect("a child").is_some());
+            eventually("the end of a node", || child.try_wait().expect("a child").is_some());
         }
     }
 
@@ -335,7 +309,7 @@ impl Nodes {
         let child = self.running[usize::from(number) - 1].as_ref().expect("it runs");
         let threads = PathBuf::from(format!("/proc/{}/task", child.id()));
         // The signal comes to one thread after another.
-        within("a node that stands still", || {
+        eventually("a node that stands still", || {
             let threads = std::fs::read_dir(&threads).expect("its threads");
             threads.flatten().all(|thread| {
                 let state = std::fs::read_to_string(thread.path().join("stat"));
@@ -395,7 +369,7 @@ impl Nodes {
         let address = format!("127.0.0.1:{}", self.port(asked));
         let words = [&["cluster"], words, &["--address", &address]].concat();
         let mut done = None;
-        within("an operator who is heard", || {
+        eventually("an operator who is heard", || {
             let output = crabcache(&words).output().expect("it runs");
             !may_try_again(done.insert(output))
         });
@@ -459,7 +433,7 @@ impl Nodes {
     pub fn until_well(&self) {
         let is_running = |number: &u16| self.running[usize::from(*number) - 1].is_some();
         let running: Vec<u16> = (1..=self.count).filter(is_running).collect();
-        within("a cluster that is well", || running.iter().all(|number| self.is_well(*number)));
+        eventually("a cluster that is well", || running.iter().all(|number| self.is_well(*number)));
     }
 
     /// Whether a node says that every group has its primary and its copies, and nothing moves.

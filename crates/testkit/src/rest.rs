@@ -1,5 +1,4 @@
 //! A small HTTP/1.1 client that keeps its connection and sends paths as they are.
-#![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,12 +11,16 @@ pub struct Http(pub BufReader<TcpStream>);
 /// A response.
 #[derive(Debug)]
 pub struct Response {
+    /// The status code.
     pub status: u16,
+    /// The headers, with names in lower case.
     pub headers: Vec<(String, String)>,
+    /// The body.
     pub body: Vec<u8>,
 }
 
 impl Http {
+    /// Connects to a port on loopback.
     pub fn connect(port: u16) -> Http {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("the node listens");
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
@@ -52,11 +55,13 @@ impl Http {
         response
     }
 
+    /// Sends a request and receives its response.
     pub fn call(&mut self, line: &str, headers: &[&str], body: impl AsRef<[u8]>) -> Response {
         self.send(line, headers, body);
         self.receive(!line.starts_with("HEAD"))
     }
 
+    /// Sends a request and returns the status code.
     pub fn status(&mut self, line: &str, headers: &[&str], body: &str) -> u16 {
         self.call(line, headers, body).status
     }
@@ -73,10 +78,12 @@ impl Http {
 }
 
 impl Response {
+    /// The value of the header with this lower-case name.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| &value[..])
     }
 
+    /// The body as JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).expect("JSON")
     }

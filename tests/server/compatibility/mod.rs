@@ -4,9 +4,9 @@
 //! `commands.tsv` has the facts, so no reference server is needed. To update it:
 //! `python3 generate.py path/to/redis-server path/to/valkey-server > commands.tsv`
 
-use crate::common::Node;
 use crabcache::command::spec::{self, Argument, Spec, lookup_full};
 use crabcache::engine::glob_match;
+use testkit::Node;
 
 const FACTS: &str = include_str!("commands.tsv");
 const PAGE: &str =

@@ -1,7 +1,9 @@
 //! How `migrate` copies and renumbers databases, and what it reports about a target that lacks
 //! them, is full or fails over.
 
-use super::support::{Action, Connection, Redis, migrate, noise, proxy, start_node};
+use crate::import::proxy::{Action, proxy};
+use testkit::Redis;
+use testkit::import::{Connection, migrate, noise, start_node};
 
 /// Stores each database's number under the same key.
 fn fill(server: &mut Connection, databases: &[u8]) {

@@ -1,6 +1,8 @@
 //! `migrate` copies large keys in pieces, and never leaves a part of one under its name.
 
-use super::support::{Action, Connection, Redis, migrate, noise, proxy, start_node};
+use crate::import::proxy::{Action, proxy};
+use testkit::Redis;
+use testkit::import::{Connection, migrate, noise, start_node};
 
 /// A proxy that reports a source without free memory, so that keys above 64 KiB count as large.
 fn full(source: &str, mut intercept: impl FnMut(&str) -> Action + Send + 'static) -> String {

@@ -1,7 +1,8 @@
 //! What `migrate` accepts as a source, and what it reports as left behind.
 
-use super::support::{Action, Connection, Redis, migrate, noise, proxy, start_node};
-use crate::ports;
+use crate::import::proxy::{Action, proxy};
+use testkit::import::{Connection, migrate, noise, start_node};
+use testkit::{Redis, ports};
 
 fn keys(prefix: &str, count: usize) -> impl Iterator<Item = String> {
     (0..count).map(move |n| format!("SET {prefix}{n} value"))

@@ -1,9 +1,10 @@
 //! MIGRATE on a single node, with CrabCache, Redis and mock servers as targets.
 
-use super::support::{Action, Connection, Redis, noise, proxy, start_node};
-use crate::common::{Client, Node};
+use crate::import::proxy::{Action, proxy};
 use std::net::TcpListener;
 use std::sync::mpsc;
+use testkit::import::{Connection, noise, start_node};
+use testkit::{Client, Node, Redis};
 
 const TARGET_ERROR: &str = "-ERR Target instance replied with error: ";
 

@@ -5,5 +5,5 @@ mod databases;
 mod large_keys;
 mod migrate;
 mod migrate_command;
+pub(crate) mod proxy;
 mod restore;
-pub(crate) mod support;

@@ -1,12 +1,12 @@
 //! `restore --rdb` with dumps, append-only files and append-only directories.
 
-use super::support::{Connection, Redis, Run, noise, start_node};
-use crate::common::{Node, eventually, resp};
 use ::rdb::{Crc64, Entry, Stream, StreamId, Value, Writer};
 use flate2::write::GzEncoder;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use testkit::import::{Connection, Run, noise, start_node};
+use testkit::{Node, Redis, eventually, resp};
 
 /// An expiry time in 2020.
 const PAST_MS: u64 = 1_600_000_000_000;

@@ -4,11 +4,11 @@
 //! read as values, because memcached pads them, and `ma` gets no `T`. docs/use/memcached.md lists
 //! these differences.
 
-use crate::common::{Client, eventually, seed};
-use crate::memcached_client::{NO_OP, Response, ask, connect, packet, response, token};
-use crate::ports::free_port;
 use std::net::{Ipv4Addr, TcpStream};
-use std::process::{Child, Command};
+use std::process::Command;
+use testkit::memcached::{NO_OP, Response, ask, connect, packet, response, token};
+use testkit::ports::free_port;
+use testkit::{Client, Running, eventually, require_program, seed};
 
 const REQUESTS: usize = 6000;
 const KEYS: &[&str] = &["a", "b", "c", "d"];
@@ -20,15 +20,6 @@ const NUMBERS: &[&str] = &["0", "1", "99", "18446744073709551615"];
 const MALFORMED: &str = "|GET a|get|gat|gat x a|gat 1|touch a|touch a x|incr m|incr m -1|delete|\
     delete a 1|delete a b c d|set|mg a v v|mg a Y|mg a Tx|ms|md a Y|\
     ma m MZ|ma m Dx|mg !!! b|verbosity|verbosity 1|flush_all x";
-
-struct Memcached(Child);
-
-impl Drop for Memcached {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// SplitMix64.
 struct Random(u64);
@@ -162,9 +153,10 @@ fn binary_step(random: &mut Random, servers: &mut [[Client; 2]; 2]) -> (String, 
 fn replies_equal_those_of_memcached() {
     let port = free_port();
     let arguments = ["-u", "nobody", "-l", "127.0.0.1", "-t", "1", "-p", &port.to_string()];
-    let Ok(_memcached) = Command::new("memcached").args(arguments).spawn().map(Memcached) else {
-        return eprintln!("not run: no memcached");
-    };
+    if !require_program("memcached") {
+        return;
+    }
+    let _memcached = Running::start(Command::new("memcached").args(arguments));
     eventually("memcached listens", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
     let (_node, own_port) = super::start(&[]);
     let mut servers = [port, own_port].map(|port| [connect(port), connect(port)]);

@@ -3,16 +3,16 @@
 
 mod differential;
 
-use crate::acl::{self, ok};
-use crate::certificates::Pki;
-use crate::common::{Client, Node};
-use crate::memcached_client::{
+use std::path::Path;
+use std::process::Command;
+use testkit::acl::ok;
+use testkit::certificates::Pki;
+use testkit::memcached::{
     GET, NO_OP, SASL_AUTH, SET, ask, call, check, connect, contents, fill, listener, packet,
     response, token,
 };
-use crate::ports::free_port;
-use std::path::Path;
-use std::process::Command;
+use testkit::ports::free_port;
+use testkit::{Client, Node, acl};
 
 fn start(sets: &[&str]) -> (Node, u16) {
     let port = free_port();

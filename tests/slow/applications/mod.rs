@@ -5,8 +5,7 @@
 //! `SENTINEL_PORTS`. Workers append the number and time of each job to `$JOBS_DIR/done`. They and
 //! the command `trickle` are slow until `$JOBS_DIR/hurry` exists.
 
-use crate::cluster_nodes::{Nodes, answered, within};
-use crate::common::{Client, Node};
+use crate::examples::works;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpStream};
@@ -14,6 +13,8 @@ use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, Node, eventually, python, require};
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow/applications");
 const JOBS: usize = 2000;
@@ -44,15 +45,13 @@ impl Drop for Process {
 
 impl Application {
     fn find(name: &'static str, environment: (&'static str, String)) -> Option<Application> {
-        let python = std::env::var("CRABCACHE_PYTHON").unwrap_or_else(|_| "python3".into());
-        let (interpreter, extension, probe) = match name {
-            "sidekiq" => ("ruby".to_owned(), "rb", ["-e".into(), "require 'sidekiq'".into()]),
-            _ => (python, "py", ["-c".into(), format!("import redis, {name}")]),
+        let (interpreter, extension) = match name {
+            "sidekiq" => {
+                let is_installed = works(&["ruby", "-e", "require 'sidekiq'"]);
+                (require("Sidekiq", is_installed).then(|| "ruby".to_owned())?, "rb")
+            }
+            _ => (python(&format!("redis, {name}"))?, "py"),
         };
-        if !Command::new(&interpreter).args(probe).output().is_ok_and(|it| it.status.success()) {
-            eprintln!("not run: no {name}");
-            return None;
-        }
         let script = format!("{SCRIPTS}/{name}_app.{extension}");
         let dir = tempfile::tempdir().expect("a directory");
         Some(Application { name, interpreter, script, dir, environment })
@@ -74,7 +73,7 @@ impl Application {
     }
 
     fn finish(&self, mut process: Process) {
-        within(self.name, || process.0.try_wait().expect("a child").is_some());
+        eventually(self.name, || process.0.try_wait().expect("a child").is_some());
         assert!(process.0.wait().expect("a child").success(), "{} failed", self.name);
     }
 
@@ -112,7 +111,7 @@ fn connect(port: u16) -> Client {
 
 /// The node to which Sentinel clients are sent, once it serves the database.
 fn primary(nodes: &Nodes) -> u16 {
-    within("a database", || {
+    eventually("a database", || {
         let mut client = nodes.plain(1);
         answered(&mut client, &["SELECT", "16"]) == "+OK"
             && answered(&mut client, &["GET", "a"]) == "$-1"
@@ -156,7 +155,7 @@ fn fill(applications: &[Application], nodes: &Nodes, numbers: &Range<usize>) {
             let _ = fs::remove_file(application.dir.path().join("hurry"));
             scope.spawn(|| {
                 application.run(&["enqueue", &first, &count]);
-                within("the first job", || application.done(numbers) > 0);
+                eventually("the first job", || application.done(numbers) > 0);
             });
         }
     });
@@ -187,74 +186,83 @@ fn operate(nodes: &mut Nodes, seeds: &[String]) {
     nodes.kill(removed);
 }
 
-#[test]
-fn sentinel_workers_survive_a_failover_and_lose_no_job_in_planned_operations() {
-    let mut nodes = Nodes::prepare(4, &["cluster.join=certificate"], (0, ""));
-    let seeds = nodes.control_addresses()[..3].to_vec();
-    (1..=3).for_each(|number| nodes.start_with_seeds(number, &seeds));
-    nodes.until_well();
-    let ports = [1, 2, 3].map(|number| nodes.sentinel_port(number).to_string()).join(" ");
-    let find = |name| Application::find(name, ("SENTINEL_PORTS", ports.clone()));
-    let applications: Vec<_> = ["celery", "sidekiq"].into_iter().filter_map(find).collect();
-    let mut workers: Vec<_> = applications.iter().map(|one| one.start(&["work"])).collect();
+mod quiet {
+    use super::{
+        Application, JOBS, JOBS_IN_TRANSIT_MAX, LATE_JOBS, Nodes, eventually, fill, hurry, operate,
+        primary,
+    };
 
-    fill(&applications, &nodes, &(0..JOBS));
-    let killed = primary(&nodes);
-    nodes.kill(killed);
-    hurry(&applications);
-    for application in &applications {
-        within(application.name, || application.done(&(0..JOBS)) + JOBS_IN_TRANSIT_MAX >= JOBS);
-        eprintln!("{} paused for {:.2} s", application.name, application.longest_pause());
-    }
+    #[test]
+    fn sentinel_workers_survive_a_failover_and_lose_no_job_in_planned_operations() {
+        let mut nodes = Nodes::prepare_with_default_timeouts(4, &["cluster.join=certificate"]);
+        let seeds = nodes.control_addresses()[..3].to_vec();
+        (1..=3).for_each(|number| nodes.start_with_seeds(number, &seeds));
+        nodes.until_well();
+        let ports = [1, 2, 3].map(|number| nodes.sentinel_port(number).to_string()).join(" ");
+        let find = |name| Application::find(name, ("SENTINEL_PORTS", ports.clone()));
+        let applications: Vec<_> = ["celery", "sidekiq"].into_iter().filter_map(find).collect();
+        let mut workers: Vec<_> = applications.iter().map(|one| one.start(&["work"])).collect();
 
-    nodes.start_with_seeds(killed, &seeds);
-    nodes.until_well();
-    nodes.steady_from_now();
-    nodes.hurry();
-    fill(&applications, &nodes, &(JOBS..2 * JOBS));
-    let logged: Vec<_> = applications.iter().map(|one| one.read("log").len()).collect();
-    let trickle = ["trickle", &(2 * JOBS).to_string(), &LATE_JOBS.to_string()];
-    let producers: Vec<_> = applications.iter().map(|one| one.start(&trickle)).collect();
-    operate(&mut nodes, &seeds);
-    hurry(&applications);
-    for ((application, producer), logged) in applications.iter().zip(producers).zip(logged) {
-        application.finish(producer);
-        let numbers = JOBS..2 * JOBS + LATE_JOBS;
-        within(application.name, || application.done(&numbers) == numbers.len());
-        // Celery reports each reconnect as a warning.
-        let log = application.read("log").split_off(logged);
-        assert!(!log.contains("ERROR") && !log.contains("CRITICAL"), "{}", application.name);
-    }
-    assert!(workers.iter_mut().all(|worker| worker.0.try_wait().expect("a child").is_none()));
-}
-
-#[test]
-fn sidekiq_loses_no_accepted_job_in_twenty_kills_of_a_synchronous_primary() {
-    let settings = ["cluster.sync_databases=16", "wal.policy=sync", "wal.segment_bytes=4MiB"];
-    let mut nodes = Nodes::with_default_timeouts(3, &settings);
-    nodes.hurry();
-    let ports = [1, 2, 3].map(|number| nodes.sentinel_port(number).to_string()).join(" ");
-    let Some(sidekiq) = Application::find("sidekiq", ("SENTINEL_PORTS", ports)) else { return };
-    let (_worker, producer) = (sidekiq.start(&["work-reliably"]), sidekiq.start(&["produce"]));
-    for _ in 0..20 {
-        let before = sidekiq.read("done").len();
-        within("progress", || sidekiq.read("done").len() > before);
+        fill(&applications, &nodes, &(0..JOBS));
         let killed = primary(&nodes);
         nodes.kill(killed);
-        let is_noticed = |status: serde_json::Value| status["sync"]["in_sync_min"] == 2;
-        within("the failure", || nodes.status(killed % 3 + 1).is_some_and(is_noticed));
-        nodes.start_one(killed);
-        within("three copies", || {
-            (1..=3).all(|node| {
-                nodes
-                    .status(node)
-                    .is_some_and(|it| it["lease"] == true && it["sync"]["in_sync_min"] == 3)
-            })
-        });
+        hurry(&applications);
+        for application in &applications {
+            eventually(application.name, || {
+                application.done(&(0..JOBS)) + JOBS_IN_TRANSIT_MAX >= JOBS
+            });
+            eprintln!("{} paused for {:.2} s", application.name, application.longest_pause());
+        }
+
+        nodes.start_with_seeds(killed, &seeds);
+        nodes.until_well();
+        nodes.steady_from_now();
+        nodes.hurry();
+        fill(&applications, &nodes, &(JOBS..2 * JOBS));
+        let logged: Vec<_> = applications.iter().map(|one| one.read("log").len()).collect();
+        let trickle = ["trickle", &(2 * JOBS).to_string(), &LATE_JOBS.to_string()];
+        let producers: Vec<_> = applications.iter().map(|one| one.start(&trickle)).collect();
+        operate(&mut nodes, &seeds);
+        hurry(&applications);
+        for ((application, producer), logged) in applications.iter().zip(producers).zip(logged) {
+            application.finish(producer);
+            let numbers = JOBS..2 * JOBS + LATE_JOBS;
+            eventually(application.name, || application.done(&numbers) == numbers.len());
+            // Celery reports each reconnect as a warning.
+            let log = application.read("log").split_off(logged);
+            assert!(!log.contains("ERROR") && !log.contains("CRITICAL"), "{}", application.name);
+        }
+        assert!(workers.iter_mut().all(|worker| worker.0.try_wait().expect("a child").is_none()));
     }
-    hurry(std::slice::from_ref(&sidekiq));
-    sidekiq.finish(producer);
-    let accepted: usize = sidekiq.read("accepted").parse().expect("a number");
-    within("all jobs", || sidekiq.done(&(0..accepted)) == accepted);
-    eprintln!("{accepted} jobs were accepted and done");
+
+    #[test]
+    fn sidekiq_loses_no_accepted_job_in_twenty_kills_of_a_synchronous_primary() {
+        let settings = ["cluster.sync_databases=16", "wal.policy=sync", "wal.segment_bytes=4MiB"];
+        let mut nodes = Nodes::with_default_timeouts(3, &settings);
+        nodes.hurry();
+        let ports = [1, 2, 3].map(|number| nodes.sentinel_port(number).to_string()).join(" ");
+        let Some(sidekiq) = Application::find("sidekiq", ("SENTINEL_PORTS", ports)) else { return };
+        let (_worker, producer) = (sidekiq.start(&["work-reliably"]), sidekiq.start(&["produce"]));
+        for _ in 0..20 {
+            let before = sidekiq.read("done").len();
+            eventually("progress", || sidekiq.read("done").len() > before);
+            let killed = primary(&nodes);
+            nodes.kill(killed);
+            let is_noticed = |status: serde_json::Value| status["sync"]["in_sync_min"] == 2;
+            eventually("the failure", || nodes.status(killed % 3 + 1).is_some_and(is_noticed));
+            nodes.start_one(killed);
+            eventually("three copies", || {
+                (1..=3).all(|node| {
+                    nodes
+                        .status(node)
+                        .is_some_and(|it| it["lease"] == true && it["sync"]["in_sync_min"] == 3)
+                })
+            });
+        }
+        hurry(std::slice::from_ref(&sidekiq));
+        sidekiq.finish(producer);
+        let accepted: usize = sidekiq.read("accepted").parse().expect("a number");
+        eventually("all jobs", || sidekiq.done(&(0..accepted)) == accepted);
+        eprintln!("{accepted} jobs were accepted and done");
+    }
 }

@@ -4,10 +4,11 @@ use super::LIMIT;
 use super::data::{Depth, Key, Keyspace, Observed, Value};
 use super::servers::{Port, Servers};
 use super::unit::Unit;
-use crate::common::eventually;
+use crate::connection::Info;
 use crate::connection::{Usage, is_oom, is_retryable};
-use crabcache::command::reply::Reply;
 use std::collections::{BTreeMap, VecDeque};
+use testkit::eventually;
+use testkit::replies::Reply;
 
 /// Below this, a node must neither evict nor refuse.
 const FULL_BYTES: u64 = LIMIT / 10 * 9;

@@ -3,8 +3,8 @@
 
 use crate::connection::{Words, words};
 use cluster::slot::Slot;
-use crabcache::command::reply::Reply;
 use std::collections::BTreeMap;
+use testkit::replies::Reply;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {

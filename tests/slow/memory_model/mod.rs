@@ -18,12 +18,10 @@ mod servers;
 mod unit;
 mod workload;
 
-use crate::cluster_nodes::within;
-use crate::common::seed;
 use checker::{Checker, Outcome};
-use crabcache::cli::bench::Random;
-use crabcache::command::reply::Reply;
 use servers::{Port, Servers};
+use testkit::replies::Reply;
+use testkit::{Random, eventually, seed};
 use unit::Unit;
 use workload::Workload;
 
@@ -132,7 +130,7 @@ impl Run {
         }
         self.run_units(UNITS_PER_FAULT);
         if matches!(fault, Fault::Move) {
-            within("a move that has ended or stopped", || {
+            eventually("a move that has ended or stopped", || {
                 if self.lacks_memory_for_replicas() {
                     self.checker.allow_eviction();
                 }
@@ -161,7 +159,7 @@ impl Run {
         let mut units = std::iter::repeat_with(|| self.workload.next(&self.checker.data));
         let unit = units.find(|unit| unit.ops.len() > 1).expect("an endless sequence");
         let node = servers.holders(unit.keys()[0])[0];
-        servers.at(Port::Direct(node)).send(&unit.commands());
+        servers.at(Port::Direct(node)).send_all(&unit.commands());
         servers.nodes.kill(node);
         self.checker.forget_node(node);
         (node, unit)
@@ -170,7 +168,7 @@ impl Run {
     fn start(&mut self, node: u16) {
         let servers = &mut self.checker.servers;
         servers.nodes.start_with_more(node, &[format!("memory.policy={}", self.checker.policy)]);
-        within("a node that is ready", || {
+        eventually("a node that is ready", || {
             assert!(servers.nodes.is_running(node), "node {node} has ended");
             servers.nodes.is(node, "--ready")
         });

@@ -2,10 +2,11 @@
 
 use super::LIMIT;
 use super::data::{Depth, Key, Observed};
-use crate::cluster_nodes::{Nodes, within};
-use crate::connection::{Connection, Usage, Words, is_retryable};
-use crabcache::command::reply::Reply;
+use crate::connection::{Info, Usage, Words, is_retryable};
 use std::collections::BTreeMap;
+use testkit::nodes::Nodes;
+use testkit::replies::Reply;
+use testkit::{Client, eventually};
 
 /// Keys that are read in one pipeline.
 const READ_BATCH: usize = 200;
@@ -30,7 +31,7 @@ pub(super) struct Servers {
     /// Number of nodes that store each key.
     pub(super) factor: usize,
     /// The direct and the forwarding connection to each node that is up.
-    connections: BTreeMap<u16, [Connection; 2]>,
+    connections: BTreeMap<u16, [Client; 2]>,
     /// The nodes of each slot, beginning with its primary.
     holders: Vec<Vec<u16>>,
 }
@@ -52,9 +53,9 @@ impl Servers {
     }
 
     pub(super) fn connect(&mut self, node: u16) {
-        let mut direct = Connection::new(self.nodes.client(node));
+        let mut direct = self.nodes.client(node);
         assert_eq!(direct.run(&["READONLY"]), Reply::Simple("OK".into()));
-        self.connections.insert(node, [direct, Connection::new(self.nodes.plain(node))]);
+        self.connections.insert(node, [direct, self.nodes.plain(node)]);
     }
 
     pub(super) fn disconnect(&mut self, node: u16) {
@@ -66,7 +67,7 @@ impl Servers {
         self.connections.keys().copied().collect()
     }
 
-    pub(super) fn at(&mut self, port: Port) -> &mut Connection {
+    pub(super) fn at(&mut self, port: Port) -> &mut Client {
         let pair = self.connections.get_mut(&port.node()).expect("a node that is up");
         &mut pair[usize::from(matches!(port, Port::Forwarding(_)))]
     }
@@ -96,7 +97,7 @@ impl Servers {
 
     /// Waits until other nodes lead all slots of a node that is down.
     pub(super) fn await_failover(&mut self, node: u16) {
-        within("a failover", || {
+        eventually("a failover", || {
             self.refresh_slots();
             self.holders.iter().all(|holders| holders[0] != node)
         });
@@ -105,7 +106,7 @@ impl Servers {
     /// Runs commands that may be repeated, until their slots are served.
     pub(super) fn run_reads(&mut self, port: Port, commands: &[Words]) -> Vec<Reply> {
         let mut replies = Vec::new();
-        within("slots that are served", || {
+        eventually("slots that are served", || {
             replies = self.at(port).run_all(commands);
             !replies.iter().any(is_retryable)
         });

@@ -3,7 +3,7 @@
 use super::LIMIT;
 use super::data::{Element, Key, Keyspace, Kind, Value};
 use super::unit::{Form, Op, Unit};
-use crabcache::cli::bench::Random;
+use testkit::Random;
 
 const TAGS: f64 = 400.0;
 /// Keys of each type under one tag that units choose from.

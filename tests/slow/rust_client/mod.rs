@@ -2,17 +2,16 @@
 
 mod outages;
 
-use crate::certificates::Pki;
-use crate::cluster_nodes::Nodes;
-use crate::common::{Node, PATIENCE, Running, eventually};
-use crate::ports::free_port;
 use crabcache_client::{
     BoxError, Cache, CacheError, Client, Event, Format, Message, codec, hours, millis,
 };
 use std::collections::BTreeSet;
-use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
+use testkit::certificates::Pki;
+use testkit::nodes::Nodes;
+use testkit::ports::free_port;
+use testkit::{Node, PATIENCE, Redis, Running};
 use tokio::task::JoinSet;
 
 type Outcome<T = ()> = Result<T, BoxError>;
@@ -185,17 +184,9 @@ fn all_features_work_on_every_port_of_a_cluster() {
 #[test]
 fn all_features_work_on_one_node_and_on_other_servers() {
     use_all_features(&url(Node::start(&[]).address().port()));
-    let reference = std::env::var("CRABCACHE_REFERENCE").ok();
-    for program in ["redis-server", "valkey-server"].into_iter().chain(reference.as_deref()) {
-        if !crate::examples::works(&[program, "--version"]) {
-            eprintln!("not run: no {program}");
-            continue;
-        }
-        let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
-        let options = ["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""];
-        let _server = Running::start(Command::new(program).args(options).current_dir(&directory));
-        eventually(program, || TcpStream::connect(("127.0.0.1", port)).is_ok());
-        use_all_features(&(url(port) + "/2"));
+    for program in Redis::all_programs() {
+        let redis = Redis::start_program(&program, "");
+        use_all_features(&(url(redis.port) + "/2"));
     }
 }
 

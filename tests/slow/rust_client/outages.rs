@@ -1,13 +1,13 @@
 //! An application with the client's default timeouts, while nodes fail, return, join and leave.
 
 use super::{Outcome, connect, ok, run, until, url};
-use crate::cluster_nodes::{Nodes, within};
-use crate::common::Node;
-use crate::ports::free_port;
 use crabcache_client::{Cache, Client, Event, LoadError, Message, hours, millis};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use testkit::nodes::Nodes;
+use testkit::ports::free_port;
+use testkit::{Node, eventually};
 use tokio::task::JoinSet;
 
 const KEYS: usize = 499;
@@ -89,7 +89,7 @@ impl Application {
     }
 
     fn wait_for(&self, what: &str, holds: impl Fn() -> bool) {
-        within(what, || {
+        eventually(what, || {
             assert!(!self.is_done.load(SeqCst), "the application has failed");
             holds()
         });
@@ -154,32 +154,6 @@ fn a_killed_server_returns_with_old_values() {
 }
 
 #[test]
-fn nodes_fail_over_join_and_leave() {
-    let mut nodes = Nodes::prepare(4, &["cluster.join=certificate"], (0, ""));
-    let seeds = &nodes.control_addresses()[..3];
-    (1..=3).for_each(|number| nodes.start_with_seeds(number, seeds));
-    nodes.until_well();
-    nodes.hurry();
-    under_load(&url(nodes.port(1)), |application| {
-        nodes.kill(1);
-        application.settle();
-        nodes.start_with_seeds(1, seeds);
-        nodes.until_well();
-        nodes.pause(2);
-        application.settle();
-        nodes.signal(2, "CONT");
-        nodes.until_well();
-        nodes.steady_from_now();
-        nodes.start_with_seeds(4, seeds);
-        nodes.until_well();
-        nodes.operate(4, &["config", "set", "linger=1s"]);
-        nodes.operate(4, &["remove", "1", "--timeout", "200"]);
-        nodes.kill(1);
-        application.settle();
-    });
-}
-
-#[test]
 fn an_outage_has_a_fallback_and_loses_no_invalidation() {
     let (url, start) = node_with_snapshots();
     let node = start();
@@ -238,4 +212,34 @@ fn an_outage_has_a_fallback_and_loses_no_invalidation() {
         assert!(matches!(news.next().await?, Message::Data { payload, .. } if payload == "back"));
         Ok(())
     });
+}
+
+mod quiet {
+    use super::{Nodes, under_load, url};
+
+    #[test]
+    fn nodes_fail_over_join_and_leave() {
+        let mut nodes = Nodes::prepare_with_default_timeouts(4, &["cluster.join=certificate"]);
+        let seeds = &nodes.control_addresses()[..3];
+        (1..=3).for_each(|number| nodes.start_with_seeds(number, seeds));
+        nodes.until_well();
+        nodes.hurry();
+        under_load(&url(nodes.port(1)), |application| {
+            nodes.kill(1);
+            application.settle();
+            nodes.start_with_seeds(1, seeds);
+            nodes.until_well();
+            nodes.pause(2);
+            application.settle();
+            nodes.signal(2, "CONT");
+            nodes.until_well();
+            nodes.steady_from_now();
+            nodes.start_with_seeds(4, seeds);
+            nodes.until_well();
+            nodes.operate(4, &["config", "set", "linger=1s"]);
+            nodes.operate(4, &["remove", "1", "--timeout", "200"]);
+            nodes.kill(1);
+            application.settle();
+        });
+    }
 }

@@ -1,7 +1,7 @@
 //! Connections between nodes close when they are unused, and open again on demand.
 
 use crate::peer_world::{ECHO, LONG, Node, pair};
-use crabcache::limits::scale::UNUSED_LINK_MS;
+use crabcache_control::limits::scale::UNUSED_LINK_MS;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

@@ -5,9 +5,10 @@ use crate::peer_world;
 
 use bytes::Bytes;
 use cluster::topology::NodeId;
-use crabcache::peer::PeerError;
-use crabcache::security::Authority;
-use crabcache::{clock, limits};
+use crabcache_common::clock;
+use crabcache_common::security::Authority;
+use crabcache_control::limits;
+use crabcache_control::peer::PeerError;
 use peer_world::{ECHO, Event, LONG, NEVER, Node, REFUSED, WHO, any_port, id, pair, run};
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -243,8 +244,8 @@ fn a_node_that_comes_back_is_found_at_once() {
 
 /// The socket goes when the last task of the endpoint before has gone.
 async fn bind_again(
-    identity: &crabcache::security::Identity,
-    options: &crabcache::peer::EndpointOptions,
+    identity: &crabcache_common::security::Identity,
+    options: &crabcache_control::peer::EndpointOptions,
 ) -> Node {
     while std::net::UdpSocket::bind(options.address).is_err() {
         tokio::task::yield_now().await;

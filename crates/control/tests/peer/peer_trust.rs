@@ -5,9 +5,11 @@ use crate::peer_world;
 
 use bytes::Bytes;
 use cluster::topology::NodeId;
-use crabcache::limits;
-use crabcache::peer::PeerError;
-use crabcache::security::{Authority, ClusterId, Identity, NodeName, SecurityError, ephemeral_ca};
+use crabcache_common::security::{
+    Authority, ClusterId, Identity, NodeName, SecurityError, ephemeral_ca,
+};
+use crabcache_control::limits;
+use crabcache_control::peer::PeerError;
 use peer_world::{ECHO, LONG, Node, WHO, any_port, id, run};
 use std::time::Duration;
 use tokio::task::JoinHandle;

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 use cluster::topology::NodeId;
-use crabcache::peer::{
+use crabcache_common::security::{Authority, Identity, Peer};
+use crabcache_control::peer::{
     Answer, Endpoint, EndpointOptions, Handler, PeerError, Plane, Receiver, Sender,
 };
-use crabcache::security::{Authority, Identity, Peer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

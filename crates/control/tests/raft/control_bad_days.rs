@@ -7,8 +7,8 @@ use cluster::control::{ControlCommand, Join, Outcome, Rejection, Settings};
 use cluster::node::{NodeId, Phase, Protocols};
 use cluster::slot::Group;
 use control_world::{World, node};
-use crabcache::clock::monotonic_nanos;
-use crabcache::control::{ControlError, Published, Store};
+use crabcache_common::clock::monotonic_nanos;
+use crabcache_control::control::{ControlError, Published, Store};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -532,7 +532,8 @@ fn the_time_of_day_counts_where_that_is_said() {
     for (room, allowed) in
         [("control", &["members.rs", "wall_clocks.rs"][..]), ("peer", &[]), ("worker", &[])]
     {
-        for entry in std::fs::read_dir(root.join("src").join(room)).unwrap() {
+        let sources = if room == "worker" { "../../src" } else { "src" };
+        for entry in std::fs::read_dir(root.join(sources).join(room)).unwrap() {
             let path = entry.unwrap().path();
             let Ok(text) = std::fs::read_to_string(&path) else { continue };
             let name = path.file_name().unwrap().to_str().unwrap();

@@ -7,7 +7,7 @@ use cluster::control::{ControlCommand, Outcome, Settings};
 use cluster::node::Phase;
 use cluster::slot::Group;
 use control_world::{World, decided, node};
-use crabcache::control::{ControlError, Published, Store};
+use crabcache_control::control::{ControlError, Published, Store};
 use std::path::Path;
 use std::time::Duration;
 

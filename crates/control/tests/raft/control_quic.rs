@@ -1,17 +1,16 @@
 //! Three control planes over QUIC on loopback: they form, lose their leader, go on. Know no data.
 
-use crate::ports;
-
 use cluster::control::{Position, Settings};
 use cluster::node::{Addresses, NodeId, Protocols};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
-use crabcache::control::{Control, ControlOptions, Published, Store, quic};
-use crabcache::peer::{EndpointOptions, Plane};
-use crabcache::security::Authority;
+use crabcache_common::security::Authority;
+use crabcache_control::control::{Control, ControlOptions, Published, Store, quic};
+use crabcache_control::peer::{EndpointOptions, Plane};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::ports;
 use tokio::time::timeout;
 
 fn node(number: usize) -> NodeId {

@@ -5,8 +5,8 @@ use crate::control_world;
 
 use cluster::slot::Group;
 use control_world::{PATIENCE, World, node};
-use crabcache::clock::monotonic_nanos;
-use crabcache::control::{BadDisk, Published, Store};
+use crabcache_common::clock::monotonic_nanos;
+use crabcache_control::control::{BadDisk, Published, Store};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::thread;

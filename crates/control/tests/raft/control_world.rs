@@ -2,19 +2,20 @@
 //! node says that its copies are complete.
 #![allow(dead_code, reason = "each test uses some of it")]
 
-use crate::folders;
-
 use cluster::control::{ControlCommand, Outcome, Position, Settings, Token};
 use cluster::node::{Addresses, NodeId, Protocols};
 use cluster::record::{Epoch, Seq};
 use cluster::slot::Group;
-use crabcache::control::memory::Network;
-use crabcache::control::{Control, ControlError, ControlOptions, Published, StartError, Store};
+use crabcache_control::control::memory::Network;
+use crabcache_control::control::{
+    Control, ControlError, ControlOptions, Published, StartError, Store,
+};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
+use testkit::folders;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 

@@ -2,8 +2,8 @@
 
 use crate::engine_ops::generate::START_MS;
 use crate::engine_ops::{run, words};
-use crabcache::command::Time;
-use crabcache::engine::{Engine, EngineOptions, Policy};
+use crabcache_engine::engine::{Engine, EngineOptions, Policy};
+use crabcache_protocol::command::Time;
 
 const MIB: u64 = 1 << 20;
 

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use cluster::record::frame::Frame;
 use cluster::record::{Epoch, Header, Record, Salt};
 use cluster::slot::{Group, Slot};
-use crabcache::command::Time;
-use crabcache::command::effect::Effect;
-use crabcache::engine::{Engine, EngineOptions, Followed, LogPiece, Payload, WalkChunk, WalkStep};
+use crabcache_engine::engine::{
+    Engine, EngineOptions, Followed, LogPiece, Payload, WalkChunk, WalkStep,
+};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::effect::Effect;
 use engine_ops::generate::{START_MS, Step, steps};
 use engine_ops::{run, words};
 use proptest::prelude::{ProptestConfig, any, proptest};

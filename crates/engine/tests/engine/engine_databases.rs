@@ -2,11 +2,11 @@
 
 use crate::engine_ops::{run, run_by, words};
 use cluster::database::Database;
-use crabcache::command::reply::Reply;
-use crabcache::command::{Time, Value};
-use crabcache::engine::{
+use crabcache_engine::engine::{
     Access, Duty, Engine, EngineOptions, Growth, Policy, Reach, StoreStats, When,
 };
+use crabcache_protocol::command::reply::Reply;
+use crabcache_protocol::command::{Time, Value};
 
 const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;

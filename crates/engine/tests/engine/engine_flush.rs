@@ -5,10 +5,10 @@ use crate::engine_ops::{run, words};
 use crate::engine_replica::{engine, taken};
 use cluster::replication::Digester;
 use cluster::slot::{Group, Slot};
-use crabcache::command::reply::{Reply, ReplyBuilder};
-use crabcache::command::{SpaceOp, Time};
-use crabcache::engine::{Engine, EngineOptions, Followed, Policy, StoreStats};
-use crabcache::limits::STEP_ITEMS_MAX;
+use crabcache_engine::engine::{Engine, EngineOptions, Followed, Policy, StoreStats};
+use crabcache_engine::limits::STEP_ITEMS_MAX;
+use crabcache_protocol::command::reply::{Reply, ReplyBuilder};
+use crabcache_protocol::command::{SpaceOp, Time};
 
 const NOW: Time = Time(START_MS);
 const KEYS: u64 = 20_000;

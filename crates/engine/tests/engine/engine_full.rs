@@ -4,11 +4,11 @@
 use crate::engine_ops::{run, run_by, words};
 use cluster::record::Epoch;
 use cluster::slot::{Group, Slot};
-use crabcache::cli::bench::Random;
-use crabcache::command::effect::Effect;
-use crabcache::command::reply::Reply;
-use crabcache::command::{Time, Value};
-use crabcache::engine::{Access, Duty, Engine, EngineOptions, Payload, Policy, Reach, When};
+use crabcache_engine::engine::{Access, Duty, Engine, EngineOptions, Payload, Policy, Reach, When};
+use crabcache_protocol::command::effect::Effect;
+use crabcache_protocol::command::reply::Reply;
+use crabcache_protocol::command::{Time, Value};
+use testkit::Random;
 
 const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;

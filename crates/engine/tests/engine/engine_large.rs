@@ -6,15 +6,15 @@ use bytes::Bytes;
 use cluster::record::frame::Frame;
 use cluster::record::{Epoch, GroupTime, Header, Salt, Seq};
 use cluster::slot::{Group, Slot};
-use crabcache::cli::bench::Random;
-use crabcache::command::Time;
-use crabcache::command::reply::{Reply, ReplyWriter};
-use crabcache::engine::{
+use crabcache_engine::engine::{
     Access, Duty, Engine, EngineOptions, Followed, Payload, Policy, Reach, WalkChunk, WalkId,
     WalkStep, When,
 };
-use crabcache::limits::{LARGE_EXPORT_BYTES, LOG_POSTPONED_BYTES, LONG_STEP_ELEMENTS_MAX};
-use crabcache::resp::{Encoder, Output, Version};
+use crabcache_engine::limits::{LARGE_EXPORT_BYTES, LOG_POSTPONED_BYTES, LONG_STEP_ELEMENTS_MAX};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::{Reply, ReplyWriter};
+use crabcache_protocol::resp::{Encoder, Output, Version};
+use testkit::Random;
 
 pub(crate) const NOW: Time = Time(1_800_000_000_000);
 const MIB: u64 = 1 << 20;

@@ -7,14 +7,14 @@ use crate::engine_ops;
 use cluster::record::frame::Frame;
 use cluster::record::{Kind, Salt, Seq};
 use cluster::slot::Group;
-use crabcache::command::effect::{Effect, EffectError};
-use crabcache::command::reply::ReplyBuilder;
-use crabcache::command::{KeyOp, Time, Value};
-use crabcache::engine::{
+use crabcache_engine::engine::{
     Access, ApplyError, Duty, Engine, EngineOptions, LogPiece, Payload, Policy, Reach, WalkChunk,
     WalkStep, When,
 };
-use crabcache::limits::LOG_FRAME_BYTES;
+use crabcache_engine::limits::LOG_FRAME_BYTES;
+use crabcache_protocol::command::effect::{Effect, EffectError};
+use crabcache_protocol::command::reply::ReplyBuilder;
+use crabcache_protocol::command::{KeyOp, Time, Value};
 use engine_ops::generate::{START_MS, Step, large_steps, steps};
 use engine_ops::{run, run_by, show};
 use proptest::prelude::{ProptestConfig, any, proptest};

@@ -3,9 +3,9 @@
 
 use crate::engine_ops;
 
-use crabcache::command::Time;
-use crabcache::command::reply::{Reply, errors};
-use crabcache::engine::{Engine, EngineOptions, Policy, glob_match};
+use crabcache_engine::engine::{Engine, EngineOptions, Policy, glob_match};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::{Reply, errors};
 use engine_ops::generate::{COMMANDS, START_MS, Step, command, large_steps, steps};
 use engine_ops::model::{Expect, Item, Model, glob, keys_of};
 use engine_ops::{Words, run, show};

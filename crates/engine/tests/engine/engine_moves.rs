@@ -5,8 +5,8 @@ use bytes::Bytes;
 use cluster::record::Epoch;
 use cluster::replication::Digester;
 use cluster::slot::{Group, Slot};
-use crabcache::command::{Time, Value};
-use crabcache::engine::{Engine, EngineOptions, WalkChunk, WalkStep};
+use crabcache_engine::engine::{Engine, EngineOptions, WalkChunk, WalkStep};
+use crabcache_protocol::command::{Time, Value};
 
 const MIB: u64 = 1024 * 1024;
 const START_MS: u64 = 1_700_000_000_000;

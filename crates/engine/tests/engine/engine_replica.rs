@@ -9,10 +9,12 @@ use cluster::record::frame::Frame;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::replication::Digester;
 use cluster::slot::{Group, Slot};
-use crabcache::command::reply::Reply;
-use crabcache::command::{Time, Value};
-use crabcache::engine::{Engine, EngineOptions, Followed, LogPiece, Role, WalkChunk, WalkStep};
-use crabcache::limits::WALK_FORWARD_BYTES_MAX;
+use crabcache_engine::engine::{
+    Engine, EngineOptions, Followed, LogPiece, Role, WalkChunk, WalkStep,
+};
+use crabcache_engine::limits::WALK_FORWARD_BYTES_MAX;
+use crabcache_protocol::command::reply::Reply;
+use crabcache_protocol::command::{Time, Value};
 use engine_ops::generate::{START_MS, Step, large_steps, steps};
 use engine_ops::run;
 use proptest::prelude::{ProptestConfig, any, proptest};

@@ -4,11 +4,11 @@
 mod room_moves;
 
 use bytes::Bytes;
-use crabcache::command::parse::{self, Action};
-use crabcache::command::reply::{Reply, ReplyBuilder, errors};
-use crabcache::command::{Arg, Args, Command, KeyOp, Time, Value};
-use crabcache::engine::{Engine, EngineOptions, Full, Policy};
-use crabcache::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_engine::engine::{Engine, EngineOptions, Full, Policy};
+use crabcache_engine::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::command::parse::{self, Action};
+use crabcache_protocol::command::reply::{Reply, ReplyBuilder, errors};
+use crabcache_protocol::command::{Arg, Args, Command, KeyOp, Time, Value};
 
 const MAX: u64 = 64 << 20;
 /// Much more than a shard has of it.

@@ -1,4 +1,4 @@
-//! Sessions with the engine as pages in `tests/parts/engine_scripts/`, each with its recorded
+//! Sessions with the engine as pages in `tests/engine/engine_scripts/`, each with its recorded
 //! replies, which are compared with Redis's where a `redis-server` is installed. Random commands
 //! are given to both. `CRABCACHE_RECORD=1` writes the pages again with the engine's replies.
 //!
@@ -7,22 +7,23 @@
 
 use crate::engine_ops;
 
-use crabcache::command::Time;
-use crabcache::command::reply::Reply;
-use crabcache::engine::{Engine, EngineOptions};
+use crate::redis::{convert, flat};
+use crabcache_engine::engine::{Engine, EngineOptions};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::Reply;
 use engine_ops::generate::{START_MS, command};
-use engine_ops::redis::{Redis, flat};
 use engine_ops::{Words, run, show};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use std::fmt::Write;
 use std::path::PathBuf;
+use testkit::Redis;
 
 /// Where pages start: long before the deadlines they name, long after those that have passed.
 const PAGE_START_MS: u64 = 10_000_000;
 
 fn pages() -> Vec<(PathBuf, String)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/parts/engine_scripts");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/engine/engine_scripts");
     let files = std::fs::read_dir(folder).expect("the folder of pages");
     let mut paths: Vec<PathBuf> = files.map(|f| f.expect("a page").path()).collect();
     paths.sort();
@@ -120,7 +121,8 @@ fn the_engine_answers_as_recorded() {
 
 #[test]
 fn redis_answers_as_recorded() {
-    let Some(mut redis) = Redis::start() else { return };
+    let Some(server) = Redis::start("") else { return };
+    let mut redis = server.client();
     for (path, page) in pages() {
         if page.lines().any(|line| line.starts_with("+ ")) {
             continue;
@@ -129,7 +131,7 @@ fn redis_answers_as_recorded() {
         // Where a second of its clock ends between two commands, OBJECT IDLETIME is 1.
         for _ in 0..5 {
             redis.run(&engine_ops::words("flushall"));
-            played = play(&page, |words, _| redis.run(words));
+            played = play(&page, |words, _| convert(redis.run(words)));
             if played == page {
                 break;
             }
@@ -161,7 +163,8 @@ fn comparable(words: &Words) -> bool {
 
 #[test]
 fn random_commands_have_the_answers_of_redis() {
-    let Some(mut redis) = Redis::start() else { return };
+    let Some(server) = Redis::start("") else { return };
+    let mut redis = server.client();
     let engine = Engine::new(&EngineOptions { shards: 4, ..EngineOptions::default() });
     let now = Time(PAGE_START_MS);
     assert!(now.0 < START_MS, "deadlines near the start of the generator are to come");
@@ -174,7 +177,7 @@ fn random_commands_have_the_answers_of_redis() {
             continue;
         }
         said.push(show(&words));
-        let (mut ours, mut theirs) = (flat(run(&engine, &words, now)), redis.run(&words));
+        let (mut ours, mut theirs) = (flat(run(&engine, &words, now)), convert(redis.run(&words)));
         if let (b"keys", Reply::Array(a), Reply::Array(b)) = (&words[0][..], &mut ours, &mut theirs)
         {
             a.sort_by_key(|name| format!("{name:?}"));

@@ -1,8 +1,8 @@
 //! Two threads on one engine, with eviction, expiry, overwriting, deleting and upkeep all at once:
 //! what is read is what was written last, under its own name, and not past its deadline.
 
-use crabcache::command::{Time, Value};
-use crabcache::engine::{Engine, EngineOptions, Policy};
+use crabcache_engine::engine::{Engine, EngineOptions, Policy};
+use crabcache_protocol::command::{Time, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const THREADS: u64 = 2;

@@ -5,9 +5,9 @@ use crate::engine_ops::{run, words};
 use crate::engine_replica::{engine, taken};
 use cluster::replication::Digester;
 use cluster::slot::{Group, Slot};
-use crabcache::command::Time;
-use crabcache::command::reply::Reply;
-use crabcache::engine::{Engine, EngineOptions, Followed};
+use crabcache_engine::engine::{Engine, EngineOptions, Followed};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::Reply;
 
 const NOW: Time = Time(START_MS);
 

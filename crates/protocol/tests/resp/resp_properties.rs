@@ -1,22 +1,23 @@
 //! What holds for every stream of commands and for every answer: the codec against itself cut in
 //! pieces, against what was put in, and against small models.
 
-use crate::replies::read_reply;
 use crate::resp_stream;
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::Bytes;
-use crabcache::command::reply::Reply;
-use crabcache::limits::SHARED_VALUE_BYTES_MIN;
-use crabcache::resp::{DecodeLimits, Encoder, Output, ProtocolError, Version};
+use crabcache_protocol::command::reply::Reply;
+use crabcache_protocol::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::resp::{DecodeLimits, Encoder, Output, ProtocolError, Version};
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
 use proptest::sample::Index;
 use proptest::test_runner::TestCaseError;
 use proptest::{prop_assert, prop_assert_eq};
 use resp_stream::Stream;
+use testkit::replies;
+use testkit::replies::Reply as Parsed;
 
 type Words = Vec<Vec<u8>>;
 
@@ -274,4 +275,27 @@ fn collect(out: &Output) -> Vec<u8> {
 
 fn join(slices: &[IoSlice<'_>]) -> Vec<u8> {
     slices.iter().flat_map(|slice| slice.iter().copied()).collect()
+}
+
+/// Reads a reply with the test kit's parser, which shares no code with the encoder.
+fn read_reply(stream: &mut impl std::io::Read) -> Reply {
+    convert(replies::read_reply(stream))
+}
+
+fn convert(parsed: Parsed) -> Reply {
+    match parsed {
+        Parsed::Simple(text) => Reply::Simple(text),
+        Parsed::Error(text) => Reply::Error(text),
+        Parsed::Integer(number) => Reply::Integer(number),
+        Parsed::Double(number) => Reply::Double(number),
+        Parsed::Boolean(flag) => Reply::Boolean(flag),
+        Parsed::Null => Reply::Null,
+        Parsed::Verbatim(text) => Reply::Verbatim(text),
+        Parsed::Bulk(bytes) => Reply::Bulk(bytes.into()),
+        Parsed::Array(all) => Reply::Array(all.into_iter().map(convert).collect()),
+        Parsed::Set(all) => Reply::Set(all.into_iter().map(convert).collect()),
+        Parsed::Map(all) => {
+            Reply::Map(all.into_iter().map(|(k, v)| (convert(k), convert(v))).collect())
+        }
+    }
 }

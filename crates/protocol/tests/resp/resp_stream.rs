@@ -3,8 +3,8 @@
 //! an own buffer for the beginning of one. Used by the property tests and by the fuzz targets.
 
 use bytes::Bytes;
-use crabcache::command::{Arg, Args};
-use crabcache::resp::{DecodeLimits, Decoder, ProtocolError, Step};
+use crabcache_protocol::command::{Arg, Args};
+use crabcache_protocol::resp::{DecodeLimits, Decoder, ProtocolError, Step};
 
 /// Bytes before the first command of the scratch buffer: spans must count them.
 const SCRATCH_OFFSET: usize = 3;

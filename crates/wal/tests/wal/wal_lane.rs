@@ -4,9 +4,9 @@
 use crate::wal_world;
 
 use cluster::record::log::Tail;
-use crabcache::wal::files::{Call, Fault, Outcome};
-use crabcache::wal::lane::{Lane, LaneError, Operation};
-use crabcache::wal::segment::HEADER_BYTES;
+use crabcache_wal::wal::files::{Call, Fault, Outcome};
+use crabcache_wal::wal::lane::{Lane, LaneError, Operation};
+use crabcache_wal::wal::segment::HEADER_BYTES;
 use wal_world::{BIG, SEGMENT_BYTES, World, frame, put, seqs};
 
 #[test]

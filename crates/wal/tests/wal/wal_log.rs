@@ -2,13 +2,13 @@
 
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
-use crabcache::command::{Time, Value};
-use crabcache::config::{Wal, WalPolicy};
-use crabcache::engine::{Engine, EngineOptions};
-use crabcache::wal::collect::Collector;
-use crabcache::wal::files::SystemFiles;
-use crabcache::wal::lane::{Lane, LaneOptions};
-use crabcache::wal::log::{Hooks, Log};
+use crabcache_common::config::{Wal, WalPolicy};
+use crabcache_engine::engine::{Engine, EngineOptions};
+use crabcache_protocol::command::{Time, Value};
+use crabcache_wal::wal::collect::Collector;
+use crabcache_wal::wal::files::SystemFiles;
+use crabcache_wal::wal::lane::{Lane, LaneOptions};
+use crabcache_wal::wal::log::{Hooks, Log};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 

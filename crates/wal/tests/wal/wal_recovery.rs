@@ -1,20 +1,21 @@
 //! Recovery against a model: small files, torn everywhere and damaged everywhere. What comes back
 //! is exactly what was written up to the tear, or the damage is named.
 
-use crate::folders;
-
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::Group;
-use crabcache::wal::recovery::header::{FileHeader, HEADER_BYTES, Sort};
-use crabcache::wal::recovery::repair::{Action, Repair, repair};
-use crabcache::wal::recovery::{BadPayload, Outcome, RecoveryError, Target, Why, recover, verify};
+use crabcache_wal::wal::recovery::header::{FileHeader, HEADER_BYTES, Sort};
+use crabcache_wal::wal::recovery::repair::{Action, Repair, repair};
+use crabcache_wal::wal::recovery::{
+    BadPayload, Outcome, RecoveryError, Target, Why, recover, verify,
+};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use tempfile::TempDir;
+use testkit::folders;
 
 /// Of each group: the payloads in order.
 type Model = BTreeMap<u16, Vec<Vec<u8>>>;

@@ -1,18 +1,18 @@
 //! Snapshots of an engine that goes on changing: what the file holds, with the log behind it, is
 //! what the engine holds; and whatever call to the file system fails, no snapshot is left behind.
 
-use crate::{engine_ops, folders};
+use crate::engine_ops;
 
 use cluster::record::log::{LogReader, Tail};
 use cluster::record::{Epoch, Kind, Salt, Seq, frame::Frame};
 use cluster::slot::{Group, Slot};
-use crabcache::command::Time;
-use crabcache::engine::{Engine, EngineOptions, LogPiece, Payload};
-use crabcache::wal::backup::{BackupStream, verify};
-use crabcache::wal::files::{Call, Fault, FaultyFiles, Files, Outcome, SystemFiles, read_all};
-use crabcache::wal::segment::{FileKind, HEADER_BYTES, Header};
-use crabcache::wal::snapshot::{self, Host, SnapshotDone, SnapshotError, Target};
-use crabcache::wal::snapshotter::{Busy, Purpose, Snapshotter, SnapshotterOptions};
+use crabcache_engine::engine::{Engine, EngineOptions, LogPiece, Payload};
+use crabcache_protocol::command::Time;
+use crabcache_wal::wal::backup::{BackupStream, verify};
+use crabcache_wal::wal::files::{Call, Fault, FaultyFiles, Files, Outcome, SystemFiles, read_all};
+use crabcache_wal::wal::segment::{FileKind, HEADER_BYTES, Header};
+use crabcache_wal::wal::snapshot::{self, Host, SnapshotDone, SnapshotError, Target};
+use crabcache_wal::wal::snapshotter::{Busy, Purpose, Snapshotter, SnapshotterOptions};
 use engine_ops::generate::{START_MS, Step, large_steps, steps};
 use engine_ops::{run, words};
 use parking_lot::Mutex;
@@ -23,6 +23,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
+use testkit::folders;
 
 type Items = BTreeMap<Vec<u8>, (Vec<u8>, Option<Time>)>;
 type Records = BTreeMap<(Group, Seq), (Vec<u8>, Time)>;

@@ -1,17 +1,16 @@
 //! A folder of the log on a file system whose calls may fail, and records to put into it, for the
 //! tests of the lane.
 
-use crate::folders;
-
 use cluster::record::frame::{FrameWriter, stamp};
 use cluster::record::log::{LogReader, Tail};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::Group;
-use crabcache::wal::files::{Fault, FaultyFiles, Files, SystemFiles, read_all};
-use crabcache::wal::lane::{Lane, LaneError, LaneOptions};
-use crabcache::wal::segment::{self, HEADER_BYTES};
+use crabcache_wal::wal::files::{Fault, FaultyFiles, Files, SystemFiles, read_all};
+use crabcache_wal::wal::lane::{Lane, LaneError, LaneOptions};
+use crabcache_wal::wal::segment::{self, HEADER_BYTES};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use testkit::folders;
 
 pub(crate) const SEGMENT_BYTES: u64 = 32 * 1024;
 

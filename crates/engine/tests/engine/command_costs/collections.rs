@@ -2,8 +2,8 @@
 
 use super::allocations::allocated_by;
 use crate::engine_large::{command, logged_bytes, logging};
-use crabcache::command::reply::{Reply, errors};
-use crabcache::engine::{Engine, EngineOptions};
+use crabcache_engine::engine::{Engine, EngineOptions};
+use crabcache_protocol::command::reply::{Reply, errors};
 
 const MEMBERS: usize = 50_000;
 /// Less than one byte for each member of the large input.

@@ -2,9 +2,9 @@
 
 use crate::engine_large::{NOW, apply, command, content, logged_bytes, logging, records};
 use crate::engine_ops::{run_by, words};
-use crabcache::command::Command;
-use crabcache::command::reply::{Reply, errors};
-use crabcache::engine::{Engine, EngineOptions, Policy};
+use crabcache_engine::engine::{Engine, EngineOptions, Policy};
+use crabcache_protocol::command::Command;
+use crabcache_protocol::command::reply::{Reply, errors};
 
 const MIB: usize = 1 << 20;
 

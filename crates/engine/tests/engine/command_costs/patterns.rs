@@ -2,9 +2,9 @@
 
 use crate::engine_large::{NOW, command};
 use crate::engine_ops::{run_by, words};
-use crabcache::command::reply::{Reply, errors};
-use crabcache::engine::{Access, Duty, Engine, EngineOptions, Reach, When};
-use crabcache::limits::commands::GLOB_COMMAND_STEPS_MAX;
+use crabcache_engine::engine::{Access, Duty, Engine, EngineOptions, Reach, When};
+use crabcache_engine::limits::commands::GLOB_COMMAND_STEPS_MAX;
+use crabcache_protocol::command::reply::{Reply, errors};
 
 fn with_keys(names: impl Iterator<Item = String>) -> Engine {
     let engine = Engine::new(&EngineOptions::default());

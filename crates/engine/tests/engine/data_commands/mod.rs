@@ -10,9 +10,9 @@ mod streams;
 mod strings_and_lists;
 
 use crate::engine_ops::{run, words};
-use crabcache::command::Time;
-use crabcache::command::reply::{Reply, double_text};
-use crabcache::engine::{Engine, EngineOptions};
+use crabcache_engine::engine::{Engine, EngineOptions};
+use crabcache_protocol::command::Time;
+use crabcache_protocol::command::reply::{Reply, double_text};
 
 const START: Time = Time(1_000_000);
 

@@ -4,14 +4,13 @@
 
 pub mod generate;
 pub mod model;
-pub mod redis;
 
 use bytes::Bytes;
-use crabcache::command::parse::{self, Action, Request};
-use crabcache::command::reply::{Reply, ReplyBuilder, ReplyWriter};
-use crabcache::command::{Arg, Args, Command, Time};
-use crabcache::engine::{Engine, Item, Store};
-use crabcache::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_engine::engine::{Engine, Item, Store};
+use crabcache_engine::limits::SHARED_VALUE_BYTES_MIN;
+use crabcache_protocol::command::parse::{self, Action, Request};
+use crabcache_protocol::command::reply::{Reply, ReplyBuilder, ReplyWriter};
+use crabcache_protocol::command::{Arg, Args, Command, Time};
 
 /// A command, its name first, in lower case as are its options.
 pub type Words = Vec<Vec<u8>>;

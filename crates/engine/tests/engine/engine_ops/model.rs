@@ -2,8 +2,8 @@
 //! Shares nothing with the engine but the type of a reply.
 
 use super::Words;
-use crabcache::command::memcached::Details;
-use crabcache::command::reply::{Reply, errors};
+use crabcache_protocol::command::memcached::Details;
+use crabcache_protocol::command::reply::{Reply, errors};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 

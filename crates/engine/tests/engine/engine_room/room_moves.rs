@@ -2,9 +2,9 @@
 
 use super::{NOW, engine, fill, len, receive, run, set, upkeep, word};
 use bytes::Bytes;
-use crabcache::command::reply::{Reply, errors};
-use crabcache::command::{Arg, Time, Value};
-use crabcache::engine::{Engine, Policy};
+use crabcache_engine::engine::{Engine, Policy};
+use crabcache_protocol::command::reply::{Reply, errors};
+use crabcache_protocol::command::{Arg, Time, Value};
 
 #[test]
 fn copies_of_big_values_are_within_the_bound() {

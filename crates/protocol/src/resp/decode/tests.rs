@@ -1,5 +1,5 @@
 //! Tests of the decoder with whole, broken, large and forbidden commands. Split streams are tested
-//! in `tests/parts/resp_properties.rs`.
+//! in `tests/resp/resp_properties.rs`.
 
 use bytes::Bytes;
 

@@ -1,0 +1,20 @@
+//! The engine alone: commands, memory limits, logs and replicas.
+
+mod command_costs;
+mod data_commands;
+mod engine_capacity;
+mod engine_clocks;
+mod engine_databases;
+mod engine_flush;
+mod engine_full;
+mod engine_large;
+mod engine_log;
+mod engine_model;
+mod engine_moves;
+mod engine_ops;
+mod engine_replica;
+mod engine_room;
+mod engine_scripts;
+mod engine_threads;
+mod engine_whole_collections;
+mod redis;

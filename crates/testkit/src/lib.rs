@@ -1,0 +1,47 @@
+//! Servers, clients and fixtures that the tests of CrabCache's crates share.
+//!
+//! The kit runs the `crabcache` binary but does not link the server, so any crate can use it.
+//!
+//! | Variable | Meaning |
+//! |---|---|
+//! | `CRABCACHE_REQUIRE_ALL` | With `1`, a missing prerequisite fails the test |
+//! | `CRABCACHE_REFERENCE` | Path of a current `redis-server` |
+//! | `CRABCACHE_VALKEY` | Path of `valkey-server` |
+//! | `CRABCACHE_PYTHON` | The Python interpreter to try first |
+//! | `CRABCACHE_CLUSTER_SLOTS` | How many real clusters run at once; 3 by default |
+//! | `CRABCACHE_SLOT_TIMES` | A file that records how long tests awaited and held their slots |
+//! | `CRABCACHE_SEED` | Seed of random commands; 1 by default |
+
+pub mod acl;
+#[cfg(feature = "clients")]
+pub mod certificates;
+mod client;
+pub mod dashboard;
+pub mod database_scenarios;
+pub mod demo;
+pub mod event_streams;
+pub mod folders;
+#[cfg(feature = "clients")]
+pub mod import;
+pub mod memcached;
+pub mod mount;
+mod node;
+pub mod nodes;
+pub mod ports;
+mod prerequisites;
+mod process;
+mod random;
+mod redis_server;
+pub mod replies;
+pub mod rest;
+mod slots;
+mod wait;
+
+pub use client::{Client, resp};
+pub use node::Node;
+pub use prerequisites::{python, require, require_program, require_some, variable};
+pub use process::{Running, binary, crabcache, with_timeout};
+pub use random::{Random, seed};
+pub use redis_server::Redis;
+pub use slots::Slots;
+pub use wait::{PATIENCE, eventually, within_patience};

@@ -1,0 +1,55 @@
+//! Finds the `crabcache` binary, and runs programs for the length of a test.
+
+use crate::variable;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+/// The `crabcache` binary that was built with this test, also if cargo did not start the test.
+pub fn binary() -> PathBuf {
+    variable("CARGO_BIN_EXE_crabcache").map(PathBuf::from).unwrap_or_else(|| {
+        let test = std::env::current_exe().expect("the test executable");
+        test.parent().expect("the deps directory").with_file_name("crabcache")
+    })
+}
+
+/// A command that runs [`binary`] with these arguments and an empty environment.
+pub fn crabcache(words: &[&str]) -> Command {
+    let mut command = Command::new(binary());
+    command.args(words).env_clear().stdin(Stdio::null());
+    command
+}
+
+/// Runs a test with another value for a timeout that the product reads through `clock::timeout_ms`.
+/// The value applies to a whole process, so the test runs in one of its own.
+pub fn with_timeout(name: &str, millis: u64, test: impl FnOnce()) {
+    let name = format!("CRABCACHE_TEST_{name}");
+    if variable(&name).is_some() {
+        return test();
+    }
+    let mut command = Command::new(std::env::current_exe().expect("the test executable"));
+    command.args(["--exact", &test_name()]).env(name, millis.to_string());
+    let output = command.output().expect("the test runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && text.contains(" 1 passed;"), "{text}");
+}
+
+/// libtest names each thread after its test.
+pub(crate) fn test_name() -> String {
+    std::thread::current().name().unwrap_or("unnamed thread").to_owned()
+}
+
+/// Any program, which is killed when this is dropped.
+pub struct Running(pub Child);
+
+impl Running {
+    /// Starts it, and discards its output.
+    pub fn start(command: &mut Command) -> Running {
+        Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs"))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
