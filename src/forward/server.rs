@@ -9,6 +9,7 @@
 
 use super::ClusterAccess;
 use super::reports::{Feeds, take_header, take_trace};
+use super::wait_ms_max;
 use super::waiters::WaitServer;
 use crate::acl::UserId;
 use crate::dispatch::{
@@ -18,7 +19,7 @@ use crate::dispatch::{
 use crate::engine::Prefetcher;
 use crate::limits::{
     BATCH_COMMANDS_MAX, FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX,
-    FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX, FORWARD_WAIT_MS_MAX,
+    FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX,
     PEER_DATA_MESSAGE_BYTES_MAX,
 };
 use crate::resp::{Version, likely_key, outcomes, value_end};
@@ -246,7 +247,7 @@ impl ForwardServer {
                 log.round_behind(round).await;
             }
         };
-        tokio::time::timeout(Duration::from_millis(FORWARD_WAIT_MS_MAX), emptied).await.is_ok()
+        tokio::time::timeout(Duration::from_millis(wait_ms_max()), emptied).await.is_ok()
     }
 }
 

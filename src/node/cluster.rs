@@ -347,7 +347,7 @@ fn start_control(
     let named = |port: u16| config::host_and_port(&cluster.host(), port);
     let addresses =
         Addresses { control: named(cluster.port), data: named(cluster.data_port), clients };
-    let settings = Settings { hash_seed: membership.hash_seed, ..cluster.settings() };
+    let settings = initial_settings(cluster.settings(), membership.hash_seed);
     let mut endpoint = peer::EndpointOptions::new(at(cluster.port), Plane::Control);
     endpoint.gso = cluster.gso;
     let folder = &config.data.dir;
@@ -416,4 +416,15 @@ struct Glue {
     /// Whether the cluster was told that this node can take no copies.
     pressed: Cell<bool>,
     spans: RefCell<ClusterSpans>,
+}
+
+/// The settings with which this node would form a cluster.
+fn initial_settings(configured: Settings, hash_seed: u64) -> Settings {
+    Settings {
+        hash_seed,
+        heartbeat_ms: clock::timeout_ms("HEARTBEAT_MS", configured.heartbeat_ms),
+        lease_ms: clock::timeout_ms("LEASE_MS", configured.lease_ms),
+        in_sync_timeout_ms: clock::timeout_ms("IN_SYNC_TIMEOUT_MS", configured.in_sync_timeout_ms),
+        ..configured
+    }
 }

@@ -255,6 +255,14 @@ pub fn ask(client: &mut Client, words: &[&str]) -> Value {
     reply(client)
 }
 
+/// Replaces `FORWARD_WAIT_MS_MAX` in [`with_short_wait`].
+pub const SHORT_WAIT_MS: u64 = 800;
+
+/// Runs a test whose commands wait for a primary in vain.
+pub fn with_short_wait(test: impl FnOnce()) {
+    testkit::with_timeout("FORWARD_WAIT_MS_MAX", SHORT_WAIT_MS, test);
+}
+
 /// Reads a reply.
 pub fn reply(client: &mut Client) -> Value {
     read_reply(client.stream()).into()

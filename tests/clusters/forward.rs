@@ -3,13 +3,13 @@
 
 use crate::cluster_world;
 
+use crate::cluster_world::{SHORT_WAIT_MS, with_short_wait};
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster::slot::{GROUPS, Group, Slot};
 use cluster_world::{Value, World, ask, reply};
 use crabcache::clock::monotonic_nanos;
 use crabcache::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
-use crabcache::limits::FORWARD_WAIT_MS_MAX;
 use crabcache::node;
 use crabcache::peer::{Address, Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use crabcache::security::{Authority, Peer};
@@ -328,16 +328,18 @@ fn a_pause_holds_what_others_forward() {
 
 #[test]
 fn nobody_waits_for_another_node_as_long_as_it_is_paused() {
-    let (world, _links) = linked(2);
-    let mut plain = world.nodes[0].connect(1);
-    plain.check(&["SET", HIGH, "1"], "+OK\r\n");
-    let mut operator = world.connect(1);
-    operator.check(&["CLIENT", "PAUSE", "600000"], "+OK\r\n");
-    for words in [&["GET", HIGH][..], &["DBSIZE"]] {
-        plain.check(words, "-TRYAGAIN The node that owns the slot is paused\r\n");
-    }
-    operator.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
-    plain.check(&["DBSIZE"], ":1\r\n");
+    with_short_wait(|| {
+        let (world, _links) = linked(2);
+        let mut plain = world.nodes[0].connect(1);
+        plain.check(&["SET", HIGH, "1"], "+OK\r\n");
+        let mut operator = world.connect(1);
+        operator.check(&["CLIENT", "PAUSE", "600000"], "+OK\r\n");
+        for words in [&["GET", HIGH][..], &["DBSIZE"]] {
+            plain.check(words, "-TRYAGAIN The node that owns the slot is paused\r\n");
+        }
+        operator.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
+        plain.check(&["DBSIZE"], ":1\r\n");
+    });
 }
 
 #[test]
@@ -419,33 +421,35 @@ fn what_was_not_sent_waits_for_who_comes_next() {
 
 #[test]
 fn nobody_waits_for_ever() {
-    // If each command waited separately, `eventually` would give up.
-    const COMMANDS: usize = 200;
-    let (world, mut links) = linked(2);
-    let of_foo = group_of(HIGH);
-    links[1].stop();
-    let (mut plain, mut direct) = (world.nodes[0].connect(1), world.connect(0));
-    let began = monotonic_nanos();
-    plain.send_command(&["MGET", LOW, HIGH]);
-    let answer = reply(&mut plain);
-    assert!(matches!(&answer, Value::Error(t) if t.starts_with("CLUSTERDOWN ")), "{answer:?}");
-    world.publish(&move |group| if group == of_foo { vec![] } else { vec![0] });
-    for client in [&mut plain, &mut direct] {
-        client.send(testkit::resp(&["GET", HIGH]).repeat(COMMANDS));
-        client.send_command(&["PING"]);
-    }
-    for client in [&mut plain, &mut direct] {
-        let mut left = COMMANDS;
-        eventually("a pipeline that waits once", || {
-            client.expect("-CLUSTERDOWN Hash slot not served\r\n");
-            left -= 1;
-            left == 0
-        });
-        client.expect("+PONG\r\n");
-    }
-    let passed_ms = (monotonic_nanos() - began) / 1_000_000;
-    // A slow machine cannot break a lower bound.
-    assert!(passed_ms >= 2 * FORWARD_WAIT_MS_MAX, "gave up after {passed_ms} ms");
+    with_short_wait(|| {
+        // If each command waited separately, `eventually` would give up.
+        const COMMANDS: usize = 400;
+        let (world, mut links) = linked(2);
+        let of_foo = group_of(HIGH);
+        links[1].stop();
+        let (mut plain, mut direct) = (world.nodes[0].connect(1), world.connect(0));
+        let began = monotonic_nanos();
+        plain.send_command(&["MGET", LOW, HIGH]);
+        let answer = reply(&mut plain);
+        assert!(matches!(&answer, Value::Error(t) if t.starts_with("CLUSTERDOWN ")), "{answer:?}");
+        world.publish(&move |group| if group == of_foo { vec![] } else { vec![0] });
+        for client in [&mut plain, &mut direct] {
+            client.send(testkit::resp(&["GET", HIGH]).repeat(COMMANDS));
+            client.send_command(&["PING"]);
+        }
+        for client in [&mut plain, &mut direct] {
+            let mut left = COMMANDS;
+            eventually("a pipeline that waits once", || {
+                client.expect("-CLUSTERDOWN Hash slot not served\r\n");
+                left -= 1;
+                left == 0
+            });
+            client.expect("+PONG\r\n");
+        }
+        let passed_ms = (monotonic_nanos() - began) / 1_000_000;
+        // A slow machine cannot break a lower bound.
+        assert!(passed_ms >= 2 * SHORT_WAIT_MS, "gave up after {passed_ms} ms");
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use crate::cluster_world;
 
+use crate::cluster_world::with_short_wait;
 use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::slot::{GROUPS, Slot};
 use cluster_world::{Value, World, ask};
@@ -135,24 +136,26 @@ fn nobody_is_sent_to_a_new_primary_that_has_not_been_heard_of() {
 
 #[test]
 fn what_nobody_serves_is_down_and_the_rest_is_not() {
-    let world = World::start(2, &[]);
-    let mut client = world.connect(0);
-    let of_foo = Slot::of(HIGH.as_bytes()).group();
-    world.publish(&move |group| if group == of_foo { vec![] } else { vec![0] });
-    client.check(&["GET", HIGH], "-CLUSTERDOWN Hash slot not served\r\n");
-    client.check(&["SET", LOW, "1"], "+OK\r\n");
-    let info = client.text(&["CLUSTER", "INFO"]);
-    assert!(info.contains("cluster_slots_assigned:16368\r\n"), "{info}");
-    world.nodes[0].lease.set(0, 0);
-    client.send_command(&["GET", LOW]);
-    let answer = client.line();
-    assert!(answer.starts_with("-CLUSTERDOWN The cluster is down: "), "{answer}");
-    client.send_command(&["FLUSHALL"]);
-    assert!(client.line().starts_with("-CLUSTERDOWN "));
-    assert!(client.text(&["CLUSTER", "INFO"]).starts_with("cluster_state:fail\r\n"));
-    world.nodes[0].lease.set(0, u64::MAX);
-    client.check(&["GET", LOW], "$1\r\n1\r\n");
-    assert!(client.text(&["CLUSTER", "INFO"]).starts_with("cluster_state:ok\r\n"));
+    with_short_wait(|| {
+        let world = World::start(2, &[]);
+        let mut client = world.connect(0);
+        let of_foo = Slot::of(HIGH.as_bytes()).group();
+        world.publish(&move |group| if group == of_foo { vec![] } else { vec![0] });
+        client.check(&["GET", HIGH], "-CLUSTERDOWN Hash slot not served\r\n");
+        client.check(&["SET", LOW, "1"], "+OK\r\n");
+        let info = client.text(&["CLUSTER", "INFO"]);
+        assert!(info.contains("cluster_slots_assigned:16368\r\n"), "{info}");
+        world.nodes[0].lease.set(0, 0);
+        client.send_command(&["GET", LOW]);
+        let answer = client.line();
+        assert!(answer.starts_with("-CLUSTERDOWN The cluster is down: "), "{answer}");
+        client.send_command(&["FLUSHALL"]);
+        assert!(client.line().starts_with("-CLUSTERDOWN "));
+        assert!(client.text(&["CLUSTER", "INFO"]).starts_with("cluster_state:fail\r\n"));
+        world.nodes[0].lease.set(0, u64::MAX);
+        client.check(&["GET", LOW], "$1\r\n1\r\n");
+        assert!(client.text(&["CLUSTER", "INFO"]).starts_with("cluster_state:ok\r\n"));
+    });
 }
 
 /// A write waits for the disk; meanwhile the lease lapses, perhaps for another primary, and comes

@@ -5,6 +5,7 @@ pub mod ticks;
 use crate::command::Time;
 use std::cell::Cell;
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::str::FromStr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -55,6 +56,17 @@ pub fn nanos_at_boot_millis(millis: u64) -> u64 {
 #[inline]
 pub fn boot_millis_at(nanos: u64) -> u64 {
     nanos.saturating_add(*START) / 1_000_000
+}
+
+/// A timeout in milliseconds, which tests of a debug build can replace through the variable
+/// `CRABCACHE_TEST_<name>`. In a release build this is the constant `default`.
+#[inline]
+pub fn timeout_ms<T: FromStr>(name: &str, default: T) -> T {
+    if !cfg!(debug_assertions) {
+        return default;
+    }
+    let value = std::env::var(format!("CRABCACHE_TEST_{name}"));
+    value.ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
 /// CPU time of this thread in nanoseconds. Needs a system call.

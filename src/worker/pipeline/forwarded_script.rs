@@ -10,7 +10,7 @@ use crate::dispatch::{
     Answer, Caller, ClientSession, EXEC, RemoteReplies, RemoteRequest, ReplyCondition,
     SessionCommand,
 };
-use crate::limits::FORWARD_WAIT_MS_MAX;
+use crate::forward::wait_ms_max;
 use crate::messages::Tracked;
 use crate::worker::clients::Client;
 use crate::worker::scheduler::handover::Newcomer;
@@ -62,7 +62,7 @@ impl ForwardedScript {
     /// Executes the request, unless it has waited for so long that its sender may have given up.
     pub(crate) fn run(self, worker: &Worker) {
         let waited_ms = clock::monotonic_nanos().saturating_sub(self.since) / 1_000_000;
-        let is_current = waited_ms < FORWARD_WAIT_MS_MAX;
+        let is_current = waited_ms < wait_ms_max();
         let outcome = if is_current { self.execute(worker) } else { Err(Undone::Refused) };
         let _ = self.done.send(outcome);
     }

@@ -3,9 +3,8 @@
 
 use super::pause::Pause;
 use crate::clock;
-use crate::limits::{
-    FORWARD_REST_MS, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN, FORWARD_WAIT_MS_MAX,
-};
+use crate::forward::wait_ms_max;
+use crate::limits::{FORWARD_REST_MS, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN};
 use crate::worker::connection::Connection;
 use std::time::Duration;
 
@@ -16,8 +15,12 @@ pub(crate) struct Patience {
     since: u64,
 }
 
-const WAIT_NANOS: u64 = FORWARD_WAIT_MS_MAX * 1_000_000;
 const REST_NANOS: u64 = FORWARD_REST_MS * 1_000_000;
+
+#[inline]
+fn wait_nanos() -> u64 {
+    wait_ms_max() * 1_000_000
+}
 
 impl Patience {
     /// A command was executed.
@@ -56,12 +59,12 @@ impl Patience {
     #[inline]
     pub(crate) fn may_last(self, now_nanos: u64) -> bool {
         self.since == 0
-            || now_nanos.saturating_sub(self.since) < WAIT_NANOS
+            || now_nanos.saturating_sub(self.since) < wait_nanos()
             || self.has_rested(now_nanos)
     }
 
     fn has_rested(self, now_nanos: u64) -> bool {
-        now_nanos.saturating_sub(self.since) >= WAIT_NANOS + REST_NANOS
+        now_nanos.saturating_sub(self.since) >= wait_nanos() + REST_NANOS
     }
 
     /// Time until the next check, which is short at first, because waits usually are.
@@ -90,19 +93,19 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use super::{Patience, REST_NANOS, WAIT_NANOS};
+    use super::{Patience, REST_NANOS, wait_nanos};
 
     #[test]
     fn many_commands_wait_together() {
         let mut patience = Patience::default();
         assert!(patience.may_last(5));
         patience.begin(5);
-        assert!(patience.may_last(WAIT_NANOS));
-        patience.begin(WAIT_NANOS);
+        assert!(patience.may_last(wait_nanos()));
+        patience.begin(wait_nanos());
         // It is over, for this command and for those behind it, but not for ever.
-        assert!(!patience.may_last(5 + WAIT_NANOS) && !patience.may_last(6 + WAIT_NANOS));
-        assert!(patience.may_last(5 + WAIT_NANOS + REST_NANOS));
+        assert!(!patience.may_last(5 + wait_nanos()) && !patience.may_last(6 + wait_nanos()));
+        assert!(patience.may_last(5 + wait_nanos() + REST_NANOS));
         patience.renew();
-        assert!(patience.may_last(6 + WAIT_NANOS));
+        assert!(patience.may_last(6 + wait_nanos()));
     }
 }

@@ -214,7 +214,8 @@ impl Link {
         self.state.send_replace(State::Up(connection.clone()));
         logging::debug!(peer = self.node.number(), plane = core.plane.name(), "connected");
         core.handler.on_up(self.node);
-        let interval = Duration::from_millis(limits::scale::UNUSED_LINK_MS);
+        let unused_ms = clock::timeout_ms("UNUSED_LINK_MS", limits::scale::UNUSED_LINK_MS);
+        let interval = Duration::from_millis(unused_ms);
         loop {
             if let Ok(error) = timeout(interval, connection.closed()).await {
                 return Some(error);

@@ -1,6 +1,6 @@
 //! Connections between nodes close when they are unused, and open again on demand.
 
-use crate::peer_world::{ECHO, LONG, Node, pair};
+use crate::peer_world::{ECHO, LONG, Node, pair, run};
 use crabcache_control::limits::scale::UNUSED_LINK_MS;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -9,8 +9,12 @@ fn is_connected(node: &Node) -> bool {
     node.endpoint.links()[0].up
 }
 
-#[tokio::test]
-async fn unused_link_closes_and_reopens_but_one_with_a_stream_stays() {
+#[test]
+fn unused_link_closes_and_reopens_but_one_with_a_stream_stays() {
+    testkit::with_timeout("UNUSED_LINK_MS", 2000, || run(close_and_reopen()));
+}
+
+async fn close_and_reopen() {
     let (caller, streamer) = pair();
     // Opened first, so that its check for idleness comes first.
     let _stream = streamer.open(&caller, 1).await;
