@@ -1,8 +1,7 @@
 //! Describes which arguments of a command are keys, and how it uses them.
 
-use crate::command::Args;
 use crate::command::parse::number;
-use std::ops::Range;
+use crate::command::{Args, migrate};
 
 /// How a command uses a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,12 +68,7 @@ pub struct KeySpec {
     pub flags: &'static [KeyFlag],
     /// A remark.
     pub notes: Option<&'static str>,
-    /// Finds the keys if the fields above, which COMMAND shows, can only approximate them.
-    finder: Option<Finder>,
 }
-
-/// Returns the positions of keys among the arguments.
-type Finder = fn(Args<'_>) -> Range<usize>;
 
 impl KeySpec {
     /// As `last`: the first half of the arguments are keys, as in XREAD.
@@ -82,16 +76,7 @@ impl KeySpec {
 
     /// A single key at this position.
     pub(in crate::command) const fn at(first: u16, flags: &'static [KeyFlag]) -> KeySpec {
-        KeySpec {
-            first,
-            word: None,
-            is_counted: false,
-            last: 0,
-            step: 1,
-            flags,
-            notes: None,
-            finder: None,
-        }
+        KeySpec { first, word: None, is_counted: false, last: 0, step: 1, flags, notes: None }
     }
 
     /// Keys behind their number, which is at this position.
@@ -119,11 +104,6 @@ impl KeySpec {
         self
     }
 
-    pub(in crate::command) const fn found_by(mut self, finder: Finder) -> KeySpec {
-        self.finder = Some(finder);
-        self
-    }
-
     /// Whether the positions depend on the arguments.
     pub(super) const fn is_movable(&self) -> bool {
         self.word.is_some() || self.is_counted
@@ -131,10 +111,12 @@ impl KeySpec {
 
     /// Positions of the keys in a command.
     pub fn positions(&self, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
-        if let Some(finder) = self.finder {
-            return finder(args).step_by(1);
-        }
         let len = args.len();
+        // The fields only approximate the keys of MIGRATE, whose password may be the word KEYS.
+        if len > 0 && args.get(0).eq_ignore_ascii_case(b"migrate") {
+            let find = if self.word.is_some() { migrate::listed_keys } else { migrate::single_key };
+            return find(args).step_by(1);
+        }
         let mut first = usize::from(self.first);
         if let Some(word) = self.word {
             let is_word = |i: &usize| args.get(*i).eq_ignore_ascii_case(word.as_bytes());

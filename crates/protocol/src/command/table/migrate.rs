@@ -1,6 +1,5 @@
 //! The row of the command table for MIGRATE.
 
-use crate::command::migrate::{listed_keys, single_key};
 use crate::command::session::SessionOp;
 use crate::command::spec::Flag::{NoScript, Write};
 use crate::command::spec::KeyFlag::{Access, Delete, Incomplete, Rw};
@@ -42,9 +41,7 @@ pub(super) const ROWS: &[Spec] = &[Spec::session("migrate", -6, Family::Key, Ses
     .categories(&[Category::Keyspace, Category::Dangerous])
     .tips(&["nondeterministic_output"])
     .keys(&[
-        KeySpec::at(3, &[Rw, Access, Delete]).found_by(single_key),
-        KeySpec::behind("KEYS", 6, &[Rw, Access, Delete, Incomplete])
-            .to(-1, 1)
-            .found_by(listed_keys),
+        KeySpec::at(3, &[Rw, Access, Delete]),
+        KeySpec::behind("KEYS", 6, &[Rw, Access, Delete, Incomplete]).to(-1, 1),
     ])
     .docs(&DOCS)];
