@@ -6,6 +6,7 @@ mod budget;
 mod capacity;
 mod ceiling;
 mod databases;
+mod deprecated;
 mod division;
 mod execute;
 mod export;
@@ -42,6 +43,8 @@ mod walks;
 mod watch;
 
 pub use apply::{ApplyError, Payload, Refused};
+#[allow(deprecated, reason = "exported for programs that still use it")]
+pub use deprecated::Landing;
 pub use execute::Access;
 pub use extents::BigBuffer;
 #[doc(hidden)]
@@ -299,7 +302,7 @@ impl Engine {
         self.rest_watches();
         self.pool.expire_request();
         for database in Database::all() {
-            self.pool.share(database).excused_debt();
+            self.pool.share(database).forget_repaid_unit_debt();
         }
         let Some(_dividing) = self.limits.dividing.try_lock() else { return };
         let is_spread_free = self.publish_all();
@@ -450,8 +453,7 @@ impl ShardGuard<'_> {
     fn settle_and_release(&mut self) -> Option<Debt> {
         let mut shard = self.shard.take()?;
         let debt = shard.store.settle();
-        let garbage = shard.store.take_garbage();
-        shard.store.mark_settled();
+        let garbage = shard.store.take_settled_garbage();
         drop(shard);
         drop(garbage);
         debt

@@ -199,12 +199,16 @@ impl<'a> Share<'a> {
     }
 
     /// Debt that does not count against the overdraft of scripts and transactions, because
-    /// replicas, overhead or other databases have caused it. Call this regularly, so that repaid
-    /// overdrafts are forgotten.
+    /// replicas, overhead or other databases have caused it.
     pub(super) fn excused_debt(self) -> u64 {
+        self.forget_repaid_unit_debt().min(self.bound() / EXCUSED_DEBT_PART)
+    }
+
+    /// Forgets the overdrafts of scripts and transactions that have been repaid, and returns the
+    /// debt that has other causes. Call this regularly.
+    pub(super) fn forget_repaid_unit_debt(self) -> u64 {
         let debt = self.debt();
-        let of_units = self.ledger().unit_debt.fetch_min(debt, Relaxed);
-        debt.saturating_sub(of_units).min(self.bound() / EXCUSED_DEBT_PART)
+        debt.saturating_sub(self.ledger().unit_debt.fetch_min(debt, Relaxed))
     }
 
     /// Takes `bytes` if they are free.

@@ -19,10 +19,15 @@ impl Store {
     /// Returns everything removed since the last call, to be dropped without a lock.
     #[inline]
     pub fn take_garbage(&mut self) -> Option<Garbage> {
+        self.take_settled_garbage().inspect(|_| self.is_unsettled = true)
+    }
+
+    /// Like [`Store::take_garbage`], for a caller that has just settled the shard's account.
+    #[inline]
+    pub(in crate::engine) fn take_settled_garbage(&mut self) -> Option<Garbage> {
         if self.garbage.is_empty() {
             return None;
         }
-        self.is_unsettled = true;
         let list = std::mem::take(&mut self.garbage);
         Some(Garbage { list, big_bytes: self.bigs.take_leaving(), extents: self.extents.clone() })
     }

@@ -182,7 +182,7 @@ impl Store {
             || self.roles.is_replica(local)
             || self.unit == Unit::Admitted
                 && (self.is_within_overdraft(0) || self.memory_max() > 0)
-            || self.policy.evicts_all() && bytes <= self.part_of_limit(RESERVE_PART)
+            || self.is_small_and_evictable(bytes)
             || self.obtainable_bytes() >= 0;
         self.granted_bytes -= owed;
         self.account.overdrawn_bytes += owed;
@@ -221,8 +221,12 @@ impl Store {
     /// Whether an overdraft for `bytes` could be repaid. Under a policy that may evict any key,
     /// small writes qualify even if replicas fill the node.
     pub(in crate::engine) fn is_repayable(&mut self, bytes: u64) -> bool {
+        self.is_small_and_evictable(bytes) || self.obtainable_bytes() >= signed(bytes)
+    }
+
+    /// Whether a write fits into the reserve, under a policy that may evict any key.
+    fn is_small_and_evictable(&self, bytes: u64) -> bool {
         self.policy.evicts_all() && bytes <= self.part_of_limit(RESERVE_PART)
-            || self.obtainable_bytes() >= signed(bytes)
     }
 
     /// Whether `bytes` more stay within the overdraft of operations that must not fail halfway. A
@@ -329,11 +333,6 @@ impl Store {
         }
         let bytes = self.balance_account(KEPT_BLOCKS);
         (bytes > 0).then_some(Debt { database: self.account.database, bytes, now })
-    }
-
-    /// Notes that nothing is left to settle.
-    pub(in crate::engine) fn mark_settled(&mut self) {
-        self.is_unsettled = false;
     }
 
     /// Charges the pool for what the shard uses, returns what exceeds that by more than

@@ -99,7 +99,7 @@ impl Store {
 
     /// Like [`Store::item_use`], without items that may be evicted because they have a TTL.
     pub(in crate::engine) fn unevictable_item_use(&self) -> Use {
-        let volatile = if self.policy.only_volatile() { self.segments.with_deadline[0] } else { 0 };
+        let (_, volatile) = if self.policy.only_volatile() { self.volatile_size() } else { (0, 0) };
         Use { held: self.len().saturating_sub(volatile), limit: self.limit_items }
     }
 
