@@ -25,11 +25,7 @@ pub struct Process {
 impl Process {
     /// Reads the current numbers.
     pub fn now() -> Process {
-        let page = page_bytes();
-        let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let mut pages = statm.split_ascii_whitespace().map(|n| n.parse::<u64>().unwrap_or(0));
-        let virtual_bytes = pages.next().unwrap_or(0) * page;
-        let resident_bytes = pages.next().unwrap_or(0) * page;
+        let [virtual_bytes, resident_bytes, _] = memory_bytes();
         let (cpu_user_seconds, cpu_system_seconds) = cpu_seconds();
         Process {
             resident_bytes,
@@ -44,11 +40,8 @@ impl Process {
 
     /// Resident bytes that are not backed by a file. Takes less time than [`Process::now`].
     pub fn anonymous_bytes() -> u64 {
-        let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let mut pages =
-            statm.split_ascii_whitespace().skip(1).map(|n| n.parse::<u64>().unwrap_or(0));
-        let (resident, shared) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
-        resident.saturating_sub(shared) * page_bytes()
+        let [_, resident, shared] = memory_bytes();
+        resident.saturating_sub(shared)
     }
 
     /// CPU seconds of all threads so far. Takes less time than [`Process::now`].
@@ -56,6 +49,13 @@ impl Process {
         let (user, system) = cpu_seconds();
         user + system
     }
+}
+
+/// The virtual, the resident, and the resident file-backed bytes of this process.
+fn memory_bytes() -> [u64; 3] {
+    let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let mut pages = statm.split_ascii_whitespace().map(|n| n.parse::<u64>().unwrap_or(0));
+    std::array::from_fn(|_| pages.next().unwrap_or(0) * page_bytes())
 }
 
 /// User and system CPU seconds of one thread of this process.
