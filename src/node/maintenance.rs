@@ -27,16 +27,17 @@ impl Maintenance {
             let mut due_ms = 0;
             loop {
                 if clock::boot_millis() >= due_ms {
-                    due_ms = clock::boot_millis() + REBALANCE_MS;
                     server.apply_data_limit();
                     if !shared.status.flags().is_loading() {
                         shared.engine.rebalance();
                     }
                     server.sweep();
+                    due_ms = clock::boot_millis() + REBALANCE_MS;
                 }
                 let is_changing = meter.measure(&shared);
                 let wait_ms = if is_changing { OVERHEAD_SAMPLE_MS } else { REBALANCE_MS };
-                let wait = Duration::from_millis(wait_ms);
+                let until_due_ms = due_ms.saturating_sub(clock::boot_millis());
+                let wait = Duration::from_millis(wait_ms.min(until_due_ms));
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     break;
                 }
