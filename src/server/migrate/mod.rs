@@ -40,6 +40,12 @@ enum Failure {
     Command(String),
 }
 
+impl Failure {
+    fn command(text: &str) -> Failure {
+        Failure::Command(text.into())
+    }
+}
+
 /// What happened to a key.
 enum Outcome {
     Missing,
@@ -180,7 +186,7 @@ impl Migration {
             return Ok(Outcome::Missing);
         }
         let destination = self.destination.as_ref();
-        let destination = destination.map_err(|text| Failure::Command((*text).into()))?;
+        let destination = destination.map_err(|text| Failure::command(text))?;
         let target = match &mut self.target {
             Some(target) => target,
             None => self.target.insert(destination.connect().await?),

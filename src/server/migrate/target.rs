@@ -42,9 +42,9 @@ pub(super) struct Target {
 impl Destination {
     pub(super) async fn connect(&self) -> Result<Target, Failure> {
         let permit = timeout(self.timeout, self.connections.clone().acquire_owned()).await;
-        let permit = permit.ok().and_then(Result::ok).ok_or_else(|| io_error(NO_TURN))?;
+        let permit = permit.ok().and_then(Result::ok).ok_or_else(|| Failure::command(NO_TURN))?;
         let opened = timeout(self.timeout, self.open(permit)).await;
-        let mut target = opened.ok().flatten().ok_or_else(|| io_error(NOT_CONNECTED))?;
+        let mut target = opened.ok().flatten().ok_or_else(|| Failure::command(NOT_CONNECTED))?;
         // Each reply is awaited, so that no key is restored in the wrong database.
         let ends_command = |(Failure::Key(text) | Failure::Command(text))| Failure::Command(text);
         if !self.credentials.is_empty() {
@@ -103,11 +103,13 @@ impl Target {
                     let text = format!("ERR Target instance replied with error: {}", &line[1..]);
                     Err(if written.is_ok() { Failure::Key(text) } else { Failure::Command(text) })
                 }
-                (Ok(()), _) => Err(io_error(NOT_READ)),
-                (Err(_), _) => Err(io_error(NOT_WRITTEN)),
+                (Ok(()), _) => Err(Failure::command(NOT_READ)),
+                (Err(_), _) => Err(Failure::command(NOT_WRITTEN)),
             }
         };
-        timeout(CALL_TIME_MAX, exchange).await.unwrap_or_else(|_| Err(io_error(NOT_WRITTEN)))
+        timeout(CALL_TIME_MAX, exchange)
+            .await
+            .unwrap_or_else(|_| Err(Failure::command(NOT_WRITTEN)))
     }
 
     /// Writes a command without copying its long arguments.
@@ -152,8 +154,4 @@ impl Target {
 enum WriteError {
     Closed,
     Timeout,
-}
-
-fn io_error(text: &str) -> Failure {
-    Failure::Command(text.into())
 }
