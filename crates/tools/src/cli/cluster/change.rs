@@ -278,11 +278,10 @@ pub(super) fn until_balanced(watch: &mut Watch<'_>, target: &Target) -> Result<S
         blocked.check(status, "")?;
         Ok(Progress::At(format!("{} still to move", groups(plan.groups))))
     })?;
-    let advice = "every node has its share of groups, but load or memory use is uneven: \
-                  `crabcache cluster rebalance --plan` shows the advised swaps";
-    match status.imbalance() {
-        _ if has_advice => say(target, advice),
-        Some(line) => say(target, &format!("every node has its share of groups, but {line}")),
+    let advice = "`crabcache cluster rebalance --plan` shows the advised swaps";
+    match show::imbalance(&status, has_advice) {
+        Some(line) if has_advice => say(target, &format!("{line}: {advice}")),
+        Some(line) => say(target, &line),
         None => say(target, "the cluster is balanced"),
     }
     Ok(status)

@@ -295,6 +295,16 @@ fn way(one: &Move) -> String {
     }
 }
 
+const EVEN_SHARES: &str = "every node has its share of groups";
+
+/// Describes what is still uneven in a cluster in which no group has to move.
+pub(super) fn imbalance(status: &Status, has_advice: bool) -> Option<String> {
+    if has_advice {
+        return Some(format!("{EVEN_SHARES}, but load or memory use is uneven"));
+    }
+    status.imbalance().map(|line| format!("{EVEN_SHARES}, but {line}"))
+}
+
 /// What would move, in addition to the groups that are already moving.
 pub(super) fn plan(plan: &Plan, status: &Status) -> String {
     let moving = status.groups.moving;
@@ -303,16 +313,16 @@ pub(super) fn plan(plan: &Plan, status: &Status) -> String {
         some => format!("{} already migrating\n", plural(some.into(), "group", "groups")),
     };
     if plan.groups == 0 && !plan.swaps.is_empty() {
-        let about = match status.imbalance() {
-            _ if plan.has_advice() => ", but load or memory use is uneven".to_owned(),
-            Some(line) => format!(", but {line}\nthe latest swaps, newest first"),
-            None => "; the latest swaps, newest first".to_owned(),
+        let about = match imbalance(status, plan.has_advice()) {
+            Some(line) if plan.has_advice() => line,
+            Some(line) => format!("{line}\nthe latest swaps, newest first"),
+            None => format!("{EVEN_SHARES}; the latest swaps, newest first"),
         };
-        return format!("{under_way}every node has its share of groups{about}:\n{}", swaps(plan));
+        return format!("{under_way}{about}:\n{}", swaps(plan));
     }
     if plan.groups == 0 {
-        if let Some(line) = status.imbalance() {
-            return format!("{under_way}every node has its share of groups, but {line}\n");
+        if let Some(line) = imbalance(status, false) {
+            return format!("{under_way}{line}\n");
         }
         let nothing = if moving == 0 { "the cluster is balanced: nothing" } else { "nothing more" };
         return format!("{under_way}{nothing} would move\n");
