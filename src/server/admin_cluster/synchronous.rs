@@ -108,7 +108,7 @@ pub(super) fn min_isr_warning(
     let blocked: Vec<Group> = groups(state).filter(is_blocked).map(|(group, _)| group).collect();
     (!blocked.is_empty()).then(|| {
         let (what, min_isr) = (name_groups(&blocked), settings.extended.min_isr);
-        format!("warning: {what} will refuse commands until {min_isr} copies are in sync")
+        format!("warning: {what} will refuse commands until {min_isr} replicas are in sync")
     })
 }
 

@@ -3,7 +3,7 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Bits of the descriptor that belong to whoever embeds it.
+/// Bits of the descriptor that belong to the item or record that embeds it.
 #[doc(hidden)]
 pub const OWNER_MASK: u8 = 0x03;
 /// The client flags have 0, 1, 2 or 4 bytes.

@@ -27,7 +27,7 @@ pub(super) struct Ending {
     runtime: Runtime,
     signals: RefCell<[Signal; 3]>,
     parent: u32,
-    /// Whether it was started to outlive its terminal and whoever started it, as by `nohup`.
+    /// Whether it was started to outlive its terminal and its parent process, as by `nohup`.
     stays: bool,
 }
 
