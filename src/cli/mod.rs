@@ -1,5 +1,6 @@
 //! The entry point of the command line: parses the arguments, and runs a node or a tool.
 
+mod container;
 mod logging;
 mod manual;
 
@@ -72,6 +73,7 @@ fn without_credentials(mut error: clap::Error) -> clap::Error {
 
 fn serve(config: Config, file: Option<&Path>) -> ExitCode {
     logging::start(&config.log);
+    container::explain_defaults(&config);
     match node::run(config, file) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
