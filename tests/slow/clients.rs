@@ -12,7 +12,7 @@ use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use testkit::demo::Demo;
 use testkit::nodes::answered;
-use testkit::{Client, demo, python, within_patience};
+use testkit::{Client, python, within_patience};
 
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/redis_py.py");
 

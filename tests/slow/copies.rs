@@ -4,7 +4,7 @@
 use std::path::Path;
 use testkit::mount::Mount;
 use testkit::nodes::{Nodes, answered, check_answered};
-use testkit::{Client, eventually, nodes};
+use testkit::{Client, eventually};
 
 /// Keys of all slots.
 fn key(i: usize) -> String {

@@ -9,8 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::eventually;
 use testkit::nodes::{Nodes, check_answered};
-use testkit::{eventually, nodes};
 
 /// Says nothing to anybody.
 struct Mute;
@@ -86,7 +86,7 @@ fn neither_a_removed_node_nor_another_certificate_of_a_member_is_let_in() {
 }
 
 /// The kind of the calls that ask whether a node goes by a topology.
-const VIEW_CALL: u8 = 16;
+const VIEW_CALL: u8 = cluster::call::CallKind::View.number();
 
 #[test]
 fn a_node_says_that_it_goes_by_a_topology_only_when_it_does() {
