@@ -9,6 +9,7 @@ use crate::limits::trace::{
     EXPORT_DELAY_MS, EXPORT_MS_MAX, EXPORT_SPANS_MAX, QUEUE_SPANS_MAX, SHUTDOWN_MS_MAX,
     WARNING_MS_MIN,
 };
+use crate::security::crypto_provider;
 use axum::body::Body;
 use cluster::node::NodeId;
 use hyper::{HeaderMap, Request, Uri, header};
@@ -171,8 +172,7 @@ async fn send(
 fn connector() -> io::Result<TlsConnector> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let builder =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = ClientConfig::builder_with_provider(crypto_provider().into());
     let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }

@@ -2,17 +2,18 @@
 //! change. Connections keep the one with which they began.
 
 use super::pem::{PemFile, invalid};
+use super::provider::fastest_first;
 use super::token::digest;
 use super::{SecurityError, x509};
 use crate::clock;
 use crate::config::{CertificateUsers, ClientCertificates, Tls};
 use arc_swap::ArcSwap;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
-use rustls::{CipherSuite, RootCertStore, ServerConfig};
+use rustls::{RootCertStore, ServerConfig};
 use std::sync::Arc;
 
 /// The TLS configuration of the ports for clients.
@@ -115,7 +116,7 @@ impl Texts {
 
 impl Loaded {
     fn new(settings: &Tls, texts: &Texts) -> Result<Loaded, SecurityError> {
-        let provider = Arc::new(provider());
+        let provider = Arc::new(fastest_first());
         let chain = texts.cert.certificates()?;
         let validity = x509::validity(&chain[0]);
         let validity = validity.ok_or_else(|| invalid(&settings.cert, "invalid certificate"))?;
@@ -146,18 +147,6 @@ impl Loaded {
             ca_expiry,
         })
     }
-}
-
-/// TLS 1.3 and 1.2, with AES-128 first because it is the fastest.
-fn provider() -> CryptoProvider {
-    const PREFERRED: [CipherSuite; 3] = [
-        CipherSuite::TLS13_AES_128_GCM_SHA256,
-        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-    ];
-    let mut provider = ring::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| !PREFERRED.contains(&suite.suite()));
-    provider
 }
 
 /// The verifier of client certificates, and when its first authority expires.

@@ -2,11 +2,12 @@
 //! was dialled proves to be the intended node. Creates settings for connections, but no connection.
 
 use super::name::any_node;
+use super::provider::fastest_first;
 use super::{ClusterId, Identity, NodeName, SecurityError};
 use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{
@@ -24,15 +25,10 @@ use std::sync::Arc;
 /// incompatible; messages have versions of their own.
 pub const ALPN: &[u8] = b"crab/1";
 
-/// The cryptography provider, always passed explicitly, so that it does not depend on which crates
-/// are linked. AES with short keys comes first because it is the fastest.
+/// The provider with only the cipher suites of TLS 1.3, which QUIC requires.
 pub(super) fn provider() -> CryptoProvider {
-    let mut provider = ring::default_provider();
-    provider.cipher_suites = vec![
-        ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
-        ring::cipher_suite::TLS13_AES_256_GCM_SHA384,
-        ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
-    ];
+    let mut provider = fastest_first();
+    provider.cipher_suites.retain(|suite| suite.tls13().is_some());
     provider
 }
 

@@ -4,10 +4,10 @@ use super::advice::Explained;
 use super::options::{OptionNames, TlsOptions};
 use super::pinned::PinnedVerifier;
 use crate::config::without_brackets;
-use crate::security::{PemFile, SecurityError};
+use crate::security::{PemFile, SecurityError, crypto_provider};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
@@ -86,7 +86,7 @@ impl Tls {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(crypto_provider())
 }
 
 fn server_name(host: &str) -> Result<ServerName<'static>, String> {
