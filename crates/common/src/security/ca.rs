@@ -2,8 +2,9 @@
 //! contains the cluster's ID, and it cannot sign for any other cluster. Knows files and
 //! certificates, but no connection.
 
+use super::identity::certificates;
 use super::name::{AUTHORITY, domain, of_authority, renewal_name};
-use super::{ClusterId, Identity, NodeName, SecurityError, files, tls, x509};
+use super::{ClusterId, Identity, NodeName, PemFile, SecurityError, files, tls, x509};
 use crate::clock;
 use cluster::topology::NodeId;
 use rcgen::{
@@ -88,8 +89,8 @@ impl Authority {
     pub fn load(dir: &Path) -> Result<Authority, SecurityError> {
         let (cert_path, key_path) = (dir.join(CA_CERT), dir.join(CA_KEY));
         let in_file = |path: PathBuf, reason: String| SecurityError::File { path, reason };
-        let cert_pem = files::read(&cert_path)?;
-        let key = KeyPair::from_pem(&files::read(&key_path)?)
+        let cert_pem = PemFile::read(&cert_path)?.certificates_pem()?;
+        let key = KeyPair::try_from(PemFile::read(&key_path)?.private_key()?.secret_der())
             .map_err(|_| in_file(key_path.clone(), "not a valid private key".into()))?;
         let (cluster, public) =
             read_authority(&cert_pem).map_err(|error| in_file(cert_path, error.to_string()))?;
@@ -160,13 +161,14 @@ impl Authority {
     /// When the folder does not have the certificate and key of this node, or cannot be written.
     pub fn renew(&self, node: NodeId, out: &Path) -> Result<NodeName, SecurityError> {
         let (cert_path, key_path) = (out.join(NODE_CERT), out.join(NODE_KEY));
-        let key = files::read(&key_path)?;
+        let key = PemFile::read(&key_path)?.private_key()?;
+        let chain = PemFile::read(&cert_path)?.certificates()?;
         let wrong = |error: SecurityError| SecurityError::File {
             path: cert_path.clone(),
             reason: error.to_string(),
         };
-        let old =
-            Identity::from_pem(&self.cert_pem, &files::read(&cert_path)?, &key).map_err(wrong)?;
+        let old = Identity::from_der(certificates(&self.cert_pem)?, chain, key.clone_key())
+            .map_err(wrong)?;
         let (found, name) = (old.name(), NodeName { node, cluster: self.cluster });
         if found.cluster != self.cluster {
             return Err(wrong(SecurityError::OtherCluster { found, expected: self.cluster }));
@@ -177,7 +179,7 @@ impl Authority {
         let mut params = node_params(name)?;
         let renews = renewal_name(old.fingerprint(), self.cluster).try_into();
         params.subject_alt_names.push(SanType::DnsName(renews.map_err(|error| make(&error))?));
-        let key = KeyPair::from_pem(&key).map_err(|error| make(&error))?;
+        let key = KeyPair::try_from(key.secret_der()).map_err(|error| make(&error))?;
         files::replace(out, NODE_CERT, &self.certify(&params, &key)?)?;
         Ok(name)
     }
@@ -295,6 +297,27 @@ mod tests {
             .unwrap();
         for key in [authority.key, KeyPair::from_pem(&node).unwrap()] {
             assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
+        }
+    }
+
+    #[test]
+    fn reformatted_files_can_issue_and_renew() {
+        for line_end in ["\r\n    ", " "] {
+            let reformat = |path: std::path::PathBuf| {
+                let text = fs::read_to_string(&path).unwrap();
+                fs::write(path, text.replace('\n', line_end)).unwrap();
+            };
+            let (dir, node) = (tempfile::tempdir().unwrap(), NodeId::new(1).unwrap());
+            let [ca, out] = ["ca", "node"].map(|name| dir.path().join(name));
+            let original = Authority::init(&ca).unwrap().cert_pem;
+            reformat(ca.join(CA_CERT));
+            reformat(ca.join(CA_KEY));
+            let authority = Authority::load(&ca).unwrap();
+            authority.issue(node, &out).unwrap();
+            assert_eq!(fs::read_to_string(out.join(CA_CERT)).unwrap(), original);
+            reformat(out.join(NODE_CERT));
+            reformat(out.join(NODE_KEY));
+            authority.renew(node, &out).unwrap();
         }
     }
 

@@ -95,14 +95,7 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 pub(super) fn read(path: &Path) -> Result<String, SecurityError> {
     let failed =
         |error: TextError| SecurityError::File { path: path.to_owned(), reason: error.to_string() };
-    // PEM that was pasted into YAML or a mail is often indented.
-    let text = Text::read(path).map_err(failed)?.text;
-    Ok(text
-        .split_terminator(['\n', '\r'])
-        .map(str::trim)
-        .filter(|it| !it.is_empty())
-        .flat_map(|line| [line, "\n"])
-        .collect())
+    Ok(Text::read(path).map_err(failed)?.text)
 }
 
 fn failed(path: &Path, error: &io::Error) -> SecurityError {

@@ -95,7 +95,7 @@ impl Identity {
     }
 
     /// Both lists have at least one certificate.
-    fn from_der(
+    pub(super) fn from_der(
         authorities: Vec<CertificateDer<'static>>,
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -182,7 +182,7 @@ fn fingerprint(cert: Option<&CertificateDer<'_>>) -> [u8; 32] {
     cert.and_then(renewed_fingerprint).unwrap_or_else(own)
 }
 
-fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
     CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .ok()

@@ -87,6 +87,13 @@ impl PemFile {
         if found.is_empty() { Err(invalid(&self.path, none)) } else { Ok(found) }
     }
 
+    /// The certificates as PEM that any program can read, without the rest of the file.
+    pub(super) fn certificates_pem(&self) -> Result<String, SecurityError> {
+        self.certificates()?;
+        let sections = self.sections()?;
+        Ok(sections.iter().filter(|it| it.label == "CERTIFICATE").map(Section::pem).collect())
+    }
+
     /// The first private key: PKCS#8, PKCS#1 or SEC1.
     pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, SecurityError> {
         let sections = self.sections()?;
@@ -172,13 +179,18 @@ impl PemFile {
 }
 
 impl Section<'_> {
+    /// The section without indentation and empty lines.
+    fn pem(&self) -> String {
+        let label = self.label;
+        let (begin, end) = (format!("{BEGIN}{label}{DASHES}"), format!("{END}{label}{DASHES}\n"));
+        let body = self.body.iter().flat_map(|line| line.split_whitespace());
+        let lines: Vec<&str> = [&*begin].into_iter().chain(body).chain([&*end]).collect();
+        lines.join("\n")
+    }
+
     /// Decodes the body. The library's error is dropped, because it could quote a key.
     fn decode<T: PemObject>(&self) -> Option<T> {
-        let label = self.label;
-        let (begin, end) = (format!("{BEGIN}{label}{DASHES}\n"), format!("\n{END}{label}{DASHES}"));
-        let body = self.body.iter().flat_map(|line| line.split_whitespace());
-        let parts: Vec<&str> = [&*begin].into_iter().chain(body).chain([&*end]).collect();
-        T::from_pem_slice(Zeroizing::new(parts.concat()).as_bytes()).ok()
+        T::from_pem_slice(Zeroizing::new(self.pem()).as_bytes()).ok()
     }
 }
 
@@ -190,8 +202,8 @@ pub(super) fn invalid(path: &Path, reason: impl Display) -> SecurityError {
 #[cfg(test)]
 mod tests {
     use super::PemFile;
+    use crate::security::crypto_provider;
     use rcgen::{CertifiedKey, generate_simple_self_signed};
-    use rustls::crypto::ring::default_provider;
 
     /// A certificate and its key.
     fn pair() -> (String, String) {
@@ -202,7 +214,7 @@ mod tests {
     /// The length of the chain in a file that also has the key, or the error.
     fn load(bytes: impl AsRef<[u8]>) -> Result<usize, String> {
         let file = PemFile::decode("a.pem".as_ref(), bytes.as_ref());
-        let loaded = file.and_then(|file| file.with_key(&file, &default_provider()));
+        let loaded = file.and_then(|file| file.with_key(&file, &crypto_provider()));
         loaded.map(|loaded| loaded.cert.len()).map_err(|error| error.to_string())
     }
 
