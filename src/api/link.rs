@@ -5,6 +5,7 @@ use super::Api;
 use super::buffers::Reservation;
 use super::problem::Problem;
 use super::reply::{Commands, Replies, Scanner};
+use crate::command::error_codes::ends_connection;
 use crate::limits::api::{
     LINK_MS_MAX, LINK_RETRY_MS, READ_BYTES_MAX, READ_BYTES_MIN, REPLY_MS_MAX,
 };
@@ -92,8 +93,7 @@ impl Link {
 
 /// Why the worker has not accepted a new connection, if its first reply says so.
 fn refusal(replies: &Replies) -> Option<Problem> {
-    let starts: [&[u8]; 2] = [b"-DENIED ", b"-ERR max number of "];
-    let is_refusal = starts.iter().any(|start| replies.0.starts_with(start));
+    let is_refusal = replies.0.strip_prefix(b"-").is_some_and(ends_connection);
     is_refusal.then(|| replies.clone().next_ok().err())?
 }
 

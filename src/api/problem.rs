@@ -1,6 +1,7 @@
 //! Errors as RFC 9457 problem details, and the HTTP status of each error reply.
 
 use super::response::{self, Response};
+use crate::command::error_codes::{ErrorClass, retry_after_ms};
 use crate::limits::api::DETAIL_BYTES_MAX;
 use axum::http::{HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
@@ -45,21 +46,24 @@ impl Problem {
             Some((code, detail)) if !code.is_empty() && is_code(code) => (code, detail),
             _ => ("ERR", text),
         };
-        let status = match code {
-            "NOAUTH" | "WRONGPASS" => StatusCode::UNAUTHORIZED,
-            "DENIED" if detail.contains("too many connections") => StatusCode::TOO_MANY_REQUESTS,
-            "NOPERM" | "DENIED" => StatusCode::FORBIDDEN,
-            "WRONGTYPE" => StatusCode::CONFLICT,
-            "THROTTLED" => StatusCode::TOO_MANY_REQUESTS,
-            "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" | "MISCONF" | "BUSY" | "NOREPLICAS" => {
+        let is_err = |start| code == "ERR" && detail.starts_with(start);
+        let status = match ErrorClass::of(code) {
+            ErrorClass::Unauthenticated => StatusCode::UNAUTHORIZED,
+            ErrorClass::ConnectionRefused if detail.contains("too many connections") => {
+                StatusCode::TOO_MANY_REQUESTS
+            }
+            ErrorClass::Forbidden | ErrorClass::ConnectionRefused => StatusCode::FORBIDDEN,
+            ErrorClass::Throttled => StatusCode::TOO_MANY_REQUESTS,
+            ErrorClass::Unavailable | ErrorClass::Outage | ErrorClass::WritesDisabled => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
-            "UNCERTAIN" => StatusCode::GATEWAY_TIMEOUT,
-            "OOM" => StatusCode::INSUFFICIENT_STORAGE,
-            "ERR" if detail.starts_with("max number of clients") => StatusCode::SERVICE_UNAVAILABLE,
-            "ERR" if detail.starts_with("max number of conn") => StatusCode::TOO_MANY_REQUESTS,
-            "ERR" if detail.starts_with("too many failed AUTH") => StatusCode::TOO_MANY_REQUESTS,
-            _ => StatusCode::BAD_REQUEST,
+            ErrorClass::Uncertain => StatusCode::GATEWAY_TIMEOUT,
+            ErrorClass::OutOfMemory => StatusCode::INSUFFICIENT_STORAGE,
+            _ if code == "WRONGTYPE" => StatusCode::CONFLICT,
+            _ if is_err("max number of clients") => StatusCode::SERVICE_UNAVAILABLE,
+            _ if is_err("max number of conn") => StatusCode::TOO_MANY_REQUESTS,
+            _ if is_err("too many failed AUTH") => StatusCode::TOO_MANY_REQUESTS,
+            ErrorClass::Request | ErrorClass::Redirect => StatusCode::BAD_REQUEST,
         };
         Problem::new(status, code, detail)
     }
@@ -78,8 +82,7 @@ impl Problem {
 
     /// Seconds until another attempt: what a reply with "retry in 250 ms" says, and at least one.
     fn retry_seconds(&self) -> u64 {
-        let ms = self.detail.strip_prefix("retry in ").and_then(|rest| rest.split_once(" ms"));
-        ms.and_then(|(ms, _)| ms.parse::<u64>().ok()).map_or(1, |ms| ms.div_ceil(1000).max(1))
+        retry_after_ms(&self.detail).map_or(1, |ms| ms.div_ceil(1000).max(1))
     }
 
     pub(super) fn response(&self) -> Response {

@@ -1,5 +1,6 @@
 //! Encodes the replies of a batch and notices errors among them.
 
+use crate::command::error_codes::ErrorClass;
 use crate::command::reply::{Buffering, ReplyWriter};
 use crate::limits::commands::{REPEATED_BYTES_FORWARDED, REPEATED_BYTES_MIN};
 use crate::messages::Message;
@@ -8,11 +9,9 @@ use crate::resp::{Encoder, Mark, Output, Version};
 use bytes::Bytes;
 
 /// Whether an error means that the cluster cannot serve some keys now. A single Redis has no such
-/// errors. Other uses of TRYAGAIN, for functions and operators, have a lower-case word next.
+/// errors.
 pub(crate) fn is_outage(error: &str) -> bool {
-    ["CLUSTERDOWN ", "NOREPLICAS ", "UNCERTAIN ", "TRYAGAIN The ", "TRYAGAIN Too many "]
-        .iter()
-        .any(|start| error.starts_with(start))
+    matches!(ErrorClass::of(error), ErrorClass::Outage | ErrorClass::Uncertain)
 }
 
 /// Receives the replies of a batch, and detects errors among them.

@@ -18,6 +18,7 @@ mod dashboard_access;
 mod database_memory;
 mod databases;
 mod elastic;
+mod error_codes;
 mod events;
 mod faults;
 mod final_save;

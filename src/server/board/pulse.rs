@@ -6,6 +6,7 @@ use super::answer::Event;
 use super::traffic::Rates;
 use super::{Inner, seen_cluster};
 use crate::clock;
+use crate::command::error_codes::ErrorClass;
 use crate::config::{Config, WalPolicy, machine};
 use crate::limits::board::{DISK_RATE_NANOS, DISK_SEGMENTS_MIN, EVENTS_MAX};
 use crate::limits::{MAX_MEMORY_BYTES_MIN, WORKER_STALL_MS_MAX, board};
@@ -14,10 +15,13 @@ use crate::vitals::{CgroupMemory, ClusterFacts, Disk, Finding, Pulse, Series, Si
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-/// Error codes of commands that a node could not serve.
-const REFUSED: [&str; 5] = ["OOM", "MISCONF", "CLUSTERDOWN", "NOREPLICAS", "UNCERTAIN"];
-/// Error codes that are no errors.
-const REDIRECTED: [&str; 2] = ["MOVED", "ASK"];
+/// The errors of commands that a node could not serve.
+const REFUSED: [ErrorClass; 4] = [
+    ErrorClass::OutOfMemory,
+    ErrorClass::WritesDisabled,
+    ErrorClass::Outage,
+    ErrorClass::Uncertain,
+];
 
 /// Totals at the last look.
 pub(super) struct Counted {
@@ -229,9 +233,11 @@ impl Inner {
 }
 
 fn totals(counted: &PulseTotals, reads: [u64; 2], evictions: u64) -> Totals {
-    let sum =
-        |codes: &[&str]| -> u64 { codes.iter().filter_map(|code| counted.errors.get(*code)).sum() };
-    let errors = counted.errors.values().sum::<u64>().saturating_sub(sum(&REDIRECTED));
+    let sum = |classes: &[ErrorClass]| -> u64 {
+        let is_wanted = |code: &str| classes.contains(&ErrorClass::of(code));
+        counted.errors.iter().filter(|(code, _)| is_wanted(code)).map(|(_, count)| count).sum()
+    };
+    let errors = counted.errors.values().sum::<u64>().saturating_sub(sum(&[ErrorClass::Redirect]));
     let count = |series, number: u64| (Some(series), number as f64);
     Totals {
         nanos: clock::monotonic_nanos(),

@@ -43,12 +43,13 @@ impl LeaseWatch {
 #[cfg(test)]
 mod tests {
     use super::replies_before_outage;
+    use crate::command::reply::errors::HANDED_OVER;
 
     #[test]
     fn replies_end_before_the_first_outage() {
         let before = "+OK\r\n-ERR no\r\n$12\r\n-UNCERTAIN x\r\n";
         assert_eq!(replies_before_outage(before.as_bytes()), None);
-        for outage in ["UNCERTAIN perhaps", "CLUSTERDOWN no", "TRYAGAIN The slot is moving"] {
+        for outage in ["UNCERTAIN perhaps", "CLUSTERDOWN no", HANDED_OVER] {
             let replies = format!("{before}-{outage}\r\n:1\r\n");
             assert_eq!(replies_before_outage(replies.as_bytes()), Some(before.as_bytes()));
         }

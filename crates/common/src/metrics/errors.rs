@@ -1,6 +1,7 @@
 //! Counts error replies by code, for INFO errorstats. The number of codes is limited, although
 //! clients cannot invent any.
 
+use crate::command::error_codes::{ERROR_CODES, Usage};
 use crate::limits::{ERROR_CODE_BYTES_MAX, ERROR_CODES_MAX};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -8,28 +9,11 @@ use std::collections::BTreeMap;
 /// Where codes go that there is no room for.
 const OTHER: &str = "OTHER";
 
-/// The codes that a node answers. Pages that are read again and again show each from the start:
-/// what appears with its first error looks as if it had not grown.
-pub const ERROR_CODES: [&str; 18] = [
-    "CLUSTERDOWN",
-    "CROSSSLOT",
-    "ERR",
-    "EXECABORT",
-    "LOADING",
-    "MISCONF",
-    "MOVED",
-    "NOAUTH",
-    "NOPERM",
-    "NOPROTO",
-    "OOM",
-    "THROTTLED",
-    "TRYAGAIN",
-    "UNBLOCKED",
-    "UNCERTAIN",
-    "WRONGPASS",
-    "WRONGTYPE",
-    OTHER,
-];
+/// The codes whose counters are exported before their first error.
+pub(super) fn common_codes<'a>() -> impl Iterator<Item = &'a str> {
+    let common = ERROR_CODES.iter().filter(|(.., usage)| *usage == Usage::Common);
+    common.map(|(code, ..)| *code).chain([OTHER])
+}
 
 /// Errors answered by one worker, by code. Errors are rare, so this may lock.
 #[derive(Debug, Default)]

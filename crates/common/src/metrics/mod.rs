@@ -20,7 +20,6 @@ mod worker;
 
 pub use counter::Counter;
 pub use disk::{LoadFacts, LoadMeter, LogFacts, LogHealth, RecoveryFacts, SaveFacts};
-pub use errors::ERROR_CODES;
 pub use facts::{
     AccessFacts, FollowerFacts, Groups, KeyspaceFacts, MessageFacts, NodeFacts, ScriptFacts,
     SeenCluster, SyncFacts,

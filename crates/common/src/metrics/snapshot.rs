@@ -1,7 +1,7 @@
 //! The counters of all workers, summed at one moment: plain numbers that can be subtracted, merged
 //! and shown. Knows nothing of their presentation.
 
-use super::errors::ERROR_CODES;
+use super::errors::common_codes;
 use super::histogram::Distribution;
 use super::worker::{Totals, WorkerMetrics};
 use super::{CommandIndex, Commands};
@@ -209,9 +209,9 @@ impl Snapshot {
         self.errors.values().sum()
     }
 
-    /// Errors answered, by code, those of [`ERROR_CODES`] that never were with 0.
+    /// The number of error replies by code. Common codes are listed even if their count is 0.
     pub fn errors_by_code(&self) -> BTreeMap<&str, u64> {
-        let mut all = BTreeMap::from(ERROR_CODES.map(|code| (code, 0)));
+        let mut all = BTreeMap::from_iter(common_codes().map(|code| (code, 0)));
         all.extend(self.errors.iter().map(|(code, count)| (&**code, *count)));
         all
     }

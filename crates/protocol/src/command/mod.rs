@@ -2,6 +2,8 @@
 //! this room knows neither memory nor sockets.
 
 pub mod effect;
+#[doc(hidden)]
+pub mod error_codes;
 pub mod introspect;
 mod long_double;
 pub mod memcached;

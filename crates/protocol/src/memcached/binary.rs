@@ -1,8 +1,9 @@
 //! The binary protocol: a header of 24 bytes, then extras, key and value. Numbers are big-endian.
 
-use super::outcome::{Outcome, code_of};
+use super::outcome::Outcome;
 use super::queue::{Form, Queue};
 use super::{Allowed, BINARY_MAGIC, Position, Step, VERSION, stats};
+use crate::command::error_codes::ErrorClass;
 use crate::command::memcached::{Options, Status, Verb, unsigned};
 use crate::limits::memcached::KEY_BYTES_MAX;
 use crate::resp::Output;
@@ -292,9 +293,9 @@ pub(super) fn reply(header: Header, key: &[u8], outcome: Outcome<'_>, out: &mut 
 /// Writes a Redis error as the message of a response.
 #[cold]
 pub(super) fn write_error(header: Header, error: &[u8], out: &mut Output) {
-    let status = match code_of(error) {
-        b"OOM" => OUT_OF_MEMORY,
-        b"NOAUTH" | b"WRONGPASS" | b"NOPERM" => AUTH_FAILED.0,
+    let status = match ErrorClass::of(error) {
+        ErrorClass::OutOfMemory => OUT_OF_MEMORY,
+        ErrorClass::Unauthenticated | ErrorClass::Forbidden => AUTH_FAILED.0,
         _ if header.action() == Action::Authenticate => AUTH_FAILED.0,
         _ => TEMPORARY_FAILURE,
     };

@@ -103,11 +103,6 @@ impl<'a> Outcome<'a> {
     }
 }
 
-/// The code with which an error begins.
-pub(super) fn code_of(error: &[u8]) -> &[u8] {
-    error.split(|byte| *byte == b' ').next().unwrap_or_default()
-}
-
 #[inline]
 fn line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\r')?;

@@ -1,8 +1,9 @@
 //! The text protocol: a line of words, and for storage commands a data block.
 
-use super::outcome::{Outcome, code_of};
+use super::outcome::Outcome;
 use super::queue::{Form, Queue};
 use super::{Allowed, Position, Step, VERSION, meta, stats, write_number};
+use crate::command::error_codes::code_of;
 use crate::command::memcached::{Options, Status, Verb, signed, unsigned};
 use crate::limits::memcached::{KEY_BYTES_MAX, LINE_BYTES_MAX};
 use crate::resp::Output;

@@ -6,6 +6,7 @@ use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Target};
 use crate::cli::cluster::document::{self, Node, Status};
 use crate::cli::cluster::wait::pause;
 use crate::clock;
+use crate::command::error_codes::ErrorClass;
 use crate::limits::operators::{BACKUP_RUN_GROUPS_MAX, BACKUP_TRIES_MAX, MIGRATE_PAUSE_MS};
 use crate::wal::backup::end_marker;
 use crate::wal::recovery::group_name;
@@ -124,9 +125,7 @@ fn leads(node: &Node, group: Group) -> bool {
 
 fn is_temporary(error: &BackupFailure) -> bool {
     match error {
-        BackupFailure::Transfer(ClientError::Refused(text)) => {
-            text.starts_with("TRYAGAIN") || text.starts_with("LOADING")
-        }
+        BackupFailure::Transfer(ClientError::Refused(text)) => ErrorClass::of(text).is_retryable(),
         BackupFailure::Transfer(ClientError::Io(..))
         | BackupFailure::Connect(CallError::Unreachable(..) | CallError::TryAgain(_)) => true,
         _ => false,

@@ -12,6 +12,7 @@ mod target;
 mod tls;
 mod url;
 
+pub(super) use crate::command::error_codes::ends_connection;
 pub(super) use advice::{Explained, without_auth_arguments};
 pub(super) use endpoint::Endpoint;
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
@@ -145,11 +146,6 @@ impl Client {
         self.out.shrink_to(2 * CLIENT_OUT_BYTES_MAX);
         sent.map_err(|error| io_error(&self.address, self.limits, error))
     }
-}
-
-/// Whether an error reply is the last thing that a server sends on a connection that it refuses.
-pub(super) fn ends_connection(reply: &str) -> bool {
-    reply.starts_with("DENIED") || reply.starts_with("ERR max number")
 }
 
 /// Replaces the system's misleading texts for a timeout and a closed connection.

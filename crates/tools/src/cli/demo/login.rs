@@ -5,6 +5,7 @@ use crate::cli::client::{CallError, ConnectOptions, Explained, Target};
 use crate::cli::cluster::document::Status;
 use crate::cli::cluster::node_file::Ports;
 use crate::cli::healthcheck;
+use crate::command::error_codes::ErrorClass;
 use clap::Args;
 use std::cell::OnceCell;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -76,7 +77,8 @@ impl Observer {
 
 fn is_login_refusal(text: &str) -> bool {
     // The last one is the reply to a password that `default` does not need.
-    ["NOAUTH", "WRONGPASS", "NOPERM", "AUTH "].iter().any(|start| text.starts_with(start))
+    matches!(ErrorClass::of(text), ErrorClass::Unauthenticated | ErrorClass::Forbidden)
+        || text.starts_with("AUTH ")
 }
 
 /// Why a node is not ready, according to its health endpoint, which needs no login. A node without

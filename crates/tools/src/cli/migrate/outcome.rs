@@ -3,6 +3,7 @@
 use super::MigrateError;
 use super::server::Side;
 use crate::cli::client::{ClientError, Reply};
+use crate::command::error_codes::{ErrorClass, code_of};
 
 /// The result of migrating one key.
 #[derive(Debug, PartialEq, Eq)]
@@ -58,43 +59,33 @@ impl From<ClientError> for KeyError {
     }
 }
 
-/// What error replies mean, by their first words. Any other error is about one key.
-const RETRY: &[&str] = &["TRYAGAIN", "UNCERTAIN", "LOADING", "CLUSTERDOWN", "MASTERDOWN", "BUSY"];
-const STOP: &[&str] = &[
-    "NOAUTH",
-    "NOPERM",
-    "MISCONF",
-    "READONLY",
-    "NOREPLICAS",
-    "ERR unknown command",
-    "ERR DUMP is not",
-];
+/// How the replies begin with which a server reports that it lacks a command.
+const UNSUPPORTED: [&str; 2] = ["ERR unknown command", "ERR DUMP is not"];
 
 impl Outcome {
     /// Classifies an error reply.
     pub(super) fn of_error(side: Side, text: &str) -> Outcome {
-        let begins = |all: &[&str]| {
-            all.iter().any(|words| {
-                let rest = text.strip_prefix(words);
-                rest.is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_alphanumeric()))
-            })
-        };
-        if begins(&["BUSYKEY"]) {
-            Outcome::Existed
-        } else if begins(RETRY) {
-            Outcome::Retry(format!("{side} is unavailable: {text}"))
-        } else if begins(&["OOM"]) && side == Side::Target {
-            Outcome::Full(text.to_owned())
-        } else if begins(&["NOPERM"]) && text.contains(" to access ") {
-            Outcome::Failed(format!("the user may not access this key on {side}"))
-        } else if begins(STOP) {
-            Outcome::Stop(side, text.to_owned())
-        } else if begins(&["MOVED", "ASK"]) {
-            Outcome::Failed(format!("its slot is served by another node of {side}"))
-        } else if side == Side::Source {
-            Outcome::Failed(format!("the source replied: {text}"))
-        } else {
-            Outcome::Failed(text.to_owned())
+        match ErrorClass::of_any_server(text) {
+            // Copying a key twice does no harm.
+            class if class.is_retryable() || class == ErrorClass::Uncertain => {
+                Outcome::Retry(format!("{side} is unavailable: {text}"))
+            }
+            ErrorClass::OutOfMemory if side == Side::Target => Outcome::Full(text.to_owned()),
+            ErrorClass::Forbidden if text.contains(" to access ") => {
+                Outcome::Failed(format!("the user may not access this key on {side}"))
+            }
+            ErrorClass::Unauthenticated | ErrorClass::Forbidden | ErrorClass::WritesDisabled => {
+                Outcome::Stop(side, text.to_owned())
+            }
+            ErrorClass::Redirect => {
+                Outcome::Failed(format!("its slot is served by another node of {side}"))
+            }
+            _ if code_of(text.as_bytes()) == b"BUSYKEY" => Outcome::Existed,
+            _ if UNSUPPORTED.iter().any(|start| text.starts_with(start)) => {
+                Outcome::Stop(side, text.to_owned())
+            }
+            _ if side == Side::Source => Outcome::Failed(format!("the source replied: {text}")),
+            _ => Outcome::Failed(text.to_owned()),
         }
     }
 
