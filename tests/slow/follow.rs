@@ -247,3 +247,19 @@ fn redis_cluster_is_followed_through_a_failover_and_resharding() {
     let expected: Contents = [low, spare].iter_mut().flat_map(|it| contents(it, &[0])).collect();
     assert_equal(&contents(&mut target, &[0]), &expected);
 }
+
+#[test]
+fn target_with_a_rate_limit_receives_everything_in_order() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    target.run(["ACL SETUSER slow on >secret ~* +@all rate:200/s", "CONFIG SET guard.wait 0s"]);
+    source.run((0..400).map(|n| format!("SET key:{n} {n}")));
+    let follow = Follow::start(&redis.address, &format!("redis://slow:secret@{to}"), &[]);
+    follow.until(&["in sync"]);
+    source.run((0..300).flat_map(|n| [format!("RPUSH list {n}"), format!("INCR key:{}", n % 50)]));
+    eventually("the whole list", || target.get::<u64>("LLEN list") == 300);
+    follow.finish();
+    source.assert_same(&mut target);
+    assert_eq!(source.info("sync_full"), 1);
+    assert!(target.get::<String>("INFO errorstats").contains("errorstat_THROTTLED"));
+}

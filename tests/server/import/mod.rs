@@ -6,4 +6,5 @@ mod large_keys;
 mod migrate;
 mod migrate_command;
 pub(crate) mod proxy;
+mod rate_limits;
 mod restore;

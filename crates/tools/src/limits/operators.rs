@@ -72,6 +72,8 @@ pub const MIGRATE_EXPIRY_MARGIN_MS: u64 = 1000;
 pub const MIGRATE_TRIES_MAX: u32 = 10;
 /// Pause between these tries.
 pub const MIGRATE_PAUSE_MS: u64 = 500;
+/// Longest time for which one command is repeated while a rate limit refuses it.
+pub const MIGRATE_THROTTLED_MS_MAX: u64 = 60_000;
 /// Values in a row for which the target has no room, after which it skips the database.
 pub const MIGRATE_FULL_MAX: u32 = 8;
 /// How long it waits at the end for a replica of the target to have all overwritten keys.
@@ -90,6 +92,8 @@ pub const BACKUP_TRIES_MAX: u32 = 30;
 pub const LOAD_BATCH_COMMANDS_MAX: usize = 1024;
 /// Size at which such a pipeline is sent. A larger collection is written in pieces.
 pub const LOAD_BATCH_BYTES_MAX: usize = 1024 * 1024;
+/// Elements of a large collection share a command up to this size.
+pub const LOAD_COMMAND_BYTES_MAX: usize = 64 * 1024;
 /// How often `migrate --follow` acknowledges the stream and measures its lag.
 pub const FOLLOW_TICK_MS: u64 = 100;
 /// How often it checks the source's slots, and the target for lost writes.

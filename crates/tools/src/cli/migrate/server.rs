@@ -1,5 +1,5 @@
 //! A server of the source or the target. Connects when it is needed, again if the server has closed
-//! an idle connection, and names the side in every error.
+//! an idle connection, waits for rate limits, and names the side in every error.
 
 use super::MigrateError;
 use super::outcome::{KeyError, Outcome};
@@ -8,7 +8,8 @@ use crate::cli::client::{
 };
 use crate::cli::cluster::wait::pause;
 use crate::clock;
-use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
+use crate::command::error_codes::{ErrorClass, retry_after_ms};
+use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_THROTTLED_MS_MAX, MIGRATE_TRIES_MAX};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -51,12 +52,14 @@ pub(super) struct Server {
     pub(super) endpoint: Endpoint,
     /// Whether this is a CrabCache node, which serves the keys of its whole cluster.
     pub(super) is_crabcache: bool,
+    /// Whether a rate limit has refused a command.
+    has_throttled: bool,
     client: Option<Client>,
 }
 
 impl Server {
     pub(super) fn new(side: Side, endpoint: Endpoint) -> Server {
-        Server { side, endpoint, is_crabcache: false, client: None }
+        Server { side, endpoint, is_crabcache: false, has_throttled: false, client: None }
     }
 
     /// Closes the connection; the next command opens another.
@@ -80,25 +83,64 @@ impl Server {
         matches!(Outcome::of_error(self.side, text), Outcome::Retry(_))
     }
 
-    /// Sends commands and returns their replies, which may be error replies.
-    pub(super) fn pipeline<'w, C: AsRef<[&'w [u8]]>>(
+    /// Runs an exchange on the connection, which is closed if the exchange fails.
+    fn exchange<T>(
         &mut self,
-        commands: impl IntoIterator<Item = C>,
-    ) -> Result<Vec<Reply>, MigrateError> {
+        run: impl FnOnce(&mut Client) -> Result<T, ClientError>,
+    ) -> Result<T, MigrateError> {
         self.client.take_if(|client| !client.is_open());
         let mut client = match self.client.take() {
             Some(client) => client,
             None => self.connect()?,
         };
-        let mut count = 0;
-        for command in commands {
-            client.queue(command.as_ref()).map_err(|error| self.lost(error))?;
-            count += 1;
-        }
-        let replies = (0..count).map(|_| client.receive()).collect::<Result<_, _>>();
-        let replies = replies.map_err(|error| self.lost(error))?;
+        let result = run(&mut client).map_err(|error| self.lost(error))?;
         self.client = Some(client);
+        Ok(result)
+    }
+
+    /// Sends commands and returns their replies, which may be error replies. A rate limit can
+    /// refuse some of the commands and still execute later ones.
+    pub(super) fn send_once<'w, C: AsRef<[&'w [u8]]>>(
+        &mut self,
+        commands: impl IntoIterator<Item = C>,
+    ) -> Result<Vec<Reply>, MigrateError> {
+        let replies: Vec<Reply> = self.exchange(|client| {
+            let mut count = 0;
+            for command in commands {
+                client.queue(command.as_ref())?;
+                count += 1;
+            }
+            (0..count).map(|_| client.receive()).collect()
+        })?;
+        self.has_throttled |= replies.iter().any(|reply| throttled_ms(reply).is_some());
         Ok(replies)
+    }
+
+    /// Sends commands that may run in any order, and repeats those that a rate limit refuses.
+    pub(super) fn pipeline<'w, C: AsRef<[&'w [u8]]>>(
+        &mut self,
+        commands: impl IntoIterator<Item = C>,
+    ) -> Result<Vec<Reply>, MigrateError> {
+        let commands = Vec::from_iter(commands);
+        let mut replies = self.send_once(&commands)?;
+        for (command, reply) in commands.iter().zip(&mut replies) {
+            if throttled_ms(reply).is_some() {
+                *reply = self.call(command.as_ref())?;
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Sends commands that must run in order. If a reply is THROTTLED, the caller has to start
+    /// over. That happens only once, because such commands are sent one at a time afterwards.
+    pub(super) fn send_in_order<'w, C: AsRef<[&'w [u8]]>>(
+        &mut self,
+        commands: impl IntoIterator<Item = C>,
+    ) -> Result<Vec<Reply>, MigrateError> {
+        match self.has_throttled {
+            true => commands.into_iter().map(|command| self.call(command.as_ref())).collect(),
+            false => self.send_once(commands),
+        }
     }
 
     /// Like [`Server::pipeline`] for reads, which are repeated while the server is unavailable.
@@ -120,7 +162,7 @@ impl Server {
 
     /// Sends a command and returns its reply, which may be an error reply.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, MigrateError> {
-        Ok(self.pipeline([words])?.pop().unwrap_or(Reply::Null))
+        self.exchange(|client| call_within_rate(client, words))
     }
 
     /// Sends a command about a key, whose outcome an error reply decides.
@@ -193,9 +235,9 @@ impl Server {
             error => self.lost(error),
         })?;
         self.log_in(&mut client)?;
-        let mut optional = |words: &[&[u8]]| match client.call(words) {
+        let mut optional = |words: &[&[u8]]| match call_within_rate(&mut client, words) {
+            Ok(Reply::Error(text)) => Ok(Some(text)),
             Ok(_) => Ok(None),
-            Err(ClientError::Refused(text)) => Ok(Some(text)),
             Err(error) => Err(self.lost(error)),
         };
         let refusal = optional(&[b"CLIENT", b"ROUTING", b"FORWARD"])?;
@@ -248,6 +290,30 @@ impl Server {
     fn unauthenticated(&self, text: &str) -> MigrateError {
         MigrateError::Fatal(format!("cannot log in to {self}: {}", self.side.explain(text)))
     }
+}
+
+/// Sends a command until no rate limit refuses it. Fails if that takes too long.
+fn call_within_rate(client: &mut Client, words: &[&[u8]]) -> Result<Reply, ClientError> {
+    let until_ms = clock::boot_millis() + MIGRATE_THROTTLED_MS_MAX;
+    loop {
+        client.queue(words)?;
+        let reply = client.receive()?;
+        let Some(pause_ms) = throttled_ms(&reply) else { return Ok(reply) };
+        match reply {
+            Reply::Error(text) if clock::boot_millis() >= until_ms => {
+                return Err(ClientError::Refused(text));
+            }
+            _ => pause(pause_ms),
+        }
+    }
+}
+
+/// How long to pause if this reply is the refusal of a rate limit.
+fn throttled_ms(reply: &Reply) -> Option<u64> {
+    let Reply::Error(text) = reply else { return None };
+    let (code, message) = text.split_once(' ')?;
+    let pause_ms = retry_after_ms(message).unwrap_or(MIGRATE_PAUSE_MS).clamp(1, MIGRATE_PAUSE_MS);
+    (ErrorClass::of(code) == ErrorClass::Throttled).then_some(pause_ms)
 }
 
 impl fmt::Display for Server {

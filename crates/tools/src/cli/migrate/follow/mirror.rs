@@ -11,6 +11,7 @@ use crate::cli::migrate::budget::Budget;
 use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::{Server, Side};
+use crate::command::error_codes::ErrorClass;
 use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{
     FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_SCAN_KEYS,
@@ -119,7 +120,8 @@ impl<'a> Mirror<'a> {
         let renamed: Vec<_> = renamed.collect();
         let commands =
             renamed.iter().map(|words| words.iter().map(|it| &it[..]).collect::<Vec<_>>());
-        let replies = self.loader.target.server.pipeline(commands)?;
+        // A throttled write cannot be repeated after later ones, so its keys are repaired instead.
+        let replies = self.loader.target.server.send_once(commands)?;
         let now_ms = self.loader.target.now_ms() + MIGRATE_CLOCK_TOLERANCE_MS;
         for ((write, offset), reply) in batch.iter().zip(replies) {
             self.judge(write, *offset, &reply, now_ms);
@@ -274,9 +276,9 @@ fn read_with_offsets(source: &mut Server, names: &[Vec<u8>]) -> Result<Vec<Curre
             vec![b"EXEC"],
         ]
     });
-    let replies = source.pipeline(commands)?;
+    let replies = source.send_once(commands)?;
     if let Some(Reply::Error(text)) = replies.iter().find(|it| matches!(it, Reply::Error(_))) {
-        return Err(match text.starts_with("MOVED") || text.starts_with("ASK") {
+        return Err(match ErrorClass::of_any_server(text) == ErrorClass::Redirect {
             true => MigrateError::Interrupted(Side::Source, format!("{source} replied: {text}")),
             false => source.refused("to read a key", ClientError::Refused(text.clone())),
         });

@@ -7,7 +7,10 @@ use super::stream::id_text;
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::target::Target;
 use crate::limits::RESTORE_MEMORY_MAX;
-use crate::limits::operators::{LOAD_BATCH_BYTES_MAX, LOAD_BATCH_COMMANDS_MAX};
+use crate::limits::operators::{
+    LOAD_BATCH_BYTES_MAX, LOAD_BATCH_COMMANDS_MAX, LOAD_COMMAND_BYTES_MAX,
+    MIGRATE_PIECE_ELEMENTS_MAX,
+};
 use rdb::{Part, Stream, Value};
 
 /// Builds the collection under a temporary name, and then gives it `name`.
@@ -21,7 +24,8 @@ pub(in crate::cli::migrate) fn write_in_pieces(
         return Err(Outcome::Existed.into());
     }
     let staging = Staging::create(target, name)?;
-    let mut pieces = Pieces { target, staging, commands: Vec::new(), bytes: 0, length: 0 };
+    let mut pieces =
+        Pieces { target, staging, commands: Vec::new(), bytes: 0, last_start: 0, length: 0 };
     let written = pieces.write(payload);
     let Pieces { target, staging, .. } = pieces;
     let written = written.and_then(|()| {
@@ -47,6 +51,8 @@ struct Pieces<'a> {
     /// The commands that were not sent yet, and their size.
     commands: Vec<Vec<Vec<u8>>>,
     bytes: usize,
+    /// The size of those before the last one.
+    last_start: usize,
     /// The number of elements so far.
     length: u64,
 }
@@ -79,16 +85,16 @@ impl Pieces<'_> {
         let text = |number: u64| number.to_string().into_bytes();
         match part {
             Part::String(_) => unreachable!("a string is written with SET"),
-            Part::Element(element) => self.queue("RPUSH", &[element]),
-            Part::Member(member) => self.queue("SADD", &[member]),
+            Part::Element(element) => self.queue_element("RPUSH", &[element]),
+            Part::Member(member) => self.queue_element("SADD", &[member]),
             Part::Scored(member, score) => {
-                self.queue("ZADD", &[format!("{score:e}").as_bytes(), member]);
+                self.queue_element("ZADD", &[format!("{score:e}").as_bytes(), member]);
             }
             Part::Field { deadline_ms: Some(at), .. } if at <= self.target.now_ms() => {
                 return Ok(());
             }
             Part::Field { name, value, deadline_ms } => {
-                self.queue("HSET", &[name, value]);
+                self.queue_element("HSET", &[name, value]);
                 if let Some(at) = deadline_ms {
                     self.queue("HPEXPIREAT", &[&text(at), b"FIELDS", b"1", name]);
                 }
@@ -113,7 +119,23 @@ impl Pieces<'_> {
         Ok(())
     }
 
+    /// Adds an element to the last command if it fits, because rate limits count commands.
+    fn queue_element(&mut self, command: &str, arguments: &[&[u8]]) {
+        let bytes = self.bytes + arguments.iter().map(|word| word.len()).sum::<usize>();
+        if let Some(last) = self.commands.last_mut()
+            && last[0] == command.as_bytes()
+            && last.len() < MIGRATE_PIECE_ELEMENTS_MAX as usize
+            && bytes - self.last_start <= LOAD_COMMAND_BYTES_MAX
+        {
+            last.extend(arguments.iter().map(|word| word.to_vec()));
+            self.bytes = bytes;
+        } else {
+            self.queue(command, arguments);
+        }
+    }
+
     fn queue(&mut self, command: &str, arguments: &[&[u8]]) {
+        self.last_start = self.bytes;
         self.bytes += arguments.iter().map(|word| word.len()).sum::<usize>();
         let head = [command.as_bytes(), &self.staging.name];
         self.commands.push(head.iter().chain(arguments).map(|word| word.to_vec()).collect());

@@ -42,7 +42,7 @@ impl Staging {
         let ttl = MIGRATE_STAGING_TTL_MS.to_string();
         let mut renew = vec![b"PEXPIRE".as_slice(), &self.name, ttl.as_bytes()];
         renew.extend(self.has_ttl.then_some(b"XX".as_slice()));
-        let mut replies = target.server.pipeline(commands.iter().chain([&renew]))?;
+        let mut replies = target.server.send_in_order(commands.iter().chain([&renew]))?;
         let renewed = Outcome::check(Side::Target, replies.pop().unwrap_or(Reply::Null))?;
         if self.has_ttl && renewed != Reply::Integer(1) {
             return Err(LOST);
