@@ -94,7 +94,7 @@ impl Environment {
         Environment {
             files: Arc::new(SystemFiles),
             clustered: config.cluster.enabled,
-            protocols: cluster::PROTOCOLS,
+            protocols: ::cluster::features::PROTOCOLS,
         }
     }
 }

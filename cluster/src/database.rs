@@ -1,6 +1,8 @@
 //! Numbered databases. Database 0 is spread over the cluster by hash slot; each of the others is
 //! pinned to one group of its own. See decision 0024.
 
+pub use crate::features::DATABASES_PROTOCOL;
+
 use crate::slot::{GROUPS, Group, Slot};
 use std::fmt;
 
@@ -8,8 +10,6 @@ use std::fmt;
 pub const PINNED_DATABASES: u8 = 16;
 /// Number of databases, including database 0.
 pub const DATABASES: usize = PINNED_DATABASES as usize + 1;
-/// The first protocol between nodes that has pinned databases.
-pub const DATABASES_PROTOCOL: u16 = 6;
 
 /// One of [`DATABASES`] databases, by its real number. A listener may show it under another one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,8 +1,11 @@
 //! The logic that the nodes of a cluster share: slots, records, topology and leadership. Pure: uses
 //! no sockets, clocks, threads or randomness.
 
+#[doc(hidden)]
+pub mod call;
 pub mod control;
 pub mod database;
+pub mod features;
 pub mod group_set;
 pub mod liveness;
 pub mod message;

@@ -5,7 +5,8 @@ use super::{ClusterView, Dispatch, Plan};
 use crate::command::reply::errors::NO_DATABASE;
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Command, KeysOp, SpaceOp};
-use cluster::database::{DATABASES_PROTOCOL, Database, Numbering};
+use cluster::database::{Database, Numbering};
+use cluster::features::DATABASES_PROTOCOL;
 use cluster::group_set::GroupSet;
 
 /// The error for a pinned database while the cluster has a node that does not know them.

@@ -7,9 +7,7 @@ use crate::command::memcached::{IMPORT_PREFIX, MemcachedOp};
 use crate::command::spec::Spec;
 use crate::command::{Args, parse};
 use cluster::database::Database;
-
-/// The first protocol between nodes with memcached's commands and records, and with event streams.
-pub const MEMCACHED_PROTOCOL: u16 = 8;
+use cluster::features::MEMCACHED_PROTOCOL;
 
 const MIXED: &str = "ERR a node of this cluster runs an older version that does not support \
     memcached clients: upgrade it first";

@@ -8,12 +8,8 @@ use crate::command::spec::Spec;
 use crate::command::types::{SeveralOp, Take};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp};
 use crate::resp::Scope;
+use cluster::features::COLLECTIONS_PROTOCOL;
 use cluster::slot::{Group, Slot};
-
-/// The first protocol between nodes that has collections, transactions and scripts.
-pub const COLLECTIONS_PROTOCOL: u16 = 2;
-/// The first protocol between nodes in which forwarded requests describe their caller.
-pub const CALLER_PROTOCOL: u16 = 5;
 
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 const CROSS_SLOT_FORWARDING: &str = "CROSSSLOT Keys in request don't hash to the same slot; use \

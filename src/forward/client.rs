@@ -3,7 +3,7 @@
 //! have been executed.
 
 use super::keys::{BrokenOff, Values};
-use super::queue::{LOG_FULL, NodeQueue, Ticket, undone, unsent};
+use super::queue::{NodeQueue, Ticket, undone, unsent};
 use super::reports::{put_header, put_trace};
 use super::server::{ForwardServer, put};
 use super::space::Names;
@@ -12,10 +12,11 @@ use super::waiters::WaitClient;
 use super::{NO_ANSWER, NotDone, Outcome, Request, error};
 use crate::acl::Deleted;
 use crate::clock;
+use crate::command::error_codes::{LOG_FULL, QUEUE_FULL};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
-    CALLER_PROTOCOL, Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait,
-    ReplyCondition, Reports, WakeupBudget, needs_worker,
+    Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait, ReplyCondition,
+    Reports, WakeupBudget, needs_worker,
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_FLUSH_BYTES, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX,
@@ -23,9 +24,8 @@ use crate::limits::{
 };
 use crate::peer::Endpoint;
 use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
-use crate::trace::TRACE_PROTOCOL;
 use bytes::Bytes;
-use cluster::control::USERS_PROTOCOL;
+use cluster::features::{CALLER_PROTOCOL, TRACE_PROTOCOL, USERS_PROTOCOL};
 use cluster::group_set::GroupSet;
 use cluster::message::{Forward, ForwardedCaller, Message, Undone};
 use cluster::node::NodeId;
@@ -81,7 +81,6 @@ const NO_CLUSTER: &str = "CLUSTERDOWN This node has not received the cluster top
 const USERS_NOT_UPGRADED: &str =
     "ERR commands of restricted users can be forwarded once all nodes are upgraded";
 const USER_DELETED: &str = "NOPERM The user was deleted";
-const TOO_MUCH: &str = "TRYAGAIN Too many commands are queued for the node that owns the slot";
 pub(super) const NONSENSE: &str = "ERR invalid reply from another node";
 
 impl Exchange {
@@ -227,7 +226,7 @@ impl Exchange {
         }
         match ticket {
             Some(ticket) => Sent::Away(owner, ticket),
-            None => Sent::Over(Err(NotDone::failed(TOO_MUCH))),
+            None => Sent::Over(Err(NotDone::failed(QUEUE_FULL))),
         }
     }
 

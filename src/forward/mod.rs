@@ -14,7 +14,6 @@ pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
 pub use reports::Feeds;
 pub use server::{Executed, ForwardServer};
-pub use waiters::WAITERS_CALL;
 
 use crate::dispatch::{Caller, NodeContext, Origin, Reports};
 use crate::resp::Forwarding;
@@ -22,9 +21,6 @@ use bytes::Bytes;
 use cluster::node::NodeId;
 use futures_util::future::BoxFuture;
 use std::ops::{Deref, DerefMut};
-
-/// Kind of the calls that carry commands; see [`ForwardServer::answer`].
-pub const FORWARD_CALL: u8 = 13;
 
 /// The replies to commands, or why they are not done.
 type Outcome = Result<Bytes, NotDone>;

@@ -3,7 +3,8 @@
 //! groups nor replies.
 
 use super::server::take;
-use super::{FORWARD_CALL, Feeds, NotDone, Outcome};
+use super::{Feeds, NotDone, Outcome};
+use crate::command::error_codes::{LOG_FULL, PAUSED};
 use crate::command::reply::errors::{HANDED_OVER, NO_REPLICAS};
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALLS_MAX, FORWARD_QUEUE_BYTES_MAX,
@@ -11,6 +12,7 @@ use crate::limits::{
 };
 use crate::peer::Endpoint;
 use bytes::{Buf, Bytes};
+use cluster::call::CallKind;
 use cluster::message::{Forwarded, Message, Undone};
 use cluster::node::NodeId;
 use parking_lot::Mutex;
@@ -73,9 +75,6 @@ pub(super) struct Ticket {
     state: Arc<AtomicU8>,
     pub(super) outcome: oneshot::Receiver<Outcome>,
 }
-
-pub(super) const LOG_FULL: &str = "TRYAGAIN The WAL buffer of the node that owns the slot is full";
-const PAUSED: &str = "TRYAGAIN The node that owns the slot is paused";
 
 const QUEUED: u8 = 0;
 const SENT: u8 = 1;
@@ -200,7 +199,7 @@ impl NodeQueue {
         let answer = match self.endpoint.connect(self.node).await {
             Ok(()) => {
                 let longest = Duration::from_millis(FORWARD_CALL_MS_MAX);
-                self.endpoint.call(self.node, FORWARD_CALL, body, longest).await
+                self.endpoint.call(self.node, CallKind::Forward.number(), body, longest).await
             }
             Err(error) => Err(error),
         };

@@ -60,7 +60,7 @@ impl ForwardServer {
         let _ = self.feeds.set(feeds);
     }
 
-    /// Answers a call of [`WAITERS_CALL`](super::WAITERS_CALL). Never waits long for a shard.
+    /// Answers a call of `CallKind::Waiters`. Never waits long for a shard.
     pub fn answer_waiters(&self, from: NodeId, body: Bytes) -> peer::Answer {
         Box::pin(self.waiters.clone().answer(from, body))
     }
@@ -69,8 +69,8 @@ impl ForwardServer {
         self.access.node()
     }
 
-    /// Answers a call of [`FORWARD_CALL`](super::FORWARD_CALL) on the data plane's thread, in turns
-    /// that let other work run. There is no reply if it is unknown whether the writes are valid.
+    /// Answers a call of `CallKind::Forward` on the data plane's thread, in turns that let other
+    /// work run. There is no reply if it is unknown whether the writes are valid.
     pub fn answer(self: &Arc<ForwardServer>, body: Bytes) -> peer::Answer {
         Box::pin(self.clone().serve(None, body))
     }

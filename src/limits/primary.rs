@@ -2,8 +2,8 @@
 
 /// A longer command, which can only be SCRIPT LOAD, is executed by the client's node alone.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;
-/// A longer query is not examined for whether it kills a script.
-pub const URGENT_QUERY_BYTES_MAX: usize = 128;
+/// How much of another node's query is examined to choose its queue.
+pub const QUERY_PREFIX_BYTES: usize = 128;
 /// Interval at which a node repeats a CONFIG SET that a script has delayed.
 pub const STEP_MS: u64 = 20;
 /// Longest time for which such a CONFIG SET is repeated.

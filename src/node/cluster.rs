@@ -5,23 +5,20 @@ mod publish;
 
 use super::admin::Admin;
 use super::call_thread::CallThread;
-use super::copies::{self, COPIES_CALL, FAREWELL_CALL, Heard, Known, LAGS_CALL};
-use super::feed::FEED_CALL;
+use super::copies::{self, Heard, Known};
 use super::forward;
-use super::functions::{FUNCTIONS_CALL, Functions};
-use super::handovers::{self, Handovers, VIEW_CALL};
-use super::messages::{MESSAGES_CALL, Post, SUBSCRIBERS_CALL, TRACK_CALL};
-use super::neighbours::{self, BOARD_CALL, Neighbourhood};
-use super::relay::RELAY_CALL;
+use super::functions::Functions;
+use super::handovers::{self, Handovers};
+use super::messages::Post;
+use super::neighbours::{self, Neighbourhood};
 use super::returned::Returned;
-use super::shard_filters::SHARDS_CALL;
-use super::streams::{self, STREAMS_CALL};
+use super::streams;
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
 use crate::control::{Control, ControlOptions, Store, quic};
 use crate::dispatch::Lease;
-use crate::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
+use crate::forward::ForwardServer;
 use crate::limits;
 use crate::peer::{self, Plane};
 use crate::replication::{
@@ -34,7 +31,8 @@ use crate::wal::log::LogState;
 use crate::wal::snapshotter::{Purpose, Snapshotter};
 use crate::worker::Shared;
 use bytes::Bytes;
-use cluster::control::{DEPARTURES_PROTOCOL, GroupChange, Position, Settings, TokenHash};
+use cluster::call::CallKind;
+use cluster::control::{GroupChange, Position, Settings, TokenHash};
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
@@ -47,8 +45,6 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use tokio::sync::{mpsc, watch};
 
-/// Versions of the protocol between nodes that this program supports.
-pub(super) const PROTOCOLS: Protocols = Protocols { min: 1, max: DEPARTURES_PROTOCOL };
 /// Purpose of the secret from which the hash seed is derived.
 const HASH_SEED: &str = "crabcache hash seed";
 
@@ -253,7 +249,7 @@ fn save_copy(shared: &Shared, snapshots: Option<&Arc<Snapshotter>>) -> SaveCopy 
     })
 }
 
-/// Lets this node ask others about replicas and for the dashboard.
+/// Lets this node query other nodes and count their replicas.
 fn introduce(known: &Known, server: &Arc<Server>) {
     let _ = known.shared.others.copies.set(Box::new(known.clone()));
     server.set_neighbours(Arc::new(Neighbourhood(known.endpoint.clone())));
@@ -282,35 +278,36 @@ fn calls(
     server: &Arc<Server>,
 ) -> Calls {
     let (control, shared, functions) = (control.clone(), shared.clone(), functions.clone());
-    let board = neighbours::Answerer::new(Arc::downgrade(server));
-    Arc::new(move |from, kind, body| match kind {
-        FORWARD_CALL => call_thread.run(here.answer_node(from, body)),
-        WAITERS_CALL => here.answer_waiters(from, body),
-        COPIES_CALL => copies::answer(shared.clone(), followers.clone(), body),
-        LAGS_CALL => heard.take(from, body),
-        FAREWELL_CALL => {
+    let server = Arc::downgrade(server);
+    let queries = neighbours::Answerer::new(move |query| server.upgrade()?.answer_neighbour(query));
+    Arc::new(move |from, kind, body| match CallKind::from_number(kind) {
+        Some(CallKind::Forward) => call_thread.run(here.answer_node(from, body)),
+        Some(CallKind::Waiters) => here.answer_waiters(from, body),
+        Some(CallKind::Replicas) => copies::answer(shared.clone(), followers.clone(), body),
+        Some(CallKind::Lags) => heard.take(from, body),
+        Some(CallKind::Farewell) => {
             let ends = body.first() == Some(&1);
             followers.set_ends(from, ends);
             control.set_ending(from, ends);
             Box::pin(async { Some(Bytes::new()) })
         }
         // Making space for a large message may evict items.
-        MESSAGES_CALL if body.len() > limits::SHARED_VALUE_BYTES_MIN => {
+        Some(CallKind::Messages) if body.len() > limits::SHARED_VALUE_BYTES_MIN => {
             let post = post.clone();
             call_thread.run(Box::pin(async move { post.receive(from, body).await }))
         }
-        MESSAGES_CALL => post.receive(from, body),
-        SHARDS_CALL => post.add_shards(from, body),
-        SUBSCRIBERS_CALL => post.answer(body),
-        FEED_CALL => post.feeds.answer(from, body),
-        TRACK_CALL => post.track(from, body),
-        RELAY_CALL => post.relay(from, body),
-        STREAMS_CALL => streams::answer(shared.clone(), from, body),
-        VIEW_CALL => handovers::answer(shared.clone(), body),
-        BOARD_CALL => board.answer(body),
-        FUNCTIONS_CALL => functions.answer(body),
+        Some(CallKind::Messages) => post.receive(from, body),
+        Some(CallKind::Shards) => post.add_shards(from, body),
+        Some(CallKind::Subscribers) => post.answer(body),
+        Some(CallKind::Feed) => post.feeds.answer(from, body),
+        Some(CallKind::Track) => post.track(from, body),
+        Some(CallKind::Relay) => post.relay(from, body),
+        Some(CallKind::Streams) => streams::answer(shared.clone(), from, body),
+        Some(CallKind::View) => handovers::answer(shared.clone(), body),
+        Some(CallKind::Query) => queries.answer(body),
+        Some(CallKind::Functions) => functions.answer(body),
         // Of a later version.
-        _ => Box::pin(async { None }),
+        None => Box::pin(async { None }),
     })
 }
 

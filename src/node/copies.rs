@@ -23,6 +23,7 @@ use crate::peer::{Answer, Endpoint};
 use crate::replication::{Followers, Leave, Replicator};
 use crate::worker::{Copies, Shared};
 use bytes::{Buf, Bytes};
+use cluster::call::CallKind;
 use cluster::control::{ControlCommand, GroupConfig};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
@@ -37,17 +38,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::sleep;
-
-/// Kind of the calls that count replicas.
-pub(super) const COPIES_CALL: u8 = 14;
-/// The kind of call that reports a node's capacity and the lag of others: room u64 | (node u64 |
-/// groups u32 | records u64 | ms u64)*, with an empty answer. From protocol 6 on, 0 u64 and the
-/// [`Shares`] may follow.
-pub(super) const LAGS_CALL: u8 = 15;
-
-/// The kind of call by which a node announces its shutdown (1 u8), so that it is given no replicas,
-/// or cancels it (0 u8), with an empty answer.
-pub(super) const FAREWELL_CALL: u8 = 17;
 
 /// This node's view of replicas, and its means of querying other nodes.
 #[derive(Clone)]
@@ -256,7 +246,7 @@ impl Known {
             let (endpoint, body) = (self.endpoint.clone(), Bytes::from(vec![u8::from(ends)]));
             tokio::spawn(async move {
                 let longest = Duration::from_millis(FAREWELL_MS_MAX);
-                let _ = endpoint.call(node, FAREWELL_CALL, body, longest).await;
+                let _ = endpoint.call(node, CallKind::Farewell.number(), body, longest).await;
             });
         }
     }
@@ -382,7 +372,7 @@ impl Known {
             let (endpoint, body) = (self.endpoint.clone(), body.clone());
             tokio::spawn(async move {
                 // A lost report is followed by the next one.
-                let _ = endpoint.call(node, LAGS_CALL, body, longest).await;
+                let _ = endpoint.call(node, CallKind::Lags.number(), body, longest).await;
             });
         }
     }
@@ -426,7 +416,7 @@ impl Known {
         // Last, because nodes without databases read no further.
         body.extend(pinned.iter().flat_map(|word| word.to_le_bytes()));
         let longest = Duration::from_millis(ms + WAIT_ASK_MS_MAX);
-        match self.endpoint.call(node, COPIES_CALL, body.into(), longest).await {
+        match self.endpoint.call(node, CallKind::Replicas.number(), body.into(), longest).await {
             Ok(mut answer) => answer.try_get_u32_le().unwrap_or(0),
             Err(_) => 0,
         }

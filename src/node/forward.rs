@@ -11,7 +11,7 @@ use futures_util::stream;
 use std::sync::Arc;
 
 /// Creates the part of this node that executes forwarded commands. It answers the calls of
-/// [`FORWARD_CALL`](crate::forward::FORWARD_CALL).
+/// `CallKind::Forward`.
 pub fn server(shared: &Arc<Shared>) -> Arc<ForwardServer> {
     Arc::new(ForwardServer::new(shared.clone()))
 }

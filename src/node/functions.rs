@@ -2,7 +2,7 @@
 //! node takes them over when they change, and proposes what its clients change.
 //!
 //! ```text
-//! FUNCTIONS_CALL   version u64, with an empty answer once the node has these libraries or later
+//! Functions call   version u64, with an empty answer once the node has these libraries or later
 //! ```
 
 use super::NodeError;
@@ -16,9 +16,9 @@ use crate::peer::{Answer, Endpoint};
 use crate::script::Edit;
 use crate::worker::{Librarian, LibraryChange, Shared};
 use bytes::{Buf, Bytes};
-use cluster::control::{
-    ControlCommand, ControlState, FUNCTIONS_PROTOCOL, FunctionsChange, Outcome, Rejection,
-};
+use cluster::call::CallKind;
+use cluster::control::{ControlCommand, ControlState, FunctionsChange, Outcome, Rejection};
+use cluster::features::FUNCTIONS_PROTOCOL;
 use futures_util::future::join_all;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -28,9 +28,6 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{sleep, timeout};
-
-/// Kind of the calls that wait until a node has libraries.
-pub(super) const FUNCTIONS_CALL: u8 = 22;
 
 const NO_MEMBER: &str = "this node does not belong to a cluster yet";
 /// In the folder of the control plane: the libraries of this node are those of the cluster.
@@ -278,8 +275,9 @@ impl Desk {
         let others = nodes.map(|(id, _)| *id).filter(|id| *id != view.me() && view.is_up(*id));
         let longest = Duration::from_millis(FUNCTION_SPREAD_MS_MAX);
         let body = Bytes::copy_from_slice(&version.to_le_bytes());
-        let asked =
-            others.map(|node| self.endpoint.call(node, FUNCTIONS_CALL, body.clone(), longest));
+        let asked = others.map(|node| {
+            self.endpoint.call(node, CallKind::Functions.number(), body.clone(), longest)
+        });
         join_all(asked).await;
     }
 }

@@ -12,6 +12,7 @@ use crate::limits::{HANDOVER_LOOK_MS, HANDOVER_MS_MAX};
 use crate::peer::{Answer, Endpoint};
 use crate::worker::Shared;
 use bytes::{Buf, Bytes};
+use cluster::call::CallKind;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;
@@ -21,9 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-
-/// Kind of the calls.
-pub(super) const VIEW_CALL: u8 = 16;
 
 /// For each group, its new node and the topology in which it moved.
 #[derive(Debug, Default)]
@@ -73,7 +71,7 @@ pub(super) async fn ask(endpoint: Endpoint, node: NodeId, version: u64) -> (Node
     let until = clock::boot_millis() + HANDOVER_MS_MAX;
     loop {
         let left = Duration::from_millis(until.saturating_sub(clock::boot_millis()));
-        match endpoint.call(node, VIEW_CALL, body.clone(), left).await {
+        match endpoint.call(node, CallKind::View.number(), body.clone(), left).await {
             Ok(_) => break,
             Err(error) if clock::boot_millis() >= until => {
                 tracing::debug!(%node, %error, "redirecting clients to a node that may not know \
@@ -97,7 +95,11 @@ pub(super) async fn finish_calls(shared: &Shared, endpoint: &Endpoint, calls: &C
     let is_reachable = |node| view.state().is_large() || endpoint.ready(node).is_ok();
     nodes.retain(|node| *node != view.me() && view.is_up(*node) && is_reachable(*node));
     let ask_all = || {
-        join_all(nodes.iter().map(|node| endpoint.call(*node, VIEW_CALL, body.clone(), longest)))
+        join_all(
+            nodes
+                .iter()
+                .map(|node| endpoint.call(*node, CallKind::View.number(), body.clone(), longest)),
+        )
     };
     let finished = async {
         ask_all().await;

@@ -5,7 +5,7 @@
 //! changes of keys travel in a `feed` instead.
 //!
 //! ```text
-//! MESSAGES_CALL      (message)*, answered as in `shard_filters`; word: length u32 | bytes
+//! Messages call      (message)*, answered as in `shard_filters`; word: length u32 | bytes
 //!   published        kind of the channel u8 | channel as word | value as word
 //!   key changed      16 u8 | key as word
 //!   all changed      17 u8
@@ -13,8 +13,8 @@
 //!   BCAST, any key   19 u8                                        asked for them; see `relay`
 //!   event            20 u8 | class u8 | name as word | key as word
 //!   in a database    21 u8 | database u8 | key changed, or event  only for pinned databases
-//! SUBSCRIBERS_CALL   see `crate::messages::Survey`
-//! TRACK_CALL         keys as words, with an empty answer once they are registered
+//! Subscribers call   see `crate::messages::Survey`
+//! Track call         keys as words, with an empty answer once they are registered
 //!                    those of a pinned database follow 0xFFFFFFFF u32 | database u8
 //! ```
 
@@ -37,7 +37,9 @@ use crate::messages::{
 use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::{Messenger, Shared};
 use bytes::{Buf, Bytes};
+use cluster::call::CallKind;
 use cluster::database::Database;
+use cluster::features::MESSAGES_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use futures_util::future::join_all;
@@ -49,15 +51,6 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
-
-/// Kind of the calls that carry messages.
-pub(super) const MESSAGES_CALL: u8 = 18;
-/// Kind of the calls that ask for subscriptions.
-pub(super) const SUBSCRIBERS_CALL: u8 = 19;
-/// Kind of the calls that register keys.
-pub(super) const TRACK_CALL: u8 = 20;
-/// The first protocol with these calls.
-const PROTOCOL: u16 = 2;
 
 /// The first byte of a changed key.
 const CHANGED: u8 = 16;
@@ -208,7 +201,7 @@ impl Post {
         Some(true)
     }
 
-    /// Answers a [`TRACK_CALL`].
+    /// Answers a `CallKind::Track`.
     pub(super) fn track(&self, node: NodeId, mut keys: Bytes) -> Answer {
         let done = take_database(&mut keys).and_then(|database| {
             self.register(node, database, std::iter::from_fn(|| take(&mut keys)))
@@ -247,7 +240,7 @@ impl Post {
         let Some(view) = self.shared.views.get() else { return Vec::new() };
         let nodes = view.state().nodes.iter();
         let takes = nodes.filter(|(id, node)| {
-            let knows = node.is_member() && node.protocol.max >= PROTOCOL;
+            let knows = node.is_member() && node.protocol.max >= MESSAGES_PROTOCOL;
             **id != view.me() && knows && view.is_up(**id)
         });
         takes.map(|(id, _)| *id).collect()
@@ -267,7 +260,7 @@ impl Post {
     }
 }
 
-/// The start of a [`TRACK_CALL`] for keys of this database.
+/// The start of a `CallKind::Track` for keys of this database.
 fn track_call_head(database: Database) -> Vec<u8> {
     match database.is_pinned() {
         true => [TRACK_IN_DATABASE, &[database.number()]].concat(),
@@ -353,7 +346,7 @@ impl Messenger for Outgoing {
             let (endpoint, shared) = (endpoint.clone(), self.0.shared.clone());
             let keys = Bytes::from(keys);
             async move {
-                let call = endpoint.call(node, TRACK_CALL, keys.clone(), longest);
+                let call = endpoint.call(node, CallKind::Track.number(), keys.clone(), longest);
                 let is_registered = tokio::select! {
                     called = call => called.is_ok(),
                     // The read waits for this, and a new primary can answer it soon.
@@ -399,7 +392,7 @@ impl Messenger for Outgoing {
         let longest = Duration::from_millis(SUBSCRIBERS_CALL_MS_MAX);
         let asked = self.0.others().into_iter().map(move |node| {
             let (endpoint, body) = (endpoint.clone(), body.clone());
-            async move { endpoint.call(node, SUBSCRIBERS_CALL, body, longest).await }
+            async move { endpoint.call(node, CallKind::Subscribers.number(), body, longest).await }
         });
         let asked = join_all(asked);
         Box::pin(async move {
@@ -479,7 +472,8 @@ impl Queue {
         while let Some(body) = self.next_call() {
             let (bytes, longest) = (body.len(), Duration::from_millis(MESSAGES_CALL_MS_MAX));
             self.waiting.lock().shards.begin_call(clock::boot_millis());
-            let sent = self.endpoint.call(self.node, MESSAGES_CALL, body, longest).await;
+            let sent =
+                self.endpoint.call(self.node, CallKind::Messages.number(), body, longest).await;
             self.waiting.lock().bytes -= bytes;
             let sent = sent.map(|reply| self.waiting.lock().shards.end_call(reply));
             if sent.is_err_and(|error| self.lose(&error)) {

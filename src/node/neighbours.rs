@@ -1,19 +1,17 @@
-//! Carries the dashboard's questions between nodes, over the data plane. Knows none of them.
+//! Carries queries between nodes over the data plane, and runs the queues of received queries.
 
 use crate::limits::board::NEIGHBOURS_CALL_MS_MAX;
 use crate::peer::{Answer, Endpoint};
-use crate::server::Server;
+use crate::server::QueryQueue;
 use crate::vitals::{Later, Neighbours};
 use bytes::Bytes;
+use cluster::call::CallKind;
 use cluster::node::NodeId;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-
-/// Kind of the calls that carry questions and answers, both in JSON.
-pub(super) const BOARD_CALL: u8 = 21;
 
 /// The other nodes.
 pub(super) struct Neighbourhood(pub(super) Endpoint);
@@ -23,38 +21,62 @@ impl Neighbours for Neighbourhood {
         let endpoint = self.0.clone();
         Box::pin(async move {
             let time = Duration::from_millis(NEIGHBOURS_CALL_MS_MAX);
-            endpoint.call(NodeId::new(node)?, BOARD_CALL, question, time).await.ok()
+            endpoint.call(NodeId::new(node)?, CallKind::Query.number(), question, time).await.ok()
         })
     }
 }
 
-/// Answers the questions of other nodes.
-pub(super) struct Answerer {
-    server: Weak<Server>,
-    /// Held by the thread that answers, so that there is at most one.
-    turn: Arc<Mutex<()>>,
-    /// The same for SCRIPT KILL and FUNCTION KILL, which overtake other queries.
-    urgent_turn: Arc<Mutex<()>>,
+/// Replies to the queries of other nodes. Each [`QueryQueue`] is a fair lock, held by the one
+/// thread that serves it.
+pub(super) struct Answerer<F> {
+    reply: Arc<F>,
+    kill: Arc<Mutex<()>>,
+    commands: Arc<Mutex<()>>,
+    dashboard: Arc<Mutex<()>>,
 }
 
-impl Answerer {
-    pub(super) fn new(server: Weak<Server>) -> Answerer {
-        Answerer { server, turn: Arc::default(), urgent_turn: Arc::default() }
+impl<F: Fn(&[u8]) -> Option<Bytes> + Send + Sync + 'static> Answerer<F> {
+    pub(super) fn new(reply: F) -> Answerer<F> {
+        let (kill, commands, dashboard) = Default::default();
+        Answerer { reply: Arc::new(reply), kill, commands, dashboard }
     }
 
     /// Answers on another thread: listing many clients takes too long for the thread that drives
     /// the links to other nodes. There is no reply to a question of a later version.
     pub(super) fn answer(&self, question: Bytes) -> Answer {
-        let turn = if Server::is_urgent(&question) { &self.urgent_turn } else { &self.turn };
-        let (server, turn) = (self.server.clone(), turn.clone());
+        let turn = match QueryQueue::of(&question) {
+            QueryQueue::Kill => &self.kill,
+            QueryQueue::Commands => &self.commands,
+            QueryQueue::Dashboard => &self.dashboard,
+        };
+        let (reply, turn) = (self.reply.clone(), turn.clone());
         Box::pin(async move {
             let longest = Duration::from_millis(NEIGHBOURS_CALL_MS_MAX);
             let turn = timeout(longest, turn.lock_owned()).await.ok()?;
             let answered = spawn_blocking(move || {
                 let _turn = turn;
-                server.upgrade()?.answer_neighbour(&question)
+                reply(&question)
             });
             answered.await.ok()?
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Answerer, Bytes};
+    use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn busy_dashboard_does_not_delay_commands() {
+        let answerer = Answerer::new(|_| Some(Bytes::new()));
+        let slow_query = answerer.dashboard.lock().await;
+        let mut waiting = answerer.answer(r#""clients""#.into());
+        assert!((&mut waiting).now_or_never().is_none());
+        for query in [r#""last_records""#, r#""users_version""#, r#""load""#] {
+            assert!(answerer.answer(query.into()).await.is_some(), "{query}");
+        }
+        drop(slow_query);
+        assert!(waiting.await.is_some());
     }
 }

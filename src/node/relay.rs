@@ -4,7 +4,7 @@
 //! forget a node that is gone. A node of an older version refuses the call.
 //!
 //! ```text
-//! RELAY_CALL   a wish; the answer is the wish before, as far as the node still has it
+//! Relay call   a wish; the answer is the wish before, as far as the node still has it
 //!   wish       nothing, or: letters of the classes of events as word | prefixes as words
 //! ```
 
@@ -14,15 +14,13 @@ use crate::limits::{RELAY_CALL_MS_MAX, RELAY_KEPT_MS, RELAY_PREFIX_BYTES_MAX, RE
 use crate::messages::{Events, Relayed, Target, Tracked, TrackingOptions, Who, put, take};
 use crate::peer::Answer;
 use bytes::Bytes;
+use cluster::call::CallKind;
 use cluster::node::NodeId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
-
-/// Kind of the calls that ask for events and changes.
-pub(super) const RELAY_CALL: u8 = 23;
 
 /// What this node has asked of others, and what they have asked of it.
 #[derive(Default)]
@@ -132,8 +130,9 @@ impl Post {
         let (body, before) = (wish.encode(), asked.wish.encode());
         let longest = Duration::from_millis(RELAY_CALL_MS_MAX);
         let nodes = if body.is_empty() && before.is_empty() { Vec::new() } else { self.others() };
-        let calls =
-            nodes.iter().map(|node| endpoint.call(*node, RELAY_CALL, body.clone(), longest));
+        let calls = nodes
+            .iter()
+            .map(|node| endpoint.call(*node, CallKind::Relay.number(), body.clone(), longest));
         let (mut silent, mut has_gap) = (BTreeSet::new(), false);
         for (node, answer) in nodes.iter().zip(join_all(calls).await) {
             has_gap |= match answer {

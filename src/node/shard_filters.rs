@@ -5,7 +5,7 @@
 //! has given out. A filter expires, so the default is always to send.
 //!
 //! ```text
-//! SHARDS_CALL   groups to add, u16 each, with an empty answer
+//! Shards call   groups to add, u16 each, with an empty answer
 //! filter        1 u8 | groups, u16 each
 //! ```
 
@@ -16,6 +16,7 @@ use crate::limits::scale::SHARD_FILTER_MS;
 use crate::messages::Kind;
 use crate::vitals::Later;
 use bytes::{Buf, Bytes};
+use cluster::call::CallKind;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::node::{Member, NodeId};
@@ -25,9 +26,6 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Kind of the calls that extend a filter.
-pub(super) const SHARDS_CALL: u8 = 29;
 
 /// The groups of a node's shard subscriptions at some time.
 #[derive(Clone, Default)]
@@ -110,7 +108,7 @@ impl Post {
             tokio::spawn(async move {
                 let (body, time) =
                     (encode(&groups).collect(), Duration::from_millis(RELAY_CALL_MS_MAX));
-                if endpoint.call(node, SHARDS_CALL, body, time).await.is_ok()
+                if endpoint.call(node, CallKind::Shards.number(), body, time).await.is_ok()
                     && let Some(filter) = post.given_filters.lock().get_mut(&node)
                 {
                     filter.groups = filter.groups.union(&groups);

@@ -3,13 +3,14 @@
 
 use crate::clock::{self, ticks};
 use crate::dispatch::ClusterView;
-use crate::dispatch::MEMCACHED_PROTOCOL;
 use crate::limits::streams::{CALL_MS_MAX, LOSS_CHECK_MS, TICK_MS};
 use crate::messages::streams::{Cluster, Reply, Request, Streams, System};
 use crate::peer::{Answer, Endpoint};
 use crate::worker::Shared;
 use bytes::Bytes;
+use cluster::call::CallKind;
 use cluster::database::Database;
+use cluster::features::MEMCACHED_PROTOCOL;
 use cluster::node::NodeId;
 use futures_util::future::{BoxFuture, join_all};
 use std::sync::{Arc, Weak};
@@ -17,8 +18,6 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
-/// Kind of the calls about streams; see `crate::messages::streams::Request`.
-pub(super) const STREAMS_CALL: u8 = 28;
 /// The number of a node without a cluster.
 const SINGLE_NODE: u64 = 0;
 
@@ -72,7 +71,7 @@ async fn check_losses(shared: Arc<Shared>) {
     }
 }
 
-/// Answers a [`STREAMS_CALL`].
+/// Answers a `CallKind::Streams`.
 pub(super) fn answer(shared: Arc<Shared>, from: NodeId, body: Bytes) -> Answer {
     Box::pin(async move {
         let request = Request::decode(body)?;
@@ -112,7 +111,7 @@ impl StreamLinks {
         tokio::select! {
             biased;
             () = until_down => None,
-            reply = endpoint.call(node, STREAMS_CALL, request.encode(), time) => {
+            reply = endpoint.call(node, CallKind::Streams.number(), request.encode(), time) => {
                 Reply::decode(reply.ok()?)
             }
         }

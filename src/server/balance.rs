@@ -12,8 +12,9 @@ use crate::limits::scale::{
 use crate::metrics::Process;
 use crate::vitals::{Finding, SwapReport, balance_findings};
 use crate::worker::ClusterAdmin;
-use cluster::control::{Balance, Balancer, ControlState, NodeLoad, Outcome, SCALE_PROTOCOL};
+use cluster::control::{Balance, Balancer, ControlState, NodeLoad, Outcome};
 use cluster::database::Database;
+use cluster::features::SCALE_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::slot::Group;

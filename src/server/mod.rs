@@ -23,6 +23,7 @@ mod open_files;
 mod peers;
 mod primary;
 mod pubsub;
+mod queries;
 mod reports;
 mod saving;
 mod sentinel;
@@ -34,6 +35,7 @@ pub use acl::stored_users;
 pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};
+pub(crate) use queries::QueryQueue;
 
 use crate::audit::Kind;
 use crate::command::introspect;
@@ -86,6 +88,7 @@ pub struct Server {
     migrate_connections: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
+    queries: queries::QueryChannel,
     balance: Mutex<balance::BalanceState>,
     noisy_clients: Mutex<NoisyClients>,
     /// Set in a cluster, for commands that continue after other nodes have replied.
@@ -142,6 +145,7 @@ impl Server {
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
+            queries: queries::QueryChannel::default(),
             balance: Mutex::default(),
             noisy_clients: Mutex::default(),
             itself: OnceLock::new(),

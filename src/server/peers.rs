@@ -1,15 +1,14 @@
 //! Queries between nodes for commands that report on the whole cluster. They travel as JSON over
-//! the dashboard's channel; a node of an older version does not reply to them.
+//! the query channel; a node of an older version does not reply to them.
 
 use super::admin_cluster::databases::DatabaseSizes;
 use super::admin_cluster::memory::NodeMemory;
 use super::admin_cluster::status::Seen;
 use super::admin_cluster::synchronous::NodeCommits;
-use super::board::Others;
 use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
+use super::queries::QueryChannel;
 use super::{Server, keyspace};
-use crate::limits::primary::URGENT_QUERY_BYTES_MAX;
 use crate::worker::{Shared, Source};
 use bytes::Bytes;
 use cluster::node::NodeId;
@@ -69,18 +68,12 @@ pub(super) enum PeerQuery {
 #[derive(Clone)]
 pub(super) struct Peers {
     pub(super) shared: Arc<Shared>,
-    channel: Arc<Others>,
+    channel: QueryChannel,
 }
 
 impl Server {
     pub(super) fn peers(&self) -> Peers {
-        Peers { shared: self.shared.clone(), channel: self.board.others.clone() }
-    }
-
-    /// Whether another node's query kills a script, and so must not wait for earlier queries.
-    pub fn is_urgent(query: &[u8]) -> bool {
-        query.len() <= URGENT_QUERY_BYTES_MAX
-            && matches!(serde_json::from_slice(query), Ok(PeerQuery::Command(it)) if it.is_kill())
+        Peers { shared: self.shared.clone(), channel: self.queries.clone() }
     }
 
     /// Replies to another node. Never waits for a shard that a script holds.

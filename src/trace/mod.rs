@@ -17,9 +17,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc;
 
-/// The first protocol between nodes in which a forwarded request can carry a trace context.
-pub const TRACE_PROTOCOL: u16 = 9;
-
 /// Creates a node's spans, once [`Tracer::start`] has turned it on.
 #[derive(Default)]
 pub struct Tracer(OnceLock<Arc<Sink>>);

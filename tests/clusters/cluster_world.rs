@@ -3,6 +3,7 @@
 #![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
 
 use cluster::control::ControlState;
+use cluster::features::CALLER_PROTOCOL;
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, Incarnation, Node, NodeId, Phase, Protocols};
 use cluster::published::Published;
@@ -10,7 +11,7 @@ use cluster::record::Epoch;
 use cluster::slot::{GROUPS, Group};
 use cluster::topology::{Holders, Topology};
 use crabcache::config::Config;
-use crabcache::dispatch::{CALLER_PROTOCOL, ClusterView, Lease, ViewParts};
+use crabcache::dispatch::{ClusterView, Lease, ViewParts};
 use crabcache::node::{self, Environment};
 use crabcache::wal::files::{Files, SystemFiles};
 use crabcache::worker::Shared;

@@ -2,6 +2,7 @@
 //! process of the test: all scopes, hand-overs that clients do not notice, and bad days.
 
 use crate::cluster_world;
+use cluster::call::CallKind;
 
 use crate::cluster_world::{SHORT_WAIT_MS, with_short_wait};
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use cluster::node::NodeId;
 use cluster::slot::{GROUPS, Group, Slot};
 use cluster_world::{Value, World, ask, reply};
 use crabcache::clock::monotonic_nanos;
-use crabcache::forward::{FORWARD_CALL, ForwardServer, WAITERS_CALL};
+use crabcache::forward::ForwardServer;
 use crabcache::node;
 use crabcache::peer::{Address, Answer, Endpoint, EndpointOptions, Handler, Plane, Receiver};
 use crabcache::security::{Authority, Peer};
@@ -41,13 +42,13 @@ impl Handler for Asked {
     fn on_datagram(&self, _: &Peer, _: Bytes) {}
 
     fn on_call(&self, from: &Peer, kind: u8, body: Bytes) -> Answer {
-        if kind == WAITERS_CALL {
+        if kind == CallKind::Waiters.number() {
             return match self.refuses_waiters.load(Ordering::Relaxed) {
                 true => Box::pin(async { None }),
                 false => self.here.answer_waiters(from.name.node, body),
             };
         }
-        assert_eq!(kind, FORWARD_CALL);
+        assert_eq!(kind, CallKind::Forward.number());
         self.calls.fetch_add(1, Ordering::Relaxed);
         if self.silent.load(Ordering::Relaxed) {
             return Box::pin(std::future::pending());

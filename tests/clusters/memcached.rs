@@ -2,7 +2,7 @@
 
 use crate::cluster_world::World;
 use crate::forward::link;
-use crabcache::dispatch::MEMCACHED_PROTOCOL;
+use cluster::features::MEMCACHED_PROTOCOL;
 use std::sync::Arc;
 use testkit::memcached::{GET, ask, call, check, connect, contents, fill, listener};
 use testkit::nodes::Nodes;

@@ -2,16 +2,16 @@
 //! nor desired placement; changes within a group are in `change`.
 
 use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, TokenHash};
-use super::functions::{FUNCTIONS_PROTOCOL, FunctionsChange};
+use super::functions::FunctionsChange;
 use super::pinned_moves::first_target;
 use super::placement::place;
-use super::settings::{ExtendedSettings, SYNC_PROTOCOL, Settings, SettingsError};
+use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
-use super::users::{USERS_PROTOCOL, UsersChange};
+use super::users::UsersChange;
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
-use crate::database::DATABASES_PROTOCOL;
+use crate::features::{DATABASES_PROTOCOL, FUNCTIONS_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL};
 use crate::mutant::Mutant;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId, Phase, Protocols, Registration};
 use crate::record::Epoch;

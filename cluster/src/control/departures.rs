@@ -3,11 +3,9 @@
 use super::command::{ControlCommand, Rejection};
 use super::health::Health;
 use super::state::{ControlState, GroupConfig};
+use crate::features::DEPARTURES_PROTOCOL;
 use crate::node::{Member, NodeId, Phase};
 use crate::time::Millis;
-
-/// The first protocol between nodes with [`ControlCommand::Stopped`].
-pub const DEPARTURES_PROTOCOL: u16 = 9;
 
 /// The next command towards removing the nodes that shut down at least `gone_after_ms` ago.
 pub fn plan_departure(

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The first protocol between nodes that has libraries of the whole cluster.
-pub const FUNCTIONS_PROTOCOL: u16 = 3;
 /// Most bytes of all libraries of a cluster, names and sources together.
 pub const FUNCTIONS_BYTES_MAX: usize = 1024 * 1024;
 /// Most bytes of the libraries in one command. A follower whose link is slow receives a command in

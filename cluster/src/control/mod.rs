@@ -26,29 +26,32 @@ mod synchronous;
 mod users;
 mod voters;
 
+pub use crate::features::{
+    DEPARTURES_PROTOCOL, FUNCTIONS_PROTOCOL, SCALE_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
+};
 pub use command::{
     Change, ControlCommand, Credential, GroupChange, Outcome, Rejection, Token, TokenHash,
 };
-pub use departures::{DEPARTURES_PROTOCOL, plan_departure};
+pub use departures::plan_departure;
 pub use extension::Extension;
 pub use failover::positions_wanted;
 pub use functions::{
-    FUNCTIONS_BYTES_MAX, FUNCTIONS_CHANGE_BYTES_MAX, FUNCTIONS_PROTOCOL, Functions,
-    FunctionsChange, Source, change_bytes,
+    FUNCTIONS_BYTES_MAX, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Source,
+    change_bytes,
 };
 pub use health::{Health, Position};
 pub use load::{Advice, Balancer, NodeLoad};
 pub use pinned::PinnedState;
 pub use placement::{Candidate, place};
 pub use plan::plan;
-pub use scale::{SCALE_PROTOCOL, WEIGHT_MAX};
+pub use scale::WEIGHT_MAX;
 pub use settings::{
-    Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS,
-    SYNC_PROTOCOL, Setting, Settings, SettingsError, VIRTUAL_NODES_MAX,
+    Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, Setting,
+    Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
 pub use state::{ControlState, GroupConfig};
 pub use swaps::{Resource, Swap};
-pub use users::{LoginKey, Rules, USERS_BYTES_MAX, USERS_PROTOCOL, Users, UsersChange};
+pub use users::{LoginKey, Rules, USERS_BYTES_MAX, Users, UsersChange};
 pub use voters::wanted_voters;
 #[cfg(test)]
 pub(crate) use {failover::fail_over, moves::next_steps};

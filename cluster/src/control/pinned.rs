@@ -3,7 +3,8 @@
 
 use super::command::Rejection;
 use super::state::{ControlState, GroupConfig};
-use crate::database::{DATABASES_PROTOCOL, Database, PINNED_DATABASES};
+use crate::database::{Database, PINNED_DATABASES};
+use crate::features::DATABASES_PROTOCOL;
 use crate::node::NodeId;
 use crate::slot::{GROUPS, Group};
 use serde::{Deserialize, Serialize};

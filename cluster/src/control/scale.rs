@@ -4,11 +4,10 @@
 use super::command::Rejection;
 use super::placement::Candidate;
 use super::state::{ControlState, GroupConfig};
+use crate::features::SCALE_PROTOCOL;
 use crate::node::{Incarnation, Member, NodeId};
 use std::collections::BTreeSet;
 
-/// The first protocol between nodes with weights, load reports and large clusters.
-pub const SCALE_PROTOCOL: u16 = 9;
 /// Most members that all stay connected to each other.
 const MESH_NODES_MAX: usize = 7;
 /// Largest weight of a node.

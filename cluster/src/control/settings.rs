@@ -8,22 +8,21 @@ use crate::database::{Database, DatabaseSet};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
-/// The first protocol between nodes with [`ExtendedSettings`] and synchronous replication.
-pub const SYNC_PROTOCOL: u16 = 9;
-
 /// When a write is acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Replication {
     /// After the primary has executed it.
+    #[default]
     Async,
     /// When every member of the in-sync set has it.
     Sync,
 }
 
 /// What a node must present to join, if it is neither a member nor a seed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Join {
     /// A certificate and a one-time token.
+    #[default]
     Token,
     /// Only a certificate.
     Certificate,
@@ -92,7 +91,7 @@ pub struct Settings {
     pub extended: ExtendedSettings,
 }
 
-/// The settings that need [`SYNC_PROTOCOL`].
+/// The settings that need [`SYNC_PROTOCOL`](crate::features::SYNC_PROTOCOL).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtendedSettings {
     /// Databases that are synchronous whatever [`Settings::replication`] is.
@@ -368,7 +367,7 @@ impl Settings {
         fixed.all(is_same).then_some(()).ok_or(SettingsError::Fixed)
     }
 
-    /// Whether only nodes that speak [`SYNC_PROTOCOL`] support these settings.
+    /// Whether only nodes that speak [`SYNC_PROTOCOL`](super::SYNC_PROTOCOL) support them.
     pub fn are_extended(&self) -> bool {
         self.replication == Replication::Sync || self.extended != ExtendedSettings::default()
     }

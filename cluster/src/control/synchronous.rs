@@ -1,9 +1,10 @@
 //! The control state's rules for synchronous groups, whose invariant is that every current member
 //! of the in-sync set has every committed record. The primary's part is `replication::commit`.
 
-use super::settings::{SYNC_PROTOCOL, Settings, SettingsError};
+use super::settings::{Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
 use crate::database::{Database, DatabaseSet};
+use crate::features::SYNC_PROTOCOL;
 use crate::mutant::Mutant;
 use crate::node::Member;
 use crate::slot::Group;

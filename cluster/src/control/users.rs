@@ -5,8 +5,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The first protocol between nodes that has users.
-pub const USERS_PROTOCOL: u16 = 7;
 /// Most bytes of all users' names and rules. One command can replace them all, and a follower
 /// receives a command in one message.
 pub const USERS_BYTES_MAX: usize = 256 * 1024;

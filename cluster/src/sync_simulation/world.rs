@@ -4,10 +4,11 @@ use super::checks::{Checked, History, check};
 use super::node::{Packet, Process, Store};
 use super::{Bug, Random};
 use crate::control::{
-    Change, ControlCommand, ControlState, GroupChange, GroupConfig, Health, SYNC_PROTOCOL,
-    Settings, fail_over, next_steps,
+    Change, ControlCommand, ControlState, GroupChange, GroupConfig, Health, Settings, fail_over,
+    next_steps,
 };
 use crate::database::Database;
+use crate::features::SYNC_PROTOCOL;
 use crate::node::{ClusterId, NodeId, Protocols, Registration};
 use crate::replication::{Input, TICK_MS};
 use crate::slot::Group;

@@ -1,6 +1,5 @@
 //! The clients' side: keeps a session with each primary on whose keys clients are blocked.
 
-use super::WAITERS_CALL;
 use super::wire::{Call, decode_reply};
 use crate::clock;
 use crate::dispatch::{Notice, Registration, RemoteWait};
@@ -10,6 +9,7 @@ use crate::limits::waiters::{
     REGISTERED_BYTES_MAX, REGISTRATION_BYTES_MAX, REGISTRATIONS_MAX,
 };
 use crate::peer::{Endpoint, PeerError};
+use cluster::call::CallKind;
 use cluster::node::NodeId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -194,7 +194,9 @@ impl Session {
     async fn call(&self, call: &Call) -> Result<Vec<u64>, End> {
         let (body, longest) = (call.encode(self.id), Duration::from_millis(CALL_MS_MAX));
         let reply = match &self.endpoint {
-            Some(endpoint) => endpoint.call(self.primary, WAITERS_CALL, body, longest).await,
+            Some(endpoint) => {
+                endpoint.call(self.primary, CallKind::Waiters.number(), body, longest).await
+            }
             None => self.server.answer_waiters(self.primary, body).await.ok_or(PeerError::Refused),
         };
         match reply {

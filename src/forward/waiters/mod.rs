@@ -10,6 +10,3 @@ mod wire;
 
 pub(super) use client::WaitClient;
 pub(super) use server::WaitServer;
-
-/// Kind of the calls about blocked clients. Older nodes refuse it.
-pub const WAITERS_CALL: u8 = 24;

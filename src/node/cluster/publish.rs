@@ -9,6 +9,7 @@ use crate::nonblocking::NonBlocking;
 use crate::replication::World;
 use crate::{clock, limits};
 use cluster::control::{ControlCommand, GroupChange};
+use cluster::features::PATCHES_PROTOCOL;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::topology::Topology;
@@ -19,9 +20,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-
-/// The first protocol in which replicas know the effects Patch and Copy.
-const PATCHES_PROTOCOL: u16 = 4;
 
 impl Glue {
     /// Publishes the initial state, and continues on a thread of its own.

@@ -6,7 +6,7 @@
 //! what it has missed, after which it invalidates the caches of all its clients.
 //!
 //! ```text
-//! FEED_CALL   a segment, with an empty answer
+//! Feed call   a segment, with an empty answer
 //!   segment   ID of the sending process u64 | position of the first entry u64 | (entry)*
 //!   entry     kind u8 | database u8 | client u64 | count u32 | (length u32 | word)*
 //! ```
@@ -28,8 +28,9 @@ use crate::peer::{Answer, Endpoint, PeerError};
 use crate::worker::Shared;
 use backlog::Backlog;
 use bytes::{Buf, BufMut, Bytes};
-use cluster::control::USERS_PROTOCOL;
+use cluster::call::CallKind;
 use cluster::database::Database;
+use cluster::features::USERS_PROTOCOL;
 use cluster::node::NodeId;
 use entry::Entry;
 use parking_lot::Mutex;
@@ -38,9 +39,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
-
-/// Kind of the calls that carry segments.
-pub(super) const FEED_CALL: u8 = 27;
 
 /// The feeds to and from all other nodes.
 pub(super) struct NodeFeeds {
@@ -84,7 +82,7 @@ impl NodeFeeds {
         self.outgoing.lock().entry(node).or_insert_with(|| Arc::new(new())).clone()
     }
 
-    /// Answers a [`FEED_CALL`].
+    /// Answers a `CallKind::Feed`.
     pub(super) fn answer(&self, from: NodeId, segment: Bytes) -> Answer {
         let reply = self.receive(from, segment).then(Bytes::new);
         Box::pin(async { reply })
@@ -214,7 +212,11 @@ impl Feed {
     async fn send(self: Arc<Feed>) {
         while let Some((segment, end)) = self.next_segment() {
             let longest = Duration::from_millis(MESSAGES_CALL_MS_MAX);
-            match self.endpoint.call(self.node, FEED_CALL, segment.into(), longest).await {
+            match self
+                .endpoint
+                .call(self.node, CallKind::Feed.number(), segment.into(), longest)
+                .await
+            {
                 // A node that has left the cluster needs nothing.
                 Ok(_) | Err(PeerError::Unknown(_)) => self.backlog.lock().acknowledge(end),
                 Err(error) => {

@@ -186,7 +186,7 @@ impl Server {
         if node == self.number().unwrap_or(0) {
             return self.run_task(task, is_plan);
         }
-        let reply = self.board.others.ask_patiently(node, &Query::Task { task, is_plan }).await;
+        let reply = self.queries.ask_patiently(node, &Query::Task { task, is_plan }).await;
         let reply = reply.and_then(|reply| serde_json::from_slice(&reply).ok());
         reply.unwrap_or_else(|| {
             Err(format!("node {node} is not responding, or runs an older version"))

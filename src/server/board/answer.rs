@@ -8,12 +8,11 @@ use crate::acl::User;
 use crate::clock;
 use crate::limits::board::ROWS_MAX;
 use crate::server::admin_cluster::synchronous;
-use crate::vitals::{Finding, Neighbours, Overview, Question, Reply, Row, Vitals, overview};
+use crate::vitals::{Finding, Overview, Question, Reply, Row, Vitals, overview};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::sync::Arc;
 
 /// Something that began or ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,18 +35,8 @@ impl Event {
 }
 
 impl Server {
-    /// Sets how other nodes are asked.
-    pub fn set_neighbours(self: &Arc<Server>, neighbours: Arc<dyn Neighbours>) {
-        let _ = self.itself.set(Arc::downgrade(self));
-        self.board.others.set(neighbours);
-    }
-
-    /// Answers another node, only about this one. `None` if the question is of a later version,
-    /// or about a key that a long command has locked.
-    pub fn answer_neighbour(&self, question: &[u8]) -> Option<Bytes> {
-        if let Ok(query) = serde_json::from_slice(question) {
-            return self.answer_peer(&query);
-        }
+    /// Replies to a query about this node from another node's dashboard.
+    pub(in crate::server) fn answer_other_dashboard(&self, question: &[u8]) -> Option<Bytes> {
         if let Ok(query) = serde_json::from_slice(question) {
             return self.answer_query(query);
         }
@@ -85,8 +74,9 @@ impl Server {
         question: Question,
     ) -> impl Future<Output = Vec<T>> + Send + use<T> {
         let (others, nodes) = (self.board.others.clone(), self.up_others(seen));
+        let channel = self.queries.clone();
         async move {
-            let answers = others.ask_all(nodes, question).await;
+            let answers = others.ask_all(&channel, nodes, question).await;
             answers.iter().filter_map(|(_, answer)| serde_json::from_slice(answer).ok()).collect()
         }
     }
@@ -166,7 +156,7 @@ impl Server {
             }
             Question::Node(node) if self.number().unwrap_or(0) == node => reply(&self.detail()),
             Question::Node(node) => {
-                let answer = self.board.others.ask_one(node, &Question::Node(node)).await;
+                let answer = self.queries.ask_one(node, &Question::Node(node)).await;
                 let text = answer.and_then(|answer| String::from_utf8(answer.into()).ok());
                 match text {
                     Some(text) => Reply::Json(text),

@@ -133,7 +133,7 @@ impl Server {
         match owner {
             Some((None, _)) => Reply::Nothing("no node currently serves this key".into()),
             Some((Some(owner), me)) if owner != me => {
-                let answer = self.board.others.ask_one(owner, query).await;
+                let answer = self.queries.ask_one(owner, query).await;
                 let text = answer.and_then(|answer| String::from_utf8(answer.into()).ok());
                 let silent = || Reply::Nothing(format!("node {owner} is not responding"));
                 text.map_or_else(silent, Reply::Json)

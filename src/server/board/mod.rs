@@ -17,7 +17,6 @@ mod traffic;
 mod users;
 
 pub use access::Dashboard;
-pub(super) use others::Others;
 
 use super::Server;
 use super::admin_cluster::status::Seen;
@@ -31,6 +30,7 @@ use crate::vitals::{
     replicas_do_not_fit,
 };
 use cluster::control::LoginKey;
+use others::Others;
 use parking_lot::Mutex;
 use pulse::Counted;
 use std::collections::VecDeque;
@@ -44,7 +44,7 @@ pub(super) struct Notes {
     data_limit: Mutex<DataLimit>,
     /// Whether the engine has yet to receive a change of `data_limit`.
     is_data_limit_due: AtomicBool,
-    pub(super) others: Arc<Others>,
+    others: Arc<Others>,
     /// Signs login cookies while there is no key of a cluster. Created by the first such login.
     login_key: OnceLock<Option<LoginKey>>,
 }

@@ -3,18 +3,17 @@
 
 use crate::clock;
 use crate::limits::board::{NEIGHBOURS_ASK_MS, NEIGHBOURS_FRESH_MS, NEIGHBOURS_MS_MAX};
-use crate::vitals::{Neighbours, Question};
+use crate::server::queries::QueryChannel;
+use crate::vitals::Question;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The other nodes, with what they said last.
 #[derive(Default)]
-pub(in crate::server) struct Others {
-    neighbours: OnceLock<Arc<dyn Neighbours>>,
+pub(super) struct Others {
     rounds: Mutex<BTreeMap<&'static str, Arc<Round>>>,
 }
 
@@ -41,33 +40,14 @@ fn name(question: &Question) -> Option<&'static str> {
 }
 
 impl Others {
-    /// Sets how other nodes are asked.
-    pub(super) fn set(&self, neighbours: Arc<dyn Neighbours>) {
-        let _ = self.neighbours.set(neighbours);
-    }
-
-    /// Asks one node.
-    pub(in crate::server) async fn ask_one(
-        &self,
-        node: u64,
-        question: &impl Serialize,
-    ) -> Option<Bytes> {
-        let asked = self.ask_patiently(node, question);
-        tokio::time::timeout(Duration::from_millis(NEIGHBOURS_MS_MAX), asked).await.ok()?
-    }
-
-    /// Asks one node, and waits as long as a call may last.
-    pub(in crate::server) async fn ask_patiently(
-        &self,
-        node: u64,
-        question: &impl Serialize,
-    ) -> Option<Bytes> {
-        self.neighbours.get()?.ask(node, encoded(question)).await
-    }
-
     /// Asks these nodes, unless that was done in the last second, and returns their latest answers.
-    pub(super) async fn ask_all(&self, nodes: Vec<u64>, question: Question) -> Vec<(u64, Bytes)> {
-        let Some((neighbours, name)) = self.neighbours.get().zip(name(&question)) else {
+    pub(super) async fn ask_all(
+        &self,
+        channel: &QueryChannel,
+        nodes: Vec<u64>,
+        question: Question,
+    ) -> Vec<(u64, Bytes)> {
+        let Some(name) = name(&question).filter(|_| channel.is_open()) else {
             return Vec::new();
         };
         let round = self.rounds.lock().entry(name).or_default().clone();
@@ -75,7 +55,7 @@ impl Others {
         let now = clock::monotonic_nanos();
         let is_due = |at: u64| now.saturating_sub(at) > NEIGHBOURS_ASK_MS * 1_000_000;
         if asked.is_none_or(is_due) {
-            round.run(neighbours, &nodes, encoded(&question)).await;
+            round.run(channel, &nodes, &question).await;
             *asked = Some(clock::monotonic_nanos());
         }
         drop(asked);
@@ -84,13 +64,13 @@ impl Others {
 }
 
 impl Round {
-    async fn run(self: &Arc<Round>, neighbours: &Arc<dyn Neighbours>, nodes: &[u64], body: Bytes) {
+    async fn run(self: &Arc<Round>, channel: &QueryChannel, nodes: &[u64], question: &Question) {
         let mut asked = Vec::new();
         for node in nodes.iter().copied().filter(|node| self.pending.lock().insert(*node)) {
-            let (round, answer) = (self.clone(), neighbours.ask(node, body.clone()));
+            let (round, channel, question) = (self.clone(), channel.clone(), question.clone());
             // Not aborted when nobody waits any more.
             asked.push(tokio::spawn(async move {
-                let answer = answer.await;
+                let answer = channel.ask_patiently(node, &question).await;
                 round.pending.lock().remove(&node);
                 if let Some(answer) = answer {
                     round.heard.lock().insert(node, (clock::monotonic_nanos(), answer));
@@ -116,14 +96,9 @@ impl Round {
     }
 }
 
-fn encoded(question: &impl Serialize) -> Bytes {
-    // Questions always have a JSON form.
-    serde_json::to_vec(question).unwrap_or_default().into()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::Others;
+    use super::{Others, QueryChannel};
     use crate::vitals::{Later, Neighbours, Question};
     use bytes::Bytes;
     use std::future;
@@ -147,13 +122,14 @@ mod tests {
     #[tokio::test]
     async fn a_silent_node_delays_nobody_twice_and_is_asked_once() {
         let (others, two) = (Others::default(), Arc::new(Two::default()));
-        let asks = || others.ask_all(vec![2, 3], Question::Overview);
+        let channel = QueryChannel::default();
+        let asks = || others.ask_all(&channel, vec![2, 3], Question::Overview);
         assert!(asks().await.is_empty(), "no neighbours yet");
-        others.set(two.clone());
+        channel.open(two.clone());
         let (one, other) = tokio::join!(asks(), asks());
         assert_eq!((one.len(), other.len()), (1, 1));
         assert_eq!(one[0], (2, Bytes::from_static(br#""overview""#)));
         assert_eq!(two.0.load(Ordering::Relaxed), 2, "the second took what the first had asked");
-        assert_eq!(others.ask_one(3, &Question::Node(3)).await, None, "a bounded wait");
+        assert_eq!(channel.ask_one(3, &Question::Node(3)).await, None, "a bounded wait");
     }
 }

@@ -44,7 +44,7 @@ impl Server {
     /// The replies of the other nodes that arrive in time.
     pub(super) async fn query_others<T: DeserializeOwned>(&self, query: &Query) -> Vec<T> {
         let nodes = self.peers().up();
-        let replies = join_all(nodes.iter().map(|node| self.board.others.ask_one(*node, query)));
+        let replies = join_all(nodes.iter().map(|node| self.queries.ask_one(*node, query)));
         let replies = replies.await.into_iter().flatten();
         replies.filter_map(|reply| serde_json::from_slice(&reply).ok()).collect()
     }

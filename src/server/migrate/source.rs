@@ -4,11 +4,12 @@
 use super::Failure;
 use crate::clock;
 use crate::command::spec::{self, CommandId};
-use crate::dispatch::{COLLECTIONS_PROTOCOL, Caller, NoSession, Origin, RemoteRequest};
+use crate::dispatch::{Caller, NoSession, Origin, RemoteRequest};
 use crate::limits::migrate::{MIGRATE_SOURCE_RETRY_MS, MIGRATE_SOURCE_WAIT_MS_MAX};
 use crate::resp::{Forwarding, Scope, Version, number, outcomes, write_command};
 use crate::worker::Shared;
 use bytes::Bytes;
+use cluster::features::COLLECTIONS_PROTOCOL;
 use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +80,7 @@ impl Source {
         let (ttl_ms, at) = head(&reply, at, b':')?;
         let (len, at) = head(&reply, at, b'$')?;
         let Ok(len) = usize::try_from(len) else { return Ok(None) };
-        let payload = reply.get(at..at + len).ok_or_else(|| failed(INVALID_REPLY))?;
+        let payload = reply.get(at..at + len).ok_or_else(|| Failure::command(INVALID_REPLY))?;
         let ttl_ms = if ttl_ms < 0 { 0 } else { ttl_ms.max(1) };
         Ok(Some(Dump { ttl_ms, payload: reply.slice_ref(payload) }))
     }
@@ -109,9 +110,10 @@ impl Source {
             return self.execute_here(&request).await;
         }
         if self.shared.views.get().is_some_and(|view| view.protocol() < COLLECTIONS_PROTOCOL) {
-            return Err(failed(OLD_NODES));
+            return Err(Failure::command(OLD_NODES));
         }
-        let forwarder = self.shared.others.forwarder.get().ok_or_else(|| failed(NO_CLUSTER))?;
+        let forwarder =
+            self.shared.others.forwarder.get().ok_or_else(|| Failure::command(NO_CLUSTER))?;
         let scope = Scope::Group(self.caller.database.group_of(key));
         let forwarding = Forwarding::new(Version::Resp2, false);
         let forwarding = forwarding.of_transaction(spec::by_id(row), scope, request);
@@ -130,21 +132,22 @@ impl Source {
             } else if let Ok(done) = request.execute(node, None, &mut NoSession) {
                 drop(done.wakeup);
                 let is_durable = done.condition.wait(node).await;
-                return if is_durable { Ok(done.replies.into()) } else { Err(failed(NOT_DURABLE)) };
+                return if is_durable {
+                    Ok(done.replies.into())
+                } else {
+                    Err(Failure::command(NOT_DURABLE))
+                };
             }
             tokio::time::sleep(Duration::from_millis(MIGRATE_SOURCE_RETRY_MS)).await;
         }
-        Err(failed(BUSY))
+        Err(Failure::command(BUSY))
     }
 }
 
 /// The number of the value of this type at `at`, and the position after it. An error in its place
 /// ends the command.
 fn head(reply: &[u8], at: usize, kind: u8) -> Result<(i64, usize), Failure> {
-    number(reply, at, kind)
-        .ok_or_else(|| failed(outcomes(&reply[at..]).next().flatten().unwrap_or(INVALID_REPLY)))
-}
-
-fn failed(text: &str) -> Failure {
-    Failure::Command(text.into())
+    number(reply, at, kind).ok_or_else(|| {
+        Failure::command(outcomes(&reply[at..]).next().flatten().unwrap_or(INVALID_REPLY))
+    })
 }

@@ -114,7 +114,8 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use super::{COMMAND_BYTES_MAX, Database, PeerCommand, Server, Version};
+    use super::{COMMAND_BYTES_MAX, Database, PeerCommand, Version};
+    use crate::server::QueryQueue;
     use crate::server::peers::PeerQuery;
 
     fn command(word: &[u8]) -> Option<PeerCommand> {
@@ -132,11 +133,11 @@ mod tests {
 
     #[test]
     fn only_kill_is_urgent() {
-        for (second, is_urgent) in [("Kill", true), ("FLUSH", false)] {
+        for (second, queue) in [("Kill", QueryQueue::Kill), ("FLUSH", QueryQueue::Commands)] {
             let words = ["FUNCTION", second].into_iter().map(str::as_bytes);
             let command = PeerCommand::new(Database::STANDALONE, Version::Resp2, words).unwrap();
             let query = serde_json::to_vec(&PeerQuery::Command(command)).unwrap();
-            assert_eq!(Server::is_urgent(&query), is_urgent);
+            assert_eq!(QueryQueue::of(&query), queue);
         }
     }
 }

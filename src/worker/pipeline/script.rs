@@ -7,10 +7,10 @@ use super::tracked;
 use crate::command::Args;
 use crate::command::session::RunOp;
 use crate::command::spec::Spec;
-use crate::dispatch::COLLECTIONS_PROTOCOL;
 use crate::resp::{Forwarding, Scope, write_command};
 use crate::script::Scripting;
 use crate::worker::session::Session;
+use cluster::features::COLLECTIONS_PROTOCOL;
 use cluster::slot::Group;
 
 const OLD_NODES: &str =

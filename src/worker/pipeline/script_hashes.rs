@@ -14,7 +14,7 @@ use crate::dispatch::Caller;
 use crate::resp::{Forwarding, split_command, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::{Client, Later, Shared, traced};
-use cluster::database::DATABASES_PROTOCOL;
+use cluster::features::DATABASES_PROTOCOL;
 use futures_util::{StreamExt, stream};
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@ use crate::worker::Later;
 use crate::worker::Worker;
 use crate::worker::session::Session;
 use bytes::Bytes;
-use cluster::control::USERS_PROTOCOL;
+use cluster::features::USERS_PROTOCOL;
 use futures_util::{StreamExt, stream};
 
 /// A batch of a tracking client. Its own changes are known as such.

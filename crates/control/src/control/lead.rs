@@ -14,9 +14,9 @@ use crate::limits::{
 };
 use crate::logging;
 use cluster::control::{
-    ControlCommand, ControlState, Health, Position, SYNC_PROTOCOL, plan, plan_departure,
-    positions_wanted,
+    ControlCommand, ControlState, Health, Position, plan, plan_departure, positions_wanted,
 };
+use cluster::features::SYNC_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
 use cluster::time::Millis;

@@ -11,7 +11,8 @@ use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_PROPOSAL_MS_MAX, CONTROL_PROPOSALS_MAX, CONTROL_WRITE_MS_MAX,
     RAFT_FUNCTIONS_BYTES_MAX, RAFT_SILENCE_MS,
 };
-use cluster::control::{ControlCommand, Outcome, SYNC_PROTOCOL, USERS_PROTOCOL};
+use cluster::control::{ControlCommand, Outcome};
+use cluster::features::{SYNC_PROTOCOL, USERS_PROTOCOL};
 use cluster::node::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;

@@ -8,9 +8,9 @@ use super::machine::{Applied, Machine, Watcher, decoded, encoded};
 use super::types::{Entry, Group, LogId, MemberStore, StorageError, Vote};
 use cluster::control::{
     ControlCommand, ControlState, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, LoginKey,
-    Rules, Settings, Source, USERS_PROTOCOL, UsersChange,
+    Rules, Settings, Source, UsersChange,
 };
-use cluster::database::DATABASES_PROTOCOL;
+use cluster::features::{DATABASES_PROTOCOL, USERS_PROTOCOL};
 use cluster::node::{ClusterId, NodeId, Phase, Protocols, Registration};
 use openraft::entry::FromAppData;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};

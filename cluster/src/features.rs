@@ -1,0 +1,54 @@
+//! The first version of the protocol between nodes that has each feature.
+//!
+//! A cluster uses a version that all its members support, so a node must check that version before
+//! it sends something that older nodes cannot decode. Released numbers never change.
+
+use crate::node::Protocols;
+
+/// Collections, transactions and scripts.
+pub const COLLECTIONS_PROTOCOL: u16 = 2;
+/// Publish/subscribe and client-side caching across nodes.
+pub const MESSAGES_PROTOCOL: u16 = 2;
+/// Function libraries of the whole cluster.
+pub const FUNCTIONS_PROTOCOL: u16 = 3;
+/// The effects Patch and Copy in replicated records.
+pub const PATCHES_PROTOCOL: u16 = 4;
+/// Forwarded requests that describe their caller.
+pub const CALLER_PROTOCOL: u16 = 5;
+/// Pinned databases.
+pub const DATABASES_PROTOCOL: u16 = 6;
+/// Users of the whole cluster, and invalidation feeds.
+pub const USERS_PROTOCOL: u16 = 7;
+/// Memcached's commands and records, and event streams.
+pub const MEMCACHED_PROTOCOL: u16 = 8;
+/// A trace context in forwarded requests.
+pub const TRACE_PROTOCOL: u16 = 9;
+/// Synchronous replication and the extended settings.
+pub const SYNC_PROTOCOL: u16 = 9;
+/// Weights, load reports and large clusters.
+pub const SCALE_PROTOCOL: u16 = 9;
+/// The control command with which a node reports a clean stop.
+pub const DEPARTURES_PROTOCOL: u16 = 9;
+
+/// The versions that this release supports.
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: DEPARTURES_PROTOCOL };
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn released_numbers_do_not_change() {
+        assert_eq!(super::COLLECTIONS_PROTOCOL, 2);
+        assert_eq!(super::MESSAGES_PROTOCOL, 2);
+        assert_eq!(super::FUNCTIONS_PROTOCOL, 3);
+        assert_eq!(super::PATCHES_PROTOCOL, 4);
+        assert_eq!(super::CALLER_PROTOCOL, 5);
+        assert_eq!(super::DATABASES_PROTOCOL, 6);
+        assert_eq!(super::USERS_PROTOCOL, 7);
+        assert_eq!(super::MEMCACHED_PROTOCOL, 8);
+        assert_eq!(super::TRACE_PROTOCOL, 9);
+        assert_eq!(super::SYNC_PROTOCOL, 9);
+        assert_eq!(super::SCALE_PROTOCOL, 9);
+        assert_eq!(super::DEPARTURES_PROTOCOL, 9);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 9));
+    }
+}
