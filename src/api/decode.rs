@@ -3,10 +3,9 @@
 
 pub use super::batch::batch_commands;
 pub use super::commands::pipeline_commands;
+pub use crate::http::headers::{credentials, is_local_host};
 
 use crate::limits::api::ETAGS_MAX;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use std::net::{IpAddr, SocketAddr};
 
 /// Follows the digest in the entity tag of a compressed value.
@@ -45,19 +44,6 @@ pub fn ttl_ms(text: &[u8]) -> Option<u64> {
     };
     let number: u64 = str::from_utf8(digits).ok()?.parse().ok()?;
     (digits.len() <= 9 && digits[0] != b'0').then(|| number * factor)
-}
-
-/// The user name and password of `Basic`, or an empty name and the token of `Bearer`.
-pub fn credentials(header: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-    let (scheme, rest) = header.split_at(memchr::memchr(b' ', header)?);
-    let rest = rest.trim_ascii();
-    if scheme.eq_ignore_ascii_case(b"bearer") {
-        return Some((Vec::new(), rest.into()));
-    }
-    let mut name = scheme.eq_ignore_ascii_case(b"basic").then(|| STANDARD.decode(rest).ok())??;
-    let password = name.split_off(memchr::memchr(b':', &name)? + 1);
-    name.pop();
-    Some((name, password))
 }
 
 /// The value of `If-Match` or `If-None-Match`.
@@ -105,17 +91,6 @@ pub fn accepts_gzip(header: &[u8]) -> bool {
 pub fn address(entry: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(entry).ok()?.trim();
     text.parse().ok().or_else(|| text.parse().ok().map(|with_port: SocketAddr| with_port.ip()))
-}
-
-/// Whether no website can point this `Host` at the node: it is an address, or a name outside the
-/// public DNS.
-pub fn is_local_host(host: &[u8]) -> bool {
-    let Ok(host) = str::from_utf8(host) else { return false };
-    let end = host.rfind(':').filter(|at| !host[*at..].contains(']')).unwrap_or(host.len());
-    let name = host[..end].trim_start_matches('[').trim_end_matches(']');
-    !name.contains('.')
-        || name.parse::<IpAddr>().is_ok()
-        || [".localhost", ".local", ".internal"].iter().any(|end| name.ends_with(end))
 }
 
 #[cfg(test)]

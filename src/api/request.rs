@@ -8,6 +8,7 @@ use super::reply::{Commands, Replies};
 use super::response::{self, Response};
 use super::{Api, decode, headers};
 use crate::acl::{User, UserId};
+use crate::http::headers::has_local_host;
 use crate::limits::api::{BODY_MS_MAX, GZIP_BYTES_MAX, GZIP_BYTES_MIN, JSON_REPLY_BYTES_MAX};
 use crate::worker::RemoteClient;
 use axum::http::request::Parts;
@@ -88,7 +89,7 @@ impl Request {
                  default has none",
             ));
         }
-        if !headers.get(header::HOST).is_none_or(|host| decode::is_local_host(host.as_bytes())) {
+        if !has_local_host(headers) {
             return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, "DENIED", FOREIGN_HOST));
         }
         Ok(())

@@ -11,6 +11,7 @@ mod visitor;
 pub(super) use visitor::Peer;
 
 use super::Pages;
+use super::headers::has_local_host;
 use crate::limits::HTTP_WRONG_TOKEN_MS;
 use crate::limits::board::{BODY_BYTES_MAX, BODY_MS_MAX};
 use crate::vitals::{Question, Refusal, Reply, Request};
@@ -81,7 +82,7 @@ pub(super) fn routes() -> Router<Pages> {
 }
 
 async fn file(State(pages): State<Pages>, headers: HeaderMap, uri: Uri) -> Response {
-    if pages.state.board.is_open() && !visitor::has_local_host(&headers) {
+    if pages.state.board.is_open() && !has_local_host(&headers) {
         return (StatusCode::MISDIRECTED_REQUEST, format!("{FOREIGN_HOST}\n")).into_response();
     }
     let (kind, text) = match uri.path() {
@@ -133,7 +134,7 @@ impl FromRequestParts<Pages> for Visit {
                 "the client's address is unknown",
             ));
         };
-        if pages.state.board.is_open() && !visitor::has_local_host(&headers) {
+        if pages.state.board.is_open() && !has_local_host(&headers) {
             return Err(error(StatusCode::MISDIRECTED_REQUEST, FOREIGN_HOST));
         }
         if !visitor::is_same_origin(&headers, peer) {

@@ -8,6 +8,7 @@ mod compat;
 mod connections;
 mod databases;
 mod families;
+pub(crate) mod headers;
 mod health;
 mod listen;
 

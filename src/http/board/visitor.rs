@@ -1,9 +1,10 @@
 //! Reads who sent a request from its headers, and rejects requests made by other websites. Pure.
 
+use crate::http::headers::{credentials, has_local_host};
 use crate::limits::board::LOGIN_SECONDS;
 use crate::vitals::Visitor;
 use axum::http::header::{self, AsHeaderName, HeaderMap};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 const COOKIE_NAME: &str = "crabcache_login";
 
@@ -25,13 +26,8 @@ pub(super) fn visitor(headers: &HeaderMap, peer: Peer) -> Visitor {
         is_proxied: proxy_headers.into_iter().any(|name| headers.contains_key(name)),
         has_local_host: has_local_host(headers),
         cookie: cookie(headers),
-        credentials: text(headers, header::AUTHORIZATION).and_then(credentials),
+        credentials: headers.get(header::AUTHORIZATION).and_then(|it| credentials(it.as_bytes())),
     }
-}
-
-pub(super) fn has_local_host(headers: &HeaderMap) -> bool {
-    let host = headers.get(header::HOST);
-    host.is_none_or(|host| host.to_str().is_ok_and(is_local))
 }
 
 /// Whether the request has `Crab-Request: 1`. A browser lets another website send this header only
@@ -68,75 +64,13 @@ fn cookie(headers: &HeaderMap) -> Option<String> {
     })
 }
 
-/// Whether nobody outside can have given this name: an address, or a name without dots.
-fn is_local(host: &str) -> bool {
-    let end = host.rfind(':').filter(|at| !host[*at..].contains(']')).unwrap_or(host.len());
-    let name = host[..end].trim_start_matches('[').trim_end_matches(']');
-    name.parse::<IpAddr>().is_ok()
-        || !name.contains('.')
-        || [".localhost", ".local", ".internal"].iter().any(|end| name.ends_with(end))
-}
-
-/// The user name and password of `Basic`, or an empty name and the token of `Bearer`.
-fn credentials(header: &str) -> Option<(Vec<u8>, Vec<u8>)> {
-    let (kind, rest) = header.split_once(' ')?;
-    if kind.eq_ignore_ascii_case("bearer") {
-        return Some((Vec::new(), rest.trim().into()));
-    }
-    let pair = kind.eq_ignore_ascii_case("basic").then(|| from_base64(rest.trim()))??;
-    let colon = pair.iter().position(|byte| *byte == b':')?;
-    Some((pair[..colon].into(), pair[colon + 1..].into()))
-}
-
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_end_matches('=').bytes().map(|byte| match byte {
-        b'A'..=b'Z' => Some(u32::from(byte - b'A')),
-        b'a'..=b'z' => Some(u32::from(byte - b'a') + 26),
-        b'0'..=b'9' => Some(u32::from(byte - b'0') + 52),
-        b'+' => Some(62),
-        b'/' => Some(63),
-        _ => None,
-    });
-    let (mut bytes, mut bits, mut count) = (Vec::new(), 0_u32, 0);
-    for digit in digits {
-        bits = bits << 6 | digit?;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count) as u8);
-            bits &= (1 << count) - 1;
-        }
-    }
-    Some(bytes)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Peer, credentials, is_local, is_same_origin, set_cookie};
+    use super::{Peer, is_same_origin, set_cookie};
     use axum::http::{HeaderMap, header};
 
     fn peer(is_tls: bool) -> Peer {
         Peer { address: "127.0.0.1:1".parse().unwrap(), is_tls }
-    }
-
-    #[test]
-    fn strangers_cannot_name_a_node() {
-        for host in ["127.0.0.1:9090", "[::1]:9090", "localhost:9090", "crab1:9090", "a.internal"] {
-            assert!(is_local(host), "{host}");
-        }
-        for host in ["evil.example:9090", "127.0.0.1.evil.example", "a.localhost.example"] {
-            assert!(!is_local(host), "{host}");
-        }
-    }
-
-    #[test]
-    fn credentials_come_in_two_forms() {
-        assert_eq!(credentials("Bearer se:cret"), Some(("".into(), "se:cret".into())));
-        assert_eq!(credentials("Basic YW5hOnNlOmNyZXQ="), Some(("ana".into(), "se:cret".into())));
-        assert_eq!(credentials("basic OnM="), Some(("".into(), "s".into())));
-        for wrong in ["", "Basic", "Basic YW5h", "Basic ???", "Digest YW5hOnM="] {
-            assert_eq!(credentials(wrong), None, "{wrong}");
-        }
     }
 
     #[test]
