@@ -1,6 +1,11 @@
 //! The library as another program uses it: these paths, signatures and results stay as they are.
 //! A change here is a break for users; re-export or deprecate what is renamed instead.
 
+mod earlier;
+mod growth;
+#[rustfmt::skip]
+mod released;
+
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster::ring::Ring;
