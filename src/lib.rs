@@ -6,12 +6,23 @@
 //! - [`command`] parses commands and builds replies.
 //! - [`resp`] decodes and encodes the Redis protocol.
 //!
-//! The enums of [`command`] gain variants when commands or options are added, so match them with a
-//! wildcard arm.
+//! Slots and the ring are in `slot` and `ring` of the crate `crabcache-cluster`.
+//! `tests/api/main.rs` has an example of each. All other modules are public only for the project's
+//! own tests and benchmarks, and may change in any release.
 //!
-//! Slots and the ring are in `slot` and `ring` of the crate `crabcache-cluster`. `tests/api.rs` has
-//! an example of each, which keeps compiling in later releases. All other modules are public only
-//! for the project's own tests and benchmarks, and may change in any release.
+//! # Compatibility
+//!
+//! Documented items may be deprecated, but are not removed. A program keeps compiling with later
+//! releases if it follows two rules:
+//!
+//! - End the literals of [`config::Config`], the other structs of [`config`] that implement
+//!   `Default`, and [`engine::EngineOptions`] with `..Default::default()`, and their patterns with
+//!   `..`. New settings are new public fields.
+//! - Match the enums of [`command`] with a wildcard arm, and do not rely on the length of their
+//!   `ALL` arrays. New commands and options are new variants.
+//!
+//! Errors and all other enums gain variants only if they are `#[non_exhaustive]`. A new kind of
+//! failure is reported in an existing variant, such as [`node::NodeError::System`].
 
 pub mod node;
 

@@ -37,6 +37,13 @@
 //!
 //! The client needs a Tokio runtime, and CrabCache, Valkey, or Redis 7.0 or later. Its features are
 //! `macros` (default), `tls`, `json` and `postcard`.
+//!
+//! # Compatibility
+//!
+//! Documented items may be deprecated, but are not removed. New settings are new methods of
+//! [`ClientBuilder`] and [`CacheBuilder`]. Only types that are `#[non_exhaustive]`, such as
+//! [`CacheError`] and [`LoadError`], gain variants or public fields. In the wildcard arm of a
+//! match, [`CacheError::is_transient`] reports whether to retry.
 
 mod backend;
 mod cache;
