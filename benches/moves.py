@@ -24,7 +24,10 @@ Figures = dict[str, float]
 
 
 def bench(cluster: Demo, options: str) -> Any:
-    phase = cluster.json(f"bench {options}", FORWARD_PORT)["phases"][-1]
+    try:
+        phase = cluster.json(f"bench {options}", FORWARD_PORT)["phases"][-1]
+    except subprocess.CalledProcessError as error:
+        raise SystemExit(error.stderr + error.stdout) from error
     if phase["errors"]:
         raise SystemExit(f"the load generator got errors: {phase['errors']}")
     return phase["all"]
