@@ -4,9 +4,9 @@
 use crate::cluster_world;
 
 use cluster::slot::SLOTS;
-use cluster_world::{Value, World, ask, reply};
+use cluster_world::{Value, World, ask};
 use std::process::{Command, Stdio};
-use testkit::{Client, Redis, eventually, ports, require_some, resp};
+use testkit::{Client, Redis, eventually, ports, require_some};
 
 /// A Redis node that keeps all slots of a cluster of its own.
 fn redis_cluster() -> Option<Redis> {
@@ -278,13 +278,13 @@ fn what_clients_say_first_is_answered() {
             assert!(is_well, "{name}: {words:?}: {answer:?}");
         };
         let mut client = world.connect(1);
-        lines.iter().for_each(|line| check(line, ask(&mut client, &line.0)));
+        lines.iter().for_each(|line| check(line, client.run(&line.0).into()));
         // Whatever it was told, its connection is still good.
         assert_eq!(ask(&mut client, &["PING"]), Value::Simple("PONG".into()), "{name}");
         // Many do not wait for the answers.
         let mut client = world.connect(1);
-        client.send(lines.iter().flat_map(|(words, _)| resp(words)).collect::<Vec<u8>>());
-        lines.iter().for_each(|line| check(line, reply(&mut client)));
+        let replies = client.run_all(&lines.iter().map(|line| &line.0[..]).collect::<Vec<_>>());
+        lines.iter().zip(replies).for_each(|(line, answer)| check(line, answer.into()));
     }
     // redis-benchmark warns where it learns nothing, and redis_exporter wants commandstats.
     let mut client = world.connect(0);

@@ -12,10 +12,12 @@ pub fn binary() -> PathBuf {
     })
 }
 
-/// A command that runs [`binary`] with these arguments and an empty environment.
+/// A command that runs [`binary`] with these arguments and none of the caller's environment.
 pub fn crabcache(words: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(words).env_clear().stdin(Stdio::null());
+    // On a busy machine, a demo's nodes can need longer to join than a user would wait.
+    command.env("CRABCACHE_TEST_DEMO_START_MS_MAX", "300000");
     command
 }
 

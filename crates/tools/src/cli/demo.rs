@@ -141,7 +141,8 @@ fn demo(options: &DemoOptions) -> Result<(), CallError> {
     for ((number, ports), path) in ids.iter().zip(paths) {
         running.start(*number, path, *ports)?;
     }
-    let Some(ms) = running.wait_healthy(&observer, &ids, &ending, DEMO_START_MS_MAX)? else {
+    let ms_max = crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX);
+    let Some(ms) = running.wait_healthy(&observer, &ids, &ending, ms_max)? else {
         return Ok(());
     };
     print(&told::ready(&dir, &ids, ms, keep, &options.place, running.last_process()));

@@ -64,7 +64,8 @@ pub(super) fn run(place: &DemoSite, login: &Login) -> Result<(), CallError> {
     let is_unknown = || Status::of(&target).is_ok_and(|status| status.node(number).is_none());
     let unknown = || is_unknown().then(|| format!("node {number} has not joined yet"));
     let joined = || outside(&observer, number, free).or_else(unknown);
-    let Some(ms) = running.wait(&ending, DEMO_START_MS_MAX, joined)? else { return Ok(()) };
+    let ms_max = crate::clock::timeout_ms("DEMO_START_MS_MAX", DEMO_START_MS_MAX);
+    let Some(ms) = running.wait(&ending, ms_max, joined)? else { return Ok(()) };
     print(&format!(
         "node {number} joined after {ms} ms and is receiving its slots:\n  crabcache cluster \
          status -a 127.0.0.1:{first}\n  crabcache cluster rebalance -a 127.0.0.1:{first}\n  \
