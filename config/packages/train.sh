@@ -107,6 +107,9 @@ echo "training on a cluster"
 # The demo kills nodes that take long to stop.
 export CRABCACHE_CLUSTER__LEAVE_WAIT=1s
 start '^try TLS' demo --port-base "$base" --dir demo --tls
+# A slow build on a busy machine must not fail over under this load.
+quietly "$binary" cluster config set heartbeat=1s lease=10s in_sync_timeout=4s --address $((base + 1))
+quietly "$binary" cluster rebalance --address $((base + 1))
 redis -p $((base + 1)) --cluster -d 128 -t set,get -r 6 -n $((requests * 2))
 redis -p $((base + 1)) --cluster -d 128 -t set,get -r 6 -n $((requests * 10)) -P 16
 strings --port $((base + 201))
