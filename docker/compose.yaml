@@ -24,7 +24,7 @@ x-node: &node
   healthcheck:
     test: ["CMD", "/crabcache", "healthcheck", "--ready"]
     interval: 1s
-    timeout: 2s
+    timeout: 10s
     retries: 3
     # `--wait` fails if a node needs longer than this to load its data and find its peers.
     start_period: 5m

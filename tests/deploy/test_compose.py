@@ -10,6 +10,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support import (
+    BINARY,
     PATIENCE,
     ROOT,
     STEADY,
@@ -26,14 +27,20 @@ from support import (
 
 KEYS = 10_000
 COMPOSE = ("docker", "compose", "-f", "docker/compose.yaml", "--profile", "more")
+DOWN = (*COMPOSE, "down", "--volumes", "--timeout", 0)
 FOURTH_PORT = 17004
 
 
 def connect():
     """Returns a client that follows redirects, but hides no failure by trying again."""
-    return redis.RedisCluster(
+    client = redis.RedisCluster(
         "localhost", 17001, decode_responses=True, retry=Retry(NoBackoff(), 0),
         socket_timeout=PATIENCE, socket_connect_timeout=PATIENCE)
+    # Two nodes redirect to each other while a new primary is more than HANDOVER_MS_MAX late, as a
+    # debug build on a busy machine can be. Other builds must manage with the default of 16.
+    if BINARY.parent.name == "debug":
+        client.RedisClusterRequestTTL = 10_000
+    return client
 
 
 class Writer:
@@ -84,10 +91,9 @@ class Compose(Case):
             **compose_environment(), "COMPOSE_PROJECT_NAME": "crabstory",
             "CRABCACHE_IMAGE": image(), "CRABCACHE_REQUIRE_ALL": 1,
         }}
-        down = (*COMPOSE, "down", "--volumes", "--timeout", 0)
         # An interrupted run may have left its containers behind.
-        run(*down, **cls.options)
-        cls.addClassCleanup(run, *down, **cls.options)
+        run(*DOWN, **cls.options)
+        cls.addClassCleanup(run, *DOWN, **cls.options)
 
     def compose(self, containing, page="docker/README.md"):
         done = attempt(*documented(page, "docker compose", containing), **self.options)
@@ -99,11 +105,12 @@ class Compose(Case):
         until(words, lambda: attempt(*command, **self.options).returncode == 0, 1)
 
     @contextlib.contextmanager
-    def logs_on_failure(self):
+    def discarded_on_failure(self):
         try:
             yield
         except BaseException:
             print(attempt(*COMPOSE, "logs", "--tail", 25, **self.options).stdout)
+            attempt(*DOWN, **self.options)
             raise
 
     def add_and_remove_a_node(self, writer):
@@ -125,7 +132,7 @@ class Compose(Case):
         self.assertFalse(writer.uses(FOURTH_PORT))
 
     def test_client_writes_while_a_node_is_added_and_removed(self):
-        with self.logs_on_failure():
+        with self.discarded_on_failure():
             self.compose("up -d --wait", "README.md")
             self.operate(*STEADY)
             self.operate("status")
