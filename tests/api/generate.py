@@ -15,7 +15,10 @@ from pathlib import Path
 
 from rustdoc import Item, Json, Printer, Workspace, angled, last
 
-OFFERED = ("crabcache::", "cluster::slot::", "cluster::ring::", "crabcache_client::")
+OFFERED = (
+    *(f"crabcache::{module}::" for module in ("command", "config", "engine", "node", "resp")),
+    *("cluster::slot::", "cluster::ring::", "crabcache_client::"),
+)
 # Structs below these paths may gain public fields if they implement `Default`.
 GROWING_STRUCTS = ("crabcache::config::", "crabcache::engine::EngineOptions")
 # Enums below this path may gain variants, unless they are errors.
@@ -228,8 +231,9 @@ def main() -> None:
     parser.add_argument("release", help="the commit that the JSON describes")
     arguments = parser.parse_args()
     workspace = Workspace(arguments.directory, OFFERED)
-    if not workspace.offered:
-        parser.error(f"{arguments.directory} has no JSON of the library")
+    for prefix in OFFERED:
+        if not any(path.startswith(prefix) for path, _ in workspace.offered):
+            parser.error(f"{arguments.directory} has no JSON that describes {prefix}*")
 
     print(HEADER.format(release=arguments.release))
     imports = defaultdict(list)
