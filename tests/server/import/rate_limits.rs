@@ -67,3 +67,20 @@ fn throttled_pieces_of_a_large_key_stay_in_order() {
         source.assert_same(&mut target);
     }
 }
+
+#[test]
+fn throttled_key_keeps_the_ttl_of_its_value() {
+    let ((_a, from, mut source), (_b, to, mut target)) = (start_node(&[]), start_node(&[]));
+    source.run((0..10).map(|n| format!("SET key:{n} old")));
+    let mut writer = Some(Connection::to(&from));
+    let from = proxy(&from, move |command| match writer.take_if(|_| command == "DUMP key:5") {
+        Some(mut writer) => {
+            writer.run(["SET key:5 new EX 100000"]);
+            Action::Reply("-THROTTLED retry in 1 ms: user slow\r\n".into())
+        }
+        None => Action::Forward,
+    });
+    migrate(&from, &to, &[]).expect(0, &["copied: 10 keys"]);
+    assert_eq!(target.get::<String>("GET key:5"), "new");
+    assert!(target.get::<i64>("TTL key:5") > 0);
+}

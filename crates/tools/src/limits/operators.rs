@@ -110,5 +110,7 @@ pub const FOLLOW_COMMAND_BYTES_MAX: usize = 1 << 30;
 pub const FOLLOW_SAMPLES_MAX: usize = 36_000;
 /// Most keys per primary that wait to be read again. With more, it starts over.
 pub const FOLLOW_STALE_KEYS_MAX: usize = 1_000_000;
+/// Keys repaired at once on a target with a rate limit. The stream is not read meanwhile.
+pub const FOLLOW_THROTTLED_REPAIR_KEYS: usize = 32;
 /// Most expiry times that it remembers per primary, at about 20 bytes each.
 pub const FOLLOW_DEADLINES_MAX: usize = 50_000_000;

@@ -6,7 +6,7 @@ use super::inventory::Route;
 use super::large::{Kind, LargeCopy};
 use super::outcome::{Outcome, remaining_ttl};
 use super::report::Report;
-use super::server::Side;
+use super::server::{Server, Side};
 use super::source::{Node, Source};
 use super::target::Target;
 use super::verify::Sample;
@@ -203,14 +203,38 @@ impl<'a> Copier<'a> {
         LargeCopy { source, target, meter, key, name: &name, replace, size, budget }.run()
     }
 
-    /// Copies these keys in one pipeline on each server.
+    /// Copies these keys with DUMP and RESTORE.
+    ///
+    /// Under a rate limit, a refused key starts over by itself. Repeating only the refused command
+    /// after the whole batch would pair the value with a TTL that was read long before.
     fn copy_whole(
         &mut self,
         node: &mut Node,
         keys: &[&[u8]],
     ) -> Result<Vec<KeyResult>, MigrateError> {
-        let reads = keys.iter().flat_map(|key| [[b"PTTL".as_slice(), key], [b"DUMP", key]]);
-        let mut replies = node.server.pipeline(reads)?.into_iter();
+        let mut results = self.copy_pipelined(node, keys)?;
+        if keys.len() > 1 && (node.server.has_throttled || self.target.server.has_throttled) {
+            for (key, result) in keys.iter().zip(&mut results) {
+                if matches!(result.1, Outcome::Retry(_)) {
+                    *result = self.copy_pipelined(node, &[key])?.remove(0);
+                }
+            }
+        }
+        Ok(results)
+    }
+
+    /// Copies these keys in one pipeline on each server. Only a single key waits for a rate limit.
+    fn copy_pipelined(
+        &mut self,
+        node: &mut Node,
+        keys: &[&[u8]],
+    ) -> Result<Vec<KeyResult>, MigrateError> {
+        let send = |server: &mut Server, commands: Vec<Vec<&[u8]>>| match keys.len() {
+            1 => server.pipeline(commands),
+            _ => server.send_once(commands),
+        };
+        let reads = keys.iter().flat_map(|key| [b"PTTL", b"DUMP"].map(|name| vec![&name[..], key]));
+        let mut replies = send(&mut node.server, reads.collect())?.into_iter();
         let shift_ms = self.target.clock_shift_ms(node.clock_offset_ms);
         let (mut results, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
         for key in keys {
@@ -234,7 +258,8 @@ impl<'a> Copier<'a> {
             words.extend(self.options.replace.then_some(b"REPLACE".as_slice()));
             words
         });
-        for ((at, ..), reply) in writes.iter().zip(self.target.server.pipeline(restores)?) {
+        let replies = send(&mut self.target.server, restores.collect())?;
+        for ((at, ..), reply) in writes.iter().zip(replies) {
             results[*at].1 = Outcome::check(Side::Target, reply).err().unwrap_or(Outcome::Copied);
         }
         self.meter.add(bytes);

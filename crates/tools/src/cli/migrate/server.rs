@@ -53,7 +53,7 @@ pub(super) struct Server {
     /// Whether this is a CrabCache node, which serves the keys of its whole cluster.
     pub(super) is_crabcache: bool,
     /// Whether a rate limit has refused a command.
-    has_throttled: bool,
+    pub(super) has_throttled: bool,
     client: Option<Client>,
 }
 

@@ -14,7 +14,8 @@ use crate::cli::migrate::server::{Server, Side};
 use crate::command::error_codes::ErrorClass;
 use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{
-    FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_SCAN_KEYS,
+    FOLLOW_STALE_KEYS_MAX, FOLLOW_THROTTLED_REPAIR_KEYS, MIGRATE_CLOCK_TOLERANCE_MS,
+    MIGRATE_SCAN_KEYS,
 };
 use crate::wal::backup::{StoredKey, quoted};
 use bytes::Bytes;
@@ -230,7 +231,11 @@ impl<'a> Mirror<'a> {
     pub(super) fn repair(&mut self, source: &mut Server) -> Result<(), MigrateError> {
         let Some(&(database, _)) = self.ledger.stale().first() else { return Ok(()) };
         let keys = self.ledger.stale().iter().take_while(|key| key.0 == database);
-        let mut names: Vec<_> = keys.take(MIGRATE_SCAN_KEYS).map(|key| key.1.clone()).collect();
+        let count = match self.loader.target.server.has_throttled {
+            true => FOLLOW_THROTTLED_REPAIR_KEYS,
+            false => MIGRATE_SCAN_KEYS,
+        };
+        let mut names: Vec<_> = keys.take(count).map(|key| key.1.clone()).collect();
         source.select(database)?;
         let options = self.scope.selection.options;
         let budget = Budget::new(&source.info(&[b"memory"])?, options.rate_bytes());

@@ -109,7 +109,7 @@ impl LargeCopy<'_> {
             return Err(Outcome::Existed.into());
         }
         let watch: [&[&[u8]]; 2] = [&[b"UNWATCH"], &[b"WATCH", self.key]];
-        self.source.pipeline(watch)?;
+        self.source.send_once(watch)?;
         let before = self.fingerprint(kind)?;
         if kind == Kind::String {
             return self.copy_string(&before);
@@ -192,7 +192,7 @@ impl LargeCopy<'_> {
 
     /// Pieces that were read before and after a write may form a value that never existed.
     fn check_unchanged(&mut self, kind: Kind, before: &Fingerprint) -> Result<(), KeyError> {
-        let transaction = self.source.pipeline([[b"MULTI".as_slice()], [b"EXEC"]])?;
+        let transaction = self.source.send_once([[b"MULTI".as_slice()], [b"EXEC"]])?;
         if transaction.last() == Some(&Reply::Null) || self.fingerprint(kind)? != *before {
             return Err(KeyError::Inconsistent(CHANGED));
         }

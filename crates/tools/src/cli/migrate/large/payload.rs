@@ -51,7 +51,7 @@ struct Pieces<'a> {
     /// The commands that were not sent yet, and their size.
     commands: Vec<Vec<Vec<u8>>>,
     bytes: usize,
-    /// The size of those before the last one.
+    /// Bytes queued before the last command.
     last_start: usize,
     /// The number of elements so far.
     length: u64,
