@@ -17,7 +17,7 @@ run_stage() {
     echo "== $name started after $SECONDS s; its output is in $logs/$name.log"
     # Not in a condition, where bash would ignore `set -e` within the stage.
     set +e
-    { time (set -e; "stage_$name") > "$logs/$name.log" 2>&1; } 2> "$logs/$name.time"
+    { time { (set -e; "stage_$name") >> "$logs/$name.log" 2>&1; }; } 2> "$logs/$name.time"
     [ $? -eq 0 ] || result=FAILED
     set -e
     read -r wall user system < <(tail -n 1 "$logs/$name.time")
