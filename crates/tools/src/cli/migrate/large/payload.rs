@@ -153,9 +153,12 @@ fn for_each_part(
     payload: &[u8],
     mut visit: impl FnMut(Part<'_>) -> Result<(), KeyError>,
 ) -> Result<(), KeyError> {
-    let mut failure = None;
+    let mut failure: Option<KeyError> = None;
     let read = rdb::load_parts(payload, RESTORE_MEMORY_MAX, &mut |part| {
-        failure = visit(part).err();
+        // The reader continues to the end of a value after an error.
+        if failure.is_none() {
+            failure = visit(part).err();
+        }
         if failure.is_some() { Err(rdb::Error::Data("cancelled")) } else { Ok(()) }
     });
     read.map_err(|error| failure.unwrap_or_else(|| Outcome::Failed(error.to_string()).into()))
