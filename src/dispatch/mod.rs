@@ -170,3 +170,9 @@ impl<'a> Dispatch<'a> {
         }
     }
 }
+
+/// Longest wait of a command for a primary. Tests can shorten it.
+#[inline]
+pub(crate) fn primary_wait_ms() -> u64 {
+    clock::timeout_ms("FORWARD_WAIT_MS_MAX", crate::limits::FORWARD_WAIT_MS_MAX)
+}

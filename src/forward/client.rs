@@ -7,7 +7,6 @@ use super::queue::{NodeQueue, Ticket, undone, unsent};
 use super::reports::{put_header, put_trace};
 use super::server::{ForwardServer, put};
 use super::space::Names;
-use super::wait_ms_max;
 use super::waiters::WaitClient;
 use super::{NO_ANSWER, NotDone, Outcome, Request, error};
 use crate::acl::Deleted;
@@ -16,7 +15,7 @@ use crate::command::error_codes::{LOG_FULL, QUEUE_FULL};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
     Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait, ReplyCondition,
-    Reports, WakeupBudget, needs_worker,
+    Reports, WakeupBudget, needs_worker, primary_wait_ms,
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_FLUSH_BYTES, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX,
@@ -290,7 +289,7 @@ impl Exchange {
                     .unwrap_or_else(|_| Err(NotDone::unknown("this node is shutting down")));
             }
             let passed_ms = clock::monotonic_nanos().saturating_sub(began) / 1_000_000;
-            if passed_ms >= wait_ms_max() && !self.look().is_some_and(|view| view.is_up(node)) {
+            if passed_ms >= primary_wait_ms() && !self.look().is_some_and(|view| view.is_up(node)) {
                 let down = "the node is down, and no replica has been promoted";
                 return Err(if ticket.withdraw() { unsent(down) } else { NotDone::unknown(down) });
             }
@@ -304,7 +303,7 @@ impl Exchange {
                 // After a handover the node is only late, and its reply may carry a popped job.
                 let is_up = self.look().is_some_and(|view| view.is_up(node));
                 let is_pinned = unit.caller.database.is_pinned();
-                let late_ms = if is_pinned { wait_ms_max() } else { FORWARD_LATE_MS_MAX };
+                let late_ms = if is_pinned { primary_wait_ms() } else { FORWARD_LATE_MS_MAX };
                 if outcome.is_none() && is_up && passed_ms < late_ms {
                     continue;
                 }
@@ -325,7 +324,7 @@ impl RetryDeadline {
     fn step(&self) -> Option<Duration> {
         let passed_ms = clock::monotonic_nanos().saturating_sub(self.0) / 1_000_000;
         let step_ms = (passed_ms / 2).clamp(FORWARD_STEP_MS_MIN, FORWARD_STEP_MS_MAX);
-        (passed_ms < wait_ms_max()).then(|| Duration::from_millis(step_ms))
+        (passed_ms < primary_wait_ms()).then(|| Duration::from_millis(step_ms))
     }
 }
 

@@ -138,9 +138,3 @@ impl DerefMut for Request {
         &mut self.forwarding
     }
 }
-
-/// Longest wait of a command for a primary. Tests can shorten it.
-#[inline]
-pub(crate) fn wait_ms_max() -> u64 {
-    crate::clock::timeout_ms("FORWARD_WAIT_MS_MAX", crate::limits::FORWARD_WAIT_MS_MAX)
-}

@@ -9,12 +9,11 @@
 
 use super::ClusterAccess;
 use super::reports::{Feeds, take_header, take_trace};
-use super::wait_ms_max;
 use super::waiters::WaitServer;
 use crate::acl::UserId;
 use crate::dispatch::{
     Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
-    WakeupBudget, needs_worker,
+    WakeupBudget, needs_worker, primary_wait_ms,
 };
 use crate::engine::Prefetcher;
 use crate::limits::{
@@ -247,7 +246,7 @@ impl ForwardServer {
                 log.round_behind(round).await;
             }
         };
-        tokio::time::timeout(Duration::from_millis(wait_ms_max()), emptied).await.is_ok()
+        tokio::time::timeout(Duration::from_millis(primary_wait_ms()), emptied).await.is_ok()
     }
 }
 

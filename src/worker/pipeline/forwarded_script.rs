@@ -8,9 +8,8 @@ use crate::command::spec::{self, Flag, Spec};
 use crate::command::{Args, Time};
 use crate::dispatch::{
     Answer, Caller, ClientSession, EXEC, RemoteReplies, RemoteRequest, ReplyCondition,
-    SessionCommand,
+    SessionCommand, primary_wait_ms,
 };
-use crate::forward::wait_ms_max;
 use crate::messages::Tracked;
 use crate::worker::clients::Client;
 use crate::worker::scheduler::handover::Newcomer;
@@ -62,7 +61,7 @@ impl ForwardedScript {
     /// Executes the request, unless it has waited for so long that its sender may have given up.
     pub(crate) fn run(self, worker: &Worker) {
         let waited_ms = clock::monotonic_nanos().saturating_sub(self.since) / 1_000_000;
-        let is_current = waited_ms < wait_ms_max();
+        let is_current = waited_ms < primary_wait_ms();
         let outcome = if is_current { self.execute(worker) } else { Err(Undone::Refused) };
         let _ = self.done.send(outcome);
     }

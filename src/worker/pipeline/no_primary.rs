@@ -3,7 +3,7 @@
 
 use super::pause::Pause;
 use crate::clock;
-use crate::forward::wait_ms_max;
+use crate::dispatch::primary_wait_ms;
 use crate::limits::{FORWARD_REST_MS, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN};
 use crate::worker::connection::Connection;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const REST_NANOS: u64 = FORWARD_REST_MS * 1_000_000;
 
 #[inline]
 fn wait_nanos() -> u64 {
-    wait_ms_max() * 1_000_000
+    primary_wait_ms() * 1_000_000
 }
 
 impl Patience {
