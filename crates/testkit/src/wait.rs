@@ -42,7 +42,9 @@ pub(crate) fn poll(limit: Duration, pause_min: Duration, mut holds: impl FnMut()
         if holds() {
             return true;
         }
-        thread::park_timeout((4 * check.elapsed()).clamp(pause_min, PAUSE_MAX));
+        // A wait that has already lasted for seconds loses little by pausing longer.
+        let pause_max = (waited.elapsed() / 20).clamp(PAUSE_MAX, 10 * PAUSE_MAX);
+        thread::park_timeout((8 * check.elapsed()).clamp(pause_min, pause_max));
     }
     false
 }
