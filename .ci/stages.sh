@@ -42,6 +42,12 @@ start() {
     set +m
 }
 
+# Waits until a stage of another sequence has ended, and fails if it has failed.
+wait_for() {
+    until grep -q "^$1 " "$logs/results"; do sleep 1; done
+    grep -q "^$1 .* passed" "$logs/results"
+}
+
 # Waits for all stages that were started.
 finish() {
     local group
