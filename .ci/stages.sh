@@ -8,7 +8,14 @@ mkdir "$logs"
 
 # Each sequence of stages has a process group of its own, which ends with this script.
 groups=()
-trap 'for group in "${groups[@]}"; do kill -- "-$group" 2> /dev/null || true; done' EXIT
+stop_groups() {
+    [ ${#groups[@]} -gt 0 ] || return 0
+    kill -- "${groups[@]/#/-}" 2> /dev/null || true
+    # Tests that run a node in their own process catch the first signal.
+    sleep 5
+    kill -KILL -- "${groups[@]/#/-}" 2> /dev/null || true
+}
+trap stop_groups EXIT
 trap 'exit 130' INT TERM
 
 # Runs one stage, and prints its output in one piece when it ends.
