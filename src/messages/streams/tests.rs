@@ -96,7 +96,10 @@ impl World {
         self.sync(node);
         let events = std::iter::from_fn(|| reader.next(&self.mirrors[node], self.now));
         let shown = events.map(|event| match event.entry {
-            Entry::Message(text) => String::from_utf8_lossy(&text).trim_end().to_owned(),
+            Entry::Message(text) => {
+                let padding = memchr::memchr(b' ', &text).unwrap_or(text.len());
+                String::from_utf8_lossy(&text[..padding]).into_owned()
+            }
             Entry::Gap(reason) => format!("gap {}", reason.name()),
         });
         shown.collect()
@@ -105,7 +108,8 @@ impl World {
 
 fn padded(number: usize, bytes: usize) -> Vec<u8> {
     let mut payload = number.to_string().into_bytes();
-    payload.resize(bytes.max(payload.len()), b' ');
+    // Without optimisation, `resize` is far slower.
+    payload.append(&mut vec![b' '; bytes.saturating_sub(payload.len())]);
     payload
 }
 
