@@ -20,7 +20,11 @@ fn stderr(output: &Output) -> String {
 fn it_says_what_it_is_and_what_it_can_do() {
     let version = crabcache(&["--version"], &[]);
     let text = String::from_utf8_lossy(&version.stdout).into_owned();
-    assert_eq!(text.trim_end(), concat!("crabcache ", env!("CARGO_PKG_VERSION")));
+    assert_eq!(text.trim_end(), concat!("crabcache ", env!("CRABCACHE_VERSION")));
+    // The packages take the second word as their version.
+    assert_eq!(text.split_whitespace().nth(1), Some(env!("CARGO_PKG_VERSION")));
+    let is_checkout = std::fs::exists(concat!(env!("CARGO_MANIFEST_DIR"), "/.git")).unwrap();
+    assert!(!is_checkout || text.ends_with(")\n"), "no commit in {text}");
     let help = crabcache(&["--help"], &[]);
     let text = String::from_utf8_lossy(&help.stdout).into_owned();
     for word in ["server", "bench", "healthcheck", "--config", "--set"] {

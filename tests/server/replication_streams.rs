@@ -11,7 +11,9 @@ use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::slot::{Group, Slot};
 use crabcache::clock;
-use crabcache::command::Value;
+use crabcache::command::parse::{Action, Request, parse};
+use crabcache::command::reply::{Reply, ReplyBuilder};
+use crabcache::command::{Arg, Args};
 use crabcache::engine::{Engine, EngineOptions};
 use crabcache::peer::{Receiver, Sender};
 use crabcache::replication::{Followers, Replicator, ReplicatorOptions, World};
@@ -171,13 +173,7 @@ fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
     });
     // Dropped before the replicator, which waits for its threads, also when an assertion fails.
     let gate = release;
-    let write = || {
-        engine
-            .lock(shard)
-            .store()
-            .set(&engine.key(&name), Value::Slice(&[b'v'; 10_000]), None, clock::now())
-            .is_ok()
-    };
+    let write = || set(&engine, &name, &[b'v'; 10_000]);
     eventually("it leads the group", || engine.lock(shard).serves(group));
     for _ in 0..20 {
         assert!((0..40).all(|_| write()));
@@ -188,4 +184,20 @@ fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
     eventually("it goes on", || *delays.borrow() == 0);
     eventually("no record is forgotten", || followers.lags().records > 800);
     drop(replicator);
+}
+
+/// Executes SET as a command, since a write directly to the store makes no record.
+fn set(engine: &Engine, name: &[u8], value: &[u8]) -> bool {
+    let (buffer, mut end) = ([b"SET", name, value].concat(), 0);
+    let spans = [3, name.len(), value.len()].map(|len| {
+        let start = end;
+        end += len as u32;
+        Arg::Span { start, end }
+    });
+    let mut out = ReplyBuilder::default();
+    let request = parse(Args::new(&buffer, &spans), clock::now(), 0);
+    if let Ok(Request { action: Action::Data(command), .. }) = request {
+        engine.execute(&command, clock::now(), &mut out);
+    }
+    out.finish() == [Reply::Simple("OK".into())]
 }
