@@ -533,8 +533,11 @@ fn a_group_that_moves_away_leaves_the_others_of_its_message_alone() {
     let other = other.into_iter().find(is_other).expect("a key");
     client.check(&["SET", HIGH, "0"], "+OK\r\n");
     links[1].silent.store(true, Ordering::Relaxed);
+    let before = links[1].calls.load(Ordering::Relaxed);
     client
         .send([testkit::resp(&["SET", HIGH, "1"]), testkit::resp(&["SET", &other, "1"])].concat());
+    // A write that has not been sent yet would simply go to its new primary.
+    eventually("a call", || links[1].calls.load(Ordering::Relaxed) > before);
     waiting(&world, 0, 1);
     let of_high = group_of(HIGH);
     let half = |group: Group| usize::from(group.number() >= GROUPS / 2);

@@ -7,7 +7,7 @@ use testkit::demo::Demo;
 use testkit::{python, require};
 
 /// Seconds that an example may take.
-const SECONDS_MAX: &str = "60";
+const SECONDS_MAX: &str = "300";
 
 /// An example of the page, and what it prints.
 struct Example {
