@@ -1,8 +1,9 @@
-//! `migrate` copies large keys in pieces, and never leaves a part of one under its name.
+//! `migrate` and `import` copy large keys in pieces, and never leave a part of one under its name.
 
 use crate::import::proxy::{Action, proxy};
-use testkit::Redis;
-use testkit::import::{Connection, migrate, noise, start_node};
+use ::rdb::{Field, Value, Writer};
+use testkit::import::{Connection, Run, migrate, noise, start_node};
+use testkit::{Redis, eventually};
 
 /// A proxy that reports a source without free memory, so that keys above 64 KiB count as large.
 fn full(source: &str, mut intercept: impl FnMut(&str) -> Action + Send + 'static) -> String {
@@ -20,6 +21,11 @@ fn without_dump(command: &str) -> Action {
 /// 300 commands in which `#` is a number and `@` a distinct text of 500 bytes.
 fn repeated(template: &str) -> impl Iterator<Item = String> {
     (1..=300).map(move |n| template.replace('#', &n.to_string()).replace('@', &format!("{n:0500}")))
+}
+
+/// The field of `hash` that is read first, as a piece of its own.
+fn first_field(source: &mut Connection) -> String {
+    source.get::<(u64, Vec<String>)>("HSCAN hash 0 COUNT 1").1.remove(0)
 }
 
 #[test]
@@ -81,16 +87,68 @@ fn field_ttls_arrive_in_pieces() {
 fn distant_field_ttls_and_deleted_fields_do_not_hide_changes() {
     let ((_source, from, mut source), (_target, to, _)) = (start_node(&[]), start_node(&[]));
     source.run(repeated("HSET hash # @"));
-    source.run(["HEXPIRE hash 100000 FIELDS 1 300"]);
-    let mut deleted = 0;
+    source.run(repeated("HEXPIRE hash 100000 FIELDS 1 #"));
     let deleting = full(&from, move |command| {
-        if command.starts_with("HPTTL") && deleted < 200 {
-            deleted += 1;
-            source.run([format!("HDEL hash {deleted}")]);
+        if command.starts_with("HPTTL") {
+            let field = first_field(&mut source);
+            source.run([format!("HDEL hash {field}")]);
         }
         Action::Forward
     });
     migrate(&deleting, &to, &[]).expect(1, &["it kept changing"]);
+}
+
+#[test]
+fn hash_arrives_although_its_first_piece_expires_on_the_target() {
+    let ((_source, from, mut source), (_target, to, mut target)) =
+        (start_node(&[]), start_node(&[]));
+    source.run(repeated("HSET hash # @"));
+    let field = first_field(&mut source);
+    let (mut observer, mut is_first_piece, expiring) = (Connection::to(&to), false, field.clone());
+    let from = full(&from, move |command| {
+        if command.starts_with("HPTTL") && is_first_piece {
+            return Action::Reply("*1\r\n:20\r\n".to_owned());
+        }
+        is_first_piece = command == "HSCAN hash 0";
+        for key in observer.get::<Vec<String>>("KEYS *") {
+            let exists = format!("HEXISTS {key} {expiring}");
+            eventually("the field expires", || !observer.get::<bool>(&exists));
+        }
+        without_dump(command)
+    });
+    migrate(&from, &to, &[]).expect(0, &["copied: 1 keys"]);
+    source.run([format!("HDEL hash {field}")]);
+    source.assert_same(&mut target);
+}
+
+#[test]
+fn import_keeps_the_fields_that_follow_expiring_ones() {
+    const DEADLINE_MS: u64 = 1_700_000_000_000;
+    let hash = |expiring: u32| {
+        let field = |n: u32| Field {
+            name: n.to_string().into_bytes(),
+            value: noise(100_000),
+            deadline_ms: (n < expiring).then_some(DEADLINE_MS),
+        };
+        Value::Hash((0..30).map(field).collect())
+    };
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let mut writer = Writer::new(file.as_file(), 12).expect("a file");
+    writer.item(0, b"some", None, &hash(25)).expect("a file");
+    writer.item(0, b"all", None, &hash(30)).expect("a file");
+    writer.finish().expect("a file");
+
+    // By this clock the deadline is still ahead, so the fields are sent and expire on arrival.
+    let (_target, to, mut target) = start_node(&[]);
+    let to = proxy(&to, |command| match command {
+        "TIME" => Action::Reply("*2\r\n+1600000000\r\n+0\r\n".to_owned()),
+        _ => Action::Forward,
+    });
+    Run::of(&["import", &file.path().to_string_lossy(), "--address", &to]).expect(0, &[]);
+    assert_eq!(target.get::<Vec<String>>("KEYS *"), ["some"]);
+    let mut fields: Vec<u32> = target.get("HKEYS some");
+    fields.sort_unstable();
+    assert_eq!((fields, target.get("TTL some")), (vec![25, 26, 27, 28, 29], -1));
 }
 
 #[test]

@@ -16,6 +16,9 @@ const LOST: KeyError = KeyError::Inconsistent("the target evicted or lost it whi
 pub(super) struct Staging {
     pub(super) name: Vec<u8>,
     has_ttl: bool,
+    /// Whether the hash has an extra field that is named like the key. Without it, the key would
+    /// look evicted as soon as the fields that were written so far have all expired.
+    has_placeholder: bool,
 }
 
 impl Staging {
@@ -23,7 +26,7 @@ impl Staging {
     pub(super) fn create(target: &mut Target, name: &[u8]) -> Result<Staging, KeyError> {
         let name = staging_name(name);
         target.server.require(&[b"UNLINK", &name])?;
-        Ok(Staging { name, has_ttl: false })
+        Ok(Staging { name, has_ttl: false, has_placeholder: false })
     }
 
     /// Sends commands that write to the key, renews its TTL, and returns their replies.
@@ -39,6 +42,10 @@ impl Staging {
             // The first words are the command, the key and perhaps an ID.
             target.check_length(words.iter().skip(2).map(|word| word.len()).sum())?;
         }
+        let sets_field_ttl = |words: &Vec<&[u8]>| matches!(words[0], b"HPEXPIRE" | b"HPEXPIREAT");
+        if !self.has_placeholder && commands.iter().any(sets_field_ttl) {
+            self.add_placeholder(target)?;
+        }
         let ttl = MIGRATE_STAGING_TTL_MS.to_string();
         let mut renew = vec![b"PEXPIRE".as_slice(), &self.name, ttl.as_bytes()];
         renew.extend(self.has_ttl.then_some(b"XX".as_slice()));
@@ -52,6 +59,20 @@ impl Staging {
         Ok(replies.collect::<Result<_, _>>()?)
     }
 
+    fn add_placeholder(&mut self, target: &mut Target) -> Result<(), KeyError> {
+        let name = self.name.clone();
+        self.write(target, &[vec![b"HSET", &name, &name, b""]])?;
+        self.has_placeholder = true;
+        Ok(())
+    }
+
+    /// Removes the placeholder. If it was the only field left, the whole hash has expired.
+    fn remove_placeholder(&self, target: &mut Target) -> Result<(), KeyError> {
+        let length = target.server.require(&[b"HLEN", &self.name])?.into_integer()?;
+        target.server.require(&[b"HDEL", &self.name, &self.name])?;
+        if length == 1 { Err(Outcome::Gone.into()) } else { Ok(()) }
+    }
+
     /// Checks that no piece is missing, as after a failover of the target.
     pub(super) fn check_length(
         &self,
@@ -60,7 +81,8 @@ impl Staging {
         length: u64,
     ) -> Result<(), KeyError> {
         let found = target.server.require(&[kind.length_command(), &self.name])?.into_integer()?;
-        if found.unsigned_abs() == length { Ok(()) } else { Err(LOST) }
+        let expected = length + u64::from(self.has_placeholder);
+        if found.unsigned_abs() == expected { Ok(()) } else { Err(LOST) }
     }
 
     /// Gives the key its TTL, and then its name.
@@ -71,6 +93,9 @@ impl Staging {
         ttl_ms: Option<u64>,
         replace: bool,
     ) -> Result<(), KeyError> {
+        if self.has_placeholder {
+            self.remove_placeholder(target)?;
+        }
         let changed = match ttl_ms.map(|ttl_ms| ttl_ms.to_string()) {
             Some(ttl) => target.server.require(&[b"PEXPIRE", &self.name, ttl.as_bytes(), b"XX"])?,
             None => target.server.require(&[b"PERSIST", &self.name])?,
