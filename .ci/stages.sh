@@ -71,12 +71,20 @@ slowest_tests() {
             1,15p'
 }
 
+# Repeats what the failed tests printed, because CI systems often keep only the end of a long log.
+failure_messages() {
+    awk 'FNR == 1 || /^failures:$/ { left = 0 }
+        /^(---- .* stdout ----$|(FAIL|ERROR): (test|setUp|tearDown))/ { left = 25 }
+        left-- > 0 && printed++ < 100 { print substr($0, 1, 300) }' "$logs"/*.log
+}
+
 report() {
     slowest_tests
     printf '\n%-16s %6s %6s\n' "== stage" "wall s" "CPU s"
     cat "$logs/results"
     printf '%-16s %6d\n\n' total "$SECONDS"
-    grep -hE '^(test .* \.\.\. FAILED|(FAIL|ERROR): test)' "$logs"/*.log || true
+    failure_messages
+    grep -hE '^(test .* \.\.\. FAILED|(FAIL|ERROR): (test|setUp|tearDown))' "$logs"/*.log || true
     awk '/^test result: / { passed += $4; failed += $6 }
         END { if (passed + failed) printf "Rust: %d passed, %d failed\n", passed, failed }' "$logs"/*.log
 }
