@@ -68,9 +68,15 @@ impl Staging {
 
     /// Removes the placeholder. If it was the only field left, the whole hash has expired.
     fn remove_placeholder(&self, target: &mut Target) -> Result<(), KeyError> {
-        let length = target.server.require(&[b"HLEN", &self.name])?.into_integer()?;
+        let length = self.length(target, Kind::Hash)?;
         target.server.require(&[b"HDEL", &self.name, &self.name])?;
         if length == 1 { Err(Outcome::Gone.into()) } else { Ok(()) }
+    }
+
+    /// The number of elements on the target, including the placeholder.
+    fn length(&self, target: &mut Target, kind: Kind) -> Result<u64, KeyError> {
+        let reply = target.server.require(&[kind.length_command(), &self.name])?;
+        Ok(reply.into_integer()?.unsigned_abs())
     }
 
     /// Checks that no piece is missing, as after a failover of the target.
@@ -80,9 +86,8 @@ impl Staging {
         kind: Kind,
         length: u64,
     ) -> Result<(), KeyError> {
-        let found = target.server.require(&[kind.length_command(), &self.name])?.into_integer()?;
         let expected = length + u64::from(self.has_placeholder);
-        if found.unsigned_abs() == expected { Ok(()) } else { Err(LOST) }
+        if self.length(target, kind)? == expected { Ok(()) } else { Err(LOST) }
     }
 
     /// Gives the key its TTL, and then its name.
