@@ -50,7 +50,7 @@ impl Scripting {
         self.libraries.keep_in(folder)
     }
 
-    /// Changes how long a script may run before others are told of it.
+    /// Changes how long a script may run before it counts as busy.
     pub fn set_time_max(&self, time: Duration) {
         self.running.set_time_max(time);
     }

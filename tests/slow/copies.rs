@@ -339,7 +339,7 @@ mod quiet {
         } else {
             assert!(said.starts_with("-MOVED "), "{said}");
         }
-        // What nobody had a copy of is lost, and who asks is told.
+        // Writes that reached no replica are lost, and WAIT reports that.
         other.send_command(&["WAIT", "1", "1000"]);
         let said = other.line();
         assert!(said.starts_with("-UNCERTAIN "), "{said}");

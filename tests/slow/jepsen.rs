@@ -40,7 +40,7 @@ mod quiet {
             event_ns: 2 * SECOND,
             value_bytes: 64,
         };
-        let run = failover::run(&mut nodes, &plan, 2, "t").expect("a story");
+        let run = failover::run(&mut nodes, &plan, 2, "t").expect("the scenario completes");
         let verdict = &run.verdict;
         assert!(run.groups > 300 && !run.away_ns.is_empty(), "{} groups", run.groups);
         assert!(verdict.writes > 100 && verdict.reads > 20 && verdict.checked > 100, "{verdict:?}");
@@ -68,7 +68,7 @@ mod quiet {
             large: 1,
             large_bytes: 1 << 20,
         };
-        let run = resize::run(&mut nodes, &plan).expect("a story");
+        let run = resize::run(&mut nodes, &plan).expect("the scenario completes");
         let verdict = &run.verdict;
         assert_eq!(verdict.checked, 2000);
         assert_eq!((&verdict.lost[..], &verdict.stale[..], verdict.phantom), (&[][..], &[][..], 0));
@@ -86,7 +86,7 @@ mod quiet {
         let (_slots, mut nodes) = nodes();
         for (victim, fault) in [(2, Fault::Kill), (3, Fault::Stop)] {
             let plan = CopiesPlan { fault, keys: 200, readers: 6, event_ns: 2 * SECOND };
-            let run = copies::run(&mut nodes, &plan, victim).expect("a story");
+            let run = copies::run(&mut nodes, &plan, victim).expect("the scenario completes");
             assert!(run.compared > 200 && run.told > 10, "{run:?}");
             assert_eq!(run.old_after, 0, "{run:?}");
         }

@@ -75,7 +75,7 @@ pub const CLOCKS_APART_MS_MAX: u64 = 2000;
 
 // Bounds of forwarding, of waiting for other nodes, and of the topology that clients see.
 
-/// Longest host name or address that clients are told; the longest name in DNS.
+/// Maximum length of an advertised host name or address, which is the limit of a DNS name.
 pub const HOST_BYTES_MAX: usize = 253;
 
 // Limits of listeners for clients, and of the Sentinel port.
@@ -113,6 +113,5 @@ pub const OVERHEAD_SAMPLES: usize = 4;
 
 // Limits of scripts and functions, beside those of the crate `scripts`.
 
-/// Longest time that a script runs before others are told of it, by default. After twice this time
-/// it is stopped.
+/// Default time after which a running script counts as busy. It is stopped after twice this time.
 pub const SCRIPT_MS_MAX_DEFAULT: u64 = 5000;

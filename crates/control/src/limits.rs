@@ -127,9 +127,9 @@ pub const PEER_INCOMING_TOTAL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub const PEER_DIAL_MS_MAX: u64 = 2000;
 /// A connection on which nothing comes for this long is dead.
 pub const PEER_IDLE_MS_MAX: u64 = 5000;
-/// Something is sent at least this often on the control plane, …
+/// Keep-alive interval of the control plane.
 pub const PEER_KEEP_ALIVE_MS: u64 = 250;
-/// … and on the data plane, where heartbeats on the other one say who is dead.
+/// Keep-alive interval of the data plane, which leaves failure detection to the control plane.
 pub const PEER_KEEP_ALIVE_DATA_MS: u64 = 1000;
 /// Keep-alives that are missing when a connection counts as dead because a call is not answered.
 pub const PEER_SILENT_KEEP_ALIVES: u64 = 2;

@@ -369,7 +369,7 @@ impl Nodes {
         let address = format!("127.0.0.1:{}", self.port(asked));
         let words = [&["cluster"], words, &["--address", &address]].concat();
         let mut done = None;
-        eventually("an operator who is heard", || {
+        eventually("the cluster command has a final result", || {
             let output = crabcache(&words).output().expect("it runs");
             !may_try_again(done.insert(output))
         });

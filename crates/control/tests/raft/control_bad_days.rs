@@ -1,5 +1,5 @@
-//! Bad days of the control plane, one test each; docs/operate/failures.md describes what operators
-//! see. Knows no wire and no data.
+//! Failures of the control plane, one test each; docs/operate/failures.md describes what operators
+//! see.
 
 use crate::control_world;
 
