@@ -11,6 +11,7 @@
 //! | `CRABCACHE_PYTHON` | The Python interpreter to try first |
 //! | `CRABCACHE_CLUSTER_SLOTS` | How many real clusters run at once; 3 by default |
 //! | `CRABCACHE_SLOT_TIMES` | A file that records how long tests awaited and held their slots |
+//! | `CRABCACHE_PATIENCE` | Seconds until a wait for a condition fails; 300 by default |
 //! | `CRABCACHE_SEED` | Seed of random commands; 1 by default |
 
 pub mod acl;
@@ -19,7 +20,9 @@ pub mod certificates;
 mod client;
 pub mod dashboard;
 pub mod database_scenarios;
+pub mod dataset;
 pub mod demo;
+pub mod disk;
 pub mod event_streams;
 pub mod folders;
 #[cfg(feature = "clients")]

@@ -3,6 +3,7 @@
 
 use crate::{Client, Running, Slots, binary, crabcache, eventually, ports, resp};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -37,6 +38,8 @@ pub struct Nodes {
     bind: &'static str,
     /// The environment of the nodes.
     timeouts: &'static [(&'static str, &'static str)],
+    /// Further variables of single nodes.
+    environments: BTreeMap<u16, Vec<(&'static str, String)>>,
     _slots: Slots,
 }
 
@@ -129,6 +132,7 @@ impl Nodes {
             host: "127.0.0.1",
             bind: "127.0.0.1",
             timeouts: STEADY_AT_START,
+            environments: BTreeMap::new(),
             _slots: slots,
         };
         for number in 1..=count {
@@ -175,6 +179,11 @@ impl Nodes {
     /// Where a node keeps everything.
     pub fn folder(&self, number: u16) -> PathBuf {
         self.dir.path().join(format!("node-{number}"))
+    }
+
+    /// Sets variables for the next starts of a node, such as those of a [`crate::disk::Disk`].
+    pub fn set_environment(&mut self, number: u16, variables: Vec<(&'static str, String)>) {
+        self.environments.insert(number, variables);
     }
 
     /// Starts a node, anew or again.
@@ -228,6 +237,7 @@ impl Nodes {
         let log = File::options().create(true).append(true).open(self.log(number)).expect("a file");
         let mut command = Command::new(program);
         command.arg("server").env_clear().envs(self.timeouts.iter().copied()).stdin(Stdio::null());
+        command.envs(self.environments.get(&number).into_iter().flatten().cloned());
         sets.iter().for_each(|set| {
             command.args(["--set", set]);
         });

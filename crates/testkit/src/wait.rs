@@ -1,5 +1,6 @@
 //! Bounded waits for conditions.
 
+use crate::variable;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -32,7 +33,8 @@ pub fn eventually(what: &str, holds: impl FnMut() -> bool) {
 
 /// Like [`eventually`], but returns whether the condition came to hold.
 pub fn within_patience(holds: impl FnMut() -> bool) -> bool {
-    poll(CONDITION_PATIENCE, PAUSE_MIN, holds)
+    let seconds = variable("CRABCACHE_PATIENCE").map(|text| text.parse().expect("seconds"));
+    poll(seconds.map_or(CONDITION_PATIENCE, Duration::from_secs), PAUSE_MIN, holds)
 }
 
 pub(crate) fn poll(limit: Duration, pause_min: Duration, mut holds: impl FnMut() -> bool) -> bool {
