@@ -29,9 +29,11 @@ pub const SYNC_PROTOCOL: u16 = 9;
 pub const SCALE_PROTOCOL: u16 = 9;
 /// The control command with which a node reports a clean stop.
 pub const DEPARTURES_PROTOCOL: u16 = 9;
+/// The history of stored data, and recovery from a lost majority.
+pub const RECOVERY_PROTOCOL: u16 = 10;
 
 /// The versions that this release supports.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: DEPARTURES_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: RECOVERY_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -49,6 +51,7 @@ mod tests {
         assert_eq!(super::SYNC_PROTOCOL, 9);
         assert_eq!(super::SCALE_PROTOCOL, 9);
         assert_eq!(super::DEPARTURES_PROTOCOL, 9);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 9));
+        assert_eq!(super::RECOVERY_PROTOCOL, 10);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 10));
     }
 }
