@@ -5,6 +5,7 @@
 pub mod call;
 pub mod control;
 pub mod database;
+pub mod discard;
 pub mod features;
 pub mod group_set;
 pub mod liveness;

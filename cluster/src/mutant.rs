@@ -24,6 +24,7 @@ pub(crate) enum Mutant {
     LostMemberBlocksItsNode,
     RecreateLostGroup,
     SwitchKeepsProposals,
+    DiscardWhileInSync,
 }
 
 #[cfg(test)]
