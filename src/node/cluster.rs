@@ -158,7 +158,7 @@ impl Cluster {
             traffic: traffic(shared.clone()),
         })
         .map_err(NodeError::System)?;
-        let voter = voter(config, &control);
+        let voter = (control.clone(), may_lose_vote(config));
         let known = Known::new(voter, shared.clone(), followers, heard, &replicator, &call_thread);
         introduce(&known, &server);
         if shared.log.is_none() {
@@ -229,12 +229,10 @@ fn traffic(shared: Arc<Shared>) -> Box<dyn Fn() -> Traffic + Send> {
     })
 }
 
-/// The control plane of a node whose vote may be lost when it ends: it has no disk, or is expected
-/// to be scaled away without being removed first.
-fn voter(config: &Config, control: &Arc<Control>) -> Option<Arc<Control>> {
-    let may_not_return =
-        config.data.dir.as_os_str().is_empty() || !config.cluster.gone_after.is_zero();
-    may_not_return.then(|| control.clone())
+/// Whether the node's vote may be lost when it ends: it has no disk, or is expected to be scaled
+/// away without being removed first.
+fn may_lose_vote(config: &Config) -> bool {
+    config.data.dir.as_os_str().is_empty() || !config.cluster.gone_after.is_zero()
 }
 
 /// Writes copies to the disk as they come, where there is a log on it that goes on from them.

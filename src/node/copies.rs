@@ -47,8 +47,9 @@ pub(super) struct Known {
     pub(super) heard: Arc<Heard>,
     pub(super) endpoint: Endpoint,
     pub(super) leave: Leave,
-    /// The control plane, if this node's vote may be lost when it ends.
-    pub(super) voter: Option<Arc<Control>>,
+    control: Arc<Control>,
+    /// Whether this node's vote may be lost when it ends.
+    may_lose_vote: bool,
     /// Whether this node was asked to shut down.
     pub(super) leaving: Arc<AtomicBool>,
     /// See [`super::returned`].
@@ -194,8 +195,8 @@ impl Copies for Known {
                 sleep(Duration::from_millis(HANDOVER_LOOK_MS)).await;
             }
             handovers::finish_calls(&known.shared, &known.endpoint, &known.calls).await;
-            if let Some(control) = &known.voter {
-                known.leave_vote(control).await;
+            if known.may_lose_vote {
+                known.leave_vote(&known.control).await;
             }
         })
     }
@@ -213,7 +214,7 @@ fn told(room: u64, max: u64, used: u64) -> u64 {
 
 impl Known {
     pub(super) fn new(
-        voter: Option<Arc<Control>>,
+        (control, may_lose_vote): (Arc<Control>, bool),
         shared: Arc<Shared>,
         followers: Arc<Followers>,
         heard: Arc<Heard>,
@@ -229,7 +230,8 @@ impl Known {
             heard,
             endpoint,
             leave,
-            voter,
+            control,
+            may_lose_vote,
             leaving,
             settled,
             reported,
@@ -241,6 +243,8 @@ impl Known {
     /// waits in vain, for a bounded time, for this one to take replicas.
     fn tell_end(&self, ends: bool) {
         let Some(view) = self.shared.views.get() else { return };
+        // The planner may run on this node.
+        self.control.set_ending(view.me(), ends);
         let members = view.state().nodes.iter().filter(|(_, node)| node.is_member());
         for node in members.map(|(id, _)| *id).filter(|id| *id != view.me() && view.is_up(*id)) {
             let (endpoint, body) = (self.endpoint.clone(), Bytes::from(vec![u8::from(ends)]));
@@ -256,7 +260,7 @@ impl Known {
     async fn cut_off(&self) {
         let may_hand_over = || {
             let is_leased = self.shared.views.get().is_some_and(|view| view.is_leased());
-            is_leased || self.voter.as_ref().is_some_and(|control| control.hears_majority())
+            is_leased || self.may_lose_vote && self.control.hears_majority()
         };
         let mut since = clock::boot_millis();
         while clock::boot_millis() - since < LEAVE_CUT_OFF_MS {

@@ -19,7 +19,7 @@ pub(super) enum Vote {
     Passes(Vec<NodeId>),
 }
 
-/// The next step for this node's vote. `ending` lists the other nodes that are shutting down.
+/// The next step for this node's vote. `ending` lists the nodes that are shutting down.
 pub(super) fn next(published: &Published, ending: &BTreeSet<NodeId>) -> Vote {
     let (voters, nodes) = (&published.voters, &published.state.nodes);
     let decided: Vec<NodeId> = published.state.voters().collect();

@@ -8,7 +8,7 @@ use super::placement::{Candidate, place};
 use super::state::{ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
 use crate::database::Database;
-use crate::node::{Node, NodeId};
+use crate::node::{Member, Node, NodeId};
 use crate::slot::Group;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub(crate) fn next_steps(state: &ControlState, health: &Health, group: Group) ->
     if !steps.is_empty() {
         return steps;
     }
-    let superfluous = config.superfluous(state);
+    let superfluous = config.superfluous(state, health);
     if !state.is_sync(group) {
         return superfluous.map(Change::RemoveReplica).into_iter().collect();
     }
@@ -192,25 +192,26 @@ impl ControlState {
     /// Whether the node may be given another replica now.
     fn has_room(&self, node: NodeId, health: &Health) -> bool {
         let takes = self.nodes.get(&node).is_some_and(|known| known.takes_copies());
-        takes && health.is_up(node) && !health.refuses_replicas.contains(&node)
+        takes && health.may_vote(node) && !health.refuses_replicas.contains(&node)
     }
 }
 
 impl GroupConfig {
     /// A replica that is neither in the target nor needed. An in-sync one stays until all target
     /// replicas are in sync. A learner is removed once enough replicas are in sync, on any nodes;
-    /// until then it may be the last one left if the primary dies.
-    fn superfluous(&self, state: &ControlState) -> Option<NodeId> {
+    /// until then it may be the last one left if the primary dies. Replicas on nodes that are
+    /// shutting down do not count.
+    fn superfluous(&self, state: &ControlState, health: &Health) -> Option<NodeId> {
         if self.target.is_empty() {
             return None;
         }
         let unwanted = |node: &NodeId| !self.target.contains(node);
         let learner = self.learners.iter().copied().find(unwanted);
-        let complete =
-            |node: &NodeId| self.in_sync(*node).is_some_and(|member| state.is_current(member));
+        let stays = |it: Member| state.is_current(it) && !health.ending.contains(&it.node);
+        let complete = |node: &NodeId| self.in_sync(*node).is_some_and(stays);
         let primary = self.primary.map(|primary| primary.node);
         let done = primary.is_some() && self.target.iter().all(complete);
-        let current = self.in_sync.iter().filter(|member| state.is_current(**member));
+        let current = self.in_sync.iter().filter(|member| stays(**member));
         let enough = current.count() >= self.target.len();
         let replicas = self.in_sync.iter().map(|member| member.node);
         let replica = replicas.filter(|node| Some(*node) != primary).find(unwanted);

@@ -4,7 +4,7 @@
 use super::command::Rejection;
 use super::placement::Candidate;
 use super::state::{ControlState, GroupConfig};
-use crate::features::SCALE_PROTOCOL;
+use crate::features::{RECOVERY_PROTOCOL, SCALE_PROTOCOL};
 use crate::node::{Incarnation, Member, NodeId};
 use std::collections::BTreeSet;
 
@@ -32,11 +32,22 @@ impl ControlState {
                     partners.extend(nodes());
                 }
             }
+            // Without replicas, a stopping node would have no partner to take its groups.
+            if self.settings.factor == 1 && self.protocol >= RECOVERY_PROTOCOL {
+                partners.extend(self.neighbours(node));
+            }
         } else {
             partners.extend(self.nodes.keys());
         }
         partners.retain(|other| *other != node && self.member(*other).is_some());
         partners
+    }
+
+    /// The members up to two places before and after a node, in the circular order of their IDs.
+    fn neighbours(&self, node: NodeId) -> Vec<NodeId> {
+        let others = self.nodes.range(node..).chain(self.nodes.range(..node));
+        let others = others.filter(|(id, it)| **id != node && it.is_member()).map(|(id, _)| *id);
+        others.clone().take(2).chain(others.rev().take(2)).collect()
     }
 
     /// The node's share of groups and load, relative to other nodes.

@@ -131,7 +131,8 @@ impl<P: Piece> Replication<P> {
         let is_primary = match self.leaving {
             true => {
                 let ends = |node| self.ending.contains(&node) && !self.all_end();
-                self.heir(group, led).is_none() && !led.holders().any(ends)
+                let has_replica = led.in_sync.len() > 1;
+                has_replica && self.heir(group, led).is_none() && !led.holders().any(ends)
             }
             false => led.wanted.is_none_or(|node| node == self.me.node),
         };
@@ -272,8 +273,12 @@ impl<P: Piece> Replication<P> {
             return 0;
         }
         let may_take = |node| node != self.me.node && !self.refusing.contains(&node);
+        let can_recruit = self.peers.keys().any(|node| self.is_able(*node));
         let is_unshared = |group: &Group| match self.led.get(*group) {
-            Some(led) => self.heir(*group, led).is_none() && led.holders().any(may_take),
+            Some(led) => {
+                self.heir(*group, led).is_none()
+                    && (can_recruit && led.in_sync.len() == 1 || led.holders().any(may_take))
+            }
             None => false,
         };
         Group::with_pinned().filter(is_unshared).count()
@@ -291,11 +296,11 @@ impl<P: Piece> Replication<P> {
         serves && node != self.me.node && self.current(node).is_some()
     }
 
-    /// Proposes a new learner if this leaving node has the group's only complete replica, and the
-    /// existing learners are unavailable or shutting down too.
+    /// Proposes a new learner if this leaving node has the group's only complete replica, and no
+    /// node that stays is receiving one.
     fn recruit(&self, group: Group, led: &Led) -> Option<Change> {
         let is_shared = led.in_sync.len() > 1 || led.holders().any(|node| self.is_able(node));
-        if !self.leaving || is_shared || led.learners.is_empty() {
+        if !self.leaving || is_shared {
             return None;
         }
         let others = self.peers.keys().copied().filter(|node| self.is_able(*node));

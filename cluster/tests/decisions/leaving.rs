@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::no_records::Nothing;
-use cluster::control::{Change, ControlCommand, ControlState, Position, Settings};
+use cluster::control::{Change, ControlCommand, ControlState, Health, Position, Settings, plan};
 use cluster::message::{Have, Message};
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Registration};
 use cluster::record::Epoch;
@@ -131,4 +131,44 @@ fn it_waits_for_nobody_when_all_end() {
     leaving.node.set_ending(BTreeSet::from([member(2).node, member(3).node]));
     assert_eq!(leaving.node.unshared(), 0);
     assert!(!leaving.node.has_heirs(leaving.now));
+}
+
+#[test]
+fn groups_without_replicas_are_copied_away_and_the_planner_keeps_the_copies() {
+    let nodes = (1..=3).map(|number| Registration::new(member(number).node, number));
+    let mut state = ControlState::blank();
+    let (cluster, settings) = (ClusterId(1), Settings { factor: 1, ..Settings::default() });
+    state.apply(&ControlCommand::Form { cluster, settings, nodes: nodes.collect() });
+    let led = state.groups().filter(|(_, config)| config.primary == Some(member(1))).count();
+    let (mut node, now) = (Replication::new(member(1), None, 1000), Millis(1000));
+    node.handle(Input::Applied(&state), now);
+    node.handle(Input::Leave(true), now);
+    let mut leaving = Leaving { state, node, now };
+    assert_eq!((leaving.recruits().len(), leaving.node.unshared()), (0, 0), "no node is connected");
+    for number in [2, 3] {
+        leaving.node.handle(Input::PeerUp(member(number)), leaving.now);
+    }
+    assert_eq!(leaving.node.unshared(), led);
+    assert_eq!(leaving.recruits().len(), led);
+
+    let up = leaving.state.nodes.keys().copied().collect();
+    let mut health = Health { up, ending: [member(1).node].into(), ..Health::default() };
+    assert_eq!(plan(&leaving.state, &health, now), []);
+    health.ending.clear();
+    assert_ne!(plan(&leaving.state, &health, now), [], "a cancelled stop removes the copies");
+}
+
+#[test]
+fn nodes_of_a_large_cluster_without_replicas_have_partners() {
+    let protocol = cluster::features::PROTOCOLS;
+    let nodes =
+        (1..=9).map(|it| Registration { protocol, ..Registration::new(member(it).node, 1) });
+    let (mut state, settings) =
+        (ControlState::blank(), Settings { factor: 1, ..Settings::default() });
+    state.apply(&ControlCommand::form(ClusterId(1), settings, nodes.collect()));
+    for &node in state.nodes.keys() {
+        let partners = state.partners(node);
+        assert_eq!(partners.len(), 4);
+        assert!(partners.iter().all(|other| state.partners(*other).contains(&node)));
+    }
 }
