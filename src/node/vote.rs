@@ -2,6 +2,7 @@
 //! of the voters, the Raft group could never decide anything again. Pure.
 
 use crate::control::Published;
+use cluster::control::{Health, has_spare_voter, voters_after_stops};
 use cluster::node::{Node, NodeId};
 use std::collections::BTreeSet;
 
@@ -30,12 +31,25 @@ pub(super) fn next(published: &Published, ending: &BTreeSet<NodeId>) -> Vote {
         let may_return = published.down.iter().any(|node| !ending.contains(node));
         return if may_return { Vote::Alone } else { Vote::Spared };
     }
+    let up = nodes.keys().copied().filter(is_there).collect();
+    let stopping = ending.iter().copied().chain([me]).collect();
+    let health = Health { up, ending: stopping, ..Health::default() };
+    if let Some(staying) = voters_after_stops(&published.state, &health) {
+        return Vote::Passes(staying.into_iter().collect());
+    }
+    let has_spare = |all: &[NodeId]| {
+        has_spare_voter(all.iter().filter(|node| health.may_vote(**node)).count(), all.len())
+    };
+    let actual: Vec<NodeId> = voters.iter().copied().collect();
+    if has_spare(&decided) && !has_spare(&actual) {
+        return Vote::Waits;
+    }
     // When several nodes shut down, the one with the lowest ID goes first.
     let stays = |node: &NodeId| is_there(node) && !(ending.contains(node) && *node < me);
     let are_majority = |all: &[NodeId]| 2 * all.iter().filter(|n| stays(n)).count() > all.len();
     // The Raft group follows the state.
     let is_decided = are_majority(&decided);
-    if is_decided && are_majority(&voters.iter().copied().collect::<Vec<_>>()) {
+    if is_decided && are_majority(&actual) {
         return Vote::Spared;
     }
     if is_decided || voters.iter().any(|node| is_there(node) && !stays(node)) {
@@ -101,6 +115,14 @@ mod tests {
         assert_eq!(of(2, 2, &[], &[]), Vote::Spared, "the other does not");
         assert_eq!(of(2, 1, &[2], &[]), Vote::Alone, "the other may be back in a moment");
         assert_eq!(of(2, 1, &[2], &[2]), Vote::Spared, "the other has ended");
+    }
+
+    #[test]
+    fn the_remaining_voters_can_survive_a_failure() {
+        assert_eq!(of(5, 5, &[], &[]), Vote::Spared, "four of five are left");
+        assert_eq!(of(5, 5, &[], &[4]), passes(&[1, 2, 3]));
+        assert_eq!(of(5, 4, &[1], &[]), passes(&[2, 3, 5]));
+        assert_eq!(of(4, 1, &[], &[]), passes(&[2, 3, 4]));
     }
 
     #[test]

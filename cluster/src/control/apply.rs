@@ -4,7 +4,6 @@
 use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, TokenHash};
 use super::functions::FunctionsChange;
 use super::pinned_moves::first_target;
-use super::placement::place;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::state::{ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
@@ -140,7 +139,7 @@ impl ControlState {
     fn create_groups(&mut self) -> Result<(), Rejection> {
         let candidates = self.candidates(|_| true);
         let nothing = vec![Vec::new(); usize::from(GROUPS)];
-        let mut placed = place(&nothing, &candidates, &self.settings);
+        let mut placed = self.place(&nothing, &candidates);
         if self.is_large() {
             spread(&mut placed, &candidates, Tolerance::Double, usize::MAX);
             spread(&mut placed, &candidates, Tolerance::Even, usize::MAX);

@@ -48,20 +48,30 @@ impl Map {
     /// node with surplus primaries gets the smaller share.
     pub(super) fn copy_caps(&self, total: usize) -> Vec<usize> {
         let first_caps = self.first_caps(self.primaries.iter().sum());
-        caps(total, &self.copies, self, |at, each, given| {
+        let rank = |at: usize, each: usize, given: &[usize]| {
             let zone = (0..given.len()).filter(|&other| self.zones[other] == self.zones[at]);
             let crowded = self.diversity_max > 1
                 && zone.map(|other| given[other]).sum::<usize>() >= self.targets.len();
             let lacks = (each + 1).saturating_sub(self.copies[at]);
             let passes = self.primaries[at].saturating_sub(first_caps[at]);
             (crowded, lacks, passes)
-        })
+        };
+        let by_weight = caps(total, &self.copies, self, |_| true, rank);
+        let Some((zone, outside)) = self.oversized_zone(&by_weight) else { return by_weight };
+        let others = caps(outside, &self.copies, self, |at| self.zones[at] != zone, rank);
+        caps(total - outside, &others, self, |at| self.zones[at] == zone, rank)
     }
 
     /// How many of `total` groups each node should lead. The remainder goes to the nodes that
     /// already lead the most.
     pub(super) fn first_caps(&self, total: usize) -> Vec<usize> {
-        caps(total, &self.primaries, self, |at, each, _| Reverse(total + self.primaries[at] - each))
+        caps(
+            total,
+            &self.primaries,
+            self,
+            |_| true,
+            |at, each, _| Reverse(total + self.primaries[at] - each),
+        )
     }
 
     /// Moves replicas from nodes with too many to nodes with too few. Zone diversity is reduced
@@ -157,7 +167,10 @@ impl Map {
     }
 
     fn zones_won(&self, g: usize, i: usize, to: usize) -> i32 {
-        self.diversity(g, i, to).cmp(&self.diversity_now(g)) as i32
+        let (then, now) = (self.diversity(g, i, to), self.diversity_now(g));
+        // A group's second zone is worth more than its third.
+        let worth = if self.spans_zones && then.min(now) == 1 { 2 } else { 1 };
+        worth * then.cmp(&now) as i32
     }
 
     /// Shifts one replica per hop along a chain of nodes, for when no direct move is possible.
@@ -397,15 +410,16 @@ impl Map {
 
 /// Divides `total` by weight; the remainder goes to those with the lowest rank. A node
 /// that may not gain keeps at most what it has, and the others share the rest. `rank` receives the
-/// node, the smaller share and the caps assigned so far.
+/// node, the smaller share and the caps assigned so far. Nodes outside the pool keep their counts.
 fn caps<K: Ord>(
     total: usize,
     counts: &[usize],
     map: &Map,
+    is_in_pool: impl Fn(usize) -> bool,
     rank: impl Fn(usize, usize, &[usize]) -> K,
 ) -> Vec<usize> {
     let mut caps = counts.to_vec();
-    let mut pool: Vec<usize> = (0..counts.len()).collect();
+    let mut pool: Vec<usize> = (0..counts.len()).filter(|&at| is_in_pool(at)).collect();
     let mut rest = total;
     let weights = loop {
         let weights = pool.iter().map(|&at| map.weights[at]).sum::<usize>();

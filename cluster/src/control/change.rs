@@ -19,8 +19,10 @@ impl ControlState {
         }
         self.note_proposal(one);
         let mut config = self.changed(one.group, &one.change)?;
-        if one.group.is_pinned() && config.epoch != self.groups[at].epoch {
-            config.prefer_primary();
+        if config.epoch != self.groups[at].epoch {
+            if one.group.is_pinned() {
+                config.prefer_primary();
+            }
             self.mark_learners_stale(one.group);
         }
         config.version += 1;

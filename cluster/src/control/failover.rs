@@ -2,6 +2,7 @@
 //! group. Knows neither how failures are detected nor what a replica contains.
 
 use super::command::Change;
+use super::departures::data_wait_ms;
 use super::health::{Health, Position};
 use super::state::{ControlState, GroupConfig};
 use crate::database::Database;
@@ -51,7 +52,13 @@ pub(crate) fn fail_over(
     let copies: Vec<(Member, Position)> = copies.filter(|(to, _)| Some(*to) != from).collect();
     let in_sync = copies.iter().any(|(member, _)| config.in_sync.contains(member));
     // A lagging replica is better than none, but worse than an in-sync one that may return.
-    if !in_sync && config.in_sync.iter().any(|&member| state.may_return(member, health, now)) {
+    // One that was in sync until it restarted lacks no more than after any failover.
+    let is_overdue = |node| {
+        health.is_down_for(node, state.settings.lost_group_after_ms, now)
+            && !is_stale(state, group, &copies)
+    };
+    let is_expected = |it: &Member| state.may_return(*it, health, now) && !is_overdue(it.node);
+    if !in_sync && config.in_sync.iter().any(is_expected) {
         return None;
     }
     // A pinned database may hold jobs. While a node with its latest writes may return, only an
@@ -125,7 +132,7 @@ fn begin_anew(
 }
 
 impl ControlState {
-    /// The nodes that a pinned database is waiting for, given those that are up: the ones with its
+    /// The nodes that a group is waiting for, given those that are up: the ones with its
     /// latest writes or else any with a replica. Empty if a node with the latest writes is up,
     /// because that takes over without an operator.
     pub fn awaited_nodes(&self, group: Group, up: &BTreeSet<NodeId>) -> Vec<NodeId> {
@@ -143,7 +150,7 @@ impl ControlState {
         nodes
     }
 
-    /// The members that are not known to lack writes of a pinned database.
+    /// The members that are not known to lack writes of a group.
     fn latest_holders(&self, group: Group) -> impl Iterator<Item = Member> {
         let in_sync = self.group(group).in_sync.iter().copied();
         in_sync.filter(|member| self.is_current(*member)).chain(self.restarted_replicas(group))
@@ -176,7 +183,7 @@ impl ControlState {
 
     /// Whether this member's replica may still return: it is not known to be lost.
     fn may_return(&self, member: Member, health: &Health, now: Millis) -> bool {
-        let given_up_after = self.settings.lost_group_after_ms;
+        let given_up_after = data_wait_ms(self, health, member.node);
         if !self.is_current(member) {
             return false;
         }

@@ -34,6 +34,10 @@ pub struct Health {
     pub refuses_replicas: BTreeSet<NodeId>,
     /// Nodes that have announced their shutdown.
     pub ending: BTreeSet<NodeId>,
+    /// Nodes that this process has never heard from. They may have stopped together with it.
+    pub unseen: BTreeSet<NodeId>,
+    /// Whether nodes keep their data on disk. The leader judges this by itself.
+    pub has_disks: bool,
     /// Groups that had no keys a moment ago, so that moving them costs little.
     pub empty_groups: GroupSet,
 }

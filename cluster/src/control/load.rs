@@ -2,7 +2,6 @@
 //! clock and no network. `swaps` chooses the groups.
 
 use super::command::{Change, ControlCommand, GroupChange};
-use super::placement::place;
 use super::settings::Balance;
 use super::state::ControlState;
 use super::swaps::{Cost, Layout, Resource, Swap};
@@ -88,7 +87,7 @@ impl Balancer {
         let mut nodes = state.candidates(|_| true);
         nodes.retain(|node| reports.contains_key(&node.id));
         let targets = state.targets();
-        let may_swap = state.is_settled() && place(&targets, &nodes, &state.settings) == targets;
+        let may_swap = state.is_settled() && state.place(&targets, &nodes) == targets;
         // A swap is two moves.
         let swaps_max = usize::from(state.settings.moves_max / 2).clamp(1, SWAPS_MAX);
         for resource in [Resource::Memory, Resource::Cpu] {

@@ -8,6 +8,7 @@ mod command;
 mod departures;
 mod extension;
 mod failover;
+mod footprint;
 mod functions;
 mod health;
 mod load;
@@ -17,6 +18,7 @@ mod pinned_moves;
 mod placement;
 mod plan;
 mod restarted;
+mod risks;
 mod scale;
 mod settings;
 mod state;
@@ -25,6 +27,7 @@ mod swaps;
 mod synchronous;
 mod users;
 mod voters;
+mod zones;
 
 pub use crate::features::{
     DEPARTURES_PROTOCOL, FUNCTIONS_PROTOCOL, SCALE_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
@@ -44,6 +47,7 @@ pub use load::{Advice, Balancer, NodeLoad};
 pub use pinned::PinnedState;
 pub use placement::{Candidate, place};
 pub use plan::plan;
+pub use risks::ZoneRisk;
 pub use scale::WEIGHT_MAX;
 pub use settings::{
     Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, Setting,
@@ -52,7 +56,7 @@ pub use settings::{
 pub use state::{ControlState, GroupConfig};
 pub use swaps::{Resource, Swap};
 pub use users::{LoginKey, Rules, USERS_BYTES_MAX, Users, UsersChange};
-pub use voters::wanted_voters;
+pub use voters::{TOLERANT_NODES_MIN, has_spare_voter, voters_after_stops, wanted_voters};
 #[cfg(test)]
 pub(crate) use {failover::fail_over, moves::next_steps};
 

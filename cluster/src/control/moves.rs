@@ -3,8 +3,9 @@
 //! and hand their role over. Knows nothing of failover.
 
 use super::command::Change;
+use super::departures::is_lost;
 use super::health::Health;
-use super::placement::{Candidate, place};
+use super::placement::Candidate;
 use super::state::{ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
 use crate::database::Database;
@@ -66,7 +67,7 @@ pub(super) fn next_targets(
     }
     let kept: Vec<Vec<NodeId>> =
         state.groups().map(|(_, config)| kept_target(config, &candidates, health)).collect();
-    let mut wanted = place(&kept, &candidates, &state.settings);
+    let mut wanted = state.place(&kept, &candidates);
     let spreads = state.is_large()
         && wanted == kept
         && state.is_settled()
@@ -87,6 +88,8 @@ pub(super) fn next_targets(
         kept.count() >= then.len()
     });
     differ.retain(|(_, _, then)| !then.is_empty());
+    // Nothing can be copied from a group that waits for its nodes.
+    differ.retain(|(group, ..)| !state.has_dead_primary(state.group(*group), health));
     // Placement would undo half of an exchange.
     differ.retain(|(group, _, then)| spreads || limit.admit(*group, then));
     let begin = |(group, _, then): (Group, _, Vec<NodeId>)| {
@@ -121,9 +124,8 @@ pub(super) fn gives_up_replica(
 
 /// The nodes that may hold groups: active and not lost.
 pub(super) fn candidates(state: &ControlState, health: &Health, now: Millis) -> Vec<Candidate> {
-    let lost = |id| health.is_down_for(id, state.settings.down_to_lost_ms, now);
     let mut nodes = state.candidates(|id| state.has_room(id, health));
-    nodes.retain(|node| !lost(node.id));
+    nodes.retain(|node| !is_lost(state, health, node.id, now));
     nodes
 }
 
@@ -180,7 +182,10 @@ fn is_moving(state: &ControlState, config: &GroupConfig, health: &Health) -> boo
     let stuck = |node: &NodeId| config.in_sync(*node).is_none() && !state.has_room(*node, health);
     let takes = |node: &NodeId| state.nodes.get(node).is_some_and(Node::takes_copies);
     let waits = |node: &NodeId| stuck(node) || !takes(node) || !health.is_up(*node);
-    if config.target.is_empty() || config.target.iter().any(waits) {
+    if config.target.is_empty()
+        || config.target.iter().any(waits)
+        || state.has_dead_primary(config, health)
+    {
         return false;
     }
     let primary = config.primary.map(|primary| primary.node);

@@ -2,7 +2,9 @@
 //! and moving only the surplus. Knows only targets, not the actual replicas and roles.
 
 use super::settings::Settings;
+use super::state::ControlState;
 use crate::database::Database;
+use crate::features::RECOVERY_PROTOCOL;
 use crate::node::NodeId;
 use crate::ring::Ring;
 use crate::slot::{GROUPS, Group};
@@ -30,12 +32,19 @@ pub fn place(
     nodes: &[Candidate],
     settings: &Settings,
 ) -> Vec<Vec<NodeId>> {
-    let mut map = Map::new(current, nodes, settings);
-    map.fill();
-    map.balance_copies();
-    map.mend_zones();
-    map.balance_primaries();
-    map.targets.iter().map(|target| target.iter().map(|&at| map.ids[at]).collect()).collect()
+    Map::new(current, nodes, settings).solve()
+}
+
+impl ControlState {
+    /// Like [`place`], but if all nodes have a zone, keeping each group in two zones ranks above
+    /// equal shares. That waits for the protocol, since all nodes must form a cluster alike.
+    pub fn place(&self, current: &[Vec<NodeId>], nodes: &[Candidate]) -> Vec<Vec<NodeId>> {
+        let mut map = Map::new(current, nodes, &self.settings);
+        map.spans_zones = self.protocol >= RECOVERY_PROTOCOL
+            && map.diversity_max > 1
+            && nodes.iter().all(|node| !node.zone.is_empty());
+        map.solve()
+    }
 }
 
 /// Targets with nodes as indices, and the counts derived from them.
@@ -62,6 +71,8 @@ pub(super) struct Map {
     pub(super) before: Vec<Vec<usize>>,
     /// Most zones that a group can span.
     pub(super) diversity_max: usize,
+    /// Whether keeping each group in two zones ranks above equal shares.
+    pub(super) spans_zones: bool,
 }
 
 impl Map {
@@ -98,11 +109,21 @@ impl Map {
             primaries,
             before,
             diversity_max,
+            spans_zones: false,
             ring: OnceCell::new(),
             owners: OnceCell::new(),
             virtual_nodes: settings.virtual_nodes,
             seed: settings.hash_seed,
         }
+    }
+
+    fn solve(mut self) -> Vec<Vec<NodeId>> {
+        self.fill();
+        self.balance_copies();
+        self.span_zones();
+        self.mend_zones();
+        self.balance_primaries();
+        self.targets.iter().map(|target| target.iter().map(|&at| self.ids[at]).collect()).collect()
     }
 
     fn ring(&self) -> &Ring {

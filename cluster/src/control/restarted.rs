@@ -1,20 +1,20 @@
-//! Tells the two kinds of learners of a pinned database apart: those that lost their place in the
+//! Tells the two kinds of learners of a group apart: those that lost their place in the
 //! in-sync set only by restarting, and stale ones, without which the primary went on taking writes.
 
 use super::command::{Change, GroupChange};
 use super::state::ControlState;
 use crate::node::{Member, NodeId};
 use crate::slot::Group;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Replicas of pinned databases that were in sync until their node restarted with its data, and
+/// Replicas that were in sync until their node restarted with its data, and
 /// without which no primary has served since.
 ///
 /// This is derived from the control log but not stored in its snapshots, so a node may know only
 /// some of them; the others count as stale. It must therefore never influence the outcome of a
 /// command, and states that differ only in it are equal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Restarted(BTreeSet<(Group, NodeId)>);
+pub(super) struct Restarted(BTreeMap<Group, BTreeSet<NodeId>>);
 
 impl PartialEq for Restarted {
     fn eq(&self, _: &Restarted) -> bool {
@@ -25,11 +25,12 @@ impl PartialEq for Restarted {
 impl Eq for Restarted {}
 
 impl ControlState {
-    /// The learners of a pinned database that were in sync until they restarted, as long as no
+    /// The learners of a group that were in sync until they restarted, as long as no
     /// primary has served without them.
     pub fn restarted_replicas(&self, group: Group) -> impl Iterator<Item = Member> {
         let learners = self.group(group).learners.iter();
-        let restarted = learners.filter(move |node| self.restarted.0.contains(&(group, **node)));
+        let nodes = self.restarted.0.get(&group);
+        let restarted = learners.filter(move |node| nodes.is_some_and(|it| it.contains(node)));
         restarted.filter_map(|node| self.member(*node))
     }
 
@@ -38,15 +39,18 @@ impl ControlState {
         if !restored {
             return self.forget_restarts(node);
         }
-        let held = self.pinned_groups().filter(|(_, config)| config.in_sync(node).is_some());
+        let held = self.groups_with_pinned().filter(|(_, config)| config.in_sync(node).is_some());
         let held = held.filter(|(group, _)| !self.is_sync(*group));
-        let held: Vec<_> = held.map(|(group, _)| (group, node)).collect();
-        self.restarted.0.extend(held);
+        for group in held.map(|(group, _)| group).collect::<Vec<_>>() {
+            self.restarted.0.entry(group).or_default().insert(node);
+        }
     }
 
     /// Notes that a node no longer has its replicas.
     pub(super) fn forget_restarts(&mut self, node: NodeId) {
-        self.restarted.0.retain(|(_, other)| *other != node);
+        for nodes in self.restarted.0.values_mut() {
+            nodes.remove(&node);
+        }
     }
 
     /// Notes a proposal for the group's current version, whether or not it is accepted. If it comes
@@ -71,6 +75,6 @@ impl ControlState {
 
     /// Notes that a primary serves the group without its learners.
     pub(super) fn mark_learners_stale(&mut self, group: Group) {
-        self.restarted.0.retain(|(other, _)| *other != group);
+        self.restarted.0.remove(&group);
     }
 }

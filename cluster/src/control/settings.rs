@@ -72,7 +72,7 @@ pub struct Settings {
     /// A node down for this long is lost: its replicas are rebuilt elsewhere.
     pub down_to_lost_ms: u64,
     /// A group is recreated empty once all its replicas, in sync or lagging, have been down for
-    /// this long. Does not apply to pinned databases.
+    /// this long, or longer if they stopped cleanly. Does not apply to pinned databases.
     pub lost_group_after_ms: u64,
     /// How long a removed node serves as a proxy for the clients it still has.
     pub linger_ms: u64,
@@ -199,7 +199,7 @@ pub static SETTINGS: &[Setting] = &[
         .within("at least one heartbeat", |settings| settings.heartbeat_ms.into()..=u64::MAX),
     setting!("down_to_lost", down_to_lost_ms, Kind::Time)
         .within("at least one lease", |settings| settings.lease_ms.into()..=u64::MAX),
-    setting!("lost_group_after", lost_group_after_ms, Kind::Time),
+    setting!("lost_group_after", lost_group_after_ms, Kind::Time).in_file(),
     setting!("linger", linger_ms, Kind::Time),
     setting!("moves_max", moves_max, Kind::Number).within("1 to 1024", |_| 1..=MOVES_MAX.into()),
     setting!("resync_rate", resync_bytes_per_second, Kind::Rate),

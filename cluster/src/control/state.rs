@@ -58,7 +58,7 @@ pub struct ControlState {
     /// The pinned groups that an operator has placed separately from database 16.
     #[serde(skip)]
     pub(super) separate: BTreeSet<Group>,
-    /// The learners of pinned databases that are not stale. Only advice for the planner.
+    /// The learners that are not stale. Only advice for the planner.
     #[serde(skip)]
     pub(super) restarted: Restarted,
 }

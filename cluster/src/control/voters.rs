@@ -2,41 +2,87 @@
 //! nothing of Raft's own membership, which follows this choice.
 
 use super::VOTERS_MAX;
+use super::departures::is_stopping;
 use super::health::Health;
 use super::state::ControlState;
+use crate::features::RECOVERY_PROTOCOL;
 use crate::node::{Node, NodeId, Phase};
 use crate::time::Millis;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-/// The nodes that should vote now. A voter stays unless it leaves, another zone lacks a voter, or
-/// it is lost and can be replaced. Losing nodes does not reduce the number of voters.
+/// The fewest nodes that can survive the loss of one.
+pub const TOLERANT_NODES_MIN: usize = 3;
+
+/// Whether `live` of `all` voters would still be a majority without one of them.
+pub fn has_spare_voter(live: usize, all: usize) -> bool {
+    2 * live.saturating_sub(1) > all
+}
+
+/// The nodes that should vote now. A voter stays unless it leaves, another zone lacks a voter, it
+/// is lost and can be replaced, or [`voters_after_stops`] applies. Crashes do not reduce the number
+/// of voters.
 pub fn wanted_voters(state: &ControlState, health: &Health, now: Millis) -> BTreeSet<NodeId> {
-    let members: Vec<(NodeId, &Node)> = state
-        .nodes
-        .iter()
-        .filter(|(_, node)| node.phase == Phase::Active || node.phase == Phase::Draining)
-        .map(|(&id, node)| (id, node))
-        .collect();
-    // Non-voters that are down or shutting down do not count: they could turn one voter into two.
-    let count = members.iter().filter(|(id, node)| node.voter || health.may_vote(*id)).count();
+    voters_after_stops(state, health).unwrap_or_else(|| {
+        // Non-voters that are down or stopping do not count: they could turn one voter into two.
+        let able = eligible(state).filter(|(id, node)| node.voter || health.may_vote(*id));
+        choose(state, health, now, able.collect())
+    })
+}
+
+/// New voters from among the nodes that stay, if voters have stopped or are stopping, the others
+/// could not survive a failure, and the new ones could.
+pub fn voters_after_stops(state: &ControlState, health: &Health) -> Option<BTreeSet<NodeId>> {
+    let live = state.voters().filter(|id| health.may_vote(*id)).count();
+    let staying: Vec<_> = eligible(state).filter(|(id, _)| health.may_vote(*id)).collect();
+    let helps = state.voters().any(|id| is_stopping(state, health, id))
+        && !has_spare_voter(live, state.voters().count())
+        && staying.len() >= TOLERANT_NODES_MIN;
+    // The time matters only for nodes that are down.
+    helps.then(|| choose(state, health, Millis(0), staying))
+}
+
+fn eligible(state: &ControlState) -> impl Iterator<Item = (NodeId, &Node)> {
+    let nodes = state.nodes.iter().map(|(&id, node)| (id, node));
+    nodes.filter(|(_, node)| matches!(node.phase, Phase::Active | Phase::Draining))
+}
+
+fn choose(
+    state: &ControlState,
+    health: &Health,
+    now: Millis,
+    mut able: Vec<(NodeId, &Node)>,
+) -> BTreeSet<NodeId> {
     // An even number tolerates no more failures than one less.
-    let wanted = VOTERS_MAX.min((count.max(1) - 1) | 1);
+    let wanted = VOTERS_MAX.min((able.len().max(1) - 1) | 1);
     let lost = |id| health.is_down_for(id, state.settings.down_to_lost_ms, now);
-    let mut chosen = BTreeSet::new();
-    let mut of_zone: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut chosen = Vec::new();
     while chosen.len() < wanted {
-        let able = members
-            .iter()
-            .filter(|(id, node)| !chosen.contains(id) && (node.voter || health.may_vote(*id)));
-        let best = able.min_by_key(|(id, node)| {
-            let crowd = of_zone.get(node.zone.as_str()).copied().unwrap_or(0);
-            (lost(*id), crowd, !node.voter, *id)
+        let best = (0..able.len()).min_by_key(|&index| {
+            let (id, node) = able[index];
+            (lost(id), count_in_zone(&chosen, node), !node.voter, !health.may_vote(id), id)
         });
-        let Some((id, node)) = best else { break };
-        chosen.insert(*id);
-        *of_zone.entry(node.zone.as_str()).or_default() += 1;
+        let Some(best) = best else { break };
+        chosen.push(able.remove(best));
     }
-    chosen
+    // Older nodes apply this too when they form a cluster, and must get the same result.
+    if state.protocol >= RECOVERY_PROTOCOL
+        && let Some(three) = chosen.get(..TOLERANT_NODES_MIN)
+        && !survives_any_zone(&chosen)
+        && survives_any_zone(three)
+        // Live voters do not give up their votes in favour of absent ones.
+        && (state.voters().count() <= three.len() || three.iter().all(|it| health.may_vote(it.0)))
+    {
+        chosen.truncate(TOLERANT_NODES_MIN);
+    }
+    chosen.into_iter().map(|(id, _)| id).collect()
+}
+
+fn count_in_zone(voters: &[(NodeId, &Node)], node: &Node) -> usize {
+    voters.iter().filter(|(_, voter)| voter.zone == node.zone).count()
+}
+
+fn survives_any_zone(voters: &[(NodeId, &Node)]) -> bool {
+    voters.iter().all(|(_, node)| 2 * count_in_zone(voters, node) < voters.len())
 }
 
 #[cfg(test)]

@@ -261,6 +261,11 @@ impl Liveness {
             .chain([(self.me.node, None)])
     }
 
+    /// The watched nodes whose newest incarnation has never sent a heartbeat to this process.
+    pub fn unseen(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|(_, peer)| !peer.is_met).map(|(node, _)| *node)
+    }
+
     /// The node's newest known incarnation; `None` if it is not a peer in the cluster.
     pub fn incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.peers.get(&node).map(|peer| peer.incarnation)

@@ -42,6 +42,11 @@ impl Capacity {
         (self.limit_bytes - self.limit_bytes / HEADROOM_PART).saturating_sub(self.used_bytes)
     }
 
+    /// The limit that a node needs in order to accept this amount of new replicas.
+    pub fn limit_for(amount: u64) -> u64 {
+        amount.saturating_add(amount.div_ceil(HEADROOM_PART - 1))
+    }
+
     fn restorable_bytes(self) -> u64 {
         let ceiling = self.limit_bytes.saturating_add(self.limit_bytes / RESTORE_OVERDRAFT_PART);
         ceiling.saturating_sub(self.used_bytes)

@@ -12,6 +12,7 @@ mod message_versions;
 mod no_records;
 mod pinned;
 mod placement;
+mod planned_changes;
 mod record_properties;
 mod replication;
 mod resigning;

@@ -4,7 +4,7 @@
 use super::status::{numbers, slots};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
 use crate::vitals::SwapReport;
-use cluster::control::{ControlState, place};
+use cluster::control::ControlState;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ pub(super) fn placed(
     if candidates.is_empty() {
         return now.to_vec();
     }
-    place(now, &candidates, &state.settings)
+    state.place(now, &candidates)
 }
 
 /// For each node, the number of groups that name it first, and that name it at all.

@@ -1,6 +1,7 @@
 //! The work of the leader: forms the cluster, asks how far replicas are, and proposes the planner's
 //! changes. Decides nothing itself.
 
+use super::Store;
 use super::core::{Core, leader};
 use super::message::{AskPositions, Iam, Proposed};
 use super::positions::Answer;
@@ -185,7 +186,13 @@ impl Core {
         let guard = self.liveness.lock();
         let liveness = guard.as_ref()?;
         let empty_groups = self.shared.empty_groups.lock().clone();
-        let mut health = Health { ending: self.shared.ending(), empty_groups, ..Health::default() };
+        let mut health = Health {
+            ending: self.shared.ending(),
+            empty_groups,
+            unseen: liveness.unseen().collect(),
+            has_disks: !matches!(self.options.store, Store::Memory),
+            ..Health::default()
+        };
         for (node, down) in liveness.nodes() {
             match down {
                 Some(since) => drop(health.down_since.insert(node, since)),
