@@ -26,6 +26,8 @@ pub struct Cluster {
     pub seeds: Vec<String>,
     /// Failure domain of this node. Replicas of an item are placed in different ones.
     pub zone: String,
+    /// Whether the node refuses to start without a zone.
+    pub require_zone: bool,
     /// Its share of groups and load, relative to other nodes.
     pub weight: u8,
     /// When a write is acknowledged with regard to replicas.
@@ -34,6 +36,8 @@ pub struct Cluster {
     pub replication_factor: u8,
     /// Databases that are synchronous in a new cluster, whatever `replication` is.
     pub sync_databases: DatabaseSet,
+    /// How long a new cluster waits for a group whose nodes are all down before it empties it.
+    pub lost_group_after: Duration,
     /// What a node that is not a seed must present to join.
     pub join: Join,
     /// File with the one-time token for joining; empty: none.
@@ -62,10 +66,12 @@ impl Default for Cluster {
             advertise: String::new(),
             seeds: Vec::new(),
             zone: String::new(),
+            require_zone: false,
             weight: 1,
             replication: Replication::Async,
             replication_factor: 2,
             sync_databases: DatabaseSet::default(),
+            lost_group_after: Duration::from_millis(Settings::default().lost_group_after_ms),
             join: Join::Token,
             join_token: PathBuf::new(),
             ca: PathBuf::new(),
@@ -93,6 +99,11 @@ impl Cluster {
         }
         if !self.enabled {
             return Ok(());
+        }
+        if self.require_zone && self.zone.is_empty() {
+            let reason = "cluster.require_zone is set, but cluster.zone is empty; in Kubernetes, \
+                the pod lacks the label topology.kubernetes.io/zone";
+            return together(reason.into());
         }
         let files = [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)];
         if let Some((name, _)) = files.iter().find(|(_, path)| path.as_os_str().is_empty()) {
@@ -122,6 +133,7 @@ impl Cluster {
         Settings {
             replication: self.replication,
             factor: self.replication_factor,
+            lost_group_after_ms: self.lost_group_after.as_millis().try_into().unwrap_or(u64::MAX),
             join: self.join,
             extended: ExtendedSettings {
                 sync_databases: self.sync_databases,
@@ -220,6 +232,12 @@ impl Kind<Vec<String>> for Hosts {
 #[cfg(test)]
 mod tests {
     use super::{host_and_port, is_host_and_port, is_name};
+
+    #[test]
+    fn a_required_zone_must_be_set() {
+        let cluster = super::Cluster { enabled: true, require_zone: true, ..Default::default() };
+        assert!(cluster.check().unwrap_err().to_string().contains("cluster.zone is empty"));
+    }
 
     #[test]
     fn hosts_and_ports() {
