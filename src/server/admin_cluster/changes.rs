@@ -9,8 +9,8 @@ use crate::clock;
 use crate::config::plural;
 use crate::dispatch::NOT_UPGRADED;
 use cluster::control::{
-    Change as OfGroup, ControlCommand, ControlState, GroupChange, GroupConfig, Rejection, Token,
-    TokenHash,
+    Change as OfGroup, ControlCommand, ControlState, GroupChange, GroupConfig, Rejection,
+    TOLERANT_NODES_MIN, Token, TokenHash,
 };
 use cluster::database::Database;
 use cluster::node::{Member, Node, NodeId, Phase};
@@ -183,7 +183,11 @@ impl Wish<'_> {
                          node first, lower replication_factor, or use FORCE"
                     ));
                 }
-                let note = self.fewer_copies(others);
+                let mut note = self.fewer_copies(others);
+                let stays = |it: &&Node| matches!(it.phase, Phase::Active | Phase::Draining);
+                if self.state.nodes.values().filter(stays).count() == TOLERANT_NODES_MIN {
+                    note.push_str("; two nodes have only one voter, and stop serving if it fails");
+                }
                 self.phase(
                     Phase::Leaving,
                     format!("node {id} is moving its groups to other nodes{note}"),

@@ -5,7 +5,7 @@ use crate::clock;
 use crate::config::{Service, host_and_port};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
 use crate::metrics::{Groups, SyncFacts};
-use crate::vitals::{ClusterFacts, Finding, Member, Row};
+use crate::vitals::{ClusterFacts, Finding, Member, Row, tolerance_finding};
 use cluster::control::{ControlState, GroupConfig};
 use cluster::node::{ClientAddress, Node, NodeId, Phase};
 use cluster::published::Published;
@@ -66,6 +66,8 @@ impl Seen {
             pinned_groups: groups(state, state.pinned_groups(), up),
             sync: self.sync(),
             awaited: databases::awaited(state, up),
+            awaited_by_slots: awaited_by_slots(state, up),
+            tolerance: tolerance_finding(published, up),
         }
     }
 
@@ -92,6 +94,12 @@ impl Seen {
         };
         state.nodes.iter().filter(|(_, node)| node.is_member()).map(row).collect()
     }
+}
+
+/// The nodes for which asynchronous slot groups are waiting.
+fn awaited_by_slots(state: &ControlState, up: &BTreeSet<NodeId>) -> BTreeSet<u64> {
+    let groups = Group::all().filter(|group| !state.is_sync(*group));
+    groups.flat_map(|group| state.awaited_nodes(group, up)).map(NodeId::number).collect()
 }
 
 /// The whole status.

@@ -6,7 +6,7 @@ use crate::limits::board::COPIES_BEHIND_MS_MAX;
 use crate::metrics::{Groups, SyncFacts};
 use cluster::database::{Database, name_databases};
 use cluster::replication::Shortage;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A cluster as seen by one node.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +31,10 @@ pub struct ClusterFacts {
     pub pinned_groups: Groups,
     /// The pinned databases that wait for nodes that are down, by the numbers of those nodes.
     pub awaited: BTreeMap<Vec<u64>, Vec<Database>>,
+    /// The nodes that are down and for which slot groups wait.
+    pub awaited_by_slots: BTreeSet<u64>,
+    /// A failure that it would not survive.
+    pub tolerance: Option<Finding>,
     /// Its synchronous groups, if there are any.
     pub sync: Option<SyncFacts>,
 }
@@ -74,6 +78,7 @@ impl ClusterFacts {
             found.extend(member.behind());
             found.extend(member.clock());
         }
+        found.extend(self.tolerance.clone().filter(|_| self.leased));
         // Those of a node that is down wait for it.
         let title = match (groups.moving, self.pinned_groups.moving) {
             (0, 0) => None,
@@ -128,7 +133,7 @@ impl ClusterFacts {
         found
     }
 
-    /// Explains what the pinned databases without a primary wait for, and what to do.
+    /// Explains what the groups without a primary wait for, and what to do.
     fn waits(&self) -> String {
         // A node without a majority takes the others for dead, and must not advise to forget them.
         let awaited = self.awaited.iter().filter(|_| self.leased);
@@ -145,7 +150,15 @@ impl ClusterFacts {
                 numbers.join(" or ")
             )
         };
-        awaited.map(wait).collect::<Vec<_>>().join("; ")
+        let nodes: Vec<String> = self.awaited_by_slots.iter().map(u64::to_string).collect();
+        let slots = (self.leased && !nodes.is_empty()).then(|| {
+            format!(
+                "slots are waiting for node {}; to give up the keys of a node that cannot return, \
+                 run `crabcache cluster forget N --force`",
+                nodes.join(" and ")
+            )
+        });
+        awaited.map(wait).chain(slots).collect::<Vec<_>>().join("; ")
     }
 }
 

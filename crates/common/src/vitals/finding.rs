@@ -32,7 +32,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 30] = [
+pub const CODES: [(&str, Level); 32] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("sync_offline", Level::Bad),
@@ -59,6 +59,8 @@ pub const CODES: [(&str, Level); 30] = [
     ("policies_differ", Level::Attention),
     ("one_copy", Level::Attention),
     ("hot_group", Level::Attention),
+    ("quorum_risk", Level::Notice),
+    ("zone_risk", Level::Notice),
     ("imbalanced", Level::Notice),
     ("noisy_client", Level::Notice),
     ("moving", Level::Notice),

@@ -12,6 +12,7 @@ mod noisy;
 mod overhead;
 mod question;
 mod signs;
+mod tolerance;
 
 pub use crate::metrics::{Groups, SyncFacts};
 pub use balance::{SwapReport, balance_findings};
@@ -25,3 +26,4 @@ pub use noisy::{NoisyClients, Sender};
 pub use overhead::{MemorySample, Overhead};
 pub use question::{Later, Neighbours, Question};
 pub use signs::{CgroupMemory, Disk, Signs};
+pub use tolerance::tolerance_finding;

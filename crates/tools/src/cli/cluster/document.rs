@@ -192,7 +192,7 @@ impl Status {
             groups: self.groups,
             pinned_groups: self.pinned_groups,
             sync: self.sync,
-            awaited: BTreeMap::new(),
+            ..ClusterFacts::default()
         }
     }
 

@@ -175,7 +175,8 @@ fn attention(status: &Status, text: &mut String) {
     attention.for_each(|one| {
         let _ = writeln!(text, "warning: {}", one.line());
     });
-    if let Some(line) = status.imbalance() {
+    let risks = findings.iter().filter(|one| ["quorum_risk", "zone_risk"].contains(&&*one.code));
+    for line in risks.map(Finding::line).chain(status.imbalance()) {
         let _ = writeln!(text, "notice: {line}");
     }
 }
