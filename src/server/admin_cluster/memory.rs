@@ -1,12 +1,14 @@
-//! Refuses to drain or remove a node whose data cannot fit on the other nodes. This is an estimate
+//! Refuses requests, such as a drain, after which the data would not fit. This is an estimate
 //! that spares the cluster a move that would stop halfway. The receiving nodes enforce their own
 //! limits.
 
 use super::asked::{Asked, Verb};
+use super::growth::{self, Usage};
+use super::settings;
 use crate::engine::StoreStats;
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
-use cluster::control::ControlState;
+use cluster::control::{ControlState, Settings};
 use cluster::database::Database;
 use cluster::node::{NodeId, Phase};
 use cluster::replication::Capacity;
@@ -14,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A node's reply to [`PeerQuery::Memory`].
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::server) struct NodeMemory {
     /// Approximate size of the items that other nodes would have to keep.
     data_bytes: u64,
@@ -26,6 +28,9 @@ pub(in crate::server) struct NodeMemory {
     /// The same for the pinned databases.
     #[serde(default)]
     pub(super) pinned_bytes: u64,
+    /// Details by database; older versions do not report them.
+    #[serde(default)]
+    usage: Option<Usage>,
 }
 
 impl NodeMemory {
@@ -56,6 +61,7 @@ impl NodeMemory {
             free_bytes: capacity.map(Capacity::free_bytes),
             spread_bytes: live_bytes(false),
             pinned_bytes: live_bytes(true),
+            usage: Some(Usage::new(&config, &databases)),
         }
     }
 }
@@ -78,8 +84,32 @@ impl Server {
     }
 }
 
-/// Checks that the other nodes have memory for the replicas of `node`. Unknown sizes pass.
+/// The settings that a request would put in force, if they may need more memory.
+fn growing_settings(asked: &Asked, state: &ControlState) -> Option<Settings> {
+    let Asked::Settings(pairs) = asked else { return None };
+    settings::changed(state, pairs).ok().filter(|new| growth::may_need_memory(&state.settings, new))
+}
+
+/// Whether a request has to pass [`check_fit`].
+pub(super) fn needs_check(asked: &Asked, state: &ControlState) -> bool {
+    emptied_node(asked, state).is_some() || growing_settings(asked, state).is_some()
+}
+
+/// Checks that the nodes have the memory that a request needs.
 pub(super) fn check_fit(
+    asked: &Asked,
+    state: &ControlState,
+    memory: &BTreeMap<u64, NodeMemory>,
+) -> Result<(), String> {
+    if let Some(settings) = growing_settings(asked, state) {
+        let nodes = memory.iter().filter_map(|(id, it)| NodeId::new(*id).zip(it.usage.as_ref()));
+        return growth::check_fit(state, &settings, &nodes.collect());
+    }
+    emptied_node(asked, state).map_or(Ok(()), |node| check_drain(state, node, memory))
+}
+
+/// Checks that the other nodes have memory for the replicas of `node`. Unknown sizes pass.
+fn check_drain(
     state: &ControlState,
     node: NodeId,
     memory: &BTreeMap<u64, NodeMemory>,

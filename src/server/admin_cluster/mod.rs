@@ -5,6 +5,7 @@
 mod asked;
 mod changes;
 pub(super) mod databases;
+mod growth;
 pub(super) mod memory;
 mod plan;
 mod preview;
@@ -108,15 +109,6 @@ impl Server {
             Asked::Settings(pairs) if pairs.is_empty() => {
                 return Ok(Completed::Now(settings::json(&published.state)));
             }
-            Asked::Settings(pairs) if synchronous::names_mode(pairs) => {
-                let (order, asked) =
-                    (Order::of(admin, asked, &published.state, up)?, asked.clone());
-                let peers = self.peers();
-                return Ok(Completed::Later(Box::pin(async move {
-                    let reply = order.reply(&peers.shared, &asked).await?;
-                    synchronous::until_in_force(&peers).await.map(|()| reply)
-                })));
-            }
             Asked::Settings(_)
             | Asked::Recover { .. }
             | Asked::Node { .. }
@@ -125,27 +117,30 @@ impl Server {
             | Asked::Token { .. }
             | Asked::Form { .. } => {}
         }
-        let Some(node) = memory::emptied_node(asked, &published.state) else {
+        if !memory::needs_check(asked, &published.state) && !synchronous::names_mode(asked) {
             return Order::of(admin, asked, &published.state, up);
-        };
+        }
         // Other objections come first, and need no reply from other nodes.
         changes::change(asked, &published.state, up)?;
-        Ok(Completed::Later(Box::pin(self.empty_if_it_fits(asked.clone(), node, seen))))
+        Ok(Completed::Later(Box::pin(self.change_if_it_fits(asked.clone(), seen))))
     }
 
-    /// Drains or removes a node, unless the other nodes lack the memory for its data.
-    fn empty_if_it_fits(
+    /// Makes a change unless nodes lack the memory for it, and waits for a new mode to take effect.
+    fn change_if_it_fits(
         &self,
         asked: Asked,
-        node: NodeId,
         Seen { published, up, .. }: Seen,
     ) -> impl Future<Output = Result<String, String>> + Send + use<> {
-        let sizes = self.cluster_memory(published.me.map(|me| me.node));
-        let shared = self.shared.clone();
+        let (sizes, peers) = (self.cluster_memory(published.me.map(|me| me.node)), self.peers());
         async move {
-            memory::check_fit(&published.state, node, &sizes.await)?;
-            let admin = shared.others.admin.get().ok_or(NO_CLUSTER)?;
-            Order::of(admin.as_ref(), &asked, &published.state, &up)?.reply(&shared, &asked).await
+            memory::check_fit(&asked, &published.state, &sizes.await)?;
+            let admin = peers.shared.others.admin.get().ok_or(NO_CLUSTER)?;
+            let order = Order::of(admin.as_ref(), &asked, &published.state, &up)?;
+            let reply = order.reply(&peers.shared, &asked).await?;
+            if synchronous::names_mode(&asked) {
+                synchronous::until_in_force(&peers).await?;
+            }
+            Ok(reply)
         }
     }
 

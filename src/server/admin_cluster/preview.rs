@@ -60,9 +60,7 @@ impl Server {
             ));
         }
         let change = changes::change(&asked, state, &seen.up)?;
-        if let Some(node) = memory::emptied_node(&asked, state) {
-            memory::check_fit(state, node, &sizes)?;
-        }
+        memory::check_fit(&asked, state, &sizes)?;
         Ok(Checked { asked, seen, change, sizes })
     }
 

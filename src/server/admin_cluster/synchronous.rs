@@ -1,5 +1,6 @@
 //! Synchronous databases for operators: their status, turning the mode on, and recovery.
 
+use super::asked::Asked;
 use super::changes::{Change, groups_text};
 use super::status::{Seen, live_copies};
 use crate::clock;
@@ -74,7 +75,8 @@ pub(in crate::server) async fn of_cluster(
 }
 
 /// Whether a request sets the replication mode.
-pub(super) fn names_mode(pairs: &[(String, String)]) -> bool {
+pub(super) fn names_mode(asked: &Asked) -> bool {
+    let Asked::Settings(pairs) = asked else { return false };
     let mut names = pairs.iter().map(|(name, _)| name.trim_start_matches("cluster."));
     names.any(|name| ["replication", "sync_databases"].contains(&name))
 }
