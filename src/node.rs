@@ -10,6 +10,7 @@ mod elastic;
 mod error;
 mod feed;
 mod files;
+mod final_snapshot;
 pub mod forward;
 mod functions;
 mod handovers;
@@ -50,6 +51,7 @@ use ::cluster::node::Protocols;
 use cluster::{Cluster, Given, Membership};
 use elastic::{meter, weigh};
 pub use error::NodeError;
+use final_snapshot::UnloggedRun;
 use listen::Doors;
 use maintenance::Maintenance;
 use memory::Preparer;
@@ -178,7 +180,7 @@ pub fn run_with(
         None => Restored::default(),
     };
     let is_ending = *ending.borrow();
-    let kept = snapshots.as_ref();
+    let (kept, unlogged) = (snapshots.as_ref(), UnloggedRun::new(&config, &shared, start));
     let given = Given { announced, snapshots: kept, damaged, start, server: server.clone() };
     let start = |of| Cluster::start(&config, of, &shared, given, &ready);
     let cluster = membership.filter(|_| !is_ending).map(start).transpose()?;
@@ -192,7 +194,7 @@ pub fn run_with(
     ready.store(false, Ordering::Release);
     server.end();
     drop(maintenance);
-    Parts { threads, http, api, cluster, snapshots, log }.stop(lost)?;
+    Parts { threads, http, api, cluster, snapshots, log, unlogged }.stop(lost)?;
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
 }
 
@@ -246,6 +248,7 @@ struct Parts {
     cluster: Option<Cluster>,
     snapshots: Option<Arc<Snapshotter>>,
     log: Option<Running>,
+    unlogged: Option<UnloggedRun>,
 }
 
 impl Parts {
@@ -258,7 +261,10 @@ impl Parts {
         // A control plane whose disk is slow may take long to end: the data is closed beside it.
         let control = self.cluster.map(Cluster::stop_data);
         self.log.iter().for_each(Running::cancel_waits);
-        self.snapshots.iter().for_each(|snapshots| snapshots.stop());
+        if let Some(snapshots) = &self.snapshots {
+            self.unlogged.into_iter().for_each(|run| run.finish(snapshots));
+            snapshots.stop();
+        }
         let kept = self.log.is_none_or(Running::stop);
         let refused = control.and_then(cluster::Parted::stop);
         match lost.or(crashed) {

@@ -50,13 +50,20 @@ impl Returned {
     }
 }
 
-/// Whether all slots and pinned databases have a primary. A database that waits for a node that is
-/// down does not count: it may wait for ever, and must not take the others out of service.
+/// Whether some group has a primary, and no other is about to get one. A group that waits for an
+/// operator or a node may wait for ever, and must not take the others out of service.
 pub(super) fn is_served(published: &Published) -> bool {
-    let is_settled =
-        |config: &GroupConfig| config.primary.is_some() || is_stranded(published, config);
-    Group::all().all(|group| published.topology.owner(group).is_some())
-        && published.state.pinned_groups().all(|(_, config)| is_settled(config))
+    let state = &published.state;
+    let is_settled = |(group, config): (Group, &GroupConfig)| {
+        config.primary.is_some() || is_stranded(published, config) || needs_recovery(state, group)
+    };
+    state.groups_with_pinned().any(|(_, config)| config.primary.is_some())
+        && state.groups_with_pinned().all(is_settled)
+}
+
+/// Whether a synchronous group has no intact replica, so that it waits for `cluster recover`.
+fn needs_recovery(state: &ControlState, group: Group) -> bool {
+    state.is_sync(group) && !state.group(group).in_sync.iter().any(|it| state.is_current(*it))
 }
 
 /// Whether a group has no live primary, and one of its nodes is down.
@@ -74,8 +81,11 @@ fn is_complete(published: &Published, node: NodeId) -> bool {
         let replicas = config.in_sync.iter().filter(|member| state.is_current(**member));
         !config.target.contains(&node) || copy() || replicas.count() >= config.target.len()
     };
-    state.groups().all(|(_, config)| has(config))
-        && state.pinned_groups().all(|(_, config)| has(config) || is_stranded(published, config))
+    state.groups_with_pinned().all(|(group, config)| {
+        has(config)
+            || needs_recovery(state, group)
+            || group.is_pinned() && is_stranded(published, config)
+    })
 }
 
 /// Whether the node is to keep any group.
@@ -92,10 +102,11 @@ fn votes(published: &Published, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Returned;
+    use super::{Returned, is_served};
     use crate::control::Published;
     use crate::limits::{ALONE_MS, SETTLE_MS_MAX};
     use cluster::control::{Change, ControlCommand, ControlState, GroupChange, Settings};
+    use cluster::database::DatabaseSet;
     use cluster::node::{ClusterId, NodeId, Registration};
     use std::collections::BTreeSet;
     use std::sync::Arc;
@@ -172,6 +183,30 @@ mod tests {
         assert!(!first.look(&seen, false, 5 + ALONE_MS).admits, "it hears nobody");
         let later = first.look(&seen, true, 5 + ALONE_MS);
         assert!(!later.is_settled && later.admits);
+    }
+
+    #[test]
+    fn a_database_that_needs_recovery_leaves_the_node_ready() {
+        let protocol = cluster::features::PROTOCOLS;
+        let start =
+            |run| Registration { protocol, restored: true, ..Registration::new(node(1), run) };
+        for databases in ["0", "16"] {
+            let (mut state, mut settings) = (ControlState::blank(), Settings::default());
+            settings.extended.sync_databases = DatabaseSet::parse(databases).unwrap();
+            state.apply(&ControlCommand::form(ClusterId(7), settings, vec![start(1)]));
+            state.apply(&ControlCommand::Register(start(2)));
+            assert!(!is_served(&seen(&state, &[1])));
+            let change = Change::Failover { from: None, to: state.member(node(1)).unwrap() };
+            let changes = state.groups_with_pinned().map(|(group, config)| GroupChange {
+                group,
+                version: config.version,
+                change: change.clone(),
+            });
+            state.apply(&ControlCommand::Change(changes.collect()));
+            assert!(state.groups_with_pinned().any(|(_, config)| config.primary.is_none()));
+            assert!(is_served(&seen(&state, &[1])));
+            assert_eq!(looks(&state, &[1], 0), [true, true]);
+        }
     }
 
     #[test]

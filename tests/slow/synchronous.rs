@@ -133,6 +133,7 @@ fn only_intact_nodes_resume_without_an_operator() {
     });
     eventually("the finding", || has_finding(&nodes, "every node is up, but none can prove"));
     until_reply(&mut select(&nodes, 1, "2"), &["SET", "cache", "1"], "+OK");
+    eventually("ready nodes", || (1..=3).all(|node| nodes.is(node, "--ready")));
     assert!(
         output(&nodes, 1, "recover").contains("recovering database 1 can lose acknowledged writes")
     );

@@ -145,6 +145,8 @@ struct State {
     copies: Vec<Copy>,
     /// Whether the one at hand is given up for the next.
     superseded: bool,
+    /// The number of the final snapshot, once that was requested.
+    last: Option<u64>,
     stop: bool,
 }
 
@@ -232,7 +234,14 @@ impl Snapshotter {
             None => state.begin(purpose),
         }
         self.desk.changed.notify_all();
+        state.last = Some(state.ended + 1);
         state.ended + 1
+    }
+
+    /// Whether the snapshot of [`Snapshotter::begin_last`], or a later one, is on disk.
+    pub fn has_written_last(&self) -> bool {
+        let state = self.desk.state.lock();
+        state.last.is_some_and(|last| state.written >= last)
     }
 
     /// Returns when that snapshot, or a later one, is on disk. It is written as fast as it can be
