@@ -21,6 +21,8 @@ mod large_groups;
 mod long_scripts;
 mod memcached;
 mod memory_model;
+#[cfg(feature = "scripts")]
+mod planned_changes;
 mod quiet;
 mod redis_rs;
 mod relay;
