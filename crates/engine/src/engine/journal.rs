@@ -423,7 +423,7 @@ impl Journal {
     }
 
     /// Writes the records of one command, from this and other shards, as one frame.
-    pub(super) fn join(&mut self, records: Vec<Deferred>, spans_shards: bool) {
+    pub(super) fn join(&mut self, records: Vec<Deferred>) {
         if records.is_empty() {
             return;
         }
@@ -435,9 +435,10 @@ impl Journal {
         }
         self.write_records(records);
         self.close();
-        // Do this after the records exist, so that they are found when someone looks.
-        if spans_shards {
-            self.shared.joined();
-        }
+    }
+
+    /// Notes that this shard shares a frame with others, and must be collected together with them.
+    pub(super) fn mark_joined(&self) {
+        self.shared.mark_joined(self.shard);
     }
 }

@@ -57,10 +57,8 @@ pub(super) struct LogShared {
     frames: AtomicU64,
     /// Size of the large values that frames refer to, whether or not they were collected.
     held_bytes: AtomicU64,
-    /// Number of frames that concern several shards, so far.
-    joints: AtomicU64,
-    /// A bit for each database that may share a waiting frame with another one.
-    joined_databases: AtomicU32,
+    /// Whether each shard may share a waiting frame with another one. Changes under its lock.
+    joined: Box<[AtomicBool]>,
     dirty: Box<[AtomicBool]>,
     /// For each group, the number of log restarts that are not on disk yet.
     restarts: Box<[AtomicU32]>,
@@ -102,8 +100,7 @@ impl LogShared {
             bytes: AtomicU64::new(0),
             frames: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
-            joints: AtomicU64::new(0),
-            joined_databases: AtomicU32::new(0),
+            joined: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             dirty: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             restarts: Group::with_pinned().map(|_| AtomicU32::new(0)).collect(),
             has_restarted: Group::with_pinned().map(|_| AtomicBool::new(false)).collect(),
@@ -156,8 +153,11 @@ impl LogShared {
         self.whole_values.load(Ordering::Acquire)
     }
 
-    pub(super) fn joined(&self) {
-        self.joints.fetch_add(1, Ordering::AcqRel);
+    pub(super) fn mark_joined(&self, shard: usize) {
+        // The flags share a cache line, which most commands then only read.
+        if !self.joined[shard].load(Ordering::Relaxed) {
+            self.joined[shard].store(true, Ordering::Release);
+        }
     }
 }
 
@@ -456,13 +456,7 @@ pub(super) fn defer<'g, 'e: 'g>(
 pub(super) fn join_deferred<'g, 'e: 'g>(
     guards: impl Iterator<Item = &'g mut super::ShardGuard<'e>>,
 ) {
-    let (mut databases, mut engine) = (0u32, None);
-    let journal = |guard: &'g mut super::ShardGuard<'e>| {
-        databases |= 1 << guard.store().database().index();
-        engine = Some(guard.engine);
-        guard.store().journal()
-    };
-    let mut journals: Vec<&mut Journal> = guards.filter_map(journal).collect();
+    let mut journals: Vec<_> = guards.filter_map(|guard| guard.store().journal()).collect();
     let mut records = Vec::new();
     for journal in &mut journals {
         if journal.merges_commands {
@@ -470,13 +464,11 @@ pub(super) fn join_deferred<'g, 'e: 'g>(
         }
         records.append(&mut journal.take_deferred());
     }
-    let spans_shards = journals.len() > 1;
-    let joins_databases = databases.count_ones() > 1 && !records.is_empty();
-    if let Some(journal) = journals.first_mut() {
-        journal.join(records, spans_shards);
+    if journals.len() > 1 && !records.is_empty() {
+        journals.iter().for_each(|journal| journal.mark_joined());
     }
-    if let Some(engine) = engine.filter(|_| joins_databases) {
-        engine.log.joined_databases.fetch_or(databases, Ordering::AcqRel);
+    if let Some(journal) = journals.first_mut() {
+        journal.join(records);
     }
 }
 

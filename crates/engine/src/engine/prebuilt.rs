@@ -8,7 +8,7 @@ use values::{Collection, Packed, decode};
 /// the number of those changes. `seed` is called for the seed of sets and hashes.
 pub(super) fn prebuild<'a, 'p: 'a>(
     mut effects: impl Iterator<Item = &'a Effect<'p>>,
-    seed: impl FnOnce() -> u64,
+    seed: impl FnOnce() -> Option<u64>,
 ) -> Option<(Collection, usize)> {
     let Effect::Put { kind, key, run, .. } = *effects.next()? else { return None };
     let edits_of = |effect: &Effect<'p>| match *effect {
@@ -21,7 +21,7 @@ pub(super) fn prebuild<'a, 'p: 'a>(
     if parts.peek().is_none() || !Packed::from_run(kind, run).is_empty() {
         return None;
     }
-    let seed = seed();
+    let seed = seed()?;
     let (mut collection, mut changes) = (Collection::new(kind, seed), 0);
     for mut edits in parts {
         // The edits were checked when the effect was decoded.

@@ -92,6 +92,18 @@ impl Engine {
         guard
     }
 
+    /// Like [`Engine::try_lock`], for a caller that visits the shards in ascending order. A script
+    /// may hold every shard of database 0, so this waits for one of them at most.
+    pub(super) fn try_lock_in_turn(&self, shard: usize) -> Option<ShardGuard<'_>> {
+        let was_held = self.published[shard].is_held.load(Ordering::Relaxed);
+        let guard = self.try_lock(shard);
+        if guard.is_none() && !was_held {
+            let later = self.published[..self.shard_count()].iter().skip(shard);
+            later.for_each(|other| other.is_held.store(true, Ordering::Relaxed));
+        }
+        guard
+    }
+
     /// Like [`Engine::serves`]; `None` while a long command holds the shard.
     pub fn try_serves(&self, group: Group) -> Option<bool> {
         Some(self.try_lock(self.shard_of_group(group))?.serves(group))

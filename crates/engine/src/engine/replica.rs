@@ -13,6 +13,7 @@ use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Seq};
 use cluster::replication::{Digest, Digester};
 use cluster::slot::Group;
+use std::time::Duration;
 use values::{Collection, Large, View};
 
 /// Result of applying a record from another node's primary.
@@ -144,26 +145,53 @@ impl Engine {
         payload: &Bytes,
         now: Time,
     ) -> Result<Followed, FollowError> {
+        let lock = || Some(self.lock(self.shard_of_group(header.group)));
+        Ok(self.follow_with(lock, header, payload, now)?.expect("the lock has no timeout"))
+    }
+
+    /// Like [`Engine::follow_at`], but returns `None` if the shard stays locked for `wait`.
+    ///
+    /// # Errors
+    /// Why the record cannot be applied.
+    #[doc(hidden)]
+    pub fn follow_soon(
+        &self,
+        header: &Header,
+        payload: &Bytes,
+        now: Time,
+        wait: Duration,
+    ) -> Result<Option<Followed>, FollowError> {
+        let lock = || self.lock_soon(self.shard_of_group(header.group), wait);
+        self.follow_with(lock, header, payload, now)
+    }
+
+    fn follow_with<'e>(
+        &'e self,
+        lock: impl Fn() -> Option<ShardGuard<'e>>,
+        header: &Header,
+        payload: &Bytes,
+        now: Time,
+    ) -> Result<Option<Followed>, FollowError> {
         let group = header.group;
         let mut effects = self.read(group, payload)?;
-        self.prebuild_collections(group, &mut effects);
-        let mut guard = self.lock(self.shard_of_group(group));
+        Engine::prebuild_collections(&mut effects, || Some(lock()?.store().elements_seed()));
+        let Some(mut guard) = lock() else { return Ok(None) };
         if guard.store().role(group) != Role::Replica || !guard.store().is_whole(group) {
-            return Ok(Followed::NotReplica);
+            return Ok(Some(Followed::NotReplica));
         }
         let (epoch, seq, _) = position(&mut guard, group);
         if header.seq <= seq && header.epoch == epoch {
-            return Ok(Followed::Known);
+            return Ok(Some(Followed::Known));
         }
         if header.seq != seq.next() || header.epoch < epoch {
-            return Ok(Followed::Gap(epoch, seq));
+            return Ok(Some(Followed::Gap(epoch, seq)));
         }
         let done = Engine::replay(guard.store(), group, &mut effects, now);
         guard.store().set_clock(group, replay_now(header.time));
         if let Some(journal) = guard.store().journal() {
             journal.append(header, payload);
         }
-        done.map(|()| Followed::Applied)
+        done.map(|()| Some(Followed::Applied))
     }
 
     /// Begins to receive a copy of a group. Its present items are removed, and maintenance frees
@@ -299,11 +327,10 @@ impl Engine {
     }
 
     /// Replaces the parts of each large collection with one effect that has the whole of it.
-    fn prebuild_collections(&self, group: Group, effects: &mut Vec<Ready<'_>>) {
-        let seed = || self.lock(self.shard_of_group(group)).store().elements_seed();
+    fn prebuild_collections(effects: &mut Vec<Ready<'_>>, seed: impl Fn() -> Option<u64>) {
         let (mut next, mut kept) = (0, 0);
         while next < effects.len() {
-            let built = prebuild(effects[next..].iter().map(|ready| &ready.effect), seed);
+            let built = prebuild(effects[next..].iter().map(|ready| &ready.effect), &seed);
             let (built, changes) = built.unzip();
             effects.swap(kept, next);
             effects[kept].built = built;

@@ -251,6 +251,28 @@ fn the_limit_on_items_covers_all_databases() {
 }
 
 #[test]
+fn a_locked_shard_holds_up_only_the_records_that_share_a_frame_with_it() {
+    let engine = engine(&[Policy::TinyLfu, Policy::TinyLfu]);
+    engine.open_log();
+    engine.start_log();
+    let shard = |name: &str| engine.shard_of(&engine.key(name.as_bytes()));
+    let other = (0..).map(|i| format!("k{i}")).find(|name| shard(name) != shard("a")).unwrap();
+    let apart = ["set a *".to_owned(), format!("set {other} *")];
+    for (commands, ready) in [(&apart[..], 2), (&[format!("mset a 1 {other} *")], 1)] {
+        for held in [shard("a"), shard(&other)] {
+            commands.iter().for_each(|command| fill(&engine, 0, command, (1, 1)));
+            fill(&engine, 1, "set k *", (1, 1));
+            let (guard, mut pieces) = (engine.lock(held), Vec::new());
+            assert_eq!(engine.collect_log(&mut Vec::new(), &mut pieces), [held]);
+            assert_eq!(pieces.len(), ready);
+            drop(guard);
+            assert!(engine.collect_log(&mut Vec::new(), &mut pieces).is_empty());
+            assert!(!engine.log_waits());
+        }
+    }
+}
+
+#[test]
 fn a_locked_database_holds_up_neither_eviction_nor_the_log_of_the_others() {
     let engine = engine(&[Policy::TinyLfu, Policy::TinyLfu]);
     fill(&engine, 1, "set a# *", (24 * MIB, 1000));

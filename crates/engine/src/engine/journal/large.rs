@@ -80,7 +80,7 @@ impl Journal {
         record(self);
         if is_alone {
             let records = self.take_deferred();
-            self.join(records, false);
+            self.join(records);
         }
     }
 }
