@@ -444,6 +444,7 @@ async fn watch_over(
             }
             () = ticks::next(limits::RATE_SAMPLE_MS) => {
                 shared.observe();
+                shared.log.iter().for_each(|log| log.check_disk());
                 shared.metrics.sample(clock::monotonic_nanos());
                 if let Some(index) = threads.iter().position(JoinHandle::is_finished) {
                     return Some(index);

@@ -38,7 +38,8 @@ impl Waits {
     fn poll(&mut self, node: &NodeContext) -> ReplyState {
         let log = node.log.as_deref().filter(|log| log.is_gating());
         self.records.retain(|&(group, seq)| log.is_some_and(|log| !log.is_durable(group, seq)));
-        if log.is_some_and(|log| self.records.iter().any(|&(group, seq)| log.is_gone(group, seq))) {
+        let is_lost = |log: &Log, &(group, seq): &_| log.is_offline() || log.is_gone(group, seq);
+        if log.is_some_and(|log| self.records.iter().any(|record| is_lost(log, record))) {
             return ReplyState::Lost;
         }
         while let Some(wait) = self.commits.last() {
@@ -241,7 +242,7 @@ impl ReplyCondition {
         }
         let log = node.log.as_deref();
         if self.needs_replicas() {
-            node.commits.hurry(log);
+            node.commits.hurry();
         }
         let synced = async {
             loop {

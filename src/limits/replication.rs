@@ -6,12 +6,11 @@ use super::PEER_QUEUE_BYTES_MAX;
 pub const REPLICATION_EVENTS_MAX: usize = 4096;
 /// Time for which records are collected before they are sent, in microseconds.
 pub const REPLICATION_PAUSE_US: u64 = 500;
-/// Microseconds for which records are collected with an asynchronous log, where each batch also
-/// costs a write on every node.
+/// Microseconds for which records are collected with an asynchronous log.
 pub const REPLICATION_LOGGED_PAUSE_US: u64 = 2000;
-/// Attempts to get the last records of a group from the log's thread, …
+/// Unused, and kept for programs that name it.
 pub const REPLICATION_FLUSH_TRIES: u32 = 50;
-/// … each of which waits at most this many milliseconds.
+/// Unused, and kept for programs that name it.
 pub const REPLICATION_FLUSH_MS: u64 = 20;
 /// Records are sent to a node while less than this is waiting to be sent.
 pub const REPLICATION_AHEAD_BYTES: usize = PEER_QUEUE_BYTES_MAX / 4;
@@ -117,8 +116,11 @@ const _: () = assert!(
 
 /// How long a reply waits for its records to commit. Then its outcome is unknown.
 pub const COMMIT_WAIT_MS_MAX: u64 = 10_000;
-/// How long replication waits for a shard while synchronous groups depend on it. Then it skips that
-/// shard's records and requests them again later.
-pub const REPLICATION_SHARD_WAIT_MS_MAX: u64 = 100;
+/// How long replication waits for a shard. Then it postpones the work on that shard.
+pub const REPLICATION_SHARD_WAIT_MS_MAX: u64 = 20;
+/// How long incoming records wait for space in the log. Then they are requested again later.
+pub const REPLICATION_LOG_WAIT_MS_MAX: u64 = 100;
+/// The interval at which replication tries a held shard or a full log again.
+pub const REPLICATION_RETRY_MS: u64 = 5;
 /// How long a node waits for its disk before it answers the query of another node's WAITAOF.
 pub const WAIT_SYNC_MS_MAX: u64 = 20;

@@ -2,6 +2,7 @@
 //! hands what one of them says to the others and to the workers. Holds no logic of its own.
 
 mod publish;
+mod stalled_disk;
 
 use super::admin::Admin;
 use super::call_thread::CallThread;
@@ -34,6 +35,7 @@ use bytes::Bytes;
 use cluster::call::CallKind;
 use cluster::control::{GroupChange, Position, Settings, TokenHash};
 use cluster::group_set::GroupSet;
+use cluster::liveness::Withdrawal;
 use cluster::node::{Addresses, ClientAddress, NodeId, Protocols};
 use cluster::record::Seq;
 use cluster::slot::Group;
@@ -183,6 +185,7 @@ impl Cluster {
             returned: Cell::new(Returned::of_start(clock::boot_millis())),
             pressed: Cell::new(false),
             spans: RefCell::default(),
+            withdrawal: RefCell::default(),
         };
         let glue = glue.start(proposals, stopped)?;
         Ok(Cluster { control, replicator: Arc::new(replicator), call_thread, stop, refused, glue })
@@ -411,6 +414,7 @@ struct Glue {
     /// Whether the cluster was told that this node can take no copies.
     pressed: Cell<bool>,
     spans: RefCell<ClusterSpans>,
+    withdrawal: RefCell<Withdrawal>,
 }
 
 /// The settings with which this node would form a cluster.

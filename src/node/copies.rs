@@ -458,7 +458,7 @@ async fn wait(
         return 0;
     }
     let Some(records) = last_records(&shared.engine, groups, until).await else { return 0 };
-    shared.commits.hurry(shared.log.as_deref());
+    shared.commits.hurry();
     loop {
         let round = shared.commits.rounds();
         let of_each = records.iter().map(|(group, seq)| followers.copies(*group, *seq));

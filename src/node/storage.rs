@@ -169,7 +169,7 @@ impl Storage {
         };
         let salts = Box::new(|| clock::random_u64() as u32);
         let now = Box::new(|| clock::now().0);
-        let lane = Lane::open(self.files.clone(), options, salts, now)
+        let lane = Lane::open(log.watch(self.files.clone()), options, salts, now)
             .and_then(|mut lane| take_back(&mut lane, &found).map(|()| lane))
             .map_err(|error| refused(error.to_string()))?;
         let on_state = on_log_state(shared, server, config.wal.on_error);
@@ -574,6 +574,7 @@ impl Running {
         {
             tracing::warn!(%error, "cannot record the clean shutdown");
         }
-        is_kept
+        // A node that a stalled disk has stopped exits with an error.
+        is_kept && !(self.log.is_offline() && self.log.on_error() == OnError::Stop)
     }
 }

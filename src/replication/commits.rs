@@ -1,28 +1,10 @@
-//! The data thread's part in synchronous replication: acknowledges stored records, publishes commit
-//! positions, and keeps a long command on one shard from delaying both.
+//! The data thread's part in synchronous replication: acknowledges stored records and publishes
+//! commit positions.
 
+use super::busy::SHARD_WAIT;
 use super::inner::{Inner, now};
 use crate::clock;
-use crate::engine::Engine;
-use crate::limits::REPLICATION_SHARD_WAIT_MS_MAX;
 use cluster::database::DatabaseSet;
-use cluster::slot::Group;
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// The shards that a long command holds.
-#[derive(Default)]
-pub(super) struct BusyShards(BTreeSet<usize>);
-
-impl BusyShards {
-    /// Whether the group's shard is known to be busy, or stays locked for too long.
-    pub(super) fn blocks(&mut self, engine: &Engine, group: Group) -> bool {
-        let (shard, wait) = (engine.shard_of_group(group), REPLICATION_SHARD_WAIT_MS_MAX);
-        self.0.contains(&shard)
-            || engine.lock_soon(shard, Duration::from_millis(wait)).is_none()
-                && self.0.insert(shard)
-    }
-}
 
 impl Inner {
     pub(super) fn apply_modes(&mut self, synchronous: DatabaseSet) {
@@ -33,6 +15,14 @@ impl Inner {
                 clock::give_way()
             } else {
                 clock::restore_priority()
+            }
+            // The mode must reach every shard before anything else happens, but records keep
+            // leaving meanwhile. A broken stream is noticed again afterwards.
+            for shard in self.engine.all_shards() {
+                while self.engine.lock_soon(shard, SHARD_WAIT).is_none() {
+                    self.take_log();
+                    self.send_records();
+                }
             }
             self.engine.log_commands_whole(synchronous);
             (self.on_modes)(synchronous);
@@ -66,9 +56,7 @@ impl Inner {
     }
 
     pub(super) fn tick_commits(&mut self) {
-        let (Some(core), engine) = (&mut self.core, &self.engine) else { return };
-        self.busy.0.retain(|shard| engine.try_lock(*shard).is_none());
-        core.resume(|group| !self.busy.0.contains(&engine.shard_of_group(group)));
+        let Some(core) = &self.core else { return };
         self.commits.set_lag_ms(core.commit_lag_ms(now()));
         // Lets held replies time out.
         self.commits.end_round();

@@ -1,7 +1,7 @@
 //! Carries out the decisions of `cluster::replication` on the data thread. Its tasks share one
 //! state for all groups and nodes. Decides nothing.
 
-use super::commits::BusyShards;
+use super::busy::BusyShards;
 use super::inner::{Inner, now};
 use super::pace::Pace;
 use super::resync;
@@ -35,6 +35,9 @@ use tokio::sync::{Notify, oneshot};
 #[derive(Clone)]
 pub(super) struct Drive(Rc<RefCell<Inner>>);
 
+/// The interval at which a held shard or a full log is tried again.
+pub(super) const RETRY: Duration = Duration::from_millis(limits::REPLICATION_RETRY_MS);
+
 /// Identifies a resync.
 pub(super) type ResyncId = (NodeId, Group, u64);
 
@@ -60,7 +63,13 @@ impl Drive {
             world: None,
             restored: options.restored,
             backlog_bytes: options.backlog_bytes,
-            source: Source::new(engine.clone(), options.log, feed, grown),
+            source: Source::new(
+                engine.clone(),
+                options.log,
+                feed,
+                options.followers.clone(),
+                grown,
+            ),
             engine,
             endpoint,
             streams: AllStreams::default(),
@@ -156,7 +165,31 @@ impl Drive {
     pub(super) fn grown(&self) -> Option<Duration> {
         let has_records = self.0.borrow_mut().take_log();
         self.pump();
-        self.0.borrow().source.pause().filter(|_| has_records)
+        has_records.then(|| self.0.borrow().source.pause())
+    }
+
+    /// Whether anything waits for a shard that a long command holds.
+    pub(super) fn awaits_shards(&self) -> bool {
+        self.0.borrow().awaited_shard().is_some()
+    }
+
+    /// Catches up on the shards that are free again.
+    pub(super) fn retry_shards(&self) {
+        if self.0.borrow_mut().retry_shards() {
+            self.flow();
+            let mut inner = self.0.borrow_mut();
+            inner.apply_roles();
+            inner.resume_skipped();
+        }
+        self.pump();
+    }
+
+    /// Waits until no long command holds the group's shard.
+    pub(super) async fn shard_turn(&self, group: Group) {
+        let engine = self.engine();
+        while self.0.borrow_mut().busy.blocks(&engine, group) {
+            tokio::time::sleep(RETRY).await;
+        }
     }
 
     /// Handles the passing of time.
@@ -166,6 +199,7 @@ impl Drive {
         let ending = inner.followers.ending();
         inner.core.as_mut().into_iter().for_each(|core| core.set_ending(ending.clone()));
         inner.handle(Input::Tick);
+        inner.resume_skipped();
         inner.tick_commits();
         inner.look_at_lags();
         inner.check_memory();
@@ -219,11 +253,11 @@ impl Drive {
         inner.publish_commits();
         let (mut broken, mut stopping) = (Vec::new(), Vec::new());
         loop {
-            let Some(output) = inner.core.as_mut().and_then(Replication::poll) else {
+            let Some(output) = inner.next_action() else {
                 if stopping.is_empty() {
                     break;
                 }
-                // Collect them together, because this waits for the log on disk.
+                // Stop them together, so that their last records are collected at once.
                 inner.stop(&std::mem::take(&mut stopping));
                 continue;
             };
@@ -419,12 +453,17 @@ impl Drive {
         self.pump();
         let is_current = || self.0.borrow().streams.is_current(from, number);
         let take = |body: Bytes| self.0.borrow_mut().message(from, &body);
+        let awaits_log = || self.0.borrow_mut().source.expects_space();
         while let Ok(Some(body)) = receiver.next().await {
+            while awaits_log() {
+                tokio::time::sleep(RETRY).await;
+            }
             if !is_current() {
                 break;
             }
             let mut taken = take(body);
             while taken.is_ok()
+                && !awaits_log()
                 && let Ok(Some(body)) = receiver.next_here()
             {
                 taken = take(body);

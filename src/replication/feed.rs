@@ -6,9 +6,8 @@ use cluster::record::Seq;
 use cluster::replication::{Mark, Piece, Pressure};
 use cluster::slot::Group;
 use cluster::time::Millis;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 /// Memory of a frame beside its bytes, at most.
 const FRAME_BYTES: usize = 64;
@@ -18,7 +17,6 @@ const FRAME_BYTES: usize = 64;
 pub(super) struct Feed {
     bytes_max: u64,
     queue: Mutex<Queue>,
-    more: Condvar,
     /// Locked during [`Feed::fill`], so that the pieces of two callers stay in order. `queue`
     /// cannot serve for this: filling waits for shards, and [`Feed::look`] must not.
     filling: Mutex<()>,
@@ -53,35 +51,27 @@ pub(super) struct Waits {
 impl Feed {
     /// An empty one that keeps `bytes_max`, or one piece where that is larger.
     pub(super) fn new(bytes_max: u64) -> Feed {
-        Feed { bytes_max, queue: Mutex::default(), more: Condvar::new(), filling: Mutex::new(()) }
+        Feed { bytes_max, queue: Mutex::default(), filling: Mutex::new(()) }
     }
 
     /// Adds the newest piece.
     pub(super) fn push(&self, piece: LogPiece) {
         self.queue.lock().push(piece, self.bytes_max);
-        self.more.notify_one();
     }
 
-    /// Takes what the engine has recorded, where no log on disk does that.
-    pub(super) fn fill(&self, engine: &Engine) {
+    /// Takes what the engine has recorded, where no log on disk does that. Returns the held shards.
+    pub(super) fn fill(&self, engine: &Engine) -> Vec<usize> {
         let mut pieces = Vec::new();
         let _filling = self.filling.lock();
-        engine.take_ready_log(&mut Vec::new(), &mut pieces);
+        let held = engine.collect_log(&mut Vec::new(), &mut pieces);
         let mut queue = self.queue.lock();
         pieces.into_iter().for_each(|piece| queue.push(piece, self.bytes_max));
+        held
     }
 
     /// All that is there.
     pub(super) fn take(&self) -> Fed {
         self.queue.lock().take()
-    }
-
-    /// Drains the queue once it has records, or after `longest`.
-    pub(super) fn wait(&self, longest: Duration) -> Fed {
-        let mut queue = self.queue.lock();
-        let is_empty = |queue: &mut Queue| queue.pieces.is_empty();
-        let _ = self.more.wait_while_for(&mut queue, is_empty, longest);
-        queue.take()
     }
 
     /// Whether so much has piled up in an engine without a log on disk that [`Feed::fill`] should
@@ -173,7 +163,6 @@ mod tests {
     use cluster::replication::{DELAY_MS_MAX, Mark, PRESSED_MS_MAX};
     use cluster::time::Millis;
     use std::sync::{Arc, Mutex};
-    use std::time::Duration;
 
     const ROOM: u64 = 64 * 1024;
 
@@ -202,7 +191,7 @@ mod tests {
         assert_eq!((fed.pieces.len(), fed.missed.len()), (10, 0));
         write(&engine, &feed, 1000);
         assert!(feed.queue.lock().bytes <= ROOM);
-        let fed = feed.wait(Duration::ZERO);
+        let fed = feed.take();
         assert!((10..64).contains(&fed.pieces.len()), "{}", fed.pieces.len());
         // Nothing is between what was dropped and what is there.
         let first: Mark = fed.pieces[0].marks()[0];

@@ -2,12 +2,14 @@
 //! replicas itself. The data thread writes it; anyone can read it. Decides nothing.
 
 use crate::clock;
+use crate::limits::LAG_LOOK_MS;
 use cluster::control::ControlState;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::{Lag, Shortage};
 use cluster::slot::{GROUPS_WITH_PINNED, Group};
+use cluster::time::Millis;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,6 +19,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub struct Followers {
     nodes: RwLock<BTreeMap<NodeId, Acknowledged>>,
     lags: Mutex<Lags>,
+    /// When the oldest record was executed that the data thread has not tried to collect, or 0.
+    oldest_record_ms: AtomicU64,
     /// Groups that were taken over, as far as this node has seen it happen, and when it did.
     taken: Mutex<BTreeMap<Group, u64>>,
     /// Nodes that end, by what they said themselves.
@@ -76,7 +80,27 @@ impl Followers {
 
     /// How far they are behind, as of a moment ago.
     pub fn lags(&self) -> Lags {
-        self.lags.lock().clone()
+        let mut lags = self.lags.lock().clone();
+        let since = self.oldest_record_ms.load(Ordering::Relaxed);
+        let waited_ms = clock::boot_millis().saturating_sub(since);
+        // A data thread that is held up cannot report that itself.
+        if since > 0 && waited_ms >= LAG_LOOK_MS {
+            let streaming = lags.nodes.iter_mut().filter(|(_, lag)| lag.groups > 0);
+            streaming.for_each(|(_, lag)| lag.add_uncollected(waited_ms));
+        }
+        lags
+    }
+
+    /// Notes that a command has left a record to collect.
+    pub(super) fn note_record(&self) {
+        if self.oldest_record_ms.load(Ordering::Relaxed) == 0 {
+            self.oldest_record_ms.store(clock::boot_millis(), Ordering::Relaxed);
+        }
+    }
+
+    /// The time of the first [`Followers::note_record`] since the last call.
+    pub(super) fn take_oldest_record(&self) -> Option<Millis> {
+        Some(self.oldest_record_ms.swap(0, Ordering::Relaxed)).filter(|ms| *ms > 0).map(Millis)
     }
 
     /// Whether this node has no memory for further replicas.

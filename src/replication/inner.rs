@@ -1,7 +1,7 @@
 //! The state of the data thread: what `cluster::replication` decided, carried out at the engine and
 //! at the streams to the peers. Decides nothing, and knows no task.
 
-use super::commits::BusyShards;
+use super::busy::{BusyShards, SHARD_WAIT};
 use super::drive::ResyncId;
 use super::feed::{Cause, Delay, Fed};
 use super::pace::{Conditions, Pace, Traffic};
@@ -144,7 +144,7 @@ impl Inner {
             self.said(from, message);
             return Ok(());
         };
-        let is_stuck = self.source.is_stuck();
+        let has_space = self.source.has_space();
         let (Some(core), engine) = (&mut self.core, &self.engine) else { return Ok(()) };
         let (mut void, time) = (Vec::new(), clock::now());
         let checked = Frame::read(&frame, STREAM_SALT).map_err(|error| {
@@ -152,15 +152,15 @@ impl Inner {
         })?;
         core.append_or_defer(from, prefetched(engine, checked.records()), now(), |record| {
             let payload = frame.slice_ref(record.payload);
-            if is_stuck {
-                void.push(record.header.group);
-                return Some(false);
-            }
-            if !self.synchronous.is_empty() && self.busy.blocks(engine, record.header.group) {
+            if !has_space || self.busy.contains(engine, record.header.group) {
                 return None;
             }
-            match engine.follow_at(&record.header, &payload, time) {
-                Ok(Followed::Applied | Followed::Known) => Some(true),
+            match engine.follow_soon(&record.header, &payload, time, SHARD_WAIT) {
+                Ok(Some(Followed::Applied | Followed::Known)) => Some(true),
+                Ok(None) => {
+                    self.busy.insert(engine, record.header.group);
+                    None
+                }
                 other => {
                     let group = record.header.group;
                     let (number, seq) = (group.number(), record.header.seq.0);
@@ -219,7 +219,18 @@ impl Inner {
         }
         self.looked = Some(now);
         let up = self.streams.0.iter().filter(|(_, streams)| streams.up);
-        let nodes = up.map(|(node, _)| (*node, core.lag_of(*node, now))).collect();
+        let lag_of = |node| {
+            let mut lag = core.lag_of(node, now);
+            for (shard, since) in &self.source.skipped {
+                let mut groups =
+                    Group::with_pinned().filter(|it| self.engine.shard_of_group(*it) == *shard);
+                if groups.any(|group| core.acked_by(node, group).is_some()) {
+                    lag.add_uncollected(now.since(*since));
+                }
+            }
+            lag
+        };
+        let nodes = up.map(|(node, _)| (*node, lag_of(*node))).collect();
         self.followers.set_lags(Lags { records: core.records(), nodes });
     }
 
@@ -310,7 +321,6 @@ impl Inner {
     /// Empties a group to receive a copy of it.
     fn begin_copy(&mut self, group: Group) {
         self.engine.begin_copy(group);
-        self.source.forget(group);
         self.set_role(group, Role::Replica);
         self.measure();
         self.intake.begin(group);
@@ -333,13 +343,13 @@ impl Inner {
 
     /// Takes new log records, and returns whether there were any.
     pub(super) fn take_log(&mut self) -> bool {
-        let fed = self.source.take();
+        let (fed, executed) = self.source.take();
         let has_records = !fed.pieces.is_empty();
-        self.logged(fed);
+        self.logged(fed, executed);
         has_records
     }
 
-    fn logged(&mut self, fed: Fed) {
+    fn logged(&mut self, fed: Fed, executed: Millis) {
         let warned = self.warned.is_some_and(|at| now().since(at) < limits::FEED_WARNING_MS);
         if !fed.missed.is_empty() && !warned {
             self.warned = Some(now());
@@ -348,7 +358,7 @@ impl Inner {
         }
         if let Some(core) = &mut self.core {
             fed.missed.into_iter().for_each(|(group, last)| core.missed(group, last, now()));
-            fed.pieces.into_iter().for_each(|piece| core.logged(piece, now()));
+            fed.pieces.into_iter().for_each(|piece| core.logged_since(piece, executed, now()));
         }
     }
 
@@ -387,7 +397,6 @@ impl Inner {
                 }
                 self.note_acked(group);
                 self.engine.become_primary(group, epoch, clock::now());
-                self.source.hurry();
                 self.set_role(group, Role::Primary);
             }
             Output::Resume(group) => {
@@ -397,7 +406,6 @@ impl Inner {
             Output::Drop(group) => {
                 self.staging.forget(group);
                 self.engine.drop_group(group);
-                self.source.forget(group);
                 self.set_role(group, Role::Absent);
             }
             Output::Send(..)
@@ -410,16 +418,23 @@ impl Inner {
 
     /// Stops commands on these groups, and reports the ends of their logs.
     pub(super) fn stop(&mut self, groups: &[Group]) {
-        let end = |group: &Group| {
-            self.engine.set_fenced(*group, true);
-            let (epoch, seq, _) = self.engine.log_position(*group);
-            (*group, Position { epoch, seq })
+        let end = |&group: &Group| {
+            if self.busy.blocks(&self.engine, group) {
+                return (group, None);
+            }
+            self.engine.set_fenced(group, true);
+            (group, self.engine.try_log_position(group))
         };
-        let ends: Vec<(Group, Position)> = groups.iter().map(end).collect();
-        let all = self.source.take_up_to(&ends);
-        all.into_iter().for_each(|fed| self.logged(fed));
-        for (group, position) in ends {
-            self.handle(Input::Stopped(group, position));
+        let ends: Vec<_> = groups.iter().map(end).collect();
+        self.take_log();
+        for (group, end) in ends {
+            let is_collected =
+                !self.source.skipped.contains_key(&self.engine.shard_of_group(group));
+            let Some((epoch, seq)) = end.filter(|_| is_collected) else {
+                self.busy.postpone(&self.engine, group, Output::Stop(group));
+                continue;
+            };
+            self.handle(Input::Stopped(group, Position { epoch, seq }));
             self.apply_role(group);
         }
         (self.on_roles)();
@@ -428,7 +443,6 @@ impl Inner {
     /// Starts an empty group, because no node has a complete replica.
     fn begin_empty(&mut self, group: Group) {
         self.engine.begin_copy(group);
-        self.source.forget(group);
         if self.damaged.contains(group) {
             tracing::error!(
                 group = group.number(),
@@ -496,8 +510,10 @@ impl Inner {
         if leads || !keeps || role == Role::Replica || core.position(group).is_none() {
             return;
         }
-        self.engine.become_replica(group);
-        self.set_role(group, Role::Replica);
+        if !self.busy.blocks(&self.engine, group) {
+            self.engine.become_replica(group);
+            self.set_role(group, Role::Replica);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! answers calls, so that applying a large value does not delay them. Decides nothing itself; knows
 //! neither Raft nor clients.
 
+mod busy;
 mod commits;
 mod drive;
 mod feed;
@@ -345,6 +346,7 @@ async fn run(
     }
     let tick = Duration::from_millis(cluster::replication::TICK_MS);
     let mut ticks = tokio::time::interval(tick);
+    let mut retry_at = tokio::time::Instant::now();
     let mut rests = false;
     let mut wanted = Wanted::default();
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -375,6 +377,10 @@ async fn run(
                 if is_done && *hands_over.borrow() < wanted.number {
                     hands_over.send_replace(wanted.number);
                 }
+            }
+            () = tokio::time::sleep_until(retry_at), if drive.awaits_shards() => {
+                drive.retry_shards();
+                retry_at = tokio::time::Instant::now() + drive::RETRY;
             }
             () = woken.notified(), if rests => {
                 rests = false;

@@ -31,7 +31,12 @@ struct Walk {
 
 impl Drop for Walk {
     fn drop(&mut self) {
-        self.engine.end_walk(self.id);
+        let (engine, id) = (self.engine.clone(), self.id);
+        let is_held = engine.try_lock(engine.shard_of_group(id.group)).is_none();
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) if is_held => drop(runtime.spawn_blocking(move || engine.end_walk(id))),
+            _ => engine.end_walk(id),
+        }
     }
 }
 
@@ -71,10 +76,12 @@ async fn walk(drive: &Drive, resync: ResyncId, epoch: Epoch) -> Result<(Position
     let time = Duration::from_millis(limits::REPLICATION_OPEN_MS_MAX);
     let sender = endpoint.open(to, RESYNC, time).await?;
     say(&sender, &Message::ResyncBegin(ResyncBegin { group, epoch, id })).await?;
+    drive.shard_turn(group).await;
     let walk = Walk { id: engine.begin_walk(group), engine: engine.clone() };
     let (mut chunk, mut took_ns) = (WalkChunk::default(), 0);
     drive.resync_turn(resync).await;
     loop {
+        drive.shard_turn(group).await;
         // This excludes time in which other threads have the CPU.
         let begun = clock::thread_nanos();
         let step = engine.walk_step(walk.id, clock::now(), &mut chunk);
@@ -129,8 +136,10 @@ pub(super) async fn counted(
     time: Time,
 ) -> Option<(Seq, Digest)> {
     let (mut count, digester) = (Count::new(group, time), drive.digester());
+    drive.shard_turn(group).await;
     while engine.count_some(&mut count, &digester) {
         tokio::task::yield_now().await;
+        drive.shard_turn(group).await;
     }
     count.end()
 }
@@ -177,6 +186,11 @@ fn message(of: &Message<'_>) -> Bytes {
 pub(super) async fn receive(drive: Drive, from: NodeId, mut receiver: Receiver) {
     let (mut begun, mut refused) = (None, false);
     while let Ok(Some(body)) = receiver.next().await {
+        if let Some((group, _)) = begun {
+            drive.shard_turn(group).await;
+        } else if let Ok(Message::ResyncBegin(begin)) = Message::decode(&body) {
+            drive.shard_turn(begin.group).await;
+        }
         match drive.resync_message(from, &body) {
             Ok(begins) => begun = begins.or(begun),
             Err(()) => {

@@ -208,6 +208,7 @@ impl Server {
             health: match log.state() {
                 LogState::Failing(reason) => LogHealth::Failing(reason),
                 LogState::GivenUp(reason) => LogHealth::GivenUp(reason),
+                LogState::Well if log.is_stalled() => LogHealth::Failing(log.stall_reason()),
                 LogState::Well if shared.status.flags().is_loading() => LogHealth::Loading,
                 LogState::Well => LogHealth::Well,
             },
@@ -216,7 +217,7 @@ impl Server {
             slow_syncs: number(&figures.slow_syncs),
             errors: number(&figures.errors),
             unsynced_bytes: number(&figures.unsynced_bytes),
-            waiting_bytes: shared.engine.log_bytes(),
+            waiting_bytes: log.waiting_bytes(),
             segments: number(&figures.segments),
             bytes: number(&figures.log_bytes),
             sync_latency: figures.sync_latency.distribution(),

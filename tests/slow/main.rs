@@ -31,6 +31,7 @@ mod rollback;
 mod rust_client;
 mod scale;
 mod slow_links;
+mod stalls;
 mod synchronous;
 mod tls_clients;
 mod trust;

@@ -9,6 +9,7 @@
 mod lease;
 #[cfg(test)]
 mod tests;
+mod withdrawal;
 
 use crate::control::ControlState;
 use crate::message::{Heartbeat, HeartbeatAck};
@@ -16,6 +17,7 @@ use crate::node::{Incarnation, Member, NodeId};
 use crate::time::Millis;
 pub(crate) use lease::Grants;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+pub use withdrawal::Withdrawal;
 
 /// The part of a granted lease that is used, in tenths. The rest covers clock drift and late
 /// timers.
@@ -65,6 +67,7 @@ pub struct Liveness {
     lease_ms: u64,
     applied_index: u64,
     refuses_replicas: bool,
+    is_withdrawn: bool,
     voters: BTreeSet<NodeId>,
     /// The members with which this node exchanges heartbeats.
     peers: BTreeMap<NodeId, PeerHealth>,
@@ -118,6 +121,7 @@ impl Liveness {
             lease_ms: u64::from(settings.lease_ms),
             applied_index: 0,
             refuses_replicas: false,
+            is_withdrawn: false,
             voters: BTreeSet::new(),
             peers: BTreeMap::new(),
             unwatched: BTreeMap::new(),
@@ -147,6 +151,11 @@ impl Liveness {
         }
     }
 
+    /// Sets whether this node does without its lease, so that the others count it as down.
+    pub fn set_withdrawn(&mut self, is_withdrawn: bool) {
+        self.is_withdrawn = is_withdrawn;
+    }
+
     /// The next thing to send.
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
@@ -173,7 +182,7 @@ impl Liveness {
     /// Until when this node may act as a primary: a majority of the voters has promised to accept
     /// no other before then. Unlimited for the only voter; `Millis(0)` if no lease was granted.
     pub fn lease_until(&self) -> Millis {
-        self.grants.until(self.me.node, &self.voters)
+        if self.is_withdrawn { Millis(0) } else { self.grants.until(self.me.node, &self.voters) }
     }
 
     /// A shorter lease deadline for callers that cache it, which must be extended regularly. After

@@ -229,6 +229,13 @@ pub struct Lag {
     pub ms: u64,
 }
 
+impl Lag {
+    /// Includes an unknown number of records that have waited in their shards for `ms`.
+    pub fn add_uncollected(&mut self, ms: u64) {
+        (self.records, self.ms) = (self.records + 1, self.ms.max(ms));
+    }
+}
+
 /// The state of replication with another node.
 #[derive(Debug, Default)]
 struct PeerState {

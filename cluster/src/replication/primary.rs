@@ -21,6 +21,11 @@ const LOOK_PART: u64 = 16;
 impl<P: Piece> Replication<P> {
     /// Adds a new piece of the log. None of its records may have been passed in before.
     pub fn logged(&mut self, piece: P, now: Millis) {
+        self.logged_since(piece, now, now);
+    }
+
+    /// Like [`Replication::logged`], for records whose lag counts from when they were `executed`.
+    pub fn logged_since(&mut self, piece: P, executed: Millis, now: Millis) {
         for mark in piece.marks() {
             let Some(led) = self.led.get_mut(mark.group) else { continue };
             for node in led.holders() {
@@ -36,8 +41,9 @@ impl<P: Piece> Replication<P> {
             }
         }
         self.looked_bytes += piece.bytes() as u64;
-        if self.times.back().is_none_or(|(_, at)| now.since(*at) >= TICK_MS) {
-            self.times.push_back((self.backlog.end(), now));
+        if self.times.back().is_none_or(|(_, at)| executed < *at || executed.since(*at) >= TICK_MS)
+        {
+            self.times.push_back((self.backlog.end(), executed));
         }
         let mut dropped = self.backlog.push(piece);
         while self.backlog.bytes() > self.acked_bytes_max

@@ -63,6 +63,18 @@ pub const WAL_WEIGH_MS: u64 = 1000;
 pub const WAL_RETRY_MS: u64 = 1000;
 /// Syncs that take longer count as slow, as in Redis.
 pub const WAL_SYNC_SLOW_MS: u64 = 2000;
+/// What a collected piece counts against `wal.buffer_bytes` in addition to its frames.
+pub const WAL_PIECE_OVERHEAD_BYTES: usize = 256;
+/// By how much records of other nodes may exceed `wal.buffer_bytes`. Beyond that, they stay in the
+/// backlogs of their primaries.
+pub const WAL_REPLICATED_EXTRA_BYTES: u64 = 16 * 1024 * 1024;
+/// How long a round waits for a shard that the previous round found held.
+pub const WAL_HELD_SHARD_WAIT_MS: u64 = 1;
+/// The most time between two checks of the disk that counts towards `wal.stall_timeout`. A longer
+/// gap means that the process was suspended or short of CPU.
+pub const WAL_STALL_STEP_MS_MAX: u64 = 150;
+/// How long a stalled disk must respond before the stall is over.
+pub const WAL_STALL_RECOVERY_MS: u64 = 1000;
 /// Empty log buffers that are kept for reuse.
 pub const WAL_PIECES_KEPT_MAX: usize = 512;
 

@@ -61,6 +61,7 @@ impl Glue {
                 _ = ticks.tick() => {
                     let lease = self.control.lease();
                     self.extend_lease(lease);
+                    self.check_disk();
                     ticks.reset_after(lease_look(lease.until_ms, clock::boot_millis()));
                 }
                 _ = tells.tick() => {
@@ -93,7 +94,9 @@ impl Glue {
     /// Reports whether the node can store replicas, which is impossible while the log cannot be
     /// written or memory is full.
     fn report_refusal(&self) {
-        let refuses = self.shared.status.flags().is_refusing() || self.copies.followers.is_full();
+        let refuses = self.shared.status.flags().is_refusing()
+            || self.shared.log.as_ref().is_some_and(|log| log.is_stalled())
+            || self.copies.followers.is_full();
         if (refuses || self.pressed.get()) && self.control.set_refuses_replicas(refuses).is_ok() {
             self.pressed.set(refuses);
         }

@@ -68,13 +68,34 @@ impl Server {
         self.ask_others(seen, Question::Overview)
     }
 
+    /// The disk failures of nodes that count as down. Such a node has no lease, but still replies.
+    pub(super) fn disk_failures(
+        &self,
+        seen: Option<&Seen>,
+    ) -> impl Future<Output = Vec<Finding>> + Send + use<> {
+        let down = seen.into_iter().flat_map(|seen| &seen.published.down);
+        let reports =
+            self.ask_nodes::<Vitals>(down.map(|it| it.number()).collect(), Question::Findings);
+        async move {
+            let findings = reports.await.into_iter().flat_map(|vitals| vitals.findings);
+            findings.filter(|finding| finding.code == "log_failing").collect()
+        }
+    }
+
     fn ask_others<T: DeserializeOwned>(
         &self,
         seen: Option<&Seen>,
         question: Question,
     ) -> impl Future<Output = Vec<T>> + Send + use<T> {
-        let (others, nodes) = (self.board.others.clone(), self.up_others(seen));
-        let channel = self.queries.clone();
+        self.ask_nodes(self.up_others(seen), question)
+    }
+
+    fn ask_nodes<T: DeserializeOwned>(
+        &self,
+        nodes: Vec<u64>,
+        question: Question,
+    ) -> impl Future<Output = Vec<T>> + Send + use<T> {
+        let (others, channel) = (self.board.others.clone(), self.queries.clone());
         async move {
             let answers = others.ask_all(&channel, nodes, question).await;
             answers.iter().filter_map(|(_, answer)| serde_json::from_slice(answer).ok()).collect()
@@ -85,7 +106,7 @@ impl Server {
         let (mut seen, own, peers) = (self.seen(), self.vitals(), self.peers());
         let findings = seen.as_ref().map(|seen| self.cluster_findings(seen)).unwrap_or_default();
         let state = seen.as_ref().map(|seen| &seen.published.state);
-        let start = Overview {
+        let mut start = Overview {
             at_ms: clock::now().0,
             asked: own.id,
             cluster: state.map(|state| state.cluster.to_string()).unwrap_or_default(),
@@ -97,8 +118,10 @@ impl Server {
         };
         let reports = self.reports(seen.as_ref());
         let sync = synchronous::of_cluster(self.peers(), seen.as_ref().and_then(Seen::sync));
+        let disks = self.disk_failures(seen.as_ref());
         async move {
-            let (mut reports, sync) = tokio::join!(reports, sync);
+            let (mut reports, sync, disks) = tokio::join!(reports, sync, disks);
+            start.findings.extend(disks);
             reports.push(own);
             if let Some(seen) = &mut seen {
                 peers.add_lags(seen).await;

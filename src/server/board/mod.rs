@@ -91,9 +91,10 @@ impl Server {
     ) -> impl Future<Output = Vec<Finding>> + Send + use<> {
         let mut findings = seen.map(|seen| self.cluster_findings(seen)).unwrap_or_default();
         findings.extend(self.board.inner.lock().own.clone());
-        let reports = self.reports(seen);
+        let (reports, disks) = (self.reports(seen), self.disk_failures(seen));
         async move {
-            findings.extend(reports.await.into_iter().flat_map(|vitals| vitals.findings));
+            let (reports, disks) = tokio::join!(reports, disks);
+            findings.extend(reports.into_iter().flat_map(|vitals| vitals.findings).chain(disks));
             headline(findings)
         }
     }

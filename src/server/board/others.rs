@@ -30,7 +30,8 @@ struct Round {
 /// The name of a question that many ask, and whose answers are kept.
 fn name(question: &Question) -> Option<&'static str> {
     match question {
-        Question::Overview | Question::Findings => Some("overview"),
+        Question::Overview => Some("overview"),
+        Question::Findings => Some("findings"),
         Question::Clients => Some("clients"),
         Question::Traffic => Some("traffic"),
         Question::Events => Some("events"),

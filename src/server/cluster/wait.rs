@@ -113,12 +113,9 @@ impl Wait {
         let (mut records, mut elsewhere) = (Vec::new(), GroupSet::default());
         let groups = wrote.as_ref().map(|(groups, _)| groups);
         if let Some(view) = shared.views.get() {
-            let is_meant = |group| groups.is_none_or(|groups| groups.contains(group));
-            shared.engine.each_log_position(|group, seq| {
-                if view.primary_of().contains(group) && is_meant(group) {
-                    records.push((group, seq));
-                }
-            });
+            // Only their shards are locked, since a script may hold others.
+            let led = view.primary_of().intersection(groups.unwrap_or(view.primary_of()));
+            records.extend(led.iter().map(|group| (group, shared.engine.log_seq(group))));
             let others = groups.into_iter().flat_map(GroupSet::iter);
             elsewhere = others.filter(|group| !view.primary_of().contains(*group)).collect();
         }
@@ -160,7 +157,7 @@ impl Wait {
 
     async fn here(&self) -> (u32, GroupSet) {
         let commits = &self.shared.commits;
-        commits.hurry(self.shared.log.as_deref());
+        commits.hurry();
         loop {
             let round = commits.rounds();
             if let Some(found) = self.look() {

@@ -102,7 +102,7 @@ async fn wait(peers: &Peers, wanted: Synced, synced: &mut Synced) {
     let replicas = if shared.views.is_on() { wanted.replicas } else { 0 };
     let (mut records, mut pause_ms) = (BTreeMap::new(), WAIT_STEP_MS);
     let mut topology = None;
-    shared.commits.hurry(shared.log.as_deref());
+    shared.commits.hurry();
     loop {
         let progress = next_progress(shared);
         // A new primary may never get the last records of a failed one.

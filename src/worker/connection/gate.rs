@@ -118,7 +118,7 @@ impl Gate {
             }
         }
         if self.hurries.take() {
-            node.commits.hurry(node.log.as_deref());
+            node.commits.hurry();
         }
         if let (Some(log), answers @ 1..) = (&node.log, self.asked.take()) {
             log.ask(answers);

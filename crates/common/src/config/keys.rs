@@ -192,6 +192,7 @@ pub static KEYS: &[Key] = &[
     key!(wal.policy, AtStart, Word, ()),
     key!(wal.interval, AtStart, Time, ()),
     key!(wal.on_error, AtStart, Word, ()),
+    key!(wal.stall_timeout, AtStart, Time, ()),
     key!(wal.segment_bytes, AtStart, Size, SEGMENT_BYTES),
     key!(wal.buffer_bytes, AtStart, Size, limits::WAL_BUFFER_BYTES_MIN..=64 * GIB),
     key!(wal.wal_ttl, AtStart, Time, ()),

@@ -35,6 +35,8 @@ pub struct Wal {
     pub interval: Duration,
     /// What happens when the log cannot be written.
     pub on_error: OnError,
+    /// How long one write or sync may take before the disk counts as stalled; zero: no limit.
+    pub stall_timeout: Duration,
     /// Bytes of a log file, header included.
     pub segment_bytes: u64,
     /// Most bytes that wait to be written; writers wait if there are more.
@@ -53,6 +55,7 @@ impl Default for Wal {
             policy: WalPolicy::None,
             interval: Duration::from_secs(1),
             on_error: OnError::ReadOnly,
+            stall_timeout: Duration::from_secs(5),
             segment_bytes: 64 << 20,
             buffer_bytes: 64 << 20,
             wal_ttl: Duration::from_secs(7 * 24 * 3600),

@@ -37,7 +37,7 @@ pub(super) async fn keep(core: Arc<Core>) {
     let mut led = now();
     loop {
         let published = core.shared.get();
-        if core.shared.lease_ok() || published.leader.is_none() {
+        if core.shared.lease_ok() || core.shared.is_withdrawn() || published.leader.is_none() {
             led = now();
         }
         let unled = (now().since(led) >= CONTROL_UNLED_MS).then(|| UNLED.to_owned());

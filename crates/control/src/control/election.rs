@@ -104,7 +104,8 @@ impl Core {
         self.signs.lock().stood = now();
         let votes =
             |id: u64| raft.metrics().borrow().membership_config.voter_ids().any(|v| v == id);
-        if votes(self.me().number()) {
+        // A leader never plans the failover of its own groups.
+        if votes(self.me().number()) && !self.shared.is_withdrawn() {
             logging::info!(vote_ms = self.vote_ms(), "starting an election");
             // It fails when openraft has ended, which is noticed elsewhere.
             let _ = raft.trigger().elect().await;

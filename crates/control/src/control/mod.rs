@@ -272,6 +272,12 @@ impl Control {
         self.requests.try_send(Request::RefusesReplicas(refuses_replicas)).map_err(refused)
     }
 
+    /// Sets whether this node does without its lease, so that its groups fail over. Returns the
+    /// previous value.
+    pub fn set_withdrawn(&self, is_withdrawn: bool) -> bool {
+        self.shared.set_withdrawn(is_withdrawn)
+    }
+
     /// Notes that another node is about to end, or continues to run after all. One that ends does
     /// not become a voter.
     pub fn set_ending(&self, node: NodeId, ends: bool) {

@@ -36,6 +36,7 @@ pub(super) struct Shared {
     ending: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// Whether a majority of the voters is heard.
     majority: AtomicBool,
+    withdrawn: AtomicBool,
     pub(super) empty_groups: Mutex<GroupSet>,
 }
 
@@ -59,6 +60,7 @@ impl Shared {
             ending: Mutex::default(),
             empty_groups: Mutex::default(),
             majority: AtomicBool::new(false),
+            withdrawn: AtomicBool::new(false),
         }
     }
 
@@ -105,6 +107,14 @@ impl Shared {
 
     pub(super) fn set_majority(&self, is_heard: bool) {
         self.majority.store(is_heard, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_withdrawn(&self, is_withdrawn: bool) -> bool {
+        self.withdrawn.swap(is_withdrawn, Ordering::Relaxed)
+    }
+
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.withdrawn.load(Ordering::Relaxed)
     }
 
     pub(super) fn hears_majority(&self) -> bool {

@@ -70,6 +70,7 @@ impl Core {
         let mut guard = self.liveness.lock();
         let Some(liveness) = guard.as_mut() else { return };
         let now = now();
+        liveness.set_withdrawn(self.shared.is_withdrawn());
         liveness.handle(input.clone(), now);
         let mut out = Vec::new();
         while let Some(output) = liveness.poll() {

@@ -2,7 +2,6 @@
 //! locks, and replies wait for it as they wait for the disk.
 
 use super::bell::{Listener, Rounds};
-use super::log::Log;
 use crate::clock;
 use crate::limits::REPLICATION_URGENT_MS;
 use cluster::record::{Epoch, Seq};
@@ -68,10 +67,8 @@ impl Commits {
     }
 
     /// Has the waiting records sent at once, instead of with the next batch.
-    pub fn hurry(&self, log: Option<&Log>) {
+    pub fn hurry(&self) {
         self.asked_ms.store(clock::boot_millis(), Relaxed);
-        // A log that syncs every round keeps gathering writers for it.
-        log.into_iter().filter(|log| !log.is_gating()).for_each(Log::ring);
         self.hurried.notify_one();
     }
 

@@ -5,11 +5,13 @@ mod aligned;
 mod faulty;
 mod stuck;
 mod system;
+mod watched;
 
 pub use aligned::AlignedBytes;
 pub use faulty::{Call, Fault, FaultyFiles, Outcome};
 pub use stuck::StuckFiles;
 pub use system::SystemFiles;
+pub(super) use watched::CallCounter;
 
 use std::io;
 use std::path::Path;

@@ -75,12 +75,13 @@ impl Log {
 
     /// Whether a record that is not on disk never will be, because the group's log restarted from
     /// an earlier record that is on disk. Without a cluster, logs never restart, and this takes no
-    /// lock.
+    /// lock. False while a long command holds the shard.
     pub fn is_gone(&self, group: Group, seq: Seq) -> bool {
         if !self.engine.log_has_restarted(group) {
             return false;
         }
         // Check in this order, so that a restart in between is noticed.
-        self.engine.log_position(group).1 < seq && !self.engine.log_restarts(group)
+        self.engine.try_log_position(group).is_some_and(|(_, last)| last < seq)
+            && !self.engine.log_restarts(group)
     }
 }
