@@ -259,10 +259,9 @@ impl Dispatch<'_> {
             let text = "ERR Wrong number of args calling Redis command from script";
             return (!spec.takes(args.len())).then_some(text);
         }
-        // It would wait forever for the shards that the script holds. In a script, WAIT waits for
-        // no lock.
+        // It would wait forever for the shards that the script holds.
         let would_deadlock = matches!(plan, Plan::Session { op, .. }
-            if *op != SessionOp::Wait && self.locks_shards(*op) && run.transaction.holds_shards());
+            if self.locks_shards(*op) && run.transaction.holds_shards());
         if spec.flags.contains(Flag::NoScript) || would_deadlock {
             return Some(NOT_IN_SCRIPT);
         }

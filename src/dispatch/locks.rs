@@ -31,17 +31,14 @@ impl Dispatch<'_> {
     }
 
     /// Whether a command about the connection or the node waits for shard locks. It is postponed
-    /// while a long script holds one, and scripts that hold any cannot call it, except WAIT.
+    /// while a long script holds one, and scripts that hold any cannot call it.
     pub(super) fn locks_shards(&self, op: SessionOp) -> bool {
-        match op {
-            SessionOp::Cluster(
-                ClusterOp::CountKeysInSlot | ClusterOp::GetKeysInSlot | ClusterOp::SlotStats,
-            )
-            | SessionOp::Config(ConfigOp::Set) => true,
-            // Without a cluster, WAIT has no log positions to look up.
-            SessionOp::Wait => self.view.is_some(),
-            _ => false,
-        }
+        use ClusterOp::{CountKeysInSlot, GetKeysInSlot, SlotStats};
+        matches!(
+            op,
+            SessionOp::Cluster(CountKeysInSlot | GetKeysInSlot | SlotStats)
+                | SessionOp::Config(ConfigOp::Set)
+        )
     }
 
     #[cold]

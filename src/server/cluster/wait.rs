@@ -11,14 +11,14 @@ use crate::worker::{Call, Pause, Session, Shared};
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The state of a WAIT.
 struct Wait {
     shared: Arc<Shared>,
-    /// Last written records of groups that this node leads.
-    records: Vec<(Group, Seq)>,
+    /// Last written records of groups that this node leads. Each is read once its shard is free.
+    records: Vec<(Group, OnceLock<Seq>)>,
     /// Written groups that other nodes lead.
     elsewhere: GroupSet,
     wanted: u32,
@@ -113,9 +113,8 @@ impl Wait {
         let (mut records, mut elsewhere) = (Vec::new(), GroupSet::default());
         let groups = wrote.as_ref().map(|(groups, _)| groups);
         if let Some(view) = shared.views.get() {
-            // Only their shards are locked, since a script may hold others.
             let led = view.primary_of().intersection(groups.unwrap_or(view.primary_of()));
-            records.extend(led.iter().map(|group| (group, shared.engine.log_seq(group))));
+            records.extend(led.iter().map(|group| (group, OnceLock::new())));
             let others = groups.into_iter().flat_map(GroupSet::iter);
             elsewhere = others.filter(|group| !view.primary_of().contains(*group)).collect();
         }
@@ -140,12 +139,22 @@ impl Wait {
         };
         let gone = self.gone();
         let here = self.records.iter().filter(|(group, _)| !gone.contains(*group));
-        let of_each = here.map(|(group, seq)| known.copies(*group, *seq));
+        let of_each = here.map(|(group, seq)| {
+            self.last_record(*group, seq).map_or(0, |seq| known.copies(*group, seq))
+        });
         let all_here = self.elsewhere.is_empty() && gone.is_empty();
         let none = if all_here { 0 } else { u32::MAX };
         let copies = of_each.min().unwrap_or(none);
         let over = copies >= self.wanted || clock::monotonic_nanos() >= self.until_nanos;
         over.then_some((copies, gone))
+    }
+
+    /// The record to wait for; `None` while a long command holds the group's shard.
+    fn last_record(&self, group: Group, known: &OnceLock<Seq>) -> Option<Seq> {
+        known.get().copied().or_else(|| {
+            let (_, seq) = self.shared.engine.try_log_position(group)?;
+            Some(*known.get_or_init(|| seq))
+        })
     }
 
     /// Groups that this node led when they were written, but no longer leads.
