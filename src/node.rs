@@ -14,6 +14,7 @@ mod final_snapshot;
 pub mod forward;
 mod functions;
 mod handovers;
+mod history;
 mod incomplete;
 mod last_save;
 mod listen;
@@ -179,11 +180,11 @@ pub fn run_with(
         }
         None => Restored::default(),
     };
-    let is_ending = *ending.borrow();
+    let (is_ending, storage) = (*ending.borrow(), storage.as_deref());
     let (kept, unlogged) = (snapshots.as_ref(), UnloggedRun::new(&config, &shared, start));
     let given = Given { announced, snapshots: kept, damaged, start, server: server.clone() };
-    let start = |of| Cluster::start(&config, of, &shared, given, &ready);
-    let cluster = membership.filter(|_| !is_ending).map(start).transpose()?;
+    let member = membership.filter(|_| !is_ending).map(|it| it.with_storage(storage));
+    let cluster = member.map(|m| Cluster::start(&config, m, &shared, given, &ready)).transpose()?;
     shared.status.set_loading(is_ending);
     if cluster.is_none() && !is_ending {
         serve_alone(&ready, storage.is_some());
@@ -194,7 +195,7 @@ pub fn run_with(
     ready.store(false, Ordering::Release);
     server.end();
     drop(maintenance);
-    Parts { threads, http, api, cluster, snapshots, log, unlogged }.stop(lost)?;
+    Parts { threads, http, api, cluster, snapshots, log, unlogged }.stop(lost, storage)?;
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
 }
 
@@ -254,7 +255,7 @@ struct Parts {
 impl Parts {
     /// Stops all parts, beginning with those that use others. `lost` is a worker that stopped
     /// unexpectedly.
-    fn stop(self, lost: Option<usize>) -> Result<(), NodeError> {
+    fn stop(self, lost: Option<usize>, storage: Option<&Storage>) -> Result<(), NodeError> {
         let threads = self.threads.into_iter();
         let crashed = threads.map(JoinHandle::join).position(|ended| !matches!(ended, Ok(Ok(()))));
         self.api.into_iter().chain(self.http).for_each(HttpServer::stop);
@@ -267,6 +268,9 @@ impl Parts {
         }
         let kept = self.log.is_none_or(Running::stop);
         let refused = control.and_then(cluster::Parted::stop);
+        if let Some(storage) = storage.filter(|_| refused.is_some()) {
+            storage.history.undo_start();
+        }
         match lost.or(crashed) {
             Some(index) => Err(NodeError::Worker(index)),
             None if !kept => Err(NodeError::Log),

@@ -10,15 +10,18 @@ use super::copies::{self, Heard, Known};
 use super::forward;
 use super::functions::Functions;
 use super::handovers::{self, Handovers};
+use super::history::DataHistory;
 use super::messages::Post;
 use super::neighbours::{self, Neighbourhood};
 use super::returned::Returned;
+use super::storage::Storage;
 use super::streams;
 use super::{CONTROL_FOLDER, NodeError};
 use crate::clock;
 use crate::config::{self, Config, WalPolicy};
 use crate::control::{Control, ControlOptions, Store, quic};
 use crate::dispatch::Lease;
+use crate::engine::Role;
 use crate::forward::ForwardServer;
 use crate::limits;
 use crate::peer::{self, Plane};
@@ -79,6 +82,8 @@ pub(super) struct Membership {
     identity: Arc<Identity>,
     hash_seed: u64,
     protocols: Protocols,
+    /// `None` without a data directory.
+    history: Option<Arc<DataHistory>>,
 }
 
 impl Membership {
@@ -99,7 +104,12 @@ impl Membership {
         let hash_seed = u64::from_le_bytes(std::array::from_fn(|i| secret[i]));
         let identity = Arc::new(identity);
         certificates.add_identity(identity.clone(), files);
-        Ok(Some(Membership { identity, hash_seed, protocols }))
+        Ok(Some(Membership { identity, hash_seed, protocols, history: None }))
+    }
+
+    /// Adds the history of the node's data directory.
+    pub(super) fn with_storage(self, storage: Option<&Storage>) -> Membership {
+        Membership { history: storage.map(|storage| storage.history.clone()), ..self }
     }
 
     /// Seed of the key hash, which is the same on all nodes.
@@ -186,6 +196,7 @@ impl Cluster {
             pressed: Cell::new(false),
             spans: RefCell::default(),
             withdrawal: RefCell::default(),
+            history: membership.history,
         };
         let glue = glue.start(proposals, stopped)?;
         Ok(Cluster { control, replicator: Arc::new(replicator), call_thread, stop, refused, glue })
@@ -316,7 +327,7 @@ fn calls(
 fn restored(shared: &Shared) -> Vec<(Group, Position)> {
     let position = |group| {
         let (epoch, seq, _) = shared.engine.log_position(group);
-        (seq.0 > 0).then_some((group, Position { epoch, seq }))
+        (shared.engine.role(group) == Role::Replica).then_some((group, Position { epoch, seq }))
     };
     Group::with_pinned().filter_map(position).collect()
 }
@@ -364,6 +375,7 @@ fn start_control(
         fingerprint: Some(membership.identity.fingerprint()),
         gone_after_ms: cluster.gone_after.as_millis().try_into().unwrap_or(u64::MAX),
         restored,
+        data: membership.history.as_ref().map(|it| it.local_data()).unwrap_or_default(),
         start,
         cluster: Some(membership.identity.cluster()),
         settings,
@@ -415,6 +427,7 @@ struct Glue {
     pressed: Cell<bool>,
     spans: RefCell<ClusterSpans>,
     withdrawal: RefCell<Withdrawal>,
+    history: Option<Arc<DataHistory>>,
 }
 
 /// The settings with which this node would form a cluster.

@@ -7,6 +7,7 @@
 
 use super::NodeError;
 use crate::clock;
+use crate::config;
 use crate::control::{Control, ControlError};
 use crate::folder;
 use crate::limits::{
@@ -21,6 +22,7 @@ use cluster::control::{ControlCommand, ControlState, FunctionsChange, Outcome, R
 use cluster::features::FUNCTIONS_PROTOCOL;
 use futures_util::future::join_all;
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -35,6 +37,8 @@ const MARK: &str = "functions.joined";
 /// What a node had before it took over the libraries of its cluster.
 const FILE: &str = "functions";
 const FILE_OLD: &str = "functions.old";
+/// The version of the cluster's libraries that [`FILE`] has.
+const FILE_VERSION: &str = "functions.version";
 
 /// The libraries of a node of a cluster.
 pub(super) struct Functions {
@@ -187,6 +191,11 @@ impl Functions {
                 File::create(&mark).and_then(|_| mark.parent().map_or(Ok(()), folder::sync));
             marked.map_err(|error| format!("cannot write {}: {error}", mark.display()))?;
         }
+        if let Some(folder) = self.folder.as_deref().filter(|it| version(it) != functions.version) {
+            let text = format!("{}\n", functions.version);
+            config::replace_file(&folder.join(FILE_VERSION), text.as_bytes())
+                .map_err(|reason| format!("cannot write {FILE_VERSION}: {reason}"))?;
+        }
         self.taken.send_replace(functions.version);
         Ok(())
     }
@@ -298,6 +307,28 @@ impl Librarian for Desk {
 }
 
 /// The file that says that a node has the libraries of its cluster.
-fn mark(folder: &Path) -> PathBuf {
+pub(super) fn mark(folder: &Path) -> PathBuf {
     folder.join(super::CONTROL_FOLDER).join(MARK)
+}
+
+/// The version of the libraries in a data directory; 0 if they are not known to be a cluster's.
+fn version(folder: &Path) -> u64 {
+    let text = fs::read_to_string(folder.join(FILE_VERSION)).unwrap_or_default();
+    text.trim_start_matches('\u{feff}').trim().parse().unwrap_or(0)
+}
+
+/// The libraries of the node's last cluster, for a new cluster that forms from its data.
+pub(super) fn previous(folder: &Path, shared: &Shared) -> cluster::control::Functions {
+    let version = version(folder);
+    let loaded = shared.scripting.loads().into_iter().filter(|_| version > 0);
+    let libraries = loaded.map(|(name, source, _)| (name, source)).collect();
+    cluster::control::Functions { version, libraries }
+}
+
+/// Makes the libraries in a data directory the node's own, because it runs without a cluster.
+pub(super) fn forget_version(folder: &Path) -> io::Result<()> {
+    match fs::remove_file(folder.join(FILE_VERSION)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }

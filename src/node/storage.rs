@@ -1,7 +1,10 @@
 //! Assembles a node's storage: the folder and its ownership, recovery, and the log's thread. Not on
 //! the hot path; the parts are in the module `wal`.
 
+mod damage;
+
 use super::NodeError;
+use super::history::DataHistory;
 use super::{incomplete, last_save};
 use crate::clock;
 use crate::command::Time;
@@ -27,7 +30,8 @@ use cluster::group_set::GroupSet;
 use cluster::node::Registration;
 use cluster::record::frame::{FrameWriter, stamp};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
-use cluster::slot::{GROUPS_WITH_PINNED, Group};
+use cluster::slot::Group;
+use damage::told_damage;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -42,6 +46,7 @@ use tokio::sync::oneshot;
 pub(super) struct Storage {
     folder: PathBuf,
     files: Arc<dyn Files>,
+    pub(super) history: Arc<DataHistory>,
     _owned: File,
 }
 
@@ -115,12 +120,13 @@ impl Storage {
             let reason = "a restore into it was not finished: empty the folder and restore again";
             return Err(refused(reason.into()));
         }
+        let history = Arc::new(DataHistory::read(&folder).map_err(refused)?);
         fs::create_dir_all(folder.join(segment::FOLDER)).map_err(|e| refused(e.to_string()))?;
         let owned = lock::take(&folder).map_err(|e| refused(e.to_string()))?;
         let Some(owned) = owned else {
             return Err(refused("another node is using it".into()));
         };
-        Ok(Some(Storage { folder, files, _owned: owned }))
+        Ok(Some(Storage { folder, files, history, _owned: owned }))
     }
 
     /// Loads the data, then starts the log.
@@ -142,6 +148,7 @@ impl Storage {
         let millis = (clock::monotonic_nanos() - began) / 1_000_000;
         server.set_recovery(RecoveryFacts { millis, records: found.applied, items });
         let evicted = evictions(engine);
+        self.history.check_fit(config, lossy || evicted > 0).map_err(refused)?;
         if evicted > 0 {
             tracing::warn!(evicted, "evicted keys while loading: memory.max_memory is too small");
         }
@@ -153,12 +160,17 @@ impl Storage {
             // Nothing is recorded that is not its primary's.
             engine.follow_all();
             incomplete::keep(&self.folder, engine).map_err(|error| refused(error.to_string()))?;
+        } else {
+            self.history
+                .detach(engine)
+                .map_err(|e| refused(format!("cannot write HISTORY: {e}")))?;
         }
         let start = self.begin_run(config).map_err(|error| refused(error.to_string()))?;
         engine.compact(clock::now());
         let Some(log) = shared.log.clone().filter(|_| config.wal.policy != WalPolicy::None) else {
             engine.count_only();
             damaged.iter().for_each(|group| engine.drop_group(group));
+            self.offer_data(config, shared, snapshots, &found, items).map_err(refused)?;
             return Ok(Restored { log: None, damaged, start });
         };
         let options = LaneOptions {
@@ -184,13 +196,32 @@ impl Storage {
         let run = start.map(|start| (self.folder.join(segment::FOLDER), start));
         let log = Running { log, thread, run };
         damaged.iter().for_each(|group| engine.drop_group(group));
-        if (lossy || evictions(engine) > 0)
-            && let Err(reason) = keep_loss(snapshots)
-        {
+        let must_save = lossy || evictions(engine) > 0;
+        let offered = self.offer_data(config, shared, snapshots, &found, items);
+        if let Err(reason) = offered.and_then(|()| keep_loss(snapshots, must_save)) {
             log.stop();
             return Err(refused(reason));
         }
         Ok(Restored { log: Some(log), damaged, start })
+    }
+
+    /// Determines which data a node of a cluster offers to the others.
+    fn offer_data(
+        &self,
+        config: &Config,
+        shared: &Shared,
+        snapshots: &Snapshotter,
+        found: &Outcome,
+        items: u64,
+    ) -> Result<(), String> {
+        if !config.cluster.enabled {
+            return Ok(());
+        }
+        if self.history.has_only_positions(&shared.engine, items) {
+            Group::with_pinned().for_each(|group| shared.engine.drop_group(group));
+            snapshots.save().map_err(|reason| format!("cannot write a snapshot: {reason}"))?;
+        }
+        self.history.note_loaded(config, shared, found).map_err(|error| error.to_string())
     }
 
     /// Chooses the number of this run in a cluster, and records whether a crash leaves it intact.
@@ -221,9 +252,12 @@ fn on_log_state(shared: &Arc<Shared>, server: &Arc<Server>, on_error: OnError) -
     })
 }
 
-/// Writes a snapshot before serving clients, because items did not fit and the log does not mention
+/// Writes a snapshot before serving clients if items did not fit, since the log does not mention
 /// it. Otherwise they would return later, even if they are deleted or replaced meanwhile.
-fn keep_loss(snapshots: &Snapshotter) -> Result<(), String> {
+fn keep_loss(snapshots: &Snapshotter, has_lost: bool) -> Result<(), String> {
+    if !has_lost {
+        return Ok(());
+    }
     tracing::warn!(
         "the data does not fit into memory: writing a snapshot of the loaded keys before serving \
          clients"
@@ -247,7 +281,8 @@ impl Storage {
         config: &Config,
     ) -> Result<(Outcome, GroupSet, bool), String> {
         let engine = &*shared.engine;
-        let (clustered, policy) = (config.cluster.enabled, config.memory.policy_in_force());
+        let clustered = config.cluster.enabled && self.history.is_replicated();
+        let policy = config.memory.policy_in_force();
         let Some(bound) = engine.max_memory() else {
             let (found, damaged, refused) = self.recover(shared, clustered)?;
             return Ok((found, damaged, !refused.is_empty()));
@@ -459,39 +494,6 @@ fn modified_ms(path: &Path) -> Option<u64> {
     let modified = fs::metadata(path).and_then(|facts| facts.modified()).ok()?;
     let since = modified.duration_since(std::time::UNIX_EPOCH).ok()?;
     u64::try_from(since.as_millis()).ok()
-}
-
-/// Describes the damage and what to do.
-fn told_damage(folder: &Path, found: &Outcome) -> String {
-    let at = |path: &Path, offset: u64| format!("{} at byte {offset}", path.display());
-    let mut places: Vec<String> =
-        found.damages.iter().map(|damage| at(&damage.path, damage.offset)).collect();
-    if places.is_empty() {
-        // All existing files can be read; what is missing shows only in single groups.
-        let corrupt = found.corrupt.iter().map(|bad| {
-            let (group, why) = (recovery::group_name(bad.group), bad.why.name());
-            format!("{group}: {why}, {}", at(&bad.path, bad.offset))
-        });
-        let unsaved = found.unsaved.iter();
-        let unsaved =
-            unsaved.map(|group| format!("{}: snapshot missing", recovery::group_name(*group)));
-        places = corrupt.chain(unsaved).collect();
-    }
-    let corrupt = found.corrupt.len() + found.unsaved.len();
-    let more = places.len().saturating_sub(limits::RECOVERY_DAMAGES_TOLD_MAX);
-    places.truncate(limits::RECOVERY_DAMAGES_TOLD_MAX);
-    let more = if more > 0 { format!(" and {more} more locations") } else { String::new() };
-    let folder = folder.display();
-    format!(
-        "it is damaged ({}{more}; {corrupt} of {GROUPS_WITH_PINNED} groups may have lost data). \
-         Nothing was changed. To continue: back up the directory, review the output of \
-         `crabcache wal verify --data-dir {folder}` and \
-         `crabcache wal repair --data-dir {folder} --force --dry-run`, \
-         then run `crabcache wal repair --data-dir {folder} --force`. The repair keeps each \
-         group's data up to the damage and drops the rest, so that the node can start. \
-         Alternatively, `crabcache restore` restores a backup to an empty directory",
-        places.join(", ")
-    )
 }
 
 /// First logs which records of the old log do not count, because they would count at the next

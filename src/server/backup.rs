@@ -86,11 +86,14 @@ impl Server {
         let Some(salt) = Salt::new((clock::random_u64() as u32).max(1)) else { return };
         let id = format!("{:016x}", clock::random_u64());
         let (engine, now) = (self.shared.engine.clone(), clock::now());
-        let stream = match parse_part(args) {
+        let mut stream = match parse_part(args) {
             Some((groups, salt)) => BackupStream::begin_part(engine, groups, salt, now),
             None if args.is_empty() => BackupStream::begin(engine, salt, now),
             None => return out.error("ERR expected BACKUP START [first-group last-group salt]"),
         };
+        if let Some(history) = self.shared.views.get().and_then(|view| view.state().history()) {
+            stream.set_history(history.id);
+        }
         out.bulk(id.as_bytes());
         *backup = Some(Backup { id, stream, used_nanos: nanos });
     }

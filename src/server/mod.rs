@@ -31,7 +31,7 @@ mod settings;
 pub mod stats;
 mod tracking;
 
-pub use acl::stored_users;
+pub use acl::{previous_users, stored_users};
 pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};

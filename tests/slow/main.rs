@@ -11,6 +11,8 @@ mod connection;
 mod copies;
 mod demo;
 mod examples;
+#[cfg(feature = "scripts")]
+mod existing_data;
 mod follow;
 mod full_cluster;
 mod half_sent;

@@ -25,8 +25,12 @@ impl ControlState {
     /// Applies the next entry of the control log. All nodes apply the entries in the same order and
     /// reach the same state. An invalid command is rejected and never panics.
     pub fn apply(&mut self, command: &ControlCommand) -> Outcome {
-        let forms =
-            matches!(command, ControlCommand::Form { .. } | ControlCommand::FormExtended(..));
+        let forms = matches!(
+            command,
+            ControlCommand::Form { .. }
+                | ControlCommand::FormExtended(..)
+                | ControlCommand::Found(_)
+        );
         if !forms && !self.is_formed() {
             return Outcome::Rejected(Rejection::NotFormed);
         }
@@ -39,6 +43,7 @@ impl ControlState {
             ControlCommand::FormExtended(cluster, settings, extended, nodes) => {
                 self.form(*cluster, &with(settings, *extended), nodes)
             }
+            ControlCommand::Found(founding) => self.found(founding).map(|()| Outcome::Done),
             ControlCommand::Register(registration) => self.register(registration),
             ControlCommand::Join { registration, credential } => {
                 self.join(registration, *credential)
@@ -103,7 +108,7 @@ impl ControlState {
         at.is_none_or(|at| at == self.revision).then_some(()).ok_or(Rejection::Revision)
     }
 
-    fn form(
+    pub(super) fn form(
         &mut self,
         cluster: ClusterId,
         settings: &Settings,

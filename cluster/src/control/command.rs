@@ -1,5 +1,6 @@
 //! Commands for the control state, and their outcomes. Their effects are in `apply`.
 
+use super::founding::Founding;
 use super::functions::FunctionsChange;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
 use super::users::UsersChange;
@@ -93,6 +94,8 @@ pub enum ControlCommand {
     SettingsExtended(Settings, ExtendedSettings, Option<u64>),
     /// Sets a member's weight.
     Weight(NodeId, u8),
+    /// [`ControlCommand::Form`] with a history, and with the data that the nodes already have.
+    Found(Box<Founding>),
 }
 
 impl ControlCommand {

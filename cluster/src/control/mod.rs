@@ -9,8 +9,10 @@ mod departures;
 mod extension;
 mod failover;
 mod footprint;
+mod founding;
 mod functions;
 mod health;
+mod history;
 mod load;
 mod moves;
 mod pinned;
@@ -38,11 +40,15 @@ pub use command::{
 pub use departures::plan_departure;
 pub use extension::Extension;
 pub use failover::positions_wanted;
+pub use founding::{Founding, SeedData};
 pub use functions::{
     FUNCTIONS_BYTES_MAX, FUNCTIONS_CHANGE_BYTES_MAX, Functions, FunctionsChange, Source,
     change_bytes,
 };
 pub use health::{Health, Position};
+pub use history::{
+    Conflict, HeldGroup, History, HistoryId, Holdings, Origin, common_origin, fingerprint,
+};
 pub use load::{Advice, Balancer, NodeLoad};
 pub use pinned::PinnedState;
 pub use placement::{Candidate, place};

@@ -3,6 +3,7 @@
 
 use super::command::{Token, TokenHash};
 use super::functions::Functions;
+use super::history::History;
 use super::restarted::Restarted;
 use super::settings::Settings;
 use super::users::Users;
@@ -41,6 +42,10 @@ pub struct ControlState {
     /// The users. Encoded apart from the state, like the libraries.
     #[serde(skip)]
     pub users: Arc<Users>,
+    /// `None` if an older release formed the cluster; see [`ControlState::history`]. Encoded apart
+    /// from the state.
+    #[serde(skip)]
+    pub stored_history: Option<History>,
     /// The members that have shut down cleanly. Encoded apart from the state.
     #[serde(skip)]
     pub stopped: BTreeMap<NodeId, Incarnation>,
@@ -126,6 +131,7 @@ impl ControlState {
             groups_lost: 0,
             functions: Arc::default(),
             users: Arc::default(),
+            stored_history: None,
             stopped: BTreeMap::new(),
             weights: BTreeMap::new(),
             retired: None,

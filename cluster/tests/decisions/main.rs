@@ -4,6 +4,7 @@ mod append;
 mod control_apply;
 mod control_moves;
 mod control_plan;
+mod founding;
 mod intake;
 mod leaving;
 mod load;

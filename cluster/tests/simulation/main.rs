@@ -30,6 +30,7 @@
 
 mod checks;
 mod engine;
+mod existing_data;
 mod faults;
 mod process;
 mod raft;

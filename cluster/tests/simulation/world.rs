@@ -54,7 +54,7 @@ pub(crate) struct World {
     forwards: Vec<(Millis, NodeId, NodeId, Group, u64)>,
     pub(crate) raft: Raft,
     pub(crate) groups: Vec<Group>,
-    key_next: u64,
+    pub(crate) key_next: u64,
     pub(crate) checks: Checks,
     pub(crate) faults: super::faults::Faults,
 }
@@ -111,7 +111,7 @@ impl World {
         world
     }
 
-    fn form(&mut self) {
+    pub(crate) fn form(&mut self) {
         let count = 3 + self.below(3);
         let nodes = (1..=count).map(|n| registration(id(n), n, false)).collect();
         let settings = Settings {
@@ -130,6 +130,10 @@ impl World {
 
     pub(crate) fn run(&mut self) {
         self.form();
+        self.run_faults();
+    }
+
+    pub(crate) fn run_faults(&mut self) {
         while self.now.0 < FAULTS_MS {
             self.step_faults();
             self.step(true);
@@ -143,7 +147,7 @@ impl World {
         self.check_end();
     }
 
-    fn step(&mut self, writes: bool) {
+    pub(crate) fn step(&mut self, writes: bool) {
         self.now = self.now.after(STEP_MS);
         let now = self.now;
         self.paused.retain(|_, until| *until > now);

@@ -97,6 +97,11 @@ pub const CONTROL_LOST_MS: u64 = 1000;
 pub const CONTROL_UNLED_MS: u64 = 3000;
 /// How long the first leader waits for all seeds to say who they are before it begins without.
 pub const CONTROL_FORM_MS_MAX: u64 = 5000;
+/// Longest wait for a node to report its history, or its groups, users and function libraries.
+pub const CONTROL_HISTORY_MS_MAX: u64 = 5000;
+/// How long a seed keeps answering after it has found conflicting histories, so that the other
+/// seeds can report them too.
+pub const CONTROL_CONFLICT_LINGER_MS: u64 = 2000;
 /// Entries that a learner may be behind when it becomes a voter.
 pub const VOTER_LAG_ENTRIES_MAX: u64 = 64;
 /// Wait before the control store is opened again after it failed.

@@ -74,7 +74,7 @@ impl Glue {
                     // Roles may have changed by what is published next, or was before.
                     let lease = self.control.lease();
                     let published = self.control.published();
-                    self.end_if_refused(&published);
+                    published.must_end.iter().for_each(|reason| self.end(reason));
                     let version = published.topology.version();
                     for node in self.follow(&published) {
                         asked.spawn(handovers::ask(self.copies.endpoint.clone(), node, version));
@@ -102,11 +102,9 @@ impl Glue {
         }
     }
 
-    /// Ends the node, once, if another process has the same identity.
-    fn end_if_refused(&self, published: &Published) {
-        if let Some(reason) = &published.must_end
-            && self.refused.set(reason.clone()).is_ok()
-        {
+    /// Ends the node, once, because it cannot take part in the cluster.
+    fn end(&self, reason: &str) {
+        if self.refused.set(reason.to_owned()).is_ok() {
             tracing::error!(reason, "stopping");
             self.server.end();
         }
@@ -115,6 +113,12 @@ impl Glue {
     /// Applies the cluster's current state. Returns the nodes that received groups from this one
     /// and may not know it yet.
     fn follow(&self, published: &Arc<Published>) -> BTreeSet<NodeId> {
+        if let Some(history) = self.history.as_ref().filter(|_| published.me.is_some())
+            && let Err(reason) = history.accept(&published.state)
+        {
+            self.end(&reason);
+            return BTreeSet::new();
+        }
         // First, so that the node serves no data with outdated users.
         self.server.follow_users(published);
         self.spans.borrow_mut().observe(&self.shared.tracer, published);

@@ -23,8 +23,11 @@ use tokio::time::{sleep, timeout};
 pub(super) const NO_MEMBER: &str =
     "TRYAGAIN users cannot be changed now: this node does not belong to a cluster yet";
 const NOT_UPGRADED: &str = "ERR users can be changed once all nodes are upgraded";
-/// The copy of the cluster's users, below the data directory.
-const COPY: &str = "control/users.acl";
+/// The copies of the cluster's users, below the data directory. Older releases know only the first.
+/// The second stays with the data if the control directory is lost.
+const COPIES: [&str; 2] = ["control/users.acl", "cluster-users.acl"];
+/// Precedes the version of the users in the first line of a copy.
+const VERSION_PREFIX: &str = "# version ";
 
 /// What a node knows of its cluster's users.
 pub(in crate::server) struct ClusterUsers {
@@ -38,7 +41,7 @@ pub(in crate::server) struct ClusterUsers {
     changed: Notify,
     /// Serialises this node's proposals.
     turn: tokio::sync::Mutex<()>,
-    copy: Option<PathBuf>,
+    copies: Vec<PathBuf>,
 }
 
 impl ClusterUsers {
@@ -50,7 +53,7 @@ impl ClusterUsers {
             applied: Mutex::default(),
             changed: Notify::new(),
             turn: tokio::sync::Mutex::default(),
-            copy: copy_path(config),
+            copies: copy_paths(config),
         }
     }
 
@@ -68,9 +71,14 @@ impl ClusterUsers {
     }
 }
 
-fn copy_path(config: &Config) -> Option<PathBuf> {
+fn copy_paths(config: &Config) -> Vec<PathBuf> {
     let directory = &config.data.dir;
-    (config.cluster.enabled && !directory.as_os_str().is_empty()).then(|| directory.join(COPY))
+    let keeps_copies = config.cluster.enabled && !directory.as_os_str().is_empty();
+    COPIES.iter().filter(|_| keeps_copies).map(|name| directory.join(name)).collect()
+}
+
+fn existing_copy(config: &Config) -> Option<PathBuf> {
+    copy_paths(config).into_iter().find(|path| path.exists())
 }
 
 /// The users with which a node starts: its copy of the cluster's, or those of its configuration.
@@ -78,12 +86,26 @@ fn copy_path(config: &Config) -> Option<PathBuf> {
 /// # Errors
 /// The file, the line and the reason, if the users cannot be read.
 pub fn stored_users(config: &Config) -> Result<Definitions, String> {
-    match copy_path(config).filter(|path| path.exists()) {
+    match existing_copy(config) {
         Some(path) => config::read_acl_file(&path).map_err(|reason| {
             format!("{reason}; this is a copy of the cluster's users, which can be deleted")
         }),
         None => config.users(),
     }
+}
+
+/// The users of the node's last cluster, for a new cluster that forms from its data.
+///
+/// # Errors
+/// As [`stored_users`].
+pub fn previous_users(config: &Config) -> Result<Users, String> {
+    let Some(path) = existing_copy(config) else { return Ok(Users::default()) };
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let version = text.lines().find_map(|it| it.split_once(VERSION_PREFIX)?.1.trim().parse().ok());
+    let none = Users::default();
+    let users = none.with(&stored_users(config)?.change_from(&none.rules));
+    let users = users.ok_or("the copy of the cluster's users is too large")?;
+    Ok(Users { version: version.unwrap_or(1), ..users })
 }
 
 impl Server {
@@ -152,9 +174,12 @@ impl Server {
         if users.rules.is_empty() && own.configured != Definitions::default() {
             return self.change_cluster_users(&Edit::Keep, None).await.map(drop);
         }
-        let Some(path) = own.copy.clone() else { return Ok(()) };
-        let text = (!users.rules.is_empty()).then(|| own.effective(&users).file());
-        let write = move || write_copy(&path, text.as_deref());
+        if own.copies.is_empty() {
+            return Ok(());
+        }
+        let text = format!("{VERSION_PREFIX}{}\n{}", users.version, own.effective(&users).file());
+        let (text, paths) = ((!users.rules.is_empty()).then_some(text), own.copies.clone());
+        let write = move || paths.iter().try_for_each(|path| write_copy(path, text.as_deref()));
         tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string())?
     }
 

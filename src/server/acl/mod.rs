@@ -7,7 +7,7 @@ mod revoke;
 mod show;
 
 pub(super) use cluster::ClusterUsers;
-pub use cluster::stored_users;
+pub use cluster::{previous_users, stored_users};
 pub(super) use revoke::may_keep;
 
 use super::Server;

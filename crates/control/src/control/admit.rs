@@ -2,7 +2,7 @@
 //! registers the process. `forming` decides what to do.
 
 use super::core::Core;
-use super::forming::{Answer, Decision, decide};
+use super::forming::{Answer, Decision, Wait, decide};
 use super::message::{Affiliation, Iam, Join, Joined, Kind, Layout};
 use super::pulse::now;
 use super::refusal::{ignored, told};
@@ -99,8 +99,14 @@ impl Core {
         if let Some(address) = twin {
             return Some(self.yield_to(&address));
         }
+        self.note_seeds_with_data(&answers);
         if self.log.is_blank() {
             let decision = decide(&answers);
+            if matches!(decision, Decision::Initialise(_) | Decision::Wait(Wait::First(_)))
+                && let Err(reason) = self.compare_seeds(&answers).await
+            {
+                return Some(reason);
+            }
             // The log that a node gets when it joins begins with voters of the past. Where it was
             // the only one it would elect itself, without any of what was decided since.
             self.signs.lock().joins = matches!(decision, Decision::Join(_));
@@ -121,6 +127,9 @@ impl Core {
             return if self.replaced { trouble.map(replaced) } else { trouble };
         }
         let state = self.state();
+        if !self.fits(&state) {
+            return None;
+        }
         if !state.is_formed() {
             return Some(self.why_unled("waiting for the cluster to be formed"));
         }
@@ -330,6 +339,10 @@ impl Core {
                 reason = format!("the address of node {} is unknown", node.number());
                 continue;
             };
+            if let Err(obstacle) = self.compare_with_member(&address).await {
+                reason = obstacle;
+                continue;
+            }
             // Use a separate connection. One in the name of this node would replace that of another
             // process with the same identity.
             let called =

@@ -16,7 +16,9 @@ pub(super) const FORMAT_DATABASES: u8 = 5;
 /// Format version of what contains users.
 pub(super) const FORMAT_USERS: u8 = 6;
 /// Format version of what needs protocol 9.
-pub(super) const FORMAT_LATEST: u8 = 7;
+pub(super) const FORMAT_EXTENDED: u8 = 7;
+/// Format version of what contains a history.
+pub(super) const FORMAT_LATEST: u8 = 8;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -291,6 +291,7 @@ impl Core {
                 Ok(_) => encoded(&Joined::Refused(NOT_ITSELF.into())),
                 Err(_) => Bytes::new(),
             },
+            Some(Kind::History) => self.tell_history(),
             Some(Kind::Positions) if !is_member(&state, &caller) => Bytes::new(),
             Some(Kind::Positions) => match codec::decode::<AskPositions>(&body) {
                 Ok(ask) => self.tell_positions(ask).await,
@@ -310,6 +311,7 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         ControlCommand::Form { .. }
         | ControlCommand::Join { .. }
         | ControlCommand::FormExtended(..)
+        | ControlCommand::Found(_)
         | ControlCommand::Stopped(_)
         | ControlCommand::CreateDatabases(_) => false,
         ControlCommand::SetPhase { .. }
@@ -391,7 +393,7 @@ impl Watcher for Applier {
         core.register_addresses(&state);
         let voters = applied.voters();
         core.follow_lives(index, &state, &voters);
-        let registered = core.is_registered(&state);
+        let registered = core.fits(&state) && core.is_registered(&state);
         let me = state.member(core.me()).filter(|_| registered);
         core.shared.update(|published| {
             if published.state.version != state.version {

@@ -14,9 +14,7 @@ use crate::limits::{
     RAFT_FUNCTIONS_BYTES_MAX,
 };
 use crate::logging;
-use cluster::control::{
-    ControlCommand, ControlState, Health, Position, plan, plan_departure, positions_wanted,
-};
+use cluster::control::{ControlState, Health, Position, plan, plan_departure, positions_wanted};
 use cluster::features::SYNC_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::slot::Group;
@@ -108,7 +106,7 @@ impl Core {
 
     /// Proposes the first entry when all voters have identified themselves, or after some time
     /// without the rest, who can join later.
-    async fn form(&self, metrics: &Metrics, late: bool) {
+    async fn form(self: &Arc<Core>, metrics: &Metrics, late: bool) {
         let config = metrics.membership_config.membership();
         let seats: Vec<(u64, u64)> = config.nodes().map(|(id, seat)| (*id, seat.store)).collect();
         if !late && self.add_founders(metrics).await {
@@ -135,7 +133,10 @@ impl Core {
             let reason = "a seed runs an older version without synchronous replication";
             return self.shared.trouble(Some(reason.into()));
         }
-        let formed = self.write(ControlCommand::form(cluster, settings, nodes)).await;
+        let formed = match self.first_command(cluster, settings, nodes, late).await {
+            Ok(command) => self.write(command).await,
+            Err(reason) => return self.shared.trouble(Some(reason)),
+        };
         logging::info!(%cluster, ?formed, "forming the cluster");
     }
 

@@ -259,7 +259,8 @@ fn format_of(entry: &Entry) -> u8 {
     match &entry.payload {
         EntryPayload::Normal(ControlCommand::Functions { .. }) => codec::FORMAT_FUNCTIONS,
         EntryPayload::Normal(ControlCommand::Users { .. }) => codec::FORMAT_USERS,
-        EntryPayload::Normal(command) if command.is_extended() => codec::FORMAT_LATEST,
+        EntryPayload::Normal(ControlCommand::Found(_)) => codec::FORMAT_LATEST,
+        EntryPayload::Normal(command) if command.is_extended() => codec::FORMAT_EXTENDED,
         EntryPayload::Normal(command) if command.mentions_databases() => codec::FORMAT_DATABASES,
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {
             codec::FORMAT

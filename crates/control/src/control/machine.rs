@@ -185,9 +185,12 @@ impl RaftSnapshotBuilder<Group> for Builder {
 /// users follow the rest.
 pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
     match (&*state.functions, state.pinned_state()) {
-        (functions, pinned) if state.is_extended() => {
+        (functions, pinned) if state.is_extended() || state.stored_history.is_some() => {
             let parts = (state, functions, pinned, &*state.users, state.extension());
-            codec::encode_as(codec::FORMAT_LATEST, &parts)
+            match &state.stored_history {
+                Some(history) => codec::encode_as(codec::FORMAT_LATEST, &(parts, history)),
+                None => codec::encode_as(codec::FORMAT_EXTENDED, &parts),
+            }
         }
         (functions, pinned) if state.users.version > 0 => {
             codec::encode_as(codec::FORMAT_USERS, &(state, functions, pinned, &*state.users))
@@ -217,9 +220,19 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
             state.users = Arc::new(users);
             (state, functions)
         }
-        Some(&codec::FORMAT_LATEST) => {
-            let (mut state, functions, pinned, users, extension) =
-                codec::decode::<(ControlState, _, Option<_>, _, _)>(bytes)?;
+        Some(&format @ (codec::FORMAT_EXTENDED | codec::FORMAT_LATEST)) => {
+            let (parts, history) = match format {
+                codec::FORMAT_EXTENDED => (codec::decode(bytes)?, None),
+                _ => codec::decode(bytes).map(|(parts, history)| (parts, Some(history)))?,
+            };
+            let (mut state, functions, pinned, users, extension): (
+                ControlState,
+                _,
+                Option<_>,
+                _,
+                _,
+            ) = parts;
+            state.stored_history = history;
             pinned.into_iter().for_each(|pinned| state.restore_pinned(pinned));
             state.users = Arc::new(users);
             state.restore_extension(extension);

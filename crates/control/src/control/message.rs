@@ -26,12 +26,15 @@ pub(super) enum Kind {
     Join = 4,
     /// A request for the log positions of complete replicas: an [`AskPositions`].
     Positions = 5,
+    /// A request for the history of a node's cluster or, before that is formed, for its data.
+    History = 10,
 }
 
 impl Kind {
     /// The kind with this number.
     pub(super) fn of(number: u8) -> Option<Kind> {
-        let kinds = [Kind::Raft, Kind::Propose, Kind::Who, Kind::Join, Kind::Positions];
+        let kinds =
+            [Kind::Raft, Kind::Propose, Kind::Who, Kind::Join, Kind::Positions, Kind::History];
         kinds.into_iter().find(|kind| *kind as u8 == number)
     }
 }

@@ -13,6 +13,7 @@ mod election;
 mod file;
 mod forming;
 mod full;
+mod history;
 mod inspect;
 mod lead;
 mod log;
@@ -43,6 +44,7 @@ mod wall_clocks;
 
 use crate::logging;
 pub use disk::DiskError;
+pub use history::LocalData;
 pub use publish::{Lease, Published};
 use std::collections::BTreeSet;
 
@@ -91,6 +93,8 @@ pub struct ControlOptions {
     pub gone_after_ms: u64,
     /// Whether its data was loaded from disk.
     pub restored: bool,
+    /// That data, and where it comes from.
+    pub data: LocalData,
     /// The number of this run; `None`: a random one. See [`Registration::start_after`].
     pub start: Option<u64>,
     /// ID of the cluster, if it follows from the certificates. Otherwise it is chosen at random

@@ -346,6 +346,17 @@ fn extended_settings_and_weights_keep_their_format() {
 }
 
 #[test]
+fn history_has_a_format_of_its_own() {
+    let older = decoded(include_bytes!("../../tests/data/control_state_7.bin")).unwrap();
+    let stored = include_bytes!("../../tests/data/control_state_8.bin");
+    let mut state = decoded(stored).unwrap();
+    assert_eq!((stored[0], state.history().unwrap().id.number()), (8, 77));
+    assert_eq!(encoded(&state).unwrap(), stored);
+    state.stored_history = None;
+    assert_eq!(state, older);
+}
+
+#[test]
 fn a_message_to_a_follower_has_libraries_of_bounded_size() {
     let change = |bytes: usize| {
         FunctionsChange::from([("a".into(), Some(Source(vec![b'x'; bytes].into())))])

@@ -57,6 +57,7 @@ fn start(authority: &Authority, number: usize, addresses: &[SocketAddr]) -> Arc<
         protocol: Protocols { min: 1, max: 1 },
         fingerprint: Some(identity.fingerprint()),
         restored: false,
+        data: Default::default(),
         cluster: Some(authority.cluster()),
         settings: Settings::default(),
         token: None,

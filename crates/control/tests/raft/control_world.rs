@@ -126,6 +126,7 @@ impl World {
             protocol: Protocols { min: 1, max: 1 },
             fingerprint: None,
             restored: true,
+            data: Default::default(),
             cluster: None,
             settings: self.settings.clone(),
             token: None,

@@ -102,8 +102,10 @@ impl Engine {
     /// its own, not even an expiry, which could conflict with a record of another primary.
     pub fn follow_all(&self) {
         for group in Group::with_pinned() {
+            // Keys restored from an RDB file, or from a node without a log, have no record.
+            let is_empty = self.lock(self.shard_of_group(group)).store().group_len(group) == 0;
             match self.log_seq(group) {
-                Seq(0) => self.drop_group(group),
+                Seq(0) if is_empty => self.drop_group(group),
                 Seq(_) => self.become_replica(group),
             }
         }

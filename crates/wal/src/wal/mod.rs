@@ -13,6 +13,7 @@ pub mod collect;
 pub mod commits;
 pub mod files;
 mod gather;
+pub mod history;
 pub mod intact;
 pub mod lane;
 pub mod lock;

@@ -43,7 +43,8 @@ pub enum FileKind {
 pub struct Header {
     /// Salt of all frames in the file, chosen again each time the file is reused.
     pub salt: Salt,
-    /// Number of the file among those of its kind.
+    /// Number of the file among those of its kind. In a backup, the history of the cluster that
+    /// wrote it, or 1.
     pub number: u64,
     /// Creation time in milliseconds since the Unix epoch.
     pub created_ms: u64,

@@ -8,12 +8,13 @@ use crate::cli::cluster::wait::pause;
 use crate::clock;
 use crate::command::error_codes::ErrorClass;
 use crate::limits::operators::{BACKUP_RUN_GROUPS_MAX, BACKUP_TRIES_MAX, MIGRATE_PAUSE_MS};
-use crate::wal::backup::end_marker;
+use crate::wal::backup::{BackupError, end_marker};
 use crate::wal::recovery::group_name;
 use crate::wal::segment::{FileKind, HEADER_BYTES, Header};
 use cluster::record::Salt;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt;
 
 /// The nodes of the cluster, and the open connections to them.
 struct Nodes<'a> {
@@ -22,6 +23,8 @@ struct Nodes<'a> {
     /// The listener that the user has named. Its counterparts on other nodes are reachable too.
     listener: Option<String>,
     clients: BTreeMap<u64, Client>,
+    /// The number in the nodes' headers: their history, or 1 from older releases.
+    history: u64,
 }
 
 pub(super) fn copy(
@@ -33,12 +36,12 @@ pub(super) fn copy(
     let address = &seed.endpoint()?.address;
     let listener = status.asked.and_then(|id| status.node(id)?.listener_at(address));
     let clients = status.asked.map(|id| (id, client)).into_iter().collect();
-    let mut nodes = Nodes { seed, status, listener, clients };
+    let mut nodes = Nodes { seed, status, listener, clients, history: 1 };
 
     let salt = Salt::new((clock::random_u64() as u32).max(1));
     let Some(salt) = salt else { unreachable!("the number is not 0") };
     let mut header = vec![0; HEADER_BYTES];
-    Header { salt, number: 1, created_ms: clock::now().0 }.encode_as(FileKind::Backup, &mut header);
+    let created_ms = clock::now().0;
     download.append(&header)?;
     let (mut next, mut tries) = (0, 1);
     while let Some(first) = Group::from_number(next) {
@@ -59,6 +62,8 @@ pub(super) fn copy(
             Err(error) => return Err(error),
         }
     }
+    Header { salt, number: nodes.history, created_ms }.encode_as(FileKind::Backup, &mut header);
+    download.file.write_all_at(&header, 0).map_err(BackupError::io(download.path))?;
     download.append(&end_marker(download.bytes, salt))
 }
 
@@ -85,8 +90,9 @@ impl Nodes<'_> {
         read(&mut client, &numbers.each_ref().map(String::as_bytes), |mut bytes| {
             if std::mem::take(&mut is_first) {
                 let header = bytes.split_off(..HEADER_BYTES).ok_or(ClientError::Protocol)?;
-                Header::decode_as(FileKind::Backup, header)
+                let header = Header::decode_as(FileKind::Backup, header)
                     .map_err(|error| CallError::Other(format!("node {}: {error}", node.id)))?;
+                self.history = self.history.max(header.number);
             }
             download.append(bytes)
         })?;

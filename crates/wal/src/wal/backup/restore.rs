@@ -3,9 +3,11 @@
 
 use super::{BackupError, BackupFacts, RESTORING, verify};
 use crate::folder;
+use crate::wal::history::Record;
 use crate::wal::lock;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot;
+use cluster::control::{HistoryId, fingerprint};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -24,7 +26,10 @@ pub fn restore(
 ) -> Result<BackupFacts, BackupError> {
     let facts = verify(from, seen)?;
     check_place(to)?;
-    fill(to, |unfinished| {
+    let segment::Header { salt, number, created_ms } = facts.header;
+    let cluster = HistoryId::new(number);
+    let restored = cluster.is_none().then(|| fingerprint([salt.number().into(), created_ms]));
+    fill(to, Record { cluster, restored, detached: None }, |unfinished| {
         copy(from, &facts, unfinished, NUMBER).map_err(BackupError::io(unfinished))?;
         compare(from, unfinished)
     })?;
@@ -37,6 +42,7 @@ pub(super) const NUMBER: u64 = 1;
 /// Makes a data folder with a snapshot, which `write` creates and checks.
 pub(super) fn fill<T>(
     to: &Path,
+    history: Record,
     write: impl FnOnce(&PathBuf) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
     let folder = to.join(snapshot::FOLDER);
@@ -52,6 +58,7 @@ pub(super) fn fill<T>(
     let written = write(&unfinished)?;
     fs::rename(&unfinished, &named)
         .and_then(|()| folder::sync(&folder))
+        .and_then(|()| history.write(to))
         .and_then(|()| fs::remove_file(&mark))
         .and_then(|()| folder::sync(to))
         .map_err(BackupError::io(&named))?;

@@ -7,6 +7,7 @@ use crate::limits;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot::chunk;
 use bytes::Bytes;
+use cluster::control::HistoryId;
 use cluster::database::Database;
 use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
@@ -149,6 +150,14 @@ impl BackupStream {
             finished: false,
             chunk: WalkChunk::default(),
             out,
+        }
+    }
+
+    /// Records which cluster wrote the data. Call this before the first read.
+    pub fn set_history(&mut self, history: HistoryId) {
+        if let Ok(header) = segment::Header::decode_as(FileKind::Backup, &self.out.open) {
+            let header = segment::Header { number: history.number(), ..header };
+            header.encode_as(FileKind::Backup, &mut self.out.open);
         }
     }
 

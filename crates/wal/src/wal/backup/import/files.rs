@@ -165,12 +165,18 @@ fn peek<'a>(mut file: Box<dyn Read + 'a>) -> io::Result<(Vec<u8>, Box<dyn Read +
 pub(super) struct Progress<'a> {
     bytes: u64,
     reported_bytes: u64,
+    crc: crc32fast::Hasher,
     report: &'a mut dyn FnMut(u64),
 }
 
 impl<'a> Progress<'a> {
     pub(super) fn new(report: &'a mut dyn FnMut(u64)) -> Progress<'a> {
-        Progress { bytes: 0, reported_bytes: 0, report }
+        Progress { bytes: 0, reported_bytes: 0, crc: crc32fast::Hasher::new(), report }
+    }
+
+    /// The number of bytes read and their CRC, which identify the source.
+    pub(super) fn checksum(&self) -> [u64; 2] {
+        [self.bytes, self.crc.clone().finalize().into()]
     }
 }
 
@@ -183,6 +189,7 @@ impl Read for Counted<'_, '_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let (read, progress) = (self.file.read(buffer)?, &mut *self.progress);
         progress.bytes += read as u64;
+        progress.crc.update(&buffer[..read]);
         if progress.bytes - progress.reported_bytes >= RECOVERY_PROGRESS_BYTES {
             progress.reported_bytes = progress.bytes;
             (progress.report)(progress.bytes);

@@ -16,7 +16,9 @@ use super::{BackupError, BackupFacts, BackupStream, DatabaseMap, verify};
 use crate::clock;
 use crate::command::Time;
 use crate::engine::Engine;
+use crate::wal::history::Record;
 use crate::wal::segment::{FileKind, HEADER_BYTES, Header};
+use cluster::control::fingerprint;
 use cluster::database::Database;
 use cluster::record::Salt;
 use dataset::Dataset;
@@ -54,7 +56,9 @@ pub fn import(
 ) -> Result<Imported, BackupError> {
     check_place(to)?;
     let (files, now) = (files::find(from)?, clock::now());
-    let (dataset, loss) = load::load(&files, map, now, &mut Progress::new(seen))?;
+    let mut progress = Progress::new(seen);
+    let (dataset, loss) = load::load(&files, map, now, &mut progress)?;
+    let source = progress.checksum();
     let copied = || dataset.databases.iter().filter(|(number, _)| map.target(**number).is_some());
     let loaded: u64 = copied().map(|(_, database)| database.len()).sum();
     let counts = key_counts(&dataset);
@@ -79,7 +83,10 @@ pub fn import(
     let engines = databases.iter().filter_map(|(database, number)| {
         Some((*database, dataset.databases.get(number)?.engine.clone()))
     });
-    let facts = fill(to, |unfinished| write(engines.collect(), now, unfinished, seen))?;
+    let numbers = databases.iter().flat_map(|(to, from)| [u64::from(to.number()), *from]);
+    let history =
+        Record { restored: Some(fingerprint(numbers.chain(source))), ..Record::default() };
+    let facts = fill(to, history, |unfinished| write(engines.collect(), now, unfinished, seen))?;
     let expired = dataset.expired + loaded.saturating_sub(facts.items);
     Ok(Imported { facts, databases, expired, left_behind })
 }

@@ -1,0 +1,227 @@
+//! Compares this node's data with that of the other seeds or of its cluster, and ends the node if
+//! they have different histories. `cluster::control::History` has the rules.
+
+use super::codec;
+use super::core::{Core, encoded};
+use super::forming::Answer;
+use super::message::{Affiliation, Kind};
+use crate::limits::{CONTROL_CONFLICT_LINGER_MS, CONTROL_HISTORY_MS_MAX};
+use crate::{clock, logging};
+use bytes::Bytes;
+use cluster::control::{
+    Conflict, ControlCommand, ControlState, Founding, History, HistoryId, Origin, SeedData,
+    Settings, common_origin,
+};
+use cluster::features::RECOVERY_PROTOCOL;
+use cluster::node::{ClusterId, Registration};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+const OLDER_SEED: &str = "a seed has data, and a seed runs an older version that would discard it: \
+    upgrade all seeds before they form the cluster";
+const HOW_TO_IMPORT: &str = "start a single node on that directory, save its keys with `crabcache \
+    backup`, and add them to the cluster with `crabcache import`";
+
+/// What a node has loaded from its data directory.
+#[derive(Clone, Debug, Default)]
+pub struct LocalData {
+    /// The directory, for messages.
+    pub directory: String,
+    /// Whether the data was written beside the present control store.
+    pub is_member: bool,
+    /// The data.
+    pub seed: SeedData,
+}
+
+/// The reply to [`Kind::History`].
+#[derive(Serialize, Deserialize)]
+enum Report {
+    /// The node's cluster is not formed yet. The number is [`Registration::start`].
+    Seed(u64, Box<SeedData>),
+    Formed(History),
+}
+
+impl Core {
+    fn has_data(&self) -> bool {
+        !self.options.data.seed.holdings.groups.is_empty()
+    }
+
+    fn report(&self) -> Report {
+        let seed = || Report::Seed(self.registration.start, self.options.data.seed.clone().into());
+        self.state().history().map_or_else(seed, Report::Formed)
+    }
+
+    /// The encoded reply to another node.
+    pub(super) fn tell_history(&self) -> Bytes {
+        encoded(&self.report())
+    }
+
+    async fn ask_history(&self, address: &str) -> Result<Report, String> {
+        if address == self.registration.addresses.control {
+            return Ok(self.report());
+        }
+        let transport = self.transport().ok_or("the control plane is starting")?;
+        let bound = Duration::from_millis(CONTROL_HISTORY_MS_MAX);
+        let called = transport.call_address(address, Kind::History as u8, encoded(&()), bound);
+        let (_, reply) = called.await.map_err(|error| format!("{address}: {error}"))?;
+        codec::decode(&reply).map_err(|error| format!("{address}: {error}"))
+    }
+
+    /// Asks these seeds for their data. A seed that has any must reply, and so must the others
+    /// unless it `is_late`.
+    async fn survey(
+        self: &Arc<Core>,
+        seeds: Vec<Registration>,
+        is_late: bool,
+    ) -> Result<Vec<(Registration, SeedData)>, String> {
+        let mut asked = JoinSet::new();
+        for seed in seeds {
+            let core = self.clone();
+            let address = self.address_of(seed.node).unwrap_or(seed.addresses.control.clone());
+            asked.spawn(async move { (core.ask_history(&address).await, seed) });
+        }
+        let mut found = Vec::new();
+        for (report, seed) in asked.join_all().await {
+            let address = &seed.addresses.control;
+            match report {
+                Ok(Report::Seed(start, data)) if start == seed.start => found.push((seed, *data)),
+                Err(_) if self.without.lock().contains(address) || is_late && !seed.restored => {
+                    found.push((seed, SeedData::default()));
+                }
+                _ => return Err(format!("waiting for seed {address} to report its data")),
+            }
+        }
+        found.sort_by_key(|(seed, _)| seed.node);
+        Ok(found)
+    }
+
+    /// Whether all these seeds can report their data. It is an error if they cannot but have some.
+    fn can_survey(&self, seeds: &[Registration]) -> Result<bool, String> {
+        let is_current = |seed: &Registration| seed.protocol.max >= RECOVERY_PROTOCOL;
+        let are_current = seeds.iter().all(is_current);
+        if !are_current && is_current(&self.registration) && seeds.iter().any(|it| it.restored) {
+            return Err(OLDER_SEED.into());
+        }
+        Ok(are_current)
+    }
+
+    /// Checks that these blank seeds can form a cluster. If their histories conflict, those with
+    /// data end.
+    pub(super) async fn compare_seeds(self: &Arc<Core>, answers: &[Answer]) -> Result<(), String> {
+        let seeds = answers.iter().filter_map(|(_, iam)| iam.as_ref().ok());
+        let mut seeds: Vec<_> = seeds.map(|iam| iam.registration.clone()).collect();
+        if !self.can_survey(&seeds)? {
+            return Ok(());
+        }
+        seeds.retain(|seed| seed.restored);
+        let seeds = self.survey(seeds, false).await?;
+        let holdings = seeds.iter().map(|(seed, data)| (seed.node, &data.holdings));
+        let Err(conflict) = common_origin(holdings) else { return Ok(()) };
+        let reason = describe(conflict);
+        if seeds.iter().any(|(seed, _)| seed.node == self.me()) {
+            self.shared.trouble(Some(reason.clone()));
+            sleep(Duration::from_millis(CONTROL_CONFLICT_LINGER_MS)).await;
+            self.refuse_data(&reason);
+        }
+        Err(reason)
+    }
+
+    /// Makes the seeds with data founders, also if this node leads without having begun to form.
+    pub(super) fn note_seeds_with_data(&self, answers: &[Answer]) {
+        let seeds = answers.iter().filter_map(|(_, iam)| iam.as_ref().ok());
+        let with_data = seeds.filter(|iam| iam.registration.restored);
+        self.founders.lock().extend(with_data.map(|iam| iam.membership()));
+    }
+
+    /// The command that forms a cluster of these nodes, with their data.
+    pub(super) async fn first_command(
+        self: &Arc<Core>,
+        cluster: ClusterId,
+        settings: Settings,
+        nodes: Vec<Registration>,
+        is_late: bool,
+    ) -> Result<ControlCommand, String> {
+        if !self.can_survey(&nodes)? {
+            return Ok(ControlCommand::form(cluster, settings, nodes));
+        }
+        let seeds = self.survey(nodes, is_late).await?;
+        for (seed, data) in seeds.iter().filter(|(seed, _)| seed.restored) {
+            let (node, groups) = (seed.node.number(), data.holdings.groups.len());
+            logging::info!(node, groups, "the new cluster keeps {}", data.holdings.origin);
+        }
+        let history = HistoryId::from_random(clock::random_u64());
+        let founding = Founding::new(cluster, history, settings, seeds).map_err(describe)?;
+        let groups = founding.missing_groups();
+        if groups > 0 {
+            logging::error!(
+                groups,
+                "no seed has a copy of some groups of the previous cluster, so they start empty; \
+                 `crabcache import` can add their keys from a backup"
+            );
+        }
+        Ok(ControlCommand::Found(Box::new(founding)))
+    }
+
+    /// Checks this node's data against the cluster of the member at `address`, before it joins.
+    pub(super) async fn compare_with_member(&self, address: &str) -> Result<(), String> {
+        if !self.has_data() {
+            return Ok(());
+        }
+        let iam = self.ask_who(address).await?;
+        let history = match iam.affiliation {
+            Affiliation::Member { cluster: ClusterId(0), .. } | Affiliation::Blank { .. } => None,
+            Affiliation::Member { cluster, .. }
+                if iam.registration.protocol.max < RECOVERY_PROTOCOL =>
+            {
+                Some(History::of_older_cluster(cluster))
+            }
+            Affiliation::Member { .. } => match self.ask_history(address).await? {
+                Report::Formed(history) => Some(history),
+                Report::Seed(..) => None,
+            },
+        };
+        let history = history.ok_or("the cluster is being formed")?;
+        let is_own = self.replaced || self.state().history().is_some_and(|it| it.id == history.id);
+        self.check_history(&history, is_own)
+    }
+
+    /// Whether this node's data may be used in a state of its own store. If not, the node ends.
+    pub(super) fn fits(&self, state: &ControlState) -> bool {
+        state.history().is_none_or(|history| self.check_history(&history, true).is_ok())
+    }
+
+    /// `is_own`: whether this node's control store belongs to that history.
+    fn check_history(&self, history: &History, is_own: bool) -> Result<(), String> {
+        let LocalData { is_member, seed: SeedData { holdings, .. }, .. } = &self.options.data;
+        if history.accepts(holdings, *is_member && is_own) {
+            return Ok(());
+        }
+        let reason = format!(
+            "this node has {}, which the cluster (history {}) would overwrite. To join, move the \
+             data directory away. To keep its keys too, {HOW_TO_IMPORT}",
+            holdings.origin, history.id
+        );
+        self.refuse_data(&reason);
+        Err(reason)
+    }
+
+    fn refuse_data(&self, reason: &str) {
+        let reason = format!("{reason}. The data in {} is unchanged", self.options.data.directory);
+        self.shared.update(|published| published.must_end = Some(reason));
+    }
+}
+
+fn describe(Conflict(seeds): Conflict) -> String {
+    let [one, other] = seeds.map(|(node, origin)| format!("node {} has {origin}", node.number()));
+    let hint = match seeds.iter().any(|(_, origin)| matches!(origin, Origin::Unrecorded(_))) {
+        true => ". If one cluster wrote both, see \"Nodes with data\" in docs/operate/cluster.md",
+        false => "",
+    };
+    format!(
+        "the seeds have data of different histories: {one}, and {other}. Move one of the data \
+         directories away, and start the nodes again. To keep its keys too, {HOW_TO_IMPORT}{hint}"
+    )
+}
