@@ -77,6 +77,10 @@ pub const BACKLOG_ACKED_BYTES_MIN: u64 = 2 * 1024 * 1024;
 pub const FEED_REST_MS: u64 = 128;
 /// That records were dropped there is logged at most this often, in milliseconds.
 pub const FEED_WARNING_MS: u64 = 10_000;
+/// A group's full sync is logged once it has failed this many times in a row.
+pub const RESYNC_FAILURES_LOGGED_MIN: u32 = 3;
+/// Shortest time between two such log lines.
+pub const RESYNC_WARNING_MS: u64 = 10_000;
 /// Longest time that a connection waits behind a write because copies are far behind, in
 /// milliseconds.
 pub const WRITE_HOLD_MS_MAX: u64 = 1000;

@@ -77,6 +77,7 @@ impl Drive {
             pace: Pace::new(machine::cores()),
             traffic: options.traffic,
             unsent: GroupSet::default(),
+            failures: Default::default(),
             selection: Selection::default(),
             roles,
             copied: None,

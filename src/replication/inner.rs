@@ -3,6 +3,7 @@
 
 use super::busy::{BusyShards, SHARD_WAIT};
 use super::drive::ResyncId;
+use super::failures::ResyncFailures;
 use super::feed::{Cause, Delay, Fed};
 use super::pace::{Conditions, Pace, Traffic};
 use super::prefetch::prefetched;
@@ -48,6 +49,7 @@ pub(super) struct Inner {
     pub(super) traffic: Box<dyn Fn() -> Traffic + Send>,
     /// Groups whose last resync could not be sent completely.
     pub(super) unsent: GroupSet,
+    pub(super) failures: ResyncFailures,
     pub(super) selection: Selection<Bytes>,
     /// The role that the engine has for each group.
     pub(super) roles: Box<[Role]>,
@@ -93,6 +95,7 @@ pub(super) fn now() -> Millis {
 
 impl Inner {
     pub(super) fn handle(&mut self, input: Input<'_>) {
+        self.note_resync_event(&input);
         if let Some(core) = &mut self.core {
             core.handle(input, now());
         }
@@ -337,6 +340,7 @@ impl Inner {
 
     pub(super) fn send(&mut self, to: NodeId, message: &Message<'_>) -> Result<(), PeerError> {
         let Some(sender) = &self.streams.of(to).ours else { return Ok(()) };
+        self.failures.note_reply(to, message);
         // Otherwise an acknowledgement would break the stream while a large value is being sent.
         sender.try_send_beside(message.to_bytes().into())
     }

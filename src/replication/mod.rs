@@ -6,6 +6,7 @@
 mod busy;
 mod commits;
 mod drive;
+mod failures;
 mod feed;
 mod followers;
 mod inner;

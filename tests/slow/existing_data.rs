@@ -249,7 +249,7 @@ fn foreign_data_is_refused_and_own_data_is_not() {
     fs::remove_dir_all(&second).expect("a directory");
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-5/backup.crab");
     restore("--from", Path::new(backup), &second);
-    assert_refused(&mut nodes, &[2], &[], "would overwrite");
+    assert_refused(&mut nodes, &[2], &["wal.policy=none".into()], "would overwrite");
     fs::write(second.join("HISTORY"), "cluster 0123456789abcdef\n").expect("space");
     assert_refused(&mut nodes, &[2], &[], "history 0123456789abcdef");
     fs::write(second.join("HISTORY"), "cluster 01\n").expect("space");
@@ -269,6 +269,12 @@ fn seeds_without_free_memory_lose_nothing() {
     let smaller = ["memory.max_memory=16MiB", "memory.policy=allkeys-lru"].map(String::from);
     assert_refused(&mut nodes, &[3], &smaller, "does not fit");
 
-    start_all(&mut nodes, 3);
+    nodes.start_with_more(1, &smaller[..1]);
+    [2, 3].into_iter().for_each(|number| nodes.start_one(number));
+    eventually("the reason for the refused copies", || {
+        nodes.said(1).lines().any(|it| it.contains("keeps failing") && it.contains("does not fit"))
+    });
+    nodes.client(1).check(&["CONFIG", "SET", "maxmemory", "64mb"], "+OK\r\n");
+    nodes.until_well();
     check_answered(&mut nodes.plain(1), &["DBSIZE"], &format!(":{count}\r\n"));
 }
