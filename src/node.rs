@@ -15,6 +15,7 @@ pub mod forward;
 mod functions;
 mod handovers;
 mod history;
+mod huge_replicas;
 mod incomplete;
 mod last_save;
 mod listen;
@@ -194,8 +195,8 @@ pub fn run_with(
     let lost = run_nonblocking(&runtime, watch);
     ready.store(false, Ordering::Release);
     server.end();
-    drop(maintenance);
-    Parts { threads, http, api, cluster, snapshots, log, unlogged }.stop(lost, storage)?;
+    Parts { threads, maintenance, http, api, cluster, snapshots, log, unlogged }
+        .stop(&shared, lost, storage)?;
     server.final_save_error().map_or(Ok(()), |error| Err(NodeError::unsaved(&config, error)))
 }
 
@@ -244,6 +245,7 @@ fn serve_alone(ready: &AtomicBool, loaded: bool) {
 /// The running parts of a node that have threads.
 struct Parts {
     threads: Vec<Thread>,
+    maintenance: Maintenance,
     http: Option<HttpServer>,
     api: Option<HttpServer>,
     cluster: Option<Cluster>,
@@ -255,9 +257,30 @@ struct Parts {
 impl Parts {
     /// Stops all parts, beginning with those that use others. `lost` is a worker that stopped
     /// unexpectedly.
-    fn stop(self, lost: Option<usize>, storage: Option<&Storage>) -> Result<(), NodeError> {
-        let threads = self.threads.into_iter();
-        let crashed = threads.map(JoinHandle::join).position(|ended| !matches!(ended, Ok(Ok(()))));
+    fn stop(
+        mut self,
+        shared: &Shared,
+        lost: Option<usize>,
+        storage: Option<&Storage>,
+    ) -> Result<(), NodeError> {
+        let (threads, (joined, joining)) = (std::mem::take(&mut self.threads), mpsc::channel());
+        thread::Builder::new().name("stopping".into()).spawn(move || {
+            let mut results = threads.into_iter().map(JoinHandle::join);
+            joined.send(results.position(|ended| !matches!(ended, Ok(Ok(())))))
+        })?;
+        let crashed = loop {
+            match joining.recv_timeout(Duration::from_millis(limits::SCRIPT_LONG_MS)) {
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                crashed => break crashed.unwrap_or_default(),
+            }
+            if shared.scripting.has_overdue_writer() {
+                // The parts would wait for its shards. Its writes are in no log and on no replica.
+                std::mem::forget(self);
+                let reason = "stopped during a script that did not end; its writes are discarded";
+                return Err(io::Error::other(reason).into());
+            }
+        };
+        drop(self.maintenance);
         self.api.into_iter().chain(self.http).for_each(HttpServer::stop);
         // A control plane whose disk is slow may take long to end: the data is closed beside it.
         let control = self.cluster.map(Cluster::stop_data);

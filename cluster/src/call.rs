@@ -61,6 +61,9 @@ call_kinds! {
     Streams = 28,
     /// Adds groups to the filter for sharded messages.
     Shards = 29,
+    /// Asks the primary of a key in database 0 to evict it, because its replica fills the sender.
+    /// The body is the key, and the reply is empty.
+    Evict = 35,
 }
 
 #[cfg(test)]
@@ -85,6 +88,7 @@ mod tests {
             (27, CallKind::Feed),
             (28, CallKind::Streams),
             (29, CallKind::Shards),
+            (35, CallKind::Evict),
         ];
         let known =
             (0..=u8::MAX).filter_map(|number| Some((number, CallKind::from_number(number)?)));

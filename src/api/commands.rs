@@ -151,11 +151,22 @@ pub fn pipeline_commands(body: &[u8]) -> Option<(Vec<u8>, usize)> {
     Some((commands.bytes, commands.count))
 }
 
+/// Executes commands outside a transaction.
+async fn execute(request: &mut Request, list: Vec<Command>) -> Result<Replies, Problem> {
+    let is_script = |spec: &Spec| matches!(spec.session_op(), Some(SessionOp::Run(_)));
+    let has_script = list.iter().filter_map(Command::spec).any(is_script);
+    let mut commands = Commands::default();
+    encode(list, &mut commands)?;
+    match has_script {
+        true => request.execute_atomic(&commands).await,
+        false => request.execute(&commands).await,
+    }
+}
+
 /// Executes one command. An error reply becomes a problem.
 pub(super) async fn single(request: &mut Request) -> Result<Response, Problem> {
-    let mut commands = Commands::default();
-    encode(vec![json::parse(&request.body(JSON_BYTES_MAX).await?)?], &mut commands)?;
-    let (replies, mut out) = (request.execute(&commands).await?, Vec::new());
+    let list = vec![json::parse(&request.body(JSON_BYTES_MAX).await?)?];
+    let (replies, mut out) = (execute(request, list).await?, Vec::new());
     replies.clone().next_ok()?;
     write_result(&replies.0, wants_base64(request), &mut out);
     Ok(request.respond_text(JSON, out.into()))
@@ -164,9 +175,7 @@ pub(super) async fn single(request: &mut Request) -> Result<Response, Problem> {
 /// Executes commands, each with its own result or error.
 pub(super) async fn pipeline(request: &mut Request) -> Result<Response, Problem> {
     let List(list) = json::parse(&request.body(JSON_BYTES_MAX).await?)?;
-    let mut commands = Commands::default();
-    encode(list, &mut commands)?;
-    let replies = request.execute(&commands).await?;
+    let replies = execute(request, list).await?;
     Ok(results(request, replies))
 }
 
@@ -178,7 +187,7 @@ pub(super) async fn transaction(request: &mut Request) -> Result<Response, Probl
     commands.push(&[b"EXEC"]);
     // Sent on its own: if it is refused, the commands must not run outside a transaction.
     request.execute(&Commands::of(&[b"MULTI"])).await?.next_ok()?;
-    let executed = request.execute(&commands).await.and_then(|mut replies| {
+    let executed = request.execute_atomic(&commands).await.and_then(|mut replies| {
         (1..commands.count).try_for_each(|_| replies.next_ok().map(drop))?;
         match replies.next_ok()? {
             Reply::Array(executed) => Ok(executed),

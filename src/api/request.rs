@@ -10,6 +10,7 @@ use super::{Api, decode, headers};
 use crate::acl::{User, UserId};
 use crate::http::headers::has_local_host;
 use crate::limits::api::{BODY_MS_MAX, GZIP_BYTES_MAX, GZIP_BYTES_MIN, JSON_REPLY_BYTES_MAX};
+use crate::limits::{SCRIPT_REPLY_BYTES_MAX, with_forecast_margin};
 use crate::worker::RemoteClient;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -116,6 +117,16 @@ impl Request {
     /// the connection as it was, or [`Request::disconnect`] must follow.
     pub(super) async fn execute(&mut self, commands: &Commands) -> Result<Replies, Problem> {
         self.execute_up_to(commands, JSON_REPLY_BYTES_MAX).await
+    }
+
+    /// Like [`Request::execute`], for a transaction or script. The worker has already limited its
+    /// replies, which may hold the only copy of what it has removed.
+    pub(super) async fn execute_atomic(&mut self, commands: &Commands) -> Result<Replies, Problem> {
+        let engine = &self.api.shared.engine;
+        let working = engine.max_memory().unwrap_or(0).max(engine.working_bytes());
+        let bytes_max =
+            (with_forecast_margin(working) as usize).saturating_add(SCRIPT_REPLY_BYTES_MAX);
+        self.execute_up_to(commands, bytes_max).await
     }
 
     /// Like [`Request::execute`], with another limit on the bytes of the replies.

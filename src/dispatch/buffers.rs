@@ -61,8 +61,8 @@ impl Left {
         bytes(self.shared / BUFFERS_ANSWER_PART).max(BUFFERS_ANSWER_BYTES_MIN)
     }
 
-    /// Most reply bytes of a transaction, which cannot pause until the client has received some.
-    pub(crate) fn for_transaction(self) -> usize {
+    /// Most bytes of the values that MIGRATE holds at once.
+    pub(crate) fn for_migration(self) -> usize {
         bytes(self.shared).max(BUFFERS_ANSWER_BYTES_MIN)
     }
 

@@ -67,6 +67,8 @@ pub struct Caller {
     pub only_subscribes: bool,
     /// Whether it uses the Sentinel port, which has only a few commands.
     pub is_sentinel: bool,
+    /// Whether it uses the REST API, which holds whole replies in memory.
+    pub is_http: bool,
     /// What other nodes report about its commands.
     pub reports: Reports,
     /// Whether it has sent MULTI.
@@ -99,6 +101,7 @@ impl Caller {
             no_touch,
             only_subscribes: false,
             is_sentinel: false,
+            is_http: false,
             reports: Reports::NONE,
             in_transaction: false,
             forwards: true,

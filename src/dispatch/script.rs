@@ -37,9 +37,11 @@ impl Dispatch<'_> {
         let (engine, database) = (self.engine, self.caller.database);
         let (metrics, used) = (worker.metrics, GroupSet::default());
         let mut calls = ScriptCalls { dispatch: self, client, metrics, used };
-        if let Some(Running { transaction, when, since, used }) = within {
+        if let Some(Running { transaction, when, since, used, shortage }) = within {
             let call = (Call { op, args, when: *when, database }, *since);
-            worker.scripts.run_within(&node.scripting, transaction, call, &mut calls, out);
+            let error =
+                worker.scripts.run_within(&node.scripting, transaction, call, &mut calls, out);
+            *shortage = shortage.take().or(error);
             *used = used.union(&calls.used);
         } else {
             let call = Call { op, args, when: self.when(spec.is_write()), database };
@@ -144,6 +146,7 @@ impl ScriptCalls<'_> {
         if spec.is_write() {
             run.note_write();
         }
+        out.allow(run.bytes_max());
         let done = self.dispatch.execute_locked(plan, run.transaction, out);
         run.needs_other_shards |= done == Err(Outside::Unlocked);
         done.map(|()| spec).map_err(|_| NOT_LOCAL)

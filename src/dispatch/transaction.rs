@@ -1,9 +1,9 @@
 //! Executes transactions: all commands under one set of shard locks, as one record per group.
+//! A transaction is refused before its first write, or else runs to its end.
 
-use super::long_transaction::has_long_replies;
+use super::reply_budget::ReplyBudget;
 use super::{
-    Answer, ClientSession, Dispatch, Origin, Plan, Queue, Retry, SessionCommand, is_flush,
-    outcome_of,
+    Answer, ClientSession, Dispatch, Plan, Queue, Retry, SessionCommand, is_flush, outcome_of,
 };
 use crate::audit::Via;
 use crate::clock;
@@ -16,10 +16,10 @@ use crate::command::{Args, Command, KeysOp, SpaceOp};
 use crate::engine::{
     Access, Growth, Requirements, Transaction, Watch, When, duplicated_len, padded_len,
 };
-use crate::limits::FORWARD_REPLY_BYTES_MAX;
 use crate::messages::Cause;
 use crate::script::Call;
 use cluster::group_set::GroupSet;
+use std::borrow::Cow;
 
 /// The ID of EXEC in the command table.
 pub(crate) const EXEC: CommandId = spec::id_of("exec");
@@ -37,12 +37,12 @@ pub(crate) fn exec_aborted(error: &str) -> String {
 /// Approximate memory that an argument takes beyond its bytes once it is stored.
 const ARG_OVERHEAD_BYTES: usize = 8;
 
-/// Why no command of a transaction was executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why a transaction has had no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NotExecuted {
     WatchedKeyChanged,
-    /// With the error of the database.
-    OutOfMemory(&'static str),
+    /// It lacks the resource that this error names.
+    Refused(Cow<'static, str>),
 }
 
 impl NotExecuted {
@@ -50,30 +50,23 @@ impl NotExecuted {
     pub(crate) fn reply(self, out: &mut Answer<'_>) {
         match self {
             NotExecuted::WatchedKeyChanged => out.null_array(),
-            NotExecuted::OutOfMemory(error) => out.error(&exec_aborted(error)),
+            NotExecuted::Refused(error) => out.error(&exec_aborted(&error)),
         }
     }
 }
 
-/// Decides whether a queue runs on a node that may be full, given the size of the commands that add
-/// data. Without such commands it always runs, unless a script in it may add data after a write.
-/// Scripts before the first write are admitted on their own.
+/// Decides whether a queue can run to its end.
 fn admit(
     transaction: &mut Transaction<'_>,
     queue: &Queue,
     needs: &Requirements<'_>,
-    added_bytes: Option<u64>,
-) -> bool {
-    let Some(bytes) = added_bytes else {
-        return !(queue.has_scripts && queue.writes) || transaction.has_room(Growth::Moves(0));
-    };
-    let bytes = bytes.saturating_sub(needs.large_bytes());
-    let bytes = bytes.saturating_add(transaction.implied_bytes(needs));
-    let has_room = transaction.has_room(Growth::Adds(bytes));
-    if has_room {
-        transaction.admit();
-    }
-    has_room
+    budget: &ReplyBudget,
+) -> Result<(), &'static str> {
+    transaction.admit_planned(needs, budget.limit)?;
+    // A script that follows a write is not checked again, and may add data.
+    let may_begin =
+        transaction.is_admitted() || !queue.writes || transaction.has_room(Growth::Moves(0));
+    if may_begin { Ok(()) } else { Err(transaction.out_of_memory()) }
 }
 
 /// The state of a transaction that is executing.
@@ -84,6 +77,14 @@ pub(super) struct Running<'t, 'e> {
     pub(super) since: u64,
     /// The groups that its scripts have used, and its commands that may reach other databases.
     pub(super) used: GroupSet,
+    /// The error of a script that ran out of memory or time before anything was written. No write
+    /// may follow it.
+    pub(super) shortage: Option<String>,
+}
+
+/// Whether other clients may notice a command.
+fn has_effect(plan: &Plan<'_>) -> bool {
+    plan.spec().is_some_and(|spec| spec.is_write() || spec.flags.contains(Flag::MayReplicate))
 }
 
 impl Dispatch<'_> {
@@ -110,7 +111,7 @@ impl Dispatch<'_> {
             return false;
         }
         let commands = plans.iter().map(|plan| match plan {
-            Plan::Key { spec, key, op, .. } => (*spec, key.group(), op),
+            Plan::Key { spec, key, op, .. } => (*spec, key, op),
             _ => unreachable!("other transactions are queued"),
         });
         let mut writes = false;
@@ -118,20 +119,26 @@ impl Dispatch<'_> {
             writes |= spec.is_write();
             bytes = bytes.saturating_add(padded_len(op) + duplicated_len(op));
         }
-        let groups = commands.map(|(_, group, _)| group);
+        let groups = commands.clone().map(|(_, key, _)| key.group());
         let (node, when) = (self.node, self.when(writes));
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
         let done = self.engine.transact_on(groups.clone(), when, |transaction| {
-            if writes && !transaction.has_room(Growth::Adds(bytes)) {
+            let budget = self.reply_budget(out);
+            let replies = commands.map(|(_, key, op)| transaction.reply_bytes_max(key, op, bytes));
+            if replies.fold(0, u64::saturating_add) > budget.limit.bytes
+                || writes && !transaction.has_room(Growth::Adds(bytes))
+            {
                 return false;
             }
             transaction.admit();
             begin(out);
             out.array(plans.len());
-            let out = &mut out.with_limit(node.buffers_left().for_transaction());
+            let out = &mut budget.answer(out);
             for plan in plans {
                 if let Plan::Key { spec, .. } = plan {
+                    let excess = budget.excess(&node.engine, out);
                     self.execute_queued_data(spec, plan, transaction, out);
+                    excess.into_iter().for_each(|excess| excess.drop_if_long(out));
                 }
             }
             true
@@ -154,35 +161,39 @@ impl Dispatch<'_> {
         mut ends: Option<&mut Vec<usize>>,
     ) -> Result<Option<NotExecuted>, Retry> {
         let (node, when) = (self.node, self.when(queue.writes));
-        let (needs, added_bytes) = self.requirements(queue, when);
-        let room = match self.caller.origin == Origin::Client || queue.has_scripts {
-            true => node.buffers_left().for_transaction(),
-            false => FORWARD_REPLY_BYTES_MAX,
-        };
+        let needs = self.requirements(queue, when);
         let _cause = Cause::new(self.caller.id, spec::by_id(EXEC), None).begin();
+        let start = out.output().mark();
         let used = self.engine.transact_planned(&needs, watches, when, |transaction| {
-            if !admit(transaction, queue, &needs, added_bytes) {
-                return None;
-            }
+            let budget = self.reply_budget(out);
+            admit(transaction, queue, &needs, &budget)?;
             if ends.is_none() {
                 out.array(queue.len());
             }
-            let out = &mut out.with_limit(room);
+            let out = &mut budget.answer(out);
             let (since, used) = (clock::monotonic_nanos(), GroupSet::default());
-            let mut running = Running { transaction, when, since, used };
+            let mut running = Running { transaction, when, since, used, shortage: None };
             for args in queue.commands() {
                 let plan = self.check_rules(args, clock::random_u64());
                 let is_deferred = ends.is_some()
                     && matches!(plan, Plan::Session { op, .. } if !queue.runs_under_lock(op));
+                if let Some(error) = running.shortage.take_if(|_| has_effect(&plan)) {
+                    return Err(Cow::Owned(error));
+                }
                 self.observe(&plan, args, client.address().as_ref(), client);
                 if !is_deferred {
+                    let excess = budget.excess(&node.engine, out);
                     self.execute_queued(&plan, &mut running, client, out);
+                    excess.into_iter().for_each(|excess| excess.drop_if_long(out));
+                }
+                if !running.transaction.is_admitted() && budget.is_spent(&node.engine, out) {
+                    return Err(LONG_TRANSACTION.into());
                 }
                 if let Some(ends) = &mut ends {
                     ends.push(out.output().len());
                 }
             }
-            Some(running.used)
+            Ok(running.used)
         })?;
         let Some(used) = used else {
             // The reply reveals a write, which may not be committed yet.
@@ -191,8 +202,12 @@ impl Dispatch<'_> {
             self.touch_groups(watches.iter().flat_map(Watch::groups).filter(is_led), false, client);
             return Ok(Some(NotExecuted::WatchedKeyChanged));
         };
-        let Some(used) = used else {
-            return Ok(Some(NotExecuted::OutOfMemory(self.engine.out_of_memory())));
+        let used = match used {
+            Ok(used) => used,
+            Err(error) => {
+                out.output().rollback(start);
+                return Ok(Some(NotExecuted::Refused(error)));
+            }
         };
         if self.is_recording(queue.writes) {
             let own = needs.groups().cloned().unwrap_or_else(|| self.local_groups(&SpaceOp::Flush));
@@ -202,17 +217,18 @@ impl Dispatch<'_> {
         Ok(None)
     }
 
-    /// The shards and memory that the commands of a queue need, and the size of the arguments of
-    /// those that add data, if there are any.
-    fn requirements<'q>(&self, queue: &'q Queue, when: When) -> (Requirements<'q>, Option<u64>) {
+    /// The shards and memory that the commands of a queue need.
+    fn requirements<'q>(&self, queue: &'q Queue, when: When) -> Requirements<'q> {
         let database = self.caller.database;
-        let (mut needs, mut added_bytes) = (Requirements::in_database(database), None);
+        let mut needs = Requirements::in_database(database);
         for args in queue.commands() {
             let Ok(Request { spec, action }) = parse(args, self.now, 0) else { continue };
             match (action, self.worker) {
                 (Action::Data(mut command), _) => {
                     if self.resolve_databases(&mut command).is_ok() {
-                        needs.add(&command);
+                        let sizes = args.iter().map(|arg| (arg.len() + ARG_OVERHEAD_BYTES) as u64);
+                        let adds = spec.flags.contains(Flag::DenyOom);
+                        needs.add_storing(&command, if adds { sizes.sum() } else { 0 });
                     }
                 }
                 (Action::Session(SessionOp::Run(op)), Some(worker)) => {
@@ -221,12 +237,8 @@ impl Dispatch<'_> {
                 }
                 (Action::Session(_), _) => {}
             }
-            if spec.flags.contains(Flag::DenyOom) {
-                let bytes: usize = args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum();
-                *added_bytes.get_or_insert(0) += bytes as u64;
-            }
         }
-        (needs, added_bytes)
+        needs
     }
 
     fn execute_queued(
@@ -259,13 +271,15 @@ impl Dispatch<'_> {
             }
             Plan::Session { spec, op: SessionOp::Run(op), args, .. } if self.worker.is_some() => {
                 let _cause = self.cause(plan);
-                if out.room() == 0 {
-                    self.reject(Some(spec), LONG_TRANSACTION, out);
-                } else if self.run_script((spec, *op, *args), Some(running), client, out).is_err() {
+                if self.run_script((spec, *op, *args), Some(running), client, out).is_err() {
                     out.error(HANDED_OVER);
                 }
             }
             Plan::Session { spec, op, args, .. } => {
+                if let SessionOp::Message(_) = op {
+                    // A published message cannot be taken back.
+                    running.transaction.admit();
+                }
                 self.execute_nested_session((spec, *op, *args), client, out);
             }
             Plan::Refused(refusal) => {
@@ -276,8 +290,7 @@ impl Dispatch<'_> {
         }
     }
 
-    /// Executes a queued command on data. Reads are refused once there is no space for their
-    /// replies, because a transaction cannot pause until the client has received some.
+    /// Executes a queued command on data.
     #[inline]
     fn execute_queued_data(
         &mut self,
@@ -286,9 +299,7 @@ impl Dispatch<'_> {
         transaction: &mut Transaction<'_>,
         out: &mut Answer<'_>,
     ) {
-        if has_long_replies(out) {
-            self.execute_after_long_replies(spec, plan, transaction, out);
-        } else if self.execute_locked(plan, transaction, out).is_err() {
+        if self.execute_locked(plan, transaction, out).is_err() {
             out.error(HANDED_OVER);
         }
         self.count(spec, None, out);

@@ -33,7 +33,8 @@ pub const LINGER_MS_MAX: u64 = 1_000;
 pub const JSON_BYTES_MAX: usize = 16 << 20;
 /// Largest JSON body about one key.
 pub const SMALL_JSON_BYTES_MAX: usize = 4096;
-/// Most bytes of replies that are converted to JSON. More get 413.
+/// Most bytes of replies that are converted to JSON, except for transactions and scripts. More
+/// get 413.
 pub const JSON_REPLY_BYTES_MAX: usize = 16 << 20;
 /// Most operations of a batch, and most commands of a pipeline.
 pub const OPERATIONS_MAX: usize = 1000;

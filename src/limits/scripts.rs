@@ -18,10 +18,10 @@ pub const SCRIPTS_RECENT_MAX: usize = 32;
 /// Bytes for the command of a script that a worker keeps between two runs.
 pub const SCRIPT_COMMAND_BYTES_KEPT_MAX: usize = 16 * 1024;
 
-/// Memory of a running script. For a function it includes the variables of all libraries.
+/// Memory of a script until it writes. For a function it includes the variables of all libraries.
 pub const SCRIPT_BYTES_MAX: usize = 64 << 20;
 
-/// Longest reply to a command of a script, and of a script.
+/// Longest reply to a command of a script, and of a script, until it writes.
 pub const SCRIPT_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// Longest time in which a library registers its functions.

@@ -296,6 +296,9 @@ fn calls(
         Some(CallKind::Forward) => call_thread.run(here.answer_node(from, body)),
         Some(CallKind::Waiters) => here.answer_waiters(from, body),
         Some(CallKind::Replicas) => copies::answer(shared.clone(), followers.clone(), body),
+        Some(CallKind::Evict) => {
+            call_thread.run(super::huge_replicas::answer(shared.clone(), body))
+        }
         Some(CallKind::Lags) => heard.take(from, body),
         Some(CallKind::Farewell) => {
             let ends = body.first() == Some(&1);

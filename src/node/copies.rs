@@ -354,6 +354,7 @@ impl Known {
         let slowdown = if is_large { LAG_SLOWDOWN } else { 1 };
         self.heard.expire(slowdown);
         self.keep_to_room();
+        super::huge_replicas::request_evictions(&self.shared, &self.endpoint);
         let lags = self.followers.lags().nodes;
         let mut body = self.told_room().to_le_bytes().to_vec();
         for (node, lag) in &lags {

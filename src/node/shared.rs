@@ -35,6 +35,9 @@ pub(super) fn share(
         family: |index| row(index).map_or("", |spec| spec.family.name()),
     };
     let engine = Arc::new(new_engine(config, workers, hash_seed));
+    if let Some(bytes) = crate::config::machine::memory_bytes() {
+        engine.set_machine_bytes(bytes);
+    }
     if !config.data.dir.as_os_str().is_empty() || config.cluster.enabled {
         engine.open_log();
     }
@@ -47,6 +50,7 @@ pub(super) fn share(
     });
     let scripting = Scripting::default();
     scripting.set_time_max(config.server.script_time);
+    scripting.set_stops_writers(config.server.stop_writing_scripts);
     let node = NodeContext {
         engine,
         log,

@@ -289,6 +289,7 @@ impl Storage {
         };
         let items = config.memory.items_bound();
         let overdraft = if policy.evicts_all() { 0 } else { engine.overdraft_bytes() };
+        let beyond = overdraft.saturating_add(engine.headroom_bytes());
         let wide = bound.saturating_add(bound / limits::RECOVERY_SPARE_PART + overdraft);
         engine.set_limits(Some(wide), items);
         let usable =
@@ -304,9 +305,7 @@ impl Storage {
         let used = engine.used_bytes();
         // Loading may have exceeded even the wider limit, for the sake of large values.
         let is_too_large = refused.contains_key(&Database::SPREAD)
-            || engine
-                .capacity()
-                .is_some_and(|kept| kept.used_bytes > wide.saturating_add(overdraft));
+            || engine.capacity().is_some_and(|kept| kept.used_bytes > wide.saturating_add(beyond));
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
         let needed = mib(used.saturating_add(refused.values().sum()));
         if is_too_large && !policy.evicts_all() {

@@ -16,6 +16,7 @@ impl Inner {
             applies.then_some(Capacity { limit_bytes, used_bytes: 0 })
         };
         let capacity = self.engine.capacity().or_else(empty);
+        self.intake.set_headroom(self.engine.headroom_bytes());
         self.intake.measured(capacity);
     }
 

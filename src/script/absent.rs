@@ -48,6 +48,14 @@ impl Scripting {
     /// Has no effect.
     pub fn set_time_max(&self, _time: Duration) {}
 
+    /// No script runs.
+    pub fn set_stops_writers(&self, _stops: bool) {}
+
+    /// No script runs.
+    pub fn has_overdue_writer(&self) -> bool {
+        false
+    }
+
     /// Nothing is known.
     pub fn source(&self, _op: RunOp, _what: &[u8]) -> Option<Arc<[u8]>> {
         None
@@ -166,7 +174,8 @@ impl Runner {
         _call: (Call<'_>, u64),
         _commands: &mut impl Commands,
         out: &mut W,
-    ) {
+    ) -> Option<String> {
         out.error(ABSENT);
+        None
     }
 }

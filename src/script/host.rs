@@ -4,7 +4,9 @@ use super::replies::Collector;
 use super::{Commands, ScriptRun};
 use crate::clock;
 use crate::command::{Arg, Args};
-use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_LOG_BYTES_MAX};
+use crate::limits::{
+    SCRIPT_BYTES_MAX, SCRIPT_COMMAND_BYTES_KEPT_MAX, SCRIPT_LOG_BYTES_MAX, VALUE_BYTES_MAX_RELAXED,
+};
 use scripts::{Host, Reply};
 
 const TOO_LONG: &str = "OOM the command is too large to be called from a script";
@@ -45,7 +47,10 @@ impl<C: Commands> Host for RunHost<'_, '_, C> {
     fn call(&mut self, args: &[&[u8]]) -> Reply {
         // A script can pass the same long string many times.
         let len = args.iter().map(|arg| arg.len()).sum();
-        if len > SCRIPT_BYTES_MAX {
+        if len > SCRIPT_BYTES_MAX
+            && (len > self.run.bytes_max().min(VALUE_BYTES_MAX_RELAXED)
+                || args.iter().any(|arg| arg.len() > SCRIPT_BYTES_MAX))
+        {
             return Reply::error(TOO_LONG);
         }
         let (mut bytes, mut words) =
@@ -67,6 +72,10 @@ impl<C: Commands> Host for RunHost<'_, '_, C> {
             self.scratch.last_error.clone_from(text);
         }
         reply
+    }
+
+    fn extra_bytes(&mut self) -> usize {
+        self.run.bytes_max() - SCRIPT_BYTES_MAX
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Option<bool> {

@@ -46,6 +46,7 @@ use crate::command::reply::ReplyWriter;
 use crate::command::session::RunOp;
 use crate::command::spec::{Flag, lookup};
 use crate::engine::{Transaction, When};
+use crate::limits::SCRIPT_BYTES_MAX;
 use cluster::database::Database;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -114,6 +115,16 @@ impl ScriptRun<'_, '_> {
         self.transaction.admit();
     }
 
+    /// The most memory for its Lua values, and for one reply. Once it or its transaction has
+    /// written, it gets what the node can spare.
+    #[inline]
+    pub fn bytes_max(&mut self) -> usize {
+        match self.transaction.is_admitted() {
+            true => SCRIPT_BYTES_MAX.max(self.transaction.working_bytes() as usize),
+            false => SCRIPT_BYTES_MAX,
+        }
+    }
+
     /// Whether neither the script nor an argument names a command that adds data, as with a script
     /// that releases a lock. It may then run on a node that refuses all others.
     #[cold]
@@ -136,6 +147,9 @@ impl ScriptRun<'_, '_> {
 pub trait CallReply: ReplyWriter {
     /// The text of the reply, if it is an error.
     fn failure(&self) -> Option<&[u8]>;
+
+    /// Lets the next reply take this many bytes, if that is more than usual.
+    fn allow(&mut self, bytes: usize);
 }
 
 /// Checks and executes the commands that a script calls.

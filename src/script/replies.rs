@@ -15,6 +15,8 @@ pub(super) struct Collector {
     done: Option<Reply>,
     open: Vec<Open>,
     bytes: usize,
+    /// What the reply may take beyond [`SCRIPT_REPLY_BYTES_MAX`].
+    extra_bytes: usize,
 }
 
 /// An aggregate that is not complete.
@@ -34,10 +36,15 @@ enum Kind {
 }
 
 impl Collector {
+    fn bytes_max(&self) -> usize {
+        SCRIPT_REPLY_BYTES_MAX + self.extra_bytes
+    }
+
     /// The reply, after which another can be collected.
     pub(super) fn take(&mut self) -> Reply {
         self.open.clear();
-        let is_long = std::mem::take(&mut self.bytes) > SCRIPT_REPLY_BYTES_MAX;
+        let is_long = std::mem::take(&mut self.bytes) > self.bytes_max();
+        self.extra_bytes = 0;
         let reply = self.done.take().unwrap_or(Reply::Null);
         if is_long {
             Reply::error("OOM the reply is too large to be returned to a script")
@@ -49,9 +56,10 @@ impl Collector {
     /// Adds a value of so many bytes. Of a reply that is too long nothing is kept.
     fn add(&mut self, bytes: usize, reply: impl FnOnce() -> Reply) {
         self.bytes = self.bytes.saturating_add(bytes + size_of::<Reply>());
-        let mut reply = if self.bytes > SCRIPT_REPLY_BYTES_MAX { Reply::Null } else { reply() };
+        let fits = self.bytes <= self.bytes_max();
+        let mut reply = if fits { reply() } else { Reply::Null };
         while let Some(open) = self.open.last_mut() {
-            if self.bytes <= SCRIPT_REPLY_BYTES_MAX {
+            if fits {
                 open.values.push(reply);
             }
             open.want -= 1;
@@ -91,6 +99,10 @@ impl Open {
 impl CallReply for Collector {
     fn failure(&self) -> Option<&[u8]> {
         if let Some(Reply::Error(text)) = &self.done { Some(text) } else { None }
+    }
+
+    fn allow(&mut self, bytes: usize) {
+        self.extra_bytes = bytes.saturating_sub(SCRIPT_REPLY_BYTES_MAX);
     }
 }
 
@@ -162,7 +174,7 @@ impl ReplyWriter for Collector {
         }
     }
     fn repeated_bytes_max(&self) -> usize {
-        SCRIPT_REPLY_BYTES_MAX
+        self.bytes_max()
     }
 }
 

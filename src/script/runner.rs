@@ -5,7 +5,7 @@ use super::host::{RunHost, Scratch};
 use super::libraries::Found;
 use super::recent::{Ready, Recent};
 use super::replies;
-use super::running::{Run, What};
+use super::running::{Run, TOO_LONG, What};
 use super::runtimes::Runtimes;
 use super::{Call, Commands, Lateness, ScriptRun, Scripting};
 use crate::clock;
@@ -147,6 +147,8 @@ impl Runner {
 
     /// Runs a script or function as a part of a transaction, and writes its reply. The time of all
     /// scripts of the transaction counts together, since `since` in monotonic nanoseconds.
+    ///
+    /// Returns its error if it ran out of memory or time while the transaction can be refused.
     pub fn run_within<W: ReplyWriter>(
         &self,
         scripting: &Scripting,
@@ -154,8 +156,8 @@ impl Runner {
         (call, since): (Call<'_>, u64),
         commands: &mut impl Commands,
         out: &mut W,
-    ) {
-        let found = match self.run.refusal(since) {
+    ) -> Option<String> {
+        let found = match self.run.refusal(since, transaction.is_admitted()) {
             Some(reason) => Err(format!("ERR {reason}")),
             None => self.find(scripting, call),
         };
@@ -163,7 +165,7 @@ impl Runner {
             Ok(found) => found,
             Err(text) => {
                 out.error(&text);
-                return;
+                return shortage(text.as_bytes(), transaction);
             }
         };
         let keys: Words<'_> = call.args.from(3).take(count).iter().collect();
@@ -172,6 +174,7 @@ impl Runner {
         let (reply, ..) = started.run_within(transaction, since, commands);
         self.collect_garbage(call.op);
         self.answer(&reply, out);
+        if let Reply::Error(text) = &reply { shortage(text, transaction) } else { None }
     }
 
     /// The number of keys and the program of a call. Which mistake is reported first is as in
@@ -291,7 +294,7 @@ impl Started<'_> {
         {
             return (Reply::error(NO_MEMORY), false, false);
         }
-        run.begin(self.what(), since);
+        run.begin(self.what(), since, transaction.is_admitted());
         let mut scratch = self.runner.scratch.borrow_mut();
         let state = ScriptRun {
             transaction,
@@ -335,6 +338,15 @@ impl Started<'_> {
             }
         }
     }
+}
+
+/// A script's error, if it reports a lack of memory or time and nothing has been written.
+#[cold]
+fn shortage(error: &[u8], transaction: &Transaction<'_>) -> Option<String> {
+    let text = String::from_utf8_lossy(error);
+    let reasons = [TOO_LONG, "not enough memory", "the script's reply exceeds"];
+    let is_shortage = text.starts_with("OOM ") || reasons.iter().any(|it| text.contains(it));
+    (is_shortage && !transaction.is_admitted()).then(|| text.into_owned())
 }
 
 /// How many keys a call declares.

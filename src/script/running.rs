@@ -1,5 +1,6 @@
 //! Which scripts run now and for how long, and who ends them. A worker that runs a script serves
-//! nobody else, and others wait for its locks, so no script may run for ever.
+//! nobody else, and others wait for its locks, so a script is stopped after a while. One that has
+//! written runs to its end, unless `server.stop_writing_scripts` is set.
 
 use super::Lateness;
 use crate::clock;
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 const KILLED: &str = "Script killed by user with SCRIPT KILL...";
-const TOO_LONG: &str = "Script stopped because it ran longer than twice lua-time-limit";
+pub(super) const TOO_LONG: &str = "Script stopped because it ran longer than twice lua-time-limit";
 
 /// All runs of a node.
 #[derive(Debug)]
@@ -20,6 +21,7 @@ pub(super) struct Running {
     /// How many of them run something.
     active: Arc<AtomicUsize>,
     nanos_max: Arc<AtomicU64>,
+    stops_writers: Arc<AtomicBool>,
 }
 
 /// What one worker runs.
@@ -31,6 +33,10 @@ pub(super) struct Run {
     killed: AtomicBool,
     /// Whether it has written something.
     wrote: AtomicBool,
+    /// Whether it is part of a transaction that can no longer be refused.
+    is_admitted: AtomicBool,
+    /// Whether it continues beyond the time limit.
+    is_overdue: AtomicBool,
     /// Whether others know that it takes long.
     is_late: AtomicBool,
     /// Monotonic nanoseconds when they were last told.
@@ -43,6 +49,7 @@ pub(super) struct Run {
     /// How many workers run something.
     active: Arc<AtomicUsize>,
     nanos_max: Arc<AtomicU64>,
+    stops_writers: Arc<AtomicBool>,
 }
 
 /// The name of a run and the words of its command.
@@ -65,8 +72,12 @@ pub(super) enum Unkillable {
 
 impl Running {
     pub(super) fn new(time_max: Duration) -> Running {
-        let running =
-            Running { runs: Mutex::default(), active: Arc::default(), nanos_max: Arc::default() };
+        let running = Running {
+            runs: Mutex::default(),
+            active: Arc::default(),
+            nanos_max: Arc::default(),
+            stops_writers: Arc::default(),
+        };
         running.set_time_max(time_max);
         running
     }
@@ -75,6 +86,14 @@ impl Running {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let nanos = if nanos == 0 { u64::MAX } else { nanos };
         self.nanos_max.store(nanos, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_stops_writers(&self, stops: bool) {
+        self.stops_writers.store(stops, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_overdue_writer(&self) -> bool {
+        self.runs.lock().iter().any(|run| run.is_overdue.load(Ordering::Relaxed))
     }
 
     /// Whether no worker runs a script.
@@ -88,6 +107,8 @@ impl Running {
             since: AtomicU64::new(0),
             killed: AtomicBool::new(false),
             wrote: AtomicBool::new(false),
+            is_admitted: AtomicBool::new(false),
+            is_overdue: AtomicBool::new(false),
             is_late: AtomicBool::new(false),
             checked: AtomicU64::new(0),
             told: AtomicU64::new(0),
@@ -95,6 +116,7 @@ impl Running {
             what: Mutex::default(),
             active: self.active.clone(),
             nanos_max: self.nanos_max.clone(),
+            stops_writers: self.stops_writers.clone(),
         });
         self.runs.lock().push(run.clone());
         run
@@ -135,20 +157,24 @@ impl Running {
 impl Run {
     /// A run begins whose time counts since `since` in monotonic nanoseconds; `function` if it is
     /// that of a function.
-    pub(super) fn begin(&self, function: Option<What>, since: u64) {
+    pub(super) fn begin(&self, function: Option<What>, since: u64, is_admitted: bool) {
         let is_function = function.is_some();
         if let Some(what) = function {
             *self.what.lock() = what;
         }
         self.killed.store(false, Ordering::Relaxed);
         self.wrote.store(false, Ordering::Relaxed);
+        self.is_admitted.store(is_admitted, Ordering::Relaxed);
         self.is_function.store(is_function, Ordering::Relaxed);
         self.since.store(since.max(1), Ordering::Relaxed);
         self.active.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Why no script may run whose time counts since `since`, if so.
-    pub(super) fn refusal(&self, since: u64) -> Option<&'static str> {
+    pub(super) fn refusal(&self, since: u64, is_admitted: bool) -> Option<&'static str> {
+        if is_admitted && !self.stops_writers.load(Ordering::Relaxed) {
+            return None;
+        }
         let nanos = clock::monotonic_nanos().saturating_sub(since);
         (nanos >= stop_nanos(self.nanos_max.load(Ordering::Relaxed))).then_some(TOO_LONG)
     }
@@ -156,6 +182,7 @@ impl Run {
     /// The run ends. Returns whether others know that it took long.
     pub(super) fn end(&self) -> bool {
         self.since.store(0, Ordering::Relaxed);
+        self.is_overdue.store(false, Ordering::Relaxed);
         self.active.fetch_sub(1, Ordering::Relaxed);
         self.is_late.load(Ordering::Relaxed) && self.is_late.swap(false, Ordering::Relaxed)
     }
@@ -192,7 +219,17 @@ impl Run {
         if nanos < stop_nanos(nanos_max) {
             return ControlFlow::Continue(());
         }
-        ControlFlow::Break(TOO_LONG)
+        let wrote = self.wrote.load(Ordering::Relaxed) || self.is_admitted.load(Ordering::Relaxed);
+        if !wrote || self.stops_writers.load(Ordering::Relaxed) {
+            return ControlFlow::Break(TOO_LONG);
+        }
+        if !self.is_overdue.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "a script has exceeded server.script_time but continues, because it or its \
+                 transaction writes; SHUTDOWN NOSAVE NOW ends the node without those writes"
+            );
+        }
+        ControlFlow::Continue(())
     }
 }
 

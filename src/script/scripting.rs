@@ -55,6 +55,16 @@ impl Scripting {
         self.running.set_time_max(time);
     }
 
+    /// Sets whether the time limit also stops scripts that have written.
+    pub fn set_stops_writers(&self, stops: bool) {
+        self.running.set_stops_writers(stops);
+    }
+
+    /// Whether a script continues beyond the time limit because it has written.
+    pub fn has_overdue_writer(&self) -> bool {
+        self.running.has_overdue_writer()
+    }
+
     /// Whether no worker runs a script.
     #[inline]
     pub fn is_idle(&self) -> bool {

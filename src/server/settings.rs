@@ -200,6 +200,7 @@ impl Server {
         shared.observe();
         shared.tracking.set_keys_max(config.server.tracking_keys);
         shared.scripting.set_time_max(config.server.script_time);
+        shared.scripting.set_stops_writers(config.server.stop_writing_scripts);
         shared.acl.log.set_len_max(config.server.acl_log_len);
         shared.slowlog.set_len_max(config.slowlog.max_len);
         shared.latency.set_least(config.slowlog.latency);

@@ -173,6 +173,7 @@ impl Session {
             no_touch: self.client.is_no_touch(),
             only_subscribes: self.only_subscribes(),
             is_sentinel,
+            is_http: self.client.http_request.get().is_some(),
             reports: Reports::NONE,
             in_transaction: self.is_queueing(),
             forwards: self.forwards,

@@ -1,14 +1,14 @@
 //! A forwarded reply is built whole on the node of its keys, so it may repeat only so many bytes.
 
 use crate::forward::{HIGH, LOW, linked};
-use crabcache::command::reply::errors::{COSTLY_PATTERN, MANY_REPEATS};
+use crabcache::command::reply::errors::{COSTLY_PATTERN, LONG_TRANSACTION, MANY_REPEATS};
 use testkit::resp;
 
 #[test]
 fn forwarded_replies_that_repeat_a_value_too_often_are_refused() {
     let (world, _links) = linked(2);
     let mut client = world.nodes[0].connect(1);
-    let (value, refused) = ("v".repeat(100_000), format!("-{MANY_REPEATS}\r\n"));
+    let (value, refused) = ("v".repeat(600_000), format!("-{MANY_REPEATS}\r\n"));
     client.check(&["SET", HIGH, &value], "+OK\r\n");
     client.check(&["SADD", "{foo}set", &value], ":1\r\n");
     client.check(&["HSET", "{foo}hash", "f", &value], ":1\r\n");
@@ -19,7 +19,8 @@ fn forwarded_replies_that_repeat_a_value_too_often_are_refused() {
     ] {
         client.check(&words, &refused);
         client.send([resp(&["MULTI"]), resp(&words), resp(&["EXEC"])].concat());
-        client.expect(format!("+OK\r\n+QUEUED\r\n*1\r\n{refused}"));
+        client.expect("+OK\r\n+QUEUED\r\n-EXECABORT Transaction discarded because of: ");
+        assert_eq!(client.line(), LONG_TRANSACTION);
     }
     client.check(&["SADD", "{foo}one", "m"], ":1\r\n");
     let expected = format!("*5000\r\n{}", "$1\r\nm\r\n".repeat(5000));

@@ -24,7 +24,7 @@ fn check_keys(nodes: &Nodes, keys: usize) {
     check_answered(&mut nodes.plain(1), &["DBSIZE"], &format!(":{keys}\r\n"));
 }
 
-fn used_bytes(nodes: &Nodes, number: u16) -> u64 {
+pub(crate) fn used_bytes(nodes: &Nodes, number: u16) -> u64 {
     let info = nodes.client(number).text(&["INFO", "memory"]);
     let used = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
     used.and_then(|bytes| bytes.parse().ok()).expect("used_memory")

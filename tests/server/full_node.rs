@@ -96,7 +96,8 @@ fn a_producer_script_is_refused_before_its_first_write() {
 fn the_overdraft_is_bounded_and_survives_a_restart() {
     let folder = tempfile::tempdir().expect("a directory");
     let dir = format!("data.dir={}", folder.path().display());
-    let settings = [&NO_EVICTION[..], &[&dir, "wal.policy=async"]].concat();
+    let settings =
+        [&NO_EVICTION[..], &[&dir, "wal.policy=async", "server.script_time=1h"]].concat();
     let mut node = start_loaded(&settings);
     let mut client = Client::of(&node);
     client.run(&["SET", "lock", "mine"]);
@@ -122,8 +123,8 @@ fn the_overdraft_is_bounded_and_survives_a_restart() {
         "redis.call('DEL', 'x') for i = 1, 1e5 do redis.call('SET', 'x' .. i, ARGV[1]) end";
     assert!(is_oom(&client.run(&["EVAL", endless, "0", &value])));
     let used = client.info("used_memory");
-    // The overdraft is an eighth. Overhead of up to a sixteenth may have come or gone since.
-    assert!(used > LIMIT + LIMIT / 20 && used < LIMIT + LIMIT / 5, "{used}");
+    // The headroom is the limit, and the overdraft an eighth. Overhead may have come or gone since.
+    assert!(used > 2 * LIMIT && used < 2 * LIMIT + LIMIT / 4, "{used}");
 
     let keys = client.number(&["DBSIZE"]);
     node.signal("TERM");
@@ -219,7 +220,7 @@ fn consumers_and_ttls_work_on_a_full_node() {
     assert_eq!(client.number(&["EXPIRE", "s", "9999"]), 1);
 }
 
-fn start_loaded(settings: &[&str]) -> Node {
+pub(crate) fn start_loaded(settings: &[&str]) -> Node {
     let node = Node::start(settings);
     node.until("its data is loaded", |client| {
         client.send_command(&["DBSIZE"]);

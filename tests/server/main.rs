@@ -3,6 +3,7 @@
 mod addresses;
 mod admin;
 mod answers;
+mod atomicity;
 mod audit;
 mod auth;
 mod backup;

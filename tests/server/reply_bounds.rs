@@ -7,6 +7,7 @@ use testkit::{Client, Node, resp};
 
 const MIB: usize = 1 << 20;
 const LIMIT: usize = 32 * MIB;
+const ABORTED: &str = "EXECABORT Transaction discarded because of: ";
 
 /// A node with one large value in each kind of collection, and its resident memory.
 fn start() -> (Node, Client, u64) {
@@ -73,12 +74,12 @@ fn transactions_refuse_such_replies_too() {
     let (node, mut client, before) = start();
     for words in repeating_commands().into_iter().chain(RANDOM.map(Vec::from)) {
         client.send([resp(&["MULTI"]), resp(&words), resp(&["EXEC"])].concat());
-        client.expect(format!("+OK\r\n+QUEUED\r\n*1\r\n-{MANY_REPEATS}\r\n"));
+        client.expect(format!("+OK\r\n+QUEUED\r\n-{ABORTED}{LONG_TRANSACTION}\r\n"));
     }
     // With a command for the session, a transaction copies even large values.
     let mget = repeated(&["MGET"], &["w_1"], 5000);
     client.send([resp(&["MULTI"]), resp(&mget), resp(&["PING"]), resp(&["EXEC"])].concat());
-    client.expect(format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n-{MANY_REPEATS}\r\n+PONG\r\n"));
+    client.expect(format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n-{ABORTED}{LONG_TRANSACTION}\r\n"));
     check_growth(&node, before, 2 * LIMIT);
 }
 
@@ -148,7 +149,7 @@ fn errors_of_transaction(client: &mut Client, commands: &[&[&str]]) -> Vec<Strin
     let queued: Vec<u8> = commands.iter().flat_map(|words| resp(words)).collect();
     client.send([resp(&["MULTI"]), queued.repeat(500), resp(&["EXEC"])].concat());
     client.send_command(&["ECHO", "end of replies"]);
-    client.expect(format!("+OK\r\n{}*{count}\r\n", "+QUEUED\r\n".repeat(count)));
+    client.expect(format!("+OK\r\n{}", "+QUEUED\r\n".repeat(count)));
     let lines = BufReader::new(client.stream()).lines().map(|line| line.expect("a line"));
     let lines = lines.take_while(|line| line != "end of replies");
     lines.filter_map(|line| line.strip_prefix('-').map(String::from)).collect()
@@ -156,20 +157,21 @@ fn errors_of_transaction(client: &mut Client, commands: &[&[&str]]) -> Vec<Strin
 
 #[test]
 fn a_transaction_keeps_at_most_the_memory_limit_in_replies() {
-    let cases: [(&[&[&str]], &str); 4] = [
-        (&[&["HGETEX", "hash", "FIELDS", "1", "f"]], REPLY_DROPPED),
-        (&[&["COMMAND", "DOCS"], &["COMMAND", "DOCS"]], REPLY_DROPPED),
+    let (node, mut client, before) = start();
+    let cases: [&[&[&str]]; 3] = [
+        &[&["HGETEX", "hash", "FIELDS", "1", "f"]],
         // Each reply keeps another version of the string.
-        (&[&["GET", "w_1"], &["APPEND", "w_1", "x"]], LONG_TRANSACTION),
-        (&[&["GET", "w_1"], &["PING"]], LONG_TRANSACTION),
+        &[&["GET", "w_1"], &["APPEND", "w_1", "x"]],
+        &[&["GET", "w_1"], &["PING"]],
     ];
-    for (commands, error) in cases {
-        let (node, mut client, before) = start();
+    for commands in cases {
         let errors = errors_of_transaction(&mut client, commands);
-        assert!(errors.len() > 400, "{commands:?}: {} errors", errors.len());
-        assert!(errors.iter().all(|text| text == error), "{commands:?}: {errors:?}");
-        check_growth(&node, before, 4 * LIMIT);
+        assert_eq!(errors, [format!("{ABORTED}{LONG_TRANSACTION}")], "{commands:?}");
     }
+    // These replies are not foreseen.
+    let errors = errors_of_transaction(&mut client, &[&["COMMAND", "DOCS"], &["COMMAND", "DOCS"]]);
+    assert!(errors.len() > 200 && errors.iter().all(|text| text == REPLY_DROPPED), "{errors:?}");
+    check_growth(&node, before, 4 * LIMIT);
 }
 
 #[test]

@@ -83,7 +83,11 @@ fn functions_run_in_transactions() {
 
 #[test]
 fn the_time_of_all_scripts_of_a_transaction_counts_together() {
-    let node = Node::start(&["server.workers=1", "server.script_time=300ms"]);
+    let node = Node::start(&[
+        "server.workers=1",
+        "server.script_time=300ms",
+        "server.stop_writing_scripts=true",
+    ]);
     let mut client = node.connect();
     client.check(&["MULTI"], "+OK\r\n");
     for command in [
@@ -141,13 +145,17 @@ fn others_end_a_long_script_of_a_transaction() {
     client.expect(":2\r\n");
 }
 
-/// Scripts that return much, whose replies take the memory of other clients' ones.
+/// Scripts that together return more than the node has.
 #[test]
 fn replies_of_scripts_are_bounded_together() {
     let node = Node::start(&["memory.max_memory=64MiB"]);
     let mut client = node.connect();
     client.check(&["MULTI"], "+OK\r\n");
     let long = "return string.rep('x', 1000000)";
+    (0..100).for_each(|_| client.check(&["EVAL", long, "0"], "+QUEUED\r\n"));
+    client.send_command(&["EXEC"]);
+    assert!(client.line().starts_with("-EXECABORT"));
+    client.check(&["MULTI"], "+OK\r\n");
     (0..100).for_each(|_| client.check(&["EVAL", long, "0"], "+QUEUED\r\n"));
     client.check(&["SET", "a", "1"], "+QUEUED\r\n");
     client.send_command(&["EXEC"]);
@@ -157,11 +165,11 @@ fn replies_of_scripts_are_bounded_together() {
         match client.line().as_str() {
             "$1000000" => assert_eq!(client.line().len(), 1_000_000),
             line => {
-                assert_eq!(line, "-OOM not enough memory for the replies of this transaction");
+                assert!(line.starts_with("-ERR the command was executed"), "{line}");
                 refused += 1;
             }
         }
     }
-    assert!((50..95).contains(&refused), "{refused}");
+    assert!((10..20).contains(&refused), "{refused}");
     client.expect("+OK\r\n");
 }

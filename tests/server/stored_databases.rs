@@ -164,7 +164,7 @@ fn node_does_not_start_without_keys_that_a_pinned_database_may_not_evict() {
     let node = start(&data, 1);
     let (mut client, job) = (node.connect(), "x".repeat(200_000));
     client.check(&["SELECT", "1"], "+OK\r\n");
-    (0..150).for_each(|n| client.check(&["SET", &format!("job:{n}"), &job], "+OK\r\n"));
+    (0..250).for_each(|n| client.check(&["SET", &format!("job:{n}"), &job], "+OK\r\n"));
     drop(node);
     let sets = ["server.port=0", "http.port=0", "memory.shards=1", "memory.max_memory=16MiB"];
     let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));

@@ -136,19 +136,9 @@ fn large_values_and_long_replies_are_part_of_a_transaction() {
     client.send_command(&["INCR", "done"]);
     client.expect("+QUEUED\r\n".repeat(10_001));
     client.send_command(&["EXEC"]);
-    assert_eq!(client.line(), "*10001");
-    let mut refused = 0;
-    for _ in 0..10_000 {
-        match client.line().as_str() {
-            "$10000" => assert!(client.line() == small),
-            line => {
-                assert_eq!(line, "-OOM not enough memory for the replies of this transaction");
-                refused += 1;
-            }
-        }
-    }
-    assert!((5_000..10_000).contains(&refused), "{refused}");
-    client.expect(":1\r\n");
+    client.expect("-EXECABORT Transaction discarded because of: ");
+    assert_eq!(client.line(), "OOM not enough memory for the replies of this transaction");
+    client.check(&["EXISTS", "done"], ":0\r\n");
 }
 
 #[test]

@@ -121,8 +121,8 @@ fn with_less_memory_nothing_old_and_nothing_deleted_comes_back() {
 
     // A policy that lets nothing go is not obeyed by forgetting something.
     let dir = format!("data.dir={}", folder.path().display());
-    let less = ["memory.max_memory=8MiB", "memory.policy=noeviction"];
-    let on = ["server.port=0", "http.port=0", "wal.policy=async", "memory.shards=4", &dir];
+    let less = ["memory.max_memory=4MiB", "memory.policy=noeviction"];
+    let on = ["server.port=0", "http.port=0", "wal.policy=async", "memory.shards=1", &dir];
     let out = Command::new(env!("CARGO_BIN_EXE_crabcache"))
         .arg("server")
         .args(on.iter().chain(&less).flat_map(|set| ["--set", set]))

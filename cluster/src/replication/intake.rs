@@ -47,9 +47,9 @@ impl Capacity {
         amount.saturating_add(amount.div_ceil(HEADROOM_PART - 1))
     }
 
-    fn restorable_bytes(self) -> u64 {
+    fn restorable_bytes(self, headroom_bytes: u64) -> u64 {
         let ceiling = self.limit_bytes.saturating_add(self.limit_bytes / RESTORE_OVERDRAFT_PART);
-        ceiling.saturating_sub(self.used_bytes)
+        ceiling.saturating_add(headroom_bytes).saturating_sub(self.used_bytes)
     }
 }
 
@@ -67,7 +67,9 @@ pub struct Shortage {
 pub struct Intake {
     /// The last measurement; `None` if the node can always make space.
     capacity: Option<Capacity>,
-    /// Bytes admitted since then.
+    /// See [`Intake::set_headroom`].
+    headroom_bytes: u64,
+    /// Bytes admitted since the last measurement.
     unmeasured_bytes: u64,
     /// Groups of which this node has had a complete replica; `None` before the first state.
     restorable: Option<GroupSet>,
@@ -100,6 +102,12 @@ impl Intake {
         let own =
             held.filter(|(group, config)| config.in_sync.contains(&me) || had(*group, config));
         self.restorable = Some(own.map(|(group, _)| group).collect());
+    }
+
+    /// Sets how much scripts may have added beyond the overdraft. The node takes back that much
+    /// more of the replicas that it had before.
+    pub fn set_headroom(&mut self, bytes: u64) {
+        self.headroom_bytes = bytes;
     }
 
     /// Notes a measurement of the node's memory; `None` if it can always make space.
@@ -190,7 +198,11 @@ impl Intake {
     fn free_bytes(&self, group: Group) -> u64 {
         let Some(capacity) = self.capacity else { return u64::MAX };
         let is_restored = self.restorable.as_ref().is_some_and(|own| own.contains(group));
-        let free = if is_restored { capacity.restorable_bytes() } else { capacity.free_bytes() };
+        let free = if is_restored {
+            capacity.restorable_bytes(self.headroom_bytes)
+        } else {
+            capacity.free_bytes()
+        };
         free.saturating_sub(self.unmeasured_bytes)
     }
 }

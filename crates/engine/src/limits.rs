@@ -91,15 +91,6 @@ pub const SHARD_TRY_LOCK_MS_MAX: u64 = 5;
 pub const LOG_FRAME_BYTES: usize = 64 * 1024;
 /// Interval at which a group's expiry is recorded.
 pub const LOG_EXPIRED_MS: u64 = 1000;
-/// Small values that the commands of a transaction may write to a shard, since they are kept for
-/// its log until the last one is done.
-pub const TRANSACTION_LOG_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// In all shards together they may take this part of the memory limit, …
-pub const TRANSACTION_LOG_PART: u64 = 4;
-/// … or this much if that is more.
-pub const TRANSACTION_LOG_BYTES_MIN: usize = 16 * 1024 * 1024;
-/// Names that KEYS may find in a transaction.
-pub const TRANSACTION_NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// What a large collection counts while it waits for a log that is not behind.
 pub const LOG_POSTPONED_BYTES: u64 = 4 * 1024 * 1024;
 /// Memory that a shard keeps for its next records.
@@ -150,14 +141,14 @@ pub const RESERVATION_PART: u64 = 128;
 pub const CHANGE_AHEAD_BYTES_MIN: usize = 256 * 1024;
 /// A large string and its copy must leave this part of the limit to other keys.
 pub const COPY_LEAVES_PART: u64 = 8;
-/// Where nothing can be evicted, scripts and transactions that have begun to write, and changes of
-/// TTLs, may exceed the limit by this part of it. Scripts that first remove data begin until half
-/// of that is used.
+/// Where nothing can be evicted, changes of TTLs may exceed the limit by this part of it, the
+/// overdraft. Scripts that first remove data begin until half of it is used. Scripts and
+/// transactions that have written may use all of it, and the headroom beyond it.
 pub const OVERDRAFT_PART: u64 = 8;
 /// Debt that replicas or overhead cause does not reduce that overdraft, up to this part of the
 /// limit.
 pub const EXCUSED_DEBT_PART: u64 = 16;
-/// Scripts and transactions evict nothing until they have exceeded the limit by this part of it.
+/// Nothing is evicted between commands under one lock until they exceed the limit by this part.
 pub const DEFERRED_EVICTION_PART: u64 = 16;
 /// If replicas fill a node, this part of the limit beyond it is for the groups that the node leads.
 pub const RESERVE_PART: u64 = 64;
@@ -189,3 +180,30 @@ const _: () = assert!(CHANGE_AHEAD_BYTES_MIN >= SHARED_VALUE_BYTES_MIN);
 pub const PINNED_PASSES_MAX: u32 = 64;
 /// Most items skipped in search of a victim for one candidate.
 pub const SECOND_CHANCES_MAX: u32 = 128;
+
+// Bounds of what a transaction or script may take in order to finish.
+
+/// This part of the machine's memory is left to the system and the idle process.
+pub const MACHINE_SPARE_PART: u64 = 8;
+/// The headroom leaves this part of the limit to the overdraft and to overhead.
+pub const HEADROOM_KEPT_PART: u64 = 4;
+/// The working memory is at least this part of the limit, …
+pub const WORKING_PART_MIN: u64 = 4;
+/// … and at least this much.
+pub const WORKING_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// The most working memory on a node without a limit.
+pub const WORKING_BYTES_UNLIMITED: u64 = 4 * 1024 * 1024 * 1024;
+
+/// What a unit that was admitted for `bytes` may take, since forecasts are not exact.
+pub const fn with_forecast_margin(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / 4)
+}
+
+// Replicas of huge keys.
+
+/// A key is huge from this part of the limit on.
+pub const HUGE_KEY_PART: u64 = 64;
+/// A node asks for the eviction of huge keys only if their replicas exceed this part of its limit.
+pub const HUGE_REPLICAS_PART: u64 = 2;
+/// After so many requests without effect, the node evicts its own keys for what it has borrowed.
+pub const LOAN_ROUNDS_MAX: u32 = 20;

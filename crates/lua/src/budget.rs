@@ -53,6 +53,13 @@ impl Budget {
         self.plan_check(used);
     }
 
+    /// Raises the limit of the current run.
+    #[inline]
+    pub(crate) fn extend(&self, bytes: usize) {
+        let Allowance { limit, overdraft } = self.allowance.get();
+        self.allowance.set(Allowance { limit: limit.saturating_add(bytes), overdraft });
+    }
+
     /// The limit for the allocator.
     pub(crate) fn ceiling(&self) -> usize {
         let Allowance { limit, overdraft } = self.allowance.get();
@@ -92,7 +99,11 @@ impl Budget {
     fn plan_collection(&self, used: usize) {
         let Allowance { limit, overdraft } = self.allowance.get();
         self.collect_above.set(match limit.checked_sub(used) {
-            Some(free) => used + (free / 2).max(GARBAGE_BYTES_MIN.min(overdraft)),
+            Some(free) => {
+                // An extended limit is no reason to keep more garbage than there are values.
+                let garbage = (free / 2).min(used.max(overdraft));
+                used + garbage.max(GARBAGE_BYTES_MIN.min(overdraft))
+            }
             None => limit,
         });
     }

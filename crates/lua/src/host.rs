@@ -6,6 +6,12 @@ pub trait Host {
     /// as in `ERR text`.
     fn call(&mut self, args: &[&[u8]]) -> Reply;
 
+    /// Bytes by which the run may exceed its [`Bounds`](crate::Bounds) from now on. It is requested
+    /// at the start and after each command, so that a script that has written can finish.
+    fn extra_bytes(&mut self) -> usize {
+        0
+    }
+
     /// Whether the script's user may run a command; `None` if there is no such command, or it has
     /// the wrong number of arguments.
     fn permits(&mut self, args: &[&[u8]]) -> Option<bool> {

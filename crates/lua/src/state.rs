@@ -25,8 +25,9 @@ pub(crate) struct State {
     pub(crate) resp: Cell<u8>,
     pub(crate) random: Cell<Random>,
     pub(crate) json: Rc<Cell<Settings>>,
-    /// The most bytes of a reply, and that cjson, cmsgpack and struct write at once.
-    pub(crate) text_bytes_max: usize,
+    text_bytes_max: usize,
+    /// What the host has added to the limits of this run.
+    extra_bytes: Cell<usize>,
     /// The functions that the library being loaded registers.
     pub(crate) registration: RefCell<Option<Registration>>,
 }
@@ -47,6 +48,7 @@ impl State {
             random: Cell::default(),
             json: Rc::default(),
             text_bytes_max,
+            extra_bytes: Cell::new(0),
             registration: RefCell::new(None),
         }
     }
@@ -58,6 +60,23 @@ impl State {
         self.resp.set(2);
         self.random.set(Random::new(seed));
         self.json.take();
+        self.extra_bytes.set(0);
+    }
+
+    /// The most bytes of a reply, and that cjson, cmsgpack and struct write at once.
+    pub(crate) fn text_bytes_max(&self) -> usize {
+        self.text_bytes_max.saturating_add(self.extra_bytes.get())
+    }
+
+    /// Lets the run exceed its bounds by `extra_bytes`. Returns whether that is more than before.
+    #[inline]
+    pub(crate) fn extend(&self, extra_bytes: usize) -> bool {
+        let more = extra_bytes.saturating_sub(self.extra_bytes.get());
+        if more > 0 {
+            self.extra_bytes.set(extra_bytes);
+            self.budget.extend(more);
+        }
+        more > 0
     }
 
     /// Why the run was stopped, if it was, and where.

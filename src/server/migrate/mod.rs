@@ -242,7 +242,7 @@ struct Reserved(Arc<Shared>, u64);
 impl Reserved {
     /// `None` if less is free.
     fn new(shared: &Arc<Shared>, bytes: usize) -> Option<Reserved> {
-        (bytes <= shared.buffers_left().for_transaction()).then(|| {
+        (bytes <= shared.buffers_left().for_migration()).then(|| {
             shared.buffers.change(0, bytes as u64);
             Reserved(shared.clone(), bytes as u64)
         })

@@ -41,6 +41,7 @@ impl Scope {
                 | "databases.policy"
                 | "databases.max_memory"
                 | "server.script_time"
+                | "server.stop_writing_scripts"
                 | "server.validation"
                 | "slowlog.latency",
             ) => Scope::All,

@@ -7,7 +7,8 @@
 //! - no unit is refused if eviction could make space for it, and
 //! - primaries and replicas have exactly the model's data, except for what the policy may evict.
 //!
-//! A node cannot evict its replicas, so if they fill it, any policy may refuse a large write.
+//! A node cannot evict its replicas, so if they fill it, any policy may refuse a large write. If
+//! most of them are huge keys, their primaries evict some of those instead.
 //!
 //! `CRABCACHE_SEED` selects the units, the order of the policies and the faults. Timing and the
 //! cluster's hash seed differ between runs, so a failure may take several runs to repeat.

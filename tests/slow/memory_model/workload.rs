@@ -16,9 +16,11 @@ const VALUE_BYTES_MAX: u64 = LIMIT / 3;
 const QUEUED_BYTES_MAX: u64 = LIMIT / 5;
 /// The size of a queued command with many elements, which takes client buffers while it arrives.
 const QUEUED_BATCH_BYTES_MAX: u64 = LIMIT / 32;
-/// The most that a command in a script or transaction stores beyond its arguments. Admission cannot
-/// always foresee that, so all of it must fit into the overdraft of an eighth of the limit.
-const COPIED_BYTES_MAX: u64 = LIMIT / 128;
+/// The most that a command in a script or transaction stores beyond its arguments. Those of one
+/// unit together stay within the headroom.
+const COPIED_BYTES_MAX: u64 = LIMIT / 8;
+/// The largest element that a command names in order to remove it.
+const REMOVED_BYTES_MAX: u64 = LIMIT / 128;
 const SCRIPT_HEADERS: [&str; 3] = ["", "", "#!lua\n"];
 
 pub(super) struct Workload {
@@ -92,7 +94,7 @@ impl Workload {
                 Op::Set { pairs, has_ttl: self.chance(70) }
             }
             (_, Kind::Bitmap) => Op::Add(key, vec![self.element(1)]),
-            (40..52, _) if stored > 0 && data[&key].elements[0].len <= COPIED_BYTES_MAX => {
+            (40..52, _) if stored > 0 && data[&key].elements[0].len <= REMOVED_BYTES_MAX => {
                 Op::Remove(key, data[&key].elements[0])
             }
             _ if stored >= VALUE_BYTES_MAX => Op::Delete(key),

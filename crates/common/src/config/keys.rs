@@ -153,6 +153,7 @@ pub static KEYS: &[Key] = &[
     key!(server.query_limit, Live, Size, 64 * KIB..=64 * GIB),
     key!(server.validation, Live, Word, ()),
     key!(server.script_time, Live, Time, ()),
+    key!(server.stop_writing_scripts, Live, Flag, ()),
     key!(server.migrate_targets, Live, Hosts, ()),
     key!(server.tcp_backlog, AtStart, Number, 1..=65535),
     key!(server.tcp_keepalive, Live, Time, ()),

@@ -183,6 +183,8 @@ pub struct Server {
     pub validation: Validation,
     /// How long a script may run before other clients are told so; twice as long at most.
     pub script_time: Duration,
+    /// Whether the time limit also stops a script that has written.
+    pub stop_writing_scripts: bool,
     /// The servers (`host:port`) to which MIGRATE may connect.
     pub migrate_targets: Vec<String>,
     /// Connections that the system queues before they are accepted.
@@ -232,6 +234,7 @@ impl Default for Server {
             query_limit: 64 << 20,
             validation: Validation::Normal,
             script_time: Duration::from_millis(limits::SCRIPT_MS_MAX_DEFAULT),
+            stop_writing_scripts: false,
             migrate_targets: Vec::new(),
             tcp_backlog: 1024,
             tcp_keepalive: Duration::from_secs(300),

@@ -1,6 +1,7 @@
 //! Replays log records: the counterpart of `execute`. A payload is validated completely before any
 //! part of it is applied.
 
+use super::store::Unit;
 use super::{Engine, Full, Key, Store};
 use crate::command::effect::{Effect, EffectError};
 use crate::command::{Time, Value};
@@ -78,12 +79,12 @@ impl Engine {
     /// Begins to load a log. Its largest values may exceed the memory limit by up to `extra_bytes`,
     /// because the records of different groups are applied in any order.
     pub fn begin_loading(&self, extra_bytes: u64) {
-        self.pool.set_loading_extra(extra_bytes);
+        self.pool.set_loading_extra(Some(extra_bytes));
     }
 
     /// Ends what [`Engine::begin_loading`] began.
     pub fn end_loading(&self) {
-        self.pool.set_loading_extra(0);
+        self.pool.set_loading_extra(None);
     }
 
     /// Decodes all effects of a payload, or none.
@@ -191,7 +192,11 @@ impl Engine {
         self.compact_for(None, RETRY_FACTOR * (bytes + self.arena.block_bytes() as u64), now);
         let mut guard = self.lock(shard);
         let store = guard.store();
-        apply_one(store, group, effect, Some(key), None, now).map_err(|Full| {
+        // A script may have stored it beyond the limit.
+        store.unit = if self.pool.is_loading() { Unit::Admitted } else { Unit::None };
+        let done = apply_one(store, group, effect, Some(key), None, now);
+        store.unit = Unit::None;
+        done.map_err(|Full| {
             let is_part = matches!(effect, Effect::Change { .. });
             let bytes = bytes + store.item_bytes(key, now).filter(|_| is_part).unwrap_or(0);
             store.remove(key, now);

@@ -5,6 +5,8 @@ mod followed;
 mod large;
 mod together;
 
+pub(super) use together::RECORD_BYTES_MAX;
+
 use super::export::Export;
 use super::layout::ShardGroups;
 use super::log::{LogPiece, LogShared};
@@ -145,6 +147,11 @@ impl Journal {
     /// Whether the log has not been started, as while data is loaded.
     pub(super) fn is_off(&self) -> bool {
         self.mode == Mode::Off
+    }
+
+    /// Whether changes are kept for a log or for replicas.
+    pub(super) fn is_recording(&self) -> bool {
+        self.mode == Mode::Record
     }
 
     /// Changes the mode. Unless the new one records changes, records that were not collected are

@@ -341,6 +341,7 @@ fn copy<W: ReplyWriter>(locked: &mut Locked<'_, '_>, replace: bool, out: &mut W)
         return out.integer(0);
     }
     if let Held::Shared(value) = &item.0
+        && !locked.at(1).store.unit.is_admitted()
         && !locked.engine.may_copy(value.len())
     {
         return out.error(locked.at(1).store.out_of_memory());

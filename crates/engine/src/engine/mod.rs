@@ -14,6 +14,8 @@ mod extents;
 mod full;
 mod glob;
 mod guards;
+mod headroom;
+mod huge_replicas;
 mod journal;
 mod key;
 mod keys;
@@ -68,7 +70,7 @@ pub use served::{Duty, Unserved};
 pub use store::prefetch;
 pub use store::{Full, Garbage, Item, ItemValue, Role, Store, StoreStats};
 pub use transaction::{
-    Growth, Outside, Reach, Requirements, Transaction, duplicated_len, padded_len,
+    Growth, Outside, Reach, ReplyLimit, Requirements, Transaction, duplicated_len, padded_len,
 };
 pub use types::{Rows, Waits};
 pub use walks::{WalkChunk, WalkId, WalkStep};

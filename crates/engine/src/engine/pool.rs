@@ -4,14 +4,17 @@
 
 use super::BLOCKS_PER_SHARD_LEAST;
 use super::extents::Extents;
+use super::headroom::headroom_bytes;
+use super::huge_replicas::Loan;
 use super::layout::Layout;
 use super::share::Ledger;
 use crate::limits::{
     LOADING_LARGE_VALUES, LOOSE_PART, OVERHEAD_PART, SPREAD_MIN_PART, SPREAD_MIN_PART_MAX,
 };
 use cluster::database::{DATABASES, Database};
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// The value of a limit that is not set.
 pub(super) const NO_LIMIT: u64 = u64::MAX;
@@ -36,6 +39,14 @@ pub(super) struct Pool {
     loading_extra: AtomicU64,
     /// Debt that is no reason to evict or refuse.
     tolerated_debt: AtomicU64,
+    is_loading: AtomicBool,
+    /// The memory that the machine has for the process.
+    usable: AtomicU64,
+    /// Free memory that running transactions count on.
+    promised: AtomicU64,
+    /// Bytes beyond the limit that shards may use until huge replicas are evicted.
+    borrowed: AtomicU64,
+    pub(super) loan: Mutex<Loan>,
     extents: Arc<Extents>,
     layout: Layout,
     block_bytes: u64,
@@ -80,6 +91,11 @@ impl Pool {
             largest_request: AtomicU64::new(0),
             loading_extra: AtomicU64::new(0),
             tolerated_debt: AtomicU64::new(0),
+            is_loading: AtomicBool::new(false),
+            usable: AtomicU64::new(NO_LIMIT),
+            promised: AtomicU64::new(0),
+            borrowed: AtomicU64::new(0),
+            loan: Mutex::default(),
             extents,
             layout: Layout::new(shards),
             block_bytes: block_bytes as u64,
@@ -185,9 +201,47 @@ impl Pool {
         }
     }
 
-    /// Sets the most debt that loading a log may tolerate.
-    pub(super) fn set_loading_extra(&self, bytes: u64) {
-        self.loading_extra.store(bytes, Relaxed);
+    #[inline]
+    pub(super) fn usable(&self) -> u64 {
+        self.usable.load(Relaxed)
+    }
+
+    pub(super) fn set_usable(&self, bytes: u64) {
+        self.usable.store(bytes, Relaxed);
+    }
+
+    /// What admitted units may add beyond the overdraft. Loading gets at least as much.
+    pub(super) fn headroom(&self) -> u64 {
+        let loading = self.loading_extra.load(Relaxed).min(self.limit());
+        headroom_bytes(self.limit(), self.usable()).max(loading)
+    }
+
+    /// Notes that a transaction counts on `bytes`, and returns what others count on.
+    pub(super) fn promise(&self, bytes: u64) -> u64 {
+        self.promised.fetch_add(bytes, Relaxed)
+    }
+
+    pub(super) fn end_promise(&self, bytes: u64) {
+        self.promised.fetch_sub(bytes, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn borrowed(&self) -> u64 {
+        self.borrowed.load(Relaxed)
+    }
+
+    pub(super) fn set_borrowed(&self, bytes: u64) {
+        self.borrowed.store(bytes, Relaxed);
+    }
+
+    pub(super) fn is_loading(&self) -> bool {
+        self.is_loading.load(Relaxed)
+    }
+
+    /// Sets the most debt that loading a log may tolerate; `None` when it has ended.
+    pub(super) fn set_loading_extra(&self, bytes: Option<u64>) {
+        self.is_loading.store(bytes.is_some(), Relaxed);
+        self.loading_extra.store(bytes.unwrap_or(0), Relaxed);
         self.tolerated_debt.store(0, Relaxed);
     }
 
@@ -219,7 +273,7 @@ impl Pool {
     /// The part of the limit that shards may use.
     #[inline]
     fn for_shards(&self) -> i64 {
-        signed(self.limit()) - signed(self.outside_bytes())
+        signed(self.limit()) + signed(self.borrowed()) - signed(self.outside_bytes())
     }
 
     /// Free bytes; negative while the node is in debt.

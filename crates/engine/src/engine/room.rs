@@ -72,6 +72,7 @@ impl Engine {
         pool.obtainable() >= 0
             || spread.evicts_all() && own <= pool.limit() / RESERVE_PART
             || pool.is_shared() && signed(own) <= pool.spread_shortfall()
+            || pool.borrow(pool.obtainable().min(0).unsigned_abs())
     }
 
     /// Memory needed by a value of this length in a buffer of its own.

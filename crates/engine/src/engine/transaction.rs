@@ -2,10 +2,12 @@
 //! neither clients nor whoever has the log. Knows no connection and no command by name.
 
 mod admission;
+mod costs;
+mod forecast;
 
-pub use admission::{Growth, duplicated_len, padded_len};
-
-use admission::stored_combination;
+pub use admission::Growth;
+pub use costs::{duplicated_len, padded_len};
+pub use forecast::ReplyLimit;
 
 use super::guards::Guards;
 use super::keys::{Locked, When, execute_locked, hashed_keys, mset};
@@ -14,12 +16,9 @@ use super::{
     Duty, Engine, Key, Reservation, SHARDS_MAX, ShardGuard, Unserved, Watch, execute, log, space,
 };
 use crate::command::reply::ReplyWriter;
-use crate::command::types::{Combine, SeveralOp, Take, WaitOp};
+use crate::command::types::{SeveralOp, Take, WaitOp};
 use crate::command::{Args, Command, KeyOp, KeysOp, SpaceOp, Stores, Time, Value};
-use crate::limits::{
-    SHARED_VALUE_BYTES_MIN, TRANSACTION_LOG_BYTES_MAX, TRANSACTION_LOG_BYTES_MIN,
-    TRANSACTION_LOG_PART,
-};
+use crate::limits::{SHARED_VALUE_BYTES_MIN, WORKING_BYTES_MIN, with_forecast_margin};
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::slot::Group;
@@ -60,14 +59,11 @@ pub struct Requirements<'c> {
     uses_others: bool,
     /// Large values to be stored, with their keys.
     large: Vec<(&'c [u8], Value<'c>)>,
-    /// Keys whose values are copied.
-    copied: Vec<&'c [u8]>,
-    /// Keys that are combined into a new value.
-    combined: Vec<(Combine, Vec<&'c [u8]>)>,
-    /// Keys whose strings may grow, and up to which length.
-    extended: Vec<(&'c [u8], u64)>,
-    /// Size of the arguments that may be stored twice.
-    duplicated_bytes: u64,
+    /// The commands, each with the size of the arguments that it stores.
+    commands: Vec<(Command<'c>, u64)>,
+    /// The sum of those sizes.
+    added_bytes: u64,
+    has_scripts: bool,
 }
 
 impl<'c> Requirements<'c> {
@@ -78,21 +74,24 @@ impl<'c> Requirements<'c> {
 
     /// Adds those of a command.
     pub fn add(&mut self, command: &Command<'c>) {
+        self.add_storing(command, 0);
+    }
+
+    /// Adds those of a command that stores `arg_bytes` of arguments.
+    #[doc(hidden)]
+    pub fn add_storing(&mut self, command: &Command<'c>, arg_bytes: u64) {
+        self.commands.push((*command, arg_bytes));
+        self.added_bytes += arg_bytes;
         match command {
             Command::Key(name, op) => {
                 self.add_key(name);
                 if let Stores::Value(value) = op.stores() {
                     self.add_value(name, value);
                 }
-                self.duplicated_bytes += duplicated_len(op);
-                if let len @ 1.. = padded_len(op) {
-                    self.extended.push((name, len));
-                }
             }
             Command::Keys(KeysOp::Transfer(op)) => {
                 self.add_key(op.from);
                 self.groups.insert(op.database.group_of(op.to));
-                self.copied.push(op.from);
             }
             Command::Keys(op) => {
                 op.keys().for_each(|name| self.add_key(name));
@@ -102,12 +101,6 @@ impl<'c> Requirements<'c> {
                     }
                     KeysOp::Typed(_, SeveralOp::Sort(sort)) => {
                         self.uses_others |= sort.reads_others();
-                    }
-                    KeysOp::Copy { from, .. } => self.copied.push(from),
-                    KeysOp::Typed(_, several) => {
-                        let sources = || op.keys().skip(1).collect();
-                        self.combined
-                            .extend(stored_combination(several).map(|how| (how, sources())));
                     }
                     _ => {}
                 }
@@ -120,6 +113,7 @@ impl<'c> Requirements<'c> {
     pub fn add_script(&mut self, keys: Args<'c>, args: Args<'c>, is_modest: bool) {
         keys.iter().for_each(|name| self.add_key(name));
         self.uses_others |= !is_modest;
+        self.has_scripts = true;
         let first = keys.iter().next().unwrap_or_default();
         (0..args.len()).for_each(|i| self.add_value(first, args.value(i)));
     }
@@ -151,6 +145,10 @@ pub struct Transaction<'e> {
     guards: Guards<'e>,
     when: When,
     unit: Unit,
+    /// Free memory that other transactions may not count on.
+    promised_bytes: u64,
+    /// See [`Transaction::working_bytes`].
+    working_bytes: Option<u64>,
     /// Set by FLUSHALL, which empties the other databases afterwards: whether they include
     /// database 0.
     flushes_others: Option<bool>,
@@ -203,10 +201,20 @@ impl Engine {
         when: When,
         act: impl FnOnce(&mut Transaction<'_>) -> T,
     ) -> T {
-        let mut transaction =
-            Transaction { engine: self, guards, when, unit: Unit::Open, flushes_others: None };
+        let mut transaction = Transaction {
+            engine: self,
+            guards,
+            when,
+            unit: Unit::Open,
+            promised_bytes: 0,
+            working_bytes: None,
+            flushes_others: None,
+        };
         log::begin_together(transaction.guards.iter_mut(), when.now);
         let done = act(&mut transaction);
+        if transaction.promised_bytes > 0 {
+            self.pool.end_promise(transaction.promised_bytes);
+        }
         log::end_together(transaction.guards.iter_mut());
         if let Some(with_spread) = transaction.flushes_others {
             drop(transaction);
@@ -333,9 +341,9 @@ impl<'e> Transaction<'e> {
         let guard = self.guards.get_mut(shard).ok_or(Outside::Unlocked)?;
         self.when.duty.check(guard, key.group()).map_err(Outside::Unserved)?;
         let has_logged_much =
-            guard.store().deferred_bytes() > TRANSACTION_LOG_BYTES_MIN / SHARDS_MAX;
+            guard.store().deferred_bytes() > WORKING_BYTES_MIN as usize / SHARDS_MAX;
         if guard.is_overextended() {
-            self.engine.repay_within(&mut self.guards, self.when.now);
+            self.repay_if_urgent();
         }
         if has_logged_much && self.has_logged_too_much() {
             out.error(TOO_MUCH);
@@ -361,10 +369,10 @@ impl<'e> Transaction<'e> {
             out.error(AFTER_FLUSHALL);
             return Ok(());
         }
-        let mut guards = std::mem::take(&mut self.guards);
-        if guards.iter_mut().any(|shard| shard.is_overextended()) {
-            self.engine.repay_within(&mut guards, self.when.now);
+        if self.guards.iter_mut().any(|shard| shard.is_overextended()) {
+            self.repay_if_urgent();
         }
+        let mut guards = std::mem::take(&mut self.guards);
         guards.iter_mut().for_each(|shard| shard.store().unit = self.unit);
         let mut locked = Locked::lent(self.engine, keys, guards, self.when);
         execute_locked(&mut locked, op, out);
@@ -381,14 +389,20 @@ impl<'e> Transaction<'e> {
         Ok(())
     }
 
-    /// Whether the commands so far have written more than may wait for the log.
+    /// Whether the records that wait for the log have outgrown the node, as only a script's can.
     fn has_logged_too_much(&mut self) -> bool {
-        let part = self.engine.max_memory().map(|bytes| (bytes / TRANSACTION_LOG_PART) as usize);
-        let mut left = part.map_or(usize::MAX, |part| part.max(TRANSACTION_LOG_BYTES_MIN));
-        self.guards.iter_mut().map(|shard| shard.store().deferred_bytes()).any(|bytes| {
-            left = left.saturating_sub(bytes);
-            left == 0 || bytes > TRANSACTION_LOG_BYTES_MAX
-        })
+        let bytes: usize = self.guards.iter_mut().map(|shard| shard.store().deferred_bytes()).sum();
+        bytes as u64 > with_forecast_margin(self.working_bytes())
+    }
+
+    /// Evicts for what the commands so far have overdrawn. An admitted unit first uses up the
+    /// headroom, because it could lose keys that it has written or is about to use.
+    #[cold]
+    fn repay_if_urgent(&mut self) {
+        let share = self.engine.pool.share(self.engine.database);
+        if !self.is_admitted() || share.debt() > self.engine.pool.headroom().min(share.bound()) {
+            self.engine.repay_within(&mut self.guards, self.when.now);
+        }
     }
 
     /// Whether a key can be used.

@@ -188,7 +188,7 @@ fn pack(lua: &Lua, state: &State, args: &Args) -> Answer {
 }
 
 fn check_length(state: &State, bytes: usize) -> Answer<()> {
-    if bytes > state.text_bytes_max { Err("the result is too long".into()) } else { Ok(()) }
+    if bytes > state.text_bytes_max() { Err("the result is too long".into()) } else { Ok(()) }
 }
 
 /// Appends the string at `index` as `item` says.

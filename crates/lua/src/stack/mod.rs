@@ -237,6 +237,9 @@ unsafe extern "C-unwind" fn call<const RAISES: bool>(lua: *mut lua_State) -> c_i
             Err(text) => Reply::error(text),
         };
         drop(words);
+        if current.state.extend(current.host.borrow_mut().extra_bytes()) {
+            limit_allocator(&current.environment.lua, current.state.budget.ceiling());
+        }
         stack.push_reply(&reply, current.state.resp.get() == 3);
         matches!(reply, Reply::Error(_))
     });

@@ -129,7 +129,7 @@ impl Table<'_> {
 
 /// The reply that the value on top stands for. It is incomplete if the run was stopped meanwhile.
 pub(super) fn reply(stack: &Stack, state: &State) -> Reply {
-    let bytes_max = state.text_bytes_max;
+    let bytes_max = state.text_bytes_max();
     let mut reader = Reader { state, bytes_left: Some(bytes_max) };
     let reply = stack.look(|value| reader.reply(value, 0));
     match reader.bytes_left {

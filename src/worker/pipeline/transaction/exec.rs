@@ -176,6 +176,7 @@ impl Batch<'_> {
     ) -> Option<Pause> {
         let (mut from, mut pause, mut delayed) = (0, None, None);
         self.last.is_in_exec = true;
+        let budget = self.dispatch.reply_budget(&mut self.answer);
         self.answer.array(queue.len());
         for (args, &to) in queue.commands().zip(ends) {
             let has_reply = to > from;
@@ -187,7 +188,7 @@ impl Batch<'_> {
                 Plan::Refused(_) if !has_reply => {}
                 _ => continue,
             }
-            let excess = self.dispatch.excess_reply(&mut self.answer);
+            let excess = budget.excess(&self.worker.shared.engine, &mut self.answer);
             match self.execute_one(session, &plan) {
                 Some(Pause::Reply) => {
                     // A function of this transaction would have run its old code.

@@ -8,7 +8,7 @@ use cluster::record::Header;
 use cluster::record::frame::BODY_BYTES_MAX;
 
 /// A record with more bytes gets no further effect. A frame contains something beside the record.
-pub(super) const RECORD_BYTES_MAX: usize = BODY_BYTES_MAX - 1024;
+pub(in crate::engine) const RECORD_BYTES_MAX: usize = BODY_BYTES_MAX - 1024;
 
 /// A large value of a record.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use crate::command::{SpaceOp, Time};
 use crate::engine::glob::Glob;
 use crate::engine::names::Names;
 use crate::engine::{Shard, ShardGuard};
-use crate::limits::{TRANSACTION_NAMES_BYTES_MAX, WALK_ITEMS_PER_LOCK};
+use crate::limits::WALK_ITEMS_PER_LOCK;
 use cluster::database::Database;
 
 /// Executes `op` on the shards of a database and writes its whole reply.
@@ -62,7 +62,7 @@ fn keys<W: ReplyWriter>(
         if found.add_matching(&mut seen, &mut glob).is_err() {
             return out.error(errors::COSTLY_PATTERN);
         }
-        if found.bytes() > TRANSACTION_NAMES_BYTES_MAX {
+        if found.bytes() > out.repeated_bytes_max() {
             return out.error(errors::MANY_NAMES);
         }
     }

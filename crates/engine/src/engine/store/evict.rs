@@ -8,7 +8,7 @@ use super::admission::{Admission, Contender};
 use super::index::SlotRef;
 use super::room::SPARE_BLOCKS;
 use super::segments::{Region, SegmentRef};
-use super::{Change, Policy, Store};
+use super::{Change, Key, Policy, Store};
 use crate::command::Time;
 use crate::limits::{PINNED_PASSES_MAX, SECOND_CHANCES_MAX};
 
@@ -85,6 +85,44 @@ impl Store {
         if pinned.is_empty() {
             self.evicting.first = Hand::default();
         }
+    }
+
+    /// Evicts a certain key, if the node serves it and may evict any key.
+    pub(in crate::engine) fn evict_key(&mut self, key: &Key<'_>, now: Time) {
+        let may_evict = self.policy.evicts_all() && self.serves(key.group());
+        let Some(at) = self.find(key).filter(|_| may_evict) else { return };
+        if let Some(journal) = self.journal() {
+            journal.begin(now);
+        }
+        self.segments.begin_step();
+        let (offset, group) = (self.index.get(&at).offset(), self.local(key.group()));
+        self.evict(&Found { offset, group, hash: key.hash, at, bytes: 0 }, now);
+        self.note_freed(now);
+    }
+
+    /// Adds the sizes and names of the replicas' values that take more than `bytes`.
+    pub(in crate::engine) fn find_replicas_above(&self, bytes: u64, out: &mut Vec<(u64, Vec<u8>)>) {
+        if self.segments.sums(Region::Replica).big_bytes <= bytes {
+            return;
+        }
+        let segments = self.segments.ids_from(0, usize::MAX);
+        for id in segments.filter(|id| self.segments.get(*id).big_bytes > bytes) {
+            let mut at = 0;
+            while let Some((offset, raw)) = self.segments.item_at(id, at) {
+                at += raw.len as u32;
+                if raw.is_dead() || raw.big_bytes() <= bytes {
+                    continue;
+                }
+                // The items of a flushed group stay in their segments for a while.
+                let key = self.key(raw.key);
+                let is_live =
+                    self.find(&key).is_some_and(|at| self.index.get(&at).offset() == offset);
+                if is_live && self.roles.is_replica(self.local(key.group())) {
+                    out.push((raw.big_bytes(), raw.key.to_vec()));
+                }
+            }
+        }
+        self.segments.begin_step();
     }
 
     /// Evicts an item, or moves one that may stay. Returns whether there was one.

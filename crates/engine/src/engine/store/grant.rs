@@ -20,14 +20,25 @@ const KEPT_PART: u64 = 32;
 const OVERDRAFT_BLOCKS_MIN: u64 = 2;
 
 /// Whether a command is part of a script or transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::engine) enum Unit {
     /// It is not.
     None,
+    /// It is a read whose reply is only measured, so it counts as neither a hit nor a miss.
+    Measuring,
     /// It is, so eviction waits until the unit ends.
     Open,
     /// The unit was also admitted, so it may overdraw even if nothing can be evicted.
     Admitted,
+    /// The unit only removes, moves or changes data, so it may overdraw whatever the node owes.
+    Removing,
+}
+
+impl Unit {
+    #[inline]
+    pub(in crate::engine) fn is_admitted(self) -> bool {
+        self >= Unit::Admitted
+    }
 }
 
 /// Bytes that a shard has overdrawn, to be reclaimed once it is unlocked.
@@ -180,10 +191,9 @@ impl Store {
         let may_stay = owed == 0
             || self.unlimited
             || self.roles.is_replica(local)
-            || self.unit == Unit::Admitted
-                && (self.is_within_overdraft(0) || self.memory_max() > 0)
+            || self.unit.is_admitted() && (self.is_within_overdraft(0) || self.memory_max() > 0)
             || self.is_small_and_evictable(bytes)
-            || self.obtainable_bytes() >= 0;
+            || self.can_obtain(0);
         self.granted_bytes -= owed;
         self.account.overdrawn_bytes += owed;
         self.account.largest_write = self.account.largest_write.max(owed);
@@ -205,8 +215,8 @@ impl Store {
 
     /// The largest value that a command may build for this shard.
     pub(in crate::engine) fn memory_max(&mut self) -> u64 {
-        let overdraft = if self.unit == Unit::Admitted {
-            self.overdraft_max() + self.share().excused_debt()
+        let overdraft = if self.unit.is_admitted() {
+            (self.overdraft_max() + self.share().excused_debt()).saturating_add(self.headroom())
         } else {
             0
         };
@@ -221,7 +231,26 @@ impl Store {
     /// Whether an overdraft for `bytes` could be repaid. Under a policy that may evict any key,
     /// small writes qualify even if replicas fill the node.
     pub(in crate::engine) fn is_repayable(&mut self, bytes: u64) -> bool {
-        self.is_small_and_evictable(bytes) || self.obtainable_bytes() >= signed(bytes)
+        self.is_small_and_evictable(bytes) || self.can_obtain(bytes)
+    }
+
+    /// Whether eviction can free `bytes`, on this node or on the primaries of huge replicas.
+    fn can_obtain(&mut self, bytes: u64) -> bool {
+        let missing = signed(bytes) - self.obtainable_bytes();
+        missing <= 0
+            || !self.replaying
+                && (!self.database().is_pinned() || self.share().free_below_cap() >= signed(bytes))
+                && self.account.pool.borrow(missing.unsigned_abs())
+    }
+
+    /// What the current command may add beyond the overdraft.
+    fn headroom(&self) -> u64 {
+        match self.unit {
+            Unit::None | Unit::Measuring | Unit::Open => 0,
+            Unit::Admitted if self.database().is_pinned() => self.account.pool.headroom(),
+            Unit::Admitted => self.account.pool.headroom().min(self.share().bound()),
+            Unit::Removing => NO_LIMIT,
+        }
     }
 
     /// Whether a write fits into the reserve, under a policy that may evict any key.
@@ -240,7 +269,8 @@ impl Store {
             }
             false => (share.free(), self.overdraft_max()),
         };
-        signed(self.missing_for(bytes)) <= free + signed(share.excused_debt() + overdraft)
+        let beyond = signed(share.excused_debt() + overdraft) + signed(self.headroom());
+        signed(self.missing_for(bytes)) <= free + beyond
     }
 
     /// How far the database may exceed its limit for operations that must not fail halfway.
@@ -277,7 +307,7 @@ impl Store {
             return Ok(());
         }
         // The overdraft comes on top of what can be evicted, with which the unit was admitted.
-        let is_admitted = self.unit == Unit::Admitted
+        let is_admitted = self.unit.is_admitted()
             && (self.is_within_overdraft(bytes) || bytes <= self.memory_max());
         if !is_admitted && !self.is_repayable(bytes) {
             return Err(Full);

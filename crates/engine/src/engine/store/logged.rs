@@ -19,6 +19,11 @@ impl Store {
         self.journal.as_deref_mut()
     }
 
+    /// Whether changes are kept for a log or for replicas.
+    pub(in crate::engine) fn is_recording(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.is_recording())
+    }
+
     /// Memory that only the waiting records of a transaction keep in use: their own, and that of
     /// large values which were deleted or evicted since.
     #[inline]

@@ -305,6 +305,9 @@ impl Store {
     /// Reads an item, counting a hit or a miss but no access.
     #[cold]
     pub(super) fn get_untouched(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
+        if self.unit == Unit::Measuring {
+            return self.peek(key, now);
+        }
         let Some((_, word)) = self.find_live(key, now) else {
             self.counters.misses += 1;
             self.tell(key.bytes, Change::Missed);

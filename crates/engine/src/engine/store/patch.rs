@@ -122,7 +122,7 @@ impl Store {
         let after = self.bigs.bytes_of(patches.end());
         if after > before {
             let is_following = self.replaying || self.roles.is_replica(self.local(key.group()));
-            if after > self.share().bound() && !is_following {
+            if after > self.share().bound() && !is_following && !self.unit.is_admitted() {
                 return Err(Full);
             }
             self.account.pool.note_replayed(after);

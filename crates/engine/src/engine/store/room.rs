@@ -32,8 +32,6 @@ const DEAD_SHARE_MAX: u64 = 8;
 const DEAD_SHARE_MAX_MOVING: u64 = 2;
 /// Least number of items in the reserve beside replicas.
 const RESERVE_ITEMS_MIN: u64 = 2;
-/// An admitted unit may double the limit on items, or add this many.
-const OVERDRAFT_ITEMS_MIN: u64 = 1024;
 
 /// Whether a step towards free memory may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,11 +125,11 @@ impl Store {
             let expiries = self.counters.expiries;
             let gone = !enough && self.expire_step(now) || self.evict_led(now);
             if !gone && self.counters.expiries == expiries {
-                let fits = room || self.may_overdraw_items(1) || self.is_reserve_only(1);
+                let fits = room || self.unit.is_admitted() || self.is_reserve_only(1);
                 return fits.then_some(true).ok_or(Full);
             }
         }
-        if self.len() < goal { Ok(true) } else { Err(Full) }
+        if self.len() < goal || self.unit.is_admitted() { Ok(true) } else { Err(Full) }
     }
 
     /// What the current write may evict. Commands of an atomic unit and changes of a collection
@@ -253,12 +251,6 @@ impl Store {
             }
             self.counters.long_writes += u64::from(step == 0);
         }
-    }
-
-    /// Whether an admitted unit may add `items` above the shard's limit on items.
-    pub(super) fn may_overdraw_items(&self, items: u64) -> bool {
-        let excess = (self.len() + items).saturating_sub(self.limit_items);
-        self.unit == Unit::Admitted && excess <= self.limit_items.max(OVERDRAFT_ITEMS_MIN)
     }
 
     /// Whether the groups that the node leads, with `items` more, are within the reserve that

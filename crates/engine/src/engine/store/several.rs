@@ -179,7 +179,7 @@ impl Store {
     fn has_room_for_items(&self, needs: &Needs) -> bool {
         needs.items == 0
             || self.len() + needs.items <= self.limit_items
-            || !self.policy.evicts_all() && self.may_overdraw_items(needs.items)
+            || self.unit.is_admitted()
             || self.is_reserve_only(needs.items)
     }
 }

@@ -1,16 +1,14 @@
 //! Admits a transaction or script once, before its first write. From then on its commands may
 //! overdraw, so that it does not stop halfway on a full node.
 
-use super::{Requirements, Transaction};
-use crate::command::types::{
-    BitsOp, Combine, FieldOp, GeoOp, SeveralOp, SeveralSets, SeveralSorted, SortedOp, TypedOp,
-    field_op,
-};
-use crate::command::{Args, KeyOp};
+use super::{ReplyLimit, Requirements, TOO_MUCH, Transaction};
+use crate::command::reply::errors::LONG_TRANSACTION;
+use crate::engine::journal::RECORD_BYTES_MAX;
 use crate::engine::pool::signed;
 use crate::engine::store::Unit;
-use std::collections::BTreeMap;
 
+/// A rough forecast is good enough if it needs at most this part of the available memory.
+const PLENTY_PART: i64 = 4;
 /// Units that begin by removing data may exceed the limit on items by this part of it.
 const EXTRA_ITEMS_PART: u64 = 16;
 /// Most steps of cleaning before a unit is refused. The next one continues the work.
@@ -29,16 +27,16 @@ pub enum Growth {
 }
 
 impl Transaction<'_> {
-    /// Lets the remaining commands exceed the memory limit, within the overdraft.
+    /// Lets the remaining commands exceed the memory limit, within the overdraft and the headroom.
     #[inline]
     pub fn admit(&mut self) {
-        self.unit = Unit::Admitted;
+        self.unit = self.unit.max(Unit::Admitted);
     }
 
     /// Whether [`Transaction::admit`] was called.
     #[inline]
     pub fn is_admitted(&self) -> bool {
-        self.unit == Unit::Admitted
+        self.unit.is_admitted()
     }
 
     /// Whether the database has memory for a unit to begin.
@@ -106,90 +104,85 @@ impl Transaction<'_> {
     }
 
     /// Memory that commands need beyond their arguments: for copies of keys, for strings that grow
-    /// to an offset, for members that are stored twice, and for stored combinations as far as the
-    /// overdraft might not cover them.
+    /// to an offset, for members that are stored twice, for restored values, and for stored results
+    /// as far as the overdraft might not cover them.
     pub fn implied_bytes(&mut self, needs: &Requirements<'_>) -> u64 {
-        // Several commands may extend the same string.
-        let mut lens = BTreeMap::new();
-        // A command that would exceed the longest value fails by itself, and needs no memory.
-        let len_max =
-            self.guards.iter_mut().next().map_or(0, |shard| shard.store().value_bytes_max());
-        for (name, len) in needs.extended.iter().filter(|(_, len)| *len < len_max as u64) {
-            let longest: &mut u64 = lens.entry(*name).or_default();
-            *longest = (*len).max(*longest);
+        let replies = ReplyLimit { bytes: u64::MAX, copies_values: false };
+        self.forecast(needs, Some(replies)).stored_bytes(self.overdraft_bytes())
+    }
+
+    /// Decides whether known commands can all run to their end. A transaction that only its scripts
+    /// may grow is not admitted yet, because these are checked at their first write.
+    ///
+    /// # Errors
+    /// The text of the error, if there is no space for its replies, its data or its log records.
+    #[doc(hidden)]
+    pub fn admit_planned(
+        &mut self,
+        needs: &Requirements<'_>,
+        replies: ReplyLimit,
+    ) -> Result<(), &'static str> {
+        let small_bytes = needs.added_bytes.saturating_sub(needs.large_bytes());
+        let (mut forecast, overdraft) = (self.forecast(needs, None), self.overdraft_bytes());
+        let implied = forecast.stored_bytes(overdraft);
+        if forecast.reply_bytes > replies.bytes
+            || implied > 0 && !self.has_plenty(implied.saturating_add(small_bytes))
+        {
+            forecast = self.forecast(needs, Some(replies));
         }
-        let copied: u64 = needs.copied.iter().map(|name| self.item_bytes(name)).sum();
-        let combined: u64 =
-            needs.combined.iter().map(|(how, names)| self.combined_bytes_max(*how, names)).sum();
-        let overdraft =
-            self.guards.iter_mut().next().map_or(0, |shard| shard.store().overdraft_max());
-        let others = copied + needs.duplicated_bytes + combined.saturating_sub(overdraft / 2);
-        lens.into_iter().fold(others, |sum, (name, len)| {
-            sum.saturating_add(len.saturating_sub(self.item_bytes(name)))
-        })
-    }
-
-    fn combined_bytes_max(&mut self, how: Combine, names: &[&[u8]]) -> u64 {
-        let mut sizes = names.iter().map(|name| self.item_bytes(name));
-        match how {
-            Combine::Union => sizes.sum(),
-            Combine::Inter => sizes.min().unwrap_or(0),
-            Combine::Diff => sizes.next().unwrap_or(0),
+        if forecast.reply_bytes > replies.bytes {
+            return Err(LONG_TRANSACTION);
         }
-    }
-
-    fn item_bytes(&mut self, name: &[u8]) -> u64 {
-        let key = self.engine.key(name);
-        let shard = self.guards.get_mut(self.engine.shard_of(&key));
-        shard.and_then(|shard| shard.store().item_bytes(&key, self.when.now)).unwrap_or(0)
-    }
-}
-
-/// The length up to which an operation pads a string, whatever the size of its arguments.
-#[inline]
-pub fn padded_len(op: &KeyOp<'_>) -> u64 {
-    match *op {
-        KeyOp::SetRange { offset, value } if !value.is_empty() => offset,
-        KeyOp::Typed(TypedOp::Bits(BitsOp::Set(bit, _))) => bit / 8,
-        KeyOp::Typed(TypedOp::Bits(BitsOp::Fields(words))) => last_written_bit(words) / 8,
-        _ => 0,
-    }
-}
-
-/// The highest offset at which the subcommands of BITFIELD write.
-fn last_written_bit(words: Args<'_>) -> u64 {
-    let (mut at, mut last) = (0, 0);
-    while at < words.len()
-        && let Ok((op, count)) = field_op(words.from(at))
-    {
-        if let FieldOp::Set(field, _) | FieldOp::IncrBy(field, _) = op {
-            last = field.offset.max(last);
+        if needs.added_bytes == 0 {
+            if !needs.has_scripts {
+                self.unit = Unit::Removing;
+            }
+            return Ok(());
         }
-        at += count;
+        let bytes = small_bytes.saturating_add(forecast.stored_bytes(overdraft));
+        if !self.promise(bytes) {
+            return Err(self.out_of_memory());
+        }
+        if (bytes > self.working_bytes() || needs.added_bytes > RECORD_BYTES_MAX as u64)
+            && self.guards.iter_mut().any(|shard| shard.store().is_recording())
+        {
+            return Err(TOO_MUCH);
+        }
+        self.admit();
+        Ok(())
     }
-    last
-}
 
-/// How a command combines all keys but the first into a value for that one, if it does.
-pub(super) fn stored_combination(op: &SeveralOp<'_>) -> Option<Combine> {
-    match *op {
-        SeveralOp::Sets(SeveralSets::Combine { how, is_stored: true })
-        | SeveralOp::Sorted(SeveralSorted::Combine { how, is_stored: true, .. }) => Some(how),
-        SeveralOp::Bits(_) => Some(Combine::Union),
-        _ => None,
+    /// Whether `bytes` fit so easily that a better forecast would make no difference.
+    fn has_plenty(&mut self, bytes: u64) -> bool {
+        let obtainable = self.engine.pool.share(self.engine.database).obtainable();
+        signed(bytes) <= obtainable.min(signed(self.working_bytes())) / PLENTY_PART
     }
-}
 
-/// The size of the arguments that an operation may store twice: a large sorted set has each member
-/// by score and by name.
-#[inline]
-pub fn duplicated_len(op: &KeyOp<'_>) -> u64 {
-    match *op {
-        KeyOp::Typed(
-            TypedOp::Sorted(SortedOp::Add { pairs: args, .. })
-            | TypedOp::Geo(GeoOp::Add { places: args, .. }),
-        ) => args.iter().map(|arg| arg.len() as u64).sum(),
-        KeyOp::Typed(TypedOp::Sorted(SortedOp::IncrBy(_, member))) => member.len() as u64,
-        _ => 0,
+    /// Like [`Transaction::has_room`], and keeps large transactions on other shards from counting
+    /// on the same memory.
+    fn promise(&mut self, bytes: u64) -> bool {
+        let share = self.engine.pool.share(self.engine.database);
+        let mut others = 0;
+        if (self.engine.arena.block_bytes() as u64..share.bound()).contains(&bytes)
+            && !share.evicts_all()
+        {
+            self.promised_bytes += bytes;
+            others = self.engine.pool.promise(bytes);
+        }
+        let obtainable = || self.engine.pool.obtainable();
+        (others == 0 || signed(bytes.saturating_add(others)) <= obtainable())
+            && self.has_room(Growth::Adds(bytes))
+    }
+
+    fn overdraft_bytes(&self) -> u64 {
+        self.guards.first().map_or(0, |shard| shard.store.overdraft_max())
+    }
+
+    /// [`Engine::working_bytes`](super::Engine::working_bytes) when it was first needed, so that it
+    /// does not shrink while the transaction runs.
+    #[doc(hidden)]
+    #[inline]
+    pub fn working_bytes(&mut self) -> u64 {
+        *self.working_bytes.get_or_insert_with(|| self.engine.working_bytes())
     }
 }

@@ -4,7 +4,7 @@ use super::{Outside, Reach, TOO_MUCH};
 use crate::command::reply::{Reply, ReplyBuilder, errors};
 use crate::command::{Arg, Args, Command, KeyOp, KeysOp, SpaceOp, Time, Value};
 use crate::engine::{Access, Duty, Engine, EngineOptions, LogPiece, Policy, Role, Unserved, When};
-use crate::limits::{SHARED_VALUE_BYTES_MIN, TRANSACTION_LOG_BYTES_MAX};
+use crate::limits::{SHARED_VALUE_BYTES_MIN, with_forecast_margin};
 use cluster::record::Salt;
 use cluster::record::frame::Frame;
 
@@ -134,9 +134,13 @@ fn a_large_value_that_grows_is_recorded_once() {
 
 #[test]
 fn too_many_small_writes_are_refused() {
-    let engine = logged(&EngineOptions { shards: 1, ..EngineOptions::default() });
+    let engine = logged(&EngineOptions {
+        shards: 1,
+        max_memory: Some(32 << 20),
+        ..EngineOptions::default()
+    });
     let value = vec![b'x'; SHARED_VALUE_BYTES_MIN - 1];
-    let times = TRANSACTION_LOG_BYTES_MAX / value.len();
+    let times = with_forecast_margin(engine.working_bytes()) as usize / value.len();
     let mut commands = vec![Command::Key(b"a", KeyOp::GetSet(Value::Slice(&value))); times];
     commands.push(Command::Key(b"a", KeyOp::Get));
     let replies = transact(&engine, Reach::All, &commands);

@@ -248,12 +248,12 @@ pub(super) fn execute_several(
             let value_only = std::iter::once(value.as_slice());
             if is_same {
                 gone.splice(to as u64, 0, value_only);
-                locked.at(0).change(Kind::List, &gone)?;
+                locked.at(0).receive(Kind::List, &gone)?;
                 locked.announce(0, pushed);
                 locked.announce(0, popped(from)[0]);
             } else {
                 new.splice(to as u64, 0, value_only);
-                locked.at(1).change(Kind::List, &new)?;
+                locked.at(1).receive(Kind::List, &new)?;
                 locked.announce(1, pushed);
                 locked.at(0).change_as(popped(from), Kind::List, &gone)?;
             }

@@ -25,6 +25,7 @@ mod streams;
 mod waiting;
 
 pub use rows::Rows;
+pub(super) use serialised::restored_bytes;
 pub use waiting::Waits;
 
 use super::execute::Target;
@@ -178,6 +179,15 @@ impl Target<'_> {
     pub(super) fn change_anyway(&mut self, kind: Kind, edits: &Edits) -> Result<(), Refusal> {
         let Target { key, now, .. } = *self;
         Ok(self.store.moving_in(|store| store.change(key, kind, edits, now))?)
+    }
+
+    /// Like [`Target::change`], for an element that is removed elsewhere. That takes no memory in
+    /// the end, so it does not stop an admitted unit.
+    pub(super) fn receive(&mut self, kind: Kind, edits: &Edits) -> Done {
+        match self.store.unit.is_admitted() {
+            true => self.change_anyway(kind, edits),
+            false => self.change(kind, edits),
+        }
     }
 
     /// Removes the fields of a hash that have expired. Returns whether some are still stored: on a

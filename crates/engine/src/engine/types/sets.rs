@@ -109,7 +109,7 @@ pub(super) fn execute_several(
                 if !is_known {
                     new.add(member);
                 }
-                locked.at(1).change(Kind::Set, &new)?;
+                locked.at(1).receive(Kind::Set, &new)?;
                 locked.at(0).change_as(&["srem"], Kind::Set, &gone)?;
                 if !is_known {
                     locked.announce(1, "sadd");

@@ -25,7 +25,7 @@ impl Encoder<'_> {
     /// Fails if the run has to stop or the output is too long.
     fn step(&self) -> Answer<()> {
         self.state.step()?;
-        if self.out.len() > self.state.text_bytes_max {
+        if self.out.len() > self.state.text_bytes_max() {
             return Err("Cannot serialise: the output is too long".into());
         }
         Ok(())

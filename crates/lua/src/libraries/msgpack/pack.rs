@@ -39,7 +39,7 @@ impl Packer<'_> {
 
     /// Fails if the output would be too long with `more` bytes.
     fn check_length(&self, more: usize) -> Answer<()> {
-        if self.out.len() + more > self.state.text_bytes_max {
+        if self.out.len() + more > self.state.text_bytes_max() {
             return Err("Cannot pack: the output is too long".into());
         }
         Ok(())

@@ -7,6 +7,7 @@ use super::{Done, Refusal};
 use crate::command::reply::ReplyWriter;
 use crate::command::types::{RestoreOp, SerialisedOp};
 use crate::command::{Time, Value};
+use crate::engine::Store;
 use crate::engine::execute::Target;
 use crate::limits::{RESTORE_MEMORY_MAX, RESTORE_MEMORY_MIN};
 use build::{Built, build};
@@ -76,6 +77,21 @@ fn value_of(view: View<'_>, now: Time) -> rdb::Value {
 
 fn is_live(deadline: Option<u64>, now: Time) -> bool {
     deadline.is_none_or(|deadline| deadline > now.0)
+}
+
+/// The memory that the value of a payload would take; `u64::MAX` if there is not enough to build
+/// it.
+pub(in crate::engine) fn restored_bytes(store: &mut Store, payload: &[u8], now: Time) -> u64 {
+    let memory_max = store.memory_max().clamp(RESTORE_MEMORY_MIN, RESTORE_MEMORY_MAX);
+    match build(payload, memory_max, store.elements_seed(), now) {
+        Ok(Built::String(string)) => string.len() as u64,
+        Ok(Built::Collection(new)) => {
+            let packed = || new.view().iter().map(<[u8]>::len).sum();
+            new.view().as_large().map_or_else(packed, Large::bytes) as u64
+        }
+        Err(Error::TooLarge) => u64::MAX,
+        Err(_) => 0,
+    }
 }
 
 fn restore(at: &mut Target<'_>, op: &RestoreOp<'_>, out: &mut dyn ReplyWriter) -> Done {

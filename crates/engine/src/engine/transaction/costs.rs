@@ -1,0 +1,251 @@
+//! Classifies commands by what they return and store beyond the size of their arguments. A new
+//! command that can return or copy stored data needs an entry here.
+
+use crate::command::types::streams::{AutoClaimOp, ReadOp};
+use crate::command::types::{
+    BitsOp, Combine, ConditionalOp, FieldOp, GeoOp, HashOp, ListsOp, RestoreOp, SerialisedOp,
+    SetsOp, SeveralLists, SeveralOp, SeveralSets, SeveralSorted, SeveralStreams, SketchesOp,
+    SortedOp, StreamCommand, StreamOp, Take, TypedOp, WaitOp, field_op,
+};
+use crate::command::{Args, Command, KeyOp, KeysOp, SetOp, SpaceOp};
+use std::collections::HashSet;
+
+/// In a reply, short elements take up to this many times their stored size.
+const ENCODED_FACTOR: u64 = 4;
+/// A count or factor that the arguments do not limit.
+pub(super) const ANY: u64 = u64::MAX;
+/// The words of XCLAIM before its IDs.
+const CLAIM_HEAD_WORDS: usize = 5;
+
+/// The stored data in a command's reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Returned {
+    Nothing,
+    /// At most this many times the size of its keys. [`as_read`] gives the same reply.
+    Read(u64),
+    /// This many elements, or a string, which later commands will not return again.
+    Taken(u64),
+    /// This many elements, which later commands may return again.
+    Elements(u64),
+}
+
+/// What a command stores beyond its arguments.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stored<'c> {
+    Nothing,
+    /// Its string grows to this length.
+    Padding(u64),
+    /// A second copy of this many bytes of its arguments.
+    Duplicate(u64),
+    /// The value of a payload, which may be compressed.
+    Restored(RestoreOp<'c>),
+    /// The first key's value under the second key, which takes no more memory.
+    Renamed,
+    /// A copy of the first key under the second key.
+    Copy,
+    /// A combination of the other keys under the first key.
+    Combined(Combine),
+    /// A dense HyperLogLog under the first key.
+    Sketch,
+    /// What [`as_read`] returns, as a sorted set under the first key.
+    Members,
+    /// What [`as_read`] returns, as a list under the second key. It has this many values for each
+    /// element of the first key.
+    Sorted {
+        values: u64,
+        reads_others: bool,
+    },
+}
+
+pub(super) fn returned(command: &Command<'_>) -> Returned {
+    match command {
+        Command::Key(_, op) => returned_by_key(op),
+        Command::Keys(KeysOp::MGet(_)) => Returned::Read(1),
+        Command::Keys(KeysOp::Typed(_, op)) => returned_by_several(op),
+        Command::Space(SpaceOp::Keys { .. } | SpaceOp::Scan(_)) => Returned::Read(ANY),
+        Command::Keys(_) | Command::Space(_) => Returned::Nothing,
+    }
+}
+
+#[inline]
+pub(super) fn returned_by_key(op: &KeyOp<'_>) -> Returned {
+    match op {
+        KeyOp::Get | KeyOp::GetEx(_) | KeyOp::GetRange { .. } => Returned::Read(1),
+        KeyOp::GetDel | KeyOp::GetSet(_) | KeyOp::Set(SetOp { get: true, .. }) => {
+            Returned::Taken(1)
+        }
+        KeyOp::Typed(op) => returned_by_typed(op),
+        _ => Returned::Nothing,
+    }
+}
+
+fn returned_by_typed(op: &TypedOp<'_>) -> Returned {
+    use TypedOp::{Conditional, Geo, Hash, List, Serialised, Set, Sorted, Stream};
+    match *op {
+        Hash(HashOp::Get(_)) | List(ListsOp::Index(_)) => Returned::Read(1),
+        Hash(HashOp::GetSeveral(fields) | HashOp::GetExpire(_, fields)) => {
+            Returned::Read(fields.len() as u64)
+        }
+        Hash(HashOp::Random { count: Some(count @ ..0), .. })
+        | Set(SetsOp::Random { count: Some(count @ ..0), .. })
+        | Sorted(SortedOp::Random { count: Some(count @ ..0), .. }) => {
+            Returned::Read(count.unsigned_abs())
+        }
+        Hash(HashOp::GetAll { .. } | HashOp::Random { .. } | HashOp::Scan(_))
+        | Set(SetsOp::Members | SetsOp::Random { .. } | SetsOp::Scan(_))
+        | Sorted(SortedOp::Range(_) | SortedOp::Random { .. } | SortedOp::Scan(_))
+        | List(ListsOp::Range(..) | ListsOp::Find(_))
+        | Geo(GeoOp::Search(_))
+        | Serialised(SerialisedOp::Dump) => Returned::Read(ENCODED_FACTOR),
+        Hash(HashOp::GetDelete(fields)) => Returned::Taken(fields.len() as u64),
+        List(ListsOp::Pop { count, .. })
+        | Set(SetsOp::Pop { count, .. })
+        | Sorted(SortedOp::Pop { count, .. }) => Returned::Taken(count.unwrap_or(1)),
+        Conditional(ConditionalOp::Set { get: true, .. }) => Returned::Taken(1),
+        Stream(op) => returned_by_stream(op),
+        _ => Returned::Nothing,
+    }
+}
+
+fn returned_by_stream(StreamOp { command, args }: StreamOp<'_>) -> Returned {
+    use StreamCommand::{
+        AutoClaim, Claim, Info, InfoConsumers, InfoGroups, Pending, Range, RangeBack,
+    };
+    match command {
+        Range | RangeBack | InfoGroups | InfoConsumers => Returned::Read(ENCODED_FACTOR),
+        // These repeat the name of a consumer for each of its entries.
+        Pending | Info => Returned::Read(ANY),
+        Claim => Returned::Elements(args.len().saturating_sub(CLAIM_HEAD_WORDS) as u64),
+        AutoClaim => Returned::Taken(AutoClaimOp::parse(args).map_or(0, |op| op.count)),
+        _ => Returned::Nothing,
+    }
+}
+
+fn returned_by_several(op: &SeveralOp<'_>) -> Returned {
+    match *op {
+        SeveralOp::Sort(sort) if sort.is_stored => Returned::Nothing,
+        SeveralOp::Sort(sort) if sort.gets().next().is_some() => Returned::Read(ANY),
+        SeveralOp::Sort(_)
+        | SeveralOp::Sets(SeveralSets::Combine { is_stored: false, .. })
+        | SeveralOp::Sorted(SeveralSorted::Combine { is_stored: false, .. })
+        | SeveralOp::Streams(SeveralStreams { by_group: false, .. }) => {
+            Returned::Read(ENCODED_FACTOR)
+        }
+        SeveralOp::Streams(SeveralStreams { args, .. }) => returned_to_group(args),
+        SeveralOp::Lists(SeveralLists::Move { .. })
+        | SeveralOp::Wait(WaitOp { take: Take::Move(..), .. }) => Returned::Elements(1),
+        SeveralOp::Lists(SeveralLists::Pop { count, .. })
+        | SeveralOp::Sorted(SeveralSorted::Pop { count, .. })
+        | SeveralOp::Wait(WaitOp {
+            take: Take::Values(_, count) | Take::Members(_, count), ..
+        }) => Returned::Taken(count),
+        SeveralOp::Wait(_) => Returned::Taken(1),
+        _ => Returned::Nothing,
+    }
+}
+
+/// What XREADGROUP returns. A stream that it names several times counts whole each time, as it does
+/// for the limit on repeated values.
+fn returned_to_group(args: Args<'_>) -> Returned {
+    let Ok((op, _)) = ReadOp::parse_with_claim(args, true) else { return Returned::Nothing };
+    match op.keys.len() > 2 && op.keys.iter().collect::<HashSet<_>>().len() < op.keys.len() {
+        true => Returned::Elements(ANY),
+        false => Returned::Taken(if op.count == 0 { ANY } else { op.count }),
+    }
+}
+
+pub(super) fn stored<'c>(command: &Command<'c>) -> Stored<'c> {
+    match *command {
+        Command::Key(_, KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(op)))) => {
+            Stored::Restored(op)
+        }
+        Command::Key(_, ref op) => match (padded_len(op), duplicated_len(op)) {
+            (0, 0) => Stored::Nothing,
+            (0, bytes) => Stored::Duplicate(bytes),
+            (len, _) => Stored::Padding(len),
+        },
+        Command::Keys(KeysOp::Rename { .. }) => Stored::Renamed,
+        Command::Keys(KeysOp::Copy { .. } | KeysOp::Transfer(_)) => Stored::Copy,
+        Command::Keys(KeysOp::Typed(_, op)) => match op {
+            SeveralOp::Sets(SeveralSets::Combine { how, is_stored: true })
+            | SeveralOp::Sorted(SeveralSorted::Combine { how, is_stored: true, .. }) => {
+                Stored::Combined(how)
+            }
+            SeveralOp::Bits(_) => Stored::Combined(Combine::Union),
+            SeveralOp::Sketches(SketchesOp::Merge) => Stored::Sketch,
+            SeveralOp::Sorted(SeveralSorted::StoreRange(_)) | SeveralOp::Geo(_) => Stored::Members,
+            SeveralOp::Sort(sort) if sort.is_stored => Stored::Sorted {
+                values: sort.gets().count().max(1) as u64,
+                reads_others: sort.reads_others(),
+            },
+            _ => Stored::Nothing,
+        },
+        Command::Keys(_) | Command::Space(_) => Stored::Nothing,
+    }
+}
+
+/// A command that changes nothing, and returns what this one returns or stores. Only for
+/// [`Returned::Read`], [`Stored::Members`] and [`Stored::Sorted`].
+pub(super) fn as_read<'c>(command: &Command<'c>) -> Command<'c> {
+    let typed = |name, op| Command::Key(name, KeyOp::Typed(op));
+    match *command {
+        Command::Key(name, KeyOp::GetEx(_)) => Command::Key(name, KeyOp::Get),
+        Command::Key(name, KeyOp::Typed(TypedOp::Hash(HashOp::GetExpire(_, fields)))) => {
+            typed(name, TypedOp::Hash(HashOp::GetSeveral(fields)))
+        }
+        Command::Keys(keys @ KeysOp::Typed(names, op)) => {
+            let source = keys.keys().nth(1).unwrap_or_default();
+            match op {
+                SeveralOp::Sorted(SeveralSorted::StoreRange(range)) => {
+                    typed(source, TypedOp::Sorted(SortedOp::Range(range)))
+                }
+                SeveralOp::Geo(search) => typed(source, TypedOp::Geo(GeoOp::Search(search))),
+                SeveralOp::Sort(mut sort) => {
+                    sort.is_stored = false;
+                    Command::Keys(KeysOp::Typed(names, SeveralOp::Sort(sort)))
+                }
+                _ => *command,
+            }
+        }
+        _ => *command,
+    }
+}
+
+/// The length up to which an operation pads a string, whatever the size of its arguments.
+#[inline]
+pub fn padded_len(op: &KeyOp<'_>) -> u64 {
+    match *op {
+        KeyOp::SetRange { offset, value } if !value.is_empty() => offset,
+        KeyOp::Typed(TypedOp::Bits(BitsOp::Set(bit, _))) => bit / 8,
+        KeyOp::Typed(TypedOp::Bits(BitsOp::Fields(words))) => last_written_bit(words) / 8,
+        _ => 0,
+    }
+}
+
+/// The highest offset at which the subcommands of BITFIELD write.
+fn last_written_bit(words: Args<'_>) -> u64 {
+    let (mut at, mut last) = (0, 0);
+    while at < words.len()
+        && let Ok((op, count)) = field_op(words.from(at))
+    {
+        if let FieldOp::Set(field, _) | FieldOp::IncrBy(field, _) = op {
+            last = field.offset.max(last);
+        }
+        at += count;
+    }
+    last
+}
+
+/// The size of the arguments that an operation may store twice: a large sorted set has each member
+/// by score and by name.
+#[inline]
+pub fn duplicated_len(op: &KeyOp<'_>) -> u64 {
+    match *op {
+        KeyOp::Typed(
+            TypedOp::Sorted(SortedOp::Add { pairs: args, .. })
+            | TypedOp::Geo(GeoOp::Add { places: args, .. }),
+        ) => args.iter().map(|arg| arg.len() as u64).sum(),
+        KeyOp::Typed(TypedOp::Sorted(SortedOp::IncrBy(_, member))) => member.len() as u64,
+        _ => 0,
+    }
+}
