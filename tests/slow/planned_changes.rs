@@ -119,7 +119,10 @@ fn a_node_without_replicas_or_a_disk_restarts_without_loss() {
 
 #[test]
 fn synchronous_mode_needs_memory_and_resumes_from_final_snapshots() {
-    let mut nodes = Nodes::start(3, &["wal.policy=none", "cluster.sync_databases=15,16"]);
+    let mut nodes = Nodes::start(3, &["wal.policy=none"]);
+    let words = ["config", "set", "sync_databases=15,16"];
+    eventually("synchronous mode", || nodes.try_operate(1, &words).status.success());
+    nodes.until_well();
     fill(&nodes);
     let (mut client, value) = (nodes.plain(1), "v".repeat(100_000));
     let keys = || (0..660).map(|key| key.to_string());
