@@ -19,7 +19,7 @@ pub enum Grounds {
         /// Whether the group belongs to database 0, and that is asynchronous.
         is_cache: bool,
     },
-    /// A record could not be applied to the copy.
+    /// A record or a resync may have been applied only in part.
     Damaged {
         /// Whether the copy still equals the group at some position of its log. If not, it is no
         /// copy any more.

@@ -25,6 +25,7 @@ pub(crate) enum Mutant {
     RecreateLostGroup,
     SwitchKeepsProposals,
     DiscardWhileInSync,
+    DiscardWhileExpanding,
 }
 
 #[cfg(test)]

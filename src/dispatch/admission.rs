@@ -42,6 +42,8 @@ pub(super) struct NodeState {
     pub(super) paused: PausedCommands,
     /// Whether the node delays writes, because it saves its data before it ends.
     pub(super) is_held: bool,
+    /// Whether the node delays writes, because too many changes wait for replicas.
+    pub(super) is_backlogged: bool,
     /// Why the log cannot be written, if writes are refused because of it.
     pub(super) log_failure: Option<String>,
 }
@@ -103,7 +105,8 @@ pub(super) fn admission(
             if let Some(text) = node.refuses(spec, caller.origin) {
                 return Admission::Refuse(text);
             }
-            is_paused(node.paused, spec) || node.is_held && is_paused(PausedCommands::Writes, spec)
+            let delays_writes = node.is_held || node.is_backlogged;
+            is_paused(node.paused, spec) || delays_writes && is_paused(PausedCommands::Writes, spec)
         }
     };
     if waits { Admission::Wait } else { Admission::Run }
@@ -238,6 +241,17 @@ mod tests {
             assert_eq!(decide(&all, command, CLIENT), "run");
         }
         assert_eq!(decide(&all, "get", client(ExecutedAt::Nowhere)), "run");
+    }
+
+    #[test]
+    fn only_local_writes_wait_for_a_full_backlog() {
+        let node = NodeState { is_backlogged: true, ..NodeState::default() };
+        for asker in [CLIENT, PEER] {
+            assert_eq!(decide(&node, "set", asker), "wait");
+            assert_eq!(decide(&node, "eval", asker), "wait");
+            assert_eq!(decide(&node, "get", asker), "run");
+        }
+        assert_eq!(decide(&node, "set", client(ExecutedAt::Forwarded)), "run");
     }
 
     #[test]

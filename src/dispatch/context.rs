@@ -73,6 +73,12 @@ impl NodeContext {
         self.status.set_observed(is_observed);
     }
 
+    /// Delays writers because replicas lag, or stops them before their next write.
+    pub(crate) fn set_write_delay(&self, delay_ms: u64) {
+        self.pressure.set(delay_ms);
+        self.status.set_backlogged(delay_ms >= cluster::replication::DELAY_MS_STOPPED);
+    }
+
     /// The error with which the node's state makes it refuse a client's command now, if any.
     pub(crate) fn refusal(&self, spec: &Spec) -> Option<Cow<'static, str>> {
         self.state(self.status.flags()).refuses(spec, Origin::Client)
@@ -84,6 +90,7 @@ impl NodeContext {
             is_loading: flags.is_loading(),
             is_busy: flags.is_busy(),
             is_full: flags.is_full(),
+            is_backlogged: flags.is_backlogged(),
             ..NodeState::default()
         };
         if flags.is_paused() {

@@ -119,7 +119,9 @@ const BUSY: u64 = 32;
 const FULL: u64 = 64;
 const SHEDDING_SHIFT: u32 = 7;
 const SHEDDING: u64 = 3 << SHEDDING_SHIFT;
-const STEP: u64 = 512;
+/// No write may begin, because too many changes wait for replicas.
+const BACKLOGGED: u64 = 512;
+const STEP: u64 = 1024;
 
 /// How far a node that stops or is being removed has got with sending its standalone and Sentinel
 /// clients to other nodes. Each stage includes the earlier ones.
@@ -142,7 +144,12 @@ pub struct NodeFlags(u64);
 impl NodeFlags {
     /// Whether some commands must wait.
     pub fn is_paused(self) -> bool {
-        self.0 & PAUSED != 0
+        self.0 & (PAUSED | BACKLOGGED) != 0
+    }
+
+    /// Whether writes wait until replicas have caught up.
+    pub(crate) fn is_backlogged(self) -> bool {
+        self.0 & BACKLOGGED != 0
     }
 
     /// Whether the node is still loading its data.
@@ -173,7 +180,7 @@ impl NodeFlags {
     /// Whether the state of the node may keep a command from running.
     #[inline]
     pub(crate) fn restricts_commands(self) -> bool {
-        self.0 & (PAUSED | LOADING | REFUSING | BUSY | FULL) != 0
+        self.0 & (PAUSED | BACKLOGGED | LOADING | REFUSING | BUSY | FULL) != 0
     }
 
     /// Whether no more commands are accepted.
@@ -245,7 +252,9 @@ impl NodeStatus {
     pub fn pause_at(&self, now_nanos: u64) -> (PausedCommands, u64) {
         let asked = self.asked_pause_at(now_nanos);
         match asked.0 {
-            PausedCommands::None | PausedCommands::Writes if self.is_held() => {
+            PausedCommands::None | PausedCommands::Writes
+                if self.is_held() || self.flags().is_backlogged() =>
+            {
                 (PausedCommands::Writes, u64::MAX)
             }
             _ => asked,
@@ -301,6 +310,14 @@ impl NodeStatus {
     /// Whether the node delays writes.
     pub fn is_held(&self) -> bool {
         self.state.lock().holds > 0
+    }
+
+    /// Sets whether writes wait until replicas have caught up.
+    pub(crate) fn set_backlogged(&self, backlogged: bool) {
+        if self.flags().is_backlogged() != backlogged {
+            self.set(BACKLOGGED, backlogged);
+            self.resumed.notify_waiters();
+        }
     }
 
     /// Sets whether the node is still loading its data.
@@ -371,7 +388,7 @@ impl NodeStatus {
         self.resumed.notify_waiters();
     }
 
-    /// Waits until a condition on the end of the node or on shedding holds.
+    /// Waits until a condition on the end of the node, shedding or the backlog holds.
     pub(crate) async fn until(&self, holds: impl Fn(NodeFlags) -> bool) {
         loop {
             let notified = self.resumed.notified();

@@ -19,7 +19,7 @@ use crate::engine::Prefetcher;
 use crate::limits::{
     BATCH_COMMANDS_MAX, FEED_ATTACHED_BYTES_MAX, FEED_ATTACHED_READS_BYTES_MAX,
     FORWARD_REPLY_BYTES_MAX, FORWARD_SPACES_MAX, FORWARD_TURN_NANOS_MAX,
-    PEER_DATA_MESSAGE_BYTES_MAX,
+    PEER_DATA_MESSAGE_BYTES_MAX, STOPPED_FORWARD_MS_MAX,
 };
 use crate::resp::{Version, likely_key, outcomes, value_end};
 use crate::trace::SpanKind;
@@ -90,7 +90,7 @@ impl ForwardServer {
         let log_has_space = self.wait_for_log_space().await;
         let mut turn = clock::monotonic_nanos();
         let (mut out, mut condition) = (Vec::new(), ReplyCondition::new(turn));
-        let mut budget = WakeupBudget::default();
+        let (mut budget, began) = (WakeupBudget::default(), turn);
         self.prefetch(body.clone());
         // They end with the reply.
         let mut spans = Vec::new();
@@ -113,7 +113,14 @@ impl ForwardServer {
                 (Some(user), None) => {
                     let mut request = request(&forward, user)?;
                     (request.caller.id, request.caller.reports) = (id, reports);
-                    self.execute(request, from, &mut budget).await
+                    loop {
+                        let executed = self.execute(request, from, &mut budget).await;
+                        if !matches!(executed, Err(Undone::Paused))
+                            || !self.wait_for_backlog(began).await
+                        {
+                            break executed;
+                        }
+                    }
                 }
             };
             match executed {
@@ -231,6 +238,16 @@ impl ForwardServer {
         let execute =
             move || Some(server.execute_on_this_thread(request(&decode(&message)?, user)?));
         tokio::task::spawn_blocking(execute).await.ok()?
+    }
+
+    /// Returns whether writes were stopped for lagging replicas, and have resumed in time for a
+    /// call. Waiting here keeps the sender from repeating large values over the congested link.
+    async fn wait_for_backlog(&self, began_nanos: u64) -> bool {
+        let status = &self.node().status;
+        let waited = Duration::from_nanos(clock::monotonic_nanos() - began_nanos);
+        let left = Duration::from_millis(STOPPED_FORWARD_MS_MAX).saturating_sub(waited);
+        let resumed = status.until(|flags| !flags.is_backlogged());
+        status.flags().is_backlogged() && tokio::time::timeout(left, resumed).await.is_ok()
     }
 
     /// Waits for a limited time until the log accepts more writes, and returns whether it does.

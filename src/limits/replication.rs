@@ -72,6 +72,21 @@ pub const BACKLOG_PART: u64 = 50;
 pub const BACKLOG_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The same minimum for records that all replicas have acknowledged.
 pub const BACKLOG_ACKED_BYTES_MIN: u64 = 2 * 1024 * 1024;
+/// Writers stop when a queue of unsent changes is as large as the backlog. Writes that were under
+/// way may still fill it up to the node's memory limit, or to this size if that is more, …
+pub const UNSENT_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// … or to this size on a node without a limit.
+pub const UNSENT_BYTES_UNLIMITED: u64 = 2 * 1024 * 1024 * 1024;
+/// Longest time that a forwarded write waits on the primary while writers are stopped.
+pub const STOPPED_FORWARD_MS_MAX: u64 = 5000;
+/// A staged full sync is assumed to take this many times its size while it is applied.
+pub const STAGED_GROWTH: u64 = 2;
+/// Most bytes of items that a full sync collects before it sends them with a batch of changes.
+pub const RESYNC_BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Longest wait for the primary's decision whether a replica may drop its old data, …
+pub const DISCARD_WAIT_MS_MAX: u64 = 10_000;
+/// … which is checked at this interval.
+pub const DISCARD_POLL_MS: u64 = 2;
 /// While nothing waits for the data thread, whether something does is looked at this often, in
 /// milliseconds.
 pub const FEED_REST_MS: u64 = 128;

@@ -136,12 +136,13 @@ impl Cluster {
         let (restored, (worlds, world)) = (restored(shared), watch::channel(None));
         let (me, run) = (membership.node(), (start, !restored.is_empty()));
         let (propose, proposals) = mpsc::channel(limits::CLUSTER_PROPOSALS_MAX);
-        let control = start_control(config, &membership, shared, announced, run)?;
+        let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
+        let control =
+            start_control(config, &membership, shared, followers.clone(), announced, run)?;
         let _ = shared.others.admin.set(Box::new(Admin(control.clone())));
         let functions = Functions::new(control.clone(), shared.clone(), &config.data.dir);
         let (asked, here) = (snapshots.cloned(), forward::server(shared));
         let (notified, pressed, post) = (shared.clone(), shared.clone(), Post::new(shared));
-        let (followers, heard) = (Arc::new(Followers::default()), Arc::new(Heard::default()));
         let told = (followers.clone(), heard.clone());
         let call_thread = Arc::new(CallThread::start("forwarded")?);
         let forwarded = (here.clone(), call_thread.clone());
@@ -166,7 +167,7 @@ impl Cluster {
             followers: followers.clone(),
             commits: shared.commits.clone(),
             on_modes: super::modes::follow(&server, &config.data.dir),
-            on_delay: Box::new(move |ms| pressed.pressure.set(ms)),
+            on_delay: Box::new(move |ms| pressed.set_write_delay(ms)),
             traffic: traffic(shared.clone()),
         })
         .map_err(NodeError::System)?;
@@ -351,6 +352,7 @@ fn start_control(
     config: &Config,
     membership: &Membership,
     shared: &Arc<Shared>,
+    followers: Arc<Followers>,
     clients: Vec<ClientAddress>,
     (start, restored): (Option<u64>, bool),
 ) -> Result<Arc<Control>, NodeError> {
@@ -386,6 +388,9 @@ fn start_control(
         bind: quic::bind(endpoint, membership.identity.clone()),
         positions: Box::new(move |groups| {
             let position = |group: &Group| {
+                if let Some(position) = followers.placing(*group) {
+                    return Some((*group, position));
+                }
                 let (epoch, seq, _) = engine.log_position(*group);
                 // An incomplete replica ranks after complete ones at the same log position.
                 let seq = Seq(seq.0.saturating_sub(u64::from(engine.is_incomplete(*group))));

@@ -2,13 +2,15 @@
 //! state for all groups and nodes. Decides nothing.
 
 use super::busy::BusyShards;
+use super::incoming::Next;
 use super::inner::{Inner, now};
+use super::outgoing::Outgoing;
 use super::pace::Pace;
 use super::resync;
 use super::source::Source;
 use super::staging::Staging;
 use super::streams::{AllStreams, RECORDS, RESYNC};
-use super::{Event, ReplicatorOptions, Watched, World};
+use super::{Event, ReplicatorOptions, Watched, World, unsent_bytes_max};
 use crate::clock;
 use crate::command::Time;
 use crate::config::machine;
@@ -21,6 +23,7 @@ use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::message::{Message, ResyncEnd};
 use cluster::node::NodeId;
+use cluster::record::Seq;
 use cluster::record::select::Selection;
 use cluster::replication::{Digester, Input, Intake, Output, Replication, TICK_MS};
 use cluster::slot::Group;
@@ -28,6 +31,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
@@ -85,7 +89,9 @@ impl Drive {
             on_roles: options.on_roles,
             save_copy: options.save_copy,
             on_copied: options.on_copied,
-            staging: Staging::new(options.backlog_bytes),
+            staging: Staging::default(),
+            placing: BTreeMap::new(),
+            free_memory: None,
             intake: Intake::default(),
             measured: None,
             damaged: options.damaged,
@@ -115,6 +121,7 @@ impl Drive {
             let incomplete: Vec<_> =
                 incomplete.filter(|group| inner.engine.is_incomplete(*group)).collect();
             let mut core = Replication::new(world.me, restored, inner.backlog_bytes);
+            core.retain_at_most(unsent_bytes_max(&inner.engine));
             if let Some(max) = inner.engine.max_memory() {
                 core.keep_acked((max / limits::BACKLOG_PART).max(limits::BACKLOG_ACKED_BYTES_MIN));
             }
@@ -127,6 +134,7 @@ impl Drive {
         let peers: Vec<_> = others.map(|(id, node)| (*id, node.addresses.data.clone())).collect();
         inner.endpoint.set_peers(peers);
         let state = world.state.clone();
+        inner.finish_placing(&state, world.me.node);
         inner.intake.applied(&state, world.me);
         inner.streams.set_partners(&state.partners(world.me.node));
         inner.apply_modes(state.settings.synchronous());
@@ -204,6 +212,7 @@ impl Drive {
         inner.tick_commits();
         inner.look_at_lags();
         inner.check_memory();
+        inner.fail_resyncs(|_, resync| resync.is_stalled());
         let now = now();
         if inner.copied.is_some_and(|at| now.since(at) >= limits::RESYNC_SNAPSHOT_MS) {
             inner.copied = None;
@@ -265,8 +274,8 @@ impl Drive {
             match output {
                 Output::Stop(group) => stopping.push(group),
                 Output::Verify(end) => {
-                    let whole = inner.place(&end);
-                    tokio::task::spawn_local(self.clone().verify(end, whole));
+                    inner.begin_placing(end);
+                    tokio::task::spawn_local(self.clone().verify(end));
                 }
                 Output::Save(group, id) => {
                     let saved = (inner.save_copy)(group);
@@ -284,9 +293,13 @@ impl Drive {
                         id,
                         "starting a full sync"
                     );
-                    let sending = resync::send(self.clone(), to, group, epoch, id);
+                    let waiting = Arc::new(AtomicUsize::new(0));
+                    let sending =
+                        resync::send(self.clone(), (to, group, id), epoch, waiting.clone());
                     let task = tokio::task::spawn_local(sending);
-                    inner.resyncs.insert((to, group, id), task.abort_handle());
+                    inner
+                        .resyncs
+                        .insert((to, group, id), Outgoing::new(task.abort_handle(), waiting));
                 }
                 other => inner.carry_out(other),
             }
@@ -303,8 +316,13 @@ impl Drive {
         self.flow();
     }
 
-    /// Compares a resynced group with the primary's digest.
-    async fn verify(self, end: ResyncEnd, whole: bool) {
+    /// Applies the staged parts of a resync, and compares the result with the primary's digest.
+    async fn verify(self, end: ResyncEnd) {
+        while self.0.borrow_mut().place_part(end.group) {
+            tokio::task::yield_now().await;
+            self.shard_turn(end.group).await;
+        }
+        let whole = self.engine().is_whole(end.group);
         let matches = whole && (end.items == resync::NOT_COUNTED || self.is_same(&end).await);
         self.0.borrow_mut().verified(end, matches);
         self.pump();
@@ -377,12 +395,7 @@ impl Drive {
             }
             inner.staging.forget_from(node);
         }
-        let ended = inner.resyncs.extract_if(.., |(to, _, _), _| *to == node);
-        let ended: Vec<_> = ended.collect();
-        for ((to, group, id), task) in ended {
-            task.abort();
-            inner.handle(Input::ResyncFailed(to, group, id));
-        }
+        inner.fail_resyncs(|to, _| to == node);
     }
 
     /// Opens missing streams.
@@ -490,6 +503,18 @@ impl Drive {
         done
     }
 
+    /// Applies one buffered part of an incoming resync, if it can.
+    pub(super) fn advance_resync(&self, from: NodeId, group: Group, id: u64) -> Result<Next, ()> {
+        self.0.borrow_mut().advance_resync(from, group, id)
+    }
+
+    /// Notes the last record that an outgoing resync contains.
+    pub(super) fn resync_walked(&self, (to, group, id): ResyncId, seq: Seq) {
+        let mut inner = self.0.borrow_mut();
+        inner.resyncs.entry((to, group, id)).and_modify(|resync| resync.is_walked = true);
+        inner.core.iter_mut().for_each(|core| core.resync_walked(to, group, id, seq, now()));
+    }
+
     /// Ends a resync and drops its received parts. If this node `refused` it, the sender is
     /// informed, because it may have sent everything and be waiting.
     pub(super) fn resync_over(&self, from: NodeId, group: Group, id: u64, refused: bool) {
@@ -549,6 +574,9 @@ impl Drive {
     /// Records the time and size of a part that was sent.
     pub(super) fn resync_spent(&self, resync: ResyncId, took_ns: u64, bytes: usize) {
         let mut inner = self.0.borrow_mut();
+        if let Some(outgoing) = inner.resyncs.get_mut(&resync).filter(|it| it.has_delayed) {
+            return outgoing.sent(bytes);
+        }
         let conditions = inner.pace_conditions(resync);
         inner.pace.spent(clock::monotonic_nanos(), took_ns, bytes, conditions);
     }

@@ -1,5 +1,6 @@
-//! A bounded queue of records for the data thread. If that thread stalls, writers are delayed; then
-//! the oldest records are dropped, and replicas are resynced instead. Knows no peer.
+//! A bounded queue of records for the data thread. If that thread falls behind, writers are delayed
+//! and then stopped. Only if it stalls for long are the oldest records dropped, and replicas
+//! resynced instead. Knows no peer.
 
 use crate::engine::{Engine, LogPiece};
 use cluster::record::Seq;
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// Memory of a frame beside its bytes, at most.
 const FRAME_BYTES: usize = 64;
 
-/// The queue. It takes as much as the backlog of the node: more would be dropped there.
+/// The queue. Writers stop when it holds `bytes_max`.
 #[derive(Debug)]
 pub(super) struct Feed {
     bytes_max: u64,
@@ -26,6 +27,10 @@ pub(super) struct Feed {
 struct Queue {
     pieces: VecDeque<LogPiece>,
     bytes: u64,
+    /// The weight of the largest piece since the queue was empty.
+    largest: u64,
+    /// Further memory for writes that were under way when writers were stopped.
+    overflow_bytes: u64,
     missed: BTreeMap<Group, Seq>,
     pressure: Pressure,
 }
@@ -69,6 +74,12 @@ impl Feed {
         held
     }
 
+    /// Lets the queue exceed its size by `bytes` for as long as writers wait for it.
+    pub(super) fn with_overflow(mut self, bytes: u64) -> Feed {
+        self.queue.get_mut().overflow_bytes = bytes;
+        self
+    }
+
     /// All that is there.
     pub(super) fn take(&self) -> Fed {
         self.queue.lock().take()
@@ -85,15 +96,20 @@ impl Feed {
     pub(super) fn look(&self, engine: Option<&Engine>, now: Millis) -> Waits {
         let recorded = engine.map_or(0, Engine::log_bytes);
         let mut queue = self.queue.lock();
-        let bytes = queue.bytes;
-        queue.pressure.look(bytes, self.bytes_max, now);
+        let (bytes, largest) = (queue.bytes, queue.largest);
+        queue.pressure.look(bytes, self.bytes_max, largest, now);
         Waits { bytes: bytes.max(recorded), delay_ms: queue.pressure.delay_ms() }
     }
 }
 
 impl Queue {
     fn push(&mut self, piece: LogPiece, bytes_max: u64) {
-        self.bytes += weight(&piece);
+        let added = weight(&piece);
+        (self.bytes, self.largest) = (self.bytes + added, self.largest.max(added));
+        let bytes_max = match self.pressure.has_timed_out() {
+            true => bytes_max,
+            false => bytes_max + self.overflow_bytes,
+        };
         self.pieces.push_back(piece);
         while self.bytes > bytes_max && self.pieces.len() > 1 {
             let Some(oldest) = self.pieces.pop_front() else { break };
@@ -103,7 +119,7 @@ impl Queue {
     }
 
     fn take(&mut self) -> Fed {
-        self.bytes = 0;
+        (self.bytes, self.largest, self.pressure) = Default::default();
         let missed = std::mem::take(&mut self.missed);
         Fed { missed, pieces: std::mem::take(&mut self.pieces).into() }
     }
@@ -160,7 +176,7 @@ mod tests {
     use crate::command::reply::ReplyBuilder;
     use crate::command::{Command, KeyOp, Time, Value};
     use crate::engine::{Engine, EngineOptions};
-    use cluster::replication::{DELAY_MS_MAX, Mark, PRESSED_MS_MAX};
+    use cluster::replication::{DELAY_MS_MAX, DELAY_MS_STOPPED, Mark, PRESSED_MS_MAX};
     use cluster::time::Millis;
     use std::sync::{Arc, Mutex};
 
@@ -212,6 +228,17 @@ mod tests {
         assert_eq!(delay_ms(20 + PRESSED_MS_MAX), 0);
         drop(feed.take());
         assert_eq!(delay_ms(40 + PRESSED_MS_MAX), 0);
+    }
+
+    #[test]
+    fn records_are_kept_for_as_long_as_writers_are_stopped() {
+        let (engine, feed) = (engine(), Feed::new(ROOM).with_overflow(1 << 30));
+        write(&engine, &feed, 200);
+        assert_eq!(feed.look(None, Millis(0)).delay_ms, DELAY_MS_STOPPED);
+        assert!(feed.queue.lock().missed.is_empty());
+        assert_eq!(feed.look(None, Millis(PRESSED_MS_MAX)).delay_ms, 0);
+        write(&engine, &feed, 1);
+        assert!(feed.queue.lock().bytes <= ROOM);
     }
 
     #[test]

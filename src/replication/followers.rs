@@ -3,7 +3,7 @@
 
 use crate::clock;
 use crate::limits::LAG_LOOK_MS;
-use cluster::control::ControlState;
+use cluster::control::{ControlState, Position};
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::record::Seq;
@@ -25,6 +25,8 @@ pub struct Followers {
     taken: Mutex<BTreeMap<Group, u64>>,
     /// Nodes that end, by what they said themselves.
     ending: Mutex<BTreeSet<NodeId>>,
+    /// The positions of complete resyncs that are still being applied.
+    placing: Mutex<BTreeMap<Group, Position>>,
     is_full: AtomicBool,
     shortage: Mutex<Option<Shortage>>,
 }
@@ -116,6 +118,18 @@ impl Followers {
     pub(super) fn set_memory(&self, is_full: bool, shortage: Option<Shortage>) {
         self.is_full.store(is_full, Ordering::Relaxed);
         *self.shortage.lock() = shortage;
+    }
+
+    /// The position of a group that this node has received completely, but is still applying.
+    pub(crate) fn placing(&self, group: Group) -> Option<Position> {
+        self.placing.lock().get(&group).copied()
+    }
+
+    pub(super) fn set_placing(&self, group: Group, position: Option<Position>) {
+        match position {
+            Some(position) => self.placing.lock().insert(group, position),
+            None => self.placing.lock().remove(&group),
+        };
     }
 
     pub(super) fn set_lags(&self, lags: Lags) {

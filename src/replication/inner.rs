@@ -5,10 +5,12 @@ use super::busy::{BusyShards, SHARD_WAIT};
 use super::drive::ResyncId;
 use super::failures::ResyncFailures;
 use super::feed::{Cause, Delay, Fed};
+use super::incoming::Placing;
+use super::outgoing::Outgoing;
 use super::pace::{Conditions, Pace, Traffic};
 use super::prefetch::prefetched;
 use super::source::Source;
-use super::staging::{Part, Staging};
+use super::staging::Staging;
 use super::streams::{AllStreams, records_of};
 use super::{Followers, Lags, SaveCopy, World};
 use crate::clock;
@@ -31,7 +33,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Notify;
-use tokio::task::AbortHandle;
 
 /// The state shared by the tasks of the data thread.
 pub(super) struct Inner {
@@ -44,7 +45,7 @@ pub(super) struct Inner {
     pub(super) source: Source,
     pub(super) endpoint: Endpoint,
     pub(super) streams: AllStreams,
-    pub(super) resyncs: BTreeMap<ResyncId, AbortHandle>,
+    pub(super) resyncs: BTreeMap<ResyncId, Outgoing>,
     pub(super) pace: Pace,
     pub(super) traffic: Box<dyn Fn() -> Traffic + Send>,
     /// Groups whose last resync could not be sent completely.
@@ -61,7 +62,11 @@ pub(super) struct Inner {
     pub(super) on_copied: Box<dyn Fn() + Send>,
     /// Copies being received.
     pub(super) staging: Staging,
-    /// Decides whether they fit into memory.
+    /// Complete copies that are being applied.
+    pub(super) placing: BTreeMap<Group, Placing>,
+    /// When the node's free memory was last measured for staging, and the result.
+    pub(super) free_memory: Option<(Millis, u64)>,
+    /// Decides whether copies fit into memory.
     pub(super) intake: Intake,
     /// When that was last checked and published.
     pub(super) measured: Option<Millis>,
@@ -149,7 +154,7 @@ impl Inner {
         };
         let has_space = self.source.has_space();
         let (Some(core), engine) = (&mut self.core, &self.engine) else { return Ok(()) };
-        let (mut void, time) = (Vec::new(), clock::now());
+        let (mut rejected, time) = (Vec::new(), clock::now());
         let checked = Frame::read(&frame, STREAM_SALT).map_err(|error| {
             tracing::warn!(node = from.number(), ?error, "invalid replication records");
         })?;
@@ -173,18 +178,17 @@ impl Inner {
                         ?other,
                         "cannot apply a record: the replica needs a full sync"
                     );
-                    void.push(group);
-                    Some(false)
+                    rejected.push(group);
+                    None
                 }
             }
         });
-        // Nobody may treat such a replica as complete, especially in a failover.
-        void.into_iter().for_each(|group| self.begin_copy(group));
+        rejected.into_iter().for_each(|group| self.reject_record(group));
         Ok(())
     }
 
     /// Handles a message about records or copies, and records acknowledgements.
-    fn said(&mut self, from: NodeId, message: Message<'_>) {
+    pub(super) fn said(&mut self, from: NodeId, message: Message<'_>) {
         let groups: Vec<Group> = match &message {
             Message::Ack(list) | Message::Stored(list) => {
                 list.iter().map(|acked| acked.group).collect()
@@ -250,6 +254,9 @@ impl Inner {
 
     /// How long to wait before producing the next part of a resync.
     pub(super) fn resync_wait_ns(&self, resync: ResyncId, now_ns: u64) -> u64 {
+        if self.resyncs.get(&resync).is_some_and(|it| it.has_delayed) {
+            return 0;
+        }
         self.pace.wait_ns(now_ns, self.pace_conditions(resync))
     }
 
@@ -270,72 +277,31 @@ impl Inner {
             || in_sync.all(|member| *member == world.me || member.node == to)
     }
 
+    /// Ends the selected outgoing resyncs, so that they are tried again later.
+    pub(super) fn fail_resyncs(&mut self, fails: impl Fn(NodeId, &Outgoing) -> bool) {
+        let failed: Vec<_> = self.resyncs.extract_if(.., |(to, ..), it| fails(*to, it)).collect();
+        for ((to, group, id), resync) in failed {
+            resync.abort();
+            self.handle(Input::ResyncFailed(to, group, id));
+        }
+    }
+
     /// Publishes the write delay caused by lagging replicas, if it has changed.
     pub(super) fn tell_delay(&mut self) {
-        let delay_ms = self.core.as_ref().map_or(0, Replication::delay_ms);
+        let of_backlog = self.core.as_ref().map_or(0, Replication::delay_ms);
+        let of_resync = |it: &mut Outgoing| it.delay_ms(self.backlog_bytes, of_backlog, now());
+        let delay_ms = self.resyncs.values_mut().map(of_resync).fold(of_backlog, u64::max);
         if std::mem::replace(&mut self.delay_ms, delay_ms) != delay_ms {
             self.delay.set(Cause::Copies, delay_ms);
         }
     }
 
-    /// Handles a message of an incoming resync. The first message identifies the resync.
-    pub(super) fn resync_message(
-        &mut self,
-        from: NodeId,
-        body: &Bytes,
-    ) -> Result<Option<(Group, u64)>, ()> {
-        let message = Message::decode(body).map_err(|_| ())?;
-        let begun = match &message {
-            Message::ResyncBegin(begin) => Some((begin.group, begin.id)),
-            _ => None,
-        };
-        let Message::ResyncChunk(chunk) = message else {
-            self.said(from, message);
-            let takes = |core: &Replication<LogPiece>| {
-                begun.filter(|(group, id)| core.takes_chunk(from, *group, *id))
-            };
-            if let Some((group, id)) = self.core.as_ref().and_then(takes) {
-                let has = self.core.as_ref().is_some_and(|core| core.position(group).is_some());
-                self.staging.begin(group, from, id, has);
-                if !has {
-                    self.begin_copy(group);
-                }
-            }
-            return Ok(begun);
-        };
-        let is_stuck = self.source.is_stuck();
-        let (Some(core), group) = (&mut self.core, chunk.group) else { return Err(()) };
-        if is_stuck || !core.takes_chunk(from, group, chunk.id) {
-            return Err(());
-        }
-        let payload = body.slice_ref(chunk.payload);
-        match self.staging.put(group, payload.clone()) {
-            Part::Kept => {}
-            Part::Passed => self.copy(group, &payload)?,
-            Part::Over(parts) => {
-                core.void(group);
-                self.begin_copy(group);
-                parts.iter().try_for_each(|part| self.copy(group, part))?;
-            }
-        }
-        Ok(None)
-    }
-
     /// Empties a group to receive a copy of it.
-    fn begin_copy(&mut self, group: Group) {
+    pub(super) fn begin_copy(&mut self, group: Group) {
         self.engine.begin_copy(group);
         self.set_role(group, Role::Replica);
         self.measure();
         self.intake.begin(group);
-    }
-
-    fn copy(&mut self, group: Group, payload: &Bytes) -> Result<(), ()> {
-        if !self.admit(group, payload.len() as u64) {
-            return Err(());
-        }
-        self.engine.copy_at(group, payload, clock::now()).map_err(|error| {
-            tracing::warn!(group = group.number(), ?error, "invalid data in a full sync");
-        })
     }
 
     pub(super) fn send(&mut self, to: NodeId, message: &Message<'_>) -> Result<(), PeerError> {
@@ -370,8 +336,11 @@ impl Inner {
     pub(super) fn send_records(&mut self) -> Vec<NodeId> {
         let Some(core) = &mut self.core else { return Vec::new() };
         let mut broken = Vec::new();
-        for (&node, streams) in self.streams.0.iter().filter(|(_, streams)| streams.up) {
+        for (&node, streams) in self.streams.0.iter_mut().filter(|(_, streams)| streams.up) {
             let Some(sender) = &streams.ours else { continue };
+            if streams.queued_bytes > sender.queued_bytes().max(limits::REPLICATION_AHEAD_BYTES) {
+                core.transmitted(node, now());
+            }
             while sender.queued_bytes() < limits::REPLICATION_AHEAD_BYTES
                 && core.next_append(node, &mut self.selection)
             {
@@ -381,6 +350,7 @@ impl Inner {
                     break;
                 }
             }
+            streams.queued_bytes = sender.queued_bytes();
         }
         broken
     }
@@ -411,6 +381,15 @@ impl Inner {
                 self.staging.forget(group);
                 self.engine.drop_group(group);
                 self.set_role(group, Role::Absent);
+            }
+            Output::Discard(group) => {
+                if group.is_pinned() {
+                    tracing::info!(
+                        database = group.database().index(),
+                        "dropping an outdated replica: its full sync does not fit beside it"
+                    );
+                }
+                self.discard(group);
             }
             Output::Send(..)
             | Output::StartResync { .. }
@@ -454,23 +433,6 @@ impl Inner {
                  recreating it empty"
             );
         }
-    }
-
-    /// Replaces a group by a complete copy, and returns whether that was possible.
-    pub(super) fn place(&mut self, end: &ResyncEnd) -> bool {
-        let Position { epoch, seq } = end.position;
-        let mut whole = true;
-        if let Some(parts) = self.staging.take(end.group, end.id) {
-            self.begin_copy(end.group);
-            whole = parts.iter().all(|part| self.copy(end.group, part).is_ok());
-        }
-        self.damaged.remove(end.group);
-        if whole {
-            self.intake.complete(end.group);
-            self.engine.end_copy(end.group, epoch, seq, end.time);
-            self.core.as_mut().into_iter().for_each(|core| core.placed(end));
-        }
-        whole
     }
 
     /// Handles the comparison of a copy with its original.

@@ -9,8 +9,10 @@ mod drive;
 mod failures;
 mod feed;
 mod followers;
+mod incoming;
 mod inner;
 mod memory;
+mod outgoing;
 mod pace;
 mod prefetch;
 mod resync;
@@ -236,7 +238,9 @@ impl Replicator {
         let (data, of_thread) = (runtime()?, endpoint.clone());
         let on_delay = std::mem::replace(&mut options.on_delay, Box::new(drop));
         let watched = Watched {
-            feed: Arc::new(Feed::new(options.backlog_bytes)),
+            feed: Arc::new(
+                Feed::new(options.backlog_bytes).with_overflow(unsent_bytes_max(&options.engine)),
+            ),
             delay: Arc::new(Delay::new(on_delay)),
         };
         // Without a log on disk the engine keeps what nobody takes.
@@ -316,6 +320,11 @@ async fn hold_writers_back(Watched { feed, delay }: Watched, engine: Option<Arc<
             _ => tokio::time::sleep(Duration::from_millis(cluster::replication::TICK_MS)).await,
         }
     }
+}
+
+/// Most memory that one queue of unsent changes may take before it drops them.
+fn unsent_bytes_max(engine: &Engine) -> u64 {
+    engine.max_memory().unwrap_or(limits::UNSENT_BYTES_UNLIMITED).max(limits::UNSENT_BYTES_MIN)
 }
 
 fn runtime() -> io::Result<Runtime> {

@@ -2,7 +2,9 @@
 //! Decides neither which groups nor when.
 
 use super::drive::{Drive, ResyncId};
+use super::incoming::Next;
 use super::streams::RESYNC;
+use super::unsent_bytes_max;
 use crate::clock;
 use crate::command::Time;
 use crate::engine::{Count, Engine, WalkChunk, WalkId, WalkStep};
@@ -17,6 +19,7 @@ use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::replication::Digest;
 use cluster::slot::Group;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Replaces the number of items if they could not be counted, because the group changed all the
@@ -40,10 +43,10 @@ impl Drop for Walk {
     }
 }
 
-/// Sends a copy of a group.
-pub(super) async fn send(drive: Drive, to: NodeId, group: Group, epoch: Epoch, id: u64) {
-    let resync: ResyncId = (to, group, id);
-    let sent = walk(&drive, resync, epoch).await;
+/// Sends a copy of a group. `waiting` receives the size of the changes that are yet to be sent.
+pub(super) async fn send(drive: Drive, resync: ResyncId, epoch: Epoch, waiting: Arc<AtomicUsize>) {
+    let (to, group, _) = resync;
+    let sent = walk(&drive, resync, epoch, waiting).await;
     if let Err(error) = &sent {
         tracing::debug!(node = to.number(), group = group.number(), ?error, "a full sync failed");
     }
@@ -70,7 +73,12 @@ impl From<PeerError> for Failed {
     }
 }
 
-async fn walk(drive: &Drive, resync: ResyncId, epoch: Epoch) -> Result<(Position, Sender), Failed> {
+async fn walk(
+    drive: &Drive,
+    resync: ResyncId,
+    epoch: Epoch,
+    waiting: Arc<AtomicUsize>,
+) -> Result<(Position, Sender), Failed> {
     let (to, group, id) = resync;
     let (endpoint, engine) = (drive.endpoint(), drive.engine());
     let time = Duration::from_millis(limits::REPLICATION_OPEN_MS_MAX);
@@ -78,20 +86,31 @@ async fn walk(drive: &Drive, resync: ResyncId, epoch: Epoch) -> Result<(Position
     say(&sender, &Message::ResyncBegin(ResyncBegin { group, epoch, id })).await?;
     drive.shard_turn(group).await;
     let walk = Walk { id: engine.begin_walk(group), engine: engine.clone() };
-    let (mut chunk, mut took_ns) = (WalkChunk::default(), 0);
+    engine.meter_walk(walk.id, unsent_bytes_max(&engine), waiting.clone());
+    let (mut chunk, mut took_ns, mut chunk_bytes) = (WalkChunk::default(), 0, 0);
     drive.resync_turn(resync).await;
     loop {
         drive.shard_turn(group).await;
         // This excludes time in which other threads have the CPU.
         let begun = clock::thread_nanos();
+        let (is_first, before) = (chunk.is_empty(), waiting.load(Ordering::Relaxed));
         let step = engine.walk_step(walk.id, clock::now(), &mut chunk);
+        if is_first {
+            // Items get as much of the link as changes do, or busy writers would starve the walk.
+            let changes = before.saturating_sub(waiting.load(Ordering::Relaxed));
+            chunk_bytes =
+                changes + changes.clamp(limits::RESYNC_CHUNK_BYTES, limits::RESYNC_BATCH_BYTES_MAX);
+        }
+        if let WalkStep::End { seq, .. } = step {
+            drive.resync_walked(resync, seq);
+        }
         took_ns += clock::thread_nanos() - begun;
         if step == WalkStep::Overrun {
             return Err(Failed::Overrun);
         }
         let is_end = matches!(step, WalkStep::End { .. });
-        if is_end || chunk.len() >= limits::RESYNC_CHUNK_BYTES {
-            drive.resync_spent(resync, std::mem::take(&mut took_ns), chunk.bytes.len());
+        if is_end || chunk.len() >= chunk_bytes {
+            drive.resync_spent(resync, std::mem::take(&mut took_ns), 0);
             send_chunk(drive, &sender, resync, &chunk).await?;
             chunk.clear();
             if !is_end {
@@ -162,6 +181,7 @@ async fn send_chunk(
             value.cloned().unwrap_or_else(|| Bytes::copy_from_slice(part))
         }));
         if parts.len() <= 2 {
+            drive.resync_spent(resync, 0, parts.last().map_or(0, Bytes::len));
             sender.send(&parts).await?;
             continue;
         }
@@ -198,9 +218,32 @@ pub(super) async fn receive(drive: Drive, from: NodeId, mut receiver: Receiver) 
                 break;
             }
         }
-        tokio::task::yield_now().await;
+        if let Some((group, id)) = begun
+            && apply_buffered(&drive, (from, group, id)).await.is_err()
+        {
+            refused = true;
+            break;
+        }
     }
     if let Some((group, id)) = begun {
         drive.resync_over(from, group, id, refused);
+    }
+}
+
+/// Returns when an incoming resync can take its next message.
+async fn apply_buffered(drive: &Drive, (from, group, id): ResyncId) -> Result<(), ()> {
+    let deadline = clock::boot_millis() + limits::DISCARD_WAIT_MS_MAX;
+    let mut has_yielded = false;
+    loop {
+        drive.shard_turn(group).await;
+        match drive.advance_resync(from, group, id)? {
+            Next::Message if has_yielded => return Ok(()),
+            Next::Message | Next::Step => tokio::task::yield_now().await,
+            Next::Decision if clock::boot_millis() >= deadline => return Err(()),
+            Next::Decision => {
+                tokio::time::sleep(Duration::from_millis(limits::DISCARD_POLL_MS)).await
+            }
+        }
+        has_yielded = true;
     }
 }

@@ -1,137 +1,105 @@
-//! Buffers incoming resyncs until they are complete, because this node's old data may be the last
-//! replica if the sender dies. Resyncs for which there is no memory are applied directly. Knows no
-//! engine.
+//! Buffers the parts of incoming resyncs. They stay here until the resync is complete, because this
+//! node's old data may be the last replica if the sender dies. Without old data they only pass
+//! through. Knows no engine.
 
 use bytes::Bytes;
 use cluster::node::NodeId;
 use cluster::slot::Group;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Resyncs that are still arriving.
-#[derive(Debug)]
-pub(super) struct Staging {
-    coming: BTreeMap<Group, Coming>,
-    bytes: u64,
-    bytes_max: u64,
-}
+#[derive(Debug, Default)]
+pub(super) struct Staging(BTreeMap<Group, Staged>);
 
 #[derive(Debug)]
-struct Coming {
+struct Staged {
     from: NodeId,
     id: u64,
-    /// The received parts; `None` if there was no memory for them.
-    parts: Option<Vec<Bytes>>,
-}
-
-/// How to handle a part.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Part {
-    /// The part was buffered.
-    Kept,
-    /// Apply it now, like the parts before it.
-    Passed,
-    /// There is no memory: apply these parts now, replacing the old data of the group.
-    Over(Vec<Bytes>),
+    parts: VecDeque<Bytes>,
+    bytes: u64,
+    /// Whether the group has been emptied, so that parts are applied as they arrive.
+    is_direct: bool,
 }
 
 impl Staging {
-    /// Creates the state with this limit in bytes.
-    pub(super) fn new(bytes_max: u64) -> Staging {
-        Staging { coming: BTreeMap::new(), bytes: 0, bytes_max }
+    /// Begins a resync, which replaces an earlier one of the same group.
+    pub(super) fn begin(&mut self, group: Group, from: NodeId, id: u64) {
+        let staged = Staged { from, id, parts: VecDeque::new(), bytes: 0, is_direct: false };
+        self.0.insert(group, staged);
     }
 
-    /// Begins a resync, which replaces an earlier one of the same group. It is buffered until
-    /// complete, unless there is no old data to preserve; then its parts are applied directly.
-    pub(super) fn begin(&mut self, group: Group, from: NodeId, id: u64, apart: bool) {
-        self.forget(group);
-        self.coming.insert(group, Coming { from, id, parts: apart.then(Vec::new) });
+    /// Adds a part. Returns the size of all parts so far, unless they are applied directly.
+    pub(super) fn put(&mut self, group: Group, part: Bytes) -> Option<u64> {
+        let staged = self.0.get_mut(&group)?;
+        staged.bytes += part.len() as u64;
+        staged.parts.push_back(part);
+        (!staged.is_direct).then_some(staged.bytes)
     }
 
-    /// Adds a part.
-    pub(super) fn put(&mut self, group: Group, part: Bytes) -> Part {
-        let Some(coming) = self.coming.get_mut(&group) else { return Part::Over(vec![part]) };
-        let Some(parts) = &mut coming.parts else { return Part::Passed };
-        let bytes = part.len() as u64;
-        parts.push(part);
-        self.bytes += bytes;
-        if self.bytes <= self.bytes_max {
-            return Part::Kept;
-        }
-        let parts = coming.parts.take().unwrap_or_default();
-        self.bytes -= size(&parts);
-        Part::Over(parts)
+    /// The size of the parts of all resyncs.
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.values().map(|staged| staged.bytes).sum()
+    }
+
+    /// Notes that the group's old data is gone.
+    pub(super) fn set_direct(&mut self, group: Group) {
+        self.0.entry(group).and_modify(|staged| staged.is_direct = true);
+    }
+
+    /// Takes the next part that is to be applied now.
+    pub(super) fn next_direct(&mut self, group: Group) -> Option<Bytes> {
+        let staged = self.0.get_mut(&group).filter(|staged| staged.is_direct)?;
+        staged.parts.pop_front().inspect(|part| staged.bytes -= part.len() as u64)
     }
 
     /// Ends a complete resync and returns its parts; `None` if they were applied directly.
-    pub(super) fn take(&mut self, group: Group, id: u64) -> Option<Vec<Bytes>> {
-        let coming = self.coming.remove(&group)?;
-        let parts = coming.parts?;
-        self.bytes -= size(&parts);
-        (coming.id == id).then_some(parts)
+    pub(super) fn take(&mut self, group: Group) -> Option<VecDeque<Bytes>> {
+        self.0.remove(&group).filter(|staged| !staged.is_direct).map(|staged| staged.parts)
+    }
+
+    /// Whether this resync has begun and was not cancelled.
+    pub(super) fn has(&self, group: Group, from: NodeId, id: u64) -> bool {
+        self.0.get(&group).is_some_and(|staged| (staged.from, staged.id) == (from, id))
     }
 
     /// Drops the received parts for the group.
     pub(super) fn forget(&mut self, group: Group) {
-        if let Some(parts) = self.coming.remove(&group).and_then(|coming| coming.parts) {
-            self.bytes -= size(&parts);
-        }
+        self.0.remove(&group);
     }
 
     /// Cancels this resync.
     pub(super) fn end(&mut self, group: Group, from: NodeId, id: u64) {
-        if self.coming.get(&group).is_some_and(|coming| (coming.from, coming.id) == (from, id)) {
+        if self.has(group, from, id) {
             self.forget(group);
         }
     }
 
     /// Cancels all resyncs from the node.
     pub(super) fn forget_from(&mut self, node: NodeId) {
-        let of_node = self.coming.iter().filter(|(_, coming)| coming.from == node);
-        let groups: Vec<Group> = of_node.map(|(group, _)| *group).collect();
-        groups.into_iter().for_each(|group| self.forget(group));
+        self.0.retain(|_, staged| staged.from != node);
     }
-}
-
-fn size(parts: &[Bytes]) -> u64 {
-    parts.iter().map(|part| part.len() as u64).sum()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Part, Staging};
-    use bytes::Bytes;
-    use cluster::node::NodeId;
-    use cluster::slot::Group;
+    use super::{Bytes, Group, NodeId, Staging};
 
     #[test]
-    fn what_there_is_room_for_is_kept_until_it_is_whole() {
-        let mut staging = Staging::new(10);
-        let group = |number| Group::new(number).expect("a group");
-        let (one, two) = (NodeId::new(1).expect("not 0"), NodeId::new(2).expect("not 0"));
-        let part = |text: &'static str| Bytes::from_static(text.as_bytes());
-        staging.begin(group(1), one, 7, true);
-        staging.begin(group(2), two, 8, true);
-        assert_eq!(staging.put(group(1), part("12345")), Part::Kept);
-        assert_eq!(staging.put(group(2), part("1234")), Part::Kept);
-        let over = Part::Over(vec![part("1234"), part("56")]);
-        assert_eq!(staging.put(group(2), part("56")), over);
-        assert_eq!(staging.put(group(2), part("7")), Part::Passed);
-        assert_eq!(staging.take(group(2), 8), None);
-        assert_eq!(staging.take(group(1), 7), Some(vec![part("12345")]));
-        staging.begin(group(1), one, 9, true);
-        assert_eq!(staging.put(group(1), part("1234567890")), Part::Kept);
-        staging.end(group(1), one, 8);
-        staging.end(group(1), two, 9);
-        assert_eq!(staging.bytes, 10);
-        staging.end(group(1), one, 9);
-        assert_eq!(staging.bytes, 0);
-        staging.begin(group(1), one, 9, true);
-        assert_eq!(staging.put(group(1), part("1234567890")), Part::Kept);
-        staging.forget_from(one);
-        assert_eq!(staging.take(group(1), 9), None);
-        staging.begin(group(3), two, 10, true);
-        assert_eq!(staging.put(group(3), part("1234567890")), Part::Kept);
-        staging.begin(group(4), two, 11, false);
-        assert_eq!(staging.put(group(4), part("1")), Part::Passed);
+    fn parts_are_held_until_the_end_or_until_the_old_data_is_gone() {
+        let mut staging = Staging::default();
+        let [first, second] = [1, 2].map(|number| Group::new(number).expect("a group"));
+        let (node, part) = (NodeId::new(1).expect("not 0"), Bytes::from_static(b"12345"));
+        for group in [first, second] {
+            staging.begin(group, node, 7);
+            assert_eq!(staging.put(group, part.clone()), Some(5));
+            assert_eq!(staging.next_direct(group), None);
+        }
+        staging.end(first, node, 8);
+        assert_eq!(staging.bytes(), 10, "that was another resync");
+        staging.set_direct(second);
+        assert_eq!(staging.put(second, Bytes::new()), None);
+        assert_eq!(staging.next_direct(second), Some(part.clone()));
+        assert_eq!((staging.bytes(), staging.take(second)), (5, None));
+        assert_eq!(staging.take(first), Some([part].into()));
     }
 }

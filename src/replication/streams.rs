@@ -21,6 +21,8 @@ pub(super) struct Streams {
     pub(super) number: u64,
     /// This node's stream, once it is open and contains its Hello.
     pub(super) ours: Option<Sender>,
+    /// Bytes that were waiting in this node's stream after records were last sent.
+    pub(super) queued_bytes: usize,
     /// Whether this node's stream is being opened.
     pub(super) opening: bool,
     /// Content of the other node's Hello.

@@ -111,7 +111,7 @@ async fn has(replies: &mut Receiver, group: Group) -> bool {
 }
 
 #[test]
-fn a_copy_that_could_not_take_a_record_is_no_whole_one_for_anybody() {
+fn a_replica_that_gets_an_invalid_record_keeps_its_data_and_requests_a_full_sync() {
     run(async {
         let authority = Authority::new().expect("an authority");
         let mut primary = Node::new(&authority, 1);
@@ -133,7 +133,8 @@ fn a_copy_that_could_not_take_a_record_is_no_whole_one_for_anybody() {
         say(&sender, &Message::Append(&record(group, Kind::EpochStart, 1, b"")));
         say(&sender, &Message::Append(&record(group, Kind::Effects, 2, b"no effect")));
         assert!(!has(&mut replies, group).await);
-        assert!(!engine.is_whole(group));
+        assert!(engine.is_whole(group));
+        assert_eq!(engine.log_seq(group).0, 1);
     });
 }
 

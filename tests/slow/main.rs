@@ -19,6 +19,7 @@ mod half_sent;
 mod http_clients;
 mod jepsen;
 mod large_groups;
+mod large_writes;
 #[cfg(feature = "scripts")]
 mod long_scripts;
 mod memcached;

@@ -97,8 +97,18 @@ impl ControlState {
                 self.check_by(before, *by)?;
                 config.resign(*by);
             }
+            Change::Demote { by, remove } => {
+                self.check_by(before, *by)?;
+                if !before.learners.contains(remove) {
+                    config.leave_in_sync(*remove)?;
+                    config.learners.push(*remove);
+                }
+            }
         }
-        let is_loss = matches!(change, Change::Resign { .. } | Change::Recreate { .. });
+        let is_loss = matches!(
+            change,
+            Change::Resign { .. } | Change::Recreate { .. } | Change::Demote { .. }
+        );
         let floor = self.settings.floor(group.database()).min(before.in_sync.len());
         if config.in_sync.len() < floor && !is_loss {
             return Err(Rejection::Floor);

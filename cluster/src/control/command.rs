@@ -241,6 +241,14 @@ pub enum Change {
         /// The primary.
         by: Member,
     },
+    /// Makes a replica a learner, even below `min_isr`, because it must drop its data to receive a
+    /// resync. If it is a learner already, the new version rejects any `Expand` that is under way.
+    Demote {
+        /// The primary.
+        by: Member,
+        /// The replica.
+        remove: NodeId,
+    },
 }
 
 /// The result of applying a command.

@@ -6,6 +6,7 @@ use super::departures::data_wait_ms;
 use super::health::{Health, Position};
 use super::state::{ControlState, GroupConfig};
 use crate::database::Database;
+use crate::discard::{Grounds, may_discard};
 use crate::mutant::Mutant;
 use crate::node::{Member, NodeId};
 use crate::slot::Group;
@@ -69,11 +70,13 @@ pub(crate) fn fail_over(
         return None;
     }
     let preferred = state.follows_standalone(group).then(|| standalone_primary(state, health, now));
+    let unreachable =
+        Grounds::Unreachable { is_cache: !group.is_pinned() && !state.is_sync(group) };
     match most_complete(config, &copies, preferred.flatten()) {
         Some(to) => Some(Change::Failover { from, to }),
         None if state.is_sync(group) && !Mutant::RecreateLostGroup.is_on() => None,
         // Even a stale replica of a pinned database is worth waiting for.
-        None if group.is_pinned() && state.has_absent_holder(config, health) => None,
+        None if state.has_absent_holder(config, health) && !may_discard(unreachable) => None,
         None => begin_anew(state, health, now, config),
     }
 }

@@ -59,6 +59,7 @@ impl ControlState {
         let by = match one.change {
             Change::Shrink { by, .. }
             | Change::Expand { by, .. }
+            | Change::Demote { by, .. }
             | Change::Swap { by, .. }
             | Change::Handover { by, .. } => by,
             Change::Failover { .. }

@@ -83,6 +83,22 @@ pub enum Message<'a> {
         /// The version of the control state that the replica has applied.
         version: u64,
     },
+    /// A replica has no memory for a resync beside its old data, and asks whether it may drop that.
+    DiscardRequest {
+        /// The group.
+        group: Group,
+        /// The resync's ID.
+        id: u64,
+    },
+    /// The primary's decision on a `DiscardRequest`.
+    DiscardReply {
+        /// The group.
+        group: Group,
+        /// The resync's ID.
+        id: u64,
+        /// Whether the replica may drop its data. If not, the resync is cancelled.
+        is_granted: bool,
+    },
 }
 
 /// Why bytes are not a message that this version reads.
@@ -114,6 +130,8 @@ const WALL_CLOCK: u8 = 15;
 const STORED: u8 = 16;
 const LEASE_REQUEST: u8 = 17;
 const LEASE_GRANT: u8 = 18;
+const DISCARD_REQUEST: u8 = 19;
+const DISCARD_REPLY: u8 = 20;
 
 /// The bytes that precede the frame of a [`Message::Append`], so that selected records can be
 /// written directly after them.
@@ -144,6 +162,15 @@ impl<'a> Message<'a> {
             Message::LeaseGrant { sent, version } => {
                 to.u64(sent.0);
                 to.u64(*version);
+            }
+            Message::DiscardRequest { group, id } => {
+                to.group(*group);
+                to.u64(*id);
+            }
+            Message::DiscardReply { group, id, is_granted } => {
+                to.group(*group);
+                to.u64(*id);
+                to.flag(*is_granted);
             }
         }
     }
@@ -181,6 +208,12 @@ impl<'a> Message<'a> {
                 Message::LeaseRequest { sent: Millis(from.u64()?), wants_stored: from.flag()? }
             }
             LEASE_GRANT => Message::LeaseGrant { sent: Millis(from.u64()?), version: from.u64()? },
+            DISCARD_REQUEST => Message::DiscardRequest { group: from.group()?, id: from.u64()? },
+            DISCARD_REPLY => Message::DiscardReply {
+                group: from.group()?,
+                id: from.u64()?,
+                is_granted: from.flag()?,
+            },
             unknown => return Err(MessageError::Kind(unknown)),
         };
         from.end()?;
@@ -205,6 +238,8 @@ impl<'a> Message<'a> {
             Message::Stored(_) => STORED,
             Message::LeaseRequest { .. } => LEASE_REQUEST,
             Message::LeaseGrant { .. } => LEASE_GRANT,
+            Message::DiscardRequest { .. } => DISCARD_REQUEST,
+            Message::DiscardReply { .. } => DISCARD_REPLY,
         }
     }
 }

@@ -1,11 +1,15 @@
 //! Keeps the newest pieces of this node's log in memory so that they can be sent again. Pieces are
 //! shared with their other users and indexed by group and sequence number. One backlog serves all
 //! groups. Knows neither the receivers nor the contents of records.
+//!
+//! The *window* holds the newest pieces without gaps. A piece that leaves it is *retained* until
+//! each of its groups has released it, so one lagging group does not hold the records of others.
 
+use crate::group_set::GroupSet;
 use crate::record::Seq;
 use crate::record::select::FrameParts;
 use crate::slot::{GROUPS_WITH_PINNED, Group};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Number of a group's newest ranges that are searched linearly.
@@ -41,12 +45,18 @@ pub struct Mark {
 #[derive(Debug)]
 pub struct Backlog<P> {
     pieces: VecDeque<Kept<P>>,
-    /// The number of the first piece kept.
+    /// The number of the first piece of the window.
     start: u64,
     bytes_pushed: u64,
     bytes_dropped: u64,
     bytes_max: u64,
     places: Box<[VecDeque<RecordRange>]>,
+    /// Pieces before the window, each with the number of entries in `places` that refer to it.
+    retained: BTreeMap<u64, (P, usize)>,
+    retained_bytes: u64,
+    /// The groups with retained records. May include others.
+    retained_groups: GroupSet,
+    largest_retained: u64,
 }
 
 #[derive(Debug)]
@@ -80,7 +90,7 @@ impl<T: Piece> Piece for Arc<T> {
 }
 
 impl<P: Piece> Backlog<P> {
-    /// Creates an empty backlog that keeps up to `bytes_max`, or one piece if that is larger.
+    /// Creates an empty backlog with a window of `bytes_max`.
     pub fn new(bytes_max: u64) -> Backlog<P> {
         Backlog {
             pieces: VecDeque::new(),
@@ -89,44 +99,118 @@ impl<P: Piece> Backlog<P> {
             bytes_dropped: 0,
             bytes_max,
             places: (0..GROUPS_WITH_PINNED).map(|_| VecDeque::new()).collect(),
+            retained: BTreeMap::new(),
+            retained_bytes: 0,
+            retained_groups: GroupSet::default(),
+            largest_retained: 0,
         }
     }
 
-    /// Adds the newest piece, and returns those evicted to make space, oldest first.
-    pub fn push(&mut self, piece: P) -> Vec<P> {
+    /// Adds the newest piece. Call [`Backlog::trim`] afterwards.
+    pub fn push(&mut self, piece: P) {
         let number = self.end();
         for mark in piece.marks() {
-            let places = &mut self.places[usize::from(mark.group.number())];
-            if places.back().is_some_and(|place| place.last.next() != mark.first) {
-                places.clear();
+            let index = usize::from(mark.group.number());
+            if self.places[index].back().is_some_and(|place| place.last.next() != mark.first) {
+                self.forget(mark.group);
             }
-            places.push_back(RecordRange { first: mark.first, last: mark.last, piece: number });
+            let place = RecordRange { first: mark.first, last: mark.last, piece: number };
+            self.places[index].push_back(place);
         }
         let bytes_before = self.bytes_pushed;
         self.bytes_pushed += piece.bytes() as u64;
         self.pieces.push_back(Kept { piece, bytes_before });
-        let mut dropped = Vec::new();
-        while self.bytes() > self.bytes_max && self.pieces.len() > 1 {
-            dropped.extend(self.drop_oldest());
-        }
-        dropped
     }
 
-    /// Removes the oldest piece.
-    pub fn drop_oldest(&mut self) -> Option<P> {
-        let dropped = self.pieces.pop_front()?.piece;
-        for mark in dropped.marks() {
-            let places = &mut self.places[usize::from(mark.group.number())];
-            while places.front().is_some_and(|place| place.piece <= self.start) {
-                places.pop_front();
+    /// Retains the oldest pieces of the window until it is within its limit.
+    pub fn trim(&mut self) {
+        while self.bytes() > self.bytes_max
+            && let Some((number, piece)) = self.pop_oldest()
+        {
+            let groups: GroupSet = piece.marks().iter().map(|mark| mark.group).collect();
+            let references = groups.iter().map(|group| {
+                let places = &self.places[usize::from(group.number())];
+                let first = places.partition_point(|place| place.piece < number);
+                places.range(first..).take_while(|place| place.piece == number).count()
+            });
+            let references: usize = references.sum();
+            if references > 0 {
+                self.retained_groups = self.retained_groups.union(&groups);
+                self.retained_bytes += piece.bytes() as u64;
+                self.largest_retained = self.largest_retained.max(piece.bytes() as u64);
+                self.retained.insert(number, (piece, references));
             }
         }
-        self.start += 1;
-        self.bytes_dropped += dropped.bytes() as u64;
-        Some(dropped)
     }
 
-    /// The number of the oldest piece there is; [`Backlog::end`] without one.
+    /// Frees the window's oldest piece, and the earlier records of its groups.
+    pub fn drop_oldest(&mut self) {
+        let Some((number, piece)) = self.pop_oldest() else { return };
+        for mark in piece.marks() {
+            self.unindex(mark.group, |place| place.piece <= number);
+        }
+    }
+
+    /// Frees the group's retained records up to `last`.
+    pub fn release(&mut self, group: Group, last: Seq) {
+        let start = self.start;
+        self.unindex(group, |place| place.piece < start && place.last <= last);
+        if self.places[usize::from(group.number())].front().is_none_or(|it| it.piece >= start) {
+            self.retained_groups.remove(group);
+        }
+    }
+
+    fn pop_oldest(&mut self) -> Option<(u64, P)> {
+        let piece = self.pieces.pop_front()?.piece;
+        self.start += 1;
+        self.bytes_dropped += piece.bytes() as u64;
+        Some((self.start - 1, piece))
+    }
+
+    /// Removes the group's oldest ranges, and the retained pieces to which no others refer.
+    fn unindex(&mut self, group: Group, removes: impl Fn(&RecordRange) -> bool) {
+        let places = &mut self.places[usize::from(group.number())];
+        while let Some(place) = places.front().copied().filter(&removes) {
+            places.pop_front();
+            let Some((piece, references)) = self.retained.get_mut(&place.piece) else { continue };
+            *references -= 1;
+            if *references == 0 {
+                self.retained_bytes -= piece.bytes() as u64;
+                self.retained.remove(&place.piece);
+                self.largest_retained = self.largest_retained.min(self.retained_bytes);
+            }
+        }
+    }
+
+    /// The groups with retained records. May include others.
+    pub fn retained_groups(&self) -> &GroupSet {
+        &self.retained_groups
+    }
+
+    /// Memory of the retained pieces.
+    pub fn retained_bytes(&self) -> u64 {
+        self.retained_bytes
+    }
+
+    /// An upper bound for the memory of the largest retained piece.
+    pub fn largest_retained(&self) -> u64 {
+        self.largest_retained
+    }
+
+    /// The oldest retained piece, if all but the largest take more than `bytes_max`.
+    pub fn oldest_beyond(&self, bytes_max: u64) -> Option<&P> {
+        let (piece, _) = self.retained.values().next()?;
+        (self.retained_bytes - self.largest_retained > bytes_max).then_some(piece)
+    }
+
+    /// The first piece with at least this number, retained or not, and its number.
+    pub fn next_from(&self, number: u64) -> Option<(u64, &P)> {
+        let retained = self.retained.range(number..).next().map(|(at, (piece, _))| (*at, piece));
+        let number = number.max(self.start);
+        retained.or_else(|| Some((number, self.get(number)?)))
+    }
+
+    /// The number of the window's oldest piece; [`Backlog::end`] without one.
     pub fn start(&self) -> u64 {
         self.start
     }
@@ -136,7 +220,7 @@ impl<P: Piece> Backlog<P> {
         self.start + self.pieces.len() as u64
     }
 
-    /// The piece with this number.
+    /// The window's piece with this number.
     pub fn get(&self, number: u64) -> Option<&P> {
         let at = usize::try_from(number.checked_sub(self.start)?).ok()?;
         self.pieces.get(at).map(|kept| &kept.piece)
@@ -156,21 +240,21 @@ impl<P: Piece> Backlog<P> {
 
     /// Removes the group's records from the index, because its log restarts.
     pub fn forget(&mut self, group: Group) {
-        self.places[usize::from(group.number())].clear();
+        self.unindex(group, |_| true);
     }
 
-    /// Memory of the pieces.
+    /// Memory of the window.
     pub fn bytes(&self) -> u64 {
         self.bytes_pushed - self.bytes_dropped
     }
 
-    /// Memory of the pieces from this one on.
+    /// Memory of the window from this piece on.
     pub fn bytes_from(&self, number: u64) -> u64 {
         let at = usize::try_from(number.saturating_sub(self.start)).unwrap_or(usize::MAX);
         self.pieces.get(at).map_or(0, |kept| self.bytes_pushed - kept.bytes_before)
     }
 
-    /// Most memory it keeps.
+    /// Most memory of the window.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max
     }

@@ -210,7 +210,12 @@ impl<P: Piece> Replication<P> {
         if let Some(Pending { member, goal, is_proposed }) = &mut pending {
             let has_all = *goal <= self.stored_by(*member, group);
             let has_granted = led.commit.lease <= self.leases.grants.of(*member);
-            *is_proposed |= has_all && has_granted || Mutant::ExpandWhileLagging.is_on();
+            // Otherwise it may yet apply an earlier removal, and drop its copy as a member.
+            let peer = self.peers.get(&member.node);
+            let is_informed = peer.is_some_and(|peer| led.state_version <= peer.state_version);
+            self.leases.is_urgent |= !is_informed;
+            *is_proposed |=
+                has_all && has_granted && is_informed || Mutant::ExpandWhileLagging.is_on();
         }
         self.led.get_mut(group)?.pending = pending;
         self.advancing.insert(group);

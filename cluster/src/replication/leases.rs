@@ -24,12 +24,12 @@ pub(super) struct Leases {
     pub(super) grants: Grants,
     heartbeat_ms: u64,
     /// The version of the control state that this node has applied.
-    version: u64,
+    pub(super) version: u64,
     requested: Millis,
     /// The replicas of this node's synchronous groups, each with its oldest unanswered request.
     partners: BTreeMap<NodeId, Option<Millis>>,
     /// Whether a request is due before the next heartbeat.
-    has_new_partner: bool,
+    pub(super) is_urgent: bool,
 }
 
 /// What this node has promised the primaries of one group.
@@ -55,7 +55,7 @@ impl Leases {
     pub(super) fn set_partners(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let before = std::mem::take(&mut self.partners);
         for node in nodes {
-            self.has_new_partner |= !before.contains_key(&node);
+            self.is_urgent |= !before.contains_key(&node);
             self.partners.insert(node, before.get(&node).copied().flatten());
         }
     }
@@ -84,10 +84,10 @@ impl<P: Piece> Replication<P> {
     pub(super) fn request_leases(&mut self, now: Millis) {
         let leases = &mut self.leases;
         let is_due = now.since(leases.requested) >= leases.heartbeat_ms;
-        if self.led_sync.is_empty() || !(is_due || leases.has_new_partner) {
+        if self.led_sync.is_empty() || !(is_due || leases.is_urgent) {
             return;
         }
-        (leases.requested, leases.has_new_partner) = (now, false);
+        (leases.requested, leases.is_urgent) = (now, false);
         self.advancing = self.led_sync.clone();
         for (node, unanswered) in &mut leases.partners {
             unanswered.get_or_insert(now);
@@ -111,6 +111,7 @@ impl<P: Piece> Replication<P> {
 
     pub(super) fn lease_granted(&mut self, node: NodeId, sent: Millis, version: u64) {
         let Some(incarnation) = self.peers.get(&node).and_then(|peer| peer.up) else { return };
+        self.peers.entry(node).and_modify(|peer| peer.state_version = version);
         let leases = &mut self.leases;
         leases.partners.entry(node).and_modify(|unanswered| *unanswered = None);
         let version = if Mutant::NoIndexRule.is_on() { 0 } else { version };

@@ -18,6 +18,8 @@ pub(super) struct Leads(Box<[Option<Box<Led>>]>);
 pub(super) struct Led {
     pub(super) epoch: Epoch,
     pub(super) version: u64,
+    /// The version of the control state in which this node saw that configuration.
+    pub(super) state_version: u64,
     /// The position at which the epoch began; a replica that ends there needs no resync. `None` if
     /// it is not known exactly.
     pub(super) base: Option<Position>,
@@ -29,6 +31,8 @@ pub(super) struct Led {
     pub(super) wanted: Option<NodeId>,
     /// When a change of this version was proposed.
     pub(super) proposed: Option<Millis>,
+    /// The learners for which `Expand` was proposed at this version.
+    pub(super) expanding: Vec<NodeId>,
     pub(super) fence: Option<Fence>,
     pub(super) fence_not_before: Millis,
     /// Since when this node leads.
@@ -54,6 +58,12 @@ pub(super) struct Link {
     pub(super) failures: u32,
     /// The last record of this epoch that the replica has reported as stored.
     pub(super) stored: Seq,
+    /// Whether the replica must drop its data to receive a resync, and was not yet allowed to.
+    pub(super) awaits_rebuild: bool,
+    /// When the last resync began.
+    pub(super) resync_began: Millis,
+    /// The last record in that resync, once known, and until when writers wait for its receiver.
+    pub(super) walked: Option<(Seq, Millis)>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -141,6 +151,11 @@ impl Led {
     /// All nodes that hold the group.
     pub(super) fn holders(&self) -> impl Iterator<Item = NodeId> {
         self.in_sync.iter().map(|member| member.node).chain(self.learners.iter().copied())
+    }
+
+    /// Whether the node is in the in-sync set.
+    pub(super) fn is_member(&self, node: NodeId) -> bool {
+        self.in_sync.iter().any(|member| member.node == node)
     }
 
     pub(super) fn keeps(&self, node: NodeId) -> bool {

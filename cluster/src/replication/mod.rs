@@ -26,16 +26,22 @@ mod led;
 mod planned;
 mod pressure;
 mod primary;
+mod rebuild;
 mod replica;
+mod retention;
 
 pub use backlog::{Backlog, Mark, Piece};
 pub use commit::{Commit, ReplyState};
 pub use digest::{Digest, Digester};
 pub use intake::{Capacity, Intake, REFUSAL_MS, RESTORE_OVERDRAFT_PART, Shortage};
 pub use pressure::Pressure;
+pub use rebuild::REBUILD_WAIT_MS_MAX;
+pub use retention::IGNORED_MS;
 
 use crate::control::{ControlState, GroupChange, Position};
 use crate::database::DatabaseSet;
+use crate::discard::{Grounds, may_discard};
+use crate::features::RECOVERY_PROTOCOL;
 use crate::group_set::GroupSet;
 use crate::message::{Acked, Have, Message, ResyncDone, ResyncEnd};
 use crate::node::{Incarnation, Member, NodeId};
@@ -45,6 +51,7 @@ use crate::time::Millis;
 use leases::Leases;
 use led::{Leads, Link, LinkState};
 use replica::ReplicaState;
+use retention::Retention;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Most resyncs that a node sends at once, and most that one receiver has not yet saved to disk.
@@ -87,9 +94,12 @@ pub const FENCE_RETRY_MS: u64 = 1_000;
 pub const APPEND_BYTES: usize = 64 * 1024;
 /// Longest time that a write is delayed because replicas fall behind.
 pub const DELAY_MS_MAX: u64 = 50;
-/// Longest continuous time that writes get the maximum delay. After that, they no longer wait for
-/// the slow receiver.
+/// The delay that is reported while no write may begin at all.
+pub const DELAY_MS_STOPPED: u64 = 1_000;
+/// Longest time that writes get the maximum delay for a receiver that makes too little progress.
 pub const PRESSED_MS_MAX: u64 = 10_000;
+/// The least rate at which a replica must take records, so that writers keep waiting for it.
+pub const RECEIVER_BYTES_PER_MS_MIN: u64 = 500;
 /// Time between two [`Input::Tick`].
 pub const TICK_MS: u64 = 20;
 
@@ -157,11 +167,13 @@ pub enum Output {
     /// This node does not keep the group any more.
     Drop(Group),
     /// A resync has fully arrived. Replace the group's data with it, unless it was applied on
-    /// arrival ([`Replication::void`]), compare the digest, then report [`Input::Verified`].
+    /// arrival ([`Output::Discard`]), compare the digest, then report [`Input::Verified`].
     Verify(ResyncEnd),
     /// Save this resynced replica, if the node persists data, then report [`Input::Saved`]. The
     /// resync does not count until then.
     Save(Group, u64),
+    /// Empty the group, and apply its incoming resync as it arrives.
+    Discard(Group),
 }
 
 /// One node's replication state machine, for all groups.
@@ -195,7 +207,9 @@ pub struct Replication<P> {
     /// Resyncs in progress; at most [`RESYNCS_MAX`] per receiver.
     resyncs: Vec<(NodeId, Group)>,
     resync_next: u64,
-    pressure: Pressure,
+    retention: Retention,
+    /// Whether all nodes know [`Message::DiscardRequest`].
+    has_discard_requests: bool,
     /// Bytes logged since backpressure was last updated.
     looked_bytes: u64,
     /// Sampled arrival times of log pieces, by piece number.
@@ -256,6 +270,14 @@ struct PeerState {
     unstored: GroupSet,
     /// When this node last granted the peer a lease.
     granted: Option<Millis>,
+    /// The version of the control state that the peer had applied at its last grant.
+    state_version: u64,
+    /// When the peer last acknowledged a record, or received a part of a long message.
+    progressed: Millis,
+    /// Bytes of records sent to the peer in the current period of maximum delay.
+    sent_bytes: u64,
+    /// Until when writers do not wait for the peer, because it was too slow.
+    ignored_until: Millis,
 }
 
 impl<P: Piece> Replication<P> {
@@ -290,7 +312,8 @@ impl<P: Piece> Replication<P> {
             acked_bytes_max: backlog_bytes_max,
             resyncs: Vec::new(),
             resync_next: 1,
-            pressure: Pressure::default(),
+            retention: Retention::new(backlog_bytes_max),
+            has_discard_requests: false,
             looked_bytes: 0,
             times: VecDeque::new(),
             outputs: VecDeque::new(),
@@ -364,7 +387,7 @@ impl<P: Piece> Replication<P> {
 
     /// How many milliseconds each write is to be delayed, since replicas fall behind.
     pub fn delay_ms(&self) -> u64 {
-        self.pressure.delay_ms()
+        self.retention.delay_ms
     }
 
     /// How far a node has acknowledged a group that this node leads, while it gets its records.
@@ -432,6 +455,10 @@ impl<P: Piece> Replication<P> {
                 }
             }
             Message::LeaseGrant { sent, version } => self.lease_granted(from, sent, version),
+            Message::DiscardRequest { group, id } => self.discard_requested(from, group, id, now),
+            Message::DiscardReply { group, id, is_granted } => {
+                self.discard_decided(from, group, id, is_granted);
+            }
             Message::ResyncBegin(begin) => self.resync_begin(from, &begin),
             Message::ResyncEnd(end) => self.resync_end(from, end),
             Message::ResyncDone(ResyncDone { group, id, complete }) => {
@@ -471,7 +498,7 @@ impl<P: Piece> Replication<P> {
             }
             if !peer.asks.is_empty() {
                 let asks = std::mem::take(&mut peer.asks);
-                let have = |group: Group| self.groups[usize::from(group.number())].have(group);
+                let have = |group: Group| self.groups[usize::from(group.number())].report(group);
                 let list: Vec<Have> = asks.iter().filter_map(have).collect();
                 return Some(Output::Send(node, Message::Have(list)));
             }
@@ -490,6 +517,7 @@ impl<P: Piece> Replication<P> {
         self.synchronous = state.settings.synchronous();
         self.sync_groups = GroupSet::of_all(self.synchronous.iter());
         self.min_isr = state.settings.extended.min_isr.into();
+        self.has_discard_requests = state.protocol >= RECOVERY_PROTOCOL;
         self.leases.applied(state);
         let current = |node: &NodeId| Some((*node, state.member(*node)?.incarnation));
         self.incarnations = state.nodes.keys().filter_map(current).collect();
@@ -525,6 +553,10 @@ impl<P: Piece> Replication<P> {
                 if config.version == 1 && keeps && held.position.is_none() {
                     held.position = Some(Position::default());
                 }
+                let primary_holds = config.primary.is_some_and(|it| state.is_current(it));
+                let grounds = Grounds::Redundant { is_in_sync: held.is_in_sync, primary_holds };
+                let has_copy = config.version > 0 && held.position.is_some();
+                let keeps = keeps || has_copy && !may_discard(grounds);
                 self.follow(group, config.epoch, primary, keeps, now);
             }
         }

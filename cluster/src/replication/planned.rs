@@ -52,9 +52,11 @@ impl<P: Piece> Replication<P> {
             if led.awaits_proposal(now) {
                 continue;
             }
+            let demotion = self.demotion(group, led, now);
             let change = match &led.fence {
                 Some(fence) if fence.proposed => Some(self.handover(fence.to)),
                 Some(_) => None,
+                None if demotion.is_some() => demotion,
                 None if self.is_sync(group) => self.next_sync_change(group, now),
                 None => self
                     .shrink(group, led, now)
@@ -155,6 +157,11 @@ impl<P: Piece> Replication<P> {
         let led = self.led.get_mut(group);
         let version = led.map_or(0, |led| {
             led.proposed = Some(now);
+            if let Change::Expand { add, .. } = change
+                && !led.expanding.contains(&add.node)
+            {
+                led.expanding.push(add.node);
+            }
             led.version
         });
         GroupChange { group, version, change }

@@ -17,6 +17,8 @@ use crate::time::Millis;
 
 /// Backpressure is updated whenever `1 / LOOK_PART` of the backlog's capacity has been logged.
 const LOOK_PART: u64 = 16;
+/// A message ends within a piece once it has this size, since a piece may hold many large values.
+const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl<P: Piece> Replication<P> {
     /// Adds a new piece of the log. None of its records may have been passed in before.
@@ -45,14 +47,15 @@ impl<P: Piece> Replication<P> {
         {
             self.times.push_back((self.backlog.end(), executed));
         }
-        let mut dropped = self.backlog.push(piece);
+        self.backlog.push(piece);
         while self.backlog.bytes() > self.acked_bytes_max
             && self.backlog.get(self.backlog.start()).is_some_and(|piece| self.is_acked(piece))
         {
-            dropped.extend(self.backlog.drop_oldest());
+            self.backlog.drop_oldest();
         }
-        self.give_up_overrun(&dropped, now);
-        while self.times.get(1).is_some_and(|(number, _)| *number <= self.backlog.start()) {
+        self.backlog.trim();
+        let oldest = self.backlog.next_from(0).map_or(self.backlog.end(), |(number, _)| number);
+        while self.times.get(1).is_some_and(|(number, _)| *number <= oldest) {
             self.times.pop_front();
         }
         if self.looked_bytes >= self.backlog.bytes_max() / LOOK_PART {
@@ -106,11 +109,11 @@ impl<P: Piece> Replication<P> {
         let (begin, begin_len, led) = (out.bytes.len(), out.len(), &self.led);
         let mut frame = None;
         let mut records = 0;
-        while let Some(piece) = self.backlog.get(peer.cursor) {
+        while let Some((number, piece)) = self.backlog.next_from(peer.cursor) {
             if out.len() - begin_len >= APPEND_BYTES {
                 break;
             }
-            peer.cursor += 1;
+            peer.cursor = number + 1;
             let links = &mut peer.links;
             let wants = |group: Group, seq: Seq| match links[index(group)].state {
                 LinkState::Streaming { sent, .. } => sent < seq,
@@ -134,6 +137,10 @@ impl<P: Piece> Replication<P> {
                 is_new
             };
             for parts in piece.frames() {
+                if out.len() - begin_len >= APPEND_BYTES_MAX {
+                    peer.cursor = number;
+                    break;
+                }
                 // If records do not fit, the replica notices the gap and requests them.
                 records += out.take(open, &parts, &mut wanted).unwrap_or(0);
             }
@@ -144,6 +151,7 @@ impl<P: Piece> Replication<P> {
         if records == 0 {
             out.bytes.truncate(begin);
         }
+        peer.sent_bytes += (out.len() - begin_len) as u64;
         records > 0
     }
 
@@ -160,10 +168,12 @@ impl<P: Piece> Replication<P> {
         let holders: Vec<NodeId> = before.holders().collect();
         let led = Led {
             version: config.version,
+            state_version: self.leases.version,
             in_sync: config.in_sync.clone(),
             learners: config.learners.clone(),
             wanted: config.target.first().copied(),
             proposed: None,
+            expanding: Vec::new(),
             fence_not_before: Millis(0),
             pending: None,
             ..before
@@ -253,7 +263,9 @@ impl<P: Piece> Replication<P> {
             peer.up = None;
             peer.early.clear();
             (peer.acks, peer.asks, peer.unstored) = Default::default();
+            (peer.ignored_until, peer.state_version) = (Millis(0), 0);
         }
+        self.press(now);
     }
 
     /// Handles a replica's report of its position.
@@ -300,7 +312,7 @@ impl<P: Piece> Replication<P> {
         }
         let link = &mut peer.links[index(group)];
         link.state = LinkState::Streaming { sent: seq, acked: seq, goal: led.last };
-        link.well = now;
+        (link.well, link.awaits_rebuild) = (now, false);
         true
     }
 
@@ -318,16 +330,23 @@ impl<P: Piece> Replication<P> {
             matches!(link, Some(Link { state: LinkState::Resyncing { sent: None, .. }, .. }))
         };
         let mut sending = self.resyncs.iter().filter(is_sending).count();
-        for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
+        let due =
+            self.peers.iter().filter(|(_, peer)| peer.up.is_some() && !peer.queued.is_empty());
+        let due: Vec<_> = due.map(|(node, peer)| (*node, peer.queued.clone())).collect();
+        for (node, queued) in due {
             // A node with a slow disk does not block resyncs to other nodes.
             let mut its_own = self.resyncs.iter().filter(|(to, _)| *to == node).count();
-            let queued = peer.queued.clone();
             // Pinned databases come first: all of a database is at risk until it has a replica.
             let pinned = queued.iter().filter(|group| group.is_pinned());
             for group in pinned.chain(queued.iter().filter(|group| !group.is_pinned())) {
                 if sending.max(its_own) >= RESYNCS_MAX {
                     break;
                 }
+                let awaits_rebuild = self.link(node, group).is_some_and(|link| link.awaits_rebuild);
+                if awaits_rebuild && !self.may_rebuild(node, group, now) {
+                    continue;
+                }
+                let Some(peer) = self.peers.get_mut(&node) else { continue };
                 let Some(link) = peer.links.get_mut(index(group)) else { continue };
                 if matches!(link.state, LinkState::Queued(at) if at > now) {
                     continue;
@@ -340,13 +359,14 @@ impl<P: Piece> Replication<P> {
                 self.resyncs.push((node, group));
                 (sending, its_own) = (sending + 1, its_own + 1);
                 link.state = LinkState::Resyncing { id, sent: None };
+                (link.resync_began, link.walked) = (now, None);
                 self.outputs.push_back(Output::StartResync { to, group, epoch, id });
             }
         }
     }
 
     /// The link on which this very resync is under way.
-    fn resyncing(&mut self, to: NodeId, group: Group, id: u64) -> Option<&mut Link> {
+    pub(super) fn resyncing(&mut self, to: NodeId, group: Group, id: u64) -> Option<&mut Link> {
         let link = self.peers.get_mut(&to)?.link(group)?;
         matches!(link.state, LinkState::Resyncing { id: now, .. } if now == id).then_some(link)
     }
@@ -359,6 +379,7 @@ impl<P: Piece> Replication<P> {
         position: Position,
         now: Millis,
     ) {
+        self.resync_walked(to, group, id, position.seq, now);
         if let Some(link) = self.resyncing(to, group, id) {
             link.state = LinkState::Resyncing { id, sent: Some((position, now)) };
             self.start_resyncs(now);
@@ -402,34 +423,16 @@ impl<P: Piece> Replication<P> {
             return;
         };
         let last = led.last;
-        let Some(link) = self.peers.get_mut(&from).and_then(|peer| peer.link(ack.group)) else {
-            return;
-        };
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        let Some(link) = peer.links.get_mut(index(ack.group)) else { return };
         if let LinkState::Streaming { acked, sent, .. } = &mut link.state
             && ack.seq > *acked
             && ack.seq <= last.min(*sent)
         {
             *acked = ack.seq;
-            link.well = now;
+            (link.well, peer.progressed) = (now, now);
         }
         self.handover_acked(ack.group, now);
-    }
-
-    /// Queues a resync for links whose unsent records left the backlog with the `dropped` pieces.
-    fn give_up_overrun(&mut self, dropped: &[P], now: Millis) {
-        let start = self.backlog.start();
-        for peer in self.peers.values_mut().filter(|peer| peer.cursor < start) {
-            peer.cursor = start;
-            for group in dropped.iter().flat_map(Piece::marks).map(|mark| mark.group) {
-                let link = peer.links.get_mut(index(group));
-                let (Some(link), Some(led)) = (link, self.led.get(group)) else { continue };
-                let LinkState::Streaming { sent, .. } = link.state else { continue };
-                if sent < led.last && self.backlog.find(group, sent.next()).is_none() {
-                    link.queue_again(now);
-                    peer.queued.insert(group);
-                }
-            }
-        }
     }
 
     pub(super) fn tick_links(&mut self, now: Millis) {
@@ -467,32 +470,8 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Updates the delay of writers. They stop waiting for a replica that lags far for too long; it
-    /// then falls out of the backlog and is resynced.
-    pub(super) fn press(&mut self, now: Millis) {
-        let waits = self.waiting_bytes();
-        self.looked_bytes = 0;
-        self.pressure.look(waits, self.backlog.bytes_max(), now);
-    }
-
-    /// Backlog bytes from the oldest record that a streaming in-sync replica has not acknowledged.
-    /// Returns 0 unless the backlog is over half full, since it matters only then.
-    fn waiting_bytes(&self) -> u64 {
-        if self.backlog.bytes() <= self.backlog.bytes_max() / 2 {
-            return 0;
-        }
-        // Groups outside `restless` are fully acknowledged.
-        let oldest = self.restless.iter().filter_map(|group| {
-            let led = self.led.get(group)?;
-            let others = led.in_sync.iter().filter(|member| member.node != self.me.node);
-            let acked = others.filter_map(|member| {
-                self.peers.get(&member.node)?.links.get(index(group))?.state.acked()
-            });
-            let acked = acked.min().filter(|acked| *acked < led.last)?;
-            // A sent record that has left the backlog counts as its oldest piece.
-            Some(self.backlog.find(group, acked.next()).unwrap_or(self.backlog.start()))
-        });
-        oldest.min().map_or(0, |piece| self.backlog.bytes_from(piece))
+    pub(super) fn link(&self, node: NodeId, group: Group) -> Option<&Link> {
+        self.peers.get(&node)?.links.get(index(group))
     }
 }
 

@@ -30,6 +30,10 @@ pub(super) struct ReplicaState {
     asked: Option<Millis>,
     /// Whether this replica lacks items that others at the same position have.
     pub(super) is_incomplete: bool,
+    /// Whether the replica counts in a failover, but cannot continue with records.
+    needs_resync: bool,
+    /// The resync for which the primary was asked whether the old data may be dropped.
+    pub(super) requested_discard: Option<u64>,
     pub(super) is_in_sync: bool,
     pub(super) promise: Promise,
     /// The last position that was reported as stored. No resync may go back behind it.
@@ -79,7 +83,7 @@ impl ReplicaState {
     }
 
     /// Ignores the rest of an incoming resync.
-    fn stop_receiving(&mut self) {
+    pub(super) fn stop_receiving(&mut self) {
         if let Transfer::Receiving { .. } = self.transfer {
             self.transfer = Transfer::Idle;
         }
@@ -89,8 +93,17 @@ impl ReplicaState {
         let is_idle = matches!(self.transfer, Transfer::Idle | Transfer::Receiving { .. });
         let ready = self.keeps && self.primary.is_some() && is_idle;
         // An incomplete replica requests a full resync.
-        let position = self.position.filter(|_| !self.is_incomplete);
+        let position = self.position.filter(|_| !self.is_incomplete && !self.needs_resync);
         ready.then_some(Have { group, epoch: self.epoch, position })
+    }
+
+    /// Like [`ReplicaState::have`], for a report that is sent now. The primary will rely on the
+    /// position, so a permission to drop the data that is still on its way no longer counts.
+    pub(super) fn report(&mut self, group: Group) -> Option<Have> {
+        if self.requested_discard.take().is_some() {
+            self.stop_receiving();
+        }
+        self.have(group)
     }
 
     pub(super) fn acked(&self, group: Group) -> Option<Acked> {
@@ -237,13 +250,21 @@ impl<P: Piece> Replication<P> {
         if is_wanted && held.follows(from) && held.epoch == begin.epoch {
             // Keep the old data until the resync is complete: it may be the last replica.
             held.transfer = Transfer::Receiving { id: begin.id };
+            held.requested_discard = None;
         }
     }
 
     /// Notes that a resync has replaced the group's data. The replica counts as complete unless
-    /// verification fails.
+    /// verification fails. If the resync is abandoned before it is saved, it is requested again.
     pub fn placed(&mut self, end: &ResyncEnd) {
-        self.held_mut(end.group).position = Some(end.position);
+        let held = self.held_mut(end.group);
+        (held.position, held.needs_resync) = (Some(end.position), true);
+    }
+
+    /// Requests a resync because a record was unusable. The replica keeps its data meanwhile.
+    pub fn request_resync(&mut self, group: Group) {
+        self.held_mut(group).needs_resync = true;
+        self.ask(group);
     }
 
     /// Notes that the group's old data is gone while the incoming resync is still incomplete.
@@ -280,6 +301,9 @@ impl<P: Piece> Replication<P> {
 
     /// Reports an unusable resync to its sender, so that it stops waiting.
     pub(super) fn refuse_resync(&mut self, from: NodeId, group: Group, id: u64) {
+        if self.takes_chunk(from, group, id) {
+            self.held_mut(group).stop_receiving();
+        }
         let done = ResyncDone { group, id, complete: false };
         self.outputs.push_back(Output::Send(from, Message::ResyncDone(done)));
     }
@@ -291,7 +315,7 @@ impl<P: Piece> Replication<P> {
             return;
         }
         held.transfer = Transfer::Idle;
-        held.is_incomplete = false;
+        (held.is_incomplete, held.needs_resync) = (false, false);
         held.position = matches.then_some(end.position);
         if matches {
             held.transfer = Transfer::Saving { id: end.id, abandoned: false };

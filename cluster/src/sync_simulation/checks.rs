@@ -4,7 +4,7 @@ use super::Bug;
 use super::world::{Scenario, World, group};
 use crate::control::Position;
 use crate::record::Kind;
-use crate::replication::ReplyState;
+use crate::replication::{DELAY_MS_STOPPED, ReplyState};
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
@@ -47,6 +47,7 @@ impl World {
         let node = &mut self.nodes[index];
         let (began, is_write) = (node.clock(self.now), self.random.one_in(self.write_odds));
         let Some(process) = node.process.as_mut().filter(|process| process.serves) else { return };
+        let is_write = is_write && process.core.delay_ms() < DELAY_MS_STOPPED;
         if is_write {
             let epoch = node.store.position().epoch;
             node.store.append(Kind::Effects, epoch, &self.random.next().to_le_bytes());
@@ -104,6 +105,22 @@ impl World {
 
     pub(super) fn check_members(&self) -> Checked {
         self.check_members_have(self.history.longest)
+    }
+
+    /// No running member of a synchronous group's in-sync set has given up its data.
+    pub(super) fn check_discards(&mut self) -> Checked {
+        let state = self.states[self.states.len() - 1].clone();
+        let config = state.group(group());
+        self.nodes.iter_mut().try_for_each(|node| {
+            let is_member = node.process.as_ref().is_some_and(|it| {
+                // A recreated group begins with a primary that may have nothing.
+                let is_founder = config.epoch == config.emptied && config.primary == Some(it.me);
+                config.in_sync.contains(&it.me) && !is_founder
+            });
+            node.store.was_discarded &=
+                node.store.log.is_empty() && node.process.is_some() && state.is_sync(group());
+            check(!(is_member && node.store.was_discarded), "a member has discarded its copy")
+        })
     }
 
     fn check_members_have(&self, (length, hash): Prefix) -> Checked {

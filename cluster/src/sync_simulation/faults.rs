@@ -25,7 +25,7 @@ impl World {
 
     fn inject(&mut self, index: usize, other: usize, until: u64) {
         // Each seed has its own mix, because some faults hide others.
-        let kind = self.random.below(14);
+        let kind = self.random.below(15);
         match kind {
             _ if self.fault_kinds >> kind & 1 == 0 => {}
             0 => self.crash(index, until),
@@ -42,6 +42,7 @@ impl World {
             10 => self.retarget(),
             11 => self.nodes[index].replies_stall_until = until,
             12 => self.proposals_stall_until = until,
+            13 => self.nodes[index].store.overruns = true,
             // Deposed without learning of it, while its replicas still hear it.
             _ => (self.nodes[index].lags_until, self.nodes[index].suspected_until) = (until, until),
         }
@@ -53,7 +54,7 @@ impl World {
         if !self.is_chaotic() || !self.random.one_in(3) {
             return;
         }
-        match (change, self.random.below(5)) {
+        match (change, self.random.below(6)) {
             (Change::Expand { add, .. }, 0) => self.crash(add.node.number() as usize - 1, self.now),
             (Change::Expand { add, .. }, 1) => {
                 self.routes[index][add.node.number() as usize - 1].blocked_until = until;
@@ -67,6 +68,10 @@ impl World {
                     (node.lags_until, node.suspected_until) = (until + 500, until + 500);
                 }
                 self.planned_at = self.now + 50;
+            }
+            (Change::Expand { .. }, 3) => {
+                self.nodes[index].store.overruns = true;
+                self.proposals_stall_until = until;
             }
             _ => self.nodes[index].lags_until = until,
         }

@@ -94,6 +94,8 @@ mod tests {
             Mutant::LostMemberBlocksItsNode,
             Mutant::RecreateLostGroup,
             Mutant::SwitchKeepsProposals,
+            Mutant::DiscardWhileInSync,
+            Mutant::DiscardWhileExpanding,
         ];
         let survives = |bug: &Bug| {
             ACTIVE.set(if let Bug::Core(mutant) = *bug { Some(mutant) } else { None });

@@ -17,14 +17,14 @@ const BACKLOG_BYTES: u64 = 4096;
 /// Each record's epoch, and a hash of the log up to that record.
 pub(super) type Log = Vec<(Epoch, u64)>;
 
-/// One record.
-pub(super) struct LogPiece(Vec<u8>, [Mark; 1]);
+/// One record, and the size of the large value that it stands for.
+pub(super) struct LogPiece(Vec<u8>, [Mark; 1], usize);
 
 impl Piece for LogPiece {
     type Value = Vec<u8>;
 
     fn bytes(&self) -> usize {
-        self.0.len()
+        self.0.len() + self.2
     }
 
     fn marks(&self) -> &[Mark] {
@@ -53,6 +53,14 @@ pub(super) struct Store {
     pub(super) is_unsaved: bool,
     /// The hashes of the records received since the checks last looked.
     pub(super) received: Vec<u64>,
+    /// Whether a resync does not fit beside the data.
+    pub(super) is_large: bool,
+    /// Whether some records are larger than the backlog.
+    pub(super) has_large_values: bool,
+    /// Whether replication has dropped the data, and none has arrived since.
+    pub(super) was_discarded: bool,
+    /// Whether the next record is lost on its way to the backlog.
+    pub(super) overruns: bool,
     pieces: Vec<LogPiece>,
 }
 
@@ -74,7 +82,9 @@ impl Store {
         frame.push(&mut bytes, &header, payload.len()).expect("a short record");
         bytes.extend_from_slice(payload);
         frame.close(&mut bytes);
-        self.pieces.push(LogPiece(bytes, [Mark { group, first: seq, last: seq }]));
+        let is_large = self.has_large_values && hash.is_multiple_of(8);
+        let value_bytes = if is_large { 2 * BACKLOG_BYTES as usize } else { 0 };
+        self.pieces.push(LogPiece(bytes, [Mark { group, first: seq, last: seq }], value_bytes));
     }
 
     /// Keeps only the first records, as after a crash.
@@ -106,7 +116,8 @@ pub(super) struct Process {
 impl Process {
     pub(super) fn new(me: Member, store: &Store, is_gating: bool) -> Process {
         let restored = (!store.log.is_empty()).then(|| (group(), store.position()));
-        let core = Replication::new(me, restored, BACKLOG_BYTES);
+        let mut core = Replication::new(me, restored, BACKLOG_BYTES);
+        core.retain_at_most(4 * BACKLOG_BYTES);
         let (applied, serves, commit, held, outbox, proposals, saving, staged) = Default::default();
         Process {
             me,
@@ -142,10 +153,8 @@ impl Process {
             },
             Packet::ResyncBegin(begin) => {
                 self.core.handle(Input::Message(from, Message::ResyncBegin(begin)), now);
-                // A large copy replaces the old data as it arrives.
-                if now.0.is_multiple_of(3) && self.core.takes_chunk(from, group(), begin.id) {
-                    self.core.void(group());
-                    store.truncate(0);
+                if store.is_large && self.core.position(group()).is_some() {
+                    self.core.request_discard(from, group(), begin.id);
                 }
             }
             Packet::ResyncEnd(end, log) => {
@@ -161,7 +170,12 @@ impl Process {
         let durable = Seq(if self.is_gating { store.synced as u64 } else { u64::MAX });
         self.core.report_stored(|_| durable);
         loop {
-            store.pieces.drain(..).for_each(|piece| self.core.logged(piece, now));
+            for piece in store.pieces.drain(..) {
+                match std::mem::take(&mut store.overruns) {
+                    true => self.core.missed(group(), piece.1[0].last, now),
+                    false => self.core.logged(piece, now),
+                }
+            }
             self.core.poll_commits(now, |_, commit| self.commit = commit);
             let Some(output) = self.core.poll() else { break };
             self.perform(output, store, now);
@@ -202,7 +216,10 @@ impl Process {
                 self.core.handle(Input::Stopped(group, position), now);
             }
             Output::Resume(_) => self.serves = true,
-            Output::Drop(_) => store.truncate(0),
+            Output::Drop(_) | Output::Discard(_) => {
+                store.was_discarded |= !store.log.is_empty();
+                store.truncate(0);
+            }
             Output::Verify(end) => {
                 store.truncate(0);
                 (store.log, store.is_unsaved) = (std::mem::take(&mut self.staged), true);

@@ -8,7 +8,7 @@ use crate::control::{
     next_steps,
 };
 use crate::database::Database;
-use crate::features::SYNC_PROTOCOL;
+use crate::features::RECOVERY_PROTOCOL;
 use crate::node::{ClusterId, NodeId, Protocols, Registration};
 use crate::replication::{Input, TICK_MS};
 use crate::slot::Group;
@@ -93,7 +93,7 @@ pub(super) struct World {
 }
 
 fn registration(index: usize, start: u64, restored: bool) -> Registration {
-    let protocol = Protocols { min: 1, max: SYNC_PROTOCOL };
+    let protocol = Protocols { min: 1, max: RECOVERY_PROTOCOL };
     Registration { protocol, restored, ..Registration::new(id(index), start) }
 }
 
@@ -132,7 +132,11 @@ impl World {
             ..World::default()
         };
         let drift = if bug == Some(Bug::ExcessiveDrift) { 400 } else { 90 };
+        // After a crash, a survivor that lacks a value larger than the backlog does need a resync.
+        let has_large_values = scenario != Scenario::OneCrash && world.random.one_in(3);
         for index in 0..NODES {
+            world.nodes[index].store.has_large_values = has_large_values;
+            world.nodes[index].store.is_large = world.random.one_in(2);
             world.nodes[index].rate = 1000 - drift * world.random.below(2);
             world.start(index);
         }
@@ -201,6 +205,7 @@ impl World {
                 _ => self.step_node(index)?,
             }
         }
+        self.check_discards()?;
         self.check_members()
     }
 
@@ -327,7 +332,10 @@ impl World {
         for (from, routes) in self.routes.iter_mut().enumerate() {
             let Route { streams, blocked_until, .. } = &mut routes[index];
             for stream in streams.iter_mut().filter(|_| *blocked_until <= self.now) {
-                while let Some((_, packet)) = stream.pop_front_if(|(at, _)| *at <= self.now) {
+                while let Some((_, packet)) = stream.pop_front_if(|(at, packet)| {
+                    let is_end = matches!(packet, Packet::ResyncEnd(..));
+                    *at <= self.now && !(is_end && process.core.awaits_discard(group()))
+                }) {
                     process.receive(id(from), packet, &mut node.store, now);
                 }
             }

@@ -355,6 +355,7 @@ fn any_change() -> impl Strategy<Value = Change> {
         id().prop_map(Change::RemoveReplica),
         one().prop_map(|to| Change::Recreate { to }),
         one().prop_map(|by| Change::Resign { by }),
+        (one(), id()).prop_map(|(by, remove)| Change::Demote { by, remove }),
     ]
 }
 

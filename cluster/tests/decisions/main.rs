@@ -6,6 +6,7 @@ mod control_moves;
 mod control_plan;
 mod founding;
 mod intake;
+mod large_writes;
 mod leaving;
 mod load;
 mod message_properties;

@@ -145,6 +145,8 @@ impl<'a> Deal<'a> {
             Message::ResyncBegin(ResyncBegin { group, epoch, id }),
             Message::ResyncChunk(ResyncChunk { group, id, payload: self.bytes }),
             Message::ResyncEnd(self.resync_end()),
+            Message::DiscardRequest { group, id },
+            Message::DiscardReply { group, id, is_granted: self.flag() },
             Message::ResyncDone(ResyncDone { group, id, complete: self.flag() }),
             Message::Forward(self.forward()),
             Message::Forwarded(self.forwarded()),

@@ -8,7 +8,9 @@ use cluster::node::{ClusterId, Incarnation, Member, NodeId, Registration};
 use cluster::record::frame::FrameWriter;
 use cluster::record::select::FrameParts;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Record, Seq};
-use cluster::replication::{DELAY_MS_MAX, Input, Mark, Output, Piece, Replication, SILENCE_MS_MAX};
+use cluster::replication::{
+    DELAY_MS_MAX, IGNORED_MS, Input, Mark, Output, Piece, Replication, SILENCE_MS_MAX,
+};
 use cluster::slot::Group;
 use cluster::time::Millis;
 
@@ -295,8 +297,9 @@ fn writers_are_held_back_while_a_copy_is_far_behind_but_not_for_ever() {
         pair.passes(400);
     }
     assert!(seq > 20, "{seq}");
-    // Whoever has everything again is waited for again.
+    // Later it is waited for again.
     pair.has(at(seq + 10));
+    pair.now = pair.now.after(IGNORED_MS);
     pair.passes(100);
     assert_eq!(pair.primary.delay_ms(), 0);
     for more in 1..=9 {

@@ -173,6 +173,7 @@ impl World {
     /// Copies that end in the same record are the same. What two have is remembered: one thing
     /// that happens to one node does not lose it.
     pub(crate) fn check_copies(&mut self) {
+        self.check_discards();
         for group in self.groups.clone() {
             let mut copies: BTreeMap<Position, (NodeId, Digest)> = BTreeMap::new();
             for (&node, process) in &self.processes {
@@ -182,6 +183,20 @@ impl World {
                 assert_eq!(same, digest, "{group:?} at {at:?} differs on {node:?} and {other:?}");
             }
             self.check_replicated(group);
+        }
+    }
+
+    /// No member of an in-sync set has emptied its copy.
+    fn check_discards(&mut self) {
+        let state = self.raft.state();
+        for process in self.processes.values_mut() {
+            for (group, epoch) in process.discarded.drain(..) {
+                // A learner that has just been promoted resigns.
+                let config = state.group(group);
+                let is_member = config.epoch == epoch && config.in_sync.contains(&process.me);
+                let is_empty = process.replication.position(group).is_none();
+                assert!(!(is_member && is_empty), "{:?} has discarded {group:?}", process.me);
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use cluster::message::{HEAD_BYTES, Message, ResyncBegin, ResyncChunk, ResyncEnd}
 use cluster::node::{Member, NodeId};
 use cluster::record::Epoch;
 use cluster::record::GroupTime;
-use cluster::replication::{Input, Output, Replication};
+use cluster::replication::{Input, Output, Piece, Replication};
 use cluster::slot::Group;
 use cluster::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +43,10 @@ pub(crate) struct Process {
     pub(crate) stumbled: bool,
     /// Copies that are coming: their resync and what has come.
     staged: BTreeMap<Group, (u64, Vec<Vec<u8>>)>,
+    /// The ends of copies that wait for the primary's decision about the old data.
+    paused: Vec<(NodeId, ResyncEnd)>,
+    /// The groups that were emptied for a copy since the checks last looked, and their epochs.
+    pub(crate) discarded: Vec<(Group, Epoch)>,
     /// Copies on their way to the disk, and when they are there.
     saving: Vec<(Millis, Group, u64)>,
 }
@@ -81,6 +85,8 @@ impl Process {
             rng: me.node.number() << 32 ^ me.incarnation.0 << 16 ^ now.0,
             stumbled: false,
             staged: BTreeMap::new(),
+            paused: Vec::new(),
+            discarded: Vec::new(),
             saving: Vec::new(),
         }
     }
@@ -89,6 +95,9 @@ impl Process {
         self.liveness.handle(liveness::Input::Tick, now);
         if replicates {
             self.handle(Input::Tick, now);
+            for (from, end) in std::mem::take(&mut self.paused) {
+                self.message(from, &Message::ResyncEnd(end).to_bytes(), now);
+            }
             let is_done = |(at, _, _): &mut (Millis, Group, u64)| *at <= now;
             let done: Vec<_> = self.saving.extract_if(.., is_done).collect();
             for (_, group, id) in done {
@@ -143,8 +152,12 @@ impl Process {
             Message::ResyncChunk(ResyncChunk { group, id, payload }) => {
                 let is_lost = self.stumbles(now, 20);
                 if self.replication.takes_chunk(from, group, id) && !is_lost {
-                    self.stage(group, id, payload);
+                    self.stage(from, group, id, payload);
+                    self.drain(now);
                 }
+            }
+            Message::ResyncEnd(end) if self.replication.awaits_discard(end.group) => {
+                self.paused.push((from, end));
             }
             message => self.handle(Input::Message(from, message), now),
         }
@@ -160,28 +173,21 @@ impl Process {
         follows
     }
 
-    /// A part of a copy: of some groups it is kept until all is there, of others put in the place
-    /// of what there was.
-    fn stage(&mut self, group: Group, id: u64, payload: &[u8]) {
+    /// Buffers a part of a copy. Odd groups are too large to be kept beside their old data.
+    fn stage(&mut self, from: NodeId, group: Group, id: u64, payload: &[u8]) {
         if self.staged.get(&group).is_none_or(|(known, _)| *known != id) {
             self.staged.insert(group, (id, Vec::new()));
-            if group.number() % 2 == 1 {
-                self.replication.void(group);
-                self.engine.groups.remove(&group);
+            if group.number() % 2 == 1 && self.replication.position(group).is_some() {
+                self.replication.request_discard(from, group, id);
             }
         }
-        match self.staged.get_mut(&group) {
-            Some((_, parts)) if group.number().is_multiple_of(2) => parts.push(payload.to_vec()),
-            _ => self.engine.apply_effects(group, payload),
-        }
+        self.staged.entry(group).or_default().1.push(payload.to_vec());
     }
 
     /// All of a copy has come.
     fn unstage(&mut self, group: Group, id: u64) {
         let staged = self.staged.remove(&group).filter(|(known, _)| *known == id);
-        if group.number().is_multiple_of(2) || staged.is_none() {
-            self.engine.groups.remove(&group);
-        }
+        self.engine.groups.remove(&group);
         let parts = staged.into_iter().flat_map(|(_, parts)| parts);
         parts.for_each(|part| self.engine.apply_effects(group, &part));
     }
@@ -194,7 +200,12 @@ impl Process {
     /// Gives the log what was executed since the last time.
     pub(crate) fn flush(&mut self, now: Millis) {
         if let Some(piece) = self.engine.take_piece() {
-            self.replication.logged(piece, now);
+            if self.stumbles(now, 2) {
+                // The queue before the backlog has overflowed.
+                piece.marks().iter().for_each(|it| self.replication.missed(it.group, it.last, now));
+            } else {
+                self.replication.logged(piece, now);
+            }
             self.drain(now);
         }
     }
@@ -245,6 +256,10 @@ impl Process {
                     self.engine.groups.remove(&group);
                     self.leads.remove(&group);
                     self.stopped.remove(&group);
+                }
+                Output::Discard(group) => {
+                    self.engine.groups.remove(&group);
+                    self.discarded.push((group, self.entry.state.group(group).epoch));
                 }
                 Output::Save(group, id) => {
                     let at = now.after(mixed(&mut self.rng) % SAVE_MS_MAX);

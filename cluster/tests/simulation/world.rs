@@ -4,7 +4,8 @@ use super::checks::Checks;
 use super::process::{Process, Sent};
 use super::raft::Raft;
 use cluster::control::{ControlCommand, Settings};
-use cluster::database::{DATABASES_PROTOCOL, Database};
+use cluster::database::Database;
+use cluster::features::RECOVERY_PROTOCOL;
 use cluster::message::{Message, MessageError};
 use cluster::node::Protocols;
 use cluster::node::{ClusterId, Incarnation, Member, NodeId, Registration};
@@ -77,7 +78,7 @@ pub(crate) fn mixed(state: &mut u64) -> u64 {
 }
 
 pub(crate) fn registration(node: NodeId, start: u64, restored: bool) -> Registration {
-    let protocol = Protocols { min: 1, max: DATABASES_PROTOCOL };
+    let protocol = Protocols { min: 1, max: RECOVERY_PROTOCOL };
     Registration { restored, protocol, ..Registration::new(node, start) }
 }
 

@@ -10,6 +10,7 @@ use crate::server::peers::{PeerQuery, Peers};
 use crate::worker::Shared;
 use cluster::control::{self, ControlCommand, ControlState, GroupChange, GroupConfig, Settings};
 use cluster::database::{Database, name_databases};
+use cluster::discard::{Grounds, may_discard};
 use cluster::node::{Node, NodeId};
 use cluster::slot::Group;
 use serde::{Deserialize, Serialize};
@@ -176,7 +177,7 @@ pub(super) fn recover(
         return Ok(Change::Nothing("every synchronous group has a primary".into()));
     }
     let what = name_groups(&changes.iter().map(|change| change.group).collect::<Vec<_>>());
-    if !accepts_loss {
+    if !may_discard(Grounds::Operator { accepts_loss }) {
         let advice = |id: &NodeId| format!("node {} is down and may have them; ", id.number());
         return Err(format!(
             "ERR recovering {what} can lose acknowledged writes; {}to continue, run `crabcache \

@@ -15,6 +15,8 @@ use bytes::Bytes;
 use cluster::record::{Epoch, GroupTime, Seq};
 use cluster::slot::Group;
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use values::Large;
 
 /// Position of a walk, and changes before it since its last step.
@@ -31,6 +33,10 @@ pub(super) struct Walk {
     added: usize,
     /// Size of the changes that wait, behind the cursor or for a collection.
     waiting_bytes: usize,
+    /// With more waiting changes, the walk is overrun.
+    waiting_bytes_max: usize,
+    /// A copy of `waiting_bytes` that can be read without the lock.
+    meter: Option<Arc<AtomicUsize>>,
     /// Whether all items were visited.
     is_through: bool,
 }
@@ -147,7 +153,15 @@ impl Walk {
             inner: VecDeque::new(),
             added: 0,
             waiting_bytes: 0,
+            waiting_bytes_max: WALK_FORWARD_BYTES_MAX,
+            meter: None,
             is_through: false,
+        }
+    }
+
+    fn update_meter(&self) {
+        if let Some(meter) = &self.meter {
+            meter.store(self.waiting_bytes, Ordering::Relaxed);
         }
     }
 
@@ -186,8 +200,9 @@ impl Walk {
             self.cancel(effect.key());
         }
         self.waiting_bytes += effect.encoded_bytes();
+        self.update_meter();
         let copied = self.inner.iter().filter_map(|inner| inner.export.as_ref());
-        if self.waiting_bytes > WALK_FORWARD_BYTES_MAX
+        if self.waiting_bytes > self.waiting_bytes_max
             && self.waiting_bytes > copied.map(Export::bytes).sum::<usize>() / WALK_HELD_PART
         {
             return self.abandon();
@@ -265,6 +280,18 @@ impl Engine {
         id
     }
 
+    /// Lets up to `bytes_max` of changes wait for a walk, and keeps their size in `meter`. This is
+    /// for callers that slow the writers down.
+    #[doc(hidden)]
+    pub fn meter_walk(&self, id: WalkId, bytes_max: u64, meter: Arc<AtomicUsize>) {
+        self.with_journal(id.group, |journal| {
+            if let Some(walk) = journal.walk(id) {
+                walk.waiting_bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+                walk.meter = Some(meter);
+            }
+        });
+    }
+
     /// Number of walks.
     pub fn walks(&self) -> usize {
         let of = |shard| self.lock(shard).store().journal().map_or(0, |j| j.walks());
@@ -290,7 +317,9 @@ impl Engine {
         if walk.overrun || !is_whole {
             return WalkStep::Overrun;
         }
-        if walk.catch_up(out) {
+        let has_collection = walk.catch_up(out);
+        walk.update_meter();
+        if has_collection {
             return WalkStep::More;
         }
         let (from, is_through) = (walk.next, walk.is_through);

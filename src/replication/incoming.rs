@@ -1,0 +1,197 @@
+//! Takes an incoming resync from its first message into the engine. It is staged beside the old
+//! data while memory permits; otherwise the primary decides when the old data may be dropped.
+
+use super::inner::{Inner, now};
+use crate::clock;
+use crate::command::effect::Effect;
+use crate::engine::StatsReader;
+use crate::limits::{CAPACITY_CHECK_MS, STAGED_GROWTH};
+use bytes::Bytes;
+use cluster::control::{ControlState, Position};
+use cluster::discard::{Grounds, may_discard};
+use cluster::message::{Message, ResyncBegin, ResyncEnd};
+use cluster::node::NodeId;
+use cluster::slot::Group;
+use std::collections::VecDeque;
+
+/// A complete resync that is replacing the old data of its group, part by part.
+pub(super) struct Placing {
+    end: ResyncEnd,
+    parts: VecDeque<Bytes>,
+}
+
+/// What an incoming resync needs next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Its next message.
+    Message,
+    /// Another call of [`Inner::advance_resync`].
+    Step,
+    /// The primary's decision about the old data.
+    Decision,
+}
+
+impl Inner {
+    /// Handles a message of an incoming resync. The first message identifies the resync.
+    pub(super) fn resync_message(
+        &mut self,
+        from: NodeId,
+        body: &Bytes,
+    ) -> Result<Option<(Group, u64)>, ()> {
+        match Message::decode(body).map_err(|_| ())? {
+            Message::ResyncBegin(begin) => {
+                self.begin_resync(from, begin);
+                return Ok(Some((begin.group, begin.id)));
+            }
+            Message::ResyncChunk(chunk) => {
+                self.stage(from, chunk.group, chunk.id, body.slice_ref(chunk.payload))?;
+            }
+            Message::ResyncEnd(end) if !self.staging.has(end.group, from, end.id) => return Err(()),
+            message => self.said(from, message),
+        }
+        Ok(None)
+    }
+
+    fn begin_resync(&mut self, from: NodeId, begin: ResyncBegin) {
+        let ResyncBegin { group, id, .. } = begin;
+        while self.place_part(group) {}
+        self.said(from, Message::ResyncBegin(begin));
+        let Some(core) = self.core.as_ref().filter(|it| it.takes_chunk(from, group, id)) else {
+            return;
+        };
+        self.staging.begin(group, from, id);
+        if may_discard(Grounds::Damaged { is_complete: core.position(group).is_some() }) {
+            self.discard(group);
+        }
+    }
+
+    fn receives(&self, from: NodeId, group: Group, id: u64) -> bool {
+        self.staging.has(group, from, id)
+            && self.core.as_ref().is_some_and(|core| core.takes_chunk(from, group, id))
+    }
+
+    fn stage(&mut self, from: NodeId, group: Group, id: u64, part: Bytes) -> Result<(), ()> {
+        if self.source.is_stuck() || !self.receives(from, group, id) {
+            return Err(());
+        }
+        let Some(own_bytes) = self.staging.put(group, part.clone()) else { return Ok(()) };
+        // Invalid data must be found while the old data is still there.
+        let mut rest = &part[..];
+        while !rest.is_empty() {
+            Effect::decode(&mut rest).map_err(|error| {
+                tracing::warn!(group = group.number(), ?error, "invalid data in a full sync");
+            })?;
+        }
+        if self.can_stage(group, self.staging.bytes()) {
+            return Ok(());
+        }
+        let fits_alone = self.can_stage(group, own_bytes);
+        let core = self.core.as_mut().ok_or(())?;
+        if fits_alone && core.is_in_sync(group) {
+            // A later attempt is better than leaving the in-sync set.
+            return Err(());
+        }
+        core.request_discard(from, group, id);
+        Ok(())
+    }
+
+    /// Whether there is memory to stage this much, and to apply it afterwards.
+    fn can_stage(&mut self, group: Group, bytes: u64) -> bool {
+        self.intake.fits(group, bytes * STAGED_GROWTH)
+            && (bytes <= self.backlog_bytes
+                || bytes <= self.backlog_bytes + self.free_bytes() / STAGED_GROWTH)
+    }
+
+    /// Unused memory below the node's limit, as of a moment ago; 0 without a limit.
+    fn free_bytes(&mut self) -> u64 {
+        self.free_memory.take_if(|(at, _)| now().since(*at) >= CAPACITY_CHECK_MS);
+        let measure = || {
+            let used = StatsReader::new(self.engine.clone()).used_bytes();
+            (now(), self.engine.max_memory().unwrap_or(0).saturating_sub(used))
+        };
+        self.free_memory.get_or_insert_with(measure).1
+    }
+
+    /// Applies one buffered part of a resync whose group has been emptied.
+    pub(super) fn advance_resync(
+        &mut self,
+        from: NodeId,
+        group: Group,
+        id: u64,
+    ) -> Result<Next, ()> {
+        if !self.receives(from, group, id) {
+            return Ok(Next::Message);
+        }
+        if self.core.as_ref().is_some_and(|core| core.awaits_discard(group)) {
+            return Ok(Next::Decision);
+        }
+        let Some(part) = self.staging.next_direct(group) else { return Ok(Next::Message) };
+        let is_applied = self.admit(group, part.len() as u64) && self.apply_part(group, &part);
+        is_applied.then_some(Next::Step).ok_or(())
+    }
+
+    fn apply_part(&self, group: Group, part: &Bytes) -> bool {
+        let applied = self.engine.copy_at(group, part, clock::now());
+        if let Err(error) = &applied {
+            tracing::warn!(group = group.number(), ?error, "invalid data in a full sync");
+        }
+        applied.is_ok()
+    }
+
+    /// Empties a group, so that its resync is applied as it arrives.
+    pub(super) fn discard(&mut self, group: Group) {
+        self.begin_copy(group);
+        self.staging.set_direct(group);
+    }
+
+    /// Handles a record that could not be applied. The data stays unless the record changed it.
+    pub(super) fn reject_record(&mut self, group: Group) {
+        let Some(core) = &mut self.core else { return };
+        let (epoch, seq, _) = self.engine.log_position(group);
+        let is_complete =
+            self.engine.is_whole(group) && core.position(group) == Some(Position { epoch, seq });
+        core.request_resync(group);
+        if !self.placing.contains_key(&group) && may_discard(Grounds::Damaged { is_complete }) {
+            core.void(group);
+            self.staging.forget(group);
+            self.begin_copy(group);
+        }
+    }
+
+    /// Begins to replace a group by a complete resync. From now on, the node counts as having it.
+    pub(super) fn begin_placing(&mut self, end: ResyncEnd) {
+        self.followers.set_placing(end.group, Some(end.position));
+        let parts = self.staging.take(end.group).inspect(|_| self.begin_copy(end.group));
+        self.core.as_mut().into_iter().for_each(|core| core.placed(&end));
+        self.placing.insert(end.group, Placing { end, parts: parts.unwrap_or_default() });
+    }
+
+    /// Continues to replace a group, and returns whether there is more to do.
+    pub(super) fn place_part(&mut self, group: Group) -> bool {
+        let Some(Placing { end, parts }) = self.placing.get_mut(&group) else { return false };
+        let ResyncEnd { position, time, .. } = *end;
+        match parts.pop_front().map(|part| self.apply_part(group, &part)) {
+            Some(true) => return true,
+            Some(false) => self.core.as_mut().into_iter().for_each(|core| core.void(group)),
+            None => {
+                self.intake.complete(group);
+                self.engine.end_copy(group, position.epoch, position.seq, time);
+                self.copied = Some(now());
+            }
+        }
+        self.damaged.remove(group);
+        self.placing.remove(&group);
+        self.followers.set_placing(group, None);
+        false
+    }
+
+    /// Completes the groups being replaced that this node is about to lead or to drop.
+    pub(super) fn finish_placing(&mut self, state: &ControlState, me: NodeId) {
+        for group in self.placing.keys().copied().collect::<Vec<_>>() {
+            let config = state.group(group);
+            if config.primary.is_some_and(|it| it.node == me) || !config.is_holder(me) {
+                while self.place_part(group) {}
+            }
+        }
+    }
+}
