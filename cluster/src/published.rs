@@ -27,8 +27,8 @@ pub struct Published {
     pub leader: Option<NodeId>,
     /// Why this node has not joined the cluster or cannot follow it, for people.
     pub trouble: Option<String>,
-    /// Why this process must end, if so: another process has the same identity, or its data has
-    /// another history. It no longer tries to join.
+    /// Why this process must end, if so: another process has the same identity, its data has
+    /// another history, or the cluster was recovered without it. It no longer tries to join.
     pub must_end: Option<String>,
 }
 

@@ -1,11 +1,12 @@
 //! Passes operators' requests to the control plane. Knows none of their commands.
 
 use crate::control::{Control, Published};
-use crate::worker::{ClusterAdmin, Ordered};
+use crate::worker::{ClusterAdmin, Ordered, Recovery};
 use cluster::control::ControlCommand;
+use cluster::control::majority::Census;
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The control plane as seen by operators' commands.
@@ -27,6 +28,15 @@ impl ClusterAdmin for Admin {
 
     fn set_empty_groups(&self, groups: GroupSet) {
         self.0.set_empty_groups(groups);
+    }
+
+    fn census(&self) -> Option<Census> {
+        self.0.census()
+    }
+
+    fn recover_majority(&self, without: BTreeSet<NodeId>, accepts_loss: bool) -> Recovery {
+        let control = self.0.clone();
+        Box::pin(async move { control.recover_majority(without, accepts_loss).await })
     }
 
     fn form_without(&self, seeds: Vec<String>) -> Result<(), String> {

@@ -2,17 +2,22 @@
 //! commands.
 
 use crate::script::Edit;
+use cluster::control::majority::{Census, Summary};
 use cluster::control::{ControlCommand, Outcome};
 use cluster::group_set::GroupSet;
 use cluster::node::NodeId;
 use cluster::published::Published;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 
 /// Future result of a command to the cluster, or an explanation for people why it is unknown or
 /// failed.
 pub type Ordered = Pin<Box<dyn Future<Output = Result<Outcome, String>> + Send>>;
+
+/// Future result of a recovery from a lost majority: what it keeps and loses, `None` if nothing is
+/// left to do, or why it was refused.
+pub type Recovery = Pin<Box<dyn Future<Output = Result<Option<Summary>, String>> + Send>>;
 
 /// Future result of a change of libraries: the name of one that was loaded, or the text of an error
 /// reply.
@@ -38,6 +43,16 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Tells the planner which groups have no keys.
     fn set_empty_groups(&self, _groups: GroupSet) {}
+
+    /// Which members are running, if this node has had no lease for a while.
+    fn census(&self) -> Option<Census> {
+        None
+    }
+
+    /// Continues without these nodes after the majority was lost, or only previews that.
+    fn recover_majority(&self, _without: BTreeSet<NodeId>, _accepts_loss: bool) -> Recovery {
+        Box::pin(async { Err("this cluster has no Raft group".into()) })
+    }
 
     /// Stops waiting for these seeds, while this node belongs to no cluster.
     ///

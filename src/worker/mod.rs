@@ -17,7 +17,7 @@ mod shedding;
 mod slowlog;
 mod traced;
 
-pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered};
+pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered, Recovery};
 pub(crate) use audited::Audited;
 pub use clients::{Client, Clients, Meter, Names, Pulse};
 pub use connection::accept::{check_free, listen};

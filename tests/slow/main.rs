@@ -22,6 +22,8 @@ mod large_groups;
 mod large_writes;
 #[cfg(feature = "scripts")]
 mod long_scripts;
+#[cfg(feature = "scripts")]
+mod lost_nodes;
 mod memcached;
 mod memory_model;
 #[cfg(feature = "scripts")]

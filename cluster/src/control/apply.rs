@@ -262,8 +262,13 @@ impl ControlState {
         let node = Node { phase: Phase::Joining, ..registered(registration, incarnation) };
         // Force a new incarnation, whatever `start` the node had when it was last a member.
         let node = Node { start: !registration.start, ..node };
+        let was_excluded = self.is_excluded(registration.node);
         self.nodes.insert(registration.node, node);
-        self.register(registration)
+        let outcome = self.register(registration)?;
+        if was_excluded {
+            self.return_replicas(registration.node);
+        }
+        Ok(outcome)
     }
 
     fn set_phase(&mut self, id: NodeId, phase: Phase) -> Decision {

@@ -14,6 +14,7 @@ mod functions;
 mod health;
 mod history;
 mod load;
+pub mod majority;
 mod moves;
 mod pinned;
 mod pinned_moves;

@@ -108,6 +108,18 @@ pub const VOTER_LAG_ENTRIES_MAX: u64 = 64;
 pub const CONTROL_REOPEN_MS: u64 = 1000;
 /// Time between two messages that show other nodes this one's wall clock.
 pub const CLOCK_SENT_MS: u64 = 5000;
+/// Pause between two censuses for each member, since asking one costs a TLS handshake.
+pub const CENSUS_MS_PER_NODE: u64 = 250;
+/// Most nodes that are asked at a time whether the cluster was recovered without this one.
+pub const FENCE_WITNESSES_MAX: usize = 4;
+/// Requests for a recovery that a node handles at a time; further ones are refused.
+pub const RECOVERY_REQUESTS_MAX: usize = 4;
+/// How often such a request is passed to a survivor with a newer log before it is refused.
+pub const RECOVERY_FORWARDS_MAX: u8 = 2;
+/// Longest wait for that survivor's reply.
+pub const RECOVERY_MS_MAX: u64 = 5000;
+/// How often a survivor waits [`CONTROL_POSITIONS_READ_MS_MAX`] for its positions.
+pub const RECOVERY_READS_MAX: u32 = 20;
 
 const _: () = assert!(3 * RAFT_HEARTBEAT_MS / 2 < RAFT_LEASE_MS);
 const _: () =

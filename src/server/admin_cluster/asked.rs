@@ -6,6 +6,7 @@ use cluster::control::TokenHash;
 use cluster::database::{Database, PINNED_DATABASES};
 use cluster::node::NodeId;
 use cluster::slot::{Group, Slot};
+use std::collections::BTreeSet;
 
 /// A parsed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +42,11 @@ pub(super) enum Asked {
     Recover {
         accepts_loss: bool,
     },
+    /// Continue without these nodes after the majority was lost.
+    RecoverMajority {
+        without: BTreeSet<NodeId>,
+        accepts_loss: bool,
+    },
     /// Form the cluster without these seeds.
     Form {
         without: Vec<String>,
@@ -68,6 +74,13 @@ impl Asked {
                 let is_valid = args.iter().all(|it| it.eq_ignore_ascii_case(b"accept-data-loss"));
                 let asked = Asked::Recover { accepts_loss: !args.is_empty() };
                 return is_valid.then_some(asked).ok_or_else(|| "ERR syntax error".into());
+            }
+            CrabcacheOp::RecoverMajority => {
+                let accepts_loss =
+                    matches!(args, [_, .., last] if last.eq_ignore_ascii_case(b"accept-data-loss"));
+                let nodes = &args[..args.len() - usize::from(accepts_loss)];
+                let without = nodes.iter().map(|word| node(word)).collect::<Result<_, _>>()?;
+                return Ok(Asked::RecoverMajority { without, accepts_loss });
             }
             CrabcacheOp::Form => {
                 let without = args.iter().map(|word| text(word)).collect();
@@ -208,9 +221,16 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        for line in
-            ["drain x", "drain 0", "forget 3 now", "move 5 4 1", "move 0 16384 1", "settings a"]
-        {
+        for line in [
+            "drain x",
+            "drain 0",
+            "forget 3 now",
+            "move 5 4 1",
+            "move 0 16384 1",
+            "settings a",
+            "recover-majority accept-data-loss",
+            "recover-majority 1 force",
+        ] {
             assert!(read(line).is_err(), "{line}");
         }
     }

@@ -62,7 +62,7 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
         Asked::MoveDatabase { group, to } => move_database(state, up, *group, *to),
         Asked::Token { hash, node, ttl_ms } => Wish { state, up, id: *node }.admit(*hash, *ttl_ms),
         Asked::Recover { accepts_loss } => synchronous::recover(state, up, *accepts_loss),
-        Asked::Status | Asked::Plan | Asked::Form { .. } => {
+        Asked::Status | Asked::Plan | Asked::Form { .. } | Asked::RecoverMajority { .. } => {
             Ok(Change::Nothing("no change was requested".into()))
         }
     }

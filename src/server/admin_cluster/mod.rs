@@ -6,6 +6,7 @@ mod asked;
 mod changes;
 pub(super) mod databases;
 mod growth;
+mod majority;
 pub(super) mod memory;
 mod plan;
 mod preview;
@@ -24,6 +25,7 @@ use crate::vitals::Later;
 use crate::worker::{ClusterAdmin, Ordered, Pause, Session, Shared};
 use asked::Asked;
 use changes::Change;
+use cluster::control::majority::Presence;
 use cluster::control::{ControlState, Outcome, Rejection};
 use cluster::node::NodeId;
 use cluster::published::Published;
@@ -97,10 +99,18 @@ impl Server {
             let told = format!("no longer waiting for {}", without.join(", "));
             return Ok(Completed::Now(message(true, &told, 0)));
         }
+        // Their own objections would advise options that cannot help.
+        if matches!(asked, Asked::Node { .. } | Asked::Recover { .. }) {
+            majority::refusal(admin).map_or(Ok(()), Err)?;
+        }
         let seen = self.seen_cluster(admin);
         let Seen { published, up, .. } = &seen;
         match asked {
             Asked::Status => return Ok(Completed::Later(Box::pin(self.status(seen)))),
+            Asked::RecoverMajority { without, accepts_loss } => {
+                let reply = majority::recover(admin, without, *accepts_loss);
+                return Ok(Completed::Later(Box::pin(reply)));
+            }
             _ if !published.state.is_formed() => {
                 let reason = published.trouble.as_deref().unwrap_or("the cluster is being formed");
                 return Err(format!("ERR there is no cluster yet: {reason}"));
@@ -178,12 +188,16 @@ impl Server {
     /// The cluster as this node sees it.
     pub(super) fn seen_cluster(&self, admin: &dyn ClusterAdmin) -> Seen {
         let (published, view) = (admin.published(), self.shared.views.get());
-        let up = up(&self.shared, &published);
+        let census = admin.census().filter(|census| !census.has_majority());
+        let (up, lost_majority) = match census {
+            Some(census) => (census.nodes(Presence::Survivor), census.diagnosis()),
+            None => (up(&self.shared, &published), None),
+        };
         let copies = self.shared.others.copies.get();
         let lags = copies.map(|copies| copies.all_behind()).unwrap_or_default();
         let leased = view.is_some_and(|view| view.is_leased());
         let commit_lag_ms = self.shared.commits.lag_ms();
-        Seen { published, clocks: admin.clocks(), up, lags, leased, commit_lag_ms }
+        Seen { published, clocks: admin.clocks(), up, lags, leased, lost_majority, commit_lag_ms }
     }
 }
 
@@ -251,8 +265,7 @@ impl Order {
     async fn carried_out(mut self, shared: &Shared, asked: &Asked) -> Result<String, String> {
         for tries_left in (0..ADMIN_DECISIONS_MAX).rev() {
             let outcome = self.outcome.await;
-            let outcome =
-                outcome.map_err(|reason| format!("ERR {reason}; you can safely try again"))?;
+            let outcome = outcome.map_err(|reason| majority::failure(shared, &reason))?;
             let is_old = matches!(outcome, Outcome::Rejected(Rejection::Revision));
             let admin = shared.others.admin.get().filter(|_| is_old && tries_left > 0);
             let Some(admin) = admin else { return outcome_of(outcome, &self.told, self.left) };

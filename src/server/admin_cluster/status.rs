@@ -39,6 +39,8 @@ pub(in crate::server) struct Seen {
     pub(in crate::server) lags: BTreeMap<NodeId, Lag>,
     /// Whether this node has a lease.
     pub(in crate::server) leased: bool,
+    /// Why there is no majority and what to do, if that is known.
+    pub(in crate::server) lost_majority: Option<String>,
     /// The age of this node's oldest uncommitted record.
     pub(in crate::server) commit_lag_ms: u64,
 }
@@ -58,6 +60,7 @@ impl Seen {
             is_formed: state.is_formed(),
             asked: published.me.map(|me| me.node.number()),
             leased: *leased,
+            lost_majority: self.lost_majority.clone(),
             has_leader: published.leader.is_some(),
             trouble: published.trouble.clone(),
             factor: state.settings.factor.into(),

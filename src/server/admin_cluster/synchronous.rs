@@ -116,7 +116,7 @@ pub(super) fn min_isr_warning(
 }
 
 /// Names pinned databases, and counts the groups of the spread one.
-fn name_groups(groups: &[Group]) -> String {
+pub(super) fn name_groups(groups: &[Group]) -> String {
     let pinned: Vec<Database> =
         groups.iter().filter(|group| group.is_pinned()).map(|group| group.database()).collect();
     let spread = || format!("{} of database 0", groups_text(groups.len() - pinned.len()));

@@ -17,6 +17,8 @@ pub struct ClusterFacts {
     pub asked: Option<u64>,
     /// Whether it reaches a majority.
     pub leased: bool,
+    /// Why it does not and what to do, once it has asked the other nodes.
+    pub lost_majority: Option<String>,
     /// Whether it knows the leader.
     pub has_leader: bool,
     /// Why it cannot join or follow the cluster.
@@ -125,10 +127,13 @@ impl ClusterFacts {
         }
         if !self.leased {
             let asked = self.asked.map_or("this node".into(), |id| format!("node {id}"));
-            add("no_majority", format!("{asked} cannot reach a quorum of voters"));
+            let title = format!("{asked} cannot reach a quorum of voters");
+            let cause = self.lost_majority.as_deref().unwrap_or_default();
+            found.push(Finding::new("no_majority", None, title).detail(cause));
         }
         if !self.has_leader {
-            add("no_leader", "no Raft leader is known, so the topology cannot change".into());
+            let title = "no Raft leader is known, so the topology cannot change";
+            found.push(Finding::new("no_leader", None, title.into()));
         }
         found
     }

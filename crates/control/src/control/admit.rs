@@ -2,6 +2,7 @@
 //! registers the process. `forming` decides what to do.
 
 use super::core::Core;
+use super::fence::FENCED;
 use super::forming::{Answer, Decision, Wait, decide};
 use super::message::{Affiliation, Iam, Join, Joined, Kind, Layout};
 use super::pulse::now;
@@ -23,8 +24,13 @@ use tokio::time::{sleep, timeout};
 
 /// Why a node is waiting after its damaged store was replaced by an empty one.
 const REPLACED: &str = "this node's control store was damaged, and the node is waiting to rejoin \
-    its cluster; if the other nodes have lost their stores too, remove the `control` directory on \
-    all nodes";
+    its cluster; if no node has its store any more, remove the `control` directory on all nodes";
+
+const NO_ANSWER: &str = "no member of the cluster answers";
+
+/// Why a node cannot join although members reply.
+const NO_LEADER: &str = "the cluster has no leader; if most voters are lost, keep the others \
+    running and see `crabcache cluster recover-majority`";
 
 /// A leader is known, and yet this node has no lease.
 const UNLED: &str = "a leader is known, but this node cannot get a lease: a quorum of voters is \
@@ -136,8 +142,10 @@ impl Core {
         if let Some(how) = self.layout().difference(Layout::new(state.settings.hash_seed)) {
             return Some(format!("this node cannot join its cluster: {how}"));
         }
-        let register = ControlCommand::Register(self.registration.clone());
-        match self.clone().propose(register).await {
+        if self.fence_if_superseded().await {
+            return Some(FENCED.into());
+        }
+        match self.clone().propose(ControlCommand::Register(self.registration.clone())).await {
             Ok(Outcome::Registered(_)) => None,
             // Otherwise a node that an operator removed would return before it is stopped.
             Ok(Outcome::Rejected(Rejection::Forgotten)) if self.was_member() => {
@@ -328,7 +336,7 @@ impl Core {
         let join = Join { seat, registration: self.registration.clone(), layout, token };
         let body = bytes::Bytes::from(codec::encode(&join).ok()?);
         let bound = Duration::from_millis(2 * CONTROL_PROPOSAL_MS_MAX);
-        let mut reason = "no member of the cluster answers".to_owned();
+        let mut reason = NO_ANSWER.to_owned();
         let mut asked = BTreeSet::from([self.me()]);
         let mut ask: Vec<NodeId> = ask.into_iter().rev().collect();
         while let Some(node) = ask.pop() {
@@ -350,9 +358,12 @@ impl Core {
             match called.as_ref().map(|(_, answer)| codec::decode::<Joined>(answer)) {
                 Ok(Ok(Joined::Welcome)) => return None,
                 Ok(Ok(Joined::Elsewhere(address))) => return Some(self.yield_to(&address)),
-                Ok(Ok(Joined::NotLeader(Some(leader)))) => ask.push(leader),
-                Ok(Ok(Joined::NotLeader(None))) => {
-                    "the cluster has no leader".clone_into(&mut reason)
+                Ok(Ok(Joined::NotLeader(leader))) => {
+                    ask.extend(leader);
+                    // The leader's own reason is more useful.
+                    if reason == NO_ANSWER {
+                        NO_LEADER.clone_into(&mut reason);
+                    }
                 }
                 Ok(Ok(Joined::Refused(why))) => reason = why,
                 Ok(Err(error)) => reason = error.to_string(),

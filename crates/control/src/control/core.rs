@@ -16,7 +16,7 @@ use super::setback::Acknowledged;
 use super::transport::{Boxed, Caller, Handler, Transport};
 use super::types::{MemberStore, Metrics, Raft, node};
 use super::{ControlOptions, codec};
-use crate::limits::CONTROL_CALLS_MAX;
+use crate::limits::{CONTROL_CALLS_MAX, RECOVERY_REQUESTS_MAX};
 use crate::logging;
 use bytes::Bytes;
 use cluster::control::{ControlCommand, ControlState};
@@ -26,7 +26,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 /// The error for a request in the name of another node.
 const NOT_ITSELF: &str = "the request's node ID or certificate does not match its sender";
@@ -54,6 +54,10 @@ pub(super) struct Core {
     /// Locked while a node is added or the membership changes, so that there is one change at a
     /// time.
     pub(super) seating: tokio::sync::Mutex<()>,
+    /// Locked while this node installs a recovered state.
+    pub(super) recovering: tokio::sync::Mutex<()>,
+    /// Limits the requests for a recovery that are in progress.
+    pub(super) recovery_requests: Arc<Semaphore>,
     /// The latest read of this node's log positions, until its result is taken.
     pub(super) reading: tokio::sync::Mutex<Option<Reading>>,
     /// Where another process answered, when it was looked for last, that is this node too and
@@ -114,6 +118,8 @@ impl Core {
             founders: Mutex::default(),
             without: Mutex::default(),
             seating: tokio::sync::Mutex::default(),
+            recovering: tokio::sync::Mutex::default(),
+            recovery_requests: Arc::new(Semaphore::new(RECOVERY_REQUESTS_MAX)),
             reading: tokio::sync::Mutex::default(),
             twin: Mutex::default(),
             signs: Mutex::default(),
@@ -270,6 +276,9 @@ impl Core {
                 Ok(proposal) if may_propose(&state, &caller, &proposal.command) => {
                     encoded(&self.take(proposal.command).await)
                 }
+                Ok(_) if !state.is_formed() => encoded(&Proposed::Refused(
+                    "the last known leader has lost its Raft state".into(),
+                )),
                 Ok(_) => encoded(&Proposed::Refused(
                     "only members of the cluster may propose changes".into(),
                 )),
@@ -295,6 +304,18 @@ impl Core {
             Some(Kind::Positions) if !is_member(&state, &caller) => Bytes::new(),
             Some(Kind::Positions) => match codec::decode::<AskPositions>(&body) {
                 Ok(ask) => self.tell_positions(ask).await,
+                Err(_) => Bytes::new(),
+            },
+            Some(Kind::Inventory) if is_impostor(&state, &caller) => Bytes::new(),
+            Some(Kind::Inventory) => self.report_inventory().await,
+            Some(Kind::Recover) => match codec::decode(&body) {
+                Ok(request) if is_member(&self.latest_state(), &caller) => {
+                    encoded(&self.recover(request).await)
+                }
+                _ => Bytes::new(),
+            },
+            Some(Kind::Standing) => match codec::decode(&body) {
+                Ok(standing) => encoded(&self.supersedes(from, &standing)),
                 Err(_) => Bytes::new(),
             },
             None => Bytes::new(),

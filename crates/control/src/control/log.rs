@@ -74,6 +74,21 @@ impl Log {
         self.kept.lock().vote
     }
 
+    /// The ID of the last entry, even if it was purged.
+    pub(super) fn last_entry(&self) -> Option<LogId> {
+        let kept = self.kept.lock();
+        kept.entries.last_key_value().map(|(_, entry)| entry.log_id).or(kept.purged)
+    }
+
+    /// The commands in the entries after this index, whether committed or not.
+    pub(super) fn commands_after(&self, index: u64) -> Vec<ControlCommand> {
+        let command = |(_, entry): (&u64, &Entry)| match &entry.payload {
+            EntryPayload::Normal(command) => Some(command.clone()),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        };
+        self.kept.lock().entries.range(index + 1..).filter_map(command).collect()
+    }
+
     /// Bytes of the function libraries and users in its entries.
     pub(super) fn text_bytes(&self) -> usize {
         self.kept.lock().entries.values().map(text_bytes).sum()

@@ -1,6 +1,7 @@
 //! Manages the membership of the Raft group. The planner decides who should vote.
 
 use super::core::{Core, leader};
+use super::fence::FENCED;
 use super::message::{Join, Joined, Layout, Proposed};
 use super::pulse::now;
 use super::refusal::{NO_TOKEN, told};
@@ -63,6 +64,9 @@ impl Core {
     /// Its certificate was already verified. Checked before it becomes a member of the Raft group.
     async fn credential(self: &Arc<Core>, join: &Join) -> Result<Credential, String> {
         let (state, node) = (self.state(), join.registration.node);
+        if state.is_excluded(node) && join.registration.restored {
+            return Err(FENCED.into());
+        }
         if let Some(how) = Layout::new(state.settings.hash_seed).difference(join.layout) {
             return Err(format!("node {} cannot join the cluster: {how}", node.number()));
         }

@@ -1,6 +1,7 @@
 //! Requests and responses between control planes. Holds types only.
 
 use super::types::{Group, MemberStore, Vote};
+use cluster::control::majority::Generation;
 use cluster::control::{ControlCommand, Outcome, TokenHash};
 use cluster::node::{ClusterId, NodeId, Registration};
 use cluster::record::{Epoch, Seq};
@@ -26,6 +27,12 @@ pub(super) enum Kind {
     Join = 4,
     /// A request for the log positions of complete replicas: an [`AskPositions`].
     Positions = 5,
+    /// A request for a survivor's [`super::recovery::Inventory`].
+    Inventory = 7,
+    /// An operator's request, for the coordinator: a [`super::recovery::Recover`].
+    Recover = 8,
+    /// A [`super::fence::Standing`].
+    Standing = 9,
     /// A request for the history of a node's cluster or, before that is formed, for its data.
     History = 10,
 }
@@ -33,8 +40,17 @@ pub(super) enum Kind {
 impl Kind {
     /// The kind with this number.
     pub(super) fn of(number: u8) -> Option<Kind> {
-        let kinds =
-            [Kind::Raft, Kind::Propose, Kind::Who, Kind::Join, Kind::Positions, Kind::History];
+        let kinds = [
+            Kind::Raft,
+            Kind::Propose,
+            Kind::Who,
+            Kind::Join,
+            Kind::Positions,
+            Kind::Inventory,
+            Kind::Recover,
+            Kind::Standing,
+            Kind::History,
+        ];
         kinds.into_iter().find(|kind| *kind as u8 == number)
     }
 }
@@ -62,6 +78,16 @@ impl RaftAsk {
             RaftAsk::Snapshot(rpc) => Some(&rpc.vote),
             RaftAsk::Vote(_) => None,
         }
+    }
+
+    /// The generation of the sender's log.
+    pub(super) fn generation(&self) -> Generation {
+        let entry = match self {
+            RaftAsk::Append(rpc) => rpc.prev_log_id.max(rpc.leader_commit),
+            RaftAsk::Vote(rpc) => rpc.last_log_id,
+            RaftAsk::Snapshot(rpc) => rpc.meta.last_log_id,
+        };
+        Generation::of(entry.map_or(0, |entry| entry.index))
     }
 
     /// The ID of the leader or candidate in whose name the request is sent.

@@ -3,6 +3,7 @@
 //! openraft and redb. It knows no data, and no wire except through a [`transport::Transport`].
 
 mod admit;
+mod census;
 mod choice;
 mod codec;
 mod core;
@@ -10,6 +11,7 @@ mod core;
 mod crash_tests;
 mod disk;
 mod election;
+mod fence;
 mod file;
 mod forming;
 mod full;
@@ -31,6 +33,7 @@ mod propose;
 mod publish;
 mod pulse;
 pub mod quic;
+mod recovery;
 mod refusal;
 mod removed;
 mod run;
@@ -46,11 +49,13 @@ use crate::logging;
 pub use disk::DiskError;
 pub use history::LocalData;
 pub use publish::{Lease, Published};
+pub use recovery::Recovered;
 use std::collections::BTreeSet;
 
 use crate::clock;
 use crate::limits::CONTROL_PROPOSALS_MAX;
 use crate::nonblocking::NonBlocking;
+use cluster::control::majority::Census;
 use cluster::control::{ControlCommand, Outcome, Position, Settings, TokenHash};
 use cluster::group_set::GroupSet;
 use cluster::node::{Addresses, ClusterId, Fingerprint, NodeId, Protocols, Registration};
@@ -175,6 +180,9 @@ pub enum StartError {
     /// The system refused a thread or a socket.
     #[error("the control plane cannot start: {0}")]
     System(String),
+    /// Its cluster was recovered without it.
+    #[error("{}", fence::FENCED)]
+    Fenced,
 }
 
 impl Control {
@@ -184,6 +192,9 @@ impl Control {
     /// # Errors
     /// When its store cannot be used, or the system refuses something.
     pub fn start(options: ControlOptions) -> Result<Arc<Control>, StartError> {
+        if fence::is_marked(&options.store) {
+            return Err(StartError::Fenced);
+        }
         let registration = Registration {
             node: options.node,
             start: options.start.unwrap_or_else(clock::random_u64).max(1),
@@ -256,6 +267,26 @@ impl Control {
         self.ask(|tell| Request::Propose(command, tell))?
             .await
             .map_err(|_| ControlError::Stopped)?
+    }
+
+    /// Lets the survivors of a lost majority continue without these nodes. Unless the operator
+    /// `accepts_loss`, it only reports what that would lose.
+    ///
+    /// # Errors
+    /// Why it was refused, or that the outcome is unknown. It is safe to repeat.
+    pub async fn recover_majority(
+        &self,
+        without: BTreeSet<NodeId>,
+        accepts_loss: bool,
+    ) -> Recovered {
+        let request = recovery::Recover { without, accepts_loss, forwards: 0 };
+        let reply = self.ask(|tell| Request::Recover(request, tell));
+        reply.map_err(|error| error.to_string())?.await.map_err(|_| recovery::UNKNOWN)?
+    }
+
+    /// Which members were running a moment ago, if this node has had no lease for a while.
+    pub fn census(&self) -> Option<Census> {
+        self.shared.census.lock().clone().filter(|_| !self.lease_ok())
     }
 
     /// Excludes these seeds while this node belongs to no cluster. Only the first of the others

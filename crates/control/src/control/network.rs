@@ -245,7 +245,8 @@ impl Core {
                 certificate");
             return Bytes::new();
         }
-        if call.store != self.store {
+        // An old majority must not even learn the term, with which it could win an election.
+        if call.store != self.store || call.ask.generation() < self.generation() {
             return codec::encode(&RaftAnswer::NotHere).unwrap_or_default().into();
         }
         // Before it is answered, which may take a sync. One that was deposed is no leader.

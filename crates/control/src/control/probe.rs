@@ -1,10 +1,12 @@
 //! Runs this room's decoders on arbitrary bytes, for fuzzing.
 
 use super::codec::{decode, encode};
+use super::fence::Standing;
 use super::machine::Stored;
 use super::message::{
     AskPositions, Iam, Join, Joined, Positions, Proposal, Proposed, RaftAnswer, RaftCall, Who,
 };
+use super::recovery::{Inventory, Recover, Recovered};
 use super::types::{Entry, LogId, Vote};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,6 +29,10 @@ pub fn holds(bytes: &[u8]) -> bool {
         && same::<Joined>(bytes)
         && same::<AskPositions>(bytes)
         && same::<Positions>(bytes)
+        && same::<Inventory>(bytes)
+        && same::<Recover>(bytes)
+        && same::<Recovered>(bytes)
+        && same::<Standing>(bytes)
 }
 
 fn same<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {

@@ -4,6 +4,7 @@
 use super::ControlError;
 use super::codec;
 use super::core::{Core, leader};
+use super::fence::FENCED;
 use super::message::{Kind, Proposal, Proposed};
 use super::transport::CallError;
 use super::types::node;
@@ -75,6 +76,10 @@ impl Core {
             && let Some(address) = self.runs_at(registration).await
         {
             return Proposed::Elsewhere(address);
+        }
+        // A node that learns that it was removed would drop its data.
+        if matches!(&command, ControlCommand::Register(it) if self.state().is_excluded(it.node)) {
+            return Proposed::Refused(FENCED.into());
         }
         let waiting = self.writes.load(Ordering::Relaxed);
         if waiting >= writes_max(self.log.sync_ms()) {

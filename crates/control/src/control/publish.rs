@@ -4,6 +4,7 @@ use crate::clock;
 use crate::logging;
 use arc_swap::ArcSwap;
 use cluster::control::ControlState;
+use cluster::control::majority::Census;
 use cluster::group_set::GroupSet;
 use cluster::node::{Incarnation, NodeId};
 pub use cluster::published::Published;
@@ -38,6 +39,8 @@ pub(super) struct Shared {
     majority: AtomicBool,
     withdrawn: AtomicBool,
     pub(super) empty_groups: Mutex<GroupSet>,
+    /// The latest census while this node has no lease.
+    pub(super) census: Mutex<Option<Census>>,
 }
 
 impl Lease {
@@ -59,6 +62,7 @@ impl Shared {
             clocks: Mutex::default(),
             ending: Mutex::default(),
             empty_groups: Mutex::default(),
+            census: Mutex::default(),
             majority: AtomicBool::new(false),
             withdrawn: AtomicBool::new(false),
         }

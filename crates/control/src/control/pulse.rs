@@ -8,6 +8,7 @@ use crate::limits::{CLOCK_SENT_MS, CONTROL_PULSE_MS_MAX, CONTROL_PULSE_MS_MIN};
 use crate::logging;
 use bytes::Bytes;
 use cluster::control::ControlState;
+use cluster::control::majority::Generation;
 use cluster::liveness::{Input, Liveness, Output};
 use cluster::message::Message;
 use cluster::node::NodeId;
@@ -48,7 +49,10 @@ impl Core {
                                     registered one");
             return;
         }
+        let is_superseded = |index| Generation::of(index) < self.generation();
         match Message::decode(body) {
+            Ok(Message::Heartbeat(beat)) if is_superseded(beat.applied_index) => {}
+            Ok(Message::HeartbeatAck(ack)) if is_superseded(ack.applied_index) => {}
             Ok(Message::Heartbeat(beat)) if beat.from.node == from => {
                 self.live(&Input::Heartbeat(beat));
                 // It may report a silent node from which this node receives nothing either.
@@ -103,6 +107,10 @@ impl Core {
                 if !liveness.lease_ok(now()) {
                     down.extend(liveness.silent(now()));
                 }
+                // Without a majority no node has a lease, so lacking one is not a sign of failure.
+                if !self.shared.hears_majority() {
+                    down.retain(|node| !liveness.hears(*node, now()));
+                }
                 down
             }
             None => BTreeSet::new(),
@@ -123,11 +131,16 @@ impl Core {
 
     /// Starts the liveness when this process is registered, and passes every new state to it.
     pub(super) fn follow_lives(&self, index: u64, state: &ControlState, voters: &BTreeSet<NodeId>) {
-        let Some(member) = state.member(self.me()).filter(|_| self.is_registered(state)) else {
+        let is_live = self.is_registered(state) && self.shared.get().must_end.is_none();
+        let Some(member) = state.member(self.me()).filter(|_| is_live) else {
             *self.liveness.lock() = None;
             self.shared.end_lease();
             return;
         };
+        // The other survivors have counted as down since the majority was lost. The planner would
+        // give up their groups before they have received the recovered state.
+        let generation = Generation::of(index);
+        self.liveness.lock().take_if(|old| Generation::of(old.applied_index()) < generation);
         self.liveness.lock().get_or_insert_with(|| Liveness::new(member, now()));
         if voters.is_empty() || state.voters().eq(voters.iter().copied()) {
             self.live(&Input::Applied(index, state));

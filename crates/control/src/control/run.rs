@@ -6,9 +6,13 @@ use super::log::Log;
 use super::machine::Machine;
 use super::network::Ways;
 use super::publish::Shared;
+use super::recovery::{Recover, Recovered};
 use super::transport::Handler;
 use super::types::Raft;
-use super::{ControlError, ControlOptions, DiskError, StartError, admit, election, lead, pulse};
+use super::{
+    ControlError, ControlOptions, DiskError, StartError, admit, census, election, fence, lead,
+    pulse,
+};
 use crate::limits::{
     CONTROL_PROPOSALS_MAX, CONTROL_REOPEN_MS, CONTROL_SHUTDOWN_MS_MAX, RAFT_HEARTBEAT_MS,
     RAFT_KEPT_ENTRIES, RAFT_LEASE_MS, RAFT_PAYLOAD_ENTRIES_MAX, RAFT_SNAPSHOT_CHUNK_BYTES,
@@ -37,6 +41,7 @@ const NO_OTHERS: &str = "Nothing was changed. If the cluster has other nodes, li
 /// A request to the control thread.
 pub(super) enum Request {
     Propose(ControlCommand, oneshot::Sender<Result<Outcome, ControlError>>),
+    Recover(Recover, oneshot::Sender<Recovered>),
     Without(Vec<String>),
     RefusesReplicas(bool),
 }
@@ -228,6 +233,8 @@ impl Surviving {
         tasks.spawn(pulse::beat(core.clone()));
         tasks.spawn(lead::lead(core.clone()));
         tasks.spawn(election::run_elections(core.clone()));
+        tasks.spawn(census::watch(core.clone()));
+        tasks.spawn(fence::watch(core.clone()));
         tasks.spawn(watch_leader(core.clone(), raft.clone()));
         let mut proposals = JoinSet::new();
         let mut metrics = raft.metrics();
@@ -263,6 +270,9 @@ impl Surviving {
                         Some(Request::Propose(_, tell)) => {
                             let _ = tell.send(Err(ControlError::NoLeader(reason.to_owned())));
                         }
+                        Some(Request::Recover(_, tell)) => {
+                            let _ = tell.send(Err(reason.to_owned()));
+                        }
                         Some(Request::Without(_) | Request::RefusesReplicas(_)) => {}
                         None => return,
                     },
@@ -283,6 +293,18 @@ fn take(core: &Arc<Core>, request: Request, proposals: &mut JoinSet<()>) {
             proposals.spawn(async move {
                 let outcome = core.propose(command).await;
                 let _ = tell.send(outcome);
+            });
+        }
+        Request::Recover(request, tell) => {
+            let core = core.clone();
+            // The limit is separate, because proposals pile up without a majority.
+            let Ok(permit) = core.recovery_requests.clone().try_acquire_owned() else {
+                let _ = tell.send(Err(ControlError::Busy.to_string()));
+                return;
+            };
+            proposals.spawn(async move {
+                let _ = tell.send(core.recover(request).await);
+                drop(permit);
             });
         }
         Request::Without(seeds) => core.without.lock().extend(seeds),

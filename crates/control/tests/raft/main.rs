@@ -6,3 +6,4 @@ mod control_cluster;
 mod control_quic;
 mod control_slow;
 mod control_world;
+mod lost_majority;

@@ -170,6 +170,7 @@ operations! {
         Recover: "CRABCACHE RECOVER.",
         Token: "CRABCACHE TOKEN.",
         Form: "CRABCACHE FORM.",
+        RecoverMajority: "CRABCACHE RECOVER-MAJORITY.",
     }
 
     /// Commands that report on the node.

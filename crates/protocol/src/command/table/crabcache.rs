@@ -105,6 +105,16 @@ pub(super) const ROWS: &[Spec] = &[
             .arguments(&[Argument::flag("accept-data-loss", "ACCEPT-DATA-LOSS").optional()]),
     ),
     row(
+        "crabcache|recover-majority",
+        -3,
+        CrabcacheOp::RecoverMajority,
+        &Docs::new("Continues without these nodes after most voters were lost.", SINCE, "server")
+            .arguments(&[
+                NODE.multiple(),
+                Argument::flag("accept-data-loss", "ACCEPT-DATA-LOSS").optional(),
+            ]),
+    ),
+    row(
         "crabcache|token",
         -4,
         CrabcacheOp::Token,

@@ -116,6 +116,19 @@ pub(in crate::cli) struct Recover {
     target: Target,
 }
 
+/// Options of `recover-majority`.
+#[derive(Args, Clone, Debug)]
+pub(in crate::cli) struct RecoverMajority {
+    /// IDs of all lost nodes, such as 1,2. They must be stopped or empty, not just unreachable.
+    #[arg(long, required = true, value_name = "NODES", value_delimiter = ',')]
+    without: Vec<u64>,
+    /// Give up the data that only those nodes have. Without this, only show what would be lost.
+    #[arg(long)]
+    accept_data_loss: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
 /// Options of `form`.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Form {
@@ -453,6 +466,14 @@ pub(super) fn recover(options: &Recover) -> CallResult {
     let mut words = vec!["RECOVER"];
     words.extend(options.accept_data_loss.then_some("ACCEPT-DATA-LOSS"));
     wish_all(&options.target, &words)
+}
+
+pub(super) fn recover_majority(options: &RecoverMajority) -> CallResult {
+    let nodes: Vec<String> = options.without.iter().map(u64::to_string).collect();
+    let mut words = vec!["RECOVER-MAJORITY"];
+    words.extend(nodes.iter().map(String::as_str));
+    words.extend(options.accept_data_loss.then_some("ACCEPT-DATA-LOSS"));
+    wish(&options.target, &words)
 }
 
 pub(super) fn config(options: &Config) -> CallResult {

@@ -185,6 +185,7 @@ impl Status {
             is_formed: self.cluster.is_some(),
             asked: self.asked,
             leased: self.lease,
+            lost_majority: None,
             has_leader: self.leader.is_some(),
             trouble: self.trouble.clone(),
             factor: self.replication_factor,

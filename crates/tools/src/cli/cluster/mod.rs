@@ -41,6 +41,8 @@ pub(super) enum ClusterCommand {
     Forget(change::Forced),
     /// Bring back synchronous databases that have no in-sync replica left.
     Recover(change::Recover),
+    /// Continue with the surviving nodes after most voters were permanently lost.
+    RecoverMajority(change::RecoverMajority),
     /// Show or change the cluster's settings.
     #[command(subcommand)]
     Config(change::Config),
@@ -80,6 +82,7 @@ pub(super) fn run(options: &ClusterCommand) -> ExitCode {
         ClusterCommand::Failover(options) => change::forced("FAILOVER", options),
         ClusterCommand::Forget(options) => change::forced("FORGET", options),
         ClusterCommand::Recover(options) => change::recover(options),
+        ClusterCommand::RecoverMajority(options) => change::recover_majority(options),
         ClusterCommand::Config(options) => change::config(options),
         ClusterCommand::Form(options) => change::form(options),
     };
