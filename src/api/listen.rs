@@ -215,10 +215,12 @@ async fn serve_http(
             .max_buf_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
     );
+    let stream_ended = connection.client.request.lock().stream_ended.clone();
     let result = loop {
         tokio::select! {
             biased;
             result = http.as_mut() => break result,
+            () = stream_ended.notified() => return,
             _ = notices.changed() => {}
         }
         let is_stopping = *notices.borrow();

@@ -73,7 +73,7 @@ impl Server {
             None => Some(session.client.clone()),
             Some(id) => self.shared.clients.all().into_iter().find(|client| client.id == id),
         };
-        let receiver = receiver.ok_or(NO_RECEIVER)?;
+        let receiver = receiver.filter(|client| !client.is_event_stream()).ok_or(NO_RECEIVER)?;
         let (who, to) = (Who::Client(session.client.id), receiver.mail(&self.shared));
         let target = match options.redirect {
             None => Target::Client(to),

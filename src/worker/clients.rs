@@ -57,6 +57,7 @@ pub struct Client {
     closes_in_outage: AtomicBool,
     proxied: AtomicBool,
     stateless: AtomicBool,
+    event_stream: AtomicBool,
     /// Counts the connection for its address, until it closes.
     permit: Mutex<Option<AddressPermit>>,
     certificate_names: OnceLock<Box<[String]>>,
@@ -200,6 +201,7 @@ impl Client {
             closes_in_outage: AtomicBool::new(false),
             proxied: AtomicBool::new(false),
             stateless: AtomicBool::new(false),
+            event_stream: AtomicBool::new(false),
             permit: Mutex::default(),
             certificate_names: OnceLock::new(),
             is_lingering: AtomicBool::new(false),
@@ -251,6 +253,7 @@ impl Client {
     flag!(is_no_touch, set_no_touch, no_touch, "CLIENT NO-TOUCH is on");
     flag!(is_traced, set_traced, traced, "CLIENT TRACE applies to its next command");
     flag!(is_stateless, set_stateless, stateless, "it carries unrelated HTTP requests");
+    flag!(is_event_stream, set_event_stream, event_stream, "it is an event stream of the API");
     flag!(is_sentinel, set_sentinel, sentinel, "its listener is a Sentinel port");
     flag!(always_forwards, set_always_forwards, always_forwards, "its listener always forwards");
     flag!(
@@ -330,6 +333,14 @@ impl Client {
         {
             bell.ring();
         }
+        if let Some(request) = self.http_request.get().filter(|_| self.is_event_stream()) {
+            request.lock().stream_ended.notify_one();
+        }
+    }
+
+    /// Stops counting the connection for its address.
+    pub(super) fn release_address(&self) {
+        *self.permit.lock() = None;
     }
 
     /// Asks the connection's worker to give it a turn.
@@ -415,6 +426,7 @@ impl Entry {
         request: Option<Arc<Mutex<HttpRequest>>>,
     ) {
         if let Some(request) = request {
+            request.lock().client = Arc::downgrade(&self.client);
             let _ = self.client.http_request.set(request);
         }
         *self.client.permit.lock() = permit;
@@ -440,7 +452,7 @@ impl Drop for Entry {
         if let Some(mail) = self.client.mail.lock().take() {
             mail.close();
         }
-        drop(self.client.permit.lock().take());
+        self.client.release_address();
         self.client.release_user();
         self.clients.close(&self.client);
     }
@@ -452,6 +464,8 @@ pub struct Clients {
     last_id: AtomicU64,
     count: AtomicUsize,
     by_worker: Box<[Mutex<ById>]>,
+    /// Event streams have no worker, and their own limit instead of `server.max_clients`.
+    streams: Mutex<ById>,
 }
 
 impl Clients {
@@ -461,10 +475,11 @@ impl Clients {
             last_id: AtomicU64::new(0),
             count: AtomicUsize::new(0),
             by_worker: (0..workers).map(|_| Mutex::default()).collect(),
+            streams: Mutex::default(),
         }
     }
 
-    /// Number of connections.
+    /// Number of connections, without event streams.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
@@ -474,6 +489,7 @@ impl Clients {
     pub fn all(&self) -> Vec<Arc<Client>> {
         let mut all: Vec<_> =
             self.lock_all().iter().flat_map(|clients| clients.values().cloned()).collect();
+        all.extend(self.streams.lock().values().cloned());
         all.sort_unstable_by_key(|client| client.id);
         all
     }
@@ -508,12 +524,25 @@ impl Clients {
     pub(super) fn open(self: &Arc<Self>, opening: Opening, clients_max: usize) -> Option<Entry> {
         let room = |n: usize| (n < clients_max.min(limits::CLIENTS_MAX)).then_some(n + 1);
         self.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).ok()?;
+        let entry = self.new_entry(opening);
+        self.by_worker[opening.worker].lock().insert(entry.client.id, entry.client.clone());
+        Some(entry)
+    }
+
+    /// Adds an event stream.
+    pub(super) fn open_stream(self: &Arc<Self>, opening: Opening) -> Entry {
+        let entry = self.new_entry(opening);
+        entry.client.set_event_stream(true);
+        self.streams.lock().insert(entry.client.id, entry.client.clone());
+        entry
+    }
+
+    fn new_entry(self: &Arc<Self>, opening: Opening) -> Entry {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let client = Arc::new(Client::new(id, opening));
         client.heard_nanos.set(opening.nanos);
         client.protocol.set(2);
-        self.by_worker[opening.worker].lock().insert(client.id, client.clone());
-        Some(Entry { clients: self.clone(), client })
+        Entry { clients: self.clone(), client }
     }
 
     /// Moves a client to the list of another worker. Called only by its entry.
@@ -539,8 +568,9 @@ impl Clients {
 
     /// Removes a client whose connection has ended. Called only by its entry.
     fn close(&self, client: &Client) {
-        let worker = client.worker();
-        if self.by_worker[worker].lock().remove(&client.id).is_some() {
+        if client.is_event_stream() {
+            self.streams.lock().remove(&client.id);
+        } else if self.by_worker[client.worker()].lock().remove(&client.id).is_some() {
             self.count.fetch_sub(1, Ordering::Relaxed);
         }
     }

@@ -15,6 +15,7 @@ mod services;
 mod session;
 mod shedding;
 mod slowlog;
+mod stream_clients;
 mod traced;
 
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered, Recovery};
@@ -36,6 +37,7 @@ pub use scheduler::load::{Elastic, Load};
 pub use services::{Copies, Forwarder, Later, Messenger, Others};
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, Slowlog};
+pub(crate) use stream_clients::StreamClient;
 
 use crate::clock;
 use crate::command::Value;

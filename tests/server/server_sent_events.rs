@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
+use testkit::acl::{ask, ok};
 use testkit::event_streams::{get, open, post};
 use testkit::ports::free_port;
 use testkit::{Node, eventually, resp};
@@ -257,4 +258,47 @@ fn turning_a_user_off_ends_its_streams_and_tickets() {
     assert_eq!(stream.event(), None);
     let ticket = issued["ticket"].as_str().expect("a ticket");
     assert_eq!(get(port, &format!("{NEWS}?ticket={ticket}"), "").status, 401);
+}
+
+fn ticket_path(port: u16) -> String {
+    let (_, issued) = post(port, "/v1/tickets", APP, br#"{"channels":["news"]}"#);
+    format!("{NEWS}?ticket={}", issued["ticket"].as_str().expect("a ticket"))
+}
+
+#[test]
+fn client_kill_closes_streams() {
+    let (node, port) = start(&["server.users=app on >secret &news +subscribe"]);
+    let mut admin = node.connect();
+    for filter in ["USER app", "TYPE pubsub", &format!("LADDR 127.0.0.1:{port} TYPE pubsub")] {
+        let streams = [open(port, NEWS, APP), open(port, &ticket_path(port), "")];
+        let list = admin.text(&["CLIENT", "LIST", "TYPE", "pubsub"]);
+        assert_eq!(list.matches("cmd=subscribe user=app").count(), 2, "{list}");
+        let id = list["id=".len()..].split(' ').next().expect("an ID");
+        assert!(ask(&mut admin, &format!("CLIENT TRACKING on REDIRECT {id}")).starts_with("-ERR"));
+        assert_eq!(ask(&mut admin, &format!("CLIENT KILL {filter}")), ":2");
+        admin.check(&["PUBLISH", "news", "secret"], ":0\r\n");
+        assert_eq!(streams.map(|mut stream| stream.event()), [None, None]);
+    }
+}
+
+#[test]
+fn removing_a_password_revokes_tickets() {
+    let (node, port) = start(&["server.users=app on >secret &news +subscribe"]);
+    let (mut admin, first, second) = (node.connect(), ticket_path(port), ticket_path(port));
+    ok(&mut admin, "ACL SETUSER app >other");
+    assert_eq!(get(port, &first, "").status, 200);
+    ok(&mut admin, "ACL SETUSER app <secret");
+    assert_eq!(get(port, &second, "").status, 401);
+}
+
+#[test]
+fn streams_count_as_connections_of_their_address() {
+    let (node, port) =
+        start(&["server.users=app on >secret &news +subscribe", "guard.connections_per_address=4"]);
+    let (mut admin, ticket) = (node.connect(), ticket_path(port));
+    eventually("one client", || admin.text(&["CLIENT", "LIST"]).lines().count() == 1);
+    let mut streams = vec![open(port, NEWS, ""), open(port, NEWS, APP), open(port, NEWS, "")];
+    assert_eq!([NEWS, &ticket].map(|path| get(port, path, "").status), [429, 429]);
+    streams.pop();
+    eventually("a free connection", || get(port, NEWS, "").status == 200);
 }

@@ -1,6 +1,7 @@
 //! The rights of a stream's user. A stream has no connection to a worker that could enforce them.
 
 use crate::acl::{self, User, UserId};
+use crate::api::auth::login_required;
 use crate::api::problem::Problem;
 use crate::api::reply::Commands;
 use crate::api::request::Request;
@@ -49,6 +50,13 @@ impl Access {
         }
         true
     }
+}
+
+/// Fails if the user has lost a credential since it logged in. Call it after registering a stream
+/// or ticket, which an earlier revocation could not find.
+pub(super) fn check_login(shared: &Shared, user: &User) -> Result<(), Problem> {
+    let is_valid = shared.acl.user(user.id()).is_some_and(|now| now.accepts_logins_of(user));
+    is_valid.then_some(()).ok_or_else(|| login_required("the user's credentials have changed"))
 }
 
 pub(super) fn may_publish(user: &User, channel: &Bytes) -> bool {

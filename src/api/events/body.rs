@@ -8,6 +8,7 @@ use crate::api::buffers::Reservation;
 use crate::clock;
 use crate::limits::streams::{KEEP_ALIVE_MS, RETRY_MS_MAX, RETRY_MS_MIN};
 use crate::messages::streams::{Entry, EventStream, GapReason};
+use crate::worker::StreamClient;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::stream::unfold;
@@ -20,6 +21,7 @@ struct Source {
     stream: EventStream,
     format: Format,
     access: Access,
+    client: StreamClient,
     reservation: Reservation,
     /// They count the stream as a connection of its user and as a stream of the port.
     _permits: (ConnectionPermit, OwnedSemaphorePermit),
@@ -32,6 +34,7 @@ pub(super) fn new(
     stream: EventStream,
     format: Format,
     access: Access,
+    client: StreamClient,
     reservation: Reservation,
     _permits: (ConnectionPermit, OwnedSemaphorePermit),
 ) -> Body {
@@ -42,6 +45,7 @@ pub(super) fn new(
         stream,
         format,
         access,
+        client,
         reservation,
         _permits,
         output,
@@ -63,7 +67,7 @@ impl Source {
                 self.output.keep_alive();
             }
             // Checked after reading, so that nothing published after a revocation is sent.
-            if !self.access.holds(self.stream.channels()) {
+            if self.client.is_ended() || !self.access.holds(self.stream.channels()) {
                 return None;
             }
             let piece = self.output.take();

@@ -13,6 +13,7 @@ use super::request::Request;
 use super::response::{self, Response};
 use crate::limits::streams::{CHANNELS_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX};
 use crate::messages::streams::{Streams, TooManyStreams, Unreachable};
+use crate::worker::StreamClient;
 use access::Access;
 use axum::http::{HeaderValue, StatusCode, header};
 use bytes::Bytes;
@@ -77,6 +78,10 @@ async fn stream(
         None => access::try_subscribe(request, &channels).await?,
     };
     let access = Access::new(request.api.shared.clone(), user.id(), &channels)?;
+    let client = StreamClient::open(&request.api.shared, &request.client, user.clone());
+    request.disconnect();
+    let client = client.map_err(|refusal| Problem::of_reply(&format!("DENIED {refusal}")))?;
+    access::check_login(&request.api.shared, &user)?;
     let permit = user.connect().map_err(|error| Problem {
         status: StatusCode::TOO_MANY_REQUESTS,
         ..Problem::of_reply(&error.to_string())
@@ -87,7 +92,7 @@ async fn stream(
     let opened = streams(request)?.open(&channels, last.as_deref()).await;
     let stream = opened.map_err(|TooManyStreams| too_many())?;
     let reservation = request.reservation.in_pool(&request.api.stream_buffers);
-    let body = body::new(stream, format, access, reservation, (permit, place));
+    let body = body::new(stream, format, access, client, reservation, (permit, place));
     let mut response = response::with_body(StatusCode::OK, "text/event-stream", body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));

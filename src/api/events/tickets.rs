@@ -33,16 +33,17 @@ pub(in crate::api) async fn issue_ticket(request: &mut Request) -> Result<Respon
     if ttl_ms > TICKET_MS_MAX {
         return Err(Problem::invalid(format!("`ttl` must be at most {}s", TICKET_MS_MAX / 1000)));
     }
-    let user = access::try_subscribe(request, &channels).await?.id();
-    Access::new(request.api.shared.clone(), user, &channels)?;
+    let user = access::try_subscribe(request, &channels).await?;
+    Access::new(request.api.shared.clone(), user.id(), &channels)?;
     let (streams, mut secret) = (super::streams(request)?, [0; 16]);
     let filled = SystemRandom::new().fill(&mut secret);
     filled.map_err(|_| Problem::unavailable("the system has no random numbers"))?;
     let ticket =
         Ticket { node: streams.node().unwrap_or_default(), secret: u128::from_le_bytes(secret) };
-    if !streams.issue(ticket.secret, user, &channels, ttl_ms) {
+    if !streams.issue(ticket.secret, user.id(), &channels, ttl_ms) {
         return Err(Problem::unavailable("this node has too many unused tickets"));
     }
+    access::check_login(&request.api.shared, &user)?;
     let body = json!({ "ticket": ticket.to_string(), "ttl_ms": ttl_ms });
     let mut response = response::json(StatusCode::CREATED, &body);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -142,6 +142,11 @@ impl Streams {
         self.tickets.lock().add(secret, user, channels, self.now() + ttl_ms)
     }
 
+    /// Drops the unused tickets that this node has issued to some users.
+    pub fn revoke_tickets(&self, is_revoked: impl Fn(UserId) -> bool) {
+        self.tickets.lock().revoke(is_revoked);
+    }
+
     /// Uses up a ticket of any node. `None` if it is unknown, used or expired.
     ///
     /// # Errors

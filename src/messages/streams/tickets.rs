@@ -98,8 +98,17 @@ impl Tickets {
 
     /// Drops expired tickets.
     pub(super) fn tick(&mut self, now: u64) {
-        for (_, expired) in self.by_secret.extract_if(|_, issued| now >= issued.expires) {
-            expired.release(&mut self.bytes_by_user);
+        self.remove_if(|issued| now >= issued.expires);
+    }
+
+    /// Drops the tickets of some users.
+    pub(super) fn revoke(&mut self, is_revoked: impl Fn(UserId) -> bool) {
+        self.remove_if(|issued| is_revoked(issued.user));
+    }
+
+    fn remove_if(&mut self, matches: impl Fn(&Issued) -> bool) {
+        for (_, removed) in self.by_secret.extract_if(|_, issued| matches(issued)) {
+            removed.release(&mut self.bytes_by_user);
         }
         self.bytes_by_user.retain(|_, bytes| *bytes > 0);
     }

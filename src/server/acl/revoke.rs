@@ -12,6 +12,7 @@ impl Server {
     /// Replaces the users. Callers must take turns.
     pub(super) fn install_users(&self, definitions: Definitions) {
         let shared = &self.shared;
+        let before = shared.acl.users();
         for (user, reason) in shared.acl.install(definitions) {
             tracing::error!(
                 user,
@@ -19,6 +20,10 @@ impl Server {
                 "this version cannot read a user's rules: it is disabled"
             );
         }
+        shared.streams.revoke_tickets(|id| {
+            let forms = before.by_id(id).zip(shared.acl.user(id));
+            forms.is_some_and(|(old, new)| !new.accepts_logins_of(old))
+        });
         let mut changed = shared.clients.all();
         changed.retain(|client| client.refresh_user(&shared.acl) != Ok(false));
         shared.status.announce_change();

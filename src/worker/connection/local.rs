@@ -3,14 +3,15 @@
 
 use super::arrival::{Arrival, Transport};
 use crate::trace::TraceContext;
-use crate::worker::Shared;
 use crate::worker::scheduler::handover::Newcomer;
+use crate::worker::{Client, Shared};
 use parking_lot::Mutex;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use tokio::sync::Notify;
 
 /// The client on whose behalf a connection is opened.
 #[derive(Clone, Debug)]
@@ -34,6 +35,10 @@ pub struct HttpRequest {
     pub id: String,
     /// Its span, if tracing is on.
     pub trace: Option<TraceContext>,
+    /// The newest entry of its connection in the list of clients.
+    pub client: Weak<Client>,
+    /// Notified when its event stream is ended from outside.
+    pub stream_ended: Arc<Notify>,
 }
 
 impl Shared {
