@@ -106,7 +106,7 @@ def single(folder, port, group=None, **settings):
     sets = [word for key, value in settings.items() for word in ("--set", f"{key}={value}")]
     enter = (lambda: (group / "cgroup.procs").write_text(str(os.getpid()))) if group else None
     node = run(PROGRAM, *sets, cwd=folder, preexec_fn=enter)
-    within(30, "a node starts", lambda: "PONG" in ask(port, "PING"))
+    within(30, "a node starts", lambda: re.search("PONG|NOAUTH", ask(port, "PING")))
     return node.pid
 
 
@@ -241,7 +241,8 @@ def story(folder, disk, group):
     log = {"data.dir": disk, "wal.policy": "async", "wal.segment_bytes": "8MiB"}
     logs = single(folder, 21060, **small, **log)
     single(folder, 21070, group and group[0], **{"memory.max_memory": "96MiB"})
-    monitor(folder, [23090, 23091, 23092, 21051, 21061], 21071)
+    single(folder, 21080, **small, **{"server.requirepass": "old"})
+    monitor(folder, [23090, 23091, 23092, 21051, 21061, 21081], 21071)
 
     value, long, missing = b"v" * 1000, b"v" * 100_000, threading.Event()
     for port in (21201, 21202, 21203):
@@ -261,7 +262,9 @@ def story(folder, disk, group):
     os.kill(secure, signal.SIGHUP)
     fires("CrabCertificateExpires")
     (folder / "tls.key").write_text("")
-    fires("CrabCertificateInvalid")
+    with socket.create_connection(("127.0.0.1", 21080)) as admin:
+        admin.sendall(command("AUTH", "old") + command("CONFIG", "SET", "requirepass", ""))
+        fires("CrabCertificateInvalid", "CrabPasswordIgnored")
 
     # Nodes without a cluster: too much data and too many clients, and a full disk.
     load(21050, lambda i: command("SET", f"k{i}", long))

@@ -103,6 +103,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} cannot reload a certificate", playbook: "certificate_invalid"}
+      - alert: CrabPasswordIgnored
+        expr: max by (instance) (crabcache_finding{code="password_ignored"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} ignores its configured password", playbook: "password_ignored"}
       - alert: CrabCertificateExpires
         expr: crabcache_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

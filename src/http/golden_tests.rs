@@ -158,6 +158,7 @@ fn facts() -> NodeFacts {
             node_expiry: Some(7005),
             ca_expiry: Some(7006),
             certificate_error: None,
+            ignores_password: false,
         },
         write_delay_ms: 50,
         slowlog_len: 4004,

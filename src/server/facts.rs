@@ -105,7 +105,7 @@ impl Server {
         }
     }
 
-    fn access_facts(&self) -> AccessFacts {
+    fn access_facts(&self, config: &Config) -> AccessFacts {
         let (guard, certificates) = (&self.shared.guard, &self.shared.certificates);
         let expiry = certificates.expiry();
         AccessFacts {
@@ -116,6 +116,7 @@ impl Server {
             node_expiry: expiry.node,
             ca_expiry: expiry.ca,
             certificate_error: certificates.error(),
+            ignores_password: self.ignores_password(config),
         }
     }
 
@@ -176,7 +177,7 @@ impl Server {
             watched_keys: 0,
             messages: self.message_facts(),
             scripts: self.script_facts(),
-            access: self.access_facts(),
+            access: self.access_facts(&config),
             audit_dropped: self.shared.audit.dropped(),
             slowlog_len: self.shared.slowlog.len() as u64,
             slowlog_last_id: latest.as_ref().map_or(0, |entry| entry.id),

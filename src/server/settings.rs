@@ -8,7 +8,6 @@ use crate::config::{self, Config, KEYS, redis};
 use crate::dispatch::{Answer, Settings};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
 use cluster::database::Database;
-use std::sync::atomic::Ordering;
 
 /// Redis's name of the policy, which stands for that of the selected database.
 const POLICY: &str = "maxmemory-policy";
@@ -101,15 +100,9 @@ impl Server {
         };
         let mut changed = self.changed_settings.lock();
         let current = self.config.lock().clone();
-        let mut done = config::rewrite(path, &current, &changed);
-        // With an ACL file, ACL SAVE stores the users.
-        let has_acl_file = !current.server.acl_file.as_os_str().is_empty();
-        if done.is_ok() && !has_acl_file && self.has_changed_users.load(Ordering::Relaxed) {
-            done = config::rewrite_users(path, self.shared.acl.users().definitions());
-        }
-        match done {
+        let written = config::rewrite(path, &current, &changed);
+        match written.and_then(|()| self.rewrite_users(path, &current)) {
             Ok(()) => {
-                self.has_changed_users.store(false, Ordering::Relaxed);
                 changed.clear();
                 tracing::info!(path = %path.display(), "CONFIG REWRITE executed with success");
                 out.simple("OK");

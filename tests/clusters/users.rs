@@ -92,3 +92,18 @@ fn forwarding_needs_no_rights_beyond_the_command() {
         assert_eq!(ask(&mut app, "XREAD BLOCK 20 STREAMS app:s $"), "*-1");
     }
 }
+
+#[test]
+fn a_configured_password_that_is_not_in_force_is_a_finding() {
+    let mut nodes = Nodes::start(1, &["cluster.replication_factor=1"]);
+    assert_eq!(retried(&mut nodes.plain(1), "ACL SETUSER app on >pw"), "+OK");
+    nodes.stop(1);
+    nodes.start_with_more(1, &["server.requirepass=late".into()]);
+    nodes.until_well();
+    let mut admin = nodes.plain(1);
+    let is_reported =
+        |admin: &mut Client| admin.text(&["CRABCACHE", "STATUS"]).contains("password_ignored");
+    eventually("the finding", || is_reported(&mut admin));
+    assert_eq!(retried(&mut admin, "CONFIG SET requirepass late"), "+OK");
+    eventually("the end of the finding", || !is_reported(&mut admin));
+}

@@ -221,3 +221,43 @@ fn a_client_that_has_deleted_its_own_user_is_no_longer_listed() {
     client.expect_end();
     assert!(!ask(&mut admin, "CLIENT LIST").contains("doomed"));
 }
+
+fn accepted(node: &Node) -> [bool; 2] {
+    ["old", "new"].map(|password| call(&mut node.connect(), &["AUTH", password]) == "+OK")
+}
+
+#[test]
+fn a_stored_password_takes_precedence_over_requirepass() {
+    for store in ["ACL SAVE", "CONFIG REWRITE"] {
+        let [config, users] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
+        if store == "ACL SAVE" {
+            fs::write(&config, format!("[server]\nacl_file = {:?}\n", users.path())).unwrap();
+        }
+        let start = || Node::start_from(Some(config.path()), &["server.requirepass=old"]);
+        let node = start();
+        let mut admin = node.connect();
+        ok(&mut admin, "AUTH old");
+        ok(&mut admin, "ACL SETUSER default >new <old");
+        ok(&mut admin, store);
+        assert_eq!(accepted(&start()), [false, true], "{store}");
+        ok(&mut admin, "ACL SETUSER default nopass");
+        assert!(ask(&mut admin, store).contains("server.requirepass gives"), "{store}");
+    }
+}
+
+#[test]
+fn config_rewrite_reports_a_password_that_it_cannot_store() {
+    let [config, users] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
+    let with_file = format!("server.acl_file={}", users.path().display());
+    for (setting, advice) in [("server.users=app on", "overrides"), (&with_file, "ACL SAVE")] {
+        let node = Node::start_from(Some(config.path()), &[setting]);
+        let mut admin = node.connect();
+        ok(&mut admin, "CONFIG SET requirepass new");
+        assert!(ask(&mut admin, "CONFIG REWRITE").contains(advice), "{setting}");
+        if setting == with_file {
+            ok(&mut admin, "ACL SAVE");
+            ok(&mut admin, "CONFIG REWRITE");
+            assert_eq!(accepted(&Node::start(&[setting])), [false, true]);
+        }
+    }
+}

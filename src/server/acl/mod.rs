@@ -5,6 +5,7 @@ mod cluster;
 mod denials;
 mod revoke;
 mod show;
+mod stored;
 
 pub(super) use cluster::ClusterUsers;
 pub use cluster::{previous_users, stored_users};
@@ -16,7 +17,6 @@ use crate::command::parse::{self, Action, number};
 use crate::command::reply::ReplyWriter;
 use crate::command::session::AclOp;
 use crate::command::{Args, spec};
-use crate::config;
 use crate::dispatch::Answer;
 use crate::limits::acl::GENPASS_BITS_MAX;
 use crate::worker::{Call, Pause, Session};
@@ -71,8 +71,7 @@ impl Server {
     /// ACL LOAD and ACL SAVE. This worker waits for the disk, as with CONFIG REWRITE.
     fn acl_file(&self, op: AclOp, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
         let config = self.config.lock().clone();
-        let path = &config.server.acl_file;
-        if path.as_os_str().is_empty() {
+        if config.server.acl_file.as_os_str().is_empty() {
             out.error(NO_FILE);
         } else if op == AclOp::Load {
             match config.users() {
@@ -80,11 +79,9 @@ impl Server {
                 Err(reason) => out.error(&format!("ERR {reason}. No user was changed")),
             }
         } else {
-            let _turn = self.changed_settings.lock();
-            let text = self.shared.acl.users().definitions().file();
-            match config::replace_file(path, text.as_bytes()) {
+            match self.save_users(&config) {
                 Ok(()) => out.simple("OK"),
-                Err(reason) => out.error(&format!("ERR cannot write {}: {reason}", path.display())),
+                Err(reason) => out.error(&format!("ERR {reason}")),
             }
         }
         None

@@ -1,7 +1,7 @@
 //! The rules of all users as text: how they are read from files, and changed by commands.
 
 use super::user::user_name;
-use super::{DEFAULT_USER, User, quoted};
+use super::{DEFAULT_USER, Password, User, quoted};
 use cluster::control::{Rules, USERS_BYTES_MAX, UsersChange};
 use std::collections::{BTreeMap, BTreeSet};
 use zeroize::Zeroizing;
@@ -157,8 +157,16 @@ impl Definitions {
 
     /// Whether `default` needs no password by its rules.
     pub fn is_default_open(&self) -> bool {
-        let rules = self.0.get(DEFAULT_USER).map_or("", |rules| &rules.0);
-        User::parse(DEFAULT_USER, rules).is_ok_and(|user| user.is_open())
+        self.default_user().is_some_and(|user| user.is_open())
+    }
+
+    /// The passwords that the rules give `default`.
+    pub fn default_passwords(&self) -> Vec<Password> {
+        self.default_user().map(|user| user.passwords).unwrap_or_default()
+    }
+
+    fn default_user(&self) -> Option<User> {
+        User::parse(DEFAULT_USER, &self.0.get(DEFAULT_USER)?.0).ok()
     }
 }
 

@@ -188,19 +188,30 @@ fn put(
         },
         expected,
     })?;
-    config.given.0.insert(key.name);
+    config.given.keys.insert(key.name);
+    if !matches!(place(), Place::File(..)) {
+        config.given.outside_file.insert(key.name);
+    }
     Ok(())
 }
 
 /// The keys that a file, the environment or an argument has set. Configurations with the same
 /// values are equal, wherever the values come from.
 #[derive(Clone, Debug, Default)]
-pub struct Given(BTreeSet<&'static str>);
+pub struct Given {
+    keys: BTreeSet<&'static str>,
+    outside_file: BTreeSet<&'static str>,
+}
 
 impl Given {
     /// Whether this key was set explicitly, even if to its default.
     pub fn has(&self, key: &str) -> bool {
-        self.0.contains(key)
+        self.keys.contains(key)
+    }
+
+    /// Whether the environment or an argument has set this key, so that the file cannot change it.
+    pub fn overrides_file(&self, key: &str) -> bool {
+        self.outside_file.contains(key)
     }
 }
 

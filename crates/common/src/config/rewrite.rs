@@ -25,8 +25,8 @@ pub fn rewrite(path: &Path, config: &Config, keys: &[&'static Key]) -> Result<()
     })
 }
 
-/// Like [`rewrite`], for `server.users`. Also empties `server.requirepass`, which would override
-/// the passwords of `default`.
+/// Like [`rewrite`], for `server.users`. Also empties `server.requirepass`, since the users
+/// include the passwords of `default`.
 ///
 /// # Errors
 /// As [`rewrite`].

@@ -52,7 +52,8 @@ impl Kind<Option<Secret>> for Password {
 }
 
 impl Config {
-    /// The users that `server.users` or `server.acl_file` define, with `server.requirepass`.
+    /// The users that `server.users` or `server.acl_file` define. `server.requirepass` applies
+    /// unless they give `default` a password.
     ///
     /// # Errors
     /// The place and the reason, if the file cannot be read or a rule is invalid.
@@ -67,7 +68,7 @@ impl Config {
                 .map_err(|reason| format!("server.acl_file: {reason}"))?,
             (false, false) => return Err("set either server.users or server.acl_file".into()),
         };
-        match &server.requirepass {
+        match server.requirepass.as_ref().filter(|_| users.default_passwords().is_empty()) {
             Some(password) => users.edited(&Edit::default_password(password.expose().as_bytes())),
             None => Ok(users),
         }

@@ -93,6 +93,8 @@ pub struct AccessFacts {
     pub ca_expiry: Option<u64>,
     /// Why the certificate files could not be reloaded.
     pub certificate_error: Option<String>,
+    /// Whether `server.requirepass` is set but not in force.
+    pub ignores_password: bool,
 }
 
 /// Numbers of groups by state.

@@ -32,7 +32,7 @@ impl Level {
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
 /// All codes, each with its level.
-pub const CODES: [(&str, Level); 32] = [
+pub const CODES: [(&str, Level); 33] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
     ("sync_offline", Level::Bad),
@@ -51,6 +51,7 @@ pub const CODES: [(&str, Level); 32] = [
     ("disk_slow", Level::Attention),
     ("snapshot_failed", Level::Attention),
     ("certificate_invalid", Level::Attention),
+    ("password_ignored", Level::Attention),
     ("clients_nearly_full", Level::Attention),
     ("files_nearly_full", Level::Attention),
     ("slow", Level::Attention),

@@ -64,6 +64,7 @@ impl Signs<'_> {
             self.log_failing(),
             self.snapshot_failed(),
             self.certificate_invalid(),
+            self.password_ignored(),
             self.writes_refused(),
             self.disk_slow(),
             self.disk_full(),
@@ -117,6 +118,14 @@ impl Signs<'_> {
     fn certificate_invalid(&self) -> Option<Finding> {
         let reason = self.facts.access.certificate_error.as_deref()?;
         Some(self.finding("certificate_invalid", "cannot reload a certificate").detail(reason))
+    }
+
+    fn password_ignored(&self) -> Option<Finding> {
+        let found = || {
+            self.finding("password_ignored", "ignores server.requirepass")
+                .detail("the user default has another password or none")
+        };
+        self.facts.access.ignores_password.then(found)
     }
 
     /// Commands that could not be served for a whole minute. Shorter times belong to failovers.
