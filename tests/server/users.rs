@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use testkit::acl::{as_user, ask, call, next, ok};
-use testkit::{Client, Node, eventually};
+use testkit::{Client, Node, binary, crabcache, eventually};
 
 const NO_KEY: &str = "-NOPERM No permissions to access a key";
 
@@ -259,5 +259,38 @@ fn config_rewrite_reports_a_password_that_it_cannot_store() {
             ok(&mut admin, "CONFIG REWRITE");
             assert_eq!(accepted(&Node::start(&[setting])), [false, true]);
         }
+    }
+}
+
+#[test]
+fn a_password_variable_is_one_password_for_the_node_and_the_tools() {
+    for password in ["abcdefghijklmnop,qr", "correct horse", "[\"qr\"]", "a nopass >qr"] {
+        let mut command = Command::new("/usr/bin/env");
+        let variable = |user| format!("CRABCACHE_PASSWORD__{user}={password}\n");
+        command.args(["default", "app"].map(variable)).arg(binary());
+        let node = Node::run(command, None, &["server.users=app on +ping"]);
+        for user in ["default", "app"] {
+            assert_eq!(call(&mut node.connect(), &["AUTH", user, password]), "+OK");
+            assert!(call(&mut node.connect(), &["AUTH", user, "qr"]).starts_with("-WRONGPASS"));
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let mut backup = crabcache(&["backup", "--address", &node.address().to_string(), "--to"]);
+        backup.arg(directory.path().join("backup")).env("CRABCACHE_TOKEN", format!("{password}\n"));
+        let output = backup.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+#[test]
+fn invalid_password_variables_are_refused_without_quoting_them() {
+    for (variable, value, reason) in [
+        ("CRABCACHE_PASSWORD__default", "\n", "the password is empty"),
+        ("CRABCACHE_PASSWORD__nobody", "horse", "no user named \"nobody\""),
+        ("CRABCACHE_SERVER__USERS", "app on >correct horse", "Word 1 after the password"),
+        ("CRABCACHE_SERVER__USERS", "app >sit on (horse ~*", "Word 2 after the password"),
+    ] {
+        let output = crabcache(&["server"]).env(variable, value).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains(reason) && !error.contains("horse"), "{error}");
     }
 }

@@ -79,15 +79,15 @@ spec:
             - {name: CRABCACHE_CACERT, value: /tls/ca.crt}
             {{- end }}
             {{- if $v.auth.enabled }}
-            {{- range list "CRABCACHE_TOKEN" "CRABCACHE_SERVER__TOKENS" }}
+            {{- range list "CRABCACHE_TOKEN" "CRABCACHE_PASSWORD__default" }}
             - name: {{ . }}
               valueFrom: {secretKeyRef: {name: {{ quote $auth }}, key: token}}
             {{- end }}
             {{- end }}
             {{- $users := list }}
             {{- range $user, $rules := $v.auth.users }}{{ if $rules }}
-            {{- $users = append $users (printf "%s on >$(PASSWORD_%s) %s" $user $user (replace "$" "$$" $rules)) }}
-            - name: PASSWORD_{{ $user }}
+            {{- $users = append $users (printf "%s on %s" $user (replace "$" "$$" $rules)) }}
+            - name: CRABCACHE_PASSWORD__{{ $user }}
               valueFrom: {secretKeyRef: {name: {{ quote $auth }}, key: user-{{ $user }}}}
             {{- end }}{{ end }}
             {{- if $users }}

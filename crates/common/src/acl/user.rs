@@ -93,7 +93,21 @@ impl User {
     /// # Errors
     /// The invalid rule and the reason.
     pub fn parse(name: &str, rules: &str) -> Result<User, String> {
-        User::blank(name).with(rules.split_ascii_whitespace().map(str::as_bytes))
+        let words = rules.split_ascii_whitespace().map(str::as_bytes);
+        User::blank(name).with(words.clone()).map_err(|reason| {
+            // Blanks split a password into words, which the error must not quote.
+            let mut later = words.skip_while(|word| !word.starts_with(b">")).skip(1);
+            let is_quoted = |word: &[u8]| reason.contains(&format!("'{}'", shown(word)));
+            let is_command_rule = |word: &[u8]| matches!(word, [b'+' | b'-', ..]);
+            match later.position(|word| is_quoted(word) && !is_command_rule(word)) {
+                Some(at) => format!(
+                    "Word {} after the password is not a valid rule. A password with blanks must \
+                     be written as #DIGEST",
+                    at + 1
+                ),
+                None => reason,
+            }
+        })
     }
 
     /// The user after these rules.

@@ -4,7 +4,7 @@
 use super::redis::instead_of;
 use super::text::{Text, TextError, lookalike};
 use super::value::Raw;
-use super::{Config, ConfigError, KEYS, Key, Place};
+use super::{Config, ConfigError, KEYS, Key, Place, passwords};
 use std::collections::BTreeSet;
 use std::path::Path;
 use toml::Spanned;
@@ -24,9 +24,19 @@ pub(super) fn load(
         let read = Text::read(path).map_err(|error| unreadable(path, &error))?;
         read_file(&mut config, path, &read.text)?;
     }
-    read_env(&mut config, env)?;
+    let (secrets, env): (Vec<_>, Vec<_>) =
+        env.partition(|(variable, _)| variable.starts_with(passwords::PREFIX));
+    read_env(&mut config, env.into_iter())?;
     for set in sets {
         read_set(&mut config, set)?;
+    }
+    for (variable, value) in secrets {
+        let key =
+            passwords::add(&mut config, &variable[passwords::PREFIX.len()..], &value).map_err(
+                |reason| ConfigError::Syntax { place: Place::Environment(variable), reason },
+            )?;
+        config.given.keys.insert(key);
+        config.given.outside_file.insert(key);
     }
     config.wal.check(&config.data)?;
     config.cluster.check()?;

@@ -11,6 +11,7 @@ mod keys;
 mod layers;
 mod listeners;
 pub mod machine;
+mod passwords;
 mod rates;
 pub mod redis;
 mod rewrite;
@@ -36,6 +37,7 @@ pub use listeners::{
     Advertised, Clients, Listener, Routing, Service, is_proxy_listener, is_tls_listener,
     listener_name,
 };
+pub use passwords::password_in_variable;
 pub use rates::Rates;
 pub use rewrite::{replace_file, rewrite, rewrite_users};
 pub use secret::Secret;

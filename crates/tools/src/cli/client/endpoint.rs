@@ -50,7 +50,10 @@ impl Endpoint {
             let read = Text::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
             password = Some(read.text.trim().into());
         }
-        let variable = || std::env::var(names.password_variable).ok().map(String::into_bytes);
+        let variable = || {
+            let value = std::env::var(names.password_variable).ok()?;
+            Some(crate::config::password_in_variable(&value).into())
+        };
         // Like redis-cli, take the only word before the `@` as the password if there is no other.
         let password = password.or_else(variable).or_else(|| user.take());
         let user = options.user.clone().map(String::into_bytes).or(user);
