@@ -84,6 +84,8 @@ monitoring:
 spread:
   hosts: ScheduleAnyway
   zones: ScheduleAnyway
+# Whether a pod without the label topology.kubernetes.io/zone fails instead of joining.
+requireZone: false
 
 clusterDomain: cluster.local
 nodeSelector: {}

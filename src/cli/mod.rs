@@ -3,6 +3,7 @@
 mod container;
 mod logging;
 mod manual;
+mod pod;
 
 pub use crabcache_tools::cli::bench;
 
@@ -41,6 +42,9 @@ enum Command {
         /// Directory for crabcache.1 and a page for each subcommand; created if missing.
         dir: PathBuf,
     },
+    /// Check a pod of the Helm chart before its node starts.
+    #[command(hide = true)]
+    CheckPod(pod::PodCheck),
 }
 
 /// Runs the command that the process's arguments name.
@@ -53,6 +57,7 @@ pub fn main() -> ExitCode {
         Command::Tool(tool) => tool.run(),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),
+        Command::CheckPod(check) => check.run(),
     }
 }
 

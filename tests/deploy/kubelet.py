@@ -75,6 +75,7 @@ class Pod(threading.Thread):
         self.uid, self.address, self.path = self.metadata["uid"], address, f"{kubelet.base}/pods/{self.name}"
         self.host = f"{self.spec['hostname']}.{self.spec['subdomain']}.{kubelet.namespace}.svc.cluster.local"
         self.deleted, self.is_ready = threading.Event(), False
+        self.init_error = None
 
     def run(self):
         try:
@@ -87,7 +88,14 @@ class Pod(threading.Thread):
         api("POST", f"{self.path}/binding", {"metadata": {"name": self.name}, "target": {"name": "test"}})
         volumes = {volume["name"]: self.volume(volume) for volume in self.spec["volumes"]}
         for init in self.spec["initContainers"]:
-            run("docker", "run", "--rm", "--network=none", *self.options(init, volumes))
+            done = attempt("docker", "run", "--rm", "--network=none", *self.options(init, volumes))
+            if done.returncode != 0:
+                assert init["name"] == "check", done.stderr
+                self.init_error = done.stderr
+                self.deleted.wait()
+                if not self.kubelet.stopping.is_set():
+                    api("DELETE", f"{self.path}?gracePeriodSeconds=0")
+                return
         run("docker", "run", "--detach", "--name", self.uid, "--network", self.kubelet.network,
             "--ip", self.address, "--network-alias", self.host, *self.options(container, volumes))
         liveness, failed_for = container["livenessProbe"], 0
@@ -152,7 +160,7 @@ class Pod(threading.Thread):
             *(f"--cap-drop={name}" for name in container["securityContext"]["capabilities"]["drop"]),
             *(f"--env={name}={value}" for name, value in variables.items()),
             *(f"--volume={volumes[mount['name']]}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"
-              for mount in container["volumeMounts"]),
+              for mount in container.get("volumeMounts", [])),
             container["image"], *map(expand, container["args"]),
         ]
 

@@ -39,6 +39,7 @@ class Templates(Case):
         text = run("helm", "template", "a", CHART, "-n", "b", "--api-versions", "monitoring.coreos.com/v1")
         for expected in ("kind: ServiceMonitor", 'up{job="b/a-crabcache"}', "{{ $labels.instance }}"):
             self.assertIn(expected, text)
+        self.assertIn("require_zone = true", run("helm", "template", CHART, "--set", "requireZone=true"))
 
     def test_wrong_values_are_explained(self):
         require("helm")
@@ -196,9 +197,26 @@ class Installed(Case):
         self.upgrade("config.slowlog.max_len=99")
         self.assertFalse(before & {pod.address for pod in self.kubelet.running()})
 
-    def test_dev_and_diskless_staging(self):
-        with self.release("dev"), self.connect(7401) as client:
-            self.assertEqual(client.incr("a"), 1)
+    def refusal(self):
+        return until("a refused pod", lambda: [pod.init_error for pod in self.kubelet.running() if pod.init_error])[0]
+
+    def test_dev_grows_only_through_helm(self):
+        keys = {f"key:{number}": str(number) for number in range(2000)}
+        upgrade = ("helm", "upgrade", "crabcache", CHART, "--kubeconfig", self.config, "-n", "dev", "--reuse-values")
+        with self.release("dev"):
+            with self.connect(7201) as client, self.connect(7401) as queue:
+                client.mset(keys)
+                self.assertEqual(queue.incr("a"), 1)
+            self.api("PATCH", self.stateful_set() + "/scale", {"spec": {"replicas": 3}})
+            self.assertIn("instead of `kubectl scale`", self.refusal())
+            run(*upgrade, "--set", "replicas=3,replicationFactor=2", "--wait")
+            self.operate("config", "set", "replication_factor=2")
+            self.settle()
+            with self.connect(7201) as client, self.connect(7401) as queue:
+                self.assertEqual(client.mget(keys), list(keys.values()))
+                self.assertEqual(queue.incr("a"), 2)
+
+    def test_diskless_staging(self):
         diskless = ("persistence.enabled=false", "persistence.walPolicy=none", "goneAfter=10s")
         with self.release("staging", *diskless), self.load():
             self.roll()

@@ -20,6 +20,9 @@
     "replication_factor" $v.replicationFactor "gone_after" $v.goneAfter
     "leave_wait" (printf "%ds" (int $v.leaveWaitSeconds))
     "ca" "/data/identity/ca.crt" "cert" "/data/identity/node.crt" "key" "/data/identity/node.key") -}}
+{{- if $v.requireZone -}}
+  {{- $_ := set $config.cluster "require_zone" true -}}
+{{- end -}}
 {{- $encrypted := list "main" "forward" "standalone" "sentinel" -}}
 {{- if $v.api.enabled -}}
   {{- $_ := set $config "api" (dict "bind" "0.0.0.0" "port" 8000) -}}

@@ -49,6 +49,14 @@ spec:
             matchLabels: {{- include "crabcache.selector" $ | nindent 14 }}
         {{- end }}
       initContainers:
+        {{- if eq (int $v.replicas) 1 }}
+        - name: check
+          {{- include "crabcache.container" . | nindent 10 }}
+          args: [check-pod, --single-pod=$(NODE_ID)]
+          env:
+            - name: NODE_ID
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+        {{- end }}
         - name: certificate
           {{- include "crabcache.container" . | nindent 10 }}
           args: [cluster, ca, issue, --missing, --dir, /ca, --node, $(NODE_ID), --out, /data/identity]
