@@ -22,9 +22,10 @@ impl Machines {
     pub fn new(seeds: u32, settings: Vec<String>) -> io::Result<Machines> {
         let (dir, mut compiler) = (tempfile::tempdir()?, Command::new("cc"));
         fs::write(dir.path().join("shift.c"), include_str!("clock_shift.c"))?;
-        compiler.current_dir(&dir).args(["-O", "-shared", "-fPIC", "-o", "shift.so", "shift.c"]);
-        if !compiler.status()?.success() {
-            return Err(io::Error::other("cannot compile the clock shift"));
+        fs::write(dir.path().join("disk.c"), include_str!("../../../crates/testkit/src/disk.c"))?;
+        compiler.current_dir(&dir).args(["-O", "-shared", "-fPIC", "-o", "faults.so"]);
+        if !compiler.args(["shift.c", "disk.c"]).status()?.success() {
+            return Err(io::Error::other("cannot compile the preloaded library"));
         }
         // Nodes inherit this, so a write beyond their file size limit fails instead of ending them.
         // SAFETY: ignoring a signal installs no handler.
@@ -34,9 +35,19 @@ impl Machines {
 
     /// Sets how far a node's wall clock is ahead, and returns the file that holds the value.
     pub fn shift_clock(&self, id: u64, seconds: i64) -> io::Result<PathBuf> {
-        let path = self.dir.path().join(id.to_string());
+        self.overwrite(&format!("clock-{id}"), &seconds.to_ne_bytes())
+    }
+
+    /// Sets how long each sync and write of a node takes, and returns the file with the values.
+    pub fn delay_disk(&self, id: u64, sync_ms: u32, write_ms: u32) -> io::Result<PathBuf> {
+        self.overwrite(&format!("disk-{id}"), &[sync_ms, write_ms].map(u32::to_ne_bytes).concat())
+    }
+
+    /// Does not truncate the file, since a node has mapped it.
+    fn overwrite(&self, name: &str, bytes: &[u8]) -> io::Result<PathBuf> {
+        let path = self.dir.path().join(name);
         let mut file = File::options().create(true).truncate(false).write(true).open(&path)?;
-        file.write_all(&seconds.to_ne_bytes()).map(|()| path)
+        file.write_all(bytes).map(|()| path)
     }
 }
 
@@ -64,7 +75,8 @@ impl Launcher for Machines {
             "server.workers=1".into(),
         ];
         command.args(own.iter().chain(&self.settings).map(|setting| format!("--set={setting}")));
-        command.env("LD_PRELOAD", self.dir.path().join("shift.so"));
+        command.env("LD_PRELOAD", self.dir.path().join("faults.so"));
+        command.env("DISK_DELAY_FILE", self.delay_disk(id, 0, 0)?);
         command.env("CLOCK_SHIFT_FILE", self.shift_clock(id, 0)?);
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Runs clients against real nodes under faults, and checks each object's history with Porcupine.
 
+mod large;
 mod machines;
 mod model;
 mod nemesis;
@@ -11,6 +12,7 @@ use jepsen::clock::{self, SECOND, now_ns};
 use jepsen::figures::{ms, percentile};
 use jepsen::limits::{TOLD_MAX, WELL_NS_MAX};
 use jepsen::nodes::{Nodes, Setup};
+use large::Value;
 use machines::Machines;
 use nemesis::{Done, Fault, Nemesis};
 use porcupine_rs::{CheckResult, check_operations_timeout};
@@ -91,6 +93,7 @@ fn record(options: &Options, nemesis: &mut Nemesis, workload: &Workload) -> Done
     let hosts = |it: &Nemesis| it.members.iter().map(|id| it.nodes.clients(*id).ip()).collect();
     workload.lock().hosts = hosts(nemesis);
     let faults = if options.faults.is_empty() { Fault::value_variants() } else { &options.faults };
+    Value::fillers().try_for_each(|value| value.write(nemesis.nodes.clients(1).ip()))?;
     let until = now_ns() + options.seconds * SECOND;
     std::thread::scope(|scope| {
         for number in 0..CLIENTS as usize {
@@ -110,6 +113,7 @@ fn record(options: &Options, nemesis: &mut Nemesis, workload: &Workload) -> Done
         workload.lock().hosts.clear();
         done
     })?;
+    Value::fillers().try_for_each(|value| nemesis.check_value(&value))?;
     Ok(workload.read_all(nemesis.nodes.clients(1).ip())?)
 }
 
@@ -142,8 +146,10 @@ fn check(nemesis: &Nemesis, workload: &Workload) -> Result<bool, Box<dyn Error>>
         }
     }
     println!("{} objects: {illegal} not linearizable, {unknown} undecided", state.objects.len());
-    if illegal == 0 && unknown > 0 {
+    println!("{} large values lost", nemesis.lost_values);
+    let is_correct = illegal == 0 && nemesis.lost_values == 0;
+    if is_correct && unknown > 0 {
         return Err("the checker ran out of time".into());
     }
-    Ok(illegal == 0)
+    Ok(is_correct)
 }

@@ -1,21 +1,25 @@
 //! Injects faults, and adds and removes nodes meanwhile.
 
+use crate::large::{self, Value};
 use crate::machines::{Machines, set_disk_full};
 use crate::model::Call;
 use crate::relay::{Conditions, NODES_MAX};
 use crate::workload::{Client, Outcome, PORT_STANDALONE};
 use jepsen::clock::{self, MS, now_ns};
-use jepsen::limits::WELL_NS_MAX;
+use jepsen::limits::{ASK_MS_MAX, WELL_NS_MAX};
 use jepsen::nodes::{self, Nodes, PORT_FORWARD};
-use jepsen::status::Status;
+use jepsen::reply::Reply;
+use jepsen::status::{Asker, Status};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 pub type Done = Result<(), Box<dyn Error>>;
 
 /// Enough keys that every node leads some of them.
 const PROBED_KEYS: u32 = 16;
+const PORT_SENTINEL: u16 = 26379;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Fault {
@@ -37,6 +41,27 @@ pub enum Fault {
     Clock,
     /// One node cannot write files.
     FullDisk,
+    /// Each sync of one node takes up to half a second.
+    SlowDisk,
+    /// The syncs of one node, and sometimes its writes, do not return.
+    HungDisk,
+    /// A script writes and then runs for four seconds.
+    LongScript,
+    /// A client writes a value that is larger than the replication buffers.
+    LargeValue,
+    /// SIGKILL for one node, which returns with an empty data directory.
+    LostDisk,
+}
+
+impl Fault {
+    fn duration_ms_max(self) -> u64 {
+        match self {
+            // Long enough for the node to give up its groups.
+            Fault::HungDisk => 10_000,
+            Fault::SlowDisk | Fault::LongScript => 4000,
+            _ => 2000,
+        }
+    }
 }
 
 pub struct Nemesis {
@@ -49,13 +74,27 @@ pub struct Nemesis {
     pub events: BTreeMap<String, u64>,
     /// For each single kill, the time until all probed keys took writes again.
     pub outages_ns: Vec<u64>,
+    /// The large value of this round, and whether its write was acknowledged.
+    large_write: Option<JoinHandle<(Value, bool)>>,
+    /// How many acknowledged large values were missing or wrong.
+    pub lost_values: usize,
 }
 
 impl Nemesis {
     pub fn new(nodes: Nodes, machines: Arc<Machines>) -> Nemesis {
         let (members, (leaving, events, outages_ns)) = (nodes.ids(), Default::default());
         let next_id = members.len() as u64 + 1;
-        Nemesis { nodes, machines, members, leaving, next_id, events, outages_ns }
+        Nemesis {
+            nodes,
+            machines,
+            members,
+            leaving,
+            next_id,
+            events,
+            outages_ns,
+            large_write: None,
+            lost_values: 0,
+        }
     }
 
     fn count(&mut self, event: String, node: u64) {
@@ -71,21 +110,24 @@ impl Nemesis {
 
     /// Injects these faults one after another, ends them together, and waits for the recovery.
     pub fn round(&mut self, faults: &[Fault]) -> Done {
-        if faults.contains(&Fault::FullDisk) {
+        if faults.contains(&Fault::FullDisk) || faults.contains(&Fault::LostDisk) {
             self.until_started()?;
         }
+        // A large value is most at risk when its primary fails.
+        let preferred = faults.contains(&Fault::LargeValue).then(|| self.large_primary()).flatten();
         for fault in faults {
             let began = now_ns();
-            self.inject(*fault)?;
+            self.inject(*fault, preferred)?;
             if faults == [Fault::Kill] {
                 self.probe()?;
                 self.outages_ns.push(now_ns() - began);
             }
-            clock::wait_until(began + fastrand::u64(100..2000) * MS);
+            clock::wait_until(began + fastrand::u64(100..fault.duration_ms_max()) * MS);
         }
         *self.machines.relay.conditions() = Conditions::default();
         for id in self.members.clone() {
             self.machines.shift_clock(id, 0)?;
+            self.machines.delay_disk(id, 0, 0)?;
             match self.nodes.pid(id) {
                 Some(pid) => {
                     self.nodes.mend_node(id, nodes::Fault::Stop)?;
@@ -95,16 +137,44 @@ impl Nemesis {
             }
         }
         self.until_replicated()?;
+        if let Some(write) = self.large_write.take() {
+            let (value, is_acknowledged) = write.join().map_err(|_| "a client has panicked")?;
+            if is_acknowledged {
+                self.check_value(&value)?;
+            }
+            value.delete(self.nodes.clients(1).ip())?;
+        }
         clock::wait(fastrand::u64(200..800) * MS);
         Ok(self.nodes.check()?)
     }
 
-    fn inject(&mut self, fault: Fault) -> Done {
+    /// Counts an acknowledged value as lost unless the cluster has it.
+    pub fn check_value(&mut self, value: &Value) -> Done {
+        self.lost_values += usize::from(!value.is_intact(self.nodes.clients(1).ip())?);
+        Ok(())
+    }
+
+    /// The primary of the standalone port's database.
+    fn large_primary(&self) -> Option<u64> {
+        let sentinel = (self.nodes.clients(1).ip(), PORT_SENTINEL).into();
+        let words = ["SENTINEL", "get-master-addr-by-name", "mymaster"];
+        let reply = Asker::connect(sentinel, ASK_MS_MAX).ok()?.ask(&words).ok()?;
+        let Reply::Array(address) = reply else { return None };
+        let host = address.first()?.text()?;
+        self.members.iter().copied().find(|id| self.nodes.clients(*id).ip().to_string() == host)
+    }
+
+    fn inject(&mut self, fault: Fault, preferred: Option<u64>) -> Done {
         let mut running = self.nodes.ids();
         fastrand::shuffle(&mut running);
+        running.sort_by_key(|id| Some(*id) != preferred);
+        // A node without its disk needs another seed to find the cluster.
+        if fault == Fault::LostDisk && !self.members.iter().any(|id| [2, 3].contains(id)) {
+            running.retain(|id| *id != 1);
+        }
         let Some((&victim, others)) = running.split_first() else { return Ok(()) };
         self.count(format!("{fault:?}"), victim);
-        let relay = &self.machines.relay;
+        let (relay, host) = (&self.machines.relay, self.nodes.clients(victim).ip());
         match fault {
             Fault::Kill => drop(self.nodes.break_node(victim, nodes::Fault::Kill)?),
             Fault::Pause => drop(self.nodes.break_node(victim, nodes::Fault::Stop)?),
@@ -143,6 +213,23 @@ impl Nemesis {
             }
             Fault::Clock => drop(self.machines.shift_clock(victim, fastrand::i64(-600..600))?),
             Fault::FullDisk => set_disk_full(self.nodes.pid(victim).ok_or("no process")?, true)?,
+            Fault::SlowDisk => drop(self.machines.delay_disk(victim, fastrand::u32(20..500), 0)?),
+            Fault::HungDisk => {
+                let write_ms = if fastrand::bool() { u32::MAX } else { 0 };
+                self.machines.delay_disk(victim, u32::MAX, write_ms)?;
+            }
+            Fault::LongScript => drop(thread::spawn(move || large::run_long_script(host))),
+            Fault::LargeValue => {
+                self.large_write = Some(thread::spawn(move || {
+                    let value = Value::large(now_ns());
+                    let is_acknowledged = value.try_write(host);
+                    (value, is_acknowledged)
+                }));
+            }
+            Fault::LostDisk => {
+                self.nodes.break_node(victim, nodes::Fault::Kill)?;
+                std::fs::remove_dir_all(self.nodes.path().join(format!("node-{victim}/data")))?;
+            }
         }
         Ok(())
     }
@@ -159,7 +246,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Waits for a node that was just added, which would exit if its disk were full at startup.
+    /// Waits for a node that was just added, so that it has created its files.
     fn until_started(&self) -> Done {
         let replies = |id: &u64| Status::of(self.nodes.clients(*id)).is_ok();
         let have_started = || self.members.iter().all(replies).then_some(());
