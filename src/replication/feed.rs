@@ -1,6 +1,6 @@
 //! A bounded queue of records for the data thread. If that thread falls behind, writers are delayed
 //! and then stopped. Only if it stalls for long are the oldest records dropped, and replicas
-//! resynced instead. Knows no peer.
+//! resynced instead.
 
 use crate::engine::{Engine, LogPiece};
 use cluster::record::Seq;

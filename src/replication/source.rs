@@ -1,5 +1,5 @@
 //! Collects the records of the shards for replication, through the log's queue if there is a log on
-//! disk. Waits neither for the disk nor for a shard that a long command holds. Knows no peer.
+//! disk. Waits neither for the disk nor for a shard that a long command holds.
 
 use super::Followers;
 use super::feed::{Fed, Feed};

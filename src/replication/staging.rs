@@ -1,6 +1,6 @@
 //! Buffers the parts of incoming resyncs. They stay here until the resync is complete, because this
 //! node's old data may be the last replica if the sender dies. Without old data they only pass
-//! through. Knows no engine.
+//! through.
 
 use bytes::Bytes;
 use cluster::node::NodeId;
