@@ -267,3 +267,71 @@ fn healthcheck_follows_the_node_to_https() {
     check("client", "--cacert $ca.crt").expect(1, &["wrong host name"]);
     check("client", "--cacert $ca.crt --sni localhost").expect(0, &[]);
 }
+
+/// Certificates as people make them with OpenSSL, each with its key.
+const HOME_MADE: &str = "
+    key() { echo -newkey ec -pkeyopt ec_paramgen_curve:${2:-P-256} -nodes -keyout $1.key; }
+    sign() {
+        openssl req -new $(key $1) -subj /CN=localhost |
+            openssl x509 -req -CA own.crt -CAkey own.key -out $1.crt ${@:2}
+    }
+    names=subjectAltName=DNS:localhost
+    openssl req -x509 $(key own) -subj /CN=own -addext $names -out own.crt
+    openssl req -x509 $(key p521 P-521) -subj /CN=own -addext $names -out p521.crt
+    sign plain
+    sign nameless -extfile <(echo basicConstraints=CA:FALSE)
+    sign sha512 -sha512 -extfile <(echo $names)";
+
+#[test]
+fn home_made_certificates_are_explained_and_can_be_trusted() {
+    let files = Files::new();
+    let mut shell = std::process::Command::new("bash");
+    let made = shell.args(["-ec", HOME_MADE]).current_dir(&files.0).output().expect("bash");
+    if !testkit::require("openssl", made.status.success()) {
+        return;
+    }
+    let (_node, target, _) = start_node(&[]);
+    for (name, version, cause) in [
+        ("own", 3, ""),
+        // Depending on OpenSSL's version, this one has X.509 version 1, or only lacks names.
+        ("plain", 2, "certificate has "),
+        ("plain", 3, "certificate has "),
+        ("nameless", 3, "has no subjectAltName"),
+        ("sha512", 3, "ECDSA with SHA-512"),
+        ("p521", 3, "P-521"),
+    ] {
+        let options = format!("--tls-cert-file ${name}.crt --tls-key-file ${name}.key");
+        let options =
+            format!("{options} --tls-ca-cert-file $own.crt --tls-protocols TLSv1.{version}");
+        let Some((_redis, port)) = files.redis(&options) else { return };
+        let run = |trust: &str| {
+            let login = "--from-cert $plain.crt --from-key $plain.key";
+            files.run(&format!("migrate --from localhost:{port} --to {target} {login} {trust}"))
+        };
+        let by_ca = run("--from-cacert $own.crt");
+        match name {
+            "own" => {
+                by_ca.expect(0, &[]);
+                run("--from-cacert $own.crt --from-sni other").expect(1, &["wrong host name"]);
+                run("--from-cacert $ca.crt").expect(1, &["CA:TRUE"]);
+            }
+            "p521" => {
+                by_ca.expect(1, &[cause]);
+                continue;
+            }
+            _ => drop(by_ca.expect(1, &[cause, "--from-server-cert FILE"])),
+        }
+        run(&format!("--from-server-cert ${name}.crt")).expect(0, &[]);
+        run("--from-server-cert $server.crt").expect(1, &["not in the file"]);
+    }
+
+    let settings = "tls.cert=$plain.crt tls.key=$plain.key tls.ca=$own.crt tls.clients=required";
+    let (node, port) = files.node(settings);
+    let backup = |name: &str| {
+        let line = format!("backup --to ${name} -a {port} --cert ${name}.crt --key ${name}.key");
+        files.run_with(&line, "CRABCACHE_SERVER_CERT=$plain.crt")
+    };
+    backup("nameless").expect(0, &[]);
+    backup("sha512").expect(1, &[]);
+    node.logged("the client's certificate is signed with an unsupported algorithm");
+}

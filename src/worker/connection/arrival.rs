@@ -6,6 +6,7 @@ use super::tls::TlsSession;
 use crate::guard::proxy::{self, Header};
 use crate::guard::{AddressPermit, AddressRefusal};
 use crate::limits::connections::PROXY_HEADER_BYTES_MAX;
+use crate::security::CertificateDefect;
 use crate::worker::Shared;
 use parking_lot::Mutex;
 use std::io::{self, ErrorKind, IoSlice, Read};
@@ -186,7 +187,14 @@ fn failed(error: io::Error) -> Failure {
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
             "the client disconnected; it may not trust the certificate".to_owned()
         }
-        _ => error.to_string(),
+        _ => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(cause)) => CertificateDefect::of(cause)
+                .map_or_else(|| error.to_string(), |it| format!("the client's certificate {it}")),
+            Some(rustls::Error::NoCertificatesPresented) => {
+                format!("{error}: it has none, or one with an unsupported key such as P-521")
+            }
+            _ => error.to_string(),
+        },
     };
     Failure::Invalid(format!("TLS handshake failed: {reason}"))
 }

@@ -24,7 +24,7 @@ const BINARY: &str = "this is a binary file, but PEM is needed: convert DER with
     -inform DER` or `openssl pkey -inform DER`, and PKCS#12 with `openssl pkcs12 -nodes`";
 const ENCRYPTED: &str = "the private key is encrypted; remove the passphrase with `openssl pkey`";
 const UNSUPPORTED_KEY: &str = "unsupported private key; use ECDSA with the named curve P-256 or \
-    P-384, Ed25519, or RSA with 2048 to 4096 bits";
+    P-384, Ed25519, or RSA with 2048 to 4096 bits. An ECDSA key file must include the public key";
 
 /// The content of a PEM file.
 pub struct PemFile {
@@ -122,21 +122,19 @@ impl PemFile {
         let chain = self.certificates()?;
         let signer = provider.key_provider.load_private_key(key.private_key()?);
         let signer = signer.map_err(|_| invalid(&key.path, UNSUPPORTED_KEY))?;
-        let check = |der: &CertificateDer<'static>| {
-            CertifiedKey::new(vec![der.clone()], signer.clone()).keys_match()
-        };
-        let Err(error) = check(&chain[0]) else { return Ok(CertifiedKey::new(chain, signer)) };
-        if let Some(at) = chain.iter().position(|der| check(der).is_ok()) {
-            let reason = "the chain is in the wrong order: the private key belongs to certificate";
-            return Err(invalid(&self.path, format!("{reason} {}, which must be first", at + 1)));
-        }
-        Err(match error {
-            rustls::Error::InconsistentKeys(_) => {
-                let reason = "the private key does not match the first certificate in";
-                invalid(&key.path, format!("{reason} {}", self.path.display()))
+        // The library's own comparison refuses version 1 certificates, which most peers accept.
+        match chain.iter().position(|der| x509::public_key(der) == signer.public_key()) {
+            Some(0) => Ok(CertifiedKey::new(chain, signer)),
+            Some(at) => {
+                let reason =
+                    "the chain is in the wrong order: the private key belongs to certificate";
+                Err(invalid(&self.path, format!("{reason} {}, which must be first", at + 1)))
             }
-            error => invalid(&self.path, format!("not a valid X.509 v3 certificate ({error})")),
-        })
+            None => {
+                let reason = "the private key does not match the first certificate in";
+                Err(invalid(&key.path, format!("{reason} {}", self.path.display())))
+            }
+        }
     }
 
     /// All sections. Other text is ignored, and so is a section whose lines are commented out.

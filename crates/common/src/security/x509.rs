@@ -1,7 +1,7 @@
 //! Reads the fields of a certificate that the TLS library does not expose: the validity period and
 //! the names of the subject. Verifies nothing.
 
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 use webpki::EndEntityCert;
 
 const SEQUENCE: u8 = 0x30;
@@ -72,6 +72,16 @@ pub(super) fn is_whole(der: &[u8]) -> bool {
 pub(super) fn validity(der: &[u8]) -> Option<Validity> {
     let mut times = fields_from_validity(der)?.enter(SEQUENCE)?;
     Some(Validity { not_before: seconds(times.next()?)?, not_after: seconds(times.next()?)? })
+}
+
+/// The public key of a certificate of any X.509 version.
+pub fn public_key(der: &[u8]) -> Option<SubjectPublicKeyInfoDer<'_>> {
+    let mut fields = fields_from_validity(der)?;
+    // The validity and the subject.
+    fields.nth(1)?;
+    let start = fields.0;
+    fields.enter(SEQUENCE)?;
+    Some(start[..start.len() - fields.0.len()].into())
 }
 
 /// When the first of these certificates expires.

@@ -1,6 +1,7 @@
 //! Explains failed connections and logins, and names the options that help. Pure.
 
 use super::options::OptionNames;
+use crate::security::CertificateDefect;
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 
@@ -46,9 +47,11 @@ impl OptionNames {
             Error::AlertReceived(AlertDescription::CertificateRequired) => {
                 format!("the server requires a client certificate: {}", self.pass_certificate())
             }
-            // What TLS 1.2 servers send for a missing certificate.
-            Error::AlertReceived(AlertDescription::HandshakeFailure) if !has_certificate => {
-                self.closed("the server refused the TLS handshake", false)
+            Error::AlertReceived(AlertDescription::HandshakeFailure) => {
+                let event = "the server refused the TLS handshake, as it does if its key is of a \
+                             type that is not supported here, such as P-521 or Ed448";
+                // TLS 1.2 servers send the same alert for a missing certificate.
+                self.closed(event, has_certificate)
             }
             error => format!("TLS failed: {error}"),
         }
@@ -56,9 +59,21 @@ impl OptionNames {
 
     fn bad_certificate(self, error: &CertificateError) -> String {
         let flag = self.flag;
+        if let Some(defect) = CertificateDefect::of(error) {
+            let advice = match self.takes_certificate {
+                true => format!("trust exactly this certificate with {flag}server-cert FILE"),
+                false => "replace it".to_owned(),
+            };
+            return format!("the server's certificate {defect}: {advice}");
+        }
         match error {
+            CertificateError::ApplicationVerificationFailure if self.takes_certificate => {
+                format!("the server's certificate is not in the file of {flag}server-cert")
+            }
             // The second one comes from another CA with the same name.
-            CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
+            CertificateError::UnknownIssuer
+            | CertificateError::BadSignature
+            | CertificateError::ApplicationVerificationFailure => format!(
                 "the server's certificate is signed by an unknown CA: pass that CA's certificate \
                  with {flag}cacert FILE"
             ),
@@ -75,10 +90,7 @@ impl OptionNames {
                 "the server's certificate is not valid now ({error}): renew it, or check this \
                  machine's clock"
             ),
-            error => format!(
-                "the server's certificate is invalid ({error}): it must be an X.509 v3 server \
-                 certificate with a subjectAltName, and not a CA itself"
-            ),
+            error => format!("the server's certificate is invalid ({error})"),
         }
     }
 

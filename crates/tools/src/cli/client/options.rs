@@ -6,13 +6,17 @@ use std::path::PathBuf;
 /// How to use TLS. The names are those of redis-cli.
 #[derive(Args, Clone, Debug, Default)]
 pub(in crate::cli) struct TlsOptions {
-    /// Connect with TLS; implied by a rediss:// URL and by --cacert, --cert, --key and --sni
+    /// Connect with TLS; implied by a rediss:// URL and by the other TLS options
     /// [default: CRABCACHE_TLS].
     #[arg(long)]
     pub(in crate::cli) tls: bool,
     /// CA certificates (PEM) that verify the server [default: CRABCACHE_CACERT, or the system's].
     #[arg(long, value_name = "FILE")]
     pub(in crate::cli) cacert: Option<PathBuf>,
+    /// Trust only the server certificates in this file (PEM), whatever their issuer, names and
+    /// dates [default: CRABCACHE_SERVER_CERT].
+    #[arg(long, value_name = "FILE", conflicts_with = "cacert")]
+    pub(in crate::cli) server_cert: Option<PathBuf>,
     /// Client certificate (PEM) [default: CRABCACHE_CERT].
     #[arg(long, value_name = "FILE")]
     pub(in crate::cli) cert: Option<PathBuf>,
@@ -102,7 +106,8 @@ impl TlsOptions {
     /// Whether the options or the environment ask for TLS. Files that only the environment names
     /// do not, so that they can stay exported.
     pub(super) fn is_requested(&self, names: OptionNames) -> Result<bool, String> {
-        let has_file = self.cacert.is_some() || self.cert.is_some() || self.key.is_some();
+        let files = [&self.cacert, &self.server_cert, &self.cert, &self.key];
+        let has_file = files.iter().any(|file| file.is_some());
         if self.tls || has_file || self.sni.is_some() {
             return Ok(true);
         }
@@ -119,6 +124,10 @@ impl TlsOptions {
         TlsOptions {
             tls: self.tls,
             cacert: self.cacert.clone().or_else(|| path("CACERT")),
+            server_cert: self
+                .server_cert
+                .clone()
+                .or_else(|| path("SERVER_CERT").filter(|_| self.cacert.is_none())),
             cert: self.cert.clone().or_else(|| path("CERT")),
             // The environment's key belongs to the environment's certificate.
             key: self.key.clone().or_else(|| path("KEY").filter(|_| self.cert.is_none())),

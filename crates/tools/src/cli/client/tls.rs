@@ -2,7 +2,7 @@
 
 use super::advice::Explained;
 use super::options::{OptionNames, TlsOptions};
-use super::pinned::PinnedVerifier;
+use super::pinned::{Authorities, PinnedVerifier};
 use crate::config::without_brackets;
 use crate::security::{PemFile, SecurityError, crypto_provider};
 use rustls::client::danger::ServerCertVerifier;
@@ -28,8 +28,21 @@ impl Tls {
     pub(super) fn load(options: &TlsOptions, names: OptionNames) -> Result<Tls, String> {
         let options = options.or_environment(names);
         let flag = names.flag;
-        let none = || format!("this system has no CA certificates: pass {flag}cacert FILE");
-        Tls::new(&options, ca_verifier(&options, flag)?.ok_or_else(none)?, flag)
+        let verifier = match &options.server_cert {
+            Some(path) => {
+                let pinned =
+                    certificates(path).map_err(|why| format!("{flag}server-cert {why}"))?;
+                PinnedVerifier::new(pinned, None)
+            }
+            None => {
+                let none = || format!("this system has no CA certificates: pass {flag}cacert FILE");
+                PinnedVerifier::new(
+                    Vec::new(),
+                    Some(authorities(&options, flag)?.ok_or_else(none)?),
+                )
+            }
+        };
+        Tls::new(&options, Arc::new(verifier), flag)
     }
 
     /// Like [`Tls::load`] without a client certificate, but also accepts a server that has the
@@ -38,12 +51,9 @@ impl Tls {
         let OptionNames { flag, .. } = OptionNames::USUAL;
         let options =
             TlsOptions { cert: None, key: None, ..options.or_environment(OptionNames::USUAL) };
-        let verifier = PinnedVerifier {
-            // The file may be unreadable while it is replaced, or for this user.
-            pinned: certificates(own).ok().and_then(|chain| chain.into_iter().next()),
-            others: ca_verifier(&options, flag)?,
-            algorithms: provider().signature_verification_algorithms,
-        };
+        // The file may be unreadable while it is replaced, or for this user.
+        let pinned = certificates(own).into_iter().flatten().take(1).collect();
+        let verifier = PinnedVerifier::new(pinned, authorities(&options, flag)?);
         Tls::new(&options, Arc::new(verifier), flag)
     }
 
@@ -94,22 +104,20 @@ fn server_name(host: &str) -> Result<ServerName<'static>, String> {
     name.map_err(|_| format!("{host:?} is not a valid host name or IP address"))
 }
 
-/// Verifies chains and names against the CA file, or else the system's CAs; `None` if it has none.
-fn ca_verifier(
-    options: &TlsOptions,
-    flag: &str,
-) -> Result<Option<Arc<WebPkiServerVerifier>>, String> {
+/// The CAs in the CA file, or else those of the system; `None` if it has none.
+fn authorities(options: &TlsOptions, flag: &str) -> Result<Option<Authorities>, String> {
+    let certificates = match &options.cacert {
+        Some(path) => certificates(path).map_err(|why| format!("{flag}cacert {why}"))?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
     let mut roots = RootCertStore::empty();
-    if let Some(path) = &options.cacert {
-        let all = certificates(path).map_err(|why| format!("{flag}cacert {why}"))?;
-        if roots.add_parsable_certificates(all).0 == 0 {
-            return Err(format!("{flag}cacert {}: no valid CA certificate", path.display()));
-        }
-    } else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots.add_parsable_certificates(certificates.iter().cloned());
+    if let Some(path) = options.cacert.as_ref().filter(|_| roots.is_empty()) {
+        return Err(format!("{flag}cacert {}: no valid CA certificate", path.display()));
     }
     // Fails only without roots.
-    Ok(WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build().ok())
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+    Ok(verifier.ok().map(|verifier| Authorities { certificates, verifier }))
 }
 
 /// The certificates of a PEM file; at least one.

@@ -24,6 +24,9 @@ pub(super) struct SourceOptions {
     /// Like --cacert, for the source [default: CRABCACHE_FROM_CACERT, or the system's].
     #[arg(long, value_name = "FILE")]
     from_cacert: Option<PathBuf>,
+    /// Like --server-cert, for the source [default: CRABCACHE_FROM_SERVER_CERT].
+    #[arg(long, value_name = "FILE", conflicts_with = "from_cacert")]
+    from_server_cert: Option<PathBuf>,
     /// Like --cert, for the source [default: CRABCACHE_FROM_CERT].
     #[arg(long, value_name = "FILE")]
     from_cert: Option<PathBuf>,
@@ -40,6 +43,7 @@ impl SourceOptions {
         let tls = TlsOptions {
             tls: self.from_tls,
             cacert: self.from_cacert.clone(),
+            server_cert: self.from_server_cert.clone(),
             cert: self.from_cert.clone(),
             key: self.from_key.clone(),
             sni: self.from_sni.clone(),
