@@ -112,7 +112,7 @@ fn alternative(spec: &Spec) -> Option<&'static str> {
         SessionOp::Connection(_)
         | SessionOp::Client(_)
         | SessionOp::Message(MessageOp::Monitor)
-        | SessionOp::Backup(BackupOp::Start | BackupOp::Read | BackupOp::End)
+        | SessionOp::Backup(BackupOp::Start | BackupOp::Read | BackupOp::End | BackupOp::Done)
         | SessionOp::Cluster(ClusterOp::ReadOnly | ClusterOp::ReadWrite | ClusterOp::Asking) => {
             STATE
         }

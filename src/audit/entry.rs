@@ -1,5 +1,6 @@
 //! An event as it is reported, and the entry that is made from it.
 
+use crate::clock::rfc3339;
 use crate::limits::audit::{COMMAND_BYTES_MAX, WORD_BYTES_MAX};
 use serde::{Serialize, Serializer};
 use std::net::SocketAddr;
@@ -165,21 +166,6 @@ fn shortened(text: &str, bytes_max: usize) -> String {
 
 fn write_time<S: Serializer>(at_ms: &u64, out: S) -> Result<S::Ok, S::Error> {
     out.serialize_str(&rfc3339(*at_ms))
-}
-
-/// Formats milliseconds since the Unix epoch as entries show them.
-pub fn rfc3339(at_ms: u64) -> String {
-    // Years begin in March here, so that the leap day is the last day of a year.
-    let days = at_ms / 86_400_000 + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + u64::from(month >= 10), (month + 2) % 12 + 1);
-    let (seconds, ms) = (at_ms / 1000 % 86_400, at_ms % 1000);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
 }
 
 #[cfg(test)]

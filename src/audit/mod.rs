@@ -8,7 +8,7 @@ mod entry;
 mod journal;
 mod sink;
 
-pub use entry::{Entry, Event, Kind, OK, Stamp, Via, command_text, rfc3339};
+pub use entry::{Entry, Event, Kind, OK, Stamp, Via, command_text};
 
 use crate::clock;
 use crate::config::{self, AuditLevel};

@@ -125,6 +125,7 @@ fn facts() -> NodeFacts {
         saves: saves(),
         log: log(),
         backup_in_progress: true,
+        backup_last_unix: 1_700_000_000,
         cluster_enabled: true,
         cluster: vec![("cluster_state", 1), ("cluster_slots_fail", 16)],
         records: 70,

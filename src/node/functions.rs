@@ -35,10 +35,10 @@ const NO_MEMBER: &str = "this node does not belong to a cluster yet";
 /// In the folder of the control plane: the libraries of this node are those of the cluster.
 const MARK: &str = "functions.joined";
 /// What a node had before it took over the libraries of its cluster.
-const FILE: &str = "functions";
+const FILE: &str = folder::FUNCTIONS_FILE;
 const FILE_OLD: &str = "functions.old";
 /// The version of the cluster's libraries that [`FILE`] has.
-const FILE_VERSION: &str = "functions.version";
+const FILE_VERSION: &str = folder::FUNCTIONS_VERSION_FILE;
 
 /// The libraries of a node of a cluster.
 pub(super) struct Functions {

@@ -8,14 +8,14 @@ use crate::limits::{FUNCTION_LOAD_MS_MAX, LIBRARIES_BYTES_MAX, LIBRARIES_MAX, SC
 use parking_lot::RwLock;
 use scripts::{Bounds, Flags, Host, Library, Reply, Runtime, Sha1};
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The file in the data folder, in the format of FUNCTION DUMP.
-const FILE: &str = "functions";
+const FILE: &str = folder::FUNCTIONS_FILE;
 const NEW_FILE: &str = "functions.new";
 
 /// The libraries of a node.
@@ -104,7 +104,7 @@ impl Libraries {
 
 fn save(folder: &Path, libraries: &Shelf) -> io::Result<()> {
     let new = folder.join(NEW_FILE);
-    let mut file = File::create(&new)?;
+    let mut file = folder::private_file().open(&new)?;
     file.write_all(&payload::dump(libraries))?;
     file.sync_all()?;
     fs::rename(&new, folder.join(FILE))?;

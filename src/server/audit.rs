@@ -30,7 +30,7 @@ pub(super) fn kind_of(call: &Call<'_>) -> Option<Kind> {
         | SessionOp::Help
         | SessionOp::Backup(BackupOp::Read | BackupOp::Status) => return None,
         SessionOp::Acl(AclOp::SetUser | AclOp::DelUser | AclOp::Load | AclOp::Save)
-        | SessionOp::Backup(BackupOp::Start)
+        | SessionOp::Backup(BackupOp::Start | BackupOp::Done)
         | SessionOp::Client(
             ClientOp::Kill | ClientOp::Pause | ClientOp::Unpause | ClientOp::Unblock,
         )

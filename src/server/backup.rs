@@ -1,5 +1,5 @@
 //! BACKUP: returns a copy of all items in pieces, as fast as the client requests them. Only one
-//! backup is possible at a time, and it is dropped if it is not read. Knows no file.
+//! backup is possible at a time, and it is dropped if it is not read.
 
 use super::Server;
 use crate::clock;
@@ -14,18 +14,27 @@ use crate::wal::recovery::group_name;
 use cluster::record::Salt;
 use cluster::slot::Group;
 use parking_lot::Mutex;
+use std::fs::File;
+use std::io;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
 
 const NONE: &str = "ERR no such backup: it has ended or timed out";
+/// An empty file in the data directory, whose modification time is that of the last good backup.
+const MARK: &str = "LAST_BACKUP";
 
-/// The backup in progress, if there is one.
+/// The backup in progress, if there is one, and the time of the last good one.
 #[derive(Debug, Default)]
 pub(super) struct Backups {
     /// Locked while the backup reads shards, which may take long.
     current: Mutex<Option<Backup>>,
     /// Whether `current` has a backup, for threads that must not wait for its lock.
     is_busy: AtomicBool,
+    last_unix: AtomicU64,
+    /// The path of [`MARK`]; `None` without a data directory.
+    mark: Option<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -43,6 +52,26 @@ impl Backup {
 }
 
 impl Backups {
+    pub(super) fn new(data_dir: &Path) -> Backups {
+        let mark = (!data_dir.as_os_str().is_empty()).then(|| data_dir.join(MARK));
+        let modified = mark.as_ref().and_then(|path| path.metadata().ok()?.modified().ok());
+        let last = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Backups { last_unix: last.unwrap_or_default().as_secs().into(), mark, ..Backups::default() }
+    }
+
+    /// When a client last sent BACKUP DONE, in seconds since the Unix epoch; 0 if none has.
+    pub(super) fn last_unix(&self) -> u64 {
+        self.last_unix.load(Ordering::Relaxed)
+    }
+
+    /// The file is not synced, since losing it only makes the backup look older.
+    fn record_success(&self) -> io::Result<()> {
+        let seconds = clock::now().0 / 1000;
+        self.last_unix.store(seconds, Ordering::Relaxed);
+        let Some(mark) = &self.mark else { return Ok(()) };
+        File::create(mark)?.set_modified(UNIX_EPOCH + Duration::from_secs(seconds))
+    }
+
     /// Whether a backup is in progress.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
@@ -72,6 +101,10 @@ impl Server {
             BackupOp::Start => self.begin(backup, args, nanos, out),
             BackupOp::Status => status(backup.as_ref(), nanos, out),
             BackupOp::Read => read(backup, args, nanos, out),
+            BackupOp::Done => match self.backups.record_success() {
+                Ok(()) => out.simple("OK"),
+                Err(error) => out.error(&format!("ERR cannot write {MARK}: {error}")),
+            },
             BackupOp::End => match backup.take_if(|backup| backup.id.as_bytes() == args.get(0)) {
                 Some(_) => out.simple("OK"),
                 None => out.error(NONE),

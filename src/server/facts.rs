@@ -170,6 +170,7 @@ impl Server {
             findings,
             write_delay_ms: self.shared.pressure.delay_ms(),
             backup_in_progress: self.backups.is_busy(),
+            backup_last_unix: self.backups.last_unix(),
             blocking_keys: self.shared.waiters.keys() as u64,
             // Counting these takes long, so only INFO does it.
             group_blocking_keys: 0,

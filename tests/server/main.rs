@@ -7,6 +7,8 @@ mod atomicity;
 mod audit;
 mod auth;
 mod backup;
+#[cfg(feature = "scripts")]
+mod backup_files;
 mod bench_load;
 mod bench_server;
 mod bench_trace;

@@ -82,7 +82,9 @@ fn a_restarted_survivor_keeps_its_data_and_fences_the_old_majority() {
     (1..=3).for_each(|number| nodes.kill(number));
     nodes.start_one(3);
     until_status_reports(&nodes, 3, "nodes 1, 2 cannot be reached");
-    run(&nodes, 3, backup);
+    let report = run(&nodes, 3, backup);
+    assert!(report.contains(&format!("{stored} of the 1024 groups")), "{report}");
+    assert!(report.contains(" of 1040 groups") && report.contains("2 users"), "{report}");
     let report = run(&nodes, 3, preview);
     let lost = format!("no survivor has a replica: {} groups of database 0", 1024 - stored);
     assert!(report.contains(&lost) && report.contains("in-sync replica: database 16"), "{report}");

@@ -4,6 +4,8 @@
 //! Tests in modules named `quiet` need an idle machine, and take all cluster slots.
 
 mod applications;
+#[cfg(feature = "scripts")]
+mod backups;
 mod blackout;
 mod browser;
 mod clients;

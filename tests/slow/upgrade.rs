@@ -306,3 +306,27 @@ mod quiet {
         });
     }
 }
+
+#[cfg(feature = "scripts")]
+#[test]
+fn previous_release_is_backed_up_and_starts_from_its_backups() {
+    use testkit::{binary, dataset, import::Run};
+    let Some(previous) = release("CRABCACHE_PREVIOUS") else { return };
+    let mut nodes = Nodes::prepare(1, &[], (0, ""));
+    nodes.start_program(1, &previous, &[]);
+    nodes.until_well();
+    dataset::write(&mut nodes.plain(1), &[0, 16], 100);
+    for (name, option, tool, libraries) in [
+        ("node", "--replace", binary(), 1),
+        ("cluster", "--cluster", binary(), 1),
+        ("keys", "--without=functions,users,settings", previous.clone(), 0),
+    ] {
+        let (file, port) = (nodes.folder(1).join(name), nodes.port(1).to_string());
+        Run::of(&["backup", option, "--to", &file.to_string_lossy(), "-a", &port])
+            .expect(0, &["200 items"])
+            .expect_no("crabcache:");
+        let node = crate::backups::restored(&file, &tool, &previous);
+        assert_eq!(dataset::intact_keys(&mut node.connect(), 16, 100), 100);
+        assert_eq!(node.connect().run(&["FUNCTION", "LIST"]).array().len(), libraries);
+    }
+}

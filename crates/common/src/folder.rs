@@ -1,11 +1,23 @@
-//! Making the names in a folder last. Knows nothing of the files behind them.
+//! Creates private files, and makes the entries of a directory durable.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Where a node of a cluster keeps what the cluster agreed on, below its data folder.
 pub const CONTROL_FOLDER: &str = "control";
+/// The function libraries in a data directory, in the format of FUNCTION DUMP.
+pub const FUNCTIONS_FILE: &str = "functions";
+/// The version of the cluster's libraries that [`FUNCTIONS_FILE`] has.
+pub const FUNCTIONS_VERSION_FILE: &str = "functions.version";
+
+/// Options that create or empty a file for users' data. Only its owner can read a new one.
+pub fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options
+}
 
 /// Returns once the names in this folder survive a power cut: of files that were made, renamed or
 /// removed in it. Some file systems (shared folders of VirtualBox, older CIFS) cannot do that for

@@ -1,11 +1,11 @@
 //! Whole files: `REDIS0011` or `VALKEY080`, then marks, keys and values, then a checksum. A reader
 //! holds one value at a time.
 
-use crate::dump::seal;
+use crate::dump::{checked_body, seal};
 use crate::input::Input;
 use crate::part::Collector;
 use crate::value::Value;
-use crate::write::{number_for, put_number, put_string, put_value};
+use crate::write::{VERSION_STREAM, number_for, put_number, put_string, put_value};
 use crate::{Crc64, Error, VERSION_MAX, VERSION_VALKEY, load, module};
 use std::io::{self, BufReader, Read, Write};
 
@@ -261,6 +261,43 @@ impl<W: Write> Writer<W> {
         value: &Value,
     ) -> io::Result<bool> {
         let Some(number) = number_for(value, self.version) else { return Ok(false) };
+        let mut out = self.head(database, key, deadline_ms, number);
+        put_value(&mut out, value, number);
+        self.put(&out)?;
+        Ok(true)
+    }
+
+    /// Adds a key whose value is a payload of DUMP, without decoding it. False if the payload is
+    /// damaged, or of a version whose values this file may not be able to hold.
+    pub fn payload(
+        &mut self,
+        database: u64,
+        key: &[u8],
+        deadline_ms: Option<u64>,
+        payload: &[u8],
+    ) -> io::Result<bool> {
+        let Ok(([number @ ..SLOT_OR_ATTACHED, value @ ..], version)) = checked_body(payload) else {
+            return Ok(false);
+        };
+        // After this version, Redis and Valkey give different meanings to the same types.
+        if version > self.version.min(VERSION_STREAM) && version != self.version {
+            return Ok(false);
+        }
+        let head = self.head(database, key, deadline_ms, *number);
+        self.put(&head)?;
+        self.put(value)?;
+        Ok(true)
+    }
+
+    /// Adds the source of a function library, which needs version 10 or later.
+    pub fn library(&mut self, source: &[u8]) -> io::Result<()> {
+        let mut out = vec![FUNCTIONS];
+        put_string(&mut out, source);
+        self.put(&out)
+    }
+
+    /// What precedes a value of type `number`.
+    fn head(&mut self, database: u64, key: &[u8], deadline_ms: Option<u64>, number: u8) -> Vec<u8> {
         let mut out = Vec::new();
         if self.database != Some(database) {
             self.database = Some(database);
@@ -273,9 +310,7 @@ impl<W: Write> Writer<W> {
         }
         out.push(number);
         put_string(&mut out, key);
-        put_value(&mut out, value, number);
-        self.put(&out)?;
-        Ok(true)
+        out
     }
 
     /// Writes the end, and returns what was written to.

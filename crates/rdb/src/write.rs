@@ -8,10 +8,10 @@ use crate::{VERSION_VALKEY, stream};
 pub(crate) const VERSION_OLDEST: u16 = 9;
 
 /// Version that streams with all they know of their consumers need (Redis 7.2 and Valkey 7.2).
-const VERSION_STREAM: u16 = 11;
+pub const VERSION_STREAM: u16 = 11;
 
 /// Version that fields with deadlines need in Redis (7.4).
-const VERSION_DEADLINES: u16 = 12;
+pub const VERSION_DEADLINES: u16 = 12;
 
 /// The lowest version in which nothing of `value` is lost.
 pub(crate) fn version_for(value: &Value) -> u16 {

@@ -26,6 +26,10 @@ pub const SNAPSHOT_PAUSE_US_MIN: u64 = 250;
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 512 * 1024 * 1024;
 /// Bytes of a backup in one reply, unless a single item is larger.
 pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
+/// Most bytes of the function libraries, users and settings in a backup.
+pub const BACKUP_APPENDIX_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Most keys of one group that are remembered while the keys of a backup are counted.
+pub const BACKUP_COUNTED_KEYS_MAX: usize = 50_000;
 /// Most walk steps for one reply.
 pub const BACKUP_STEPS_MAX: usize = 256;
 /// Values of at least this length are added to a backup without copying.

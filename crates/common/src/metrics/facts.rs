@@ -210,6 +210,8 @@ pub struct NodeFacts {
     pub log: LogFacts,
     /// Whether a backup is in progress.
     pub backup_in_progress: bool,
+    /// When the last complete backup was stored, in seconds since the Unix epoch; 0 if none was.
+    pub backup_last_unix: u64,
     /// Whether the node is part of a cluster.
     pub cluster_enabled: bool,
     /// The state of the cluster in numbers, by the names of CLUSTER INFO; empty without one.

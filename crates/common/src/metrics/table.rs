@@ -62,6 +62,12 @@ pub static METRICS: &[Metric] = &[
         .info("loading"),
     gauge("crabcache_backup_in_progress", "Whether a backup is being written.")
         .whole(|r| r.facts.backup_in_progress.into()),
+    gauge("crabcache_backup_last_timestamp_seconds", "Unix time of the last complete backup.")
+        .whole(|r| r.facts.backup_last_unix)
+        .shown_if(|r| r.facts.backup_last_unix > 0),
+    gauge("crabcache_backup_age_seconds", "Age of the last complete backup.")
+        .whole(|r| (r.facts.unix_ms / 1000).saturating_sub(r.facts.backup_last_unix))
+        .shown_if(|r| r.facts.backup_last_unix > 0),
     gauge("crabcache_shards", "Number of shards.").whole(|r| r.shards.len() as u64).info("shards"),
     gauge("crabcache_workers", "Number of worker threads.").whole(|r| r.workers),
     gauge("crabcache_workers_active", "Number of active worker threads.")

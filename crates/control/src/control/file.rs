@@ -76,8 +76,8 @@ impl Location {
     /// next one would take for a store.
     fn make(&self, fill: &impl Fn(&Database) -> Result<(), DiskError>) -> Result<(), DiskError> {
         let new = self.folder.join(NAME_NEW);
-        let mut options = File::options();
-        options.read(true).write(true).create(true).truncate(true);
+        let mut options = folder::private_file();
+        options.read(true);
         let database = self.database(options.open(&new).map_err(DiskError::Io)?)?;
         fill(&database)?;
         drop(database);

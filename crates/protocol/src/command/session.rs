@@ -204,6 +204,7 @@ operations! {
         Status: "BACKUP STATUS.",
         Read: "BACKUP READ.",
         End: "BACKUP END.",
+        Done: "BACKUP DONE.",
     }
 
     /// Subcommands of SLOWLOG.

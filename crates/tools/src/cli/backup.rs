@@ -1,39 +1,51 @@
-//! `crabcache backup`: copies a running node's keys to a file. `wal::backup` knows the format.
+//! `crabcache backup`: copies a running node or cluster to a file. `wal::backup` knows the format.
 
+pub(super) mod download;
+mod retention;
+pub(super) mod sections;
 mod whole_cluster;
 
-use super::client::{
-    CallError, Client, ClientError, ClientLimits, ConnectOptions, OptionNames, Target,
-};
+use super::WRONG_USE;
+use super::client::{CallError, ClientError, OptionNames, ServerOptions, Target};
 use super::cluster::document::Status;
+use super::files::{Output, is_standard, report_on};
 use crate::clock;
-use crate::folder;
 use crate::limits::BACKUP_TOLD_MS;
-use crate::wal::backup::{self, BackupError, BackupFacts};
+use crate::wal::backup::{Appendix, BackupError, BackupFacts};
 use clap::Args;
+use cluster::database::{Database, name_databases};
+use cluster::group_set::GroupSet;
+use cluster::slot::{GROUPS, Group};
+use download::{Download, Source};
+use sections::Section;
 use std::fmt;
-use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+const REFUSAL_ADVICE: &str = "Allow that command, or leave them out with --without";
+
 /// Options of `backup`.
 #[derive(Args, Debug)]
 pub(super) struct BackupOptions {
-    /// File to write. It appears under this name once it is complete, synced and verified.
-    #[arg(long, value_name = "FILE")]
+    /// File to write, - for standard output, or a directory with --keep. A file gets its name once
+    /// it is complete, verified and synced.
+    #[arg(long, value_name = "PATH")]
     to: PathBuf,
-    /// Client address of the node, or a redis:// or rediss:// URL.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7001")]
-    address: String,
     #[command(flatten)]
-    connect: ConnectOptions,
+    server: ServerOptions,
     /// Back up the whole cluster, with each key once, instead of what this node stores.
     #[arg(long)]
     cluster: bool,
+    /// Add a backup to the directory --to, then delete all but the newest N. Implies --cluster.
+    #[arg(long, value_name = "N", conflicts_with = "replace")]
+    keep: Option<NonZeroUsize>,
+    /// What to leave out, separated by commas.
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    without: Vec<Section>,
     /// Overwrite the file if it exists.
     #[arg(long)]
     replace: bool,
@@ -47,15 +59,15 @@ pub(super) struct BackupOptions {
 
 /// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
-enum BackupFailure {
+pub(super) enum BackupFailure {
     #[error(transparent)]
     File(#[from] BackupError),
     #[error(transparent)]
     Connect(#[from] CallError),
     #[error("{}", explain(.0))]
     Transfer(#[from] ClientError),
-    #[error("{} already exists; use --replace to overwrite it", .0.display())]
-    Exists(PathBuf),
+    #[error("{0}. {REFUSAL_ADVICE}")]
+    Incomplete(String),
 }
 
 fn explain(error: &ClientError) -> String {
@@ -67,48 +79,83 @@ fn explain(error: &ClientError) -> String {
     }
 }
 
-/// Backs up a node; the exit code is 0 if the file is complete.
+fn is_single_node(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(text) if text.contains("cluster.enabled is false"))
+}
+
+/// Makes a backup; the exit code is 0 if the file is complete.
 pub(super) fn backup(options: &BackupOptions) -> ExitCode {
-    let target = Target::new(&options.address, &options.connect);
-    let facts = match make(&target, options) {
-        Ok(facts) => facts,
-        Err(error) => return fail(&error),
+    let reason = match options.keep {
+        Some(_) if is_standard(&options.to) => "--keep needs a directory, not standard output",
+        None if !is_standard(&options.to) && options.to.is_dir() => {
+            "--to is a directory: name a file, or add --keep N"
+        }
+        _ => return make(options).map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS),
     };
-    if !options.quiet {
-        say(&format!("backed up to {}: {}", options.to.display(), describe(&facts)));
+    eprintln!("crabcache: {reason}");
+    ExitCode::from(WRONG_USE)
+}
+
+fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
+    let BackupOptions { to, keep, rate, quiet, .. } = options;
+    let report = |line: &str| {
+        if !quiet {
+            report_on(to, line);
+        }
+    };
+    let mut output = match keep {
+        Some(_) => retention::begin(to)?,
+        None => Output::create(to, options.replace)?,
+    };
+    let target = options.server.target();
+    let mut source = match options.cluster || keep.is_some() {
+        true => Source::everything(&target)?,
+        false => Source::node(&target)?,
+    };
+    let (appendix, refusals) = source.sections(&options.without)?;
+    // Nobody reads the warnings of a scheduled backup, which would replace complete ones.
+    if keep.is_some() && !refusals.is_empty() {
+        return Err(BackupFailure::Incomplete(refusals.join("; ")));
     }
-    if !options.cluster
-        && let Some(warning) = partial_backup_warning(&target)
-    {
+    let facts =
+        source.copy(Download::new(&mut output.file, &output.name, appendix, *rate, *quiet))?;
+    if keep.is_some() {
+        output.name = to.join(retention::file_name(&facts.header));
+    }
+    report(&format!("backed up to {}: {}", output.finish()?.display(), describe(&facts)));
+    refusals.iter().for_each(|line| eprintln!("crabcache: {line}. {REFUSAL_ADVICE}"));
+    if let Some(warning) = partial_backup_warning(&target, &facts.absent) {
         eprintln!("crabcache: {warning}");
+    } else if refusals.is_empty() {
+        source.record_success();
     }
-    ExitCode::SUCCESS
+    Ok(keep.map_or(Ok(()), |keep| retention::prune(to, &facts, keep, &report))?)
 }
 
 /// Warns that the backup holds only part of the cluster, if it does.
-fn partial_backup_warning(target: &Target) -> Option<String> {
-    let status = Status::of(target).ok()?;
-    let node = status.nodes.iter().find(|node| Some(node.id) == status.asked)?;
-    let (kept, total) = (node.copies, status.groups.total);
+fn partial_backup_warning(target: &Target, absent: &GroupSet) -> Option<String> {
+    if absent.is_empty() {
+        return None;
+    }
+    let (pinned, spread): (Vec<Group>, _) = absent.iter().partition(|group| group.is_pinned());
+    let mut pinned: Vec<Database> = pinned.into_iter().map(Group::database).collect();
+    let status = Status::of(target).ok();
+    // Only a healthy cluster knows which databases are in use.
+    if let Some(status) = status.as_ref().filter(|status| status.is_healthy()) {
+        pinned.retain(|it| status.databases.iter().any(|used| used.database == it.number()));
+    }
     let mut shortfalls = Vec::new();
-    if kept < total {
-        shortfalls.push(format!("{kept} of the {total} groups of its cluster"));
+    if !spread.is_empty() {
+        let kept = usize::from(GROUPS) - spread.len();
+        shortfalls.push(format!("{kept} of the {GROUPS} groups of its cluster"));
     }
-    // A database that is still being copied to the node is saved as empty.
-    let in_use = status.databases.iter();
-    let elsewhere =
-        in_use.filter(|it| it.primary != Some(node.id) && !it.replicas.contains(&node.id));
-    let elsewhere: Vec<_> = elsewhere.map(|it| format!("database {}", it.database)).collect();
-    if !elsewhere.is_empty() {
-        shortfalls.push(format!("without {}", elsewhere.join(", ")));
+    if !pinned.is_empty() {
+        shortfalls.push(format!("without {}", name_databases(&pinned)));
     }
-    (!shortfalls.is_empty()).then(|| {
-        let (id, shortfalls) = (node.id, shortfalls.join(", "));
-        format!(
-            "this is the data of node {id}, {shortfalls}; back up the other nodes too, or use \
-             --cluster"
-        )
-    })
+    let node = status.and_then(|it| it.asked).map_or("one node".into(), |id| format!("node {id}"));
+    let advice = "back up the other nodes too, or use --cluster";
+    let warning = format!("this is the data of {node}, {}; {advice}", shortfalls.join(", "));
+    (!shortfalls.is_empty()).then_some(warning)
 }
 
 /// Prints an error, and returns the exit code for it.
@@ -122,93 +169,19 @@ pub fn say(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }
 
+/// Lists what a backup holds.
 pub(super) fn describe(facts: &BackupFacts) -> String {
     let BackupFacts { items, groups, bytes, .. } = facts;
-    format!("{items} items, {groups} groups, {bytes} bytes")
-}
-
-fn make(target: &Target, options: &BackupOptions) -> Result<BackupFacts, BackupFailure> {
-    let to = &options.to;
-    if to.exists() && !options.replace {
-        return Err(BackupFailure::Exists(to.clone()));
-    }
-    let mut name = to.as_os_str().to_owned();
-    name.push(".unfinished");
-    let unfinished = PathBuf::from(name);
-    let made = copy(target, &unfinished, options).and_then(|()| {
-        let mut progress = Progress::new(options.quiet, "verified");
-        let facts = backup::verify(&unfinished, &mut |bytes| progress.report(bytes))?;
-        fs::rename(&unfinished, to).map_err(BackupError::io(to))?;
-        sync_folder_of(to).map_err(BackupError::io(to))?;
-        Ok(facts)
-    });
-    if made.is_err() {
-        // The unfinished file keeps its other name, so nobody takes it for a backup.
-        let _ = fs::remove_file(&unfinished);
-    }
-    made
-}
-
-/// Writes the backup to a file and syncs it.
-fn copy(target: &Target, path: &Path, options: &BackupOptions) -> Result<(), BackupFailure> {
-    let mut client = target.connect(ClientLimits::TRANSFER)?;
-    let mut download = Download {
-        file: File::create(path).map_err(BackupError::io(path))?,
-        path,
-        bytes: 0,
-        progress: Progress::new(options.quiet, "read"),
-        began_nanos: clock::monotonic_nanos(),
-        rate: options.rate.saturating_mul(1 << 20),
+    let groups = match facts.absent.len() {
+        0 => groups.to_string(),
+        absent => format!("{} of {groups}", usize::from(*groups) - absent),
     };
-    match options.cluster {
-        true => whole_cluster::copy(target, client, &mut download)?,
-        false => read(&mut client, &[], |bytes| download.append(bytes))?,
-    }
-    let Download { file, bytes, .. } = download;
-    Ok(file.set_len(bytes).and_then(|()| file.sync_all()).map_err(BackupError::io(path))?)
-}
-
-/// Passes the bytes of one backup to `take`. `arguments` are those of BACKUP START.
-fn read(
-    client: &mut Client,
-    arguments: &[&[u8]],
-    mut take: impl FnMut(&[u8]) -> Result<(), BackupFailure>,
-) -> Result<(), BackupFailure> {
-    let id = client.call(&[&[b"BACKUP".as_slice(), b"START"], arguments].concat())?.into_bulk()?;
-    let mut offset = 0;
-    loop {
-        let at = offset.to_string();
-        let parts = client.call(&[b"BACKUP", b"READ", &id, at.as_bytes()])?.into_bulks()?;
-        if parts.is_empty() {
-            client.call(&[b"BACKUP", b"END", &id])?;
-            return Ok(());
-        }
-        for part in parts {
-            take(&part)?;
-            offset += part.len() as u64;
-        }
-    }
-}
-
-/// The unfinished file.
-struct Download<'a> {
-    file: File,
-    path: &'a Path,
-    /// Where the next bytes are written.
-    bytes: u64,
-    progress: Progress,
-    began_nanos: u64,
-    rate: u64,
-}
-
-impl Download<'_> {
-    fn append(&mut self, bytes: &[u8]) -> Result<(), BackupFailure> {
-        self.file.write_all_at(bytes, self.bytes).map_err(BackupError::io(self.path))?;
-        self.bytes += bytes.len() as u64;
-        self.progress.report(self.bytes);
-        pace(self.began_nanos, self.bytes, self.rate);
-        Ok(())
-    }
+    let Appendix { functions, users, settings } = &facts.appendix;
+    let mut parts = vec![format!("{items} items, {groups} groups, {bytes} bytes")];
+    parts.extend(functions.as_ref().map(|all| format!("{} function libraries", all.len())));
+    parts.extend(users.as_ref().map(|all| format!("{} users", all.len())));
+    parts.extend(settings.as_ref().map(|_| "cluster settings".to_owned()));
+    parts.join(", ")
 }
 
 /// Waits if more was read than `rate` allows.
@@ -218,10 +191,6 @@ pub(super) fn pace(began_nanos: u64, bytes: u64, rate: u64) {
     let took = u128::from(clock::monotonic_nanos().saturating_sub(began_nanos));
     let ahead = u64::try_from(due.saturating_sub(took)).unwrap_or(0);
     thread::park_timeout(Duration::from_nanos(ahead));
-}
-
-fn sync_folder_of(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), folder::sync)
 }
 
 /// Prints progress messages at intervals.

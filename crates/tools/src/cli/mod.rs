@@ -5,6 +5,7 @@ pub mod bench;
 mod client;
 mod cluster;
 mod demo;
+mod files;
 mod healthcheck;
 mod migrate;
 mod restore;
@@ -30,7 +31,7 @@ pub enum Tool {
     Bench(Box<bench::BenchOptions>),
     /// Check the health of a node on this machine; the exit code is the result.
     Healthcheck(healthcheck::HealthOptions),
-    /// Back up all keys of a running node or cluster to a file and verify it.
+    /// Back up the keys, functions, users and settings of a running node or cluster.
     Backup(backup::BackupOptions),
     /// Create a data directory from a backup, or from the files of Redis or Valkey.
     Restore(restore::RestoreOptions),

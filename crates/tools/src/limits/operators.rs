@@ -83,10 +83,12 @@ pub const MIGRATE_SAMPLE_KEYS: usize = 1000;
 /// Most failed keys that it remembers, so as to report each only once.
 pub const MIGRATE_FAILED_KEYS_MAX: usize = 1_000_000;
 
-/// Most groups that `backup --cluster` requests at once, and so reads again after a failover.
-pub const BACKUP_RUN_GROUPS_MAX: usize = 32;
-/// How often it requests groups that have no reachable primary.
-pub const BACKUP_TRIES_MAX: u32 = 30;
+/// How long `backup --cluster` waits at first for a silent node, before it looks for a new primary.
+pub const BACKUP_SILENCE_MS_MIN: u64 = 3000;
+/// Its pause before it requests a group again.
+pub const BACKUP_PAUSE_MS: u64 = 500;
+/// How long it tries to read one group. A node drops an abandoned backup sooner than that.
+pub const BACKUP_RETRY_MS_MAX: u64 = 45_000;
 
 /// Most commands in a pipeline of `import` and `migrate --follow`.
 pub const LOAD_BATCH_COMMANDS_MAX: usize = 1024;

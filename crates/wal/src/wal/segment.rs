@@ -16,6 +16,9 @@ pub const FOLDER: &str = "wal";
 pub const HEADER_BYTES: usize = WAL_BLOCK_BYTES;
 /// Format version that is written. Version 5 may contain strings with metadata.
 pub const VERSION: u32 = 5;
+/// The version of backups that have an appendix. Their frames are those of version 5.
+pub const VERSION_APPENDIX: u32 = 6;
+const _: () = assert!(VERSION == 5, "the next version must tell whether a backup has an appendix");
 /// The first version that may contain the groups of pinned databases.
 pub const VERSION_DATABASES: u32 = 4;
 /// The oldest version that this program reads. Version 2 may contain collections.
@@ -104,9 +107,14 @@ impl Header {
 
     /// Writes the header to the first [`HEADER_BYTES`] of `block`.
     pub fn encode_as(&self, kind: FileKind, block: &mut [u8]) {
+        self.encode_version(kind, VERSION, block);
+    }
+
+    /// Like [`Header::encode_as`], with another format version.
+    pub(crate) fn encode_version(&self, kind: FileKind, version: u32, block: &mut [u8]) {
         block[..HEADER_BYTES].fill(0);
         block[0..8].copy_from_slice(&kind.magic());
-        block[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        block[8..12].copy_from_slice(&version.to_le_bytes());
         block[12..16].copy_from_slice(&self.salt.number().to_le_bytes());
         block[16..24].copy_from_slice(&self.number.to_le_bytes());
         block[24..32].copy_from_slice(&self.created_ms.to_le_bytes());
@@ -150,7 +158,8 @@ impl Header {
         if crc32fast::hash(&block[..CRC_AT]) != u32_at(CRC_AT) {
             return Err(HeaderError::Checksum);
         }
-        if !(VERSION_MIN..=VERSION).contains(&u32_at(8)) {
+        let newest = if kind == FileKind::Backup { VERSION_APPENDIX } else { VERSION };
+        if !(VERSION_MIN..=newest).contains(&u32_at(8)) {
             return Err(HeaderError::Version(u32_at(8)));
         }
         let salt = Salt::new(u32_at(12)).ok_or(HeaderError::Checksum)?;

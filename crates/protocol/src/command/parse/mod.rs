@@ -171,6 +171,12 @@ const PREVIEW_BYTES_MAX: usize = 128;
 #[doc(hidden)]
 pub fn unknown_command(args: Args<'_>) -> String {
     let name = preview(args.get(0), PREVIEW_BYTES_MAX);
+    if ["sync", "psync", "replconf"].iter().any(|known| name.eq_ignore_ascii_case(known)) {
+        return format!(
+            "ERR unknown command '{name}': CrabCache does not serve Redis's replication protocol. \
+             Use `crabcache export --rdb FILE` for an RDB file, or `crabcache backup`"
+        );
+    }
     let mut text = format!("ERR unknown command '{name}', with args beginning with: ");
     let mut shown = 0;
     for arg in args.from(1).iter() {

@@ -97,6 +97,12 @@ pub(super) const ROWS: &[Spec] = &[
                 .complexity("O(1)")
                 .arguments(&[Argument::string("id")]),
         ),
+    Spec::session("backup|done", 2, Family::Server, SessionOp::Backup(BackupOp::Done))
+        .flags(&[Admin, NoScript])
+        .docs(
+            &Docs::new("Records that a complete backup was stored just now.", "7.4.0", "server")
+                .complexity("O(1)"),
+        ),
     Spec::session("backup|help", 2, Family::Server, SessionOp::Help).flags(&[Loading, Stale]).docs(
         &Docs::new("Returns helpful text about the different subcommands.", "7.4.0", "server")
             .complexity("O(1)"),

@@ -1,117 +1,158 @@
-//! `backup --cluster`: reads each run of consecutive groups from its primary, straight into one
-//! file. A run whose node fails or hands it over is read again from the new primary.
+//! `backup --cluster`: reads each run of consecutive groups from its primary. If that node fails or
+//! hands a group over, the backup continues with this group on its new primary.
 
-use super::{BackupFailure, Download, read};
+use super::BackupFailure;
+use super::download::Download;
 use crate::cli::client::{CallError, Client, ClientError, ClientLimits, Target};
 use crate::cli::cluster::document::{self, Node, Status};
 use crate::cli::cluster::wait::pause;
 use crate::clock;
 use crate::command::error_codes::ErrorClass;
-use crate::limits::operators::{BACKUP_RUN_GROUPS_MAX, BACKUP_TRIES_MAX, MIGRATE_PAUSE_MS};
-use crate::wal::backup::{BackupError, end_marker};
+use crate::limits::operators::{
+    BACKUP_PAUSE_MS, BACKUP_RETRY_MS_MAX, BACKUP_SILENCE_MS_MIN, TRANSFER_CALL_MS_MAX,
+};
 use crate::wal::recovery::group_name;
-use crate::wal::segment::{FileKind, HEADER_BYTES, Header};
-use cluster::record::Salt;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use std::collections::BTreeMap;
-use std::os::unix::fs::FileExt;
 
 /// The nodes of the cluster, and the open connections to them.
-struct Nodes<'a> {
+pub(in crate::cli) struct Nodes<'a> {
     seed: &'a Target,
     status: Status,
     /// The listener that the user has named. Its counterparts on other nodes are reachable too.
     listener: Option<String>,
     clients: BTreeMap<u64, Client>,
-    /// The number in the nodes' headers: their history, or 1 from older releases.
-    history: u64,
+    /// How long a node may be silent. It starts short, so that a frozen node is given up soon, and
+    /// grows with each timeout, so that a slow one is not.
+    timeout_ms: u64,
+    /// The group that has failed last, and when it first did.
+    failing: Option<(Group, u64)>,
 }
 
-pub(super) fn copy(
-    seed: &Target,
-    mut client: Client,
-    download: &mut Download<'_>,
-) -> Result<(), BackupFailure> {
-    let status = status_of(&mut client)?;
-    let address = &seed.endpoint()?.address;
-    let listener = status.asked.and_then(|id| status.node(id)?.listener_at(address));
-    let clients = status.asked.map(|id| (id, client)).into_iter().collect();
-    let mut nodes = Nodes { seed, status, listener, clients, history: 1 };
+impl<'a> Nodes<'a> {
+    /// `client` is the connection to `seed`, which has sent `status`.
+    pub(super) fn new(
+        seed: &'a Target,
+        status: Status,
+        client: Client,
+    ) -> Result<Nodes<'a>, CallError> {
+        let address = &seed.endpoint()?.address;
+        let listener = status.asked.and_then(|id| status.node(id)?.listener_at(address));
+        let clients = status.asked.map(|id| (id, client)).into_iter().collect();
+        let timeout_ms = BACKUP_SILENCE_MS_MIN;
+        Ok(Nodes { seed, status, listener, clients, timeout_ms, failing: None })
+    }
 
-    let salt = Salt::new((clock::random_u64() as u32).max(1));
-    let Some(salt) = salt else { unreachable!("the number is not 0") };
-    let mut header = vec![0; HEADER_BYTES];
-    let created_ms = clock::now().0;
-    download.append(&header)?;
-    let (mut next, mut tries) = (0, 1);
-    while let Some(first) = Group::from_number(next) {
-        let start = download.bytes;
-        match nodes.copy_run(first, salt, download) {
-            Ok(last) => (next, tries) = (last.number() + 1, 1),
-            Err(error) if is_temporary(&error) && tries < BACKUP_TRIES_MAX => {
-                (download.bytes, tries) = (start, tries + 1);
-                pause(MIGRATE_PAUSE_MS);
-                nodes.refresh();
+    /// Reads all groups.
+    pub(super) fn copy(&mut self, download: &mut Download<'_>) -> Result<(), BackupFailure> {
+        let (salt, mut open) = ((clock::random_u64() as u32).max(1), BTreeMap::new());
+        while let Some(first) = download.writer.next_group() {
+            self.attempt(first, |node, client| {
+                let later = Group::with_pinned().skip(first.number().into());
+                let last = later.take_while(|group| leads(node, *group)).last().unwrap_or(first);
+                let numbers = [first.number().into(), last.number().into(), salt];
+                let numbers = numbers.map(|number: u32| number.to_string());
+                let arguments = numbers.each_ref().map(String::as_bytes);
+                download.read(client, &arguments, open.entry(node.id).or_default())?;
+                let has_advanced = download.writer.next_group() != Some(first);
+                if has_advanced { Ok(()) } else { Err(ClientError::Protocol.into()) }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Sends a request to a primary, since the seed may be cut off from the cluster's changes.
+    pub(super) fn ask_a_primary<T>(
+        &mut self,
+        ask: impl Fn(&mut Client) -> Result<T, BackupFailure>,
+    ) -> Result<T, BackupFailure> {
+        let Some(group) = Group::new(0) else { unreachable!("there are groups") };
+        loop {
+            if let Some(reply) = self.attempt(group, |_, client| ask(client))? {
+                return Ok(reply);
             }
+        }
+    }
+
+    /// Calls `act` for each node that is up and reachable.
+    pub(super) fn for_each_live(&mut self, act: impl Fn(&mut Client)) {
+        for node in self.status.nodes.clone().iter().filter(|node| node.up) {
+            self.take_client(node).iter_mut().for_each(&act);
+        }
+    }
+
+    /// Calls `act` with the primary of a group. `None` means that the caller should try again.
+    fn attempt<T>(
+        &mut self,
+        group: Group,
+        act: impl FnOnce(&Node, &mut Client) -> Result<T, BackupFailure>,
+    ) -> Result<Option<T>, BackupFailure> {
+        let began_ms = clock::boot_millis();
+        let primary = self.primary_of(group);
+        let id = primary.as_ref().ok().map(|node| node.id);
+        let result = primary.map_err(BackupFailure::from).and_then(|node| {
+            let mut client = self.take_client(&node)?;
+            let result = act(&node, &mut client)?;
+            self.clients.insert(node.id, client);
+            Ok(result)
+        });
+        let error = match result {
+            Err(error) if is_temporary(&error) => error,
             Err(BackupFailure::Transfer(ClientError::Refused(text)))
                 if text.contains("wrong number of arguments") =>
             {
                 let reason = "a node is too old for --cluster: upgrade it, or back up each node";
                 return Err(CallError::Other(reason.into()).into());
             }
-            Err(error) => return Err(error),
-        }
-    }
-    Header { salt, number: nodes.history, created_ms }.encode_as(FileKind::Backup, &mut header);
-    download.file.write_all_at(&header, 0).map_err(BackupError::io(download.path))?;
-    download.append(&end_marker(download.bytes, salt))
-}
-
-impl Nodes<'_> {
-    /// Copies `first` and the following groups with the same primary, and returns the last one.
-    fn copy_run(
-        &mut self,
-        first: Group,
-        salt: Salt,
-        download: &mut Download<'_>,
-    ) -> Result<Group, BackupFailure> {
-        let unserved = || CallError::TryAgain(format!("{} has no live primary", group_name(first)));
-        let node = self.status.nodes.iter().find(|node| node.up && leads(node, first));
-        let node = node.ok_or_else(unserved)?;
-        let later = Group::with_pinned().skip(first.number().into()).take(BACKUP_RUN_GROUPS_MAX);
-        let last = later.take_while(|group| leads(node, *group)).last().unwrap_or(first);
-        let mut client = match self.clients.remove(&node.id) {
-            Some(client) => client,
-            None => self.connect(node)?,
+            result => return result.map(Some),
         };
-        let numbers = [first.number().into(), last.number().into(), salt.number()];
-        let numbers = numbers.map(|number: u32| number.to_string());
-        let mut is_first = true;
-        read(&mut client, &numbers.each_ref().map(String::as_bytes), |mut bytes| {
-            if std::mem::take(&mut is_first) {
-                let header = bytes.split_off(..HEADER_BYTES).ok_or(ClientError::Protocol)?;
-                let header = Header::decode_as(FileKind::Backup, header)
-                    .map_err(|error| CallError::Other(format!("node {}: {error}", node.id)))?;
-                self.history = self.history.max(header.number);
-            }
-            download.append(bytes)
-        })?;
-        self.clients.insert(node.id, client);
-        Ok(last)
+        let now_ms = clock::boot_millis();
+        self.failing.take_if(|(failing, _)| *failing != group);
+        if now_ms - self.failing.get_or_insert((group, now_ms)).1 > BACKUP_RETRY_MS_MAX {
+            return Err(error);
+        }
+        if now_ms - began_ms >= self.timeout_ms {
+            self.timeout_ms = (2 * self.timeout_ms).min(TRANSFER_CALL_MS_MAX);
+        }
+        pause(BACKUP_PAUSE_MS);
+        self.refresh(id);
+        Ok(None)
     }
 
-    fn connect(&self, node: &Node) -> Result<Client, CallError> {
+    fn primary_of(&self, group: Group) -> Result<Node, CallError> {
+        if !self.status.lease {
+            let reason = "the cluster has no majority; `backup` without --cluster and --keep \
+                          saves what one node stores";
+            return Err(CallError::TryAgain(reason.into()));
+        }
+        let unserved = || CallError::TryAgain(format!("{} has no live primary", group_name(group)));
+        let node = self.status.nodes.iter().find(|node| node.up && leads(node, group));
+        node.cloned().ok_or_else(unserved)
+    }
+
+    /// The open connection to a node, or a new one.
+    fn take_client(&mut self, node: &Node) -> Result<Client, CallError> {
+        let limits = ClientLimits::TRANSFER.with_timeout_ms(self.timeout_ms);
+        if let Some(mut client) = self.clients.remove(&node.id)
+            && client.is_open()
+        {
+            client.set_limits(limits)?;
+            return Ok(client);
+        }
         let same = self.listener.as_deref().and_then(|name| node.address_of(name));
         let address = same.or_else(|| node.address_for(self.seed.is_tls())).ok_or_else(|| {
             CallError::Other(format!("node {} has no port like the one in --address", node.id))
         })?;
-        self.seed.at(address).connect(ClientLimits::TRANSFER)
+        self.seed.at(address).connect(limits)
     }
 
-    /// Takes the status of the first node that replies and is in contact with the others.
-    fn refresh(&mut self) {
-        let ask = |node| status_of(&mut self.connect(node).ok()?).ok().filter(|it| it.lease);
-        if let Some(status) = self.status.nodes.iter().find_map(ask) {
+    /// Takes the status of the first node that replies and is in contact with the others. Nodes
+    /// that may be frozen are asked last.
+    fn refresh(&mut self, suspect: Option<u64>) {
+        let mut nodes = self.status.nodes.clone();
+        nodes.sort_by_key(|node| !node.up || Some(node.id) == suspect);
+        let ask = |node| status_of(&mut self.take_client(node).ok()?).ok().filter(|it| it.lease);
+        if let Some(status) = nodes.iter().find_map(ask) {
             self.status = status;
         }
     }
@@ -131,7 +172,11 @@ fn leads(node: &Node, group: Group) -> bool {
 
 fn is_temporary(error: &BackupFailure) -> bool {
     match error {
-        BackupFailure::Transfer(ClientError::Refused(text)) => ErrorClass::of(text).is_retryable(),
+        BackupFailure::Transfer(ClientError::Refused(text)) => {
+            ErrorClass::of(text).is_retryable()
+                || text.starts_with("ERR another backup")
+                || text.starts_with("ERR no such backup")
+        }
         BackupFailure::Transfer(ClientError::Io(..))
         | BackupFailure::Connect(CallError::Unreachable(..) | CallError::TryAgain(_)) => true,
         _ => false,

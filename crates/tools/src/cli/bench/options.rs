@@ -32,13 +32,14 @@ const MEMCACHED_TTL_SECONDS_MAX: u64 = 30 * 24 * 3600;
 /// Benchmarks any server that speaks the Redis or memcached protocol.
 #[derive(Debug, Clone, clap::Args)]
 pub struct BenchOptions {
-    /// Server host
-    #[arg(long, default_value = "127.0.0.1")]
-    host: String,
-    /// Server port
-    #[arg(short, long, default_value_t = 7001)]
-    port: u16,
+    /// Server host [default: 127.0.0.1]
+    #[arg(long)]
+    host: Option<String>,
+    /// Server port [default: 7001]
+    #[arg(short, long)]
+    port: Option<u16>,
     /// HOST:PORT, or a redis:// or rediss:// URL, instead of --host and --port
+    /// [default: CRABCACHE_ADDRESS]
     #[arg(short, long, value_name = "ADDRESS", conflicts_with_all = ["host", "port"])]
     address: Option<String>,
     /// Token or password; unlike --token-file, other users can see it in the process list
@@ -159,12 +160,18 @@ impl BenchOptions {
 
     /// The server.
     pub(super) fn target(&self) -> Result<Target, BenchError> {
-        let mut url = match &self.address {
+        let is_named = self.address.is_some() || self.host.is_some() || self.port.is_some();
+        let exported = std::env::var("CRABCACHE_ADDRESS").ok().filter(|_| !is_named);
+        if self.flush && exported.is_some() {
+            let reason = "--flush deletes all keys, so it needs --address, not CRABCACHE_ADDRESS";
+            return Err(BenchError::Usage(reason.into()));
+        }
+        let mut url = match self.address.as_ref().or(exported.as_ref()) {
             Some(address) => Url::of_option(address).map_err(BenchError::Usage)?,
             None => {
-                let host = without_brackets(&self.host);
+                let host = without_brackets(self.host.as_deref().unwrap_or("127.0.0.1"));
                 let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-                Url { host, port: Some(self.port), ..Url::default() }
+                Url { host, port: self.port, ..Url::default() }
             }
         };
         url.password = self.token.clone().map(String::into_bytes).or(url.password);

@@ -48,6 +48,10 @@ impl Endpoint {
         let Url { host, port, mut user, mut password, database, .. } = url;
         if let Some(path) = &options.token_file {
             let read = Text::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            if read.text.trim().is_empty() {
+                let flag = names.password_flag;
+                return Err(format!("{flag} {}: the file is empty", path.display()));
+            }
             password = Some(read.text.trim().into());
         }
         let variable = || {

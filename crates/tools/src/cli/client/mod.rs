@@ -18,7 +18,7 @@ pub(super) use endpoint::Endpoint;
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
 pub(super) use reply::Reply;
 pub(super) use stream::Stream;
-pub(super) use target::{CallError, Target, address_or_default};
+pub(super) use target::{CallError, ServerOptions, Target, address_or_default};
 pub(super) use tls::Tls;
 pub(super) use url::Url;
 
@@ -49,6 +49,10 @@ impl ClientLimits {
         timeout: Duration::from_millis(TRANSFER_CALL_MS_MAX),
         reply_bytes_max: TRANSFER_REPLY_BYTES_MAX,
     };
+
+    pub(super) fn with_timeout_ms(self, millis: u64) -> ClientLimits {
+        ClientLimits { timeout: Duration::from_millis(millis), ..self }
+    }
 }
 
 /// A connection to a server.
@@ -86,6 +90,13 @@ impl Client {
         let stream = stream.map_err(|error| io_error(&address, limits, error))?;
         let reader = BufReader::with_capacity(64 * 1024, stream);
         Ok(Client { reader, address, limits, out: Vec::new() })
+    }
+
+    /// Changes the limits for the following replies.
+    pub(super) fn set_limits(&mut self, limits: ClientLimits) -> Result<(), ClientError> {
+        self.limits = limits;
+        let set = self.reader.get_ref().socket().set_read_timeout(Some(limits.timeout));
+        set.map_err(|error| io_error(&self.address, limits, error))
     }
 
     /// Sends AUTH, if the endpoint has credentials. The error never contains the password.

@@ -13,15 +13,28 @@ use std::sync::OnceLock;
 /// The node to contact if none is named.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:7001";
 
-/// The node to contact, and the output format.
+/// Which node to contact, and how.
 #[derive(Args, Clone, Debug)]
-pub(in crate::cli) struct Target {
+pub(in crate::cli) struct ServerOptions {
     /// Client address of any node, its port on this machine, or a redis:// or rediss:// URL
     /// [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
     #[arg(long, short, value_name = "HOST:PORT")]
     address: Option<String>,
     #[command(flatten)]
     connect: ConnectOptions,
+}
+
+impl ServerOptions {
+    pub(in crate::cli) fn target(&self) -> Target {
+        Target::new(&address_or_default(self.address.as_deref()), &self.connect)
+    }
+}
+
+/// The node to contact, and the output format.
+#[derive(Args, Clone, Debug)]
+pub(in crate::cli) struct Target {
+    #[command(flatten)]
+    server: ServerOptions,
     /// Print JSON.
     #[arg(long)]
     pub(in crate::cli) json: bool,
@@ -69,21 +82,21 @@ impl Target {
     /// The node at this address or URL.
     pub(in crate::cli) fn new(address: &str, connect: &ConnectOptions) -> Target {
         let (address, connect) = (Some(address.to_owned()), connect.clone());
-        Target { address, connect, json: true, endpoint: OnceLock::new() }
+        Target { server: ServerOptions { address, connect }, json: true, endpoint: OnceLock::new() }
     }
 
     /// The node on a port of this machine that belongs to a demo, and so does not use TLS.
     pub(in crate::cli) fn plain(port: u16, connect: ConnectOptions) -> Target {
         let url = Url { host: "127.0.0.1".into(), port: Some(port), ..Url::default() };
         let endpoint = Endpoint::without_tls(url, &connect, OptionNames::DEMO).into();
-        Target { address: None, connect, json: true, endpoint }
+        Target { server: ServerOptions { address: None, connect }, json: true, endpoint }
     }
 
     /// Where the node is, and how to connect and log in.
     pub(in crate::cli) fn endpoint(&self) -> Result<&Endpoint, CallError> {
         let endpoint = self.endpoint.get_or_init(|| {
-            let url = Url::of_option(&address_or_default(self.address.as_deref()))?;
-            Endpoint::new(url, &self.connect, OptionNames::USUAL)
+            let url = Url::of_option(&address_or_default(self.server.address.as_deref()))?;
+            Endpoint::new(url, &self.server.connect, OptionNames::USUAL)
         });
         endpoint.as_ref().map_err(|reason| CallError::Other(reason.clone()))
     }

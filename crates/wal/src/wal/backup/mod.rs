@@ -2,8 +2,11 @@
 //! whole, and restored to a data directory. This module does no network I/O.
 //!
 //! The format is that of a snapshot with another header: "CRABBAK1" in the first block, then the
-//! frames of all groups. The last frame contains its own offset, and nothing follows it.
+//! frames of all groups. The last frame contains its own offset, and only the [`Appendix`] follows.
 
+mod appendix;
+mod assemble;
+mod count;
 mod database_map;
 mod import;
 mod omissions;
@@ -11,6 +14,8 @@ mod read;
 mod restore;
 mod write;
 
+pub use appendix::Appendix;
+pub use assemble::BackupWriter;
 pub use database_map::{DatabaseMap, MapError, Renumbering, describe_size, describe_sources};
 pub use import::{Contents, Imported, KeyFile, StoredKey, import, without_unused_options};
 pub use omissions::{Omissions, quoted};

@@ -1,19 +1,17 @@
 //! Verifies a backup and reports its content, or the place of the first error. Applies nothing.
 
-use super::BackupError;
-use crate::command::Time;
+use super::count::KeyCount;
+use super::{Appendix, BackupError};
 use crate::command::effect::Effect;
-use crate::limits::{RECOVERY_PROGRESS_BYTES, SNAPSHOT_TIME_MARGIN_MS};
+use crate::limits::{BACKUP_APPENDIX_BYTES_MAX, RECOVERY_PROGRESS_BYTES, SNAPSHOT_TIME_MARGIN_MS};
 use crate::wal::recovery::stream::{End, FrameStream};
 use crate::wal::segment::{self, FileKind, HEADER_BYTES, Header, HeaderError};
 use cluster::group_set::GroupSet;
 use cluster::record::{GroupTime, Meaning, Record, Seq};
 use cluster::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
-use std::collections::HashMap;
-use std::collections::hash_map::RandomState;
 use std::fs::File;
-use std::hash::BuildHasher;
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Content of a complete backup.
@@ -23,12 +21,17 @@ pub struct BackupFacts {
     pub header: Header,
     /// Size in bytes.
     pub bytes: u64,
+    /// The offset after the end marker.
+    pub keys_end: u64,
     /// Number of groups, which is always all that its format has.
     pub groups: u16,
-    /// Number of items, including those that have expired since.
+    /// Number of items, including those that have expired since. It is an estimate if a very large
+    /// group changed while it was saved.
     pub items: u64,
     /// The groups that were saved as empty because only other nodes of the cluster stored them.
     pub absent: GroupSet,
+    /// What it holds besides keys.
+    pub appendix: Appendix,
 }
 
 /// Reads and verifies the whole backup. `seen` receives the number of bytes read from time to time.
@@ -55,14 +58,15 @@ pub(super) fn scan<E: From<BackupError>>(
     let (header, version) = match read_header(&mut file, kind).map_err(BackupError::io(path))? {
         Ok(found) => found,
         Err(HeaderError::Magic) => return Err(damaged(0, "not a CrabCache backup")),
+        Err(HeaderError::Version(version)) => {
+            let reason = "written by a newer version of CrabCache";
+            return Err(damaged(0, &format!("unsupported format version {version}: {reason}")));
+        }
         Err(error) => return Err(damaged(0, &error.to_string())),
     };
-    let mut stream = FrameStream::new(file, header.salt, HEADER_BYTES as u64, bytes);
-    let groups_total =
-        if version < segment::VERSION_DATABASES { GROUPS } else { GROUPS_WITH_PINNED };
-    let began = GroupTime(header.created_ms.saturating_sub(SNAPSHOT_TIME_MARGIN_MS));
-    let may_skip = kind == FileKind::Snapshot;
-    let mut content = Content { groups_total, may_skip, began, ..Content::default() };
+    let frames = file.try_clone().map_err(BackupError::io(path))?;
+    let mut stream = FrameStream::new(frames, header.salt, HEADER_BYTES as u64, bytes);
+    let mut content = Content::new(kind, &header, version);
     let mut told = 0;
     while !content.closed {
         let at = stream.offset();
@@ -87,11 +91,19 @@ pub(super) fn scan<E: From<BackupError>>(
             told = at;
         }
     }
-    if stream.offset() != bytes {
-        return Err(damaged(stream.offset(), "there is data after the end marker"));
-    }
+    let keys_end = stream.offset();
+    let appendix = if version >= segment::VERSION_APPENDIX {
+        let mut rest = vec![0; (bytes - keys_end).min(BACKUP_APPENDIX_BYTES_MAX + 1) as usize];
+        file.read_exact_at(&mut rest, keys_end).map_err(BackupError::io(path))?;
+        let appendix = Appendix::decode(&rest);
+        appendix.ok_or_else(|| damaged(keys_end, "the file is corrupt or truncated"))?
+    } else if keys_end == bytes {
+        Appendix::default()
+    } else {
+        return Err(damaged(keys_end, "there is data after the end marker"));
+    };
     let Content { groups, items, absent, .. } = content;
-    Ok(BackupFacts { header, bytes, groups, items, absent })
+    Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, appendix })
 }
 
 /// Reads the header and its format version.
@@ -112,24 +124,33 @@ fn read_header(file: &mut File, kind: FileKind) -> io::Result<Result<(Header, u3
 
 /// Content of the frames read so far. Groups must be in order.
 #[derive(Default)]
-struct Content {
+pub(super) struct Content {
     /// Number of groups in a backup of this format.
     groups_total: u16,
     /// Whether absent groups are left out, as in a snapshot.
     may_skip: bool,
     /// The earliest time that the writer can have given to an absent group.
     began: GroupTime,
-    groups: u16,
-    items: u64,
-    absent: GroupSet,
-    closed: bool,
-    /// Items of the current group: hash of the key, and deadline.
-    living: HashMap<u64, Option<Time>>,
-    hashes: RandomState,
+    pub(super) groups: u16,
+    pub(super) items: u64,
+    pub(super) absent: GroupSet,
+    pub(super) closed: bool,
+    /// Whether the current group has data already.
+    pub(super) is_within_group: bool,
+    /// Items of the current group.
+    living: KeyCount,
 }
 
 impl Content {
-    fn take(&mut self, record: &Record<'_>, at: u64) -> Result<(), &'static str> {
+    pub(super) fn new(kind: FileKind, header: &Header, version: u32) -> Content {
+        let groups_total =
+            if version < segment::VERSION_DATABASES { GROUPS } else { GROUPS_WITH_PINNED };
+        let began = GroupTime(header.created_ms.saturating_sub(SNAPSHOT_TIME_MARGIN_MS));
+        Content { groups_total, may_skip: kind == FileKind::Snapshot, began, ..Content::default() }
+    }
+
+    /// Checks the next record, whose frame is at this offset.
+    pub(super) fn take(&mut self, record: &Record<'_>, at: u64) -> Result<(), &'static str> {
         let header = &record.header;
         if self.closed {
             return Err("there is data after the end marker");
@@ -156,6 +177,7 @@ impl Content {
         if !header.kind.is_in_snapshots() {
             return Err("a record has a type that does not belong in a backup");
         }
+        self.is_within_group = header.kind.meaning() == Meaning::Data;
         match header.kind.meaning() {
             Meaning::Data => self.effects(header.group, record.payload),
             Meaning::Forget => {
@@ -167,7 +189,7 @@ impl Content {
                 if header.seq == Seq(0) && header.time >= self.began && self.living.is_empty() {
                     self.absent.insert(header.group);
                 }
-                self.items += self.living.len() as u64;
+                self.items += self.living.keys();
                 self.living.clear();
                 self.groups += 1;
                 Ok(())
@@ -183,26 +205,10 @@ impl Content {
             if key.is_some_and(|key| group.database().group_of(key) != group) {
                 return Err("a key is stored in the wrong group");
             }
-            let hash = key.map_or(0, |key| self.hashes.hash_one(key));
-            match effect {
-                Effect::Set { deadline, .. }
-                | Effect::SetWith { deadline, .. }
-                | Effect::Put { deadline, .. } => {
-                    self.living.insert(hash, deadline);
-                }
-                Effect::Delete { .. } => {
-                    self.living.remove(&hash);
-                }
-                Effect::Deadline { deadline, .. } => {
-                    self.living.entry(hash).and_modify(|old| *old = deadline);
-                }
-                Effect::ExpireUpTo { up_to } => {
-                    self.living.retain(|_, deadline| deadline.is_none_or(|time| time > up_to));
-                }
-                Effect::Change { .. } | Effect::Patch { .. } => {}
-                Effect::Copy { .. } => return Err("a key is stored as a reference to another key"),
-                Effect::Flush => self.living.clear(),
+            if let Effect::Copy { .. } = effect {
+                return Err("a key is stored as a reference to another key");
             }
+            self.living.apply(&effect);
         }
         Ok(())
     }

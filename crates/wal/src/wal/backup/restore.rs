@@ -31,9 +31,26 @@ pub fn restore(
     let restored = cluster.is_none().then(|| fingerprint([salt.number().into(), created_ms]));
     fill(to, Record { cluster, restored, detached: None }, |unfinished| {
         copy(from, &facts, unfinished, NUMBER).map_err(BackupError::io(unfinished))?;
+        write_functions(&facts, to).map_err(BackupError::io(to))?;
         compare(from, unfinished)
     })?;
     Ok(facts)
+}
+
+/// Stores the backup's function libraries where a node looks for them.
+fn write_functions(facts: &BackupFacts, to: &Path) -> io::Result<()> {
+    let write = |name, bytes: &[u8]| {
+        let mut file = folder::private_file().open(to.join(name))?;
+        file.write_all(bytes).and_then(|()| file.sync_all())
+    };
+    let has_any = facts.appendix.functions.as_ref().is_some_and(|all| !all.is_empty());
+    let Some(dump) = facts.appendix.function_dump().filter(|_| has_any) else { return Ok(()) };
+    if HistoryId::new(facts.header.number).is_some() {
+        // With the lowest version, they count for a new cluster, but a node that rejoins its old
+        // one does not bring back libraries that were deleted since.
+        write(folder::FUNCTIONS_VERSION_FILE, b"1\n")?;
+    }
+    write(folder::FUNCTIONS_FILE, &dump)
 }
 
 /// Number of the only snapshot.
@@ -89,21 +106,21 @@ pub(super) fn check_place(to: &Path) -> Result<(), BackupError> {
     Err(place("is not empty: restore to a new or empty directory"))
 }
 
-/// Copies a backup as a snapshot. Frames keep their offsets; only the first block is replaced.
+/// Copies a backup as a snapshot, with another header and without the appendix.
 fn copy(from: &Path, facts: &BackupFacts, to: &PathBuf, number: u64) -> io::Result<()> {
     let mut block = vec![0; HEADER_BYTES];
     segment::Header { number, ..facts.header }.encode_as(FileKind::Snapshot, &mut block);
-    let (mut source, mut file) = (File::open(from)?, File::create_new(to)?);
+    let (mut source, mut file) = (File::open(from)?, folder::private_file().open(to)?);
     source.seek(SeekFrom::Start(HEADER_BYTES as u64))?;
     file.write_all(&block)?;
-    let copied = io::copy(&mut source, &mut file)?;
-    if copied + HEADER_BYTES as u64 != facts.bytes {
+    let copied = io::copy(&mut source.take(facts.keys_end - HEADER_BYTES as u64), &mut file)?;
+    if copied + HEADER_BYTES as u64 != facts.keys_end {
         return Err(io::Error::other("the backup changed while it was read"));
     }
     file.sync_all()
 }
 
-/// Compares both files after their first blocks.
+/// Compares the frames of the snapshot `to` with those of the backup.
 fn compare(from: &Path, to: &Path) -> Result<(), BackupError> {
     let open = |path: &Path| {
         let file = File::open(path).and_then(|mut file| {
@@ -112,15 +129,15 @@ fn compare(from: &Path, to: &Path) -> Result<(), BackupError> {
         });
         file.map_err(BackupError::io(path))
     };
-    let (mut left, mut right) = (open(from)?, open(to)?);
+    let (mut left, mut right) = (open(to)?, open(from)?);
     let (mut a, mut b) = (vec![0; 1 << 20], vec![0; 1 << 20]);
     let mut offset = HEADER_BYTES as u64;
     loop {
-        let read = left.read(&mut a).map_err(BackupError::io(from))?;
+        let read = left.read(&mut a).map_err(BackupError::io(to))?;
         if read == 0 {
             return Ok(());
         }
-        right.read_exact(&mut b[..read]).map_err(BackupError::io(to))?;
+        right.read_exact(&mut b[..read]).map_err(BackupError::io(from))?;
         if a[..read] != b[..read] {
             let (path, reason) = (to.to_owned(), "the copy differs from the backup".to_owned());
             return Err(BackupError::Damaged { path, offset, reason });

@@ -240,9 +240,7 @@ impl BackupStream {
                 if self.restarts > limits::SNAPSHOT_RESTARTS_MAX {
                     return Err(Interruption::Overrun(group));
                 }
-                let (epoch, seq, time) = (Epoch(1), Seq(0), GroupTime(now.0));
-                let header = Header { kind: Kind::Truncate, group, epoch, seq, time };
-                self.out.frame(&header, &[], &[], self.salt);
+                self.out.restart_marker(group, now, self.salt);
             }
         }
         Ok(())
@@ -294,7 +292,19 @@ pub fn end_marker(offset: u64, salt: Salt) -> Vec<u8> {
     parts.open
 }
 
+/// The frame that makes readers discard what they have read of a group.
+pub(super) fn restart_marker(group: Group, file: &segment::Header) -> Vec<u8> {
+    let mut parts = Parts::default();
+    parts.restart_marker(group, Time(file.created_ms), file.salt);
+    parts.open
+}
+
 impl Parts {
+    fn restart_marker(&mut self, group: Group, now: Time, salt: Salt) {
+        let (epoch, seq, time) = (Epoch(1), Seq(0), GroupTime(now.0));
+        self.frame(&Header { kind: Kind::Truncate, group, epoch, seq, time }, &[], &[], salt);
+    }
+
     fn end_marker(&mut self, offset: u64, salt: Salt) {
         let Some(group) = Group::new(0) else { unreachable!("there are groups") };
         let (epoch, seq, time) = (Epoch(0), Seq(1), GroupTime(0));

@@ -15,9 +15,7 @@ pub struct SystemFiles;
 
 impl Files for SystemFiles {
     fn create(&self, path: &Path, bytes: u64) -> io::Result<Box<dyn LogFile>> {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true);
-        let file = SystemFile::open(path, options)?;
+        let file = SystemFile::open(path, folder::private_file())?;
         reserve(&file.file, bytes)?;
         Ok(Box::new(file))
     }

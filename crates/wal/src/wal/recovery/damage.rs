@@ -127,7 +127,7 @@ pub fn cut_tail(cut: &Cut) -> io::Result<()> {
         let mut source = File::open(&cut.path)?;
         source.seek(SeekFrom::Start(cut.offset))?;
         let kept = aside(&cut.path);
-        let mut kept = File::create_new(kept)?;
+        let mut kept = folder::private_file().create_new(true).open(kept)?;
         io::copy(&mut source.take(cut.bytes), &mut kept)?;
         kept.sync_all()?;
         sync_folder(&cut.path)?;

@@ -7,6 +7,7 @@ use super::survey::{self, FileSurvey, Piece};
 use super::{BadPayload, Outcome, Recovered, Target};
 use crate::clock;
 use crate::command::effect::Effect;
+use crate::folder;
 use cluster::record::frame::FrameWriter;
 use cluster::record::{Epoch, GroupTime, Header, Kind, Meaning, Salt, Seq};
 use cluster::slot::Group;
@@ -167,7 +168,7 @@ fn write_truncates(path: &Path, found: &Outcome) -> std::io::Result<()> {
         let _ = frame.push(header, &[]);
     }
     frame.finish();
-    let mut out = File::create(&temporary)?;
+    let mut out = folder::private_file().open(&temporary)?;
     out.write_all(&bytes)?;
     out.sync_all()?;
     fs::rename(&temporary, path)?;
@@ -209,7 +210,7 @@ fn rename(from: &Path, to: &Path) -> Result<(), RecoveryError> {
 /// Writes the complete frames of `file`, which was renamed to `aside`, to its old place.
 fn salvage(file: &FileSurvey, aside: &Path) -> std::io::Result<()> {
     let temporary = file.path.with_extension("salvage");
-    let mut out = File::create(&temporary)?;
+    let mut out = folder::private_file().open(&temporary)?;
     // Without a salt, no frame of the file can be recognised, and any salt will do.
     let salt = file.salt.or_else(|| Salt::new(1)).ok_or(std::io::ErrorKind::InvalidData)?;
     let created_ms = 0;

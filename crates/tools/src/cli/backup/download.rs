@@ -1,0 +1,139 @@
+//! Reads a backup from a node or a whole cluster, and tells the nodes once it is safe.
+
+use super::sections::{self, Section};
+use super::whole_cluster::Nodes;
+use super::{BackupFailure, Progress, is_single_node, pace};
+use crate::cli::client::{Client, ClientLimits, Target};
+use crate::cli::cluster::document;
+use crate::clock;
+use crate::wal::backup::{Appendix, BackupFacts, BackupWriter};
+use std::io::Write;
+use std::path::Path;
+
+/// What is backed up.
+pub(in crate::cli) enum Source<'a> {
+    /// What one node stores.
+    Node(Box<Client>),
+    /// Each group of a cluster, from its primary.
+    Cluster(Box<Nodes<'a>>),
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn node(target: &Target) -> Result<Source<'a>, BackupFailure> {
+        Ok(Source::Node(Box::new(target.connect(ClientLimits::TRANSFER)?)))
+    }
+
+    /// The node's cluster, or the node if it has none.
+    pub(in crate::cli) fn everything(target: &'a Target) -> Result<Source<'a>, BackupFailure> {
+        let mut client = target.connect(ClientLimits::TRANSFER)?;
+        match client.call(&[b"CRABCACHE", b"STATUS"]) {
+            Err(error) if is_single_node(&error) => Ok(Source::Node(Box::new(client))),
+            reply => {
+                let status = document::read(&reply?.into_text()?)?;
+                Ok(Source::Cluster(Box::new(Nodes::new(target, status, client)?)))
+            }
+        }
+    }
+
+    /// See [`sections::read`].
+    pub(in crate::cli) fn sections(
+        &mut self,
+        without: &[Section],
+    ) -> Result<(Appendix, Vec<String>), BackupFailure> {
+        match self {
+            Source::Node(client) => sections::read(client, without),
+            Source::Cluster(nodes) => nodes.ask_a_primary(|it| sections::read(it, without)),
+        }
+    }
+
+    /// Reads all keys and completes the backup.
+    pub(in crate::cli) fn copy(
+        &mut self,
+        mut download: Download<'_>,
+    ) -> Result<BackupFacts, BackupFailure> {
+        match self {
+            Source::Node(client) => download.read(client, &[], &mut None)?,
+            Source::Cluster(nodes) => nodes.copy(&mut download)?,
+        }
+        Ok(download.writer.finish()?)
+    }
+
+    /// Updates the metric for the last backup. Older nodes lack the command, and any other failure
+    /// shows as an old backup, so errors are ignored.
+    pub(super) fn record_success(&mut self) {
+        let record = |client: &mut Client| drop(client.call(&[b"BACKUP", b"DONE"]));
+        match self {
+            Source::Node(client) => record(client),
+            Source::Cluster(nodes) => nodes.for_each_live(record),
+        }
+    }
+}
+
+/// A backup that is written at a limited rate.
+pub(in crate::cli) struct Download<'a> {
+    pub(super) writer: BackupWriter<'a>,
+    progress: Progress,
+    began_nanos: u64,
+    bytes_per_second: u64,
+}
+
+impl<'a> Download<'a> {
+    pub(in crate::cli) fn new(
+        out: &'a mut dyn Write,
+        name: &'a Path,
+        appendix: Appendix,
+        rate_mib: u64,
+        quiet: bool,
+    ) -> Download<'a> {
+        Download {
+            writer: BackupWriter::new(out, name, appendix),
+            progress: Progress::new(quiet, "read"),
+            began_nanos: clock::monotonic_nanos(),
+            bytes_per_second: rate_mib.saturating_mul(1 << 20),
+        }
+    }
+
+    /// Adds the part that BACKUP START returns for these arguments. A node serves one backup at a
+    /// time, so `open` keeps the ID of one that a broken connection has left on this node.
+    pub(super) fn read(
+        &mut self,
+        client: &mut Client,
+        arguments: &[&[u8]],
+        open: &mut Option<Vec<u8>>,
+    ) -> Result<(), BackupFailure> {
+        end(client, open)?;
+        let start = [&[b"BACKUP".as_slice(), b"START"], arguments].concat();
+        let id = open.insert(client.call(&start)?.into_bulk()?);
+        match self.read_to_end(client, id) {
+            Err(error @ BackupFailure::Transfer(_)) => Err(error),
+            result => result.and(end(client, open)),
+        }
+    }
+
+    fn read_to_end(&mut self, client: &mut Client, id: &[u8]) -> Result<(), BackupFailure> {
+        let mut offset = 0;
+        loop {
+            let at = offset.to_string();
+            let bytes =
+                client.call(&[b"BACKUP", b"READ", id, at.as_bytes()])?.into_bulks()?.concat();
+            match offset {
+                0 => self.writer.begin_part(&bytes)?,
+                _ if bytes.is_empty() => return Ok(()),
+                _ => self.writer.append(&bytes)?,
+            }
+            offset += bytes.len();
+            self.progress.report(self.writer.bytes());
+            pace(self.began_nanos, self.writer.bytes(), self.bytes_per_second);
+        }
+    }
+}
+
+/// Ends the open backup, if there is one. The node may have dropped it already.
+fn end(client: &mut Client, open: &mut Option<Vec<u8>>) -> Result<(), BackupFailure> {
+    if let Some(id) = open {
+        client.queue(&[b"BACKUP", b"END", id])?;
+        client.receive()?;
+    }
+    *open = None;
+    Ok(())
+}

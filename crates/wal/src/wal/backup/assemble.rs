@@ -1,0 +1,121 @@
+//! Joins what one or several nodes send into one backup, and verifies it on the way. It never
+//! seeks, so the output may be a pipe.
+
+use super::read::Content;
+use super::write::{end_marker, restart_marker};
+use super::{Appendix, BackupError, BackupFacts};
+use crate::wal::segment::{self, FileKind, HEADER_BYTES, Header, VERSION_APPENDIX};
+use cluster::record::frame::Frame;
+use cluster::slot::Group;
+use std::io::Write;
+use std::path::Path;
+
+/// A backup that is being written.
+pub struct BackupWriter<'a> {
+    out: &'a mut dyn Write,
+    /// What errors call the output.
+    name: &'a Path,
+    appendix: Appendix,
+    /// The header of the first part, once that has begun.
+    header: Option<Header>,
+    content: Content,
+    bytes: u64,
+}
+
+impl<'a> BackupWriter<'a> {
+    /// With an empty appendix, the backup has the format version of the node.
+    pub fn new(out: &'a mut dyn Write, name: &'a Path, appendix: Appendix) -> BackupWriter<'a> {
+        BackupWriter { out, name, appendix, header: None, content: Content::default(), bytes: 0 }
+    }
+
+    /// The number of bytes written.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The first group that is not complete, with which the next part must begin.
+    pub fn next_group(&self) -> Option<Group> {
+        Group::from_number(self.content.groups)
+    }
+
+    /// Adds the first reply of a part: a header and whole frames. If the previous part ended within
+    /// a group, readers will discard what it had of that group.
+    ///
+    /// # Errors
+    /// When the bytes are invalid or cannot be written.
+    pub fn begin_part(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
+        let header = Header::decode_as(FileKind::Backup, bytes).map_err(|it| self.invalid(it))?;
+        if self.header.is_none() {
+            let mut version = segment::version_of(bytes);
+            if version < segment::VERSION {
+                // The backup of an older node is its way back from an upgrade.
+                self.appendix = Appendix::default();
+            } else if !self.appendix.is_empty() {
+                version = VERSION_APPENDIX;
+            }
+            self.header = Some(header);
+            self.content = Content::new(FileKind::Backup, &header, version);
+            let mut block = vec![0; HEADER_BYTES];
+            header.encode_version(FileKind::Backup, version, &mut block);
+            self.write(&block)?;
+        } else if let Some(group) = self.next_group().filter(|_| self.content.is_within_group) {
+            self.append(&restart_marker(group, &header))?;
+        }
+        self.append(&bytes[HEADER_BYTES..])
+    }
+
+    /// Adds whole frames.
+    ///
+    /// # Errors
+    /// When they are invalid or cannot be written.
+    pub fn append(&mut self, frames: &[u8]) -> Result<(), BackupError> {
+        let (salt, mut at) = (self.header()?.salt, 0);
+        while at < frames.len() {
+            let frame = Frame::read(&frames[at..], salt);
+            let frame = frame.map_err(|_| self.invalid("a frame is corrupt"))?;
+            for record in frame.records() {
+                let taken = self.content.take(&record, self.bytes + at as u64);
+                taken.map_err(|reason| self.invalid(reason))?;
+            }
+            at += frame.bytes().len();
+        }
+        self.write(frames)
+    }
+
+    /// Writes the end of the backup.
+    ///
+    /// # Errors
+    /// When groups are missing, or the end cannot be written.
+    pub fn finish(mut self) -> Result<BackupFacts, BackupError> {
+        let header = self.header()?;
+        if !self.content.closed {
+            self.append(&end_marker(self.bytes, header.salt))?;
+        }
+        let keys_end = self.bytes;
+        if !self.appendix.is_empty() {
+            let bytes = self.appendix.encode();
+            if Appendix::decode(&bytes).as_ref() != Some(&self.appendix) {
+                return Err(self.invalid("its functions, users or settings cannot be stored"));
+            }
+            self.write(&bytes)?;
+        }
+        self.out.flush().map_err(BackupError::io(self.name))?;
+        let Content { groups, items, absent, .. } = self.content;
+        let (bytes, appendix) = (self.bytes, self.appendix);
+        Ok(BackupFacts { header, bytes, keys_end, groups, items, absent, appendix })
+    }
+
+    fn header(&self) -> Result<Header, BackupError> {
+        self.header.ok_or_else(|| self.invalid("it has no header"))
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
+        self.bytes += bytes.len() as u64;
+        self.out.write_all(bytes).map_err(BackupError::io(self.name))
+    }
+
+    fn invalid(&self, reason: impl std::fmt::Display) -> BackupError {
+        let reason = format!("the node sent an invalid backup: {reason}");
+        BackupError::Damaged { path: self.name.to_owned(), offset: self.bytes, reason }
+    }
+}

@@ -1,0 +1,176 @@
+//! Where backups go and what they hold besides keys: pipes, `--keep`, permissions and the metric.
+
+use crate::import::proxy::{Action, proxy};
+use crabcache::wal::backup::verify;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use testkit::import::{Run, start_node};
+use testkit::ports::free_port;
+use testkit::replies::Reply;
+use testkit::rest::Http;
+use testkit::{Node, crabcache, dataset};
+
+fn backup(address: &str, to: &Path, options: &str) -> Run {
+    run(&format!("backup -a {address} --to {} {options}", to.display()))
+}
+
+pub(crate) fn run(line: &str) -> Run {
+    Run::of(&line.split_whitespace().collect::<Vec<_>>())
+}
+
+fn files(dir: &Path) -> BTreeSet<PathBuf> {
+    fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect()
+}
+
+pub(crate) fn mode(path: &Path) -> u32 {
+    path.metadata().expect("a file").permissions().mode() & 0o777
+}
+
+fn loaded(node: Node) -> Node {
+    node.until("loaded", |client| !matches!(client.run(&["DBSIZE"]), Reply::Error(_)));
+    node
+}
+
+#[test]
+fn piped_backup_restores_keys_and_functions_into_private_files() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, data) = (dir.path().join("piped"), dir.path().join("data"));
+    let (node, address, _) = start_node(&[]);
+    dataset::write(&mut node.connect(), &[0, 5], 100);
+    let mut command = crabcache(&["backup", "--to", "-", "-a", &address]);
+    let full = File::options().write(true).open("/dev/full").expect("a device");
+    let failed = command.current_dir(&dir).stdout(full).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("standard output: No space"));
+    assert_eq!(failed.status.code(), Some(1));
+    let piped = command.stdout(std::process::Stdio::piped()).output().expect("it runs");
+    assert!(piped.status.success() && files(dir.path()).is_empty(), "{:?}", piped.stderr);
+    fs::write(&file, piped.stdout).expect("space");
+
+    run(&format!("restore --from {} --data-dir {}", file.display(), data.display()))
+        .expect(0, &["200 items", "1 function libraries, 2 users"]);
+    let node = loaded(Node::start(&[&format!("data.dir={}", data.display()), "wal.policy=sync"]));
+    let mut client = node.connect();
+    assert_eq!(dataset::intact_keys(&mut client, 5, 100), 100);
+    client.check(&["FCALL", "dataset_answer", "0"], ":42\r\n");
+    assert_eq!(client.run(&["ACL", "USERS"]).array(), [Reply::bulk("default")]);
+    client.check(&["SET", "a", "b"], "+OK\r\n");
+    drop(node);
+    let stored = ["wal", "snapshots"].iter().flat_map(|name| files(&data.join(name)));
+    stored.chain([data.join("functions")]).for_each(|it| assert_eq!(mode(&it), 0o600, "{it:?}"));
+}
+
+#[test]
+fn commands_share_their_connection_options() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (_node, address, mut client) = start_node(&[]);
+    client.run(["SET a b"]);
+    let (file, empty) = (dir.path().join("file"), dir.path().join("empty"));
+    fs::write(&empty, "\n").expect("space");
+    let exported = |line: &str| {
+        let words: Vec<_> = line.split(' ').collect();
+        Run::with_environment(&words, &[("CRABCACHE_ADDRESS", &address)])
+    };
+    for command in ["backup --replace --to FILE", "import FILE", "bench -n 1 -c 1"] {
+        let command = command.replace("FILE", &file.to_string_lossy());
+        run(&format!("{command} -a {address}")).expect(0, &[]);
+        let before = client.info("total_connections_received");
+        exported(&command).expect(0, &[]);
+        assert!(client.info("total_connections_received") > before, "{command}");
+        let refused = exported(&format!("{command} --token-file {}", empty.display()));
+        assert!(!refused.is_success() && refused.output.contains("the file is empty"), "{command}");
+    }
+    exported("bench -n 1 --flush").expect(2, &["needs --address"]);
+}
+
+#[test]
+fn password_hashes_are_saved_only_for_a_user_who_may_list_them() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, kept) = (dir.path().join("file"), dir.path().join("kept"));
+    let (_node, address, mut client) = start_node(&[]);
+    let hash = "ab".repeat(32);
+    client.run([format!("ACL SETUSER app on #{hash}")]);
+    client.run(["ACL SETUSER saver on nopass +@observe +backup +function|dump ~*"]);
+    let has_hash = || String::from_utf8_lossy(&fs::read(&file).expect("a file")).contains(&hash);
+    backup(&address, &file, "--user saver")
+        .expect(0, &["the users were not saved: NOPERM"])
+        .expect_no("settings");
+    assert!(!has_hash());
+    backup(&address, &kept, "--user saver --keep 1").expect(1, &["acl|list", "--without"]);
+    assert!(files(&kept).is_empty());
+    backup(&address, &kept, "--user saver --keep 1 --without users").expect(0, &[]);
+    client.run(["ACL SETUSER saver +acl|list"]);
+    backup(&address, &file, "--user saver --replace").expect(0, &["3 users"]);
+    assert!(has_hash() && mode(&file) == 0o600 && mode(&kept) == 0o700);
+}
+
+#[test]
+fn keep_deletes_only_its_own_old_backups() {
+    let temporary = tempfile::tempdir().expect("a directory");
+    let (dir, (_node, address, mut client)) = (temporary.path(), start_node(&[]));
+    let add = |keep: usize| {
+        let before = files(dir);
+        backup(&address, dir, &format!("--keep {keep}")).expect(0, &[]);
+        (&files(dir) - &before).pop_first().expect("a new file")
+    };
+    client.run(["SET a b"]);
+    let first = add(2);
+    let similar = |n: u8| dir.join(format!("crabcache-20200101T000000.000Z-0000000{n}.crab"));
+    fs::copy(&first, similar(1)).expect("space");
+    fs::write(similar(2), "notes").expect("space");
+    symlink(similar(1), similar(3)).expect("a link");
+    fs::create_dir(similar(4)).expect("a directory");
+    backup(&address, &dir.join("manual.crab"), "").expect(0, &[]);
+    let foreign = &files(dir) - &[first].into();
+    let with = |own: &[PathBuf]| foreign.iter().chain(own).cloned().collect::<BTreeSet<_>>();
+    let newest = [add(2), add(2)];
+    assert_eq!(files(dir), with(&newest));
+
+    let (_other, other, _) = start_node(&[]);
+    let broken =
+        proxy(&other, |line| match line.starts_with("BACKUP READ") && !line.ends_with(" 0") {
+            true => Action::Reply("*0\r\n".into()),
+            false => Action::Forward,
+        });
+    backup(&broken, dir, "--keep 1").expect(1, &["invalid backup"]);
+    backup(&address, dir, "--keep 0").expect(2, &[]);
+    backup(&address, dir, "").expect(2, &["add --keep"]);
+    backup(&address, "-".as_ref(), "--keep 1").expect(2, &["needs a directory"]);
+    backup(&address, &similar(2), "--keep 1").expect(1, &["needs a directory"]);
+    assert_eq!(files(dir), with(&newest));
+
+    let running = File::create(dir.join("crabcache-next.unfinished")).expect("a file");
+    running.lock().expect("a lock");
+    backup(&address, dir, "--keep 1").expect(1, &["another command is writing"]);
+    running.unlock().expect("a lock");
+
+    // The node has lost its keys, and the newest backup is damaged.
+    client.run(["FLUSHALL"]);
+    File::options().write(true).open(&newest[1]).and_then(|it| it.set_len(5000)).expect("a file");
+    add(1);
+    let expected = with(&[newest[0].clone(), add(1)]);
+    assert_eq!(files(dir), expected);
+}
+
+#[test]
+fn time_of_the_last_complete_backup_survives_a_restart() {
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let settings = [format!("data.dir={}/data", dir.path().display()), format!("http.port={port}")];
+    let start = || loaded(Node::start(&settings.each_ref().map(String::as_str)));
+    let metric = |name: &str| -> Option<u64> {
+        let body = Http::connect(port).call("GET /metrics", &[], "").body;
+        let prefix = format!("crabcache_backup_{name}_seconds ");
+        String::from_utf8_lossy(&body).lines().find_map(|it| it.strip_prefix(&prefix)?.parse().ok())
+    };
+    let (node, file) = (start(), dir.path().join("file"));
+    node.connect().run(&["ACL", "SETUSER", "keys", "on", "nopass", "+backup", "~*"]);
+    backup(&node.address().to_string(), &file, "--user keys").expect(0, &["not saved"]);
+    assert_eq!(metric("age"), None);
+    backup(&node.address().to_string(), &file, "--replace").expect(0, &[]);
+    let time = metric("last_timestamp").expect("a time");
+    assert!(time >= verify(&file, &mut |_| {}).expect("a backup").header.created_ms / 1000);
+    drop(node);
+    let _node = start();
+    assert!(metric("last_timestamp") == Some(time) && metric("age").is_some());
+}

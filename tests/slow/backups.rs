@@ -1,0 +1,63 @@
+//! Backups of clusters under faults.
+
+use std::io::Read;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use testkit::import::{Run, noise};
+use testkit::nodes::Nodes;
+use testkit::replies::Reply;
+use testkit::{Node, Running, binary, crabcache, dataset};
+
+const DATABASES: &[u8] = &[0, 3, 16];
+
+/// Restores a backup with one program, and starts another on the directory.
+pub(crate) fn restored(file: &Path, tool: &Path, server: &Path) -> Node {
+    let data = file.with_extension("data");
+    let mut restore = Command::new(tool);
+    restore.args(["restore", "--from"]).arg(file).arg("--data-dir").arg(&data).env_clear();
+    assert!(restore.status().expect("it runs").success());
+    let node = Node::run(Command::new(server), None, &[&format!("data.dir={}", data.display())]);
+    node.until("loaded", |client| !matches!(client.run(&["DBSIZE"]), Reply::Error(_)));
+    node
+}
+
+#[test]
+fn piped_backup_continues_after_its_node_freezes_within_a_group() {
+    let nodes = Nodes::start(3, &[]);
+    nodes.operate(1, &["move", "--db", "16", "--to", "2"]);
+    nodes.until_well();
+    let (mut client, value) = (nodes.plain(1), noise(2000));
+    dataset::write(&mut client, DATABASES, 100);
+    let names: Vec<String> = (0..3000).map(|i| format!("large:{i}")).collect();
+    let sets: Vec<_> = names.iter().map(|it| [b"SET", it.as_bytes(), &value]).collect();
+    assert!(client.run_all(&sets).iter().all(|reply| *reply == Reply::ok()));
+
+    let address = format!("127.0.0.1:{}", nodes.port(2));
+    let mut command = crabcache(&["backup", "--cluster", "--to", "-", "-a", &address]);
+    let mut backup = Running(command.stdout(Stdio::piped()).spawn().expect("it runs"));
+    let (mut pipe, mut bytes) = (backup.0.stdout.take().expect("a pipe"), vec![0; 1_000_000]);
+    pipe.read_exact(&mut bytes).expect("the start of database 16");
+    // The backup already has some of these keys, and the next primary will not mention them.
+    client.run_all(&names[1..].iter().map(|name| ["DEL", name]).collect::<Vec<_>>());
+    assert!(client.number(&["WAIT", "1", "0"]) >= 1);
+    nodes.pause(2);
+    pipe.read_to_end(&mut bytes).expect("the rest");
+    assert!(backup.0.wait().expect("it ends").success());
+    for number in [1, 3] {
+        assert!(nodes.page(number, "/metrics").contains("\ncrabcache_backup_age_seconds "));
+    }
+
+    let file = nodes.folder(1).join("piped.crab");
+    std::fs::write(&file, bytes).expect("space");
+    let node = restored(&file, &binary(), &binary());
+    let mut client = node.connect();
+    DATABASES.iter().for_each(|it| assert_eq!(dataset::intact_keys(&mut client, *it, 100), 100));
+    client.check(&["DBSIZE"], ":101\r\n");
+
+    // Backups of another history do not count for --keep.
+    let dir = nodes.folder(1).join("kept").display().to_string();
+    let keep =
+        |port: u16| Run::of(&["backup", "--keep", "1", "--to", &dir, "-a", &port.to_string()]);
+    keep(nodes.forward_port(1)).expect(0, &["301 items", "cluster settings"]);
+    keep(node.address().port()).expect(0, &["kept 1 backups of another"]).expect_no("deleted");
+}
