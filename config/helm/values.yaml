@@ -27,6 +27,21 @@ persistence:
   # none, async or sync. The last two need persistence.
   walPolicy: async
 
+# A CronJob that backs up the cluster to a volume of its own; see docs/operate/backups.md.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  # Number of backups to keep. The volume needs space for one more.
+  keep: 7
+  # The age of the last backup at which the alert fires. A run is also stopped after this time.
+  maxAgeHours: 26
+  size: 20Gi
+  storageClass: ""
+  # Default: a generated claim, which `helm uninstall` keeps.
+  existingClaim: ""
+  # A container that runs after each backup and finds the files in /backups, such as rclone.
+  upload: {}
+
 auth:
   enabled: true
   # A Secret whose key `token` is the password of `default`. Default: a generated one.

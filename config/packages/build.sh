@@ -36,7 +36,7 @@ stage() {
     install -D "$binary" usr/bin/crabcache
     strip --remove-section=.comment usr/bin/crabcache
     install -Dm 644 -t etc/crabcache "$here/crabcache.toml"
-    install -Dm 644 -t "$1" "$root/config/systemd/crabcache.service"
+    install -Dm 644 -t "$1" "$root"/config/systemd/*
     install -Dm 644 -t usr/share/doc/crabcache "$root/NOTICE"
     install -Dm 644 -t usr/share/doc/crabcache/examples "$root"/config/{crabcache.toml,load-balancers/*}
     mkdir -p usr/share/{bash-completion/completions,fish/vendor_completions.d} "$2"

@@ -29,7 +29,7 @@ getent passwd crabcache > /dev/null \
 
 %preun
 if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then
-    systemctl disable --now crabcache.service || :
+    systemctl disable --now crabcache-backup.timer crabcache.service || :
 fi
 
 %postun
@@ -38,6 +38,8 @@ fi
 %files
 /usr/bin/crabcache
 /usr/lib/systemd/system/crabcache.service
+/usr/lib/systemd/system/crabcache-backup.service
+/usr/lib/systemd/system/crabcache-backup.timer
 /usr/share/bash-completion/completions/crabcache
 /usr/share/fish/vendor_completions.d/crabcache.fish
 /usr/share/zsh/site-functions/_crabcache

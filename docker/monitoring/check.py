@@ -172,6 +172,7 @@ def monitor(folder, nodes, reads):
     """Starts Prometheus and Alertmanager with the shipped files, but with less patience."""
     rules = re.sub(r"for: \w+", "for: 2s", (HERE / "rules.yaml").read_text())
     rules = rules.replace("[30m]", "[20s]").replace("offset 1d", "offset 40s")
+    rules = rules.replace("26 * 3600", "10")
     (folder / "rules.yaml").write_text(rules)
     targets = lambda ports: json.dumps([f"127.0.0.1:{port}" for port in ports])
     jobs = f"targets: {targets(nodes)}}}, {{targets: {targets([reads])}, labels: {{job: reads}}"
@@ -258,6 +259,7 @@ def story(folder, disk, group):
     if early := firing():
         sys.exit(f"FAILED: without any trouble {early} fire")
 
+    backups_stop(cluster, folder)
     certify(folder, 1)
     os.kill(secure, signal.SIGHUP)
     fires("CrabCertificateExpires")
@@ -303,6 +305,16 @@ def story(folder, disk, group):
     if rest := alerts - fired - (set() if group else {"CrabMemoryPressure"}):
         sys.exit(f"FAILED: no trouble for {rest}")
     print(f"{len(fired)} of {len(alerts)} alerts fired")
+
+
+def backups_stop(cluster: Cluster, folder: Path) -> None:
+    """A scheduled backup succeeds once, and again only after the alert."""
+    backup = [PROGRAM, "backup", "--quiet", "--keep", "1", "--to", str(folder / "backups"),
+              "-a", f"127.0.0.1:{cluster.base + 1}"]
+    subprocess.run(backup, check=True, timeout=120)
+    fires("CrabBackupOld")
+    subprocess.run(backup, check=True, timeout=120)
+    within(30, "a backup ends CrabBackupOld", lambda: "CrabBackupOld" not in firing())
 
 
 def lost(cluster):

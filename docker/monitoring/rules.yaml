@@ -113,6 +113,11 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations: {summary: "The {{ $labels.purpose }} certificate of {{ $labels.instance }} expires within 14 days", playbook: "CrabCertificateExpires"}
+      - alert: CrabBackupOld
+        expr: min by (job) (crabcache_backup_age_seconds) > 26 * 3600
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "The last complete backup is too old", playbook: "CrabBackupOld"}
       - alert: CrabHitsFell
         expr: job:crabcache_hit_ratio:30m < 0.8 * (job:crabcache_hit_ratio:30m offset 1d) and on (job) sum by (job) (rate(crabcache_evictions_total[30m])) > 0
         for: 15m

@@ -53,6 +53,16 @@ class Kubelet:
         data = self.api("GET", f"{self.base}/{kind}/{name}")["data"]
         return {key: base64.b64decode(text).decode() if kind == "secrets" else text for key, text in data.items()}
 
+    def run_job(self, template, service):
+        """Runs the containers of a Job's pod in order. The Service's name leads to a ready pod."""
+        spec = {**template["spec"], "hostname": "job", "subdomain": "none"}
+        pod = Pod(self, {"metadata": {"name": "job", "uid": "job"}, "spec": spec}, None)
+        volumes = {volume["name"]: pod.volume(volume) for volume in spec["volumes"]}
+        host = f"{service}.{self.namespace}.svc.cluster.local:{self.ready()[0].address}"
+        return "".join(
+            run("docker", "run", "--rm", "--network", self.network, "--add-host", host, *pod.options(one, volumes))
+            for one in spec.get("initContainers", []) + spec["containers"])
+
     def logs(self):
         return "\n".join(
             f"{pod.name}:\n" + attempt("docker", "logs", "--tail", 25, pod.uid).stderr for pod in self.pods.values())

@@ -40,6 +40,14 @@ END
     timeout 240 sh -c 'until crabcache healthcheck --ready; do sleep 0.1; done'
 }
 stop() { kill $node && wait $node; }
+backup_unit=/lib/systemd/system/crabcache-backup.service
+backups=/var/lib/crabcache-backups
+back_up() {
+    install -d -o crabcache "/var/lib/$(sed -n 's/^StateDirectory=//p' $backup_unit)"
+    env "$(sed -n 's/^Environment=//p' $backup_unit)" setpriv --reuid crabcache --regid crabcache --clear-groups \
+        sh -c "$(sed -n 's/^ExecStart=//p' $backup_unit)"
+    crabcache restore --verify-only --from $backups/*.crab | grep ' 1 items'
+}
 use_and_upgrade() {
     start
     redis-cli -e -p 7001 set greeting hello
@@ -50,13 +58,17 @@ use_and_upgrade() {
     start
     [ "$(redis-cli -p 7001 get greeting)" = hello ]
     redis-cli -p 7001 config get maxclients | grep -x 77
+    back_up
     stop
 }
 
 dpkg --path-include='*' -i /run/crabcache_*-1_*.deb
 [ -L /etc/systemd/system/multi-user.target.wants/crabcache.service ]
-systemd-analyze verify --man=no --recursive-errors=no $unit
+systemd-analyze verify --man=no --recursive-errors=no /lib/systemd/system/crabcache*
 systemd-analyze security --offline=true --threshold=20 $unit | tail -n 1
+systemd-analyze security --offline=true --threshold=20 $backup_unit | tail -n 1
+[ ! -L /etc/systemd/system/timers.target.wants/crabcache-backup.timer ]
+systemctl --root=/ enable crabcache-backup.timer
 zgrep -q follow /usr/share/man/man1/crabcache-migrate.1.gz
 bash -ec '. /usr/share/bash-completion/completions/crabcache; complete -p crabcache'
 use_and_upgrade dpkg -i /run/crabcache_*-2_*.deb
@@ -65,6 +77,9 @@ dpkg --remove crabcache
 # The log directory is on a disk of its own.
 mkdir -p /var/log/crabcache && mount -t tmpfs none /var/log/crabcache
 dpkg --purge crabcache
+# A purge keeps the backups.
+rm $backups/*.crab
+rmdir $backups
 [ -z "$(find /etc /var/lib /usr/share/doc /lib/systemd -maxdepth 4 -name '*crabcache*')" ]
 
 userdel crabcache

@@ -41,6 +41,18 @@ class Templates(Case):
             self.assertIn(expected, text)
         self.assertIn("require_zone = true", run("helm", "template", CHART, "--set", "requireZone=true"))
 
+    def test_backup_values_reach_the_job_and_the_alert(self):
+        require("helm")
+        template = ("helm", "template", "a", CHART, "-n", "b", "--api-versions", "monitoring.coreos.com/v1", "--set")
+        # `--reuse-values` gives an older release no defaults.
+        self.assertNotIn("CronJob", run(*template, "backup=null"))
+        values = "backup.enabled=true,backup.maxAgeHours=3,backup.existingClaim=mine,backup.upload.image=rclone"
+        text = " ".join(run(*template, values).split())
+        for expected in ('redis_uptime_in_seconds{job="b/a-crabcache"})) > 3 * 3600', 'claimName: "mine"',
+                         "initContainers: - name: backup", 'containers: - {"image":"rclone","name":"upload"'):
+            self.assertIn(expected, text)
+        self.assertNotIn("kind: PersistentVolumeClaim", text)
+
     def test_wrong_values_are_explained(self):
         require("helm")
         for value, message in {
@@ -48,6 +60,9 @@ class Templates(Case):
             "replicas=0": "minimum",
             "replica=3": "'replica' not allowed",
             "replicationFactor=4": "cannot exceed",
+            "backup.keep=0": "/backup/keep",
+            "backup.schedule=daily": "/backup/schedule",
+            "backup.upload.name=a": "needs an image",
             "memory=4GB": "/memory",
             "memory=8Gi": "three times",
             "persistence.enabled=false": "walPolicy must be none",
@@ -197,6 +212,15 @@ class Installed(Case):
         self.upgrade("config.slowlog.max_len=99")
         self.assertFalse(before & {pod.address for pod in self.kubelet.running()})
 
+    def check_scheduled_backup(self):
+        job = self.api("GET", f"/apis/batch/v1/namespaces/{self.name}/cronjobs/crabcache-backup")
+        pod = job["spec"]["jobTemplate"]["spec"]["template"]
+        # The namespace admits only pods that meet the restricted standard.
+        self.api("POST", f"{self.kubelet.base}/pods?dryRun=All", {**pod, "metadata": {"name": "job"}})
+        self.assertIn("2 users, cluster settings", self.kubelet.run_job(pod, "crabcache"))
+        self.assertIn("deleted /backups/", self.kubelet.run_job(pod, "crabcache"))
+        self.assertEqual(len(list((self.dir / "crabcache-backups").iterdir())), 1)
+
     def refusal(self):
         return until("a refused pod", lambda: [pod.init_error for pod in self.kubelet.running() if pod.init_error])[0]
 
@@ -224,7 +248,7 @@ class Installed(Case):
                 self.scale(replicas)
 
     def test_prod(self):
-        with self.release("prod", "goneAfter=10s"), self.load():
+        with self.release("prod", "goneAfter=10s", "backup.enabled=true", "backup.keep=1"), self.load():
             password = self.kubelet.data("secrets", "crabcache-auth")["user-app"]
             self.roll()
             # Node 4 returns with the volume that it had when it was removed.
@@ -235,5 +259,6 @@ class Installed(Case):
                 self.assertRaises(redis.exceptions.NoPermissionError, client.flushall)
             backup = self.kubelet.ready()[0].crabcache("backup", "--cluster", "--to", "/data/backup.crab")
             self.assertEqual(backup.returncode, 0, backup.stderr)
+            self.check_scheduled_backup()
             budget = "/apis/policy/v1/namespaces/prod/poddisruptionbudgets/crabcache"
             until("the budget", lambda: self.api("GET", budget)["status"]["disruptionsAllowed"] == 1)

@@ -21,6 +21,10 @@
   {{- fail "tls.existingSecret needs tls.enabled" -}}
 {{- else if and $v.auth.existingSecret (not $v.auth.enabled) -}}
   {{- fail "auth.existingSecret needs auth.enabled" -}}
+{{- else if and ($v.backup).enabled (not (and $v.backup.schedule $v.backup.keep $v.backup.maxAgeHours $v.backup.size)) -}}
+  {{- fail "backup needs schedule, keep, maxAgeHours and size; --reset-then-reuse-values adds their defaults to an older release" -}}
+{{- else if and ($v.backup).upload (not $v.backup.upload.image) -}}
+  {{- fail "backup.upload needs an image" -}}
 {{- else if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" (include "crabcache.name" .)) -}}
   {{- fail "the release name must begin with a letter, and have no dots and at most 42 characters" -}}
 {{- end -}}

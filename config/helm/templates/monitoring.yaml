@@ -23,5 +23,12 @@ metadata:
   labels: {{- include "crabcache.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  {{- .Files.Get "files/rules.yaml" | replace `job="crabcache"` (printf "job=%q" $job) | fromYaml | toYaml | nindent 2 }}
+  {{- $rules := .Files.Get "files/rules.yaml" }}
+  {{- $age := `min by (job) (crabcache_backup_age_seconds{job="crabcache"})` }}
+  {{- if (.Values.backup).enabled }}
+    {{- /* With a schedule, the alert also fires if no backup has ever succeeded. */}}
+    {{- $age = printf `(%s or max by (job) (redis_uptime_in_seconds{job="crabcache"}))` $age }}
+  {{- end }}
+  {{- $limit := printf "%s > %d" $age ((.Values.backup).maxAgeHours | default 26 | int) }}
+  {{- $rules | replace "min by (job) (crabcache_backup_age_seconds) > 26" $limit | replace `job="crabcache"` (printf "job=%q" $job) | fromYaml | toYaml | nindent 2 }}
 {{- end }}

@@ -24,6 +24,12 @@ spec:
             matchLabels: {{- include "crabcache.selector" . | nindent 14 }}
       # Port 7001 is for commands run in a pod, such as `backup --cluster`.
       ports: [{port: 7101, protocol: UDP}, {port: 7301, protocol: UDP}, {port: 7001}]
+    {{- if (.Values.backup).enabled }}
+    - from:
+        - podSelector:
+            matchLabels: {{- include "crabcache.backupSelector" . | nindent 14 }}
+      ports: [{port: 7001}]
+    {{- end }}
     - from: {{ toJson .Values.networkPolicy.clients }}
       ports:
         {{- range include "crabcache.clientPorts" . | fromYaml }}

@@ -26,20 +26,8 @@ spec:
         {{- end }}
         {{- with $v.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add $v.leaveWaitSeconds 60 }}
-      imagePullSecrets: {{ toJson $v.image.pullSecrets }}
-      nodeSelector: {{ toJson $v.nodeSelector }}
-      tolerations: {{ toJson $v.tolerations }}
-      priorityClassName: {{ quote $v.priorityClassName }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "crabcache.pod" . | nindent 6 }}
       topologySpreadConstraints:
         {{- range $key, $rule := dict "kubernetes.io/hostname" $v.spread.hosts "topology.kubernetes.io/zone" $v.spread.zones }}
         - topologyKey: {{ $key }}
@@ -82,6 +70,7 @@ spec:
             # Variables without a double underscore are for commands run with `kubectl exec`.
             - name: CRABCACHE_ADDRESS
               value: $(CRABCACHE_SERVER__ADVERTISE):7001
+            - {name: TMPDIR, value: /data}
             {{- if $v.tls.enabled }}
             - {name: CRABCACHE_TLS, value: "true"}
             - {name: CRABCACHE_CACERT, value: /tls/ca.crt}
