@@ -116,12 +116,23 @@ fn delayed_transactions_and_large_values_arrive_whole() {
 }
 
 #[test]
-fn a_client_without_replies_gets_no_errors() {
-    let setup = Setup::new("0s", "rate:1/s");
+fn a_client_without_replies_waits_instead_of_losing_commands() {
+    let mut setup = Setup::new("0s", "rate:100/s");
     let mut app = setup.app();
-    app.send("CLIENT REPLY OFF\r\nPING\r\nPING\r\nPING\r\nCLIENT REPLY ON\r\nQUIT\r\n");
+    app.send(format!("CLIENT REPLY OFF\r\n{}CLIENT REPLY ON\r\n", "INCR n\r\n".repeat(130)));
+    app.send("CLIENT REPLY SKIP\r\nINCR n\r\n".repeat(20) + "QUIT\r\n");
     assert_eq!(app.rest(), b"+OK\r\n+OK\r\n");
-    assert!(setup.refused("user_rate") > 0);
+    assert_eq!(ask(&mut setup.admin, "GET n"), "150");
+    assert_eq!(setup.refused("user_rate"), 0);
+}
+
+#[test]
+fn a_transaction_larger_than_the_bucket_waits_for_its_tokens() {
+    let mut setup = Setup::new("0s", "rate:100/s");
+    let (mut app, began) = (setup.app(), monotonic_nanos());
+    pipeline(&mut app, &[&["MULTI"][..], &["INCR n"; 150], &["EXEC"]].concat());
+    assert_eq!(ask(&mut setup.admin, "GET n"), "150");
+    assert!(monotonic_nanos() - began >= 490_000_000, "50 commands were beyond the burst");
 }
 
 #[test]

@@ -59,6 +59,9 @@ pub(crate) struct RareState {
     user: Option<Rc<Arc<User>>>,
     /// Set by the first command that has a rate limit.
     pub(crate) rate_limits: Option<Box<RateLimits>>,
+    /// Whether the current requests of a rate-limited memcached client include one with `noreply`.
+    /// That is assumed for those that were translated before the limit was set.
+    pub(crate) has_silent_request: bool,
 }
 
 impl ConnectionState {
@@ -72,7 +75,12 @@ impl ConnectionState {
             postponed: None,
             patience: Patience::default(),
             node_flags: NodeFlags::default(),
-            rare: Box::new(RareState { settings, user: None, rate_limits: None }),
+            rare: Box::new(RareState {
+                settings,
+                user: None,
+                rate_limits: None,
+                has_silent_request: true,
+            }),
             slow_nanos: settings.slow_nanos,
             rule: KeyRule::new(settings.validation),
             output_max: 0,

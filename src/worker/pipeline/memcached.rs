@@ -78,6 +78,9 @@ pub(super) fn process(
             used += translator.requests(&buffer[used..], state.decoder.limits(), &mut queue);
         }
         let is_last = is_new && (used == buffer.len() || queue.is_empty());
+        if state.is_limited {
+            state.rare.has_silent_request = queue.has_silent_request();
+        }
         let done =
             batch::process_resp(worker, tools, state, queue.commands(), &mut scratch.replies);
         queue.advance(done.used);

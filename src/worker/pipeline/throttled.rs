@@ -51,7 +51,8 @@ pub(super) fn admit(
         return Admitted::First(1);
     }
     let (now, wait) = (clock::monotonic_nanos(), state.rare.settings.throttle_wait);
-    let wait = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX);
+    let wait =
+        u64::try_from(wait.as_nanos()).ok().filter(|_| !must_wait(state)).unwrap_or(u64::MAX);
     let (throttle, is_final) = (throttle(worker, state, now), commands.has_separate_value());
     let verdict = match is_final {
         true => throttle.admit_once(now, wait),
@@ -72,6 +73,16 @@ pub(super) fn admit(
             if count == 0 { Admitted::First(1) } else { Admitted::Refused(count) }
         }
     }
+}
+
+/// Whether the next command waits for its token even beyond `guard.wait`. A client without replies
+/// would not learn of a refusal, and a transaction that is larger than the bucket would fail on
+/// every try. A connection reserves only a few tokens at a time, which bounds each wait.
+fn must_wait(state: &ConnectionState) -> bool {
+    let queued = state.session.transaction.as_ref().and_then(|it| it.sizes().0);
+    queued.is_some_and(|count| count > 0)
+        || !matches!(state.session.replies, Replies::On)
+        || state.is_memcached && state.rare.has_silent_request
 }
 
 /// How a connection goes on whose buffer has no further complete command.
@@ -135,14 +146,7 @@ fn refuse(
         if !session.abort_queue() {
             session.forget_caching();
         }
-        match session.replies {
-            Replies::On => Answer::new(out, session.version, metrics).error(&text),
-            Replies::Off => {}
-            Replies::SkipNext => {
-                session.replies = Replies::On;
-                state.renew();
-            }
-        }
+        Answer::new(out, session.version, metrics).error(&text);
     }
     commands.len()
 }

@@ -207,6 +207,20 @@ fn rate_limits_delay_or_refuse_requests() {
 }
 
 #[test]
+fn noreply_requests_wait_for_the_rate_limit() {
+    let (node, port) = start(&["guard.rate_per_address=200", "guard.wait=0s"]);
+    let mut client = connect(port);
+    client
+        .send(format!("set n 0 0 1 noreply\r\n0\r\n{}mn\r\n", "incr n 1 noreply\r\n".repeat(300)));
+    client.expect("MN\r\n");
+    node.until("a token", |redis| {
+        let reply = acl::ask(redis, "GET n");
+        assert!(reply == "300" || reply.starts_with("-THROTTLED"), "{reply}");
+        reply == "300"
+    });
+}
+
+#[test]
 fn redis_clients_observe_memcached_writes() {
     let (node, port) = start(&["server.keyspace_events=KA"]);
     let (mut client, mut tracker, mut subscriber) = (connect(port), node.connect(), node.connect());

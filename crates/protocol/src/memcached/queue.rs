@@ -67,6 +67,11 @@ impl Queue {
         self.expected.is_empty()
     }
 
+    /// Whether an unanswered request gets no reply, not even an error.
+    pub fn has_silent_request(&self) -> bool {
+        self.expected[self.answered..].iter().any(|it| matches!(it.form, Form::Silent))
+    }
+
     /// Size of the requests.
     pub fn held_bytes(&self) -> usize {
         self.commands.len() + self.echo.len() + self.expected.len() * size_of::<Expected>()
