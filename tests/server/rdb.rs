@@ -304,6 +304,7 @@ fn command(reader: &mut BufReader<TcpStream>) -> Option<Vec<Vec<u8>>> {
 fn source(keys: &'static [&str], others: Vec<String>) -> String {
     let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
     mock(move |words| match words[0].as_slice() {
+        b"CLUSTER" if words[1] == b"NODES" => bulk(""),
         b"CLUSTER" if others.is_empty() => "-ERR This instance has no cluster\r\n".to_owned(),
         b"CLUSTER" => {
             let node = |address: &String| {
@@ -330,6 +331,7 @@ fn target(restore: impl Fn(&[u8]) -> &'static str + Send + Sync + 'static) -> St
     mock(move |words| match words[0].as_slice() {
         b"INFO" => "$0\r\n\r\n".to_owned(),
         b"DBSIZE" => ":0\r\n".to_owned(),
+        b"EXISTS" => ":1\r\n".to_owned(),
         b"DUMP" => {
             let name = String::from_utf8_lossy(&words[1]);
             format!("${}\r\n\0{name}\r\n", name.len() + 1)

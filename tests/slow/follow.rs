@@ -9,12 +9,12 @@ use testkit::import::{Connection, migrate, start_node};
 use testkit::nodes::Nodes;
 use testkit::{Redis, Running, eventually, ports};
 
-const DISKLESS: &str = "--repl-diskless-sync-delay 0";
+pub(crate) const DISKLESS: &str = "--repl-diskless-sync-delay 0";
 
-struct Follow(Running, NamedTempFile);
+pub(crate) struct Follow(Running, NamedTempFile);
 
 impl Follow {
-    fn start(from: &str, to: &str, options: &[&str]) -> Follow {
+    pub(crate) fn start(from: &str, to: &str, options: &[&str]) -> Follow {
         let log = NamedTempFile::new().expect("a file");
         let output = || log.as_file().try_clone().expect("a file");
         let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
@@ -23,28 +23,41 @@ impl Follow {
         Follow(Running(child), log)
     }
 
-    fn output(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         std::fs::read_to_string(self.1.path()).expect("text")
     }
 
     /// Waits for these texts, in this order.
-    fn until(&self, texts: &[&str]) {
+    pub(crate) fn until(&self, texts: &[&str]) {
         eventually(&texts.join(", "), || {
             let output = self.output();
             texts.iter().try_fold(&*output, |rest, text| Some(rest.split_once(text)?.1)).is_some()
         });
     }
 
-    fn signal(&self, name: &str) {
+    pub(crate) fn signal(&self, name: &str) {
         Command::new("kill").args(["-s", name, &self.0.0.id().to_string()]).status().expect("kill");
     }
 
-    fn exit_code(&mut self) -> Option<i32> {
-        eventually("the end of migrate", || self.0.0.try_wait().expect("a child").is_some());
+    pub(crate) fn has_ended(&mut self) -> bool {
+        self.0.0.try_wait().expect("a child").is_some()
+    }
+
+    /// Stops it after the full copy. Returns whether the exit code is 0, and the output.
+    pub(crate) fn load_and_stop(mut self) -> (bool, String) {
+        eventually("the full copy", || self.has_ended() || self.output().contains("writes, lag"));
+        if !self.has_ended() {
+            self.signal("INT");
+        }
+        (self.exit_code() == Some(0), self.output())
+    }
+
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+        eventually("the end of migrate", || self.has_ended());
         self.0.0.wait().expect("a child").code()
     }
 
-    fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         self.signal("INT");
         assert_eq!(self.exit_code(), Some(0));
     }
@@ -133,13 +146,18 @@ fn broken_link_resumes_or_starts_over_and_spares_other_keys() {
 
 #[test]
 fn restarted_source_does_not_wipe_the_target() {
-    let Some(redis) = Redis::start(DISKLESS) else { return };
+    check_restart(DISKLESS);
+    check_restart(&format!("{DISKLESS} --user default on nopass ~* +@all -info"));
+}
+
+fn check_restart(options: &str) {
+    let Some(redis) = Redis::start(options) else { return };
     let (_node, to, mut target) = start_node(&[]);
     redis.connect().run(["MSET a 1 b 2"]);
     let mut follow = Follow::start(&redis.address, &to, &[]);
     follow.until(&["in sync"]);
     follow.signal("STOP");
-    let redis = redis.restart(DISKLESS);
+    let redis = redis.restart(options);
     redis.connect().run(["SET written-after-the-restart 1"]);
     follow.signal("CONT");
     follow.until(&["has restarted"]);
@@ -205,31 +223,41 @@ fn source_without_psync_points_to_the_plain_copy() {
     assert_eq!(target.get::<u8>("DBSIZE"), 1);
 }
 
-#[test]
-fn redis_cluster_is_followed_through_a_failover_and_resharding() {
-    let start = |_| {
-        let bus = ports::free_port();
-        Redis::start(&format!("{DISKLESS} --cluster-enabled yes --cluster-port {bus}"))
-            .zip(Some(bus))
-    };
-    let Some(servers) = (0..3).map(start).collect::<Option<Vec<_>>>() else { return };
-    let [mut low, mut high, mut spare] = [0, 1, 2].map(|at| servers[at].0.connect());
+/// A cluster of two primaries, with the slots up to 8000 and above. A third node replicates the
+/// second.
+pub(crate) fn redis_cluster(program: &str, count: usize) -> Vec<Redis> {
+    let buses: Vec<_> = (0..count).map(|_| ports::free_port()).collect();
+    let options = |bus| format!("{DISKLESS} --cluster-enabled yes --cluster-port {bus}");
+    let servers: Vec<_> =
+        buses.iter().map(|bus| Redis::start_program(program, &options(bus))).collect();
+    let [mut low, mut high] = [0, 1].map(|at| servers[at].connect());
     low.run(["CLUSTER SET-CONFIG-EPOCH 1", "CLUSTER ADDSLOTSRANGE 0 8000"]);
     high.run(["CLUSTER SET-CONFIG-EPOCH 2", "CLUSTER ADDSLOTSRANGE 8001 16383"]);
-    let place = |at: usize| servers[at].0.address.replace(':', " ");
-    low.run([1, 2].map(|at| format!("CLUSTER MEET {} {}", place(at), servers[at].1)));
-    let [low_id, high_id, spare_id] =
-        [&mut low, &mut high, &mut spare].map(|it| it.get::<String>("CLUSTER MYID"));
-    for node in [&mut low, &mut high, &mut spare] {
+    low.run(
+        (1..count).map(|at| format!("CLUSTER MEET 127.0.0.1 {} {}", servers[at].port, buses[at])),
+    );
+    for mut node in servers.iter().map(Redis::connect) {
         eventually("the cluster", || node.get::<String>("CLUSTER INFO").contains("state:ok"));
     }
-    spare.run([format!("CLUSTER REPLICATE {high_id}")]);
-    eventually("the replica", || spare.get::<String>("INFO").contains("link_status:up"));
+    if let Some(mut spare) = servers.get(2).map(Redis::connect) {
+        spare.run([format!("CLUSTER REPLICATE {}", high.get::<String>("CLUSTER MYID"))]);
+        eventually("the replica", || spare.get::<String>("INFO").contains("link_status:up"));
+    }
+    servers
+}
+
+#[test]
+fn redis_cluster_is_followed_through_a_failover_and_resharding() {
+    let Some(program) = Redis::installed() else { return };
+    let servers = redis_cluster(&program, 3);
+    let [mut low, mut high, mut spare] = [0, 1, 2].map(|at| servers[at].connect());
+    let place = |at: usize| servers[at].address.replace(':', " ");
+    let [low_id, spare_id] = [&mut low, &mut spare].map(|it| it.get::<String>("CLUSTER MYID"));
     // Slots 3300 and 15495.
     low.run(["SET b 1"]);
     high.run(["SET a 1"]);
     let (_node, to, mut target) = start_node(&[]);
-    let follow = Follow::start(&servers[0].0.address, &to, &[]);
+    let follow = Follow::start(&servers[0].address, &to, &[]);
     follow.until(&["in sync"]);
     low.run(["FLUSHALL", "SET {b}new 2"]);
     spare.run(["CLUSTER FAILOVER TAKEOVER"]);

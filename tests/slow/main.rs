@@ -16,6 +16,7 @@ mod examples;
 #[cfg(feature = "scripts")]
 mod existing_data;
 mod follow;
+mod follow_source;
 mod full_cluster;
 mod half_sent;
 mod http_clients;

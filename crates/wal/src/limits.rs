@@ -46,6 +46,8 @@ pub const IMPORT_MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
 pub const IMPORT_DATABASES_MAX: usize = 256;
 /// Replayed commands after which the memory of old values is freed.
 pub const IMPORT_UPKEEP_COMMANDS: u64 = 1024;
+/// Bytes of keys that an import sorts in memory before it uses a temporary file.
+pub const IMPORT_SORT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most unused segments that are kept for reuse; others are deleted.
 pub const WAL_SPARE_SEGMENTS_MAX: usize = 2;
 

@@ -75,23 +75,31 @@ fn read_only_user_copies_a_server_but_not_one_node_of_a_cluster() {
     let url = |redis: &Redis| format!("redis://reader:secret@{}", redis.address);
     migrate(&url(&member), &to, &[]).expect(1, &["is part of a cluster", "+cluster|slots"]);
     single.connect().run(keys("key", 3));
-    migrate(&url(&single), &to, &[]).expect(0, &["copied: 3 keys", "not checked: evictions"]);
+    migrate(&url(&single), &to, &[]).expect(1, &["copied: 3 keys", "+function|list"]);
+    single.connect().run(["ACL SETUSER reader +function|list"]);
+    migrate(&url(&single), &to, &["--replace"])
+        .expect(0, &["copied: 3 keys", "not checked: evictions"]);
     single.connect().run(["SELECT 2", "SET other value"]);
     migrate(&url(&single), &to, &[]).expect(0, &["databases: 0, 2"]);
 }
 
 #[test]
-fn function_libraries_are_named() {
+fn function_libraries_are_copied_or_named() {
     let Some(redis) = Redis::start("") else { return };
     let ((_node, to, mut target), mut source) = (start_node(&[]), redis.connect());
     let from = &redis.address;
     migrate(from, &to, &[]).expect(0, &["no keys to copy"]);
     let code = b"#!lua name=tools\nredis.register_function('one', function() return 1 end)";
     source.get_with::<()>("FUNCTION LOAD", &[code]);
-    migrate(from, &to, &[]).expect(1, &["not copied: function libraries 'tools'"]);
+    migrate(from, &to, &["--match", "*"]).expect(0, &["ignored: function libraries 'tools'"]);
     if cfg!(feature = "scripts") {
-        target.get_with::<()>("FUNCTION LOAD", &[code]);
-        migrate(from, &to, &[]).expect(0, &[]);
+        let other = b"#!lua name=other\nredis.register_function('one', function() return 2 end)";
+        target.get_with::<()>("FUNCTION LOAD", &[other]);
+        migrate(from, &to, &[]).expect(1, &["not copied: function library 'tools'"]);
+        target.run(["FUNCTION FLUSH"]);
+        migrate(from, &to, &[]).expect(0, &["function libraries: 1"]);
+        assert_eq!(target.get::<u8>("FCALL one 0"), 1);
+        migrate(from, &to, &[]).expect(0, &["already present: function library 'tools'"]);
     }
 }
 
@@ -248,4 +256,33 @@ fn port_that_closes_at_once_may_be_tls() {
     let (_node, to, _) = start_node(&[]);
     let from = proxy(&to, |_| Action::Close);
     migrate(&from, &to, &[]).expect(1, &["the source", "use --from-tls"]).expect_no("again");
+}
+
+#[test]
+fn keys_that_a_crabcache_hides_from_the_user_count_as_missing() {
+    let ((_source, from, mut source), (_target, to, _)) = (start_node(&[]), start_node(&[]));
+    source.run(["ACL SETUSER app on >secret ~app:* +@all", "SET app:1 a"]);
+    let from = format!("redis://app:secret@{from}");
+    migrate(&from, &to, &[]).expect(0, &["copied: 1 keys"]);
+    source.run(["SET other:1 b"]);
+    for options in [&[][..], &["--match", "*:1"]] {
+        migrate(&from, &to, options).expect(1, &["1 keys in database 0", "may not read"]);
+    }
+    migrate(&from, &to, &["--match", "app:[0-9]*"]).expect(0, &[]);
+}
+
+#[test]
+fn source_that_cannot_report_memcached_flags_is_complete_only_without_a_listener() {
+    let listener = testkit::memcached::listener(ports::free_port(), "");
+    for (settings, code, text) in [(&[][..], 0, "copied: 1"), (&[&*listener], 1, "memcached flags")]
+    {
+        let ((_source, from, mut source), (_target, to, _)) =
+            (start_node(settings), start_node(&[]));
+        source.run(keys("key", 1));
+        let from = proxy(&from, |command| match command.starts_with("mc ") {
+            true => Action::Reply("-ERR unknown command\r\n".into()),
+            false => Action::Forward,
+        });
+        migrate(&from, &to, &[]).expect(code, &[text]);
+    }
 }

@@ -99,6 +99,12 @@ fn append_only_directory_and_single_file_give_what_redis_has() {
             names.iter().map(|name| fs::read(directory.join(name)).unwrap()).collect();
 
         scratch.restore(&directory.join(&names[0]), &[]).expect(1, &["55 items", &names[1]]);
+        let (_node, to, mut target) = start_node(&[]);
+        let import = |path: &Path| Run::of(&["import", &path.to_string_lossy(), "--address", &to]);
+        import(&directory.join(&names[0])).expect(1, &["55 keys", &names[1]]);
+        target.run(["FLUSHALL"]);
+        import(&directory).expect(0, &["67 keys"]);
+        source.assert_same(&mut target);
         scratch.restore(&manifest, &[]).expect(0, &["67 items"]);
         scratch.restore(&directory, &[]).expect(0, &["67 items"]);
         source.assert_same(&mut scratch.start().1);
@@ -183,7 +189,9 @@ fn what_cannot_be_replayed_is_named() {
         (resp(&["FUNCTION", "LOAD", "#!lua name=tools\n"]), "function libraries 'tools'"),
         (commands(&["SELECT 50", "SET b 2"]), "database 50 (1 keys)"),
     ] {
-        scratch.restore_bytes(&[start.clone(), tail].concat(), &[]).expect(1, &["1 items", text]);
+        scratch
+            .restore_bytes(&[start.clone(), tail].concat(), &["--allow-truncated"])
+            .expect(1, &["1 items", text]);
     }
 }
 
@@ -263,7 +271,9 @@ fn truncated_gzip_file_is_reported_as_such() {
     let sets: Vec<_> = (0..1000).flat_map(|n| resp(&["SET", &n.to_string(), "1"])).collect();
     for packed in [gzip(&file.finish().expect("memory")), gzip(&sets)] {
         for length in [5, packed.len() / 2, packed.len() - 1] {
-            scratch.restore_bytes(&packed[..length], &[]).expect(1, &["gzip file is truncated"]);
+            scratch
+                .restore_bytes(&packed[..length], &["--allow-truncated"])
+                .expect(1, &["gzip file is truncated"]);
         }
     }
     assert_eq!(scratch.start().1.get::<u64>("DBSIZE"), 1000);
@@ -290,4 +300,25 @@ fn gzip_is_read_and_other_formats_are_explained() {
     scratch.restore(scratch.0.path(), &[]).expect(1, &["has no manifest"]);
     fs::write(scratch.0.path().join("a.manifest"), "file lost seq 1 type b\n").unwrap();
     scratch.restore(scratch.0.path(), &[]).expect(1, &["\"lost\", which is missing"]);
+}
+
+#[test]
+fn truncated_foreign_and_newer_files_are_refused_before_anything_is_written() {
+    let (scratch, (_node, to, mut target)) = (Scratch::new(), start_node(&[]));
+    let (keys, log) = (dump(&[(0, b"a", None)]), commands(&["SET a 1", "SET b 2"]));
+    let with_head = |head: &[u8]| [head, b"\x00\x01a\x01x\xff\0\0\0\0\0\0\0\0"].concat();
+    for (bytes, text) in [
+        (keys[..keys.len() - 1].to_vec(), "truncated"),
+        (log[..log.len() - 1].to_vec(), "--allow-truncated"),
+        ([&keys[..], &log[..5]].concat(), "--allow-truncated"),
+        (commands(&["SET a 1", "MULTI", "SET b 2"]), "middle of a transaction"),
+        (b"name,value\n".to_vec(), "neither"),
+        (with_head(b"REDIS0015"), "newer"),
+        (with_head(b"VALKEY081"), "newer"),
+    ] {
+        scratch.restore_bytes(&bytes, &[]).expect(1, &[text]);
+        let file = scratch.0.path().join("input");
+        Run::of(&["import", &file.to_string_lossy(), "--address", &to]).expect(1, &[text]);
+        assert!(!scratch.data().exists() && target.get::<u64>("DBSIZE") == 0, "{text}");
+    }
 }

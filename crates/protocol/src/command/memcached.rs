@@ -10,11 +10,15 @@ use super::{Args, Command, KeyOp, Stores, Time, Value};
 
 /// The start of a command's first argument.
 pub const PREFIX: &[u8] = b"mc ";
-/// Replaces [`PREFIX`] in the `set` and `add` with which `crabcache import` restores flags. Redis
-/// clients may send only these.
+/// Replaces [`PREFIX`] in the `set`, `add` and `get c` with which `crabcache migrate` and `import`
+/// copy metadata. Redis clients may send only these.
 pub const IMPORT_PREFIX: &str = "mc import ";
 /// The option [`Options::claims`], which is written last.
 const CLAIM: &[u8; 2] = b" w";
+/// Ends the options of an imported item that is stale.
+pub const IMPORT_STALE: &str = " X";
+/// Ends the options of an imported item whose refresh is claimed, after any [`IMPORT_STALE`].
+pub const IMPORT_CLAIMED: &str = " Z";
 /// Larger expiry times are Unix timestamps.
 const RELATIVE_SECONDS_MAX: i64 = 30 * 24 * 60 * 60;
 
@@ -112,6 +116,12 @@ impl<'a> MemcachedOp<'a> {
             && Options::parse(self.options).is_some_and(|it| it.expiry.is_some())
     }
 
+    /// Whether it imports an item that is stale, and one whose refresh is claimed.
+    #[inline]
+    pub fn imported_marks(&self) -> (bool, bool) {
+        split_marks(self.options).1
+    }
+
     /// Leaves the refresh of a stale item to other clients.
     pub fn drop_claim(&mut self) {
         self.options = self.options.strip_suffix(CLAIM).unwrap_or(self.options);
@@ -123,11 +133,20 @@ impl<'a> MemcachedOp<'a> {
     }
 }
 
+/// Removes [`IMPORT_STALE`] and [`IMPORT_CLAIMED`] from options, and returns which were there.
+#[inline]
+fn split_marks(options: &[u8]) -> (&[u8], (bool, bool)) {
+    let claimed = options.strip_suffix(IMPORT_CLAIMED.as_bytes());
+    let stale = claimed.unwrap_or(options).strip_suffix(IMPORT_STALE.as_bytes());
+    (stale.or(claimed).unwrap_or(options), (stale.is_some(), claimed.is_some()))
+}
+
 /// Parses a command; `None` if the arguments are not one.
 pub(super) fn parse(args: Args<'_>, chance: u64) -> Option<Request<'_>> {
     let mut words = args.get(0).strip_prefix(PREFIX)?;
     if let Some(rest) = args.get(0).strip_prefix(IMPORT_PREFIX.as_bytes()) {
-        words = Some(rest).filter(|rest| rest.starts_with(b"set ") || rest.starts_with(b"add "))?;
+        let stores = rest.starts_with(b"set ") || rest.starts_with(b"add ");
+        words = (stores || rest == b"get c").then_some(rest)?;
     }
     let (name, options) = words.split_at(words.iter().take_while(|byte| **byte != b' ').count());
     let &(verb, _, equivalent) = VERBS.iter().find(|(_, known, _)| *known == name)?;
@@ -201,7 +220,7 @@ impl Options {
     #[inline]
     pub fn parse(text: &[u8]) -> Option<Options> {
         let mut options = Options::default();
-        for word in text.split(|byte| *byte == b' ').skip(1) {
+        for word in split_marks(text).0.split(|byte| *byte == b' ').skip(1) {
             options.set(word)?;
         }
         Some(options)

@@ -37,7 +37,7 @@ pub enum Tool {
     Restore(restore::RestoreOptions),
     /// Write the keys of a backup, a snapshot or an RDB file to a running node or cluster.
     Import(migrate::import::ImportOptions),
-    /// Copy all keys of a running Redis, Valkey, Dragonfly or CrabCache to a running CrabCache.
+    /// Copy all keys between running servers or clusters of CrabCache, Redis or Valkey.
     Migrate(migrate::MigrateOptions),
     /// Inspect, check and repair the write-ahead log of a stopped node.
     #[command(subcommand)]

@@ -1,9 +1,13 @@
 //! `crabcache restore`: creates a data directory from a backup, or from the files of Redis or
 //! Valkey. `wal::backup` knows the file formats.
 
-use super::WRONG_USE;
-use super::backup::{Progress, describe, fail, say};
-use crate::wal::backup::{self, BackupError, DatabaseMap, Imported, Renumbering, describe_sources};
+use super::backup::{Progress, describe};
+use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
+use crate::clock;
+use crate::wal::backup::{
+    self, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey, describe_sources,
+    library_name,
+};
 use clap::Args;
 use cluster::database::{Database, name_databases};
 use cluster::group_set::GroupSet;
@@ -28,6 +32,9 @@ pub(super) struct RestoreOptions {
     /// this. May be repeated.
     #[arg(long, value_name = "FROM=TO", requires = "rdb", conflicts_with = "from")]
     map: Vec<Renumbering>,
+    /// Restore a truncated or corrupt append-only file up to the damage. The exit code is still 1.
+    #[arg(long, requires = "rdb", conflicts_with = "from")]
+    allow_truncated: bool,
     /// Data directory to create. It must be empty or not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "verify_only")]
     data_dir: Option<PathBuf>,
@@ -41,12 +48,15 @@ pub(super) struct RestoreOptions {
 
 /// Restores or verifies. The exit code is 0 if nothing in the file is left behind.
 pub(super) fn run(options: &RestoreOptions) -> ExitCode {
-    let from = match (&options.from, &options.rdb, &options.data_dir) {
-        (Some(from), ..) => from,
-        (None, Some(rdb), Some(directory)) => return import(options, rdb, directory),
-        // The parser of the options allows no other case.
-        (None, ..) => return ExitCode::from(WRONG_USE),
-    };
+    exit_code(match (&options.from, &options.rdb, &options.data_dir) {
+        (Some(from), ..) => from_backup(options, from),
+        (None, Some(rdb), Some(directory)) => from_redis(options, rdb, directory),
+        (None, ..) => Err(MigrateError::Usage("--rdb needs --data-dir".into())),
+    })
+}
+
+/// A backup already has the form of a snapshot, so it is copied as a whole.
+fn from_backup(options: &RestoreOptions, from: &Path) -> Result<bool, MigrateError> {
     let mut progress = Progress::new(options.quiet, "verified");
     let mut seen = |bytes| progress.report(bytes);
     let (result, outcome) = match &options.data_dir {
@@ -56,17 +66,11 @@ pub(super) fn run(options: &RestoreOptions) -> ExitCode {
         ),
         None => (backup::verify(from, &mut seen), format!("{} is complete", from.display())),
     };
-    let facts = match result {
-        Ok(facts) => facts,
-        Err(error) => return fail(&error),
-    };
-    if !options.quiet {
-        say(&format!("{outcome}: {}", describe(&facts)));
-    }
+    let (facts, report) = (result?, Report::with_verb("restored"));
     if let Some(warning) = partial_backup_warning(&facts.absent) {
         eprintln!("crabcache: {warning}");
     }
-    ExitCode::SUCCESS
+    Ok(report.conclude(&format!("{outcome}: {}", describe(&facts)), options.quiet))
 }
 
 /// Warns that the backup holds only part of a cluster, if it does.
@@ -89,26 +93,70 @@ pub(super) fn partial_backup_warning(absent: &GroupSet) -> Option<String> {
     })
 }
 
-fn import(options: &RestoreOptions, from: &Path, directory: &Path) -> ExitCode {
-    let mut progress = Progress::new(options.quiet, "read");
-    let map = DatabaseMap::new(options.db, &options.map).map_err(BackupError::Map);
+fn from_redis(options: &RestoreOptions, from: &Path, path: &Path) -> Result<bool, MigrateError> {
+    let map = DatabaseMap::new(options.db, &options.map)?;
+    DirectoryWriter::check(path)?;
+    let mut progress = Progress::new(options.quiet, "verified");
     let mut seen = |bytes| progress.report(bytes);
-    let imported = map.and_then(|map| backup::import(from, &map, directory, &mut seen));
-    let Imported { facts, databases, expired, left_behind } = match imported {
-        Ok(imported) => imported,
-        Err(BackupError::Map(error)) => {
-            eprintln!("crabcache: {error}");
-            return ExitCode::from(WRONG_USE);
+    let file = KeyFile::verify_redis(from, options.allow_truncated, &mut seen)?;
+    let (contents, mut report) = (&file.contents, Report::with_verb("restored"));
+    let sources = map.sources(contents.live_keys.keys().copied(), Database::SPREAD)?;
+    match map.omission(&contents.live_keys) {
+        Some(reason) if sources.is_empty() => {
+            return Err(MigrateError::Fatal(format!("{}: not restored: {reason}", from.display())));
         }
-        Err(error) => return fail(&error),
-    };
-    if !options.quiet {
-        say(&format!("restored to {}: {}", directory.display(), describe(&facts)));
-        describe_sources(&databases).iter().for_each(|line| say(line));
-        if expired > 0 {
-            say(&format!("already expired: {expired} keys"));
-        }
+        Some(reason) => report.omit(&format!("{reason}; restore again to an empty directory")),
+        None => {}
     }
-    left_behind.iter().for_each(|line| eprintln!("crabcache: not restored: {line}"));
-    if left_behind.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    describe_sources(&sources).into_iter().for_each(|line| report.note(line));
+    let route = |number: &u64| Some((*number, map.target(*number)?.number().into()));
+    let routes = contents.databases.iter().filter_map(route).collect();
+    let mut target = Directory { writer: DirectoryWriter::create(path)?, report };
+    FileSource { file: &file, routes, pattern: None, rate: 0, quiet: options.quiet }
+        .send(&mut target)?;
+
+    let Directory { writer, mut report } = target;
+    let numbers = sources.iter().flat_map(|(to, from)| [u64::from(to.number()), *from]);
+    let identity: Vec<_> = numbers.chain(contents.checksum).collect();
+    let mut refused = |database, name: &[u8], kind: &str, reason: &str| {
+        report.database = sources.get(&database).copied().unwrap_or(0);
+        report.fail(name, kind, reason);
+    };
+    let facts = writer.finish(&identity, &mut refused, &mut seen)?;
+    let headline = format!("restored to {}: {}", path.display(), describe(&facts));
+    Ok(report.conclude(&headline, options.quiet))
+}
+
+/// A data directory as a target.
+struct Directory {
+    writer: DirectoryWriter,
+    report: Report,
+}
+
+impl Sink for Directory {
+    fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
+        let database = u8::try_from(database).ok().and_then(Database::new);
+        let Some(database) = database else { unreachable!("the routes lead to databases") };
+        let outcome = match &key.payload {
+            _ if key.deadline_ms.is_some_and(|deadline| deadline <= clock::now().0) => {
+                Outcome::Gone
+            }
+            Err(reason) => Outcome::Failed(reason.clone()),
+            Ok(payload) => {
+                self.writer.add(database, &key.name, payload, key.deadline_ms)?;
+                Outcome::Copied
+            }
+        };
+        self.report.record_key(&key, outcome)
+    }
+
+    fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
+        let name = library_name(code);
+        self.report.omit(&format!("function libraries {name}: load them with FUNCTION LOAD"));
+        Ok(())
+    }
+
+    fn report(&mut self) -> &mut Report {
+        &mut self.report
+    }
 }

@@ -96,9 +96,9 @@ pub const LOAD_BATCH_COMMANDS_MAX: usize = 1024;
 pub const LOAD_BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Elements of a large collection share a command up to this size.
 pub const LOAD_COMMAND_BYTES_MAX: usize = 64 * 1024;
-/// How often `migrate --follow` acknowledges the stream and measures its lag.
+/// How often `migrate --follow` acknowledges the stream and repairs keys.
 pub const FOLLOW_TICK_MS: u64 = 100;
-/// How often it checks the source's slots, and the target for lost writes.
+/// How often it measures its lag, and checks the source's slots and the target for lost writes.
 pub const FOLLOW_CHECK_MS: u64 = 1000;
 /// A replication link that is silent for this long is broken. Redis sends a PING every 10 s.
 pub const FOLLOW_SILENCE_MS_MAX: u64 = 60_000;
@@ -116,3 +116,19 @@ pub const FOLLOW_STALE_KEYS_MAX: usize = 1_000_000;
 pub const FOLLOW_THROTTLED_REPAIR_KEYS: usize = 32;
 /// Most expiry times that it remembers per primary, at about 20 bytes each.
 pub const FOLLOW_DEADLINES_MAX: usize = 50_000_000;
+/// Most whole values that it reads from the target at once, for commands across slots.
+pub const FOLLOW_BATCH_READS_MAX: usize = 16;
+/// Pause before it reads a large key again. It doubles each time.
+pub const FOLLOW_REREAD_PAUSE_MS_MIN: u64 = 1000;
+/// Longest such pause.
+pub const FOLLOW_REREAD_PAUSE_MS_MAX: u64 = 60_000;
+/// How often it checks both sides for evictions.
+pub const FOLLOW_EVICTIONS_MS: u64 = 30_000;
+/// Time without writes after which the source's writers count as stopped.
+pub const FOLLOW_QUIET_MS: u64 = 1000;
+/// How long it listens for a failover before it ends. Sentinels announce the primary every 2 s.
+pub const FOLLOW_SENTINEL_MS: u64 = 2500;
+/// Full copies in a row that never catch up, after which it gives up.
+pub const FOLLOW_FULL_COPIES_MAX: u32 = 3;
+/// Longest wait for a server's role, slots or counters.
+pub const PROBE_CALL_MS_MAX: u64 = 2000;

@@ -113,8 +113,9 @@ impl Call<'_> {
         let (verb, options) = (self.op.verb, &self.options);
         let compares = options.compare.is_some() && verb != Verb::Add;
         let mut expiry = self.new_deadline(None);
+        let (is_stale, is_claimed) = self.op.imported_marks();
         let mut metadata =
-            Metadata { flags: options.flags, cas: self.new_token(compares), ..Metadata::NONE };
+            Metadata { flags: options.flags, cas: self.new_token(compares), is_stale, is_claimed };
         if compares {
             let (item, old) = string(at).ok_or(Status::NotFound)?;
             match self.compare(&item, &old) {

@@ -23,8 +23,8 @@ pub(super) use tls::Tls;
 pub(super) use url::Url;
 
 use crate::limits::operators::{
-    ADMIN_CALL_MS_MAX, ADMIN_REPLY_BYTES_MAX, CLIENT_OUT_BYTES_MAX, TRANSFER_CALL_MS_MAX,
-    TRANSFER_REPLY_BYTES_MAX,
+    ADMIN_CALL_MS_MAX, ADMIN_REPLY_BYTES_MAX, CLIENT_OUT_BYTES_MAX, PROBE_CALL_MS_MAX,
+    TRANSFER_CALL_MS_MAX, TRANSFER_REPLY_BYTES_MAX,
 };
 use crate::resp::write_command;
 use std::io::{self, BufReader, Read, Write};
@@ -43,6 +43,10 @@ impl ClientLimits {
         timeout: Duration::from_millis(ADMIN_CALL_MS_MAX),
         reply_bytes_max: ADMIN_REPLY_BYTES_MAX as u64,
     };
+
+    /// For short queries that are repeated, or that another server can answer.
+    pub(super) const PROBE: ClientLimits =
+        ClientLimits { timeout: Duration::from_millis(PROBE_CALL_MS_MAX), ..ClientLimits::ADMIN };
 
     /// For commands that move data.
     pub(super) const TRANSFER: ClientLimits = ClientLimits {

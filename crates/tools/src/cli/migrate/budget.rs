@@ -23,6 +23,10 @@ pub(super) struct Budget {
 }
 
 impl Budget {
+    /// What any source can afford.
+    pub(super) const LEAST: Budget =
+        Budget { bytes: MIGRATE_BUDGET_BYTES_MIN, dump_bytes: MIGRATE_BUDGET_BYTES_MIN };
+
     /// The budget for a source with this INFO, at a rate in bytes per second.
     pub(super) fn new(memory: &Info, rate: u64) -> Budget {
         let free = match (memory.number("maxmemory"), memory.number("used_memory")) {

@@ -1,24 +1,23 @@
-//! Copies the keys of a node: small ones with DUMP and RESTORE in pipelines, large ones through
+//! A scanned server as a source: reads small keys with DUMP in pipelines, and large ones through
 //! `large`.
 
 use super::budget::Budget;
 use super::inventory::Route;
 use super::large::{Kind, LargeCopy};
+use super::loader::Writer;
 use super::outcome::{Outcome, remaining_ttl};
+use super::progress::Meter;
 use super::report::Report;
-use super::server::{Server, Side};
+use super::server::Side;
 use super::source::{Node, Source};
-use super::target::Target;
 use super::verify::Sample;
-use super::{MigrateError, MigrateOptions};
-use crate::cli::backup::pace;
+use super::{MigrateError, MigrateOptions, metadata};
 use crate::cli::client::Reply;
-use crate::cli::cluster::wait::{Line, pause};
+use crate::cli::cluster::wait::pause;
 use crate::clock;
-use crate::limits::operators::{MIGRATE_FULL_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
-
-const FULL: &str =
-    "the target is full: raise its memory.max_memory, and run the same command again";
+use crate::command::Metadata;
+use crate::limits::operators::{MIGRATE_LARGE_TRIES_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
+use crate::wal::backup::StoredKey;
 
 /// A key with its estimated size.
 type SizedKey = (Vec<u8>, u64);
@@ -28,11 +27,9 @@ pub(super) type KeyResult = (String, Outcome);
 
 pub(super) struct Copier<'a> {
     options: &'a MigrateOptions,
-    target: &'a mut Target,
+    writer: &'a mut Writer,
     meter: Meter,
     sample: Sample,
-    /// Values in a row for which the target had no memory.
-    full: u32,
 }
 
 /// What is needed to check the copy of a database.
@@ -42,40 +39,14 @@ pub(super) struct Copied {
     pub(super) full: Option<String>,
 }
 
-/// Counts the bytes read, keeps to the rate, and shows the progress.
-pub(super) struct Meter {
-    line: Line,
-    started_nanos: u64,
-    rate: u64,
-    bytes: u64,
-    keys: u64,
-    total_keys: u64,
-}
-
-impl Meter {
-    pub(super) fn add(&mut self, bytes: usize) {
-        self.bytes += bytes as u64;
-        let Meter { keys, total_keys, bytes, .. } = *self;
-        self.line.show(&format!("{keys} of about {total_keys} keys, {} MiB", bytes >> 20));
-        pace(self.started_nanos, bytes, self.rate);
-    }
-}
-
 impl<'a> Copier<'a> {
     pub(super) fn new(
         options: &'a MigrateOptions,
-        target: &'a mut Target,
+        writer: &'a mut Writer,
         total_keys: u64,
     ) -> Self {
-        let (line, rate) = (Line::new(options.quiet), options.rate_bytes());
-        let started_nanos = clock::monotonic_nanos();
-        let meter = Meter { line, started_nanos, rate, bytes: 0, keys: 0, total_keys };
-        Copier { options, target, meter, sample: Sample::default(), full: 0 }
-    }
-
-    /// Ends the progress line.
-    pub(super) fn finish(mut self) {
-        self.meter.line.end();
+        let meter = Meter::new(options.quiet, options.rate, total_keys);
+        Copier { options, writer, meter, sample: Sample::default() }
     }
 
     /// Copies a database until it is full on the target. Others may still have memory then.
@@ -85,8 +56,8 @@ impl<'a> Copier<'a> {
         source: &mut Source,
         report: &mut Report,
     ) -> Result<Copied, MigrateError> {
-        (report.database, self.full) = (route.from, 0);
-        self.target.server.select(route.to)?;
+        (report.database, report.full) = (route.from, 0);
+        self.writer.target.server.select(route.to)?;
         let pattern = self.options.pattern.as_deref();
         let copied = source.for_each_node(report, |node, report| {
             node.server.select(route.from)?;
@@ -120,7 +91,9 @@ impl<'a> Copier<'a> {
                         (_, Outcome::Retry(_)) if tries < MIGRATE_TRIES_MAX => {
                             keys.push(key.clone())
                         }
-                        result => stopped = stopped.and(self.record(key, result, report)),
+                        (kind, outcome) => {
+                            stopped = stopped.and(report.record(key, &kind, outcome))
+                        }
                     }
                 }
                 (report.bytes, self.meter.keys) = (self.meter.bytes, report.keys());
@@ -152,12 +125,10 @@ impl<'a> Copier<'a> {
             match outcome {
                 Outcome::Copied => self.sample.offer(node, key, clock::random_u64()),
                 // The target may take the elements of a value whose DUMP it refuses.
-                Outcome::Failed(_) if kind != "key" => {
+                Outcome::Failed(_) if kind != "key" && kind != "string" => {
                     let (name, in_pieces) = self.copy_in_pieces(node, key, *size, budget)?;
                     if Kind::named(&name).is_some() {
                         (*kind, *outcome) = (name, in_pieces);
-                    } else if Kind::named(kind).is_none() {
-                        *outcome = in_pieces;
                     }
                 }
                 _ => {}
@@ -178,7 +149,9 @@ impl<'a> Copier<'a> {
     ) -> Result<KeyResult, MigrateError> {
         let (kind, outcome) = self.copy_in_pieces(node, key, size, budget)?;
         let dump_may_work = match outcome {
-            Outcome::Failed(_) => Kind::named(&kind).is_some(),
+            Outcome::Failed(_) => {
+                Kind::named(&kind).is_some() || !self.writer.target.server.is_crabcache
+            }
             Outcome::Stop(side, _) => side == Side::Source,
             _ => false,
         };
@@ -198,113 +171,93 @@ impl<'a> Copier<'a> {
         size: u64,
         budget: Budget,
     ) -> Result<KeyResult, MigrateError> {
-        let (source, target, meter) = (&mut node.server, &mut *self.target, &mut self.meter);
-        let (name, replace) = (self.options.target_name(key), self.options.replace);
-        LargeCopy { source, target, meter, key, name: &name, replace, size, budget }.run()
+        let (source, writer, meter) = (&mut node.server, &mut *self.writer, &mut self.meter);
+        LargeCopy { source, writer, meter, key, size, budget, has_field_ttls: false }
+            .run(MIGRATE_LARGE_TRIES_MAX)
     }
 
-    /// Copies these keys with DUMP and RESTORE.
-    ///
-    /// Under a rate limit, a refused key starts over by itself. Repeating only the refused command
-    /// after the whole batch would pair the value with a TTL that was read long before.
+    /// Copies these keys with their whole values.
     fn copy_whole(
         &mut self,
         node: &mut Node,
-        keys: &[&[u8]],
+        names: &[&[u8]],
     ) -> Result<Vec<KeyResult>, MigrateError> {
-        let mut results = self.copy_pipelined(node, keys)?;
-        if keys.len() > 1 && (node.server.has_throttled || self.target.server.has_throttled) {
-            for (key, result) in keys.iter().zip(&mut results) {
-                if matches!(result.1, Outcome::Retry(_)) {
-                    *result = self.copy_pipelined(node, &[key])?.remove(0);
-                }
+        let (mut results, mut keys) = (Vec::new(), Vec::new());
+        for (name, mut read) in names.iter().zip(self.read(node, names)?) {
+            // A throttled key starts over by itself. Repeating only the refused command would pair
+            // the value with a TTL that was read long before.
+            if node.server.has_throttled && matches!(read, Err(Outcome::Retry(_))) {
+                read = self.read(node, &[name])?.remove(0);
             }
+            let payload = read.as_ref().ok().and_then(|key| key.payload.as_deref().ok());
+            self.meter.add(payload.map_or(0, <[u8]>::len));
+            let kind = payload.map_or("key".into(), rdb::kind_of);
+            results.push((kind, read.map(|key| keys.push(key)).err().unwrap_or(Outcome::Copied)));
         }
+        if node.server.is_crabcache {
+            add_metadata(node, &mut keys)?;
+        }
+        let read = results.iter_mut().filter(|(_, outcome)| *outcome == Outcome::Copied);
+        read.zip(self.writer.write(&keys)?).for_each(|(result, outcome)| result.1 = outcome);
         Ok(results)
     }
 
-    /// Copies these keys in one pipeline on each server. Only a single key waits for a rate limit.
-    fn copy_pipelined(
-        &mut self,
+    /// Reads keys in one pipeline, with times by the target's clock. Only a single key waits for a
+    /// rate limit.
+    fn read(
+        &self,
         node: &mut Node,
-        keys: &[&[u8]],
-    ) -> Result<Vec<KeyResult>, MigrateError> {
-        let send = |server: &mut Server, commands: Vec<Vec<&[u8]>>| match keys.len() {
-            1 => server.pipeline(commands),
-            _ => server.send_once(commands),
+        names: &[&[u8]],
+    ) -> Result<Vec<Result<StoredKey, Outcome>>, MigrateError> {
+        let reads = names.iter().flat_map(|key| [b"PTTL", b"DUMP"].map(|name| [&name[..], key]));
+        let replies = match names.len() {
+            1 => node.server.pipeline(reads)?,
+            _ => node.server.send_once(reads)?,
         };
-        let reads = keys.iter().flat_map(|key| [b"PTTL", b"DUMP"].map(|name| vec![&name[..], key]));
-        let mut replies = send(&mut node.server, reads.collect())?.into_iter();
-        let shift_ms = self.target.clock_shift_ms(node.clock_offset_ms);
-        let (mut results, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for key in keys {
+        let (mut replies, target) = (replies.into_iter(), &self.writer.target);
+        let key = |name: &&[u8]| {
             let [ttl, dump] = [(); 2].map(|()| replies.next().unwrap_or(Reply::Null));
-            results.push(match dumped(ttl, dump) {
-                Err(outcome) => ("key".to_owned(), outcome),
-                Ok((ttl_ms, payload)) => {
-                    bytes += payload.len();
-                    let (name, kind) = (self.options.target_name(key), rdb::kind_of(&payload));
-                    let payload = shift_field_expiry(payload, shift_ms);
-                    let fits = self.target.check_length(name.len() + payload.len());
-                    if fits.is_ok() {
-                        writes.push((results.len(), name, ttl_ms.to_string(), payload));
-                    }
-                    (kind, fits.err().unwrap_or(Outcome::Copied))
-                }
-            });
-        }
-        let restores = writes.iter().map(|(_, name, ttl, payload)| {
-            let mut words = vec![b"RESTORE".as_slice(), name, ttl.as_bytes(), payload];
-            words.extend(self.options.replace.then_some(b"REPLACE".as_slice()));
-            words
-        });
-        let replies = send(&mut self.target.server, restores.collect())?;
-        for ((at, ..), reply) in writes.iter().zip(replies) {
-            results[*at].1 = Outcome::check(Side::Target, reply).err().unwrap_or(Outcome::Copied);
-        }
-        self.meter.add(bytes);
-        Ok(results)
-    }
-
-    /// Counts what became of a key. Fails if nothing more can be copied.
-    fn record(
-        &mut self,
-        key: &[u8],
-        result: KeyResult,
-        report: &mut Report,
-    ) -> Result<(), MigrateError> {
-        let (kind, outcome) = result;
-        self.full = if matches!(outcome, Outcome::Full(_)) { self.full + 1 } else { 0 };
-        match outcome {
-            Outcome::Copied => report.copied += 1,
-            Outcome::Existed => report.existed += 1,
-            Outcome::Gone => report.gone += 1,
-            Outcome::Stop(side, text) => {
-                return Err(MigrateError::Fatal(format!(
-                    "{side} refuses: {}",
-                    side.explain(&text)
-                )));
-            }
-            Outcome::Full(text) => {
-                report.fail(key, &kind, &text);
-                report.problem(FULL.to_owned());
-                if self.full >= MIGRATE_FULL_MAX {
-                    return Err(MigrateError::Full(text));
-                }
-            }
-            Outcome::Failed(reason) | Outcome::Retry(reason) => report.fail(key, &kind, &reason),
-        }
-        Ok(())
+            let deadline_ms = remaining_ttl(ttl)?.map(|ttl_ms| target.now_ms() + ttl_ms);
+            let payload = match Outcome::check(Side::Source, dump)? {
+                Reply::Null => return Err(Outcome::Gone),
+                reply => reply.into_bulk()?,
+            };
+            Ok(StoredKey {
+                database: node.server.endpoint.database.unwrap_or(0),
+                name: name.to_vec(),
+                deadline_ms,
+                payload: Ok(shift_field_expiry(
+                    payload,
+                    target.clock_shift_ms(node.clock_offset_ms),
+                )),
+                metadata: Metadata::NONE,
+            })
+        };
+        Ok(names.iter().map(key).collect())
     }
 }
 
-/// Interprets the replies to PTTL and DUMP: the TTL as RESTORE takes it, and the payload.
-fn dumped(ttl: Reply, dump: Reply) -> Result<(u64, Vec<u8>), Outcome> {
-    let ttl_ms = remaining_ttl(ttl)?.unwrap_or(0);
-    match Outcome::check(Side::Source, dump)? {
-        Reply::Null => Err(Outcome::Gone),
-        reply => Ok((ttl_ms, reply.into_bulk()?)),
+/// Adds what memcached clients have stored with the strings among these keys.
+fn add_metadata(node: &mut Node, keys: &mut [StoredKey]) -> Result<(), MigrateError> {
+    let mut strings = Vec::new();
+    for key in keys {
+        if let Some(payload) = key.payload.as_ref().ok().filter(|it| rdb::kind_of(it) == "string")
+            && let Ok(rdb::Value::String(value)) = rdb::load(payload)
+        {
+            strings.push((key, value));
+        }
     }
+    let borrowed: Vec<_> = strings.iter().map(|(key, value)| (&key.name[..], &value[..])).collect();
+    let found = metadata::read(&mut node.server, &borrowed)?;
+    for ((key, _), metadata) in strings.into_iter().zip(found) {
+        match metadata {
+            Ok(metadata) => key.metadata = metadata,
+            Err(Outcome::Failed(reason)) => key.payload = Err(reason),
+            // It is gone, which the writer counts like an expired key.
+            Err(_) => key.deadline_ms = Some(0),
+        }
+    }
+    Ok(())
 }
 
 /// Converts the expiry times of hash fields, which a payload holds as absolute times, to the

@@ -1,28 +1,25 @@
-//! `crabcache import`: writes the keys of a backup, a snapshot or an RDB file to a running node or
-//! cluster. The whole file is verified before the first write.
+//! `crabcache import`: sends the keys of a file to a running node or cluster. The whole file is
+//! verified before the first write.
 
-use super::loader::Loader;
-use super::report::Report;
+use super::evictions::Evictions;
+use super::loader::{Loader, WriteOptions};
+use super::server::Side;
 use super::target::Target;
-use super::{MigrateError, endpoint, exit_code};
-use crate::cli::backup::{Progress, pace, say};
+use super::{FileSource, MigrateError, endpoint, exit_code, verify};
+use crate::cli::backup::Progress;
 use crate::cli::client::ConnectOptions;
-use crate::cli::cluster::wait::Line;
 use crate::cli::restore::partial_backup_warning;
-use crate::clock;
-use crate::engine::glob_match;
-use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering, StoredKey, describe_sources};
+use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering, describe_sources};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const BAR_CHARS: u64 = 30;
-
 /// Options of `import`.
 #[derive(Args, Debug)]
 pub(in crate::cli) struct ImportOptions {
-    /// A backup, a snapshot from a data directory, or an RDB file of Redis or Valkey.
+    /// A backup, a snapshot from a data directory, an RDB file, an append-only file or an
+    /// appendonlydir.
     file: PathBuf,
     /// Client address of any node, or a redis:// or rediss:// URL [default: CRABCACHE_ADDRESS, or
     /// 127.0.0.1:7001].
@@ -66,41 +63,22 @@ fn import(options: &ImportOptions) -> Result<bool, MigrateError> {
     }
     let mut progress = Progress::new(options.quiet, "verified");
     let file = KeyFile::verify(&options.file, &mut |bytes| progress.report(bytes))?;
-    let mut loader = Loader::new(Target::connect(to)?, options.replace);
-    loader.is_dry_run = options.dry_run;
+    let ImportOptions { replace, dry_run: is_dry_run, rate, quiet, .. } = *options;
+    let write = WriteOptions { replace, is_dry_run, ..WriteOptions::default() };
+    let mut loader = Loader::new(Target::connect(to)?, write);
     let routes = routes(options, &file, &mut loader)?;
-    let (mut line, mut skipped) = (Line::new(options.quiet), 0);
-    let (began_nanos, mut read) = (clock::monotonic_nanos(), 0);
-    let written = file.read::<MigrateError>(&mut |key| {
-        let before = loader.report.bytes;
-        match routes.get(&key.database).filter(|_| matches(options, &key)) {
-            Some(database) => loader.add(*database, key)?,
-            None => skipped += 1,
-        }
-        read += 1;
-        if loader.report.bytes != before || read % (file.contents.keys / 100).max(1024) == 0 {
-            line.show(&bar(read, file.contents.keys));
-            pace(began_nanos, loader.report.bytes, options.rate.saturating_mul(1 << 20));
-        }
-        Ok(())
-    });
-    let written = written.and_then(|()| finish(options, &file, &mut loader));
-    if written.is_ok() {
-        line.show(&bar(read, read));
-    }
-    line.end();
-    if written.is_ok() && read > 0 && skipped == read {
+    let source =
+        FileSource { file: &file, routes, pattern: options.pattern.as_deref(), rate, quiet };
+    let (written, report) = (send(&source, &mut loader), &loader.report);
+    if written.is_ok() && report.skipped > 0 && report.keys() == 0 {
         eprintln!("crabcache: --match selects none of the file's keys");
     }
-    print(options, &loader.report, skipped);
+    let verb = if is_dry_run { "would import" } else { "imported" };
+    let is_complete = report.conclude(&format!("{verb}: {} keys", report.copied), quiet);
     if let Some(warning) = partial_backup_warning(&file.contents.absent) {
         eprintln!("crabcache: {warning}");
     }
-    written.map(|()| loader.report.is_complete())
-}
-
-fn matches(options: &ImportOptions, key: &StoredKey) -> bool {
-    options.pattern.as_ref().is_none_or(|pattern| glob_match(pattern.as_bytes(), &key.name))
+    written.map(|()| is_complete)
 }
 
 /// For each database of the file that is imported, its number on the target's port.
@@ -109,7 +87,8 @@ fn routes(
     file: &KeyFile,
     loader: &mut Loader,
 ) -> Result<BTreeMap<u64, u64>, MigrateError> {
-    let (mut map, offer) = (DatabaseMap::new(None, &options.map)?, loader.target.databases()?);
+    let (mut map, offer) =
+        (DatabaseMap::new(None, &options.map)?, loader.writer.target.databases()?);
     let is_chosen = |number: &u64| options.db.is_none_or(|chosen| chosen == *number);
     let chosen = || file.contents.databases.iter().copied().filter(is_chosen);
     if let Some(number) = options.db.filter(|_| chosen().next().is_none()) {
@@ -131,44 +110,15 @@ fn routes(
     chosen().map(|number| Ok((number, offer.route(&map, number)?))).collect()
 }
 
-fn finish(
-    options: &ImportOptions,
-    file: &KeyFile,
-    loader: &mut Loader,
-) -> Result<(), MigrateError> {
+/// Writes the keys, and checks that the target has kept them.
+fn send(source: &FileSource<'_>, loader: &mut Loader) -> Result<(), MigrateError> {
+    let mut evictions = Evictions::of_cluster(Side::Target, &loader.writer.target.server.endpoint);
+    source.send(loader)?;
     loader.flush()?;
-    let libraries = if options.pattern.is_none() { &file.contents.libraries[..] } else { &[] };
-    if !libraries.is_empty() {
-        loader.report.note(format!("function libraries: {}", libraries.len()));
-    }
-    if options.dry_run {
+    let Loader { writer, report, .. } = loader;
+    if writer.options.is_dry_run {
         return Ok(());
     }
-    libraries.iter().try_for_each(|code| loader.add_library(code, options.replace))?;
-    loader.target.check_no_evictions(&mut loader.report)?;
-    loader.target.check_no_lost_writes(&mut loader.report)
-}
-
-fn print(options: &ImportOptions, report: &Report, skipped: u64) {
-    if !options.quiet {
-        let verb = if options.dry_run { "would import" } else { "imported" };
-        say(&format!("{verb}: {} keys", report.copied));
-        for (count, what) in [
-            (report.existed, "already present (--replace overwrites them)"),
-            (report.gone, "already expired"),
-            (skipped, "not selected"),
-        ] {
-            if count > 0 {
-                say(&format!("{what}: {count}"));
-            }
-        }
-        report.notes().iter().for_each(|line| say(line));
-    }
-    report.failures().for_each(|line| eprintln!("crabcache: {line}"));
-}
-
-fn bar(done: u64, total: u64) -> String {
-    let (total, width) = (total.max(done).max(1), BAR_CHARS as usize);
-    let filled = "#".repeat((done * BAR_CHARS / total) as usize);
-    format!("[{filled:-<width$}] {:3} %  {done} of {total} keys", done * 100 / total)
+    writer.target.check_no_lost_writes(report)?;
+    if evictions.check(report) { Ok(()) } else { verify::check_file(source, writer, report) }
 }

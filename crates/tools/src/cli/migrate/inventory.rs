@@ -1,14 +1,15 @@
-//! Finds the databases to copy and their places on the target, and reports the databases and
-//! function libraries that are left behind.
+//! Finds the databases to copy and their places on the target, reports those that are left behind,
+//! and copies the function libraries.
 
+use super::loader::Writer;
 use super::report::Report;
 use super::server::Server;
 use super::source::Source;
-use super::target::Target;
+use super::target::{RENUMBER, Target};
 use super::{MigrateError, MigrateOptions};
 use crate::cli::client::Reply;
 use crate::limits::IMPORT_DATABASES_MAX;
-use crate::wal::backup::{DatabaseMap, describe_size, describe_sources, quoted};
+use crate::wal::backup::{DatabaseMap, describe_size, describe_sources, library_name};
 use cluster::database::DATABASES;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +46,10 @@ impl Plan {
         sources.retain(|database, from| {
             let refusal = offer.refusals.get(database);
             refused.extend(refusal.map(|text| {
-                (*from, format!("{} refuses database {database}: {text}", target.server))
+                (
+                    *from,
+                    format!("{} refuses database {database}: {text}; {RENUMBER}", target.server),
+                )
             }));
             refusal.is_none()
         });
@@ -85,43 +89,43 @@ impl Plan {
     }
 }
 
-/// Missing libraries make the migration incomplete, unless the user asked for only some keys.
-pub(super) fn check_libraries(
+/// Copies the function libraries, unless the user asked for only some keys.
+pub(super) fn copy_libraries(
     options: &MigrateOptions,
     source: &mut Source,
-    target: &mut Target,
+    writer: &mut Writer,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
+    const UNKNOWN: &str = "any function libraries of the source: the user needs +function|list. \
+        To copy only keys, use --match '*'";
     let mut libraries = BTreeSet::new();
     source.for_each_node(report, |node, report| {
-        match library_names(&mut node.server)? {
-            Ok(names) => libraries.extend(names),
-            Err(text) => match node.server.info(&[])?.number("number_of_libraries") {
-                Some(count @ 1..) => drop(libraries.insert(format!("({count}, names unknown)"))),
-                None if text.starts_with("NOPERM") => report
-                    .note("not checked: function libraries, which needs FUNCTION LIST".to_owned()),
-                _ => {}
-            },
+        match library_code(&mut node.server)? {
+            Some(code) => libraries.extend(code),
+            None if options.pattern.is_none() => report.omit(UNKNOWN),
+            None => {}
         }
         Ok(())
     })?;
-    let loaded = library_names(&mut target.server)?.unwrap_or_default();
-    let names: Vec<_> = libraries.into_iter().filter(|name| !loaded.contains(name)).collect();
-    let line = format!("function libraries {}", names.join(", "));
-    match options.pattern {
-        _ if names.is_empty() => {}
-        Some(_) => report.note(format!("ignored: {line}")),
-        None => report.problem(format!("not copied: {line}: load them with FUNCTION LOAD")),
+    if options.pattern.is_some() && !libraries.is_empty() {
+        let names: Vec<_> = libraries.iter().map(|code| library_name(code)).collect();
+        report.note(format!("ignored: function libraries {}", names.join(", ")));
+        return Ok(());
     }
-    Ok(())
+    libraries.iter().try_for_each(|code| writer.load_library(code, options.replace, report))
 }
 
-/// The quoted names of a server's function libraries, or its error reply.
-fn library_names(server: &mut Server) -> Result<Result<Vec<String>, String>, MigrateError> {
-    let name = |library: Reply| Some(quoted(&library.field("library_name")?.into_bulk().ok()?));
-    Ok(match server.call(&[b"FUNCTION", b"LIST"])? {
-        Reply::Error(text) => Err(text),
-        reply => Ok(reply.into_array().into_iter().flatten().filter_map(name).collect()),
+/// The code of a server's function libraries; `None` if it may have some and does not list them.
+fn library_code(server: &mut Server) -> Result<Option<Vec<Vec<u8>>>, MigrateError> {
+    let code = |library: Reply| library.field("library_code")?.into_bulk().ok();
+    Ok(match server.read(&[[b"FUNCTION".as_slice(), b"LIST", b"WITHCODE"]])?.pop() {
+        Some(Reply::Array(libraries)) => libraries.into_iter().map(code).collect(),
+        Some(Reply::Error(text)) => match server.info(&[])?.number("number_of_libraries") {
+            Some(count) => (count == 0).then(Vec::new),
+            // A server without functions has neither the command nor the field.
+            None => text.starts_with("ERR").then(Vec::new),
+        },
+        _ => None,
     })
 }
 
@@ -174,8 +178,12 @@ fn count_by_selecting(
                 return Err(MigrateError::Interrupted(server.side, message));
             }
             [Reply::Error(_), _] | [_, Reply::Error(_)] => {
-                report.note("not checked: other databases, which needs INFO".to_owned());
-                break;
+                if map.chosen().is_none() {
+                    report.omit(
+                        "any keys in databases that the user may not select or count: allow that, \
+                         or choose a database with --db",
+                    );
+                }
             }
             [_, Reply::Integer(keys)] => counts.push((number, keys.unsigned_abs())),
             _ => {}

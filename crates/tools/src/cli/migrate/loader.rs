@@ -1,39 +1,56 @@
-//! Writes keys from a file or a replication stream to the target, in pipelines, with their absolute
-//! expiry times.
+//! A running server as a target: writes whole keys and function libraries, for every source.
 
-use super::MigrateError;
-use super::large::write_in_pieces;
+use super::file::Sink;
+use super::large::{Kind, UNSUPPORTED_TYPE, write_in_pieces};
 use super::outcome::{KeyError, Outcome};
 use super::report::Report;
-use super::server::Side;
+use super::server::{Side, throttled_ms};
 use super::target::Target;
+use super::{MigrateError, metadata};
 use crate::cli::client::Reply;
 use crate::cli::cluster::wait::pause;
-use crate::command::memcached::{IMPORT_PREFIX, Status};
+use crate::command::Metadata;
+use crate::command::memcached::Status;
 use crate::limits::operators::{
     LOAD_BATCH_BYTES_MAX, LOAD_BATCH_COMMANDS_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX,
 };
-use crate::wal::backup::{StoredKey, quoted};
+use crate::wal::backup::{StoredKey, library_name};
+use std::borrow::Cow;
 
-pub(super) struct Loader {
-    pub(super) target: Target,
-    pub(super) report: Report,
+const NO_METADATA: &str = "the target has its value, but cannot store its memcached flags";
+
+/// The words of a command.
+type Words<'a> = Vec<Cow<'a, [u8]>>;
+
+/// How keys are written.
+#[derive(Clone, Default)]
+pub(super) struct WriteOptions {
+    /// Precedes every name on the target.
+    pub(super) prefix: String,
     pub(super) replace: bool,
     /// Only counts what would be written.
     pub(super) is_dry_run: bool,
+    /// Sends the remaining time instead of the expiry time, which needs no common clock.
+    pub(super) has_relative_ttls: bool,
+}
+
+/// Writes keys to the selected database, and returns what became of them.
+pub(super) struct Writer {
+    pub(super) target: Target,
+    pub(super) options: WriteOptions,
+}
+
+/// Collects keys for a [`Writer`], and counts the results.
+pub(super) struct Loader {
+    pub(super) writer: Writer,
+    pub(super) report: Report,
     /// Keys for the selected database that were not sent yet, and their size.
     batch: Vec<StoredKey>,
     batch_bytes: usize,
 }
 
-impl Loader {
-    pub(super) fn new(target: Target, replace: bool) -> Loader {
-        let (report, batch) = Default::default();
-        Loader { target, report, replace, is_dry_run: false, batch, batch_bytes: 0 }
-    }
-
-    /// Queues a key for this database of the target.
-    pub(super) fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
+impl Sink for Loader {
+    fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
         self.select(database)?;
         self.batch_bytes += key.name.len() + key.payload.as_ref().map_or(0, Vec::len);
         self.batch.push(key);
@@ -43,141 +60,228 @@ impl Loader {
         Ok(())
     }
 
+    fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
+        self.writer.load_library(code, self.writer.options.replace, &mut self.report)
+    }
+
+    fn report(&mut self) -> &mut Report {
+        &mut self.report
+    }
+}
+
+impl Loader {
+    pub(super) fn new(target: Target, options: WriteOptions) -> Loader {
+        let (report, batch) = Default::default();
+        Loader { writer: Writer { target, options }, report, batch, batch_bytes: 0 }
+    }
+
     /// Selects a database of the target, after writing the keys for the previous one.
     pub(super) fn select(&mut self, database: u64) -> Result<(), MigrateError> {
-        if self.target.server.endpoint.database.unwrap_or(0) != database {
+        if self.writer.target.server.endpoint.database.unwrap_or(0) != database {
             self.flush()?;
-            self.target.server.select(database)?;
+            self.writer.target.server.select(database)?;
         }
         Ok(())
     }
 
-    /// Writes the queued keys, again if the target is unavailable for a moment.
+    /// Writes the queued keys.
     pub(super) fn flush(&mut self) -> Result<(), MigrateError> {
-        let mut keys = std::mem::take(&mut self.batch);
-        self.report.bytes += std::mem::take(&mut self.batch_bytes) as u64;
-        let mut tries = 1;
-        while !keys.is_empty() {
-            let (outcomes, mut stopped) = (self.write(&keys)?, Ok(()));
-            for (key, outcome) in std::mem::take(&mut keys).into_iter().zip(outcomes) {
-                match outcome {
-                    Outcome::Retry(_) if tries < MIGRATE_TRIES_MAX => keys.push(key),
-                    outcome => stopped = stopped.and(self.record(&key, outcome)),
-                }
-            }
-            stopped?;
-            if !keys.is_empty() {
-                tries += 1;
-                pause(MIGRATE_PAUSE_MS);
-            }
-        }
-        Ok(())
+        self.batch_bytes = 0;
+        let keys = std::mem::take(&mut self.batch);
+        self.write(&keys).map(drop)
     }
 
-    /// Loads a function library.
-    pub(super) fn add_library(&mut self, code: &[u8], replace: bool) -> Result<(), MigrateError> {
-        let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
-        words.extend(replace.then_some(b"REPLACE".as_slice()));
-        words.push(code);
-        let name = quoted(code.split(|byte| *byte == b'\n').next().unwrap_or_default());
-        match self.target.server.read(&[words])?.pop() {
-            Some(Reply::Error(text)) if !replace && text.contains("already exists") => {
-                self.report.note(format!("already present: function library {name}"));
-            }
-            Some(Reply::Error(text)) => {
-                self.report.problem(format!("not copied: function library {name}: {text}"));
-            }
-            _ => {}
+    /// Writes keys at once, and returns the names of those that it did not write.
+    pub(super) fn write(&mut self, keys: &[StoredKey]) -> Result<Vec<Vec<u8>>, MigrateError> {
+        let (mut unwritten, mut stopped) = (Vec::new(), Ok(()));
+        for (key, outcome) in keys.iter().zip(self.writer.write(keys)?) {
+            unwritten.extend((outcome != Outcome::Copied).then(|| key.name.clone()));
+            stopped = stopped.and(self.report.record_key(key, outcome));
         }
-        Ok(())
+        stopped.map(|()| unwritten)
+    }
+}
+
+impl Writer {
+    /// The name that a key of the source has on the target.
+    pub(super) fn name(&self, key: &[u8]) -> Vec<u8> {
+        [self.options.prefix.as_bytes(), key].concat()
     }
 
-    fn write(&mut self, keys: &[StoredKey]) -> Result<Vec<Outcome>, MigrateError> {
+    /// Writes keys, again if the target is unavailable for a moment.
+    pub(super) fn write(&mut self, keys: &[StoredKey]) -> Result<Vec<Outcome>, MigrateError> {
+        let mut outcomes = self.write_once(&Vec::from_iter(keys))?;
+        for tries in 1.. {
+            let open =
+                keys.iter().zip(&mut outcomes).filter(|it| matches!(it.1, Outcome::Retry(_)));
+            let (keys, places): (Vec<_>, Vec<_>) = open.unzip();
+            let Some(Outcome::Retry(reason)) = places.first() else { break };
+            if tries == MIGRATE_TRIES_MAX {
+                return Err(MigrateError::Interrupted(Side::Target, reason.clone()));
+            }
+            pause(MIGRATE_PAUSE_MS);
+            places.into_iter().zip(self.write_once(&keys)?).for_each(|(old, new)| *old = new);
+        }
+        Ok(outcomes)
+    }
+
+    /// Sends one pipeline. A key that a rate limit refuses is then sent alone, with a fresh TTL.
+    fn write_once(&mut self, keys: &[&StoredKey]) -> Result<Vec<Outcome>, MigrateError> {
         let mut planned = Vec::new();
         for key in keys {
             planned.push(match self.command(key) {
                 Ok(words) => Ok(words),
-                Err(KeyError::Decided(outcome)) => Err(outcome),
-                Err(KeyError::Inconsistent(reason)) => Err(Outcome::Failed(reason.to_owned())),
-                Err(KeyError::Migrate(error)) => return Err(error),
+                Err(error) => Err(error.into_outcome()?),
             });
         }
         let commands = planned.iter().flatten();
-        let commands = commands.map(|words| words.iter().map(Vec::as_slice).collect::<Vec<_>>());
-        let mut replies = self.target.server.pipeline(commands)?.into_iter();
-        let mut next = || match replies.next() {
-            Some(Reply::Error(text)) => Outcome::of_error(Side::Target, &text),
-            Some(Reply::Integer(1)) if self.is_dry_run && !self.replace => Outcome::Existed,
-            Some(Reply::Integer(status)) if status == Status::NotStored as i64 => Outcome::Existed,
-            Some(Reply::Null) => Outcome::Existed,
-            _ => Outcome::Copied,
+        let commands = commands.map(|words| words.iter().map(|it| &it[..]).collect::<Vec<_>>());
+        let replies = match keys.len() {
+            1 => self.target.server.pipeline(commands)?,
+            _ => self.target.server.send_once(commands)?,
         };
-        Ok(planned.into_iter().map(|plan| plan.err().unwrap_or_else(&mut next)).collect())
+        let (mut replies, mut outcomes) = (replies.into_iter(), Vec::new());
+        for (key, plan) in keys.iter().zip(planned) {
+            outcomes.push(match plan.map(|_| replies.next().unwrap_or(Reply::Null)) {
+                Err(outcome) => outcome,
+                Ok(reply) if throttled_ms(&reply).is_some() && keys.len() > 1 => {
+                    self.write_once(&[key])?.remove(0)
+                }
+                Ok(reply) => match self.outcome(reply, key.metadata) {
+                    Outcome::Failed(_)
+                        if self.target.server.is_crabcache && kind_of(key).is_none() =>
+                    {
+                        Outcome::Failed(UNSUPPORTED_TYPE.into())
+                    }
+                    outcome => outcome,
+                },
+            });
+        }
+        Ok(outcomes)
+    }
+
+    /// Writes a string with one command.
+    pub(super) fn write_string(
+        &mut self,
+        (name, value): (Vec<u8>, Vec<u8>),
+        deadline_ms: Option<u64>,
+        metadata: Metadata,
+    ) -> Result<Outcome, MigrateError> {
+        let words = self.set_command((name, value), deadline_ms, metadata);
+        let reply = self.target.server.call(&words.iter().map(|it| &it[..]).collect::<Vec<_>>())?;
+        Ok(self.outcome(reply, metadata))
+    }
+
+    fn outcome(&self, reply: Reply, metadata: Metadata) -> Outcome {
+        let WriteOptions { is_dry_run, replace, .. } = self.options;
+        let has_flags = Metadata { cas: 0, ..metadata } != Metadata::NONE;
+        match reply {
+            Reply::Error(text) => Outcome::of_error(Side::Target, &text),
+            Reply::Integer(1) if is_dry_run && !replace => Outcome::Existed,
+            Reply::Integer(status) if status == Status::NotStored as i64 => Outcome::Existed,
+            Reply::Null => Outcome::Existed,
+            _ if has_flags && !self.target.server.is_crabcache => {
+                Outcome::Failed(NO_METADATA.into())
+            }
+            _ => Outcome::Copied,
+        }
     }
 
     /// The command that writes a key. A large collection is written here instead.
-    fn command(&mut self, key: &StoredKey) -> Result<Vec<Vec<u8>>, KeyError> {
+    fn command<'k>(&mut self, key: &'k StoredKey) -> Result<Words<'k>, KeyError> {
         if key.deadline_ms.is_some_and(|deadline| deadline <= self.target.now_ms()) {
             return Err(Outcome::Gone.into());
         }
         let payload = key.payload.as_ref().map_err(|reason| Outcome::Failed(reason.clone()))?;
-        self.target.check_length(key.name.len())?;
-        let (name, deadline) = (key.name.clone(), key.deadline_ms.unwrap_or(0));
-        if self.is_dry_run {
-            return Ok(vec!["EXISTS".into(), name]);
+        let WriteOptions { replace, is_dry_run, has_relative_ttls, .. } = self.options;
+        let (name, has_metadata) = (self.name(&key.name), key.metadata != Metadata::NONE);
+        self.target.check_length(name.len())?;
+        if is_dry_run {
+            return Ok(vec![b"EXISTS".into(), name.into()]);
         }
-        if payload.len() <= LOAD_BATCH_BYTES_MAX && key.flags == 0 {
-            let deadline = deadline.to_string().into();
-            let mut words =
-                vec!["RESTORE".into(), name, deadline, payload.clone(), "ABSTTL".into()];
-            words.extend(self.replace.then(|| "REPLACE".into()));
-            return Ok(words);
+        match (payload.len() > LOAD_BATCH_BYTES_MAX || has_metadata).then(|| kind_of(key)) {
+            Some(Some(Kind::String)) => {
+                let Ok(rdb::Value::String(value)) = rdb::load(payload) else {
+                    return Err(Outcome::Failed("the string is invalid".into()).into());
+                };
+                match self.target.check_length(value.len()) {
+                    Ok(()) => {
+                        return Ok(self.set_command((name, value), key.deadline_ms, key.metadata));
+                    }
+                    Err(outcome) if has_metadata => return Err(outcome.into()),
+                    // The compressed payload may still fit.
+                    Err(_) => {}
+                }
+            }
+            Some(Some(_)) => {
+                write_in_pieces(&mut self.target, (&name, payload), key.deadline_ms, replace)?;
+                return Err(Outcome::Copied.into());
+            }
+            Some(None) | None => {}
         }
-        if rdb::kind_of(payload) != "string" {
-            write_in_pieces(&mut self.target, (&name, payload), key.deadline_ms, self.replace)?;
-            return Err(Outcome::Copied.into());
-        }
-        let Ok(rdb::Value::String(value)) = rdb::load(payload) else {
-            return Err(Outcome::Failed("the string is invalid".into()).into());
-        };
-        self.target.check_length(value.len())?;
-        if key.flags != 0 {
-            let (verb, seconds) =
-                (if self.replace { "set" } else { "add" }, deadline.div_ceil(1000));
-            let command = format!("{IMPORT_PREFIX}{verb} F{} T{seconds}", key.flags);
-            return Ok(vec![command.into(), name, value]);
-        }
-        let mut words = vec!["SET".into(), name, value];
-        words.extend(key.deadline_ms.iter().flat_map(|at| ["PXAT".into(), at.to_string().into()]));
-        words.extend((!self.replace).then(|| "NX".into()));
+        let payload = self.target.convert(payload)?;
+        self.target.check_length(payload.len())?;
+        let ttl = key.deadline_ms.map_or(b"0".into(), |deadline| self.ttl(deadline));
+        let mut words = vec![b"RESTORE".into(), name.into(), ttl, payload];
+        words.extend((!has_relative_ttls).then(|| b"ABSTTL".into()));
+        words.extend(replace.then(|| b"REPLACE".into()));
         Ok(words)
     }
 
-    /// Counts what became of a key. Fails if nothing more can be written.
-    fn record(&mut self, key: &StoredKey, outcome: Outcome) -> Result<(), MigrateError> {
-        match outcome {
-            Outcome::Copied => self.report.copied += 1,
-            Outcome::Existed => self.report.existed += 1,
-            Outcome::Gone => self.report.gone += 1,
-            Outcome::Failed(reason) => {
-                self.report.database = key.database;
-                if !self.report.has_failed(&key.name) {
-                    let kind = key.payload.as_deref().map_or("key".to_owned(), rdb::kind_of);
-                    self.report.fail(&key.name, &kind, &reason);
+    fn set_command(
+        &self,
+        (name, value): (Vec<u8>, Vec<u8>),
+        deadline_ms: Option<u64>,
+        metadata: Metadata,
+    ) -> Words<'static> {
+        let WriteOptions { replace, has_relative_ttls, .. } = self.options;
+        if metadata != Metadata::NONE && self.target.server.is_crabcache {
+            let command = metadata::store_command(metadata, deadline_ms, replace);
+            return vec![command.into_bytes().into(), name.into(), value.into()];
+        }
+        let mut words: Words<'_> = vec![b"SET".into(), name.into(), value.into()];
+        let option: &[u8] = if has_relative_ttls { b"PX" } else { b"PXAT" };
+        words.extend(deadline_ms.into_iter().flat_map(|at| [option.into(), self.ttl(at)]));
+        words.extend((!replace).then(|| b"NX".into()));
+        words
+    }
+
+    fn ttl(&self, deadline_ms: u64) -> Cow<'static, [u8]> {
+        let start_ms = if self.options.has_relative_ttls { self.target.now_ms() } else { 0 };
+        deadline_ms.saturating_sub(start_ms).max(1).to_string().into_bytes().into()
+    }
+
+    /// Loads a function library.
+    pub(super) fn load_library(
+        &mut self,
+        code: &[u8],
+        replace: bool,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
+        words.extend(replace.then_some(b"REPLACE".as_slice()));
+        words.push(code);
+        let (name, mut is_loaded) = (library_name(code), self.options.is_dry_run);
+        for server in self.target.server.primaries().iter_mut().filter(|_| !self.options.is_dry_run)
+        {
+            match server.read(&[&words])?.pop() {
+                // "Function … already exists" is a conflict with another library.
+                Some(Reply::Error(text))
+                    if text.starts_with("ERR Library") && text.contains("already exists") =>
+                {
+                    report.note(format!("already present: function library {name}"));
                 }
-            }
-            Outcome::Retry(reason) => return Err(MigrateError::Interrupted(Side::Target, reason)),
-            Outcome::Full(text) => {
-                let advice = "raise its memory.max_memory or add nodes, and run the command again";
-                return Err(MigrateError::Fatal(format!("the target is full: {advice} ({text})")));
-            }
-            Outcome::Stop(side, text) => {
-                return Err(MigrateError::Fatal(format!(
-                    "{side} refuses: {}",
-                    side.explain(&text)
-                )));
+                Some(Reply::Error(text)) => {
+                    report.omit(&format!("function library {name}: {text}"))
+                }
+                _ => is_loaded = true,
             }
         }
+        report.libraries += u64::from(is_loaded);
         Ok(())
     }
+}
+
+fn kind_of(key: &StoredKey) -> Option<Kind> {
+    Kind::named(&rdb::kind_of(key.payload.as_ref().ok()?))
 }

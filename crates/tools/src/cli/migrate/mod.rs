@@ -1,33 +1,42 @@
-//! `crabcache migrate`: copies the keys of a running server into a running CrabCache, as an
-//! ordinary client of both.
+//! The pipeline that moves data, and its command `crabcache migrate`.
 //!
-//! `source` finds the servers to read and `inventory` their databases. `copy` and `large` move the
-//! keys, and `verify` and `inventory` look for anything that was left behind. `follow` reads the
-//! replication stream instead, and `import` a file; both write through `loader`.
+//! A source delivers keys: a scanned server (`source`, `inventory`, `copy`), a replication stream
+//! (`follow`) or a `file`. A target stores them; for a running server that is `loader`, with
+//! `large` for keys in pieces. `verify` and `evictions` look for losses, and `report` decides the
+//! exit code.
 
 mod budget;
 mod copy;
 mod endpoint;
+mod evictions;
+mod file;
 mod follow;
 pub(super) mod import;
 mod inventory;
 mod large;
 mod loader;
+mod metadata;
 mod outcome;
+mod progress;
 mod report;
+mod router;
 mod server;
 mod source;
 mod target;
 mod verify;
 
-use super::WRONG_USE;
+pub(super) use file::{FileSource, Sink};
+pub(super) use outcome::Outcome;
+pub(super) use report::{Report, exit_code};
+
 use super::client::ConnectOptions;
 use crate::wal::backup::{BackupError, DatabaseMap, MapError, Renumbering};
 use clap::Args;
 use copy::Copier;
 use endpoint::SourceOptions;
+use evictions::Evictions;
 use inventory::{Plan, Route};
-use report::Report;
+use loader::{WriteOptions, Writer};
 use server::Side;
 use source::Source;
 use std::io::{self, Write};
@@ -41,8 +50,8 @@ pub(super) struct MigrateOptions {
     /// rediss:// URL with optional user, password and database. For a cluster, name any node.
     #[arg(long, value_name = "ADDRESS")]
     from: String,
-    /// CrabCache node to copy to, in the same forms. For a cluster, name any node. The options for
-    /// login and TLS without "from" apply to it [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
+    /// CrabCache, Redis or Valkey to copy to, in the same forms. The options for login and TLS
+    /// without "from" apply to it [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
     #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
     #[command(flatten)]
@@ -78,9 +87,13 @@ pub(super) struct MigrateOptions {
 }
 
 impl MigrateOptions {
-    /// The name that a key of the source gets on the target.
-    fn target_name(&self, key: &[u8]) -> Vec<u8> {
-        [self.prefix.as_bytes(), key].concat()
+    fn write_options(&self) -> WriteOptions {
+        WriteOptions {
+            prefix: self.prefix.clone(),
+            replace: self.replace || self.follow,
+            is_dry_run: false,
+            has_relative_ttls: !self.follow,
+        }
     }
 
     /// Combines `--map` with the databases that were chosen on each side.
@@ -98,15 +111,11 @@ impl MigrateOptions {
         }
         Ok(DatabaseMap::new(from, &renumberings)?)
     }
-
-    fn rate_bytes(&self) -> u64 {
-        self.rate.saturating_mul(1 << 20)
-    }
 }
 
 /// Why a migration ended early.
 #[derive(Debug, thiserror::Error)]
-enum MigrateError {
+pub(super) enum MigrateError {
     /// The options are wrong; nothing was copied.
     #[error("{0}")]
     Usage(String),
@@ -117,7 +126,7 @@ enum MigrateError {
     #[error("{1}")]
     Interrupted(Side, String),
     /// The target has no memory left for the current database, and sent this reply.
-    #[error("the target refuses: {0}")]
+    #[error("the target is full: {0}")]
     Full(String),
 }
 
@@ -149,27 +158,12 @@ pub(super) fn run(options: &MigrateOptions) -> ExitCode {
             eprint!("{report}");
         }
     }
-    let Err(error) = result else {
-        return if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE };
-    };
-    eprintln!("crabcache: {error}");
-    match error {
-        MigrateError::Usage(_) => return ExitCode::from(WRONG_USE),
-        MigrateError::Interrupted(..) if report.keys() > 0 => {
-            eprintln!("crabcache: run the same command again to continue");
-        }
-        MigrateError::Interrupted(..) | MigrateError::Fatal(_) | MigrateError::Full(_) => {}
+    let may_continue = matches!(result, Err(MigrateError::Interrupted(..))) && report.keys() > 0;
+    let code = exit_code(result.map(|()| is_complete));
+    if may_continue {
+        eprintln!("crabcache: run the same command again to continue");
     }
-    ExitCode::FAILURE
-}
-
-/// Prints the error of a run, if any. `Ok` has whether the target is complete.
-fn exit_code(result: Result<bool, MigrateError>) -> ExitCode {
-    match result.inspect_err(|error| eprintln!("crabcache: {error}")) {
-        Ok(true) => ExitCode::SUCCESS,
-        Err(MigrateError::Usage(_)) => ExitCode::from(WRONG_USE),
-        Ok(false) | Err(_) => ExitCode::FAILURE,
-    }
+    code
 }
 
 fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateError> {
@@ -187,24 +181,27 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
         total += node.note_key_count(&plan.routes)?;
         Ok(())
     })?;
-    let mut copier = Copier::new(options, &mut target, total);
+    let mut evictions = Evictions::of_cluster(Side::Target, &target.server.endpoint);
+    let mut writer = Writer { target, options: options.write_options() };
+    let mut copier = Copier::new(options, &mut writer, total);
     let copy = |route: &Route| copier.copy_database(*route, &mut source, report);
     let copied: Result<Vec<_>, _> = plan.routes.iter().map(copy).collect();
-    copier.finish();
+    drop(copier);
     // Checked only now, because copying one database may evict keys of another.
     for (route, copied) in plan.routes.iter().zip(copied?) {
-        verify::check_database(options, *route, &copied, &mut source, &mut target, report)?;
+        verify::check_database(options, *route, &copied, &mut source, &mut writer, report)?;
     }
     source.for_each_node(report, |node, report| {
         node.check_not_resharding(report)?;
         node.check_unharmed(&plan.routes, report)
     })?;
     plan.check_databases(&mut source, report)?;
-    inventory::check_libraries(options, &mut source, &mut target, report)?;
+    inventory::copy_libraries(options, &mut source, &mut writer, report)?;
     source.check_slots_unchanged(report)?;
-    target.check_no_evictions(report)?;
+    // Where the counters are unknown, every key has been looked up.
+    evictions.check(report);
     if options.replace {
-        target.check_no_lost_writes(report)?;
+        writer.target.check_no_lost_writes(report)?;
     }
     Ok(())
 }

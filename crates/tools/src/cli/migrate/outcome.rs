@@ -6,8 +6,8 @@ use crate::cli::client::{ClientError, Reply};
 use crate::command::error_codes::{ErrorClass, code_of};
 
 /// The result of migrating one key.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::cli) enum Outcome {
     /// The target has it now.
     Copied,
     /// The target already had it, and keeps its own value.
@@ -33,6 +33,17 @@ pub(super) enum KeyError {
     Inconsistent(&'static str),
     /// The migration cannot continue.
     Migrate(MigrateError),
+}
+
+impl KeyError {
+    /// The outcome of a key that is not tried again.
+    pub(super) fn into_outcome(self) -> Result<Outcome, MigrateError> {
+        match self {
+            KeyError::Decided(outcome) => Ok(outcome),
+            KeyError::Inconsistent(reason) => Ok(Outcome::Failed(reason.to_owned())),
+            KeyError::Migrate(error) => Err(error),
+        }
+    }
 }
 
 impl From<Outcome> for KeyError {

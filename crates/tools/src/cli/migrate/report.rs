@@ -1,27 +1,44 @@
-//! Counts the results of a migration, decides whether it is complete, and prints them.
+//! The verdict of every command that moves data: counts what became of each key, collects what else
+//! is missing, and decides the exit code.
 
-use crate::limits::operators::MIGRATE_FAILED_KEYS_MAX;
-use crate::wal::backup::Omissions;
+use super::MigrateError;
+use super::outcome::Outcome;
+use crate::cli::WRONG_USE;
+use crate::cli::backup::say;
+use crate::limits::operators::{MIGRATE_FAILED_KEYS_MAX, MIGRATE_FULL_MAX};
+use crate::wal::backup::{Omissions, StoredKey};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
+use std::process::ExitCode;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The results of a migration.
+const FULL: &str = "the target is full: raise its memory.max_memory (maxmemory in Redis) or add \
+    nodes, and run the same command again";
+
+/// The results of a run.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(in crate::cli) struct Report {
+    /// What the command does to a key, if that is not "copied".
+    verb: Option<&'static str>,
     /// The source's database that is being copied or checked.
-    pub(super) database: u64,
-    pub(super) copied: u64,
-    pub(super) existed: u64,
-    pub(super) gone: u64,
+    pub(in crate::cli) database: u64,
+    pub(in crate::cli) copied: u64,
+    pub(in crate::cli) existed: u64,
+    pub(in crate::cli) gone: u64,
+    /// Keys of a file that the options do not select.
+    pub(in crate::cli) skipped: u64,
+    /// Function libraries that were written.
+    pub(in crate::cli) libraries: u64,
+    /// Keys in a row for which the target had no memory.
+    pub(in crate::cli) full: u32,
     /// Bytes read from the source.
-    pub(super) bytes: u64,
+    pub(in crate::cli) bytes: u64,
     /// Keys whose values were compared afterwards, and those that differed.
-    pub(super) compared: u64,
+    pub(in crate::cli) compared: u64,
     different: ByDatabase,
     /// Number of keys on each side afterwards.
-    pub(super) source_keys: Option<u64>,
-    pub(super) target_keys: Option<u64>,
+    pub(in crate::cli) source_keys: Option<u64>,
+    pub(in crate::cli) target_keys: Option<u64>,
     failed: ByDatabase,
     /// Hashes of the failed keys, so that the final check does not report them again.
     failed_hashes: HashSet<u64>,
@@ -43,56 +60,141 @@ impl ByDatabase {
     }
 }
 
+/// Prints the error of a run, if any. `Ok` has whether the target is complete.
+pub(in crate::cli) fn exit_code(result: Result<bool, MigrateError>) -> ExitCode {
+    match result.inspect_err(|error| eprintln!("crabcache: {error}")) {
+        Ok(true) => ExitCode::SUCCESS,
+        Err(MigrateError::Usage(_)) => ExitCode::from(WRONG_USE),
+        Ok(false) | Err(_) => ExitCode::FAILURE,
+    }
+}
+
 impl Report {
-    /// Counts a key of this type that was not copied.
-    pub(super) fn fail(&mut self, key: &[u8], kind: &str, reason: &str) {
+    /// A report in which missing keys are "not `verb`".
+    pub(in crate::cli) fn with_verb(verb: &'static str) -> Report {
+        Report { verb: Some(verb), ..Report::default() }
+    }
+
+    /// Counts what became of a key of this type. Fails if nothing more can be written.
+    pub(in crate::cli) fn record(
+        &mut self,
+        key: &[u8],
+        kind: &str,
+        outcome: Outcome,
+    ) -> Result<(), MigrateError> {
+        self.full = if matches!(outcome, Outcome::Full(_)) { self.full + 1 } else { 0 };
+        match outcome {
+            Outcome::Copied => self.copied += 1,
+            Outcome::Existed => self.existed += 1,
+            Outcome::Gone => self.gone += 1,
+            Outcome::Failed(reason) | Outcome::Retry(reason) => self.fail(key, kind, &reason),
+            Outcome::Full(text) => {
+                self.fail(key, kind, &text);
+                self.problem(FULL.to_owned());
+                if self.full >= MIGRATE_FULL_MAX {
+                    return Err(MigrateError::Full(text));
+                }
+            }
+            Outcome::Stop(side, text) => {
+                let reason = side.explain(&text);
+                return Err(MigrateError::Fatal(format!("{side} refuses: {reason}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Report::record`], for a key with its value.
+    pub(in crate::cli) fn record_key(
+        &mut self,
+        key: &StoredKey,
+        outcome: Outcome,
+    ) -> Result<(), MigrateError> {
+        self.database = key.database;
+        self.record(&key.name, &key.payload.as_deref().map_or("key".into(), rdb::kind_of), outcome)
+    }
+
+    /// Names something other than a single key that the target lacks.
+    pub(in crate::cli) fn omit(&mut self, what: &str) {
+        self.problem(self.omission(what));
+    }
+
+    fn omission(&self, what: &str) -> String {
+        format!("not {}: {what}", self.verb.unwrap_or("copied"))
+    }
+
+    /// Prints the results of a run that has read a file, and returns whether it is complete.
+    pub(in crate::cli) fn conclude(&self, headline: &str, quiet: bool) -> bool {
+        if !quiet {
+            say(headline);
+            for (count, what, unit) in [
+                (self.existed, "already present (--replace overwrites them)", " keys"),
+                (self.gone, "already expired", " keys"),
+                (self.skipped, "not selected", " keys"),
+                (self.libraries, "function libraries", ""),
+            ] {
+                if count > 0 {
+                    say(&format!("{what}: {count}{unit}"));
+                }
+            }
+            self.notes.iter().for_each(|line| say(line));
+        }
+        self.failures().for_each(|line| eprintln!("crabcache: {line}"));
+        self.is_complete()
+    }
+
+    /// Counts a key of this type that was not copied, once.
+    pub(in crate::cli) fn fail(&mut self, key: &[u8], kind: &str, reason: &str) {
+        if self.has_failed(self.database, key) {
+            return;
+        }
         self.failed.0.entry(self.database).or_default().add(key, kind, reason);
         if self.failed_hashes.len() < MIGRATE_FAILED_KEYS_MAX {
             self.failed_hashes.insert(xxh3_64_with_seed(key, self.database));
         }
     }
 
-    pub(super) fn has_failed(&self, key: &[u8]) -> bool {
-        self.failed_hashes.contains(&xxh3_64_with_seed(key, self.database))
+    pub(in crate::cli) fn has_failed(&self, database: u64, key: &[u8]) -> bool {
+        !self.failed_hashes.is_empty()
+            && self.failed_hashes.contains(&xxh3_64_with_seed(key, database))
     }
 
     /// Counts a key of this type whose value differs on the target.
-    pub(super) fn differ(&mut self, key: &[u8], kind: &str) {
+    pub(in crate::cli) fn differ(&mut self, key: &[u8], kind: &str) {
         let different = self.different.0.entry(self.database).or_default();
         different.add(key, kind, "written to after it was copied");
     }
 
     /// Adds a line that makes the migration incomplete.
-    pub(super) fn problem(&mut self, line: String) {
+    pub(in crate::cli) fn problem(&mut self, line: String) {
         if !self.problems.contains(&line) {
             self.problems.push(line);
         }
     }
 
     /// Adds a line that does not.
-    pub(super) fn note(&mut self, line: String) {
+    pub(in crate::cli) fn note(&mut self, line: String) {
         if !self.notes.contains(&line) {
             self.notes.push(line);
         }
     }
 
     /// The lines that make it incomplete, without compared keys.
-    pub(super) fn failures(&self) -> impl Iterator<Item = String> {
-        let failed = self.failed.lines().map(|line| format!("not copied: {line}"));
+    pub(in crate::cli) fn failures(&self) -> impl Iterator<Item = String> {
+        let failed = self.failed.lines().map(|line| self.omission(&line));
         failed.chain(self.problems.iter().cloned())
     }
 
-    pub(super) fn notes(&self) -> &[String] {
+    pub(in crate::cli) fn notes(&self) -> &[String] {
         &self.notes
     }
 
     /// Keys counted so far.
-    pub(super) fn keys(&self) -> u64 {
+    pub(in crate::cli) fn keys(&self) -> u64 {
         self.copied + self.existed + self.gone + self.failed.count()
     }
 
     /// Whether the target has everything and the source lost nothing.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(in crate::cli) fn is_complete(&self) -> bool {
         self.failed.count() + self.different.count() == 0 && self.problems.is_empty()
     }
 }
@@ -109,6 +211,9 @@ impl fmt::Display for Report {
         }
         if self.gone > 0 {
             writeln!(f, "expired or deleted during the copy: {}", self.gone)?;
+        }
+        if self.libraries > 0 {
+            writeln!(f, "function libraries: {}", self.libraries)?;
         }
         self.failed.lines().try_for_each(|line| writeln!(f, "not copied: {line}"))?;
         if let (Some(source), Some(target), 1..) = (self.source_keys, self.target_keys, self.keys())
@@ -137,7 +242,7 @@ mod tests {
         report.note("not checked: evictions".to_owned());
         assert!(report.is_complete());
         report.fail(b"doc:\x00", "module ReJSON-RL", "unsupported");
-        assert!(!report.is_complete() && report.has_failed(b"doc:\x00"));
+        assert!(!report.is_complete() && report.has_failed(0, b"doc:\x00"));
         let expected = "copied: 1 keys, 3 MiB\n\
             not copied: 1 (module ReJSON-RL), such as 'doc:\\x00': unsupported\n\
             not checked: evictions\n";

@@ -3,6 +3,7 @@
 
 use super::MigrateError;
 use super::outcome::{KeyError, Outcome};
+use super::router::{Router, slot_of};
 use crate::cli::client::{
     Client, ClientError, ClientLimits, Endpoint, Explained, OptionNames, Reply, ends_connection,
 };
@@ -15,7 +16,7 @@ use std::fmt;
 
 /// Which end of the migration a server is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(in crate::cli) enum Side {
     Source,
     Target,
 }
@@ -54,12 +55,36 @@ pub(super) struct Server {
     pub(super) is_crabcache: bool,
     /// Whether a rate limit has refused a command.
     pub(super) has_throttled: bool,
+    /// Set for a target that is a Redis or Valkey cluster.
+    pub(super) router: Option<Router>,
+    limits: ClientLimits,
     client: Option<Client>,
 }
 
 impl Server {
     pub(super) fn new(side: Side, endpoint: Endpoint) -> Server {
-        Server { side, endpoint, is_crabcache: false, has_throttled: false, client: None }
+        Server {
+            side,
+            endpoint,
+            is_crabcache: false,
+            has_throttled: false,
+            router: None,
+            limits: ClientLimits::TRANSFER,
+            client: None,
+        }
+    }
+
+    /// A server for short queries, which fail soon if it hangs.
+    pub(super) fn probe(side: Side, endpoint: Endpoint) -> Server {
+        Server { limits: ClientLimits::PROBE, ..Server::new(side, endpoint) }
+    }
+
+    /// The servers that each need a command about all keys or about function libraries.
+    pub(super) fn primaries(&mut self) -> &mut [Server] {
+        match self {
+            Server { router: Some(router), .. } => &mut router.primaries,
+            _ => std::slice::from_mut(self),
+        }
     }
 
     /// Closes the connection; the next command opens another.
@@ -69,6 +94,9 @@ impl Server {
 
     /// Selects a database, on this connection and on later ones.
     pub(super) fn select(&mut self, number: u64) -> Result<(), MigrateError> {
+        for primary in self.router.iter_mut().flat_map(|router| &mut router.primaries) {
+            primary.select(number)?;
+        }
         if self.endpoint.database.replace(number).unwrap_or(0) == number || self.client.is_none() {
             return Ok(());
         }
@@ -104,13 +132,15 @@ impl Server {
         &mut self,
         commands: impl IntoIterator<Item = C>,
     ) -> Result<Vec<Reply>, MigrateError> {
+        let commands = Vec::from_iter(commands);
+        let commands: Vec<_> = commands.iter().map(AsRef::as_ref).collect();
+        let Some(first) = commands.first() else { return Ok(Vec::new()) };
+        if let Some(router) = self.router.as_mut().filter(|_| slot_of(first).is_some()) {
+            return router.send(&commands, &self.endpoint);
+        }
         let replies: Vec<Reply> = self.exchange(|client| {
-            let mut count = 0;
-            for command in commands {
-                client.queue(command.as_ref())?;
-                count += 1;
-            }
-            (0..count).map(|_| client.receive()).collect()
+            commands.iter().try_for_each(|words| client.queue(words))?;
+            commands.iter().map(|_| client.receive()).collect()
         })?;
         self.has_throttled |= replies.iter().any(|reply| throttled_ms(reply).is_some());
         Ok(replies)
@@ -162,6 +192,9 @@ impl Server {
 
     /// Sends a command and returns its reply, which may be an error reply.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, MigrateError> {
+        if self.router.is_some() {
+            return Ok(self.send_once([words])?.remove(0));
+        }
         self.exchange(|client| call_within_rate(client, words))
     }
 
@@ -183,7 +216,10 @@ impl Server {
 
     /// Number of keys in the database, if the server allows DBSIZE.
     pub(super) fn key_count(&mut self) -> Result<Option<u64>, MigrateError> {
-        Ok(self.call(&[b"DBSIZE"])?.into_integer().ok().map(i64::unsigned_abs))
+        let count = |server: &mut Server| {
+            Ok(server.call(&[b"DBSIZE"])?.into_integer().ok().map(i64::unsigned_abs))
+        };
+        self.primaries().iter_mut().map(count).sum()
     }
 
     /// Milliseconds by which the server's clock is ahead of this machine's, if it reports its time.
@@ -224,7 +260,7 @@ impl Server {
 
     /// Opens a connection that is logged in.
     pub(super) fn connect(&mut self) -> Result<Client, MigrateError> {
-        let connected = Client::connect(&self.endpoint, ClientLimits::TRANSFER);
+        let connected = Client::connect(&self.endpoint, self.limits);
         let mut client = connected.map_err(|error| match error {
             ClientError::Io(_, error) if Explained::is(&error) => {
                 MigrateError::Fatal(format!("cannot connect to {self}: {error}"))
@@ -309,7 +345,7 @@ fn call_within_rate(client: &mut Client, words: &[&[u8]]) -> Result<Reply, Clien
 }
 
 /// How long to pause if this reply is the refusal of a rate limit.
-fn throttled_ms(reply: &Reply) -> Option<u64> {
+pub(super) fn throttled_ms(reply: &Reply) -> Option<u64> {
     let Reply::Error(text) = reply else { return None };
     let (code, message) = text.split_once(' ')?;
     let pause_ms = retry_after_ms(message).unwrap_or(MIGRATE_PAUSE_MS).clamp(1, MIGRATE_PAUSE_MS);

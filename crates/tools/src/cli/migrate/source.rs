@@ -1,6 +1,7 @@
 //! The servers that hold the source's keys: the named one, or the primaries of its cluster.
 
 use super::MigrateError;
+use super::evictions::Evictions;
 use super::inventory::Route;
 use super::report::Report;
 use super::server::{Info, Server, Side};
@@ -25,8 +26,7 @@ pub(super) struct Node {
     pub(super) server: Server,
     /// How far its clock is ahead of this machine's, if known.
     pub(super) clock_offset_ms: Option<i64>,
-    /// Its evictions before the migration, if known.
-    evicted_keys: Option<u64>,
+    evictions: Option<Evictions>,
     /// Its number of keys in the copied databases before the migration, if known.
     keys: Option<u64>,
     is_in_cluster: bool,
@@ -48,7 +48,7 @@ impl Source {
             Node {
                 server,
                 clock_offset_ms: None,
-                evicted_keys: None,
+                evictions: None,
                 keys: None,
                 is_in_cluster: slots.is_some(),
             }
@@ -104,8 +104,13 @@ impl Source {
 impl Node {
     /// Checks that the node can be read, and notes its state.
     pub(super) fn prepare(&mut self) -> Result<(), MigrateError> {
-        self.evicted_keys = self.check_link()?.number("evicted_keys");
+        self.check_link()?;
         self.clock_offset_ms = self.server.clock_offset_ms()?;
+        self.server.disconnect();
+        self.evictions = Some(match self.server.is_crabcache {
+            true => Evictions::of_cluster(Side::Source, &self.server.endpoint),
+            false => Evictions::of_source(&self.server.endpoint),
+        });
         Ok(())
     }
 
@@ -129,32 +134,18 @@ impl Node {
         routes: &[Route],
         report: &mut Report,
     ) -> Result<(), MigrateError> {
-        match (self.evicted_keys, self.check_link()?.number("evicted_keys")) {
-            (Some(before), Some(after)) if after > before => report.problem(format!(
-                "{} evicted {} keys during the copy: raise its maxmemory, or copy from a replica",
-                self.server,
-                after - before
-            )),
-            (Some(_), Some(_)) => {}
-            _ if report.gone > 0 || self.key_count(routes)? < self.keys => report.problem(format!(
-                "{} lost keys during the copy: allow INFO, which shows whether they were evicted",
-                self.server
-            )),
-            _ => report.note("not checked: evictions on the source, which needs INFO".to_owned()),
+        self.check_link()?;
+        let has_lost_keys = report.gone > 0 || self.key_count(routes)? < self.keys;
+        self.server.disconnect();
+        if let Some(evictions) = &mut self.evictions {
+            evictions.check_source(&self.server, has_lost_keys, report);
         }
         Ok(())
     }
 
     /// Reports a slot that is being moved. Its keys may be on a node that the slot map lacks.
     pub(super) fn check_not_resharding(&mut self, report: &mut Report) -> Result<(), MigrateError> {
-        if !self.is_in_cluster {
-            return Ok(());
-        }
-        let Ok(nodes) = self.server.call(&[b"CLUSTER", b"NODES"])?.into_text() else {
-            report.note("not checked: unfinished slot moves, which needs CLUSTER NODES".into());
-            return Ok(());
-        };
-        if nodes.contains("->-") || nodes.contains("-<-") {
+        if self.is_in_cluster && is_resharding(&mut self.server, report)? {
             report.problem(format!(
                 "{} is in the middle of moving a slot, so keys may be missing: finish the move, \
                  for example with redis-cli --cluster fix",
@@ -165,11 +156,11 @@ impl Node {
     }
 
     /// Refuses a replica that may lack its primary's keys.
-    fn check_link(&mut self) -> Result<Info, MigrateError> {
+    fn check_link(&mut self) -> Result<(), MigrateError> {
         let info = describe(&mut self.server)?;
         let problem = match info.text("master_link_status") {
-            _ if !is_replica(&info) || self.server.is_crabcache => return Ok(info),
-            Some("up") => return Ok(info),
+            _ if !is_replica(&info) || self.server.is_crabcache => return Ok(()),
+            Some("up") => return Ok(()),
             Some(_) => "whose link to its primary is down: wait until it has synced",
             None => "whose link to its primary cannot be checked: allow INFO",
         };
@@ -183,24 +174,57 @@ impl Node {
         pattern: Option<&str>,
         mut visit: impl FnMut(&mut Node, Vec<Vec<u8>>) -> Result<(), MigrateError>,
     ) -> Result<(), MigrateError> {
-        let (mut cursor, count) = (b"0".to_vec(), MIGRATE_SCAN_KEYS.to_string());
-        loop {
+        let mut scan = Scan::new(pattern);
+        while let Some(keys) = scan.next_page(&mut self.server)? {
+            visit(self, keys)?;
+        }
+        Ok(())
+    }
+}
+
+/// An iteration over the keys of a server's selected database.
+pub(super) struct Scan<'a> {
+    pattern: Option<&'a str>,
+    /// `None` after the last page.
+    cursor: Option<Vec<u8>>,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(pattern: Option<&'a str>) -> Scan<'a> {
+        Scan { pattern, cursor: Some(b"0".to_vec()) }
+    }
+
+    /// The next page that has keys.
+    pub(super) fn next_page(
+        &mut self,
+        server: &mut Server,
+    ) -> Result<Option<Vec<Vec<u8>>>, MigrateError> {
+        let count = MIGRATE_SCAN_KEYS.to_string();
+        while let Some(cursor) = self.cursor.take() {
             let mut words = vec![b"SCAN".as_slice(), &cursor, b"COUNT", count.as_bytes()];
-            words.extend(pattern.iter().flat_map(|pattern| [b"MATCH", pattern.as_bytes()]));
-            let reply = self.server.read(&[words])?.pop().unwrap_or(Reply::Null);
-            let (next, mut keys) = scan_page(reply).map_err(|e| self.server.refused("SCAN", e))?;
+            words.extend(self.pattern.iter().flat_map(|pattern| [b"MATCH", pattern.as_bytes()]));
+            let reply = server.read(&[words])?.pop().unwrap_or(Reply::Null);
+            let (next, mut keys) = scan_page(reply).map_err(|e| server.refused("SCAN", e))?;
+            self.cursor = (next != b"0").then_some(next);
             // A page may contain a key twice.
             keys.sort_unstable();
             keys.dedup();
             if !keys.is_empty() {
-                visit(self, keys)?;
+                return Ok(Some(keys));
             }
-            if next == b"0" {
-                return Ok(());
-            }
-            cursor = next;
         }
+        Ok(None)
     }
+}
+
+/// Whether a node of a cluster is moving a slot. Reports if that cannot be known.
+pub(super) fn is_resharding(node: &mut Server, report: &mut Report) -> Result<bool, MigrateError> {
+    match node.call(&[b"CLUSTER", b"NODES"])?.into_text() {
+        Ok(nodes) => return Ok(nodes.contains("->-") || nodes.contains("-<-")),
+        Err(ClientError::Refused(text)) if text.contains("support disabled") => {}
+        Err(_) => report.omit("any keys of half-moved slots: the user needs +cluster|nodes"),
+    }
+    Ok(false)
 }
 
 /// The next cursor and the strings of a reply to SCAN, HSCAN, SSCAN or ZSCAN.
@@ -210,11 +234,16 @@ pub(super) fn scan_page(reply: Reply) -> Result<(Vec<u8>, Vec<Vec<u8>>), ClientE
 }
 
 /// The server's INFO. A read-only user may not run that, but HELLO also reports mode and role.
-fn describe(server: &mut Server) -> Result<Info, MigrateError> {
+pub(super) fn describe(server: &mut Server) -> Result<Info, MigrateError> {
     let mut info = server.info(&[])?;
     if info.0.is_empty() {
         let hello = server.call(&[b"HELLO", b"2"])?;
-        for (name, field) in [("mode", "redis_mode"), ("role", "role")] {
+        for (name, field) in [
+            ("mode", "redis_mode"),
+            ("role", "role"),
+            ("server", "server_name"),
+            ("version", "redis_version"),
+        ] {
             let value = hello.field(name).and_then(|value| value.into_text().ok());
             info.0.extend(value.map(|value| (field.to_owned(), value)));
         }

@@ -1,16 +1,24 @@
-//! The CrabCache node that receives the keys, and the limits that it sets.
+//! The CrabCache, Redis or Valkey that receives the keys, and the limits that it sets.
 
 use super::MigrateError;
 use super::outcome::Outcome;
 use super::report::Report;
-use super::server::{Server, Side};
+use super::router::Router;
+use super::server::{Info, Server, Side};
+use super::source::{describe, slot_map};
 use crate::cli::client::{Endpoint, Reply};
 use crate::clock;
 use crate::limits::operators::{MIGRATE_CLOCK_TOLERANCE_MS, MIGRATE_REPLICA_WAIT_MS};
 use crate::limits::{VALUE_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
 use crate::wal::backup::DatabaseMap;
 use cluster::database::{Database, Numbering};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+
+pub(super) const RENUMBER: &str = "give it another number with --map FROM=TO";
+const NO_FIELD_TTLS: &str = "its fields have TTLs, which need Redis 7.4 or Valkey 9";
+/// The first RDB version with TTLs of hash fields.
+const FIELD_TTLS_VERSION: u16 = 12;
 
 pub(super) struct Target {
     pub(super) server: Server,
@@ -18,8 +26,8 @@ pub(super) struct Target {
     /// Longest value that it accepts. A longer one makes it close the connection.
     value_bytes_max: usize,
     clock_offset_ms: i64,
-    /// Its evictions before the migration.
-    evicted_keys: u64,
+    /// The latest RDB version that it reads; `None` for CrabCache, which reads all.
+    rdb_version: Option<u16>,
 }
 
 /// The databases that the target's port offers.
@@ -36,7 +44,7 @@ impl Offer {
             MigrateError::Usage(format!("database {source}: numbers above 15 need --map FROM=TO"))
         })?;
         if let Some(text) = self.refusals.get(&database) {
-            let reason = format!("the target refuses database {database}: {text}");
+            let reason = format!("the target refuses database {database}: {text}; {RENUMBER}");
             return Err(MigrateError::Fatal(reason));
         }
         Ok(self.numbering.shown(database).unwrap_or(0).into())
@@ -46,7 +54,12 @@ impl Offer {
 impl Target {
     pub(super) fn connect(endpoint: Endpoint) -> Result<Target, MigrateError> {
         let mut server = Server::new(Side::Target, endpoint);
-        let info = server.info(&[])?;
+        let info = describe(&mut server)?;
+        let mode = info.text("redis_mode").or(info.text("server_mode"));
+        if !server.is_crabcache && matches!(mode, Some("cluster" | "sentinel")) {
+            let slots = slot_map(&mut server, &info)?.filter(|slots| !slots.is_empty());
+            server.router = slots.map(|slots| Router::new(slots, &server.endpoint));
+        }
         let limit = server.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
         let limit =
             limit.field("proto-max-bulk-len").and_then(|v| v.into_text().ok()?.parse().ok());
@@ -54,7 +67,7 @@ impl Target {
             run_id: info.text("run_id").map(str::to_owned),
             value_bytes_max: limit.unwrap_or(VALUE_BYTES_MAX),
             clock_offset_ms: server.clock_offset_ms()?.unwrap_or(0),
-            evicted_keys: info.number("evicted_keys").unwrap_or(0),
+            rdb_version: (!server.is_crabcache).then(|| rdb_version(&info)),
             server,
         })
     }
@@ -86,10 +99,33 @@ impl Target {
         }
         let (limit, highest) = (self.value_bytes_max >> 20, VALUE_BYTES_MAX_RELAXED >> 20);
         let advice = match limit < highest {
+            _ if !self.server.is_crabcache => "; see its proto-max-bulk-len".to_owned(),
             true => format!("; server.validation = \"relaxed\" raises it to {highest} MiB"),
             false => String::new(),
         };
         Err(Outcome::Failed(format!("a value exceeds the target's limit of {limit} MiB{advice}")))
+    }
+
+    /// A payload in a version that the target reads. One of an unknown type stays as it is.
+    pub(super) fn convert<'p>(&self, payload: &'p [u8]) -> Result<Cow<'p, [u8]>, Outcome> {
+        match self.rdb_version.map(|_| rdb::load(payload)) {
+            Some(Ok(value)) => self.dump(&value).map(Cow::Owned),
+            _ => Ok(Cow::Borrowed(payload)),
+        }
+    }
+
+    /// Serialises a value for the target.
+    pub(super) fn dump(&self, value: &rdb::Value) -> Result<Vec<u8>, Outcome> {
+        let Some(version) = self.rdb_version else { return Ok(rdb::dump(value)) };
+        rdb::dump_for(value, version).ok_or_else(|| Outcome::Failed(NO_FIELD_TTLS.into()))
+    }
+
+    /// Checks that the target can store TTLs of hash fields.
+    pub(super) fn check_field_ttls(&self) -> Result<(), Outcome> {
+        match self.rdb_version {
+            Some(..FIELD_TTLS_VERSION) => Err(Outcome::Failed(NO_FIELD_TTLS.into())),
+            _ => Ok(()),
+        }
     }
 
     /// The time by the target's clock.
@@ -119,23 +155,33 @@ impl Target {
         &mut self,
         wait_ms: u64,
     ) -> Result<Option<&'static str>, MigrateError> {
-        Ok(match self.server.call(&[b"WAIT", b"1", wait_ms.to_string().as_bytes()])? {
-            Reply::Error(text) if text.starts_with("UNCERTAIN") => Some("had a failover"),
-            _ => (self.server.info(&[])?.text("run_id") != self.run_id.as_deref())
-                .then_some("restarted"),
-        })
-    }
-
-    pub(super) fn check_no_evictions(&mut self, report: &mut Report) -> Result<(), MigrateError> {
-        let evicted = self.server.info(&[b"stats"])?.number("evicted_keys").unwrap_or(0);
-        if evicted > self.evicted_keys {
-            report.problem(format!(
-                "{} evicted {} keys during the copy: raise its memory.max_memory or \
-                 memory.max_items",
-                self.server,
-                evicted - self.evicted_keys
-            ));
+        if self.server.is_crabcache
+            && let Reply::Error(text) =
+                self.server.call(&[b"WAIT", b"1", wait_ms.to_string().as_bytes()])?
+            && text.starts_with("UNCERTAIN")
+        {
+            return Ok(Some("had a failover"));
         }
-        Ok(())
+        if let Some(before) = self.server.router.as_ref().map(|router| router.slots.clone())
+            && slot_map(&mut self.server, &Info::default())? != Some(before)
+        {
+            return Ok(Some("had a failover or moved slots"));
+        }
+        let info = self.server.info(&[b"server"])?;
+        Ok((info.text("run_id") != self.run_id.as_deref()).then_some("restarted"))
+    }
+}
+
+/// The RDB version to write for a Redis or Valkey.
+fn rdb_version(info: &Info) -> u16 {
+    let release = info.text("valkey_version").or(info.text("redis_version")).unwrap_or_default();
+    let mut numbers = release.split('.').map_while(|number| number.parse::<u32>().ok());
+    let [major, minor] = [(); 2].map(|()| numbers.next().unwrap_or(0));
+    match (info.text("server_name") == Some("valkey"), major, minor) {
+        (true, 9.., _) => rdb::VERSION_VALKEY,
+        (false, 8.., _) | (false, 7, 4..) => FIELD_TTLS_VERSION,
+        (true, ..) | (false, 7, 2..) => 11,
+        (false, 7, _) => 10,
+        (false, ..) => 9,
     }
 }

@@ -2,14 +2,20 @@
 //! is equal.
 
 use super::copy::{Copied, shift_field_expiry};
+use super::file::FileSource;
 use super::inventory::Route;
+use super::loader::Writer;
 use super::outcome::{Outcome, remaining_ttl};
 use super::report::Report;
-use super::source::{Node, Source};
-use super::target::Target;
+use super::server::Server;
+use super::source::{Node, Scan, Source};
 use super::{MigrateError, MigrateOptions};
 use crate::cli::client::Reply;
-use crate::limits::operators::{MIGRATE_EXPIRY_MARGIN_MS, MIGRATE_SAMPLE_KEYS};
+use crate::clock;
+use crate::limits::operators::{MIGRATE_EXPIRY_MARGIN_MS, MIGRATE_SAMPLE_KEYS, MIGRATE_SCAN_KEYS};
+use std::collections::BTreeMap;
+
+pub(super) const LOST: &str = "the target has evicted or lost it";
 
 /// A uniform sample of the keys that were copied by DUMP.
 #[derive(Debug, Default)]
@@ -41,18 +47,33 @@ pub(super) fn check_database(
     route: Route,
     copied: &Copied,
     source: &mut Source,
-    target: &mut Target,
+    writer: &mut Writer,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
     const MISSING: &str = "it was created during the copy, or the target has evicted or lost it";
     report.database = route.from;
-    target.server.select(route.to)?;
+    writer.target.server.select(route.to)?;
     source.for_each_node(report, |node, report| {
         node.server.select(route.from)?;
-        compare_sample(options, &copied.sample, node, target, report)?;
-        find_missing_keys(options, copied.full.as_deref().unwrap_or(MISSING), node, target, report)
+        compare_sample(&copied.sample, node, writer, report)?;
+        let (pattern, reason) = (options.pattern.as_deref(), copied.full.as_deref());
+        let listed = find_missing_keys(
+            pattern,
+            reason.unwrap_or(MISSING),
+            &mut node.server,
+            writer,
+            report,
+        )?;
+        let keys = node.server.key_count()?;
+        if let Some(keys) = keys {
+            *report.source_keys.get_or_insert(0) += keys;
+        }
+        if node.server.is_crabcache && keys.is_none_or(|keys| keys > listed) {
+            find_hidden_keys(pattern, &mut node.server, report)?;
+        }
+        Ok(())
     })?;
-    if let Some(keys) = target.server.key_count()? {
+    if let Some(keys) = writer.target.server.key_count()? {
         *report.target_keys.get_or_insert(0) += keys;
     }
     Ok(())
@@ -60,22 +81,21 @@ pub(super) fn check_database(
 
 /// Compares the values of the node's sampled keys on both sides.
 fn compare_sample(
-    options: &MigrateOptions,
     sample: &Sample,
     node: &mut Node,
-    target: &mut Target,
+    writer: &mut Writer,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
     let address = node.server.endpoint.address.clone();
-    let shift_ms = target.clock_shift_ms(node.clock_offset_ms);
+    let shift_ms = writer.target.clock_shift_ms(node.clock_offset_ms);
     for (_, key) in sample.keys.iter().filter(|(owner, _)| *owner == address) {
         // Keys that either side lacks are the business of `find_missing_keys`.
         let Reply::Bulk(original) = node.server.call(&[b"DUMP", key])? else { continue };
-        let name = options.target_name(key);
-        let Reply::Bulk(copy) = target.server.call(&[b"DUMP", &name])? else { continue };
+        let name = writer.name(key);
+        let Reply::Bulk(copy) = writer.target.server.call(&[b"DUMP", &name])? else { continue };
         report.compared += 1;
         let original = shift_field_expiry(original, shift_ms);
-        if !is_same(&original, &copy, target.now_ms() + MIGRATE_EXPIRY_MARGIN_MS) {
+        if !is_same(&original, &copy, writer.target.now_ms() + MIGRATE_EXPIRY_MARGIN_MS) {
             report.differ(key, &rdb::kind_of(&original));
         }
     }
@@ -89,49 +109,139 @@ fn is_same(a: &[u8], b: &[u8], horizon_ms: u64) -> bool {
         if let rdb::Value::Hash(fields) = &mut value {
             fields.retain(|field| field.deadline_ms.is_none_or(|deadline| deadline > horizon_ms));
         }
+        if let rdb::Value::Stream(stream) = &mut value {
+            // Redis 7.0 does not store this time.
+            let consumers = stream.groups.iter_mut().flat_map(|group| &mut group.consumers);
+            consumers.for_each(|consumer| consumer.active_ms = None);
+        }
         value.sort();
         Some(value)
     };
     a == b || value(a).is_some_and(|a| value(b) == Some(a))
 }
 
-/// Scans the node again and reports each key that the target lacks. This finds keys that were
-/// created or moved during the copy, and those that any node of the target has evicted.
-fn find_missing_keys(
-    options: &MigrateOptions,
+/// Scans the source and reports each key that the target lacks. This finds keys that were created
+/// or moved during the copy, and those that any node of the target has evicted. Returns the number
+/// of keys that the source has listed.
+pub(super) fn find_missing_keys(
+    pattern: Option<&str>,
     reason: &str,
-    node: &mut Node,
-    target: &mut Target,
+    source: &mut Server,
+    writer: &mut Writer,
     report: &mut Report,
-) -> Result<(), MigrateError> {
-    node.scan(options.pattern.as_deref(), |node, mut keys| {
-        keys.retain(|key| !report.has_failed(key));
-        let names: Vec<_> = keys.iter().map(|key| options.target_name(key)).collect();
-        let checks: Vec<_> = names.iter().map(|name| [b"EXISTS".as_slice(), name]).collect();
-        let mut missing = Vec::new();
-        for (key, reply) in keys.iter().zip(target.server.read(&checks)?) {
-            match reply {
-                Reply::Integer(1) => {}
-                Reply::Error(text) if text.starts_with("ERR unknown command") => {
-                    report.note("not checked: missing keys, which needs EXISTS".to_owned());
-                }
-                Reply::Error(text) => report.fail(key, "key", &format!("cannot check it: {text}")),
-                _ => missing.push(key),
-            }
-        }
-        let ttls = node.server.pipeline(missing.iter().map(|key| [b"PTTL".as_slice(), key]))?;
+) -> Result<u64, MigrateError> {
+    let (mut scan, mut listed) = (Scan::new(pattern), 0);
+    while let Some(keys) = scan.next_page(source)? {
+        listed += keys.len() as u64;
+        let missing = missing_keys(keys.iter().map(Vec::as_slice), writer, report)?;
+        let ttls = source.pipeline(missing.iter().map(|key| [b"PTTL".as_slice(), key]))?;
         for (key, ttl) in missing.into_iter().zip(ttls) {
             match remaining_ttl(ttl) {
                 Err(Outcome::Gone) | Ok(Some(..=MIGRATE_EXPIRY_MARGIN_MS)) => {}
                 _ => report.fail(key, "key", reason),
             }
         }
+    }
+    Ok(listed)
+}
+
+/// Reads a file again and reports each key that the target lacks.
+pub(super) fn check_file(
+    source: &FileSource<'_>,
+    writer: &mut Writer,
+    report: &mut Report,
+) -> Result<(), MigrateError> {
+    let mut check = |route: Route, page: BTreeMap<Vec<u8>, Option<u64>>| {
+        report.database = route.from;
+        writer.target.server.select(route.to)?;
+        for name in missing_keys(page.keys().map(Vec::as_slice), writer, report)? {
+            if page[name].is_none_or(|at| at > writer.target.now_ms() + MIGRATE_EXPIRY_MARGIN_MS) {
+                report.fail(name, "key", LOST);
+            }
+        }
+        Ok::<_, MigrateError>(())
+    };
+    let (mut route, mut page) = (Route { from: 0, to: 0 }, BTreeMap::new());
+    source.file.read::<MigrateError>(&mut |key| {
+        let Some(to) = source.route(&key) else { return Ok(()) };
+        if !page.is_empty() && (key.database != route.from || page.len() >= MIGRATE_SCAN_KEYS) {
+            check(route, std::mem::take(&mut page))?;
+        }
+        route = Route { from: key.database, to };
+        let fields_end = key.payload.ok().and_then(|payload| last_field_deadline(&payload));
+        page.insert(key.name, key.deadline_ms.into_iter().chain(fields_end).min());
         Ok(())
     })?;
-    if let Some(keys) = node.server.key_count()? {
-        *report.source_keys.get_or_insert(0) += keys;
+    if page.is_empty() { Ok(()) } else { check(route, page) }
+}
+
+/// When a hash disappears because all of its fields have expired.
+fn last_field_deadline(payload: &[u8]) -> Option<u64> {
+    let value = rdb::has_field_deadlines(payload).then(|| rdb::load(payload))?;
+    let Ok(rdb::Value::Hash(fields)) = value else { return None };
+    fields.iter().try_fold(0, |last, field| Some(field.deadline_ms?.max(last)))
+}
+
+/// Those of these keys that the target lacks and that are not reported yet.
+fn missing_keys<'k>(
+    keys: impl Iterator<Item = &'k [u8]>,
+    writer: &mut Writer,
+    report: &mut Report,
+) -> Result<Vec<&'k [u8]>, MigrateError> {
+    let keys: Vec<_> = keys.filter(|key| !report.has_failed(report.database, key)).collect();
+    let names: Vec<_> = keys.iter().map(|key| writer.name(key)).collect();
+    let checks: Vec<_> = names.iter().map(|name| [b"EXISTS".as_slice(), name]).collect();
+    let mut missing = Vec::new();
+    for (key, reply) in keys.into_iter().zip(writer.target.server.read(&checks)?) {
+        match reply {
+            Reply::Integer(1) => {}
+            Reply::Error(text) => report.fail(key, "key", &format!("cannot check it: {text}")),
+            _ => missing.push(key),
+        }
     }
+    Ok(missing)
+}
+
+/// Reports keys that CrabCache's SCAN hides because the user may not read them.
+fn find_hidden_keys(
+    pattern: Option<&str>,
+    source: &mut Server,
+    report: &mut Report,
+) -> Result<(), MigrateError> {
+    let name = arbitrary_match(pattern.unwrap_or("*"), clock::random_u64());
+    let reply = source.call(&[b"STRLEN", name.as_bytes()])?;
+    if !matches!(reply, Reply::Error(text) if text.starts_with("NOPERM")) {
+        return Ok(());
+    }
+    let (mut scan, mut listed) = (Scan::new(None), 0);
+    while let Some(keys) = scan.next_page(source)? {
+        listed += keys.len() as u64;
+    }
+    let count = match source.key_count()?.map(|keys| keys.saturating_sub(listed)) {
+        Some(0) => return Ok(()),
+        hidden => hidden.map_or("any".into(), |count| count.to_string()),
+    };
+    report.omit(&format!(
+        "{count} keys in database {} that the source's user may not read: allow ~*, or select the \
+         user's keys with --match",
+        report.database
+    ));
     Ok(())
+}
+
+/// A name that an ACL rule allows only if it has wildcards where the pattern has them.
+fn arbitrary_match(pattern: &str, chance: u64) -> String {
+    let (mut name, mut rest) = (String::new(), pattern.chars());
+    while let Some(next) = rest.next() {
+        match next {
+            '*' => name.push_str(&format!("~{chance:x}~")),
+            '?' => name.push('~'),
+            '[' => name.extend(rest.find(|it| *it == ']').map(|_| '~')),
+            '\\' => name.extend(rest.next()),
+            _ => name.push(next),
+        }
+    }
+    name
 }
 
 #[cfg(test)]

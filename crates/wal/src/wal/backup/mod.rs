@@ -17,7 +17,9 @@ mod write;
 pub use appendix::Appendix;
 pub use assemble::BackupWriter;
 pub use database_map::{DatabaseMap, MapError, Renumbering, describe_size, describe_sources};
-pub use import::{Contents, Imported, KeyFile, StoredKey, import, without_unused_options};
+pub use import::{
+    Contents, DirectoryWriter, Evaluator, KeyFile, StoredKey, library_name, without_unused_options,
+};
 pub use omissions::{Omissions, quoted};
 pub use read::{BackupFacts, verify};
 pub use restore::restore;

@@ -8,56 +8,30 @@ use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot::chunk;
 use bytes::Bytes;
 use cluster::control::HistoryId;
-use cluster::database::Database;
 use cluster::record::frame::{HEAD_BYTES, OpenFrame, seal};
 use cluster::record::{Epoch, GroupTime, Header, Kind, Salt, Seq};
 use cluster::slot::Group;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// A backup in progress. Dropping it ends its walk.
 pub struct BackupStream {
-    origin: Origin,
+    engine: Arc<Engine>,
     salt: Salt,
-    /// The engines whose log was enabled for this backup.
-    owned_logs: Vec<Arc<Engine>>,
+    /// Whether the engine's log was enabled for this backup.
+    owns_log: bool,
     /// Number of bytes produced so far.
     offset: u64,
     /// The current group; past the last one when all are complete.
     group: u16,
     /// The last group, if this is a part of a cluster's backup.
     last_of_part: Option<u16>,
-    /// Number of complete walks of the current group.
-    walks_done: u16,
     walk: Option<Walking>,
     restarts: u32,
     finished: bool,
     chunk: WalkChunk,
     out: Parts,
-}
-
-/// Where the items come from.
-enum Origin {
-    /// A node's engine, with all its databases.
-    Node(Arc<Engine>),
-    /// An engine for each database, which has the keys in its database 0. An import learns a
-    /// database's final number only after the last SWAPDB.
-    Import(BTreeMap<Database, Arc<Engine>>),
-}
-
-impl Origin {
-    /// The engine and its group for walk number `walk` of a group of the backup. `None` if there
-    /// are no more.
-    fn source(&self, group: Group, walk: u16) -> Option<(Arc<Engine>, Group)> {
-        let (engine, is_gathered) = match self {
-            Origin::Node(engine) => (engine, false),
-            Origin::Import(engines) => (engines.get(&group.database())?, group.is_pinned()),
-        };
-        let walked = if is_gathered { Group::new(walk)? } else { (walk == 0).then_some(group)? };
-        Some((engine.clone(), walked))
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,11 +69,6 @@ pub enum Interruption {
 }
 
 impl BackupStream {
-    /// Starts a backup. The engine records changes from now on, if it did not before.
-    pub fn begin(engine: Arc<Engine>, salt: Salt, now: Time) -> BackupStream {
-        BackupStream::new(Origin::Node(engine), salt, now)
-    }
-
     /// Starts a part of a cluster's backup: a header and these groups, without the end marker.
     pub fn begin_part(
         engine: Arc<Engine>,
@@ -113,23 +82,10 @@ impl BackupStream {
         stream
     }
 
-    /// Starts a backup in which each database has the keys of database 0 of its own engine. These
-    /// must not change meanwhile.
-    pub(super) fn of_import(
-        engines: BTreeMap<Database, Arc<Engine>>,
-        salt: Salt,
-        now: Time,
-    ) -> BackupStream {
-        BackupStream::new(Origin::Import(engines), salt, now)
-    }
-
-    fn new(origin: Origin, salt: Salt, now: Time) -> BackupStream {
-        let mut owned_logs = match &origin {
-            Origin::Node(engine) => vec![engine.clone()],
-            Origin::Import(engines) => engines.values().cloned().collect(),
-        };
-        owned_logs.retain(|engine| !engine.has_log());
-        for engine in &owned_logs {
+    /// Starts a backup. The engine records changes from now on, if it did not before.
+    pub fn begin(engine: Arc<Engine>, salt: Salt, now: Time) -> BackupStream {
+        let owns_log = !engine.has_log();
+        if owns_log {
             engine.open_log();
             engine.count_only();
         }
@@ -138,13 +94,12 @@ impl BackupStream {
             .encode_as(FileKind::Backup, &mut block);
         let out = Parts { whole: Vec::new(), bytes: block.len(), open: block };
         BackupStream {
-            origin,
+            engine,
             salt,
-            owned_logs,
+            owns_log,
             offset: 0,
             group: 0,
             last_of_part: None,
-            walks_done: 0,
             walk: None,
             restarts: 0,
             finished: false,
@@ -203,22 +158,22 @@ impl BackupStream {
     /// Performs one step of a group's walk.
     fn step(&mut self, group: Group, now: Time) -> Result<(), Interruption> {
         let time = GroupTime(now.0.saturating_sub(limits::SNAPSHOT_TIME_MARGIN_MS));
-        let source = self.origin.source(group, self.walks_done);
-        let source = source.filter(|(engine, from)| self.walk.is_some() || engine.is_whole(*from));
-        let is_served = || source.as_ref().is_some_and(|(engine, from)| engine.serves(*from));
+        let engine = self.engine.clone();
+        let is_stored = self.walk.is_some() || engine.is_whole(group);
+        let is_served = || is_stored && engine.serves(group);
         if self.last_of_part.is_some() && self.walk.is_none() && !is_served() {
             return Err(Interruption::NotPrimary(group));
         }
-        let Some((engine, from)) = source else {
+        if !is_stored {
             // A group that is not on this node, or not yet, counts as empty. Readers recognise it
             // by having a time but no record.
             self.end_group(group, Epoch(1), Seq(0), time);
             return Ok(());
-        };
+        }
         let walk = *self.walk.get_or_insert_with(|| {
-            let (epoch, _, _) = engine.log_position(from);
+            let (epoch, _, _) = engine.log_position(group);
             let effects = Header { kind: Kind::Effects, group, epoch, seq: Seq(0), time };
-            Walking { id: engine.begin_walk(from), effects }
+            Walking { id: engine.begin_walk(group), effects }
         });
         match engine.walk_step(walk.id, now, &mut self.chunk) {
             WalkStep::More => {
@@ -228,15 +183,13 @@ impl BackupStream {
             }
             WalkStep::End { epoch, seq, time } => {
                 self.flush(&walk.effects);
-                (self.walk, self.walks_done) = (None, self.walks_done + 1);
-                if self.origin.source(group, self.walks_done).is_none() {
-                    self.end_group(group, epoch, seq, time);
-                }
+                self.walk = None;
+                self.end_group(group, epoch, seq, time);
             }
             WalkStep::Overrun => {
                 self.end_walk();
                 self.chunk.clear();
-                (self.walks_done, self.restarts) = (0, self.restarts + 1);
+                self.restarts += 1;
                 if self.restarts > limits::SNAPSHOT_RESTARTS_MAX {
                     return Err(Interruption::Overrun(group));
                 }
@@ -250,7 +203,7 @@ impl BackupStream {
     fn end_group(&mut self, group: Group, epoch: Epoch, seq: Seq, time: GroupTime) {
         let header = Header { kind: Kind::Base, group, epoch, seq, time };
         self.out.frame(&header, &[], &[], self.salt);
-        (self.walks_done, self.restarts) = (0, 0);
+        self.restarts = 0;
         self.group += 1;
     }
 
@@ -270,10 +223,8 @@ impl BackupStream {
     }
 
     fn end_walk(&mut self) {
-        if let Some(walk) = self.walk.take()
-            && let Some((engine, _)) = self.origin.source(walk.effects.group, self.walks_done)
-        {
-            engine.end_walk(walk.id);
+        if let Some(walk) = self.walk.take() {
+            self.engine.end_walk(walk.id);
         }
     }
 }
@@ -281,7 +232,9 @@ impl BackupStream {
 impl Drop for BackupStream {
     fn drop(&mut self) {
         self.end_walk();
-        self.owned_logs.iter().for_each(|engine| engine.close_log());
+        if self.owns_log {
+            self.engine.close_log();
+        }
     }
 }
 

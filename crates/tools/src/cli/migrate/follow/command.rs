@@ -24,6 +24,7 @@ pub(super) enum Replicated {
         from: Bytes,
         database: u64,
         to: Bytes,
+        is_move: bool,
     },
     Write(Write),
 }
@@ -65,13 +66,33 @@ impl Replicated {
                 return Replicated::NeedsFullCopy("the source is moving slots");
             }
             ("MOVE", [key, database, ..]) if let Some(database) = number::unsigned(database) => {
-                return Replicated::Transfer { from: key.clone(), database, to: key.clone() };
+                return Replicated::Transfer {
+                    from: key.clone(),
+                    database,
+                    to: key.clone(),
+                    is_move: true,
+                };
             }
             ("COPY", [from, to, rest @ ..]) if let Some(database) = option(rest, "DB") => {
-                return Replicated::Transfer { from: from.clone(), database, to: to.clone() };
+                return Replicated::Transfer {
+                    from: from.clone(),
+                    database,
+                    to: to.clone(),
+                    is_move: false,
+                };
             }
             // It is replicated only if it succeeded, and MSET may span slots.
             ("MSETNX", _) => (name, words[0]) = ("MSET".into(), "MSET".into()),
+            // Their conditions held on the source, but a field may have expired on the target.
+            ("HSETNX", _) => (name, words[0]) = ("HSET".into(), "HSET".into()),
+            ("HSETEX", _) if let Some(end) = fields_position(&words) => {
+                let is_condition = |word: &mut Bytes| {
+                    [&b"FNX"[..], b"FXX", b"NX", b"XX"]
+                        .iter()
+                        .any(|it| it.eq_ignore_ascii_case(word))
+                };
+                words.extract_if(2..end, is_condition).for_each(drop);
+            }
             ("XADD" | "XTRIM", _) => words = without_unused_options(&words),
             _ => {}
         }
@@ -80,20 +101,86 @@ impl Replicated {
     }
 }
 
-/// Whether a DUMP payload has one of Redis's or Valkey's types for hashes whose fields expire.
-pub(super) fn has_field_ttls(payload: &[u8]) -> bool {
-    matches!(payload.first(), Some(22..=25))
+/// What a command does to fields of a hash.
+pub(super) struct FieldChange<'a> {
+    pub(super) fields: Vec<&'a Bytes>,
+    /// Whether its result depends on what they held.
+    pub(super) reads: bool,
+    /// `None` if their new expiry time is unknown.
+    pub(super) expiry: Option<Expiry>,
+}
+
+/// How a command on several keys is applied one key at a time.
+pub(super) enum Parts {
+    /// A pop, and a push that still lacks the element.
+    Element(Write, Write),
+    /// Its second key gets the value of the first, which may then be deleted.
+    Value { is_move: bool },
+    /// The only key that it writes is computed from the keys at these positions.
+    Computed(Vec<usize>),
 }
 
 impl Write {
-    /// Whether hash fields may expire after it.
-    pub(super) fn sets_field_ttls(&self) -> bool {
-        match self.name.as_str() {
-            "RESTORE" => self.words.get(3).is_some_and(|payload| has_field_ttls(payload)),
-            name => {
-                ["HEXPIRE", "HPEXPIRE", "HSETEX", "HGETEX"].iter().any(|it| name.starts_with(it))
+    /// A command whose first argument is its only key.
+    pub(super) fn new(name: &'static str, arguments: &[Bytes]) -> Write {
+        Write { name: name.into(), words: [&[name.into()], arguments].concat(), keys: vec![1] }
+    }
+
+    pub(super) fn field_change(&self) -> Option<FieldChange<'_>> {
+        let (words, cleared) = (&self.words, Some(Expiry::Set(None)));
+        let listed = || Some(fields_position(words)? + 2);
+        let until = |word: &Bytes| Some(Expiry::Set(Some(number::unsigned(word)?)));
+        let (first, stride, reads, expiry) = match self.name.as_str() {
+            "HSET" | "HMSET" => (2, 2, false, cleared),
+            "HDEL" => (2, 1, false, cleared),
+            "HINCRBY" | "HINCRBYFLOAT" => (2, 2, true, Some(Expiry::Kept)),
+            "HPERSIST" => (listed()?, 1, true, cleared),
+            "HPEXPIREAT" => (listed()?, 1, true, until(&words[2])),
+            "HEXPIRE" | "HPEXPIRE" | "HEXPIREAT" | "HGETEX" => (listed()?, 1, true, None),
+            "HSETEX" => {
+                // Redis accepts options on both sides of the fields.
+                let count = usize::try_from(number::unsigned(words.get(listed()? - 1)?)?).ok()?;
+                let (before, rest) = words.split_at(listed()?);
+                let (pairs, after) = rest.split_at_checked(count.checked_mul(2)?)?;
+                let expiry = match &[&before[2..before.len() - 2], after].concat()[..] {
+                    [] => cleared,
+                    [option] if option.eq_ignore_ascii_case(b"KEEPTTL") => Some(Expiry::Kept),
+                    [option, time] if option.eq_ignore_ascii_case(b"PXAT") => until(time),
+                    _ => None,
+                };
+                let (fields, reads) =
+                    (pairs.iter().step_by(2).collect(), expiry == Some(Expiry::Kept));
+                return Some(FieldChange { fields, reads, expiry });
             }
-        }
+            _ => return None,
+        };
+        Some(FieldChange {
+            fields: words.get(first..)?.iter().step_by(stride).collect(),
+            reads,
+            expiry,
+        })
+    }
+
+    /// `None` if it cannot be applied one key at a time.
+    pub(super) fn parts(&self) -> Option<Parts> {
+        let one = |name, key| Write::new(name, std::slice::from_ref(key));
+        let is_left = |end: &Bytes| end.eq_ignore_ascii_case(b"LEFT");
+        Some(match (self.name.as_str(), &self.words[1..], self.written()) {
+            _ if self.keys.len() < 2 || self.has_hidden_keys() => return None,
+            ("RPOPLPUSH", [from, to], _) => Parts::Element(one("RPOP", from), one("LPUSH", to)),
+            ("LMOVE", [from, to, popped, pushed], _) => Parts::Element(
+                one(if is_left(popped) { "LPOP" } else { "RPOP" }, from),
+                one(if is_left(pushed) { "LPUSH" } else { "RPUSH" }, to),
+            ),
+            (name @ ("RENAME" | "RENAMENX" | "COPY"), ..) => {
+                Parts::Value { is_move: name != "COPY" }
+            }
+            ("PFMERGE", ..) => Parts::Computed(self.keys.clone()),
+            (_, _, [written]) => {
+                Parts::Computed(self.keys.iter().copied().filter(|at| at != written).collect())
+            }
+            _ => return None,
+        })
     }
 
     /// The same effect with one key per command, where that is possible. A cluster needs a round
@@ -102,21 +189,23 @@ impl Write {
         let (name, words_per_key) = match self.name.as_str() {
             "MSET" => ("SET", 2),
             "DEL" | "UNLINK" => ("UNLINK", 1),
+            "SMOVE" if let [_, from, to, member] = &self.words[..] => {
+                let one = |name, key: &Bytes| Write::new(name, &[key.clone(), member.clone()]);
+                return vec![one("SREM", from), one("SADD", to)];
+            }
             _ => return vec![self],
         };
-        let single = |part: &[Bytes]| Write {
-            name: name.into(),
-            words: [&[name.into()], part].concat(),
-            keys: vec![1],
-        };
-        self.words[1..].chunks(words_per_key).map(single).collect()
+        self.words[1..].chunks(words_per_key).map(|part| Write::new(name, part)).collect()
     }
 
     /// The positions of the keys that it may change.
     pub(super) fn written(&self) -> &[usize] {
-        let stores_first = self.name.ends_with("STORE") || self.name == "BITOP";
-        let first = self.keys.iter().min().filter(|_| stores_first);
-        first.map_or(&self.keys, std::slice::from_ref)
+        let only = match self.name.as_str() {
+            "COPY" | "GEORADIUS" | "GEORADIUSBYMEMBER" => self.keys.iter().max(),
+            "BITOP" | "PFMERGE" => self.keys.iter().min(),
+            name => self.keys.iter().min().filter(|_| name.ends_with("STORE")),
+        };
+        only.map_or(&self.keys, std::slice::from_ref)
     }
 
     /// Whether its result is independent of what its keys held.
@@ -148,6 +237,11 @@ impl Write {
     fn pxat(&self) -> Option<u64> {
         option(self.words.get(3..)?, "PXAT")
     }
+}
+
+/// The position of the word FIELDS.
+fn fields_position(words: &[Bytes]) -> Option<usize> {
+    (2..words.len()).find(|at| words[*at].eq_ignore_ascii_case(b"FIELDS"))
 }
 
 /// The number that follows the option `name`.

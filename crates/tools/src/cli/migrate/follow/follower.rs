@@ -1,25 +1,30 @@
 //! Follows one primary of the source on a thread of its own, and resumes after a broken link.
 
-use super::link::{Link, Position, forbidden};
+use super::link::{Link, Position};
 use super::mirror::{Mirror, start_over};
 use super::scope::Scope;
+use super::sentinel::Sentinels;
 use super::status::{Phase, Progress};
-use super::topology::{Shard, offset_in_role};
-use super::{Control, Run};
-use crate::cli::backup::pace;
-use crate::cli::client::{ClientError, Endpoint};
+use super::topology::{Role, Shard};
+use super::{Control, Run, repair};
+use crate::cli::client::Endpoint;
 use crate::cli::cluster::wait::pause;
-use crate::cli::migrate::MigrateError;
+use crate::cli::migrate::evictions::Evictions;
 use crate::cli::migrate::loader::Loader;
+use crate::cli::migrate::progress::Meter;
 use crate::cli::migrate::server::{Server, Side};
+use crate::cli::migrate::source::is_resharding;
 use crate::cli::migrate::target::Target;
+use crate::cli::migrate::verify::{LOST, find_missing_keys};
+use crate::cli::migrate::{MigrateError, Report};
 use crate::clock;
 use crate::limits::operators::{
-    FOLLOW_CHECK_MS, FOLLOW_OUTAGE_MS_MAX, FOLLOW_SAMPLES_MAX, FOLLOW_STALE_KEYS_MAX,
-    FOLLOW_TICK_MS, MIGRATE_PAUSE_MS, MIGRATE_REPLICA_WAIT_MS,
+    FOLLOW_CHECK_MS, FOLLOW_EVICTIONS_MS, FOLLOW_FULL_COPIES_MAX, FOLLOW_OUTAGE_MS_MAX,
+    FOLLOW_QUIET_MS, FOLLOW_SAMPLES_MAX, FOLLOW_SENTINEL_MS, FOLLOW_STALE_KEYS_MAX, FOLLOW_TICK_MS,
+    MIGRATE_PAUSE_MS, MIGRATE_REPLICA_WAIT_MS,
 };
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 
 pub(super) struct Follower<'a> {
@@ -32,25 +37,59 @@ pub(super) struct Follower<'a> {
     /// Whether a copy was begun, and whether one has received any data.
     has_begun: bool,
     has_data: bool,
-    /// The address and run ID of the process that was last followed.
-    process: (String, Option<String>),
+    /// Full copies since the target last caught up.
+    full_copies: u32,
+    /// The server that was last followed.
+    process: Option<Process>,
+    sentinels: Sentinels,
+    /// Replicas that the primary has listed and that were not promoted yet.
+    candidates: BTreeSet<String>,
     /// When both servers last worked.
     worked_ms: u64,
 }
 
-/// The source's offset.
-pub(super) fn source_offset(source: &mut Server) -> Result<u64, MigrateError> {
-    match offset_in_role(source.call(&[b"ROLE"])?) {
-        Ok(Some(offset)) => Ok(offset),
-        Ok(None) => Err(MigrateError::Interrupted(
-            Side::Source,
-            format!("{source} is a replica, but --follow needs the primary"),
-        )),
-        Err(ClientError::Refused(text)) if !source.is_temporary(&text) => {
-            Err(forbidden(source, "ROLE, which goes with PSYNC", &text))
-        }
-        Err(error) => Err(source.lost(error)),
+struct Process {
+    address: String,
+    run_id: Option<String>,
+    replication_id: String,
+    evictions: Evictions,
+}
+
+impl Process {
+    /// Notes a new link, and returns whether it is known to lead to the same process.
+    fn continues(&mut self, run_id: Option<String>, position: &Position) -> bool {
+        let is_same = self.replication_id.is_empty()
+            || self.replication_id == position.id
+            || run_id.is_some() && run_id == self.run_id;
+        (self.run_id, self.replication_id) = (run_id, position.id.clone());
+        is_same
     }
+}
+
+/// Two connections to the primary besides the replication link.
+struct Primary {
+    reader: Server,
+    /// For ROLE, which must not hold up a failover if the primary hangs.
+    probe: Server,
+}
+
+/// What is measured while the stream is applied. Times are milliseconds since boot.
+#[derive(Default)]
+struct Timers {
+    /// The source's offsets that are not reached yet, with the times at which it had them.
+    samples: VecDeque<(u64, u64)>,
+    /// Whether the source has replied to the last query.
+    is_responsive: bool,
+    checked_ms: Option<u64>,
+    evictions_ms: Option<u64>,
+    written_ms: Option<u64>,
+    finishing_ms: Option<u64>,
+    has_hurried: bool,
+}
+
+/// Whether an interval has passed since an event, or the event has never happened.
+fn has_passed(interval_ms: u64, since_ms: Option<u64>) -> bool {
+    since_ms.is_none_or(|since_ms| clock::boot_millis() - since_ms >= interval_ms)
 }
 
 impl<'a> Follower<'a> {
@@ -69,7 +108,10 @@ impl<'a> Follower<'a> {
             copy: None,
             has_begun: false,
             has_data: false,
-            process: Default::default(),
+            full_copies: 0,
+            process: None,
+            sentinels: Sentinels::default(),
+            candidates: BTreeSet::new(),
             worked_ms,
         }
     }
@@ -90,6 +132,13 @@ impl<'a> Follower<'a> {
             if clock::boot_millis() - self.worked_ms >= FOLLOW_OUTAGE_MS_MAX {
                 return Err(MigrateError::Fatal(reason));
             }
+            if self.full_copies >= FOLLOW_FULL_COPIES_MAX {
+                return Err(MigrateError::Fatal(format!(
+                    "{reason}. Giving up after {FOLLOW_FULL_COPIES_MAX} full copies that never \
+                     caught up, since the source forks for each. If it closed the link, raise its \
+                     client-output-buffer-limit for replicas, or raise --rate"
+                )));
+            }
             if side == Side::Target {
                 self.copy = None;
             }
@@ -97,30 +146,38 @@ impl<'a> Follower<'a> {
                 self.run.console.event(&reason);
                 last_reason = reason;
             }
-            pause(MIGRATE_PAUSE_MS);
+            pause(MIGRATE_PAUSE_MS << self.full_copies);
         }
     }
 
     fn connect_and_follow(&mut self) -> Result<bool, MigrateError> {
         let address = self.shard.address.lock().clone();
-        let mut source = Server::new(Side::Source, Endpoint { address, ..self.run.from.clone() });
+        let endpoint = Endpoint { address: address.clone(), ..self.run.from.clone() };
+        let mut probe = Server::probe(Side::Source, endpoint.clone());
+        let mut source = Server::new(Side::Source, endpoint);
         // The source forks for each full copy, so request one only if both servers reply.
-        let is_retry = self.has_begun;
-        let retry = |error| match error {
-            MigrateError::Fatal(reason) if is_retry => {
-                MigrateError::Interrupted(Side::Source, reason)
-            }
-            error => error,
-        };
-        source_offset(&mut source).map_err(retry)?;
-        check_not_resharding(&mut source)?;
+        let retry =
+            |error: MigrateError| MigrateError::Interrupted(Side::Source, error.to_string());
+        self.offset(&mut probe).map_err(retry)?;
+        self.check_not_resharding(&mut source, &mut Report::default())?;
         let target = Target::connect(self.run.to.clone()).map_err(retry)?;
-        let from = self.copy.as_ref().map(|(_, position)| position);
-        let mut link = Link::open(&mut source, from, &self.control.is_cancelled)?;
+        let lead_ms = target.clock_shift_ms(source.clock_offset_ms()?).min(0).unsigned_abs();
         let run_id = source.info(&[b"server"])?.text("run_id").map(str::to_owned);
-        let before =
-            std::mem::replace(&mut self.process, (source.endpoint.address.clone(), run_id));
-        if link.is_full && self.has_data && before.0 == self.process.0 && before != self.process {
+        if self.process.as_ref().is_none_or(|process| process.address != address) {
+            let (address, evictions) = (address.clone(), Evictions::of_source(&source.endpoint));
+            let (run_id, replication_id) = (run_id.clone(), String::new());
+            self.process = Some(Process { address, run_id, replication_id, evictions });
+            self.sentinels.has_switched = false;
+        }
+        let (control, shard) = (self.control, self.shard);
+        let obsolete = || match control.is_cancelled.load(Ordering::Relaxed) {
+            true => Some("cancelled"),
+            false => (*shard.address.lock() != address).then_some("it was replaced in a failover"),
+        };
+        let from = self.copy.as_ref().map(|(_, position)| position);
+        let mut link = Link::open(&mut source, from, &obsolete)?;
+        let is_same = self.process.as_mut().is_some_and(|it| it.continues(run_id, &link.position));
+        if link.is_full && self.has_data && !is_same {
             return Err(MigrateError::Fatal(format!(
                 "{source} has restarted and may have lost data. The target keeps its keys; run \
                  again with --replace to copy the source as it is now"
@@ -134,7 +191,8 @@ impl<'a> Follower<'a> {
             }
             None => self.copy_all(&source, &mut link, target)?,
         };
-        let result = self.stream(&mut source, &mut link, &mut mirror);
+        mirror.source_lead_ms = lead_ms;
+        let result = self.stream(&mut Primary { reader: source, probe }, &mut link, &mut mirror);
         self.has_data |= mirror.writes > 0;
         self.copy = Some((mirror, link.position));
         result
@@ -151,21 +209,21 @@ impl<'a> Follower<'a> {
                 .console
                 .event(&format!("cannot resume: starting over with a full copy of {source}"));
         }
-        let (selection, began_nanos) = (&self.run.selection, clock::monotonic_nanos());
-        let mut mirror = Mirror::new(Loader::new(target, true), Scope::new(selection, self.shard));
+        self.full_copies += 1;
+        let (selection, options) = (&self.run.selection, self.run.selection.options);
+        let (loader, mut meter) =
+            (Loader::new(target, options.write_options()), Meter::new(true, options.rate, 0));
+        let mut mirror = Mirror::new(loader, Scope::new(selection, self.shard));
         *self.progress.lock() = Progress { phase: Phase::Loading, ..Progress::default() };
         let mut is_empty = true;
         let libraries = link.read_keys(|key| {
             if std::mem::take(&mut is_empty) {
                 mirror.scope.clear(None, &mut mirror.loader)?;
             }
-            let before = mirror.loader.report.bytes;
+            meter.add(key.name.len() + key.payload.as_ref().map_or(0, Vec::len));
             mirror.load(key)?;
-            let report = &mirror.loader.report;
-            if report.bytes != before {
-                (self.progress.lock().keys, self.worked_ms) = (report.copied, clock::boot_millis());
-                pace(began_nanos, report.bytes, selection.options.rate_bytes());
-            }
+            self.progress.lock().keys = mirror.loader.report.copied;
+            self.worked_ms = clock::boot_millis();
             Ok(())
         })?;
         if is_empty && self.has_data {
@@ -178,95 +236,183 @@ impl<'a> Follower<'a> {
         }
         self.has_data |= !is_empty;
         mirror.loader.flush()?;
-        if selection.options.pattern.is_none() {
-            let replace = selection.options.replace;
-            libraries.iter().try_for_each(|code| mirror.loader.add_library(code, replace))?;
+        for code in libraries.iter().filter(|_| options.pattern.is_none()) {
+            mirror.loader.writer.load_library(code, options.replace, &mut mirror.loader.report)?;
         }
         self.progress.lock().keys = mirror.loader.report.copied;
         Ok(mirror)
     }
 
+    /// The primary's offset. If another server has taken its place, the shard gets that address.
+    fn offset(&mut self, probe: &mut Server) -> Result<u64, MigrateError> {
+        let (successor, error) = match Role::of(probe) {
+            Ok(Role::Primary { offset, replicas }) => {
+                self.candidates.extend(replicas.iter().cloned());
+                self.candidates.remove(&probe.endpoint.address);
+                *self.shard.replicas.lock() = replicas;
+                return Ok(offset);
+            }
+            Ok(Role::Replica { primary }) => {
+                let reason = format!("{probe} has become a replica of {primary}");
+                (Some(primary), MigrateError::Interrupted(Side::Source, reason))
+            }
+            // Without Sentinels, a replica that is a primary now may only have been detached.
+            Err(error) if !self.sentinels.are_present() => (None, error),
+            Err(error) => {
+                let replicas = self.shard.replicas.lock().clone();
+                (replicas.into_iter().find(|address| self.is_primary(address)), error)
+            }
+        };
+        if let Some(address) =
+            successor.filter(|it| !self.shard.is_in_cluster() && self.is_primary(it))
+        {
+            *self.shard.address.lock() = address;
+        }
+        Err(error)
+    }
+
+    fn is_primary(&self, address: &str) -> bool {
+        let endpoint = Endpoint { address: address.to_owned(), ..self.run.from.clone() };
+        matches!(Role::of(&mut Server::probe(Side::Source, endpoint)), Ok(Role::Primary { .. }))
+    }
+
     fn stream(
         &mut self,
-        source: &mut Server,
+        source: &mut Primary,
         link: &mut Link<'_>,
         mirror: &mut Mirror<'_>,
     ) -> Result<bool, MigrateError> {
-        // The source's offsets that are not reached yet, with the times at which it had them.
-        let mut samples = VecDeque::<(u64, u64)>::new();
-        let (mut ticked_ms, mut checked_ms) = (0, clock::boot_millis());
+        // Nothing is known about writes just before the link was opened.
+        let mut timers = Timers { written_ms: Some(clock::boot_millis()), ..Timers::default() };
+        let mut ticked_ms = None;
         loop {
+            let changes = mirror.changes;
             while let Some(words) = link.next_command()? {
+                // Any client can publish an announcement, so only a known replica is believed.
+                let announced = self.sentinels.observe(&words, &source.probe.endpoint.address);
+                if let Some(address) = announced.filter(|it| self.candidates.contains(it)) {
+                    (*self.shard.address.lock(), self.sentinels.has_switched) = (address, true);
+                }
                 mirror.apply(words, link.position.offset)?;
             }
             mirror.flush()?;
-            let (now_ms, applied) = (clock::boot_millis(), link.position.offset);
-            if now_ms - ticked_ms >= FOLLOW_TICK_MS {
+            mirror.apply_patches(link.position.offset)?;
+            if mirror.changes != changes {
+                timers.written_ms = Some(clock::boot_millis());
+            }
+            if has_passed(FOLLOW_TICK_MS, ticked_ms) {
                 link.acknowledge()?;
-                mirror.ledger.reached(applied);
-                let was_behind = !samples.is_empty();
-                samples.retain(|(offset, _)| *offset > applied);
-                let has_caught_up = was_behind && samples.is_empty();
-                // While the stream lags, the same keys would be repaired again and again.
-                if samples.is_empty() || mirror.ledger.len() > FOLLOW_STALE_KEYS_MAX / 2 {
-                    repair(source, mirror)?;
+                if self.tick(source, mirror, &mut timers, link.position.offset)? {
+                    return self.finish(&mut source.reader, mirror);
                 }
-                let is_finishing = self.control.is_finishing.load(Ordering::Relaxed);
-                let offset = source_offset(source)?;
-                let lag_ms = samples.front().map_or(0, |(_, at_ms)| now_ms - at_ms);
-                if offset > applied && samples.len() < FOLLOW_SAMPLES_MAX {
-                    samples.push_back((offset, now_ms));
-                }
-                let is_equal = self.publish(mirror, offset.saturating_sub(applied), lag_ms);
-                if has_caught_up {
-                    mirror
-                        .ledger
-                        .prune(mirror.loader.target.now_ms().saturating_sub(FOLLOW_OUTAGE_MS_MAX));
-                }
-                if is_finishing && is_equal {
-                    check_not_resharding(source)?;
-                    return self.check(mirror, MIGRATE_REPLICA_WAIT_MS);
-                }
-                if now_ms - checked_ms >= FOLLOW_CHECK_MS {
-                    self.check(mirror, FOLLOW_TICK_MS / 4)?;
-                    checked_ms = now_ms;
-                }
-                if *self.shard.address.lock() != source.endpoint.address {
-                    let reason = format!("{source} was replaced in a failover");
-                    return Err(MigrateError::Interrupted(Side::Source, reason));
-                }
-                (ticked_ms, self.worked_ms) = (clock::boot_millis(), now_ms);
+                ticked_ms = Some(clock::boot_millis());
             }
             link.wait()?;
         }
     }
 
-    /// Returns whether the target has caught up.
-    fn publish(&self, mirror: &Mirror<'_>, lag_bytes: u64, lag_ms: u64) -> bool {
+    /// Measures the lag and repairs keys. Returns whether the run may end as requested.
+    fn tick(
+        &mut self,
+        source: &mut Primary,
+        mirror: &mut Mirror<'_>,
+        timers: &mut Timers,
+        applied: u64,
+    ) -> Result<bool, MigrateError> {
+        let (now_ms, ledger) = (clock::boot_millis(), &mut mirror.ledger);
+        ledger.reached(applied, now_ms);
+        timers.samples.retain(|(offset, _)| *offset > applied);
+        let is_level = timers.samples.is_empty() && timers.is_responsive;
+        if is_level {
+            self.full_copies = 0;
+            ledger
+                .deadlines
+                .prune(mirror.loader.writer.target.now_ms().saturating_sub(FOLLOW_OUTAGE_MS_MAX));
+        }
+        let is_finishing = self.control.is_finishing.load(Ordering::Relaxed);
+        let is_quiet = has_passed(FOLLOW_QUIET_MS, timers.written_ms);
+        timers.finishing_ms = timers.finishing_ms.or(is_finishing.then_some(now_ms));
+        if is_finishing && is_quiet && !std::mem::replace(&mut timers.has_hurried, true) {
+            ledger.hurry(now_ms);
+        }
+        // While the stream lags, the same keys would be repaired again and again.
+        let repairs = (is_level || ledger.len() > FOLLOW_STALE_KEYS_MAX / 2)
+            && (ledger.has_due_fields() || ledger.due(now_ms).next().is_some());
+        let is_check_due = has_passed(FOLLOW_CHECK_MS, timers.checked_ms);
+        if is_check_due || repairs || is_finishing {
+            // A source that is only busy keeps its link, since a new one may need a full copy.
+            let offset = self.offset(&mut source.probe).ok();
+            timers.is_responsive = offset.is_some();
+            timers.samples.truncate(FOLLOW_SAMPLES_MAX);
+            timers.samples.extend(offset.filter(|it| *it > applied).map(|it| (it, now_ms)));
+        }
+        if timers.is_responsive && repairs {
+            self.while_reading(|| repair_for_a_tick(&mut source.reader, mirror))?;
+        }
+        if timers.is_responsive
+            && has_passed(FOLLOW_EVICTIONS_MS, timers.evictions_ms)
+            && mirror.loader.report.is_complete()
+        {
+            let sides = self.process.iter_mut().map(|it| &mut it.evictions);
+            for side in sides.chain([&mut mirror.target_evictions]) {
+                side.check(&mut mirror.loader.report);
+            }
+            timers.evictions_ms = Some(now_ms);
+        }
+        if is_check_due {
+            self.check(mirror, FOLLOW_TICK_MS / 4)?;
+            timers.checked_ms = Some(clock::boot_millis());
+        }
+        self.worked_ms = now_ms;
+        let is_primary = timers.is_responsive && !self.sentinels.has_switched;
         let mut progress = self.progress.lock();
         *progress = Progress {
-            phase: Phase::Following,
-            keys: progress.keys,
+            phase: if is_primary { Phase::Following } else { Phase::Connecting },
             writes: mirror.writes,
-            lag_bytes,
-            lag_ms,
-            stale_keys: mirror.ledger.stale().len() as u64,
+            lag_bytes: timers.samples.back().map_or(0, |(offset, _)| offset - applied),
+            lag_ms: timers.samples.front().map_or(0, |(_, at_ms)| now_ms - at_ms),
+            stale_keys: mirror.ledger.len() as u64,
             is_incomplete: !mirror.loader.report.is_complete(),
+            is_written: !is_quiet,
+            ..*progress
         };
-        progress.has_caught_up()
+        let has_listened =
+            !self.sentinels.are_present() || has_passed(FOLLOW_SENTINEL_MS, timers.finishing_ms);
+        Ok(is_finishing && is_quiet && has_listened && progress.has_caught_up())
+    }
+
+    fn while_reading<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.progress.lock().is_reading = true;
+        let result = read();
+        self.progress.lock().is_reading = false;
+        result
+    }
+
+    /// Makes the final checks, and returns whether the target is complete.
+    fn finish(
+        &mut self,
+        source: &mut Server,
+        mirror: &mut Mirror<'_>,
+    ) -> Result<bool, MigrateError> {
+        let report = &mut mirror.loader.report;
+        self.check_not_resharding(source, report)?;
+        if let Some(process) = &mut self.process {
+            process.evictions.check_source(source, mirror.has_deleted, report);
+        }
+        if !mirror.target_evictions.check(report) {
+            self.while_reading(|| look_up_all_keys(source, mirror))?;
+        }
+        self.check(mirror, MIGRATE_REPLICA_WAIT_MS)
     }
 
     /// Looks for writes that the target has lost, prints what is new in the report, and returns
     /// whether that has no failure.
     fn check(&self, mirror: &mut Mirror<'_>, wait_ms: u64) -> Result<bool, MigrateError> {
-        let Loader { target, report, .. } = &mut mirror.loader;
+        let (target, report) = (&mut mirror.loader.writer.target, &mut mirror.loader.report);
         if let Some(event) = target.lost_writes(wait_ms)? {
             return Err(start_over(format!("{} {event}, and may have lost writes", target.server)));
         }
-        if report.is_complete() {
-            target.check_no_evictions(report)?;
-        }
-        if mirror.ledger.has_overflowed {
+        if mirror.ledger.deadlines.has_overflowed {
             report.problem(
                 "too many TTLs to track: keys that were about to expire may differ".into(),
             );
@@ -274,22 +420,44 @@ impl<'a> Follower<'a> {
         self.run.console.warn_once(report.failures().chain(report.notes().iter().cloned()));
         Ok(report.is_complete())
     }
+
+    /// While a slot moves, the streams of two primaries have its keys in no defined order.
+    fn check_not_resharding(
+        &self,
+        source: &mut Server,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        match self.shard.is_in_cluster() && is_resharding(source, report)? {
+            true => Err(start_over(format!("waiting until {source} has finished moving a slot"))),
+            false => Ok(()),
+        }
+    }
 }
 
-/// Repairs stale keys for about one tick.
-fn repair(source: &mut Server, mirror: &mut Mirror<'_>) -> Result<(), MigrateError> {
-    let until_ms = clock::boot_millis() + FOLLOW_TICK_MS;
-    while !mirror.ledger.stale().is_empty() && clock::boot_millis() < until_ms {
-        mirror.repair(source)?;
+fn repair_for_a_tick(source: &mut Server, mirror: &mut Mirror<'_>) -> Result<(), MigrateError> {
+    let began_ms = clock::boot_millis();
+    if mirror.ledger.has_due_fields() {
+        repair::read_fields(mirror, source)?;
+    }
+    while mirror.ledger.due(began_ms).next().is_some() {
+        repair::repair_keys(mirror, source)?;
+        if has_passed(FOLLOW_TICK_MS, Some(began_ms)) {
+            break;
+        }
     }
     Ok(())
 }
 
-/// While a slot moves, the streams of two primaries have its keys in no defined order.
-fn check_not_resharding(source: &mut Server) -> Result<(), MigrateError> {
-    let nodes = source.call(&[b"CLUSTER", b"NODES"])?.into_text().unwrap_or_default();
-    match nodes.contains("->-") || nodes.contains("-<-") {
-        true => Err(start_over(format!("waiting until {source} has finished moving a slot"))),
-        false => Ok(()),
+/// Finds the keys that nodes of the target have evicted, if their counters cannot be read.
+fn look_up_all_keys(source: &mut Server, mirror: &mut Mirror<'_>) -> Result<(), MigrateError> {
+    let selection = mirror.scope.selection;
+    let databases = selection.claimed.lock().clone();
+    for database in databases {
+        source.select(database)?;
+        mirror.select(database)?;
+        let Loader { writer, report, .. } = &mut mirror.loader;
+        report.database = database;
+        find_missing_keys(selection.options.pattern.as_deref(), LOST, source, writer, report)?;
     }
+    Ok(())
 }

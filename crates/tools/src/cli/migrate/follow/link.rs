@@ -13,7 +13,6 @@ use crate::resp::{split_command, value_end, write_command};
 use crate::wal::backup::{StoredKey, quoted};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, ErrorKind, Read, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const READ_BYTES: usize = 256 * 1024;
@@ -22,7 +21,7 @@ const READ_BYTES: usize = 256 * 1024;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Position {
     /// The replication ID.
-    id: String,
+    pub(super) id: String,
     /// The number of bytes before it.
     pub(super) offset: u64,
 }
@@ -35,7 +34,8 @@ pub(super) struct Link<'a> {
     scratch: Vec<u8>,
     heard_ms: u64,
     sent_ms: u64,
-    cancelled: &'a AtomicBool,
+    /// Why the link is no longer needed, if that is so.
+    obsolete: &'a dyn Fn() -> Option<&'static str>,
     /// The end of the last command that was returned.
     pub(super) position: Position,
     /// Whether an RDB transfer precedes the commands.
@@ -56,7 +56,7 @@ impl<'a> Link<'a> {
     pub(super) fn open(
         source: &mut Server,
         from: Option<&Position>,
-        cancelled: &'a AtomicBool,
+        obsolete: &'a dyn Fn() -> Option<&'static str>,
     ) -> Result<Link<'a>, MigrateError> {
         let mut client = source.connect()?;
         let refused = |command, text: &str| match source.is_temporary(text)
@@ -70,6 +70,12 @@ impl<'a> Link<'a> {
             Err(ClientError::Refused(text)) => return Err(refused("REPLCONF for PSYNC", &text)),
             Err(error) => return Err(source.lost(error)),
         }
+        // Valkey sends hashes with field TTLs only to a replica that is new enough. Redis does not
+        // know this option.
+        if let Err(error @ ClientError::Io(..)) = client.call(&[b"REPLCONF", b"version", b"9.0.0"])
+        {
+            return Err(source.lost(error));
+        }
         let mut link = Link {
             stream: client.into_stream(),
             address: source.endpoint.address.clone(),
@@ -77,7 +83,7 @@ impl<'a> Link<'a> {
             scratch: vec![0; READ_BYTES],
             heard_ms: clock::boot_millis(),
             sent_ms: clock::boot_millis(),
-            cancelled,
+            obsolete,
             position: from.cloned().unwrap_or_default(),
             is_full: false,
         };
@@ -152,9 +158,10 @@ impl<'a> Link<'a> {
         Ok(Some(words.into_iter().map(|word| bytes.slice_ref(word)).collect()))
     }
 
-    /// Reports that all commands so far are applied.
+    /// Keeps the link open. The offset is always 0, so that WAIT does not count this link as a
+    /// replica and FAILOVER does not promote it.
     pub(super) fn acknowledge(&mut self) -> Result<(), MigrateError> {
-        self.send(&["REPLCONF", "ACK", &self.position.offset.to_string()])
+        self.send(&["REPLCONF", "ACK", "0"])
     }
 
     fn send(&mut self, words: &[&str]) -> Result<(), MigrateError> {
@@ -186,8 +193,8 @@ impl<'a> Link<'a> {
 
     fn fill(&mut self) -> io::Result<()> {
         use ErrorKind::{Interrupted, TimedOut, WouldBlock};
-        if self.cancelled.load(Ordering::Relaxed) {
-            return Err(io::Error::other("cancelled"));
+        if let Some(reason) = (self.obsolete)() {
+            return Err(io::Error::other(reason));
         }
         match self.stream.read(&mut self.scratch) {
             Ok(0) => return Err(io::Error::other("the source closed the connection")),

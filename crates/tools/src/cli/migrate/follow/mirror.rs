@@ -1,24 +1,25 @@
-//! Applies one primary's keys and commands to the target, and repairs the keys of commands that
-//! cannot be replayed.
+//! The target's copy of one primary: loads its keys, and decides how each command of its stream is
+//! applied. The source is asked for a key again only if the target lacks a command's input.
 
-use super::command::{Expiry, Replicated, Write, has_field_ttls};
-use super::ledger::{ANY_TIME, Key, Ledger};
+use super::batch::{Batch, Step};
+use super::command::{Parts, Replicated, Write};
+use super::ledger::{Key, Ledger};
 use super::scope::{Scope, delete};
-use super::topology::offset_in_role;
-use crate::cli::client::{ClientError, Reply};
-use crate::cli::migrate::MigrateError;
-use crate::cli::migrate::budget::Budget;
+use super::{repair, replay};
+use crate::cli::client::Reply;
+use crate::cli::migrate::evictions::Evictions;
 use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
-use crate::cli::migrate::server::{Server, Side};
-use crate::command::error_codes::ErrorClass;
+use crate::cli::migrate::server::Side;
+use crate::cli::migrate::{MigrateError, Sink};
 use crate::limits::IMPORT_REASONS_MAX;
-use crate::limits::operators::{
-    FOLLOW_STALE_KEYS_MAX, FOLLOW_THROTTLED_REPAIR_KEYS, MIGRATE_CLOCK_TOLERANCE_MS,
-    MIGRATE_SCAN_KEYS,
-};
-use crate::wal::backup::{StoredKey, quoted};
+use crate::limits::operators::{FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS};
+use crate::wal::backup::{Evaluator, StoredKey, quoted};
 use bytes::Bytes;
+use cluster::slot::Slot;
+use std::collections::BTreeMap;
+
+const CROSSES_SLOTS: &str = "its keys are in different slots; see --map 0=16";
 
 pub(super) struct Mirror<'a> {
     pub(super) loader: Loader,
@@ -26,10 +27,20 @@ pub(super) struct Mirror<'a> {
     pub(super) ledger: Ledger,
     /// The number of writes that the stream has had.
     pub(super) writes: u64,
+    /// The number of changes to selected data, apart from expiry.
+    pub(super) changes: u64,
+    /// Whether one of those has deleted a key, as an eviction does.
+    pub(super) has_deleted: bool,
+    /// How far the source's clock is ahead of the target's.
+    pub(super) source_lead_ms: u64,
+    pub(super) target_evictions: Evictions,
+    pub(super) evaluator: Evaluator,
     /// The source's database that the stream has selected.
-    selected: u64,
-    /// Commands on that database that were not sent yet, each with the offset of its end.
-    batch: Vec<(Write, u64)>,
+    pub(super) selected: u64,
+    /// Commands on that database that were not sent yet.
+    batch: Batch,
+    /// Whether the target runs commands across slots, for the databases where that is known.
+    spans_slots: BTreeMap<u64, bool>,
 }
 
 /// An error after which the target needs a full copy.
@@ -40,35 +51,78 @@ pub(super) fn start_over(reason: impl Into<String>) -> MigrateError {
 impl<'a> Mirror<'a> {
     pub(super) fn new(loader: Loader, scope: Scope<'a>) -> Mirror<'a> {
         Mirror {
+            target_evictions: Evictions::of_cluster(
+                Side::Target,
+                &loader.writer.target.server.endpoint,
+            ),
             loader,
             scope,
             ledger: Ledger::default(),
             writes: 0,
+            changes: 0,
+            has_deleted: false,
+            source_lead_ms: 0,
+            evaluator: Evaluator::default(),
             selected: 0,
-            batch: Vec::new(),
+            batch: Batch::default(),
+            spans_slots: BTreeMap::new(),
         }
     }
 
-    /// Queues a key with its whole value.
-    pub(super) fn load(&mut self, mut key: StoredKey) -> Result<(), MigrateError> {
+    /// Selects the target's database for one of the source.
+    pub(super) fn select(&mut self, database: u64) -> Result<(), MigrateError> {
+        let to = self.scope.route(database, &mut self.loader)?;
+        self.loader.select(to)
+    }
+
+    /// Queues a key of the full copy.
+    pub(super) fn load(&mut self, key: StoredKey) -> Result<(), MigrateError> {
         if !self.scope.contains(key.database, &key.name) {
             return Ok(());
         }
         let to = self.scope.route(key.database, &mut self.loader)?;
-        let fields_expire = key.payload.as_ref().is_ok_and(|payload| has_field_ttls(payload));
-        let deadline = if fields_expire { Some(ANY_TIME) } else { key.deadline_ms };
-        self.ledger.set_deadline(key.database, &key.name, deadline);
-        key.name = self.scope.selection.options.target_name(&key.name);
+        let payload = key.payload.as_deref().unwrap_or_default();
+        self.ledger.deadlines.load(&(key.database, key.name.clone()), key.deadline_ms, payload);
         self.loader.add(to, key)
+    }
+
+    /// Gives each key its value in one step, and deletes those that have none.
+    pub(super) fn replace(
+        &mut self,
+        values: Vec<(Key, Option<StoredKey>)>,
+    ) -> Result<(), MigrateError> {
+        let mut databases: BTreeMap<u64, (Vec<_>, Vec<_>)> = BTreeMap::new();
+        for (key, value) in values {
+            let payload = value.as_ref().and_then(|it| it.payload.as_deref().ok());
+            let deadline_ms = value.as_ref().and_then(|it| it.deadline_ms);
+            self.ledger.deadlines.load(&key, deadline_ms, payload.unwrap_or_default());
+            let (database, name) = key;
+            let (written, deleted) = databases.entry(database).or_default();
+            match value {
+                Some(value) => written.push(StoredKey { database, name, ..value }),
+                None => deleted.push(name),
+            }
+        }
+        for (database, (written, mut deleted)) in databases {
+            self.select(database)?;
+            // A value that has expired or was refused must not leave the old one.
+            deleted.extend(self.loader.write(&written)?);
+            delete(&mut self.loader, database, &deleted)?;
+        }
+        Ok(())
     }
 
     /// Applies or queues the command that ends at `offset`.
     pub(super) fn apply(&mut self, words: Vec<Bytes>, offset: u64) -> Result<(), MigrateError> {
+        self.apply_patches(offset - 1)?;
         let command = Replicated::of(words);
-        if !matches!(command, Replicated::Write(_) | Replicated::Ignored) {
+        if self.batch.is_full() || !matches!(command, Replicated::Write(_) | Replicated::Ignored) {
             self.flush()?;
         }
-        self.writes += u64::from(!matches!(command, Replicated::Select(_) | Replicated::Ignored));
+        if !matches!(command, Replicated::Select(_) | Replicated::Ignored) {
+            self.writes += 1;
+            self.changes += u64::from(!matches!(command, Replicated::Write(_)));
+        }
         match command {
             Replicated::Ignored => {}
             Replicated::Select(database) => self.selected = database,
@@ -78,9 +132,8 @@ impl<'a> Mirror<'a> {
             }
             Replicated::Function(words) => self.change_libraries(&words)?,
             Replicated::NeedsFullCopy(reason) => return Err(start_over(reason)),
-            Replicated::Transfer { from, database, to } => {
-                self.miss(&(self.selected, from.into()), offset);
-                self.miss(&(database, to.into()), offset);
+            Replicated::Transfer { from, database, to, is_move } => {
+                self.transfer(from, (database, to.into()), is_move, offset);
             }
             Replicated::Write(write) if write.keys.is_empty() => {
                 let name = quoted(write.name.as_bytes());
@@ -88,10 +141,8 @@ impl<'a> Mirror<'a> {
             }
             Replicated::Write(write) => {
                 for write in write.split() {
-                    match self.can_replay(&write, offset) {
-                        true => self.batch.push((write, offset)),
-                        false => self.miss_all(&write, offset),
-                    }
+                    self.count(&write);
+                    self.queue(write, offset)?;
                 }
             }
         }
@@ -101,93 +152,167 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    /// Sends the queued commands.
-    pub(super) fn flush(&mut self) -> Result<(), MigrateError> {
-        let batch = std::mem::take(&mut self.batch);
-        if batch.is_empty() {
-            return Ok(());
+    fn count(&mut self, write: &Write) {
+        let (keys, deadlines) = (self.keys(write, write.written()), &self.ledger.deadlines);
+        let now_ms =
+            self.loader.writer.target.now_ms() + self.source_lead_ms + MIGRATE_CLOCK_TOLERANCE_MS;
+        let is_expiry = match write.name.as_str() {
+            "UNLINK" => deadlines.key_expires_by(&keys[0], now_ms),
+            "HDEL" => {
+                write.words[2..].iter().all(|it| deadlines.field_expires_by(&keys[0], it, now_ms))
+            }
+            _ => false,
+        };
+        if !is_expiry && keys.iter().any(|key| self.scope.contains(key.0, &key.1)) {
+            self.changes += 1;
+            self.has_deleted |= write.name == "UNLINK";
         }
-        let to = self.scope.route(self.selected, &mut self.loader)?;
-        self.loader.select(to)?;
-        let options = self.scope.selection.options;
-        let renamed = batch.iter().map(|(write, _)| {
-            let mut words = write.words.clone();
-            write
-                .keys
-                .iter()
-                .for_each(|at| words[*at] = options.target_name(&write.words[*at]).into());
-            words
-        });
-        let renamed: Vec<_> = renamed.collect();
-        let commands =
-            renamed.iter().map(|words| words.iter().map(|it| &it[..]).collect::<Vec<_>>());
-        // A throttled write cannot be repeated after later ones, so its keys are repaired instead.
-        let replies = self.loader.target.server.send_once(commands)?;
-        let now_ms = self.loader.target.now_ms() + MIGRATE_CLOCK_TOLERANCE_MS;
-        for ((write, offset), reply) in batch.iter().zip(replies) {
-            self.judge(write, *offset, &reply, now_ms);
+    }
+
+    /// Queues a command as it is, or else in parts.
+    fn queue(&mut self, write: Write, offset: u64) -> Result<(), MigrateError> {
+        let keys = self.keys(&write, &write.keys);
+        let bytes = write.words.iter().map(Bytes::len).sum();
+        if !write.has_hidden_keys()
+            && self.loader.writer.target.check_length(bytes).is_ok()
+            && keys.iter().all(|key| self.is_current(key, offset))
+        {
+            let slot = |key: &Key| Slot::of(&self.loader.writer.name(&key.1));
+            let has_one_slot = keys[1..].iter().all(|key| slot(key) == slot(&keys[0]));
+            let spans_slots = self.spans_slots.get(&self.selected).copied();
+            if has_one_slot || spans_slots == Some(true) {
+                self.batch.add(Step::Replay(write), &keys, offset);
+                return Ok(());
+            } else if spans_slots.is_none() && self.try_across_slots(&write, offset)? {
+                return Ok(());
+            }
+            self.note_refusal(&write, CROSSES_SLOTS);
+        }
+        match write.parts() {
+            Some(Parts::Element(pop, push)) if self.is_current(&keys[0], offset) => {
+                self.batch.add(Step::Pop(pop), &keys[..1], offset);
+                self.add_step(Step::Push(push), &keys[1], offset);
+            }
+            Some(Parts::Value { is_move }) => {
+                self.transfer(write.words[1].clone(), keys[1].clone(), is_move, offset)
+            }
+            Some(Parts::Computed(inputs)) => {
+                let to = self.keys(&write, write.written()).remove(0);
+                self.derive(self.keys(&write, &inputs), to, Some(write), offset);
+            }
+            Some(Parts::Element(..)) | None => self.miss_all(&write, offset),
         }
         Ok(())
     }
 
-    fn keys(&self, write: &Write, positions: &[usize]) -> Vec<Key> {
+    /// Sends a command alone, and returns whether the target accepts its keys together.
+    fn try_across_slots(&mut self, write: &Write, offset: u64) -> Result<bool, MigrateError> {
+        self.flush()?;
+        self.select(self.selected)?;
+        let (words, target) = (self.renamed(write), &mut self.loader.writer.target);
+        let reply = target.server.call(&words.iter().map(|it| &it[..]).collect::<Vec<_>>())?;
+        let now_ms = target.now_ms() + MIGRATE_CLOCK_TOLERANCE_MS;
+        let is_refused = matches!(&reply, Reply::Error(text) if text.starts_with("CROSSSLOT"));
+        if is_refused || self.judge(write, offset, &reply, now_ms) {
+            self.spans_slots.insert(self.selected, !is_refused);
+        }
+        Ok(!is_refused)
+    }
+
+    fn transfer(&mut self, name: Bytes, to: Key, is_move: bool, offset: u64) {
+        let from = (self.selected, name.to_vec());
+        self.derive(vec![from.clone()], to, None, offset);
+        if is_move {
+            self.add_step(Step::Replay(Write::new("UNLINK", &[name])), &from, offset);
+        }
+    }
+
+    /// Queues the steps that give `to` a value which is derived from other keys of the target.
+    fn derive(&mut self, inputs: Vec<Key>, to: Key, write: Option<Write>, offset: u64) {
+        if !inputs.iter().chain([&to]).all(|key| self.is_current(key, offset)) {
+            return self.miss(&to, offset);
+        }
+        self.batch.add(Step::Read(inputs.clone()), &inputs, offset);
+        self.batch.add(Step::Store(to.clone(), write), &[to], offset);
+    }
+
+    fn add_step(&mut self, step: Step, key: &Key, offset: u64) {
+        match self.is_current(key, offset) {
+            true => self.batch.add(step, std::slice::from_ref(key), offset),
+            false => self.miss(key, offset),
+        }
+    }
+
+    /// Sends the queued commands.
+    pub(super) fn flush(&mut self) -> Result<(), MigrateError> {
+        let batch = std::mem::take(&mut self.batch);
+        replay::send(self, batch)?;
+        self.batch.is_repeatable = self.loader.writer.target.server.has_throttled;
+        Ok(())
+    }
+
+    /// Applies the patches up to an offset that no applied command is beyond.
+    pub(super) fn apply_patches(&mut self, offset: u64) -> Result<(), MigrateError> {
+        while let Some(patch) = self.ledger.patches.pop_front_if(|patch| patch.offset <= offset) {
+            self.flush()?;
+            repair::apply_patch(self, patch)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn keys(&self, write: &Write, positions: &[usize]) -> Vec<Key> {
         positions.iter().map(|at| (self.selected, write.words[*at].to_vec())).collect()
     }
 
-    fn can_replay(&self, write: &Write, offset: u64) -> bool {
-        let is_current =
-            |key: &Key| self.scope.contains(key.0, &key.1) && self.ledger.is_current(key, offset);
-        !write.has_hidden_keys()
-            && !write.sets_field_ttls()
-            && self.loader.target.check_length(write.words.iter().map(Bytes::len).sum()).is_ok()
-            && self.keys(write, &write.keys).iter().all(is_current)
+    /// The words of a command, with the names that its keys have on the target.
+    pub(super) fn renamed(&self, write: &Write) -> Vec<Bytes> {
+        let mut words = write.words.clone();
+        for at in &write.keys {
+            words[*at] = self.loader.writer.name(&write.words[*at]).into();
+        }
+        words
     }
 
-    fn miss(&mut self, key: &Key, offset: u64) {
-        if self.scope.contains(key.0, &key.1) {
+    /// Whether a key is selected and was not reported as impossible to copy.
+    fn is_followed(&self, (database, name): &Key) -> bool {
+        self.scope.contains(*database, name) && !self.loader.report.has_failed(*database, name)
+    }
+
+    /// Whether the target has the value that the command ending at `offset` found on the source.
+    pub(super) fn is_current(&self, key: &Key, offset: u64) -> bool {
+        self.is_followed(key) && self.ledger.is_current(key, offset)
+    }
+
+    pub(super) fn miss(&mut self, key: &Key, offset: u64) {
+        if self.is_followed(key) {
             self.ledger.miss(key, offset);
         }
     }
 
-    fn miss_all(&mut self, write: &Write, offset: u64) {
+    pub(super) fn miss_all(&mut self, write: &Write, offset: u64) {
         self.keys(write, write.written()).iter().for_each(|key| self.miss(key, offset));
     }
 
-    /// Decides whether a command that ran before `now_ms` had the same effect as on the source.
-    fn judge(&mut self, write: &Write, offset: u64, reply: &Reply, now_ms: u64) {
+    /// Returns whether a command that ran before `now_ms` had the same effect as on the source.
+    pub(super) fn judge(&mut self, write: &Write, offset: u64, reply: &Reply, now_ms: u64) -> bool {
         let keys = self.keys(write, &write.keys);
-        let may_differ = |key| {
-            !self.ledger.is_current(key, offset)
-                || self.ledger.deadline(key).is_some_and(|deadline| deadline <= now_ms)
-        };
-        let has_other_input = !write.overwrites() && keys.iter().any(may_differ);
-        let has_failed = match reply {
-            Reply::Error(text) => {
-                self.note_refusal(write, text, has_other_input);
-                true
-            }
-            _ => false,
-        };
-        if has_failed || has_other_input {
-            return self.miss_all(write, offset);
+        if self.ledger.replayed((write, &keys), offset, reply, now_ms) {
+            return true;
         }
-        let deadline = match write.expiry() {
-            Expiry::Kept => return,
-            Expiry::Set(deadline) => deadline,
-            Expiry::Passed => self.ledger.deadline(&keys[0]),
-        };
-        keys.iter()
-            .for_each(|(database, name)| self.ledger.set_deadline(*database, name, deadline));
+        self.miss_all(write, offset);
+        let Reply::Error(text) = reply else { return false };
+        if text.starts_with("CROSSSLOT") {
+            self.spans_slots.insert(self.selected, false);
+        } else if text.starts_with("ERR unknown") {
+            self.note_refusal(write, "it does not have this command");
+        } else if matches!(Outcome::of_error(Side::Target, text), Outcome::Stop(..)) {
+            self.note_refusal(write, text);
+        }
+        false
     }
 
     /// Warns of commands that the application will not be able to use either.
-    fn note_refusal(&mut self, write: &Write, text: &str, has_other_input: bool) {
-        let reason = match Outcome::of_error(Side::Target, text) {
-            _ if text.starts_with("CROSSSLOT") => "its keys are in different slots; see --map 0=16",
-            _ if text.starts_with("ERR unknown") => "CrabCache does not have this command",
-            Outcome::Stop(..) if !has_other_input => text,
-            _ => return,
-        };
+    fn note_refusal(&mut self, write: &Write, reason: &str) {
         if self.loader.report.notes().len() < IMPORT_REASONS_MAX {
             let name = quoted(write.name.as_bytes());
             let line = format!("the target refuses {name}, so its results are copied: {reason}");
@@ -200,7 +325,7 @@ impl<'a> Mirror<'a> {
         match words[1..] {
             _ if self.scope.selection.options.pattern.is_some() => {}
             [action, .., code] if action.eq_ignore_ascii_case(b"LOAD") => {
-                self.loader.add_library(code, true)?;
+                self.loader.add_library(code)?;
             }
             [action, ..]
                 if !action.eq_ignore_ascii_case(b"DELETE")
@@ -212,90 +337,18 @@ impl<'a> Mirror<'a> {
                      {action}"
                 ));
             }
-            // Each primary of a cluster sends the same change.
-            _ => match self.loader.target.server.read(&[&words])?.pop() {
-                Some(Reply::Error(text))
-                    if !text.contains("not found") && !text.contains("exists") =>
-                {
-                    self.loader
-                        .report
-                        .problem(format!("not copied: a change of functions: {text}"));
+            _ => {
+                for server in self.loader.writer.target.server.primaries() {
+                    // Each primary of a source cluster sends the same change.
+                    if let Some(Reply::Error(text)) = server.read(&[&words])?.pop()
+                        && !text.contains("not found")
+                        && !text.contains("exists")
+                    {
+                        self.loader.report.omit(&format!("a change of functions: {text}"));
+                    }
                 }
-                _ => {}
-            },
+            }
         }
         Ok(())
     }
-
-    /// Copies the present values of some stale keys.
-    pub(super) fn repair(&mut self, source: &mut Server) -> Result<(), MigrateError> {
-        let Some(&(database, _)) = self.ledger.stale().first() else { return Ok(()) };
-        let keys = self.ledger.stale().iter().take_while(|key| key.0 == database);
-        let count = match self.loader.target.server.has_throttled {
-            true => FOLLOW_THROTTLED_REPAIR_KEYS,
-            false => MIGRATE_SCAN_KEYS,
-        };
-        let mut names: Vec<_> = keys.take(count).map(|key| key.1.clone()).collect();
-        source.select(database)?;
-        let options = self.scope.selection.options;
-        let budget = Budget::new(&source.info(&[b"memory"])?, options.rate_bytes());
-        names.truncate(budget.keys_that_fit(budget.sizes(source, &names)?.into_iter()));
-        let values = read_with_offsets(source, &names)?;
-        let to = self.scope.route(database, &mut self.loader)?;
-        self.loader.select(to)?;
-        // The loader skips a key that expires meanwhile, which must not leave the old value.
-        let old: Vec<_> = names.iter().map(|name| options.target_name(name)).collect();
-        delete(&mut self.loader, &old)?;
-        for (name, Current { payload, deadline_ms, offset }) in names.into_iter().zip(values) {
-            self.ledger.set_deadline(database, &name, None);
-            self.ledger.repaired((database, name.clone()), offset);
-            if let Some(payload) = payload {
-                self.load(StoredKey {
-                    database,
-                    name,
-                    deadline_ms,
-                    payload: Ok(payload),
-                    flags: 0,
-                })?;
-            }
-        }
-        self.loader.flush()
-    }
-}
-
-/// A key's value on the source at an offset of its stream.
-struct Current {
-    payload: Option<Vec<u8>>,
-    deadline_ms: Option<u64>,
-    offset: u64,
-}
-
-/// Reads each key in a transaction of its own, since a cluster allows only one slot in each.
-fn read_with_offsets(source: &mut Server, names: &[Vec<u8>]) -> Result<Vec<Current>, MigrateError> {
-    let commands = names.iter().flat_map(|name| -> [Vec<&[u8]>; 5] {
-        [
-            vec![b"MULTI"],
-            vec![b"ROLE"],
-            vec![b"DUMP", name],
-            vec![b"PEXPIRETIME", name],
-            vec![b"EXEC"],
-        ]
-    });
-    let replies = source.send_once(commands)?;
-    if let Some(Reply::Error(text)) = replies.iter().find(|it| matches!(it, Reply::Error(_))) {
-        return Err(match ErrorClass::of_any_server(text) == ErrorClass::Redirect {
-            true => MigrateError::Interrupted(Side::Source, format!("{source} replied: {text}")),
-            false => source.refused("to read a key", ClientError::Refused(text.clone())),
-        });
-    }
-    let parse = |executed: Reply| {
-        let [role, payload, deadline] = executed.into_tuple()?;
-        Ok(Current {
-            payload: (payload != Reply::Null).then(|| payload.into_bulk()).transpose()?,
-            deadline_ms: deadline.into_integer()?.try_into().ok(),
-            offset: offset_in_role(role)?.ok_or(ClientError::Protocol)?,
-        })
-    };
-    let values = replies.into_iter().skip(4).step_by(5).map(parse).collect::<Result<_, _>>();
-    values.map_err(|error| source.refused("DUMP", error))
 }

@@ -1,12 +1,17 @@
 //! `crabcache migrate --follow`: keeps the target equal to a Redis or Valkey by reading the
 //! replication stream of each primary. This file starts, supervises and stops their `follower`s.
 
+mod batch;
 mod command;
+mod deadlines;
 mod follower;
 mod ledger;
 mod link;
 mod mirror;
+mod repair;
+mod replay;
 mod scope;
+mod sentinel;
 mod status;
 mod topology;
 
@@ -19,7 +24,7 @@ use crate::cli::backup::say;
 use crate::cli::client::Endpoint;
 use crate::clock;
 use crate::limits::operators::{FOLLOW_CHECK_MS, FOLLOW_FINISH_MS_MAX, FOLLOW_TICK_MS};
-use follower::{Follower, source_offset};
+use follower::Follower;
 use parking_lot::Mutex;
 use scope::Selection;
 use status::{Console, Phase, Progress};
@@ -28,7 +33,7 @@ use std::time::Duration;
 use std::{io, thread};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use topology::Shard;
+use topology::{Shard, Slots, source_offset};
 
 /// What lasts for the whole run.
 struct Run<'a> {
@@ -51,6 +56,7 @@ struct Control {
 pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
     let (run, mut shards) = prepare(options)?;
     let mut signals = Signals::new().map_err(|error| MigrateError::Fatal(error.to_string()))?;
+    let informant = &mut Server::probe(Side::Source, run.from.clone());
     loop {
         let progress: Vec<Mutex<Progress>> = shards.iter().map(|_| Mutex::default()).collect();
         let control = Control::default();
@@ -65,7 +71,8 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
             };
             let followers: Vec<_> = shards.iter().zip(&progress).map(start).collect();
             let have_ended = || followers.iter().all(|thread| thread.is_finished());
-            let moved = run.supervise((&shards, &progress), control, &mut signals, have_ended);
+            let moved =
+                run.supervise((&shards, &progress), control, &mut signals, informant, have_ended);
             control.is_cancelled.store(true, Ordering::Relaxed);
             let results = followers.into_iter().map(|thread| thread.join().unwrap_or(Ok(false)));
             (moved, results.collect::<Result<Vec<bool>, _>>())
@@ -78,7 +85,14 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
             continue;
         }
         let total = Progress::total(&progress);
-        if !total.has_caught_up() || topology::refresh(&shards, &run.from).is_some() {
+        if total.is_written && control.is_finishing.into_inner() {
+            return Err(MigrateError::Fatal(
+                "writes were still arriving at the source, so the target may lack the last ones. \
+                 Stop all writers, and run again with --replace"
+                    .into(),
+            ));
+        }
+        if !total.has_caught_up() || !is_unchanged(&shards, informant) {
             return Err(MigrateError::Fatal(
                 "stopped before the target had caught up. Run again with --replace, and stop the \
                  source's writers before you stop this command"
@@ -95,6 +109,14 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
         }
         return Ok(is_complete);
     }
+}
+
+/// Whether the followed servers are known to be the primaries of the same slots still.
+fn is_unchanged(shards: &[Shard], informant: &Server) -> bool {
+    let addresses = || shards.iter().map(|shard| shard.address.lock().clone()).collect::<Vec<_>>();
+    let (before, mut patient) =
+        (addresses(), Server::new(Side::Source, informant.endpoint.clone()));
+    matches!(topology::refresh(shards, &mut patient), Slots::Unchanged) && addresses() == before
 }
 
 /// Checks both sides, before anything is written.
@@ -136,7 +158,7 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
     }
     let selection =
         Selection { options, map, offer: target.databases()?, claimed: Mutex::default() };
-    let mut loader = Loader::new(target, false);
+    let mut loader = Loader::new(target, options.write_options());
     databases.into_iter().try_for_each(|number| selection.claim(number, &mut loader).map(drop))?;
     Ok((Run { from, to, selection, console }, shards))
 }
@@ -148,22 +170,27 @@ impl Run<'_> {
         (shards, progress): (&[Shard], &[Mutex<Progress>]),
         control: &Control,
         signals: &mut Signals,
+        informant: &mut Server,
         have_ended: impl Fn() -> bool,
     ) -> Option<Vec<Shard>> {
         let (mut checked_ms, mut until_ms) = (clock::boot_millis(), None);
+        let mut has_followed = false;
         while !have_ended() && until_ms.is_none_or(|until| clock::boot_millis() < until) {
             let (is_signalled, now_ms) = (signals.wait_one_tick(), clock::boot_millis());
             let total = Progress::total(progress);
-            if is_signalled && total.phase != Phase::Following {
+            has_followed |= total.phase == Phase::Following;
+            if is_signalled && (total.phase == Phase::Loading || !has_followed) {
                 break;
             } else if is_signalled && until_ms.is_none() {
                 control.is_finishing.store(true, Ordering::Relaxed);
                 until_ms = Some(now_ms + FOLLOW_FINISH_MS_MAX);
+            } else if total.is_reading && !total.is_written {
+                until_ms = until_ms.map(|until| until + FOLLOW_TICK_MS);
             }
             self.console.line.lock().show(&total.to_string());
             if until_ms.is_none() && now_ms - checked_ms >= FOLLOW_CHECK_MS {
                 checked_ms = now_ms;
-                if let Some(moved) = topology::refresh(shards, &self.from) {
+                if let Slots::Moved(moved) = topology::refresh(shards, informant) {
                     return Some(moved);
                 }
             }

@@ -1,13 +1,14 @@
 //! The part of the target that mirrors one primary of the source. Nothing outside it is changed.
 
 use super::topology::Shard;
-use crate::cli::client::Reply;
+use crate::cli::client::{ClientError, Reply};
 use crate::cli::migrate::loader::Loader;
-use crate::cli::migrate::source::scan_page;
+use crate::cli::migrate::outcome::Outcome;
+use crate::cli::migrate::server::Side;
+use crate::cli::migrate::source::Scan;
 use crate::cli::migrate::target::Offer;
 use crate::cli::migrate::{MigrateError, MigrateOptions};
 use crate::engine::glob_match;
-use crate::limits::operators::MIGRATE_SCAN_KEYS;
 use crate::wal::backup::{DatabaseMap, quoted};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,11 +42,11 @@ impl Selection<'_> {
         }
         self.map.sources(claimed.iter().copied().chain([database]), self.offer.numbering.zero)?;
         if !self.options.replace {
-            self.scan(to, loader, |_, names| match names.first() {
+            self.scan(to, loader, |loader, names| match names.first() {
                 Some(name) => Err(MigrateError::Fatal(format!(
                     "database {to} of the target already has keys, such as {}. --follow makes it \
                      equal to the source: use --replace to delete them, or --map or --prefix",
-                    quoted(name)
+                    quoted(&loader.writer.name(name))
                 ))),
                 None => Ok(()),
             })?;
@@ -54,7 +55,7 @@ impl Selection<'_> {
         Ok(to)
     }
 
-    /// Visits the target's keys that `--prefix` and `--match` select, a page at a time.
+    /// Visits the target's keys that `--prefix` and `--match` select, without the prefix.
     fn scan(
         &self,
         database: u64,
@@ -62,20 +63,17 @@ impl Selection<'_> {
         mut visit: impl FnMut(&mut Loader, Vec<Vec<u8>>) -> Result<(), MigrateError>,
     ) -> Result<(), MigrateError> {
         loader.select(database)?;
-        let (mut cursor, count) = (b"0".to_vec(), MIGRATE_SCAN_KEYS.to_string());
         let prefix = self.options.prefix.as_bytes();
-        loop {
-            let server = &mut loader.target.server;
-            let words = [b"SCAN".as_slice(), &cursor, b"COUNT", count.as_bytes()];
-            let reply = server.read(&[words])?.pop().unwrap_or(Reply::Null);
-            let (next, mut names) = scan_page(reply).map_err(|e| server.refused("SCAN", e))?;
-            names.retain(|name| name.strip_prefix(prefix).is_some_and(|name| self.matches(name)));
-            visit(loader, names)?;
-            if next == b"0" {
-                return Ok(());
+        for primary in 0..loader.writer.target.server.primaries().len() {
+            let mut scan = Scan::new(None);
+            while let Some(names) =
+                scan.next_page(&mut loader.writer.target.server.primaries()[primary])?
+            {
+                let names = names.iter().filter_map(|name| name.strip_prefix(prefix));
+                visit(loader, names.filter(|name| self.matches(name)).map(Vec::from).collect())?;
             }
-            cursor = next;
         }
+        Ok(())
     }
 }
 
@@ -101,10 +99,9 @@ impl<'a> Scope<'a> {
             return Ok(*to);
         }
         let to = self.selection.claim(database, loader)?;
-        let prefix = self.selection.options.prefix.len();
         self.selection.scan(to, loader, |loader, mut names| {
-            names.retain(|name| self.shard.owns(&name[prefix..]));
-            delete(loader, &names)
+            names.retain(|name| self.shard.owns(name));
+            delete(loader, database, &names)
         })?;
         self.routes.insert(database, to);
         Ok(to)
@@ -125,12 +122,22 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Deletes keys of the target's selected database.
-pub(super) fn delete(loader: &mut Loader, names: &[Vec<u8>]) -> Result<(), MigrateError> {
-    let server = &mut loader.target.server;
+/// Deletes keys of the source's `database` from the target's selected one.
+pub(super) fn delete(
+    loader: &mut Loader,
+    database: u64,
+    keys: &[Vec<u8>],
+) -> Result<(), MigrateError> {
+    let names: Vec<_> = keys.iter().map(|key| loader.writer.name(key)).collect();
     let commands: Vec<_> = names.iter().map(|name| [b"UNLINK".as_slice(), name]).collect();
-    for reply in server.read(&commands)? {
-        reply.into_integer().map_err(|error| server.refused("UNLINK", error))?;
+    let server = &mut loader.writer.target.server;
+    for (key, reply) in keys.iter().zip(server.read(&commands)?) {
+        let Reply::Error(text) = reply else { continue };
+        let Outcome::Failed(reason) = Outcome::of_error(Side::Target, &text) else {
+            return Err(server.refused("UNLINK", ClientError::Refused(text)));
+        };
+        loader.report.database = database;
+        loader.report.fail(key, "key", &reason);
     }
     Ok(())
 }

@@ -26,6 +26,10 @@ pub(super) struct Progress {
     pub(super) stale_keys: u64,
     /// Whether some keys could not be copied.
     pub(super) is_incomplete: bool,
+    /// Whether the source had a write within the last moment.
+    pub(super) is_written: bool,
+    /// Whether keys are being read from the source, which a signal does not cut short.
+    pub(super) is_reading: bool,
 }
 
 impl Progress {
@@ -38,6 +42,8 @@ impl Progress {
             lag_ms: a.lag_ms.max(b.lag_ms),
             stale_keys: a.stale_keys + b.stale_keys,
             is_incomplete: a.is_incomplete || b.is_incomplete,
+            is_written: a.is_written || b.is_written,
+            is_reading: a.is_reading || b.is_reading,
         });
         sum.unwrap_or_default()
     }

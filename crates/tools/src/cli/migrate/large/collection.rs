@@ -27,7 +27,7 @@ pub(super) fn copy_list(
         if piece.is_empty() {
             return Err(KeyError::Inconsistent(CHANGED));
         }
-        staging.write(copy.target, &commands(b"RPUSH", &name, &piece, 1))?;
+        staging.write(&mut copy.writer.target, &commands(b"RPUSH", &name, &piece, 1))?;
         copy.count_piece(&mut window, piece.chunks(1));
         next += piece.len() as u64;
     }
@@ -63,12 +63,13 @@ pub(super) fn copy_members(
             let found = field_ttls(copy, &piece, &mut shortest_ttl_ms)?;
             may_have_ttls = found.is_some();
             ttls = found.unwrap_or_default();
+            copy.has_field_ttls |= !ttls.is_empty();
         }
         let mut writes = commands(add, &name, &piece, stride);
         writes.extend(ttls.iter().map(|(field, ttl)| {
             vec![b"HPEXPIRE".as_slice(), &name, ttl.as_bytes(), b"FIELDS", b"1", field]
         }));
-        staging.write(copy.target, &writes)?;
+        staging.write(&mut copy.writer.target, &writes)?;
         if next == b"0" {
             let passed_ms = clock::monotonic_nanos().saturating_sub(began) / 1_000_000;
             return Ok(shortest_ttl_ms <= passed_ms + FINAL_CHECKS_MS);

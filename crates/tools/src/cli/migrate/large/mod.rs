@@ -7,18 +7,20 @@ mod payload;
 mod staging;
 mod stream;
 
-use super::MigrateError;
 use super::budget::{Budget, Window};
-use super::copy::{KeyResult, Meter};
+use super::copy::KeyResult;
+use super::loader::Writer;
 use super::outcome::{KeyError, Outcome, remaining_ttl};
+use super::progress::Meter;
 use super::server::Server;
-use super::target::Target;
+use super::{MigrateError, metadata};
 use crate::cli::client::Reply;
-use crate::limits::operators::MIGRATE_LARGE_TRIES_MAX;
 pub(super) use payload::write_in_pieces;
 use staging::Staging;
 
-const CHANGED: &str = "it kept changing while it was copied; run again when nothing writes to it";
+pub(super) const UNSUPPORTED_TYPE: &str = "CrabCache does not support this type";
+pub(super) const CHANGED: &str =
+    "it kept changing while it was copied; run again when nothing writes to it";
 
 /// The types that can be read in pieces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,15 +62,15 @@ impl Kind {
 /// The copy of one large key.
 pub(super) struct LargeCopy<'a> {
     pub(super) source: &'a mut Server,
-    pub(super) target: &'a mut Target,
+    pub(super) writer: &'a mut Writer,
     pub(super) meter: &'a mut Meter,
-    /// Its names on the source and on the target.
+    /// Its name on the source.
     pub(super) key: &'a [u8],
-    pub(super) name: &'a [u8],
-    pub(super) replace: bool,
     /// Its estimated size; `u64::MAX` if unknown.
     pub(super) size: u64,
     pub(super) budget: Budget,
+    /// Set once a hash field with a TTL has been copied.
+    pub(super) has_field_ttls: bool,
 }
 
 /// Detects most concurrent changes to a key when the source's ACL denies WATCH.
@@ -80,18 +82,17 @@ struct Fingerprint {
 }
 
 impl LargeCopy<'_> {
-    pub(super) fn run(mut self) -> Result<KeyResult, MigrateError> {
+    /// Copies the key, and starts at most `tries_max` times if it changes meanwhile.
+    pub(super) fn run(&mut self, tries_max: u32) -> Result<KeyResult, MigrateError> {
         let (mut type_name, mut tries) = ("key".to_owned(), 1);
         loop {
             let outcome = match self.attempt(&mut type_name) {
                 Ok(()) => Outcome::Copied,
-                Err(KeyError::Decided(outcome)) => outcome,
-                Err(KeyError::Migrate(error)) => return Err(error),
-                Err(KeyError::Inconsistent(_)) if tries < MIGRATE_LARGE_TRIES_MAX => {
+                Err(KeyError::Inconsistent(_)) if tries < tries_max => {
                     tries += 1;
                     continue;
                 }
-                Err(KeyError::Inconsistent(reason)) => Outcome::Failed(reason.to_owned()),
+                Err(error) => error.into_outcome()?,
             };
             return Ok((type_name, outcome));
         }
@@ -101,11 +102,12 @@ impl LargeCopy<'_> {
         *type_name = self.source.require(&[b"TYPE", self.key])?.into_text()?;
         let kind = Kind::named(type_name).ok_or_else(|| match type_name.as_str() {
             "none" => Outcome::Gone,
-            _ => Outcome::Failed("CrabCache does not support this type".to_owned()),
+            _ => Outcome::Failed(UNSUPPORTED_TYPE.to_owned()),
         })?;
-        self.target.check_length(self.name.len())?;
-        let exists = self.target.server.require(&[b"EXISTS", self.name])? == Reply::Integer(1);
-        if exists && !self.replace {
+        let name = self.writer.name(self.key);
+        self.writer.target.check_length(name.len())?;
+        let exists = self.writer.target.server.require(&[b"EXISTS", &name])? == Reply::Integer(1);
+        if exists && !self.writer.options.replace {
             return Err(Outcome::Existed.into());
         }
         let watch: [&[&[u8]]; 2] = [&[b"UNWATCH"], &[b"WATCH", self.key]];
@@ -114,16 +116,16 @@ impl LargeCopy<'_> {
         if kind == Kind::String {
             return self.copy_string(&before);
         }
-        let mut staging = Staging::create(self.target, self.name)?;
+        let mut staging = Staging::create(&mut self.writer.target, &name)?;
         let copied = self.copy_collection(kind, &before, &mut staging);
         if copied.is_err() {
-            staging.discard(self.target);
+            staging.discard(&mut self.writer.target);
         }
         copied
     }
 
     fn copy_string(&mut self, before: &Fingerprint) -> Result<(), KeyError> {
-        self.target.check_length(before.length as usize)?;
+        self.writer.target.check_length(before.length as usize)?;
         let mut value = Vec::with_capacity(before.length as usize);
         for start in (0..before.length).step_by(self.budget.bytes as usize) {
             let end = (start + self.budget.bytes).min(before.length) - 1;
@@ -132,14 +134,16 @@ impl LargeCopy<'_> {
             self.meter.add(piece.len());
             value.extend(piece);
         }
-        let ttl = self.remaining_ttl()?.map(|ttl_ms| ttl_ms.to_string());
+        let deadline_ms = self.remaining_ttl()?.map(|ttl_ms| self.writer.target.now_ms() + ttl_ms);
+        let metadata = metadata::read(self.source, &[(self.key, &value)])?.remove(0)?;
         self.check_unchanged(Kind::String, before)?;
-        let mut words = vec![b"SET".as_slice(), self.name, &value];
-        words.extend(ttl.iter().flat_map(|ttl| [b"PX", ttl.as_bytes()]));
-        words.extend((!self.replace).then_some(b"NX".as_slice()));
-        match self.target.server.require(&words)? {
-            Reply::Null => Err(Outcome::Existed.into()),
-            _ => Ok(()),
+        match self.writer.write_string(
+            (self.writer.name(self.key), value),
+            deadline_ms,
+            metadata,
+        )? {
+            Outcome::Copied => Ok(()),
+            outcome => Err(outcome.into()),
         }
     }
 
@@ -161,9 +165,10 @@ impl LargeCopy<'_> {
         // A hash whose fields expire changes by itself. HSCAN has returned all fields that stayed.
         if !has_expiring_fields {
             self.check_unchanged(kind, before)?;
-            staging.check_length(self.target, kind, before.length)?;
+            staging.check_length(&mut self.writer.target, kind, before.length)?;
         }
-        staging.commit(self.target, self.name, ttl_ms, self.replace)
+        let name = self.writer.name(self.key);
+        staging.commit(&mut self.writer.target, &name, ttl_ms, self.writer.options.replace)
     }
 
     /// Counts the bytes of a piece, and adapts the window to its largest element.

@@ -3,7 +3,7 @@
 
 use super::Kind;
 use super::staging::Staging;
-use super::stream::id_text;
+use super::stream::{id_text, without_entries};
 use crate::cli::migrate::outcome::{KeyError, Outcome};
 use crate::cli::migrate::target::Target;
 use crate::limits::RESTORE_MEMORY_MAX;
@@ -11,7 +11,7 @@ use crate::limits::operators::{
     LOAD_BATCH_BYTES_MAX, LOAD_BATCH_COMMANDS_MAX, LOAD_COMMAND_BYTES_MAX,
     MIGRATE_PIECE_ELEMENTS_MAX,
 };
-use rdb::{Part, Stream, Value};
+use rdb::{Part, Stream};
 
 /// Builds the collection under a temporary name, and then gives it `name`.
 pub(in crate::cli::migrate) fn write_in_pieces(
@@ -64,7 +64,7 @@ impl Pieces<'_> {
             // Only RESTORE can create the groups as they were, so they precede the entries.
             for_each_part(payload, |part| {
                 if let Part::StreamEnd(Stream { groups, .. }) = part {
-                    let empty = rdb::dump(&Value::Stream(Stream { groups, ..Stream::default() }));
+                    let empty = self.target.dump(&without_entries(groups))?;
                     self.queue("RESTORE", &[b"0", &empty]);
                 }
                 Ok(())

@@ -9,6 +9,8 @@ use crate::limits::operators::MIGRATE_STAGING_TTL_MS;
 use cluster::slot::Slot;
 use xxhash_rust::xxh3::xxh3_128;
 
+const FORBIDDEN: &str =
+    "it needs a temporary key: the target's user needs access to it and to ~crabcache-migrate:*";
 const LOST: KeyError = KeyError::Inconsistent("the target evicted or lost it while it was copied");
 
 /// A temporary key. It has a TTL, so that it disappears after an interrupted run. The TTL also
@@ -24,9 +26,18 @@ pub(super) struct Staging {
 impl Staging {
     /// Begins the key for `name`, and deletes what an interrupted run has left there.
     pub(super) fn create(target: &mut Target, name: &[u8]) -> Result<Staging, KeyError> {
-        let name = staging_name(name);
-        target.server.require(&[b"UNLINK", &name])?;
-        Ok(Staging { name, has_ttl: false, has_placeholder: false })
+        for name in staging_names(name) {
+            match target.server.call(&[b"UNLINK", &name])? {
+                Reply::Error(text)
+                    if text.starts_with("NOPERM") && text.contains(" to access ") =>
+                {
+                    continue;
+                }
+                reply => Outcome::check(Side::Target, reply)?,
+            };
+            return Ok(Staging { name, has_ttl: false, has_placeholder: false });
+        }
+        Err(Outcome::Failed(FORBIDDEN.into()).into())
     }
 
     /// Sends commands that write to the key, renews its TTL, and returns their replies.
@@ -44,6 +55,7 @@ impl Staging {
         }
         let sets_field_ttl = |words: &Vec<&[u8]>| matches!(words[0], b"HPEXPIRE" | b"HPEXPIREAT");
         if !self.has_placeholder && commands.iter().any(sets_field_ttl) {
+            target.check_field_ttls()?;
             self.add_placeholder(target)?;
         }
         let ttl = MIGRATE_STAGING_TTL_MS.to_string();
@@ -122,21 +134,25 @@ impl Staging {
     }
 }
 
-/// A name in the same slot as `name`, as RENAME needs in a cluster, and the same in every run.
-fn staging_name(name: &[u8]) -> Vec<u8> {
+/// Names in the same slot as `name`, as RENAME needs in a cluster, and the same in every run. The
+/// later ones are for a user who may access only keys with a certain prefix or suffix.
+fn staging_names(name: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let (slot, mut digits) = (Slot::of(name), itoa::Buffer::new());
     let tag = (0..u32::MAX).find(|tag| Slot::of(digits.format(*tag).as_bytes()) == slot);
     let Some(tag) = tag else { unreachable!("every slot has a number below 200,000") };
-    format!("crabcache-migrate:{{{tag}}}:{:032x}", xxh3_128(name)).into_bytes()
+    let own = format!("crabcache-migrate:{{{tag}}}:{:032x}", xxh3_128(name)).into_bytes();
+    let names = [own.clone(), [name, b":", &own].concat(), [&own[..], b":", name].concat()];
+    names.into_iter().filter(move |name| Slot::of(name) == slot)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Slot, staging_name};
+    use super::{Slot, staging_names};
     use std::collections::HashSet;
 
     #[test]
     fn staging_key_is_in_the_slot_of_its_key() {
+        let staging_name = |name: &[u8]| staging_names(name).next().unwrap();
         for name in [b"list".as_slice(), b"", b"a{tag}b", b"a{}b}", b"\xff}{"] {
             assert_eq!(Slot::of(&staging_name(name)), Slot::of(name));
         }

@@ -26,8 +26,8 @@ pub(super) fn copy(
         groups.push(group);
     }
     let name = staging.name.clone();
-    let payload = rdb::dump(&Value::Stream(Stream { groups, ..Stream::default() }));
-    staging.write(copy.target, &[vec![b"RESTORE", &name, b"0", &payload]])?;
+    let payload = copy.writer.target.dump(&without_entries(groups))?;
+    staging.write(&mut copy.writer.target, &[vec![b"RESTORE", &name, b"0", &payload]])?;
     copy_entries(copy, length, staging)?;
     for (group, start) in unfinished {
         claim_pending(copy, &group, start, staging)?;
@@ -40,7 +40,14 @@ pub(super) fn copy(
     let mut words = vec![b"XSETID".as_slice(), &name, last.as_bytes()];
     words.extend(added.iter().flat_map(|added| [b"ENTRIESADDED", added.as_bytes()]));
     words.extend(deleted.iter().flat_map(|deleted| [b"MAXDELETEDID", deleted.as_bytes()]));
-    staging.write(copy.target, &[words]).map(drop)
+    staging.write(&mut copy.writer.target, &[words]).map(drop)
+}
+
+/// A stream that has only these groups.
+pub(super) fn without_entries(groups: Vec<Group>) -> Value {
+    // Redis refuses a group that has read more entries than were ever added.
+    let entries_added = groups.iter().filter_map(|group| group.entries_read).max().unwrap_or(0);
+    Value::Stream(Stream { groups, entries_added, ..Stream::default() })
 }
 
 fn copy_entries(
@@ -66,7 +73,7 @@ fn copy_entries(
             let head = [b"XADD".as_slice(), &name, id.as_bytes()];
             head.into_iter().chain(fields.iter().map(Vec::as_slice)).collect()
         });
-        staging.write(copy.target, &adds.collect::<Vec<_>>())?;
+        staging.write(&mut copy.writer.target, &adds.collect::<Vec<_>>())?;
         copy.count_piece(&mut window, entries.iter().map(|(_, fields)| fields.as_slice()));
         copied += entries.len() as u64;
     }
@@ -81,7 +88,7 @@ fn read_group(
 ) -> Result<(Group, Option<StreamId>), KeyError> {
     let name = field(description, "name")?.into_bulk()?;
     let listed = copy.source.require(&[b"XINFO", b"CONSUMERS", copy.key, &name])?.into_array()?;
-    let (mut consumers, now_ms) = (BTreeMap::new(), copy.target.now_ms());
+    let (mut consumers, now_ms) = (BTreeMap::new(), copy.writer.target.now_ms());
     for consumer in listed {
         let name = field(&consumer, "name")?.into_bulk()?;
         let idle = field(&consumer, "idle")?;
@@ -119,7 +126,7 @@ fn read_pending(
 ) -> Result<Vec<(Vec<u8>, Pending)>, KeyError> {
     let (start, count) = (id_text(start), MIGRATE_PIECE_ELEMENTS_MAX.to_string());
     let words = [b"XPENDING", copy.key, group, start.as_bytes(), b"+", count.as_bytes()];
-    let (page, now_ms) = (copy.source.require(&words)?.into_array()?, copy.target.now_ms());
+    let (page, now_ms) = (copy.source.require(&words)?.into_array()?, copy.writer.target.now_ms());
     let entry = |entry: Reply| {
         let [id, consumer, idle, deliveries] = entry.into_tuple()?;
         let delivered_ms = number(idle).map_or(0, |idle| now_ms.saturating_sub(idle));
@@ -148,7 +155,7 @@ fn claim_pending(
             let head = [b"XCLAIM".as_slice(), &name, group, consumer];
             head.into_iter().chain(text.split(' ').map(str::as_bytes)).collect()
         });
-        let claimed = staging.write(copy.target, &claims.collect::<Vec<_>>())?;
+        let claimed = staging.write(&mut copy.writer.target, &claims.collect::<Vec<_>>())?;
         if claimed.contains(&Reply::Array(Vec::new())) {
             let reason = "it has too many pending entries, some of them deleted; use restore --rdb";
             return Err(Outcome::Failed(reason.to_owned()).into());

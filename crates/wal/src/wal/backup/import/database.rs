@@ -4,12 +4,12 @@ use crate::clock;
 use crate::command::parse::{Action, parse};
 use crate::command::reply::{Reply, ReplyBuilder};
 use crate::command::types::{RestoreOp, SerialisedOp, TypedOp};
-use crate::command::{Arg, Args, Command, KeyOp, Time};
+use crate::command::{Arg, Args, Command, KeyOp, Metadata, Time};
 use crate::engine::{Engine, EngineOptions, Policy};
 use crate::limits::{IMPORT_UPKEEP_COMMANDS, KEY_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
-use crate::wal::backup::Omissions;
+use crate::wal::backup::{Omissions, StoredKey};
 use bytes::Bytes;
-use std::sync::Arc;
+use std::cell::Cell;
 
 /// The two times of an import.
 #[derive(Clone, Copy, Debug)]
@@ -21,10 +21,47 @@ pub(super) struct Clocks {
     pub(super) replay: Time,
 }
 
+impl Clocks {
+    /// Before any real expiry time, so that the caller decides what has expired.
+    pub(super) const EARLY: Clocks =
+        Clocks { now: Time(1_000_000_000), replay: Time(1_000_000_000) };
+}
+
+/// Runs commands on copies of their keys, for a server that cannot run them itself.
+#[derive(Default)]
+pub struct Evaluator(Option<Database>);
+
+impl Evaluator {
+    /// Runs a command on `inputs`, and returns the key `output` if it then exists.
+    ///
+    /// # Errors
+    /// Why an input or the command was refused.
+    pub fn run(
+        &mut self,
+        words: &[Bytes],
+        inputs: &[StoredKey],
+        output: &[u8],
+    ) -> Result<Option<StoredKey>, String> {
+        // After an error, the database is dropped together with its keys.
+        let (values, clocks) = (self.0.take().unwrap_or_else(Database::new), Clocks::EARLY);
+        for StoredKey { name, payload, deadline_ms, .. } in inputs {
+            values.try_restore(name, payload.as_ref()?, deadline_ms.map(Time), clocks.replay)?;
+        }
+        values.run(words, clocks)?;
+        let result = values.read(0, output, clocks);
+        for name in inputs.iter().map(|key| &key.name[..]).chain([output]) {
+            values.run(&["DEL".into(), Bytes::copy_from_slice(name)], clocks)?;
+        }
+        values.clean_up(clocks.replay);
+        self.0 = Some(values);
+        Ok(result)
+    }
+}
+
 pub(super) struct Database {
-    pub(super) engine: Arc<Engine>,
+    pub(super) engine: Engine,
     pub(super) omissions: Omissions,
-    commands: u64,
+    commands: Cell<u64>,
 }
 
 impl Database {
@@ -32,42 +69,83 @@ impl Database {
         let (hash_seed, policy) = (clock::random_u64(), Policy::NoEviction);
         let engine = Engine::new(&EngineOptions { hash_seed, policy, ..EngineOptions::default() });
         engine.set_value_bytes_max(VALUE_BYTES_MAX_RELAXED);
-        Database { engine: Arc::new(engine), omissions: Omissions::default(), commands: 0 }
+        Database { engine, omissions: Omissions::default(), commands: Cell::new(0) }
     }
 
     /// Stores a DUMP payload, or notes why that failed.
     pub(super) fn restore(&mut self, key: &[u8], payload: &[u8], deadline: Option<Time>, at: Time) {
-        let op = RestoreOp { payload, deadline, replace: true };
-        let op = KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(op)));
-        let stored = check_key(key).and_then(|()| self.execute(&Command::Key(key, op), at));
-        let stored =
-            stored.and_then(|_| match self.execute(&Command::Key(key, KeyOp::StrLen), at) {
-                Ok(Reply::Integer(length)) if length > VALUE_BYTES_MAX_RELAXED as i64 => {
-                    self.execute(&Command::Key(key, KeyOp::GetDel), at)?;
-                    Err(format!("the string is longer than {} MiB", VALUE_BYTES_MAX_RELAXED >> 20))
-                }
-                _ => Ok(()),
-            });
-        if let Err(reason) = stored {
+        if let Err(reason) = self.try_restore(key, payload, deadline, at) {
             self.omissions.add(key, &rdb::kind_of(payload), &reason);
         }
     }
 
+    /// Stores a DUMP payload. The error says why that failed.
+    pub(super) fn try_restore(
+        &self,
+        key: &[u8],
+        payload: &[u8],
+        deadline: Option<Time>,
+        at: Time,
+    ) -> Result<(), String> {
+        let op = RestoreOp { payload, deadline, replace: true };
+        let op = KeyOp::Typed(TypedOp::Serialised(SerialisedOp::Restore(op)));
+        let stored = check_key(key).and_then(|()| self.execute(&Command::Key(key, op), at));
+        stored.and_then(|_| match self.execute(&Command::Key(key, KeyOp::StrLen), at) {
+            Ok(Reply::Integer(length)) if length > VALUE_BYTES_MAX_RELAXED as i64 => {
+                self.execute(&Command::Key(key, KeyOp::GetDel), at)?;
+                Err(format!("the string is longer than {} MiB", VALUE_BYTES_MAX_RELAXED >> 20))
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// The key with this name, if it exists, as a key of the database `number`.
+    pub(super) fn read(&self, number: u64, name: &[u8], clocks: Clocks) -> Option<StoredKey> {
+        let key = Bytes::copy_from_slice(name);
+        let [dump, deadline] =
+            ["DUMP", "PEXPIRETIME"].map(|command| self.run(&[command.into(), key.clone()], clocks));
+        let payload = match dump {
+            Ok(Reply::Bulk(payload)) => Ok(payload.into()),
+            Ok(_) => return None,
+            Err(reason) => Err(reason),
+        };
+        let deadline_ms = match deadline {
+            Ok(Reply::Integer(time)) => u64::try_from(time).ok(),
+            _ => None,
+        };
+        Some(StoredKey {
+            database: number,
+            name: name.to_vec(),
+            deadline_ms,
+            payload,
+            metadata: Metadata::NONE,
+        })
+    }
+
+    /// The names of all keys.
+    pub(super) fn names(&self, clocks: Clocks) -> Result<Vec<Bytes>, String> {
+        let name = |reply| if let Reply::Bulk(name) = reply { Some(name) } else { None };
+        match self.run(&["KEYS".into(), "*".into()], clocks)? {
+            Reply::Array(names) => Ok(names.into_iter().filter_map(name).collect()),
+            _ => Err("the keys cannot be listed".to_owned()),
+        }
+    }
+
     /// Parses and executes a command. The error says why that failed.
-    pub(super) fn run(&mut self, words: &[Bytes], clocks: Clocks) -> Result<Reply, String> {
+    pub(super) fn run(&self, words: &[Bytes], clocks: Clocks) -> Result<Reply, String> {
         const UNSUPPORTED: &str = "the command cannot be replayed";
         let list: Vec<_> = words.iter().cloned().map(Arg::Shared).collect();
         let args = Args::new(&[], &list);
         // The error for an unknown command quotes its arguments.
-        let request = parse(args, clocks.now, self.commands).map_err(|refusal| {
+        let request = parse(args, clocks.now, self.commands.get()).map_err(|refusal| {
             refusal.spec.map_or_else(|| UNSUPPORTED.to_owned(), |_| refusal.text.into_owned())
         })?;
         let Action::Data(command) = request.action else { return Err(UNSUPPORTED.to_owned()) };
         if !matches!(request.spec.name, "del" | "unlink") {
             request.spec.key_positions(args).try_for_each(|at| check_key(args.get(at)))?;
         }
-        self.commands += 1;
-        if self.commands.is_multiple_of(IMPORT_UPKEEP_COMMANDS) {
+        self.commands.update(|count| count + 1);
+        if self.commands.get().is_multiple_of(IMPORT_UPKEEP_COMMANDS) {
             self.clean_up(clocks.replay);
         }
         self.execute(&command, clocks.replay)

@@ -3,24 +3,11 @@
 
 use super::database::{Clocks, Database};
 use crate::command::Time;
-use crate::command::reply::Reply;
 use crate::limits::{IMPORT_DATABASES_MAX, RESTORE_MEMORY_MIN};
-use crate::wal::backup::{DatabaseMap, quoted};
+use crate::wal::backup::quoted;
 use bytes::Bytes;
 use rdb::Item;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// Where the replay clock starts: in 1970, before any real expiry time.
-const REPLAY_START: Time = Time(1_000_000_000);
-
-/// Which keys of an RDB file are loaded.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
-    /// The keys that this map copies and that have not expired. Enough unless commands follow.
-    Live(DatabaseMap),
-    /// All keys, since commands may move them between databases or extend their TTLs.
-    All,
-}
+use std::collections::BTreeMap;
 
 /// The source has more databases than can be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -28,37 +15,18 @@ pub(super) enum Scope {
 pub(super) struct TooManyDatabases;
 
 pub(super) struct Dataset {
-    scope: Scope,
     pub(super) clocks: Clocks,
     pub(super) databases: BTreeMap<u64, Database>,
-    /// Number of live keys that were not loaded, by database.
-    pub(super) unloaded: BTreeMap<u64, u64>,
-    /// Expired keys that were not loaded.
-    pub(super) expired: u64,
-    /// Names of the function libraries, in quotes.
-    pub(super) libraries: BTreeSet<String>,
+    /// The code of the function libraries, by their quoted names.
+    pub(super) libraries: BTreeMap<String, Vec<u8>>,
     /// The database that commands apply to.
     pub(super) selected: u64,
-    has_skipped_keys: bool,
 }
 
 impl Dataset {
-    pub(super) fn new(scope: Scope, now: Time) -> Dataset {
-        Dataset {
-            scope,
-            clocks: Clocks { now, replay: REPLAY_START },
-            databases: BTreeMap::new(),
-            unloaded: BTreeMap::new(),
-            expired: 0,
-            libraries: BTreeSet::new(),
-            selected: 0,
-            has_skipped_keys: false,
-        }
-    }
-
-    /// Whether all keys so far were loaded, so that commands have the right effect.
-    pub(super) fn can_replay(&self) -> bool {
-        !self.has_skipped_keys
+    pub(super) fn new(now: Time) -> Dataset {
+        let clocks = Clocks { now, ..Clocks::EARLY };
+        Dataset { clocks, databases: BTreeMap::new(), libraries: BTreeMap::new(), selected: 0 }
     }
 
     fn database(&mut self, number: u64) -> Result<&mut Database, TooManyDatabases> {
@@ -70,20 +38,7 @@ impl Dataset {
 
     /// Adds a key of an RDB file.
     pub(super) fn add_item(&mut self, item: Item<Vec<u8>>) -> Result<(), TooManyDatabases> {
-        let (deadline, Clocks { now, replay }) = (item.deadline_ms.map(Time), self.clocks);
-        let has_expired = deadline.is_some_and(|deadline| deadline <= now);
-        if let Scope::Live(map) = &self.scope
-            && let is_wanted = map.target(item.database).is_some()
-            && (has_expired || !is_wanted)
-        {
-            self.has_skipped_keys = true;
-            if !has_expired {
-                *self.unloaded.entry(item.database).or_default() += 1;
-            } else if is_wanted {
-                self.expired += 1;
-            }
-            return Ok(());
-        }
+        let (deadline, replay) = (item.deadline_ms.map(Time), self.clocks.replay);
         let database = self.database(item.database)?;
         match item.value {
             Ok(payload) => database.restore(&item.key, &payload, deadline, replay),
@@ -92,12 +47,8 @@ impl Dataset {
         Ok(())
     }
 
-    /// Notes a function library by the first line of its code.
     pub(super) fn add_library(&mut self, code: &[u8]) {
-        let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let mut words = first_line.split(u8::is_ascii_whitespace);
-        let name = words.find_map(|word| word.strip_prefix(b"name="));
-        self.libraries.insert(quoted(name.unwrap_or(first_line)));
+        self.libraries.insert(library_name(code), code.to_vec());
     }
 
     /// Replays a command of an append-only file, or notes why that failed.
@@ -150,14 +101,11 @@ impl Dataset {
     /// Copies a key of the selected database. Redis logs MOVE and COPY only if they succeeded.
     fn copy(&mut self, key: &Bytes, database: u64, name: &[u8]) -> Result<(), TooManyDatabases> {
         let clocks = self.clocks;
-        let source = self.database(self.selected)?;
-        let [payload, deadline] = [b"DUMP".as_slice(), b"PEXPIRETIME"]
-            .map(|command| source.run(&[Bytes::from_static(command), key.clone()], clocks));
+        let original = self.database(self.selected)?.read(database, key, clocks);
         let target = self.database(database)?;
-        match (payload, deadline) {
-            (Ok(Reply::Bulk(payload)), Ok(Reply::Integer(deadline))) => {
-                let deadline = u64::try_from(deadline).ok().map(Time);
-                target.restore(name, &payload, deadline, clocks.replay);
+        match original.map(|key| (key.payload, key.deadline_ms)) {
+            Some((Ok(payload), deadline)) => {
+                target.restore(name, &payload, deadline.map(Time), clocks.replay);
             }
             _ => target.omissions.add(name, "key", "it is a copy of a key that was not restored"),
         }
@@ -180,6 +128,13 @@ impl Dataset {
             _ => {}
         }
     }
+}
+
+/// The name of a function library in quotes, from the first line of its code.
+pub fn library_name(code: &[u8]) -> String {
+    let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let mut words = first_line.split(u8::is_ascii_whitespace);
+    quoted(words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or(first_line))
 }
 
 /// An XADD or XTRIM without `IDMP producer message`, `IDMPAUTO producer` and `LIMIT count`. Redis

@@ -131,7 +131,7 @@ pub(super) fn open<'a>(
     } else if is_gzipped && starts(&[b"CRABBAK", b"CRABSNP"]) {
         "is a compressed CrabCache backup or snapshot: unpack it first"
     } else if starts(&[b"CRABBAK"]) {
-        "is a CrabCache backup: restore it with --from instead of --rdb"
+        "is a CrabCache backup: name it as a regular file to `import` or `restore --from`"
     } else if starts(&[b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh", b"PK\x03", b"\x04\x22\x4d\x18"])
         || !starts(&[b"*", b"#"]) && head.get(257..) == Some(b"ustar")
     {

@@ -1,15 +1,17 @@
-//! Reads a backup, a snapshot or an RDB file key by key, as payloads for RESTORE. Only one group,
-//! or one key of an RDB file, is in memory at a time.
+//! Reads a backup, a snapshot, an RDB file or an append-only file key by key, as payloads for
+//! RESTORE. Only the commands of an append-only file need all data in memory.
 
 use super::database::{Clocks, Database};
-use super::files::{self, Format, Progress};
-use crate::command::Time;
+use super::dataset::Dataset;
+use super::files::{self, Files, Format, Progress};
+use super::load::{load, read_rdb};
+use super::sorter::Sorter;
+use crate::clock;
+use crate::command::Metadata;
 use crate::command::effect::Effect;
-use crate::command::reply::Reply;
 use crate::engine::Payload;
-use crate::limits::RESTORE_MEMORY_MAX;
+use crate::wal::backup::BackupError;
 use crate::wal::backup::read::scan;
-use crate::wal::backup::{BackupError, quoted};
 use crate::wal::segment::FileKind;
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
@@ -17,16 +19,13 @@ use cluster::record::{Meaning, Record};
 use cluster::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::Read;
+use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 
-/// Before any real expiry time, so that the caller decides what has expired.
-const CLOCKS: Clocks = Clocks { now: Time(1_000_000_000), replay: Time(1_000_000_000) };
-
-/// A key as a file has it.
+/// A key with its whole value, on its way from a source to a target.
 #[derive(Debug)]
 pub struct StoredKey {
-    /// The number of its database in the file.
+    /// The number of its database in the source.
     pub database: u64,
     /// Its name.
     pub name: Vec<u8>,
@@ -34,15 +33,15 @@ pub struct StoredKey {
     pub deadline_ms: Option<u64>,
     /// Its value as DUMP returns it, or why that cannot be used.
     pub payload: Result<Vec<u8>, String>,
-    /// The flags that a memcached client has stored with it.
-    pub flags: u32,
+    /// What a memcached client has stored with it.
+    pub metadata: Metadata,
 }
 
 impl From<rdb::Item<Vec<u8>>> for StoredKey {
     fn from(item: rdb::Item<Vec<u8>>) -> StoredKey {
         let rdb::Item { database, key: name, deadline_ms, value, .. } = item;
         let payload = value.map_err(|error| error.to_string());
-        StoredKey { database, name, deadline_ms, payload, flags: 0 }
+        StoredKey { database, name, deadline_ms, payload, metadata: Metadata::NONE }
     }
 }
 
@@ -57,60 +56,85 @@ pub struct Contents {
     pub absent: GroupSet,
     /// The code of each function library.
     pub libraries: Vec<Vec<u8>>,
+    /// For the files of Redis, the number of unexpired keys in each database that has any.
+    pub live_keys: BTreeMap<u64, u64>,
+    /// For the files of Redis, their size and CRC.
+    pub checksum: [u64; 2],
+    /// Data that [`KeyFile::read`] will not return: its database if known, and a description.
+    pub left_behind: Vec<(Option<u64>, String)>,
 }
 
 /// A file that was verified to its end.
-#[derive(Debug)]
 pub struct KeyFile {
     path: PathBuf,
-    /// `None` for an RDB file.
-    kind: Option<FileKind>,
+    form: Form,
     /// What it contains.
     pub contents: Contents,
 }
 
+enum Form {
+    /// A backup or a snapshot.
+    Own(FileKind),
+    Rdb,
+    /// The result of append-only files, or of a pipe, which cannot be read twice.
+    Loaded(Dataset),
+}
+
 impl KeyFile {
-    /// Reads and verifies a file. `seen` receives the number of bytes read from time to time.
+    /// Reads and verifies a file of any kind, or an append-only directory. `seen` receives the
+    /// number of bytes read from time to time.
     ///
     /// # Errors
-    /// When it is unreadable, truncated, corrupt or of another kind.
+    /// When it is unreadable, truncated, corrupt, too new or of another kind.
     pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<KeyFile, BackupError> {
-        if !path.metadata().map_err(BackupError::io(path))?.is_file() {
-            return Err(unusable(
-                path,
-                "is not a regular file: name a backup, a snapshot or an RDB file",
-            ));
-        }
         let mut magic = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(7).read_to_end(&mut magic));
-        read.map_err(BackupError::io(path))?;
+        if path.metadata().map_err(BackupError::io(path))?.is_file() {
+            let read = File::open(path).and_then(|file| file.take(7).read_to_end(&mut magic));
+            read.map_err(BackupError::io(path))?;
+        }
         let kind = match &magic[..] {
-            b"CRABBAK" => Some(FileKind::Backup),
-            b"CRABSNP" => Some(FileKind::Snapshot),
-            _ => None,
+            b"CRABBAK" => FileKind::Backup,
+            b"CRABSNP" => FileKind::Snapshot,
+            _ => return KeyFile::verify_redis(path, false, seen),
         };
         let mut contents = Contents::default();
-        if let Some(kind) = kind {
-            let facts = scan::<BackupError>(path, kind, seen, &mut |record, _| {
-                if record.header.kind.meaning() == Meaning::Data {
-                    contents.databases.insert(record.header.group.database().number().into());
-                }
-                Ok(())
-            })?;
-            (contents.keys, contents.absent) = (facts.items, facts.absent);
-        } else {
-            contents.libraries = read_rdb::<BackupError>(path, seen, &mut |key| {
-                contents.keys += 1;
-                contents.databases.insert(key.database);
-                Ok(())
-            })?;
+        let facts = scan::<BackupError>(path, kind, seen, &mut |record, _| {
+            if record.header.kind.meaning() == Meaning::Data {
+                contents.databases.insert(record.header.group.database().number().into());
+            }
+            Ok(())
+        })?;
+        (contents.keys, contents.absent) = (facts.items, facts.absent);
+        Ok(KeyFile { path: path.to_owned(), form: Form::Own(kind), contents })
+    }
+
+    /// Like [`KeyFile::verify`], for the files of Redis and Valkey only. With `allow_truncated`,
+    /// the commands of an append-only file are used up to the first damage.
+    ///
+    /// # Errors
+    /// As for [`KeyFile::verify`].
+    pub fn verify_redis(
+        path: &Path,
+        allow_truncated: bool,
+        seen: &mut dyn FnMut(u64),
+    ) -> Result<KeyFile, BackupError> {
+        let files = files::find(path)?;
+        let is_single = path.is_file() && !files.has_manifest;
+        let (form, mut contents) = match if is_single { verify_rdb(path, seen)? } else { None } {
+            Some(contents) => (Form::Rdb, contents),
+            None => replay(path, &files, allow_truncated, seen)?,
+        };
+        if !files.unread.is_empty() {
+            let names = files.unread.join(", ");
+            let line = format!("{names}: name the directory to read all of its files");
+            contents.left_behind.push((None, line));
         }
-        Ok(KeyFile { path: path.to_owned(), kind, contents })
+        Ok(KeyFile { path: path.to_owned(), form, contents })
     }
 
     /// Whether Redis or Valkey wrote it.
     pub fn is_rdb(&self) -> bool {
-        self.kind.is_none()
+        !matches!(self.form, Form::Own(_))
     }
 
     /// Passes each key to `visit`.
@@ -121,111 +145,161 @@ impl KeyFile {
         &self,
         visit: &mut dyn FnMut(StoredKey) -> Result<(), E>,
     ) -> Result<(), E> {
-        let Some(kind) = self.kind else {
-            return read_rdb(&self.path, &mut |_| {}, visit).map(drop);
-        };
-        let mut group = GroupBuffer { values: Database::new(), flags: BTreeMap::new() };
-        let mut take = |record: &Record<'_>, offset| -> Result<(), E> {
-            match record.header.kind.meaning() {
-                Meaning::Data => group.apply(record.payload).ok_or_else(|| {
-                    let (path, reason) = (self.path.clone(), "a key cannot be loaded".to_owned());
-                    BackupError::Damaged { path, offset, reason }
-                })?,
-                Meaning::Forget => group.clear(),
-                Meaning::Base => {
-                    let database = record.header.group.database().number().into();
-                    group.drain(database).try_for_each(&mut *visit)?;
-                }
-                Meaning::Note => {}
+        let (path, mut unobserved) = (&self.path, |_| {});
+        match &self.form {
+            Form::Own(kind) => {
+                let effects = Sorter::new(std::env::temp_dir());
+                let mut group = GroupBuffer { path, effects, values: Database::new() };
+                let mut take = |record: &Record<'_>, _| group.take(record, visit);
+                scan(path, *kind, &mut unobserved, &mut take).map(drop)
             }
-            Ok(())
-        };
-        scan(&self.path, kind, &mut |_| {}, &mut take).map(drop)
+            Form::Rdb => {
+                let mut progress = Progress::new(&mut unobserved);
+                let (_, file) = files::open(path, &mut progress)?;
+                read_rdb(path, file, |item| visit(item.into())).map(drop)
+            }
+            Form::Loaded(dataset) => dataset.databases.iter().try_for_each(|(number, database)| {
+                let names = database.names(dataset.clocks).map_err(|text| unusable(path, text))?;
+                let read = |name: Bytes| database.read(*number, &name, dataset.clocks);
+                names.into_iter().filter_map(read).try_for_each(&mut *visit)
+            }),
+        }
     }
+}
+
+/// The contents of an RDB file; `None` if the file has anything else, such as commands.
+fn verify_rdb(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<Option<Contents>, BackupError> {
+    let (mut progress, mut contents) = (Progress::new(seen), Contents::default());
+    let (Format::Rdb, file) = files::open(path, &mut progress)? else { return Ok(None) };
+    let now_ms = clock::now().0;
+    let reader = read_rdb::<_, BackupError>(path, file, |item| {
+        contents.keys += 1;
+        contents.databases.insert(item.database);
+        if item.deadline_ms.is_none_or(|deadline| deadline > now_ms) {
+            *contents.live_keys.entry(item.database).or_default() += 1;
+        }
+        Ok(())
+    })?;
+    contents.libraries = reader.libraries().to_vec();
+    let has_ended = reader.into_rest().fill_buf().is_ok_and(<[u8]>::is_empty);
+    Ok(has_ended.then_some(Contents { checksum: progress.checksum(), ..contents }))
+}
+
+fn replay(
+    path: &Path,
+    files: &Files,
+    allow_truncated: bool,
+    seen: &mut dyn FnMut(u64),
+) -> Result<(Form, Contents), BackupError> {
+    let (mut progress, now) = (Progress::new(seen), clock::now());
+    let (dataset, loss) = load(files, now, &mut progress)?;
+    if let Some(loss) = loss.as_ref().filter(|_| !allow_truncated) {
+        let advice =
+            "`crabcache restore --rdb --allow-truncated` restores what precedes the damage";
+        return Err(unusable(path, format!("cannot read {loss}. {advice}")));
+    }
+    let libraries = dataset.libraries.values().cloned().collect();
+    let mut contents = Contents { libraries, checksum: progress.checksum(), ..Contents::default() };
+    for (&number, database) in &dataset.databases {
+        contents.keys += database.len();
+        database.clean_up(now);
+        if let keys @ 1.. = database.len() + database.omissions.count() {
+            contents.databases.insert(number);
+            contents.live_keys.insert(number, keys);
+        }
+        let omitted = database.omissions.lines(number);
+        contents.left_behind.extend(omitted.map(|line| (Some(number), line)));
+    }
+    contents.left_behind.extend(loss.map(|line| (None, line)));
+    Ok((Form::Loaded(dataset), contents))
 }
 
 /// The keys of one group. A file also has the changes made while the group was saved, so a value
-/// is final only at the group's end.
-struct GroupBuffer {
+/// is final only at the group's end. A pinned database is one group of any size, so the effects are
+/// sorted by slot and applied a few slots at a time.
+struct GroupBuffer<'a> {
+    path: &'a Path,
+    effects: Sorter,
     values: Database,
-    /// All names, each with its memcached flags.
-    flags: BTreeMap<Bytes, u32>,
 }
 
-impl GroupBuffer {
-    fn apply(&mut self, mut effects: &[u8]) -> Option<()> {
-        let mut refused = Vec::new();
-        while !effects.is_empty() {
-            let before = effects;
-            let effect = Effect::decode(&mut effects).ok()?;
-            let flags = match effect {
-                Effect::SetWith { metadata, .. } => Some(metadata.flags),
-                Effect::Set { .. } | Effect::Put { .. } => Some(0),
-                Effect::Flush => {
-                    self.clear();
-                    None
+impl GroupBuffer<'_> {
+    fn take<E: From<BackupError>>(
+        &mut self,
+        record: &Record<'_>,
+        visit: &mut dyn FnMut(StoredKey) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match record.header.kind.meaning() {
+            Meaning::Data => self.sort(record.payload)?,
+            Meaning::Forget => self.effects.clear(),
+            Meaning::Base => {
+                let database = record.header.group.database().number().into();
+                while let Some(bucket) = self.effects.first() {
+                    for (name, metadata) in self.apply(bucket)? {
+                        let key = self.values.read(database, &name, Clocks::EARLY);
+                        let _ = self.values.run(&["DEL".into(), name], Clocks::EARLY);
+                        key.map_or(Ok(()), |key| visit(StoredKey { metadata, ..key }))?;
+                    }
+                    self.values.clean_up(Clocks::EARLY.replay);
                 }
-                _ => None,
-            };
-            let Some(key) = effect.key() else { continue };
-            self.flags.extend(flags.map(|flags| (Bytes::copy_from_slice(key), flags)));
-            let (group, bytes) = (Slot::of(key).group(), &before[..before.len() - effects.len()]);
-            let payload = Payload { group, bytes, now: CLOCKS.replay };
-            self.values.engine.apply(&[payload], &mut refused).ok()?;
+                self.effects.clear();
+            }
+            Meaning::Note => {}
         }
-        refused.is_empty().then_some(())
+        Ok(())
     }
 
-    fn clear(&mut self) {
-        (self.values, self.flags) = (Database::new(), BTreeMap::new());
+    fn sort(&mut self, mut effects: &[u8]) -> Result<(), BackupError> {
+        while !effects.is_empty() {
+            let (effect, bytes) = next_effect(self.path, &mut effects)?;
+            if let Some(key) = effect.key() {
+                let added = self.effects.add(Slot::of(key).group().number().into(), &[bytes]);
+                added.map_err(|error| BackupError::Io(self.effects.directory.clone(), error))?;
+            } else if effect == Effect::Flush {
+                self.effects.clear();
+            }
+        }
+        Ok(())
     }
 
-    fn drain(&mut self, database: u64) -> impl Iterator<Item = StoredKey> {
-        self.values.clean_up(CLOCKS.replay);
-        std::mem::take(&mut self.flags).into_iter().filter_map(move |(name, flags)| {
-            let [dump, deadline, _] = ["DUMP", "PEXPIRETIME", "DEL"]
-                .map(|command| self.values.run(&[command.into(), name.clone()], CLOCKS));
-            let payload = match dump {
-                Ok(Reply::Bulk(payload)) => Ok(payload.into()),
-                Ok(_) => return None,
-                Err(reason) => Err(reason),
-            };
-            let deadline_ms = match deadline {
-                Ok(Reply::Integer(time)) => u64::try_from(time).ok(),
-                _ => None,
-            };
-            Some(StoredKey { database, name: name.into(), deadline_ms, payload, flags })
-        })
+    /// Applies the effects of a bucket, and returns the names of its keys with their metadata.
+    fn apply(&mut self, bucket: u32) -> Result<BTreeMap<Bytes, Metadata>, BackupError> {
+        let (mut names, mut refused) = (BTreeMap::new(), Vec::new());
+        let directory = self.effects.directory.clone();
+        for part in self.effects.take(bucket) {
+            let part = part.map_err(BackupError::io(&directory))?;
+            let mut effects = part.as_slice();
+            while !effects.is_empty() {
+                let (effect, bytes) = next_effect(self.path, &mut effects)?;
+                let key = effect.key().unwrap_or_default();
+                let stored = names.entry(Bytes::copy_from_slice(key)).or_insert(Metadata::NONE);
+                *stored = match effect {
+                    Effect::SetWith { metadata, .. } => metadata,
+                    Effect::Deadline { .. } => *stored,
+                    Effect::Patch { .. } => stored.after_change(),
+                    _ => Metadata::NONE,
+                };
+                let (group, now) = (Slot::of(key).group(), Clocks::EARLY.replay);
+                let payload = Payload { group, bytes, now };
+                if self.values.engine.apply(&[payload], &mut refused).is_err()
+                    || !refused.is_empty()
+                {
+                    return Err(unusable(self.path, "a key cannot be loaded"));
+                }
+            }
+        }
+        Ok(names)
     }
 }
 
-/// Passes the keys of an RDB file to `visit`, and returns its function libraries.
-fn read_rdb<E: From<BackupError>>(
+/// Decodes the first of `effects`, and returns it with its bytes.
+fn next_effect<'e>(
     path: &Path,
-    seen: &mut dyn FnMut(u64),
-    visit: &mut dyn FnMut(StoredKey) -> Result<(), E>,
-) -> Result<Vec<Vec<u8>>, E> {
-    const AOF: &str = "for an append-only file, use `crabcache restore --rdb` and import the \
-        snapshot that it writes";
-    let mut progress = Progress::new(seen);
-    let (Format::Rdb, file) = files::open(path, &mut progress)? else {
-        let reason = format!("is not a CrabCache backup, a snapshot or an RDB file; {AOF}");
-        return Err(unusable(path, reason).into());
-    };
-    let reader = rdb::Reader::new(file, RESTORE_MEMORY_MAX);
-    let mut reader = reader.map_err(|error| unusable(path, error))?.with_libraries();
-    while let Some(item) = reader.next_payload().map_err(|error| match reader.failed_key() {
-        Some(key) => unusable(path, format!("cannot read key {}: {error}", quoted(key))),
-        None => unusable(path, error),
-    })? {
-        visit(item.into())?;
-    }
-    let libraries = reader.libraries().to_vec();
-    match rdb::read_command(&mut reader.into_rest()) {
-        Ok(None) => Ok(libraries),
-        Ok(Some(_)) => Err(unusable(path, format!("has commands after its keys; {AOF}")).into()),
-        Err(error) => Err(unusable(path, format!("after the last key: {error}")).into()),
-    }
+    effects: &mut &'e [u8],
+) -> Result<(Effect<'e>, &'e [u8]), BackupError> {
+    let before = *effects;
+    let effect = Effect::decode(effects).map_err(|_| unusable(path, "a key cannot be decoded"))?;
+    Ok((effect, &before[..before.len() - effects.len()]))
 }
 
 fn unusable(path: &Path, reason: impl ToString) -> BackupError {

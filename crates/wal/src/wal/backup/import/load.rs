@@ -1,14 +1,17 @@
 //! Reads RDB files and append-only files into a dataset.
 
-use super::dataset::{Dataset, Scope, TooManyDatabases};
+use super::dataset::{Dataset, TooManyDatabases};
 use super::files::{self, Files, Format, GZIP_TRUNCATED, Progress, TRUNCATED_KIND};
 use crate::command::Time;
 use crate::limits::RESTORE_MEMORY_MAX;
-use crate::wal::backup::{BackupError, DatabaseMap, quoted};
+use crate::wal::backup::{BackupError, quoted};
 use bytes::Bytes;
-use rdb::Reader;
+use rdb::{Item, Reader, VERSION_VALKEY};
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
+
+/// The RDB version of Redis 8.8. A later one may give the same bytes another meaning.
+const REDIS_VERSION_MAX: u16 = 14;
 
 /// Why loading ended before the end of the last file.
 enum Stop {
@@ -16,32 +19,26 @@ enum Stop {
     Failed(BackupError),
     /// The data so far can be restored; the text says what is lost.
     Incomplete(String),
-    /// Commands follow, and they may need keys that were skipped.
-    NeedsAllKeys,
+}
+
+impl From<BackupError> for Stop {
+    fn from(error: BackupError) -> Stop {
+        Stop::Failed(error)
+    }
 }
 
 /// Loads all files. Also returns what is lost if the commands are truncated or corrupt.
 pub(super) fn load(
     files: &Files,
-    map: &DatabaseMap,
     now: Time,
     progress: &mut Progress<'_>,
 ) -> Result<(Dataset, Option<String>), BackupError> {
-    // Skipping keys saves memory, but the file must be read again if it has commands after all.
-    let may_skip = |path: &Path| {
-        path.is_file() && !path.file_name().unwrap_or_default().to_string_lossy().contains(".aof")
-    };
-    let is_dump = !files.has_manifest && files.paths.iter().all(|path| may_skip(path));
-    let mut scope = if is_dump { Scope::Live(map.clone()) } else { Scope::All };
-    loop {
-        let mut dataset = Dataset::new(scope, now);
-        let load_one = |path| load_file(path, files.has_manifest, &mut dataset, progress);
-        match files.paths.iter().map(Path::new).try_for_each(load_one) {
-            Ok(()) => return Ok((dataset, None)),
-            Err(Stop::Incomplete(loss)) => return Ok((dataset, Some(loss))),
-            Err(Stop::Failed(error)) => return Err(error),
-            Err(Stop::NeedsAllKeys) => scope = Scope::All,
-        }
+    let mut dataset = Dataset::new(now);
+    let load_one = |path| load_file(path, files.has_manifest, &mut dataset, progress);
+    match files.paths.iter().map(Path::new).try_for_each(load_one) {
+        Ok(()) => Ok((dataset, None)),
+        Err(Stop::Incomplete(loss)) => Ok((dataset, Some(loss))),
+        Err(Stop::Failed(error)) => Err(error),
     }
 }
 
@@ -55,7 +52,7 @@ fn load_file(
     dataset: &mut Dataset,
     progress: &mut Progress<'_>,
 ) -> Result<(), Stop> {
-    let (format, file) = files::open(path, progress).map_err(Stop::Failed)?;
+    let (format, file) = files::open(path, progress)?;
     let mut commands = match format {
         Format::Empty if may_be_empty => return Ok(()),
         Format::Empty => return Err(failed(path, "the file is empty")),
@@ -82,19 +79,34 @@ fn load_file(
     }
 }
 
+/// Passes the keys of an RDB file to `visit`, and returns the reader at their end.
+pub(super) fn read_rdb<R: Read, E: From<BackupError>>(
+    path: &Path,
+    file: R,
+    mut visit: impl FnMut(Item<Vec<u8>>) -> Result<(), E>,
+) -> Result<Reader<R>, E> {
+    let unusable = |reason: String| BackupError::Place(path.to_owned(), reason);
+    let reader = Reader::new(file, RESTORE_MEMORY_MAX).map_err(|error| unusable(error.to_string()));
+    let mut reader = reader?.with_libraries();
+    let version = reader.version();
+    if version > REDIS_VERSION_MAX && version != VERSION_VALKEY {
+        return Err(E::from(unusable(format!(
+            "has RDB version {version}, which is newer than those of Redis 8.8 and Valkey 9.1: \
+             copy from the running server with `crabcache migrate`"
+        ))));
+    }
+    while let Some(item) = reader.next_payload().map_err(|error| match reader.failed_key() {
+        Some(key) => unusable(format!("cannot read key {}: {error}", quoted(key))),
+        None => unusable(error.to_string()),
+    })? {
+        visit(item)?;
+    }
+    Ok(reader)
+}
+
 /// Loads the keys of an RDB file, and returns what follows them.
 fn load_rdb<R: Read>(path: &Path, file: R, dataset: &mut Dataset) -> Result<BufReader<R>, Stop> {
-    let mut reader = Reader::new(file, RESTORE_MEMORY_MAX).map_err(|error| failed(path, error))?;
-    loop {
-        match (reader.next_payload(), reader.failed_key()) {
-            (Ok(Some(item)), _) => dataset.add_item(item).map_err(|error| failed(path, error))?,
-            (Ok(None), _) => break,
-            (Err(error), None) => return Err(failed(path, error)),
-            (Err(error), Some(key)) => {
-                return Err(failed(path, format!("cannot read key {}: {error}", quoted(key))));
-            }
-        }
-    }
+    let reader = read_rdb(path, file, |item| dataset.add_item(item).map_err(|e| failed(path, e)))?;
     reader.libraries().iter().for_each(|code| dataset.add_library(code));
     Ok(reader.into_rest())
 }
@@ -121,9 +133,6 @@ fn replay(
             }
             Err(error) => return Ok(Some(error.to_string())),
         };
-        if !dataset.can_replay() {
-            return Err(Stop::NeedsAllKeys);
-        }
         match &words[0] {
             name if name.eq_ignore_ascii_case(b"MULTI") => in_transaction = true,
             name if name.eq_ignore_ascii_case(b"EXEC") => in_transaction = false,

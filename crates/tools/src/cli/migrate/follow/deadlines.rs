@@ -1,0 +1,109 @@
+//! Remembers when keys and hash fields expire. Pure.
+//!
+//! The target expires them by its own clock, so a command that arrives late may not find what it
+//! found on the source. These times show which commands that can be.
+
+use super::ledger::{Key, hash_of};
+use crate::limits::RESTORE_MEMORY_MAX;
+use crate::limits::operators::FOLLOW_DEADLINES_MAX;
+use std::collections::HashMap;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Marks a hash of which any field may expire at any time.
+const UNKNOWN: u64 = u64::MAX;
+
+#[derive(Default)]
+pub(super) struct Deadlines {
+    /// By the hash of a key or field. The complement of a key's hash has the latest time of its
+    /// fields. The source's DEL or HDEL removes the entry of what has expired.
+    times: HashMap<u64, u64>,
+    /// Their number after they were last pruned.
+    pruned_len: usize,
+    /// Whether there were too many to remember.
+    pub(super) has_overflowed: bool,
+}
+
+impl Deadlines {
+    pub(super) fn of_key(&self, key: &Key) -> Option<u64> {
+        self.times.get(&hash_of(key)).copied()
+    }
+
+    pub(super) fn key_expires_by(&self, key: &Key, time_ms: u64) -> bool {
+        self.of_key(key).is_some_and(|deadline| deadline <= time_ms)
+    }
+
+    pub(super) fn has_fields(&self, key: &Key) -> bool {
+        self.times.contains_key(&!hash_of(key))
+    }
+
+    pub(super) fn field_expires_by(&self, key: &Key, field: &[u8], time_ms: u64) -> bool {
+        self.times.get(&!hash_of(key)).is_some_and(|latest| {
+            let deadline = self.times.get(&xxh3_64_with_seed(field, hash_of(key)));
+            *latest == UNKNOWN || deadline.is_some_and(|deadline| *deadline <= time_ms)
+        })
+    }
+
+    pub(super) fn set_key(&mut self, key: &Key, deadline_ms: Option<u64>) {
+        self.set(hash_of(key), deadline_ms);
+    }
+
+    pub(super) fn set_field(&mut self, key: &Key, field: &[u8], deadline_ms: Option<u64>) {
+        let hash = hash_of(key);
+        self.set(xxh3_64_with_seed(field, hash), deadline_ms);
+        self.set(!hash, deadline_ms.max(self.times.get(&!hash).copied()));
+    }
+
+    /// Notes a new value of a key whose fields, if it has any with TTLs, are not known one by one.
+    pub(super) fn replace(&mut self, key: &Key, deadline_ms: Option<u64>, has_field_ttls: bool) {
+        self.set_key(key, deadline_ms);
+        self.set(!hash_of(key), has_field_ttls.then_some(UNKNOWN));
+    }
+
+    /// Notes a new value of a key by its DUMP payload.
+    pub(super) fn load(&mut self, key: &Key, deadline_ms: Option<u64>, payload: &[u8]) {
+        self.replace(key, deadline_ms, false);
+        if rdb::has_field_deadlines(payload) {
+            // An invalid payload is reported when it is written.
+            let _ = rdb::load_parts(payload, RESTORE_MEMORY_MAX, &mut |part| {
+                if let rdb::Part::Field { name, deadline_ms: at @ Some(_), .. } = part {
+                    self.set_field(key, name, at);
+                }
+                Ok(())
+            });
+        }
+    }
+
+    /// Drops earlier times, in amortised constant time. No DEL follows for a key that was flushed
+    /// or emptied.
+    pub(super) fn prune(&mut self, before_ms: u64) {
+        if self.times.len() > 2 * self.pruned_len {
+            self.times.retain(|_, deadline| *deadline >= before_ms);
+            self.pruned_len = self.times.len();
+        }
+    }
+
+    fn set(&mut self, hash: u64, deadline_ms: Option<u64>) {
+        match deadline_ms {
+            Some(_) if self.times.len() >= FOLLOW_DEADLINES_MAX => self.has_overflowed = true,
+            Some(deadline) => drop(self.times.insert(hash, deadline)),
+            None => drop(self.times.remove(&hash)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Deadlines;
+
+    #[test]
+    fn pruning_drops_only_past_deadlines() {
+        let mut deadlines = Deadlines::default();
+        let [past, next, hash] = [b"past", b"next", b"hash"].map(|name| (0, name.to_vec()));
+        deadlines.set_key(&past, Some(99));
+        deadlines.set_key(&next, Some(100));
+        deadlines.replace(&hash, None, true);
+        deadlines.prune(100);
+        assert_eq!([deadlines.of_key(&past), deadlines.of_key(&next)], [None, Some(100)]);
+        assert!(deadlines.field_expires_by(&hash, b"any", 0));
+    }
+}

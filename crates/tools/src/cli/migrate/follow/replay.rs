@@ -1,0 +1,158 @@
+//! Sends a batch to the target, and notes in the ledger where the result may differ from the
+//! source's.
+
+use super::batch::{Batch, Pipeline, Step};
+use super::command::Write;
+use super::ledger::Key;
+use super::mirror::Mirror;
+use super::repair::{deadline_in, stored_key};
+use crate::cli::client::Reply;
+use crate::cli::migrate::MigrateError;
+use crate::limits::operators::MIGRATE_CLOCK_TOLERANCE_MS;
+use crate::wal::backup::StoredKey;
+use bytes::Bytes;
+use std::collections::{BTreeSet, HashMap};
+
+/// What the first steps of commands have read, by the offsets of the commands.
+#[derive(Default)]
+struct Inputs {
+    elements: HashMap<u64, Bytes>,
+    /// The keys that exist, and whether any of them has fields with TTLs.
+    values: HashMap<u64, (Vec<StoredKey>, bool)>,
+}
+
+pub(super) fn send(mirror: &mut Mirror<'_>, batch: Batch) -> Result<(), MigrateError> {
+    let mut inputs = Inputs::default();
+    for pipeline in batch.pipelines {
+        let steps = complete_second_steps(mirror, pipeline, &mut inputs)?;
+        let mut commands = Vec::new();
+        for (step, _) in &steps {
+            match step {
+                Step::Replay(write) | Step::Pop(write) => commands.push(mirror.renamed(write)),
+                Step::Read(keys) => commands.extend(keys.iter().flat_map(|(_, name)| {
+                    let name = Bytes::from(mirror.loader.writer.name(name));
+                    ["DUMP", "PEXPIRETIME"].map(|command| vec![command.into(), name.clone()])
+                })),
+                Step::Push(_) | Step::Store(..) => {}
+            }
+        }
+        mirror.select(mirror.selected)?;
+        let commands =
+            commands.iter().map(|words| words.iter().map(|it| &it[..]).collect::<Vec<_>>());
+        let server = &mut mirror.loader.writer.target.server;
+        // A throttled write cannot be repeated after a later one on its key, which is then stale.
+        let replies = if batch.is_repeatable {
+            server.pipeline(commands)
+        } else {
+            server.send_once(commands)
+        };
+        judge(mirror, steps, replies?, &mut inputs)?;
+    }
+    Ok(())
+}
+
+/// Executes the stores of a pipeline, and gives its pushes their elements.
+fn complete_second_steps(
+    mirror: &mut Mirror<'_>,
+    pipeline: Pipeline,
+    inputs: &mut Inputs,
+) -> Result<Pipeline, MigrateError> {
+    let (mut steps, mut stores, mut with_field_ttls) = (Vec::new(), Vec::new(), Vec::new());
+    for (step, offset) in pipeline {
+        match step {
+            Step::Push(mut write) => match inputs.elements.remove(&offset) {
+                Some(element) => {
+                    write.words.push(element);
+                    steps.push((Step::Replay(write), offset));
+                }
+                None => mirror.miss_all(&write, offset),
+            },
+            Step::Store(key, write) => {
+                let result = inputs.values.remove(&offset).and_then(|(mut values, has_fields)| {
+                    with_field_ttls.extend(has_fields.then(|| key.clone()));
+                    match write {
+                        Some(write) => mirror.evaluator.run(&write.words, &values, &key.1).ok(),
+                        None => values.pop().map(Some),
+                    }
+                });
+                match result {
+                    Some(value) => stores.push((key, value)),
+                    None => mirror.miss(&key, offset),
+                }
+            }
+            step => steps.push((step, offset)),
+        }
+    }
+    mirror.replace(stores)?;
+    let deadlines = &mut mirror.ledger.deadlines;
+    for key in with_field_ttls {
+        // The copy lacks the fields that have expired on the target only.
+        deadlines.replace(&key, deadlines.of_key(&key), true);
+    }
+    Ok(steps)
+}
+
+fn judge(
+    mirror: &mut Mirror<'_>,
+    steps: Pipeline,
+    replies: Vec<Reply>,
+    inputs: &mut Inputs,
+) -> Result<(), MigrateError> {
+    let now_ms = mirror.loader.writer.target.now_ms() + MIGRATE_CLOCK_TOLERANCE_MS;
+    let (mut replies, mut hashes) = (replies.into_iter(), BTreeSet::new());
+    let mut next = || replies.next().unwrap_or(Reply::Null);
+    for (step, offset) in steps {
+        match step {
+            Step::Replay(write) => {
+                mirror.judge(&write, offset, &next(), now_ms);
+                hashes.extend(expiring_hashes(mirror, &write));
+            }
+            Step::Pop(write) => {
+                let reply = next();
+                match (mirror.judge(&write, offset, &reply, now_ms), reply) {
+                    (true, Reply::Bulk(element)) => {
+                        drop(inputs.elements.insert(offset, element.into()))
+                    }
+                    _ => mirror.miss_all(&write, offset),
+                }
+            }
+            Step::Read(keys) => {
+                let (ledger, mut values, mut is_valid) = (&mirror.ledger, Vec::new(), true);
+                for key in &keys {
+                    let value = stored_key(key, next(), next());
+                    is_valid &= value.is_ok()
+                        && ledger.is_current(key, offset)
+                        && !ledger.has_stale_fields(key)
+                        && !hashes.contains(key)
+                        && !ledger.deadlines.key_expires_by(key, now_ms);
+                    values.extend(value.ok().flatten());
+                }
+                let has_fields = keys.iter().any(|key| ledger.deadlines.has_fields(key));
+                inputs.values.extend(is_valid.then_some((offset, (values, has_fields))));
+            }
+            Step::Push(_) | Step::Store(..) => {}
+        }
+    }
+    check_hash_ttls(mirror, hashes)
+}
+
+/// The keys of a command that have both a TTL and fields with TTLs.
+fn expiring_hashes(mirror: &Mirror<'_>, write: &Write) -> Vec<Key> {
+    let (mut keys, deadlines) = (mirror.keys(write, write.written()), &mirror.ledger.deadlines);
+    keys.retain(|key| deadlines.has_fields(key) && deadlines.of_key(key).is_some());
+    keys
+}
+
+/// A hash whose fields have all expired on the target has lost its own TTL there. The patch of any
+/// field restores that.
+fn check_hash_ttls(mirror: &mut Mirror<'_>, keys: BTreeSet<Key>) -> Result<(), MigrateError> {
+    let writer = &mut mirror.loader.writer;
+    let names: Vec<_> = keys.iter().map(|(_, name)| writer.name(name)).collect();
+    let commands = names.iter().map(|name| [b"PEXPIRETIME".as_slice(), name]);
+    for (key, reply) in keys.into_iter().zip(writer.target.server.pipeline(commands)?) {
+        if deadline_in(reply).ok() != Some(mirror.ledger.deadlines.of_key(&key)) {
+            mirror.ledger.stale_fields.insert((key, Vec::new()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! What `migrate --follow` costs its source, and how it handles the source's failovers.
+
+use crate::follow::{DISKLESS, Follow, redis_cluster};
+use crate::rollback::{assert_equal, contents};
+use std::process::Command;
+use testkit::import::{Connection, noise, start_node};
+use testkit::nodes::Nodes;
+use testkit::{Redis, Running, eventually, ports};
+
+fn replica_of(program: &str, primary: &Redis) -> Redis {
+    let options = format!("{DISKLESS} --replicaof 127.0.0.1 {}", primary.port);
+    let (replica, mut connection) = (Redis::start_program(program, &options), primary.connect());
+    eventually("the link", || replica.connect().get::<String>("INFO").contains("link_status:up"));
+    connection.run(["SET first 1"]);
+    eventually("the replica", || connection.get::<u8>("WAIT 1 100") == 1);
+    replica
+}
+
+fn has_run(server: &mut Connection, command: &str) -> bool {
+    server.get::<String>("INFO commandstats").contains(&format!("cmdstat_{command}:"))
+}
+
+/// A nearly full source with a hash of 5 MB in which one field has a TTL, one with many fields, and
+/// a list of 5 MB.
+fn full_source(program: &str) -> Redis {
+    let redis = Redis::start_program(program, DISKLESS);
+    let (mut source, value) = (redis.connect(), noise(10_000));
+    for n in 0..500 {
+        for command in
+            [format!("SET key{}", n % 50), format!("HSET sessions {n}"), "RPUSH jobs".into()]
+        {
+            source.get_with::<()>(&command, &[&value]);
+        }
+    }
+    source.run(["HEXPIREAT sessions 4000000000 FIELDS 1 499"]);
+    source.run((0..3000).map(|n| format!("HSET scores {n} 1")));
+    let limit = source.info("used_memory") + (3 << 20);
+    source.run([format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru")]);
+    redis
+}
+
+/// Sends small writes to large keys, and returns the bytes that the source has sent meanwhile to
+/// anyone but the writer.
+fn bytes_for_small_writes(redis: &Redis, copy: &mut Connection) -> u64 {
+    let mut source = redis.connect();
+    let sent_to_others = |source: &mut Connection| {
+        let client: String = source.get("CLIENT INFO");
+        let own =
+            client.split(' ').find_map(|it| it.strip_prefix("tot-net-out=")?.parse::<u64>().ok());
+        source.info("total_net_output_bytes") - own.expect("a counter") - client.len() as u64
+    };
+    let before = sent_to_others(&mut source);
+    for n in 0..100 {
+        source.run([format!("HSET sessions {n} y"), format!("HINCRBYFLOAT scores {n} 0.5")]);
+        source.run(["LMOVE jobs done LEFT RIGHT"]);
+        eventually("the write", || {
+            assert_eq!(copy.get::<u8>("EXISTS sessions scores jobs"), 3);
+            copy.get::<u64>("LLEN done") > n
+        });
+    }
+    assert_eq!(source.info("evicted_keys"), 0);
+    sent_to_others(&mut source) - before
+}
+
+#[test]
+fn small_writes_to_large_keys_cost_what_they_cost_for_a_replica() {
+    let Some(program) = Redis::reference() else { return };
+    let redis = full_source(&program);
+    let replica = replica_of(&program, &redis);
+    let for_replica = bytes_for_small_writes(&redis, &mut replica.connect());
+
+    let (nodes, redis) = (Nodes::steady(), full_source(&program));
+    let mut target = Connection::to(&format!("127.0.0.1:{}", nodes.forward_port(2)));
+    let follow = Follow::start(&redis.address, &format!("127.0.0.1:{}", nodes.port(1)), &[]);
+    follow.until(&["in sync"]);
+    let (for_follow, mut source) = (bytes_for_small_writes(&redis, &mut target), redis.connect());
+    eprintln!("{for_follow} bytes, and {for_replica} for a replica");
+    assert!(for_follow <= 2 * for_replica);
+    source.run(
+        "SADD a 1 2 3|SMOVE a b 1|SUNIONSTORE c a b|SINTERSTORE a a b|ZUNIONSTORE z 2 b c|\
+         PFADD p 1|PFADD q 2|PFMERGE p q|BITOP XOR bits key1 p|RPOPLPUSH jobs done|\
+         EXPIRE jobs 9000|RENAME jobs queue|LPOP queue|COPY scores copy|MOVE sessions 2|\
+         GEOADD geo 1 1 x|GEORADIUS geo 1 1 1 km STORE near|HSETEX h FNX EX 9000 FIELDS 1 f 1|\
+         HINCRBY h f 1|HGETEX h PERSIST FIELDS 1 f|HSETNX h g 1"
+            .split('|'),
+    );
+    follow.finish();
+    assert!(!has_run(&mut source, "dump") && !has_run(&mut source, "memory|usage"));
+    source.run(["CONFIG SET maxmemory 0"]);
+    assert_equal(&contents(&mut target, &[0, 2]), &contents(&mut source, &[0, 2]));
+}
+
+#[test]
+fn repairs_keep_to_the_budget_and_leave_the_key_in_place() {
+    for program in Redis::all_programs().iter().skip(1) {
+        let (redis, (_node, to, mut target)) = (full_source(program), start_node(&[]));
+        target.run(["ACL SETUSER default -lset"]);
+        let (follow, mut source) = (Follow::start(&redis.address, &to, &[]), redis.connect());
+        follow.until(&["in sync"]);
+        follow.signal("STOP");
+        // These fields expire on the target before it receives the commands that keep them.
+        source.run(
+            "MULTI|HPEXPIRE sessions 200 FIELDS 2 1 2|HPERSIST sessions FIELDS 1 1|\
+             HPEXPIRE scores 200 FIELDS 1 7|HINCRBYFLOAT scores 7 2|HEXPIRE scores 9000 FIELDS 1 7|\
+             HSET one a 1|EXPIRE one 9000|HPEXPIRE one 200 FIELDS 1 a|HSET one b 1|\
+             EXPIRE jobs 9000|LSET jobs 0 changed|EXEC"
+                .split('|'),
+        );
+        eventually("the expiry", || {
+            source.get::<u64>("HLEN sessions") + source.get::<u64>("HLEN one") == 500
+        });
+        follow.signal("CONT");
+        eventually("the repair", || {
+            assert_eq!(target.get::<u64>("LLEN jobs"), 500);
+            target.get::<Vec<u8>>("LINDEX jobs 0") == b"changed"
+        });
+        follow.finish();
+        assert!(!has_run(&mut source, "dump") && !has_run(&mut source, "hscan"));
+        source.run(["CONFIG SET maxmemory 0"]);
+        assert_equal(&contents(&mut target, &[0]), &contents(&mut source, &[0]));
+    }
+}
+
+#[test]
+fn failover_promotes_the_real_replica_which_is_then_followed() {
+    for program in Redis::all_programs() {
+        let (redis, (_node, to, mut target)) =
+            (Redis::start_program(&program, DISKLESS), start_node(&[]));
+        let (follow, mut old) = (Follow::start(&redis.address, &to, &[]), redis.connect());
+        follow.until(&["in sync"]);
+        old.run(["SET a 1"]);
+        assert_eq!(old.get::<u8>("WAIT 1 300"), 0);
+        let replica = replica_of(&program, &redis);
+        let mut new = replica.connect();
+        old.run(["SET a 2", "FAILOVER"]);
+        eventually("the failover", || new.get::<String>("INFO").contains("role:master"));
+        new.run(["SET b 3"]);
+        eventually("the write", || target.get("EXISTS b"));
+        follow.finish();
+        new.assert_same(&mut target);
+    }
+}
+
+#[test]
+fn primary_that_a_sentinel_promotes_is_followed() {
+    let Some(program) = Redis::reference() else { return };
+    let (redis, (_node, to, mut target)) =
+        (Redis::start_program(&program, DISKLESS), start_node(&[]));
+    let (replica, port) = (replica_of(&program, &redis), ports::free_port());
+    let file = redis.directory().join("sentinel.conf");
+    let text =
+        format!("bind 127.0.0.1\nport {port}\nsentinel monitor main 127.0.0.1 {} 1\n", redis.port);
+    std::fs::write(&file, text).expect("a file");
+    let _sentinel = Running::start(Command::new(&program).arg(&file).arg("--sentinel"));
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    let mut old = redis.connect();
+    old.run(["CONFIG RESETSTAT"]);
+    eventually("an announcement", || has_run(&mut old, "publish"));
+    let mut sentinel = testkit::Client::connect(port);
+    eventually("a failover", || {
+        testkit::acl::ask(&mut sentinel, "SENTINEL FAILOVER main") == "+OK"
+    });
+    eventually("the new address", || {
+        let reply = testkit::acl::ask(&mut sentinel, "SENTINEL GET-MASTER-ADDR-BY-NAME main");
+        reply.contains(&replica.port.to_string())
+    });
+    let mut new = replica.connect();
+    new.run(["SET late 1"]);
+    follow.finish();
+    new.assert_same(&mut target);
+}
+
+#[test]
+fn hung_primary_of_a_cluster_is_left_without_waiting_for_its_link() {
+    let Some(program) = Redis::installed() else { return };
+    let (cluster, (_node, to, mut target)) = (redis_cluster(&program, 3), start_node(&[]));
+    let [mut high, mut spare] = [1, 2].map(|at| cluster[at].connect());
+    high.run(["SET a 1"]);
+    eventually("the replica", || high.get::<u8>("WAIT 1 100") == 1);
+    let follow = Follow::start(&cluster[1].address, &to, &[]);
+    follow.until(&["in sync"]);
+    let process = high.info("process_id").to_string();
+    Command::new("kill").args(["-s", "STOP", &process]).status().expect("kill");
+    spare.run(["CLUSTER FAILOVER TAKEOVER"]);
+    eventually("the failover", || spare.get::<String>("CLUSTER INFO").contains("state:ok"));
+    spare.run(["SET a 2"]);
+    eventually("the write", || target.get::<Option<u8>>("GET a") == Some(2));
+    assert!(
+        follow.output().contains("replaced in a failover") && !follow.output().contains("30 s")
+    );
+    follow.finish();
+}
+
+#[test]
+fn forgotten_writer_fails_the_cutover_but_expiring_keys_do_not() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (mut source, (_node, to, _)) = (redis.connect(), start_node(&[]));
+    source.run((1..2000).map(|n| format!("SET key{n} 1 PX {}", n * 50)));
+    assert!(Follow::start(&redis.address, &to, &[]).load_and_stop().0);
+    let mut follow = Follow::start(&redis.address, &to, &["--replace"]);
+    follow.until(&["writes, lag"]);
+    source.run(["INCR count"]);
+    follow.signal("INT");
+    eventually("the end", || source.get::<u64>("INCR count") > 0 && follow.has_ended());
+    assert_eq!(follow.exit_code(), Some(1));
+    assert!(follow.output().contains("writes were still arriving"));
+}
+
+#[test]
+fn evictions_and_unusable_keys_of_the_source_are_named() {
+    let Some(program) = Redis::reference() else { return };
+    let redis =
+        Redis::start_program(&program, &format!("{DISKLESS} --maxmemory-policy allkeys-lru"));
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    source.run(["SET lost 1", "CONFIG SET maxmemory 1", "PING", "CONFIG SET maxmemory 0"]);
+    source.run([&format!("SET {} 1", "k".repeat(40_000)), "ARSET array 0 a", "SET last 1"]);
+    let (is_success, output) = follow.load_and_stop();
+    for text in ["evicted 1 keys", "such as 'kkk", "'array': CrabCache does not support this type"]
+    {
+        assert!(!is_success && output.contains(text), "{text}");
+    }
+    assert_eq!(target.get::<Vec<String>>("KEYS *"), ["last"]);
+}
+
+#[test]
+fn full_copies_that_never_catch_up_are_limited() {
+    let options = format!(
+        "{DISKLESS} --repl-backlog-size 16kb --client-output-buffer-limit replica 64kb 0 0 \
+         --rdb-key-save-delay 100000"
+    );
+    let Some(redis) = Redis::start(&options) else { return };
+    let (mut source, (_node, to, _), value) = (redis.connect(), start_node(&[]), noise(200_000));
+    source.run((0..100).map(|n| format!("SET key{n} 1")));
+    let mut follow = Follow::start(&redis.address, &to, &[]);
+    eventually("the end", || {
+        source.get_with::<()>("SET large", &[&value]);
+        follow.has_ended()
+    });
+    assert_eq!((follow.exit_code(), source.info("sync_full")), (Some(1), 3));
+    assert!(follow.output().contains("client-output-buffer-limit"));
+}
