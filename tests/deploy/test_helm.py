@@ -219,7 +219,9 @@ class Installed(Case):
         self.api("POST", f"{self.kubelet.base}/pods?dryRun=All", {**pod, "metadata": {"name": "job"}})
         self.assertIn("2 users, cluster settings", self.kubelet.run_job(pod, "crabcache"))
         self.assertIn("deleted /backups/", self.kubelet.run_job(pod, "crabcache"))
-        self.assertEqual(len(list((self.dir / "crabcache-backups").iterdir())), 1)
+        (backup,) = (self.dir / "crabcache-backups").iterdir()
+        restore = f"docker exec -i {self.kubelet.ready()[0].uid} /crabcache import - --users --settings"
+        self.assertIn("users restored: 2", run("sh", "-c", f"{restore} --match key:1 < '{backup}'"))
 
     def refusal(self):
         return until("a refused pod", lambda: [pod.init_error for pod in self.kubelet.running() if pod.init_error])[0]

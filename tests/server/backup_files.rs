@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use testkit::import::{Run, start_node};
+use testkit::import::{Connection, Run, start_node};
 use testkit::ports::free_port;
 use testkit::replies::Reply;
 use testkit::rest::Http;
@@ -18,6 +18,16 @@ fn backup(address: &str, to: &Path, options: &str) -> Run {
 
 pub(crate) fn run(line: &str) -> Run {
     Run::of(&line.split_whitespace().collect::<Vec<_>>())
+}
+
+/// Runs a script that must succeed.
+#[track_caller]
+pub(crate) fn shell(dir: &Path, script: &str) {
+    let script = format!("crabcache() {{ '{}' \"$@\"; }}\n{script}", testkit::binary().display());
+    let mut shell = std::process::Command::new("bash");
+    shell.args(["-eo", "pipefail", "-c", &script]).current_dir(dir).env_clear().env("HOME", dir);
+    let output = shell.env("PATH", testkit::variable("PATH").expect("a path")).output();
+    assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{script}: {output:?}");
 }
 
 fn files(dir: &Path) -> BTreeSet<PathBuf> {
@@ -72,7 +82,15 @@ fn commands_share_their_connection_options() {
         let words: Vec<_> = line.split(' ').collect();
         Run::with_environment(&words, &[("CRABCACHE_ADDRESS", &address)])
     };
-    for command in ["backup --replace --to FILE", "import FILE", "bench -n 1 -c 1"] {
+    let (_source, source, _) = start_node(&[]);
+    let migrate = format!("migrate --from {source}");
+    for command in [
+        "backup --replace --to FILE",
+        "import FILE",
+        "export --replace --rdb FILE",
+        "bench -n 1 -c 1",
+        &migrate,
+    ] {
         let command = command.replace("FILE", &file.to_string_lossy());
         run(&format!("{command} -a {address}")).expect(0, &[]);
         let before = client.info("total_connections_received");
@@ -173,4 +191,81 @@ fn time_of_the_last_complete_backup_survives_a_restart() {
     drop(node);
     let _node = start();
     assert!(metric("last_timestamp") == Some(time) && metric("age").is_some());
+}
+
+#[test]
+fn users_are_restored_only_on_request() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (source, from, mut client) = start_node(&[]);
+    dataset::write(&mut source.connect(), &[0], 10);
+    client.run([
+        "ACL SETUSER zoë on >a >b %R~a:* &news +get (~b:* +set) rate:500/s",
+        "ACL SETUSER root on >secret ~* &* +@all",
+        "AUTH root secret",
+        "ACL SETUSER default off",
+    ]);
+    let users = |address: &str| {
+        Connection::to(&format!("root:secret@{address}")).get::<Vec<String>>("ACL LIST")
+    };
+    let file = dir.path().join("file");
+    backup(&format!("redis://root:secret@{from}"), &file, "").expect(0, &["4 users"]);
+
+    let (_target, to, mut client) = start_node(&[]);
+    client.run(["ACL SETUSER dataset on nopass +flushall rate:9/s"]);
+    let before: Vec<String> = client.get("ACL LIST");
+    let import = |options: &str| run(&format!("import {} -a {to} {options}", file.display()));
+    import("--settings").expect(2, &["has no settings"]);
+    import("--no-keys").expect(2, &["--users"]);
+    import("--users --dry-run").expect(0, &["users to change: 4"]);
+    assert_eq!(client.get::<u8>("DBSIZE"), 0);
+    shell(dir.path(), &format!("cat file | crabcache import - -a {to}"));
+    assert_eq!((client.get("DBSIZE"), client.get("FCALL dataset_answer 0")), (10_u8, 42_u8));
+    assert_eq!(client.get::<Vec<String>>("ACL LIST"), before);
+    // The command turns off the user under which it runs.
+    import("--users").expect(0, &["users restored: 4"]);
+    assert_eq!(users(&to), users(&from));
+
+    shell(dir.path(), "cat file | crabcache restore --from - --data-dir data --acl-file acl");
+    let acl = dir.path().join("acl");
+    let node = Node::start(&[&format!("server.acl_file={}", acl.display())]);
+    assert_eq!((users(&node.address().to_string()), mode(&acl)), (users(&from), 0o600));
+    shell(dir.path(), "! crabcache restore --from file --data-dir more --acl-file acl");
+    assert!(!dir.path().join("more").exists());
+}
+
+#[test]
+fn backup_of_format_6_is_read() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-6/backup.crab");
+    let settings = verify(file.as_ref(), &mut |_| {}).expect("a backup").appendix.settings;
+    assert_eq!(settings.expect("settings")["linger"], "7s");
+    let (_node, address, mut client) = start_node(&[]);
+    Run::of(&["import", file, "-a", &address, "--settings"])
+        .expect(1, &["not belong to a cluster"]);
+    Run::of(&["import", file, "-a", &address, "--users"]).expect(0, &["imported: 1 keys"]);
+    client.run(["AUTH app secret"]);
+    assert_eq!(
+        (client.get("GET greeting"), client.get("FCALL answer 0")),
+        ("hello".to_owned(), 42_u8)
+    );
+}
+
+#[test]
+fn documented_upload_and_export_work() {
+    if !testkit::require_program("rclone") {
+        return;
+    }
+    let (dir, (_node, address, mut client)) =
+        (tempfile::tempdir().expect("a directory"), start_node(&[]));
+    client.run(["SET a b"]);
+    backup(&address, &dir.path().join("monday.crab"), "").expect(0, &[]);
+    for heading in ["## Scheduled backups", "## Exporting to Redis or Valkey"] {
+        let (_, section) =
+            include_str!("../../docs/operate/backups.md").split_once(heading).expect(heading);
+        let block =
+            section.split("```").nth(1).and_then(|it| it.strip_prefix("sh")).expect("a block");
+        let script = block.replace("127.0.0.1:7001", &address);
+        shell(dir.path(), &format!("export RCLONE_CONFIG_REMOTE_TYPE=local{script}"));
+    }
+    let uploaded = files(&dir.path().join("crabcache")).pop_first().expect("a file");
+    assert_eq!(verify(&uploaded, &mut |_| {}).expect("a backup").items, 1);
 }

@@ -23,6 +23,8 @@ mod databases;
 mod elastic;
 mod error_codes;
 mod events;
+#[cfg(feature = "scripts")]
+mod export;
 mod faults;
 mod final_save;
 mod formats;

@@ -33,6 +33,9 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
     assert!(client.run_all(&sets).iter().all(|reply| *reply == Reply::ok()));
 
     let address = format!("127.0.0.1:{}", nodes.port(2));
+    let partial = nodes.folder(2).join("partial.crab").display().to_string();
+    Run::of(&["backup", "--to", &partial, "-a", &address]).expect(0, &["of 1040 groups"]);
+    assert!(!nodes.page(2, "/metrics").contains("\ncrabcache_backup_age_seconds "));
     let mut command = crabcache(&["backup", "--cluster", "--to", "-", "-a", &address]);
     let mut backup = Running(command.stdout(Stdio::piped()).spawn().expect("it runs"));
     let (mut pipe, mut bytes) = (backup.0.stdout.take().expect("a pipe"), vec![0; 1_000_000]);
@@ -53,6 +56,13 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
     let mut client = node.connect();
     DATABASES.iter().for_each(|it| assert_eq!(dataset::intact_keys(&mut client, *it, 100), 100));
     client.check(&["DBSIZE"], ":101\r\n");
+
+    let (rdb, port) = (nodes.folder(1).join("dump.rdb"), nodes.standalone_port(3).to_string());
+    Run::of(&["export", "--rdb", &rdb.to_string_lossy(), "-a", &port])
+        .expect(0, &["301 keys", "function libraries: 1"]);
+
+    let export = ["export", "--replace", "--rdb", &rdb.to_string_lossy(), "--from", &partial];
+    Run::of(&export).expect(1, &["only part of a cluster's data"]);
 
     // Backups of another history do not count for --keep.
     let dir = nodes.folder(1).join("kept").display().to_string();

@@ -133,21 +133,21 @@ fn one_node_becomes_three() {
 
 #[test]
 fn cluster_is_rebuilt_from_a_backup() {
-    if !require_program("redis-cli") {
-        return;
-    }
     let saved = tempfile::tempdir().expect("a directory");
     let old = Nodes::start(3, SETTINGS);
     dataset::write(&mut old.plain(1), DATABASES, KEYS);
     // This gives the pinned databases a later epoch than a new cluster's first.
     old.operate(1, &["move", "--db", "16", "--to", "2"]);
+    old.operate(1, &["config", "set", "linger=7s", "balance=advise"]);
+    let settings = |nodes: &Nodes| nodes.try_operate(1, &["config", "get"]).stdout;
+    let old_settings = settings(&old);
+    check_answered(&mut old.plain(1), &["ACL", "SETUSER", dataset::USER, "+fcall"], "+OK\r\n");
     run_documented(REBUILDING, 0, saved.path(), old.port(1));
     let history = fs::read(data(&old, 1).join("HISTORY")).ok();
     drop(old);
 
-    let users = format!("server.acl_file={}", saved.path().join("users.acl").display());
     for restored in [&[1, 2, 3][..], &[2]] {
-        let mut nodes = Nodes::prepare(3, &[SETTINGS, &[&users]].concat(), (0, ""));
+        let mut nodes = Nodes::prepare(3, &["wal.policy=async"], (0, ""));
         for &number in restored {
             run_documented(REBUILDING, 1, saved.path(), 0);
             fs::rename(saved.path().join("data"), data(&nodes, number)).expect("a directory");
@@ -157,6 +157,10 @@ fn cluster_is_rebuilt_from_a_backup() {
         eventually("a ready node", || nodes.is(1, "--ready"));
         run_documented(REBUILDING, 2, saved.path(), nodes.port(1));
         nodes.until_well();
+        assert_eq!(
+            String::from_utf8_lossy(&settings(&nodes)),
+            String::from_utf8_lossy(&old_settings)
+        );
         let (mut client, keys) = (nodes.plain(1), || (0..100).map(|i| format!("new:{i}")));
         keys().for_each(|key| check_answered(&mut client, &["SET", &key, "1"], "+OK\r\n"));
         assert!(client.number(&["WAIT", "1", "0"]) >= 1);
@@ -164,7 +168,17 @@ fn cluster_is_rebuilt_from_a_backup() {
         nodes.kill(2);
         dataset::verify(&mut nodes.plain(3), DATABASES, KEYS);
         keys().for_each(|key| check_answered(&mut client, &["EXISTS", &key], ":1\r\n"));
+        client.check(&["AUTH", dataset::USER, dataset::PASSWORD], "+OK\r\n");
+        check_answered(&mut client, &["FCALL", "dataset_answer", "0"], ":42\r\n");
     }
+
+    // One node is too few for a synchronous database, but takes everything else.
+    let (small, file) = (Nodes::start(1, &[]), saved.path().join("monday.crab"));
+    let (file, port) = (file.to_string_lossy(), small.port(1).to_string());
+    Run::of(&["import", &file, "--users", "--settings", "-a", &port])
+        .expect(1, &["setting 'sync_databases=16'", "fewer active nodes"]);
+    assert!(String::from_utf8_lossy(&settings(&small)).contains("advise"));
+    dataset::verify(&mut small.plain(1), DATABASES, KEYS);
 }
 
 #[test]

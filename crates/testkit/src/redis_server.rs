@@ -29,11 +29,15 @@ impl Redis {
         require_some("Redis 8.8 or later (CRABCACHE_REFERENCE)", variable("CRABCACHE_REFERENCE"))
     }
 
+    /// Requires a Valkey.
+    pub fn valkey() -> Option<String> {
+        let valkey = variable("CRABCACHE_VALKEY").or_else(|| on_path("valkey-server"));
+        require_some("valkey-server (CRABCACHE_VALKEY)", valkey)
+    }
+
     /// Requires the installed Redis, a current one and Valkey, and returns those that exist.
     pub fn all_programs() -> Vec<String> {
-        let valkey = variable("CRABCACHE_VALKEY").or_else(|| on_path("valkey-server"));
-        let valkey = require_some("valkey-server (CRABCACHE_VALKEY)", valkey);
-        [Redis::installed(), Redis::reference(), valkey].into_iter().flatten().collect()
+        [Redis::installed(), Redis::reference(), Redis::valkey()].into_iter().flatten().collect()
     }
 
     /// Starts [`Redis::installed`] with options that are separated by spaces.

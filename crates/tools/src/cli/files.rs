@@ -1,15 +1,64 @@
 //! The files that the tools read and write. All that they create are private to their owner, and
 //! `-` means standard input or output.
 
+use super::migrate::MigrateError;
 use crate::folder;
-use crate::wal::backup::BackupError;
+use crate::wal::backup::{BackupError, unnamed_file};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, IsTerminal};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 
 pub(super) fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
+}
+
+/// Calls `read` with a path that can be read repeatedly, since a file is verified before it is
+/// used. Standard input is copied to a temporary file for that.
+pub(super) fn with_input<T>(
+    path: &Path,
+    read: impl FnOnce(&Path) -> Result<T, MigrateError>,
+) -> Result<T, MigrateError> {
+    if !is_standard(path) {
+        return read(path);
+    }
+    if io::stdin().is_terminal() {
+        return Err(MigrateError::Usage("standard input is a terminal: redirect it".into()));
+    }
+    let mut copy = Temporary::new(None)?;
+    if io::copy(&mut io::stdin(), &mut copy.file).map_err(BackupError::io(&copy.name))? == 0 {
+        return Err(MigrateError::Fatal("standard input is empty".into()));
+    }
+    read(&copy.path()).map_err(|error| match error {
+        MigrateError::Fatal(text) => {
+            MigrateError::Fatal(text.replace(&*copy.path().to_string_lossy(), "standard input"))
+        }
+        error => error,
+    })
+}
+
+/// A file that disappears with the process, however that ends.
+pub(super) struct Temporary {
+    pub(super) file: File,
+    /// What messages call it.
+    pub(super) name: PathBuf,
+}
+
+impl Temporary {
+    /// Creates one in this directory, or else in `TMPDIR`.
+    pub(super) fn new(directory: Option<&Path>) -> Result<Temporary, BackupError> {
+        let (directory, origin) = match directory {
+            Some(directory) => (Path::new(".").join(directory), ""),
+            None => (std::env::temp_dir(), " (TMPDIR)"),
+        };
+        let name = PathBuf::from(format!("a temporary file in {}{origin}", directory.display()));
+        Ok(Temporary { file: unnamed_file(&directory).map_err(BackupError::io(&name))?, name })
+    }
+
+    /// A path under which this process can open it again.
+    pub(super) fn path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
+    }
 }
 
 /// Standard output, or a file that gets its name only once it is complete and on disk.

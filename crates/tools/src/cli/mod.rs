@@ -5,6 +5,7 @@ pub mod bench;
 mod client;
 mod cluster;
 mod demo;
+mod export;
 mod files;
 mod healthcheck;
 mod migrate;
@@ -37,6 +38,8 @@ pub enum Tool {
     Restore(restore::RestoreOptions),
     /// Write the keys of a backup, a snapshot or an RDB file to a running node or cluster.
     Import(migrate::import::ImportOptions),
+    /// Write a running node or cluster, or a backup, to an RDB file for Redis or Valkey.
+    Export(export::ExportOptions),
     /// Copy all keys between running servers or clusters of CrabCache, Redis or Valkey.
     Migrate(migrate::MigrateOptions),
     /// Inspect, check and repair the write-ahead log of a stopped node.
@@ -60,6 +63,7 @@ impl Tool {
             Tool::Restore(options) => restore::run(&options),
             Tool::Migrate(options) => migrate::run(&options),
             Tool::Import(options) => migrate::import::run(&options),
+            Tool::Export(options) => export::run(&options),
             Tool::Wal(options) => wal::run(options),
             Tool::Cluster(options) => cluster::run(&options),
         }

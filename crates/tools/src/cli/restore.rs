@@ -2,23 +2,25 @@
 //! Valkey. `wal::backup` knows the file formats.
 
 use super::backup::{Progress, describe};
+use super::files::{Output, is_standard, with_input};
 use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
 use crate::clock;
 use crate::wal::backup::{
-    self, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey, describe_sources,
-    library_name,
+    self, BackupError, DatabaseMap, DirectoryWriter, KeyFile, Renumbering, StoredKey,
+    describe_sources, library_name,
 };
 use clap::Args;
 use cluster::database::{Database, name_databases};
 use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS, Group};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Options of `restore`.
 #[derive(Args, Debug)]
 pub(super) struct RestoreOptions {
-    /// Backup file written by `crabcache backup`.
+    /// Backup file written by `crabcache backup`, or - for standard input.
     #[arg(long, value_name = "FILE", required_unless_present = "rdb")]
     from: Option<PathBuf>,
     /// Data of Redis or Valkey: an RDB file such as dump.rdb, an append-only file, or an
@@ -38,6 +40,9 @@ pub(super) struct RestoreOptions {
     /// Data directory to create. It must be empty or not exist.
     #[arg(long, value_name = "DIR", required_unless_present = "verify_only")]
     data_dir: Option<PathBuf>,
+    /// Also write the backup's users to this new file outside --data-dir, for server.acl_file.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["rdb", "verify_only"])]
+    acl_file: Option<PathBuf>,
     /// Verify the backup file without restoring it.
     #[arg(long, conflicts_with = "data_dir")]
     verify_only: bool,
@@ -49,28 +54,55 @@ pub(super) struct RestoreOptions {
 /// Restores or verifies. The exit code is 0 if nothing in the file is left behind.
 pub(super) fn run(options: &RestoreOptions) -> ExitCode {
     exit_code(match (&options.from, &options.rdb, &options.data_dir) {
-        (Some(from), ..) => from_backup(options, from),
-        (None, Some(rdb), Some(directory)) => from_redis(options, rdb, directory),
+        (Some(from), ..) => with_input(from, |path| from_backup(options, from, path)),
+        (None, Some(rdb), Some(directory)) => {
+            with_input(rdb, |path| from_redis(options, path, directory))
+        }
         (None, ..) => Err(MigrateError::Usage("--rdb needs --data-dir".into())),
     })
 }
 
 /// A backup already has the form of a snapshot, so it is copied as a whole.
-fn from_backup(options: &RestoreOptions, from: &Path) -> Result<bool, MigrateError> {
+fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<bool, MigrateError> {
     let mut progress = Progress::new(options.quiet, "verified");
     let mut seen = |bytes| progress.report(bytes);
+    let users =
+        options.acl_file.as_ref().map(|path| write_users(from, path, &mut seen)).transpose()?;
     let (result, outcome) = match &options.data_dir {
         Some(directory) => (
             backup::restore(from, directory, &mut seen),
             format!("restored to {}", directory.display()),
         ),
-        None => (backup::verify(from, &mut seen), format!("{} is complete", from.display())),
+        None => (backup::verify(from, &mut seen), format!("{} is complete", name.display())),
     };
-    let (facts, report) = (result?, Report::with_verb("restored"));
+    let (facts, mut report) = (result?, Report::with_verb("restored"));
+    if let Some(users) = users {
+        report.note(format!("set server.acl_file to {}", users.finish()?.display()));
+    } else if options.data_dir.is_some() && facts.appendix.users.is_some() {
+        report.note("`crabcache import --no-keys --users` restores the users".into());
+    }
+    if options.data_dir.is_some() && facts.appendix.settings.is_some() {
+        report.note("`crabcache import --no-keys --settings` restores the cluster settings".into());
+    }
     if let Some(warning) = partial_backup_warning(&facts.absent) {
         eprintln!("crabcache: {warning}");
     }
     Ok(report.conclude(&format!("{outcome}: {}", describe(&facts)), options.quiet))
+}
+
+/// Writes the users of a backup to an ACL file, which the caller finishes.
+fn write_users(from: &Path, to: &Path, seen: &mut dyn FnMut(u64)) -> Result<Output, MigrateError> {
+    let usage = |reason: &str| MigrateError::Usage(format!("--acl-file: {reason}"));
+    if is_standard(to) || to.exists() {
+        return Err(usage("name a file that does not exist yet"));
+    }
+    let users = backup::verify(from, seen)?.appendix.users;
+    let users = users.ok_or_else(|| usage("the backup has no users"))?;
+    let mut output = Output::create(to, false)?;
+    for (name, rules) in users {
+        writeln!(output.file, "user {name} {rules}").map_err(BackupError::io(to))?;
+    }
+    Ok(output)
 }
 
 /// Warns that the backup holds only part of a cluster, if it does.

@@ -3,7 +3,7 @@
 use super::sections::{self, Section};
 use super::whole_cluster::Nodes;
 use super::{BackupFailure, Progress, is_single_node, pace};
-use crate::cli::client::{Client, ClientLimits, Target};
+use crate::cli::client::{Client, ClientLimits, Target, call_within_rate};
 use crate::cli::cluster::document;
 use crate::clock;
 use crate::wal::backup::{Appendix, BackupFacts, BackupWriter};
@@ -131,8 +131,7 @@ impl<'a> Download<'a> {
 /// Ends the open backup, if there is one. The node may have dropped it already.
 fn end(client: &mut Client, open: &mut Option<Vec<u8>>) -> Result<(), BackupFailure> {
     if let Some(id) = open {
-        client.queue(&[b"BACKUP", b"END", id])?;
-        client.receive()?;
+        call_within_rate(client, &[b"BACKUP", b"END", id])?;
     }
     *open = None;
     Ok(())

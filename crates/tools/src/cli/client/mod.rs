@@ -6,6 +6,7 @@ mod advice;
 mod endpoint;
 mod options;
 mod pinned;
+mod rate;
 mod reply;
 mod stream;
 mod target;
@@ -16,6 +17,7 @@ pub(super) use crate::command::error_codes::ends_connection;
 pub(super) use advice::{Explained, without_auth_arguments};
 pub(super) use endpoint::Endpoint;
 pub(super) use options::{ConnectOptions, OptionNames, TlsOptions};
+pub(super) use rate::{call_within_rate, throttled_ms};
 pub(super) use reply::Reply;
 pub(super) use stream::Stream;
 pub(super) use target::{CallError, ServerOptions, Target, address_or_default};
@@ -117,10 +119,9 @@ impl Client {
         }
     }
 
-    /// Sends a command and returns its reply.
+    /// Sends a command, again if a rate limit refuses it, and returns its reply.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, ClientError> {
-        self.queue(words)?;
-        self.receive()?.into_result()
+        call_within_rate(self, words)?.into_result()
     }
 
     /// Adds a command to the pipeline. [`Client::receive`] returns the replies in order.

@@ -1,6 +1,7 @@
 //! `crabcache import`: sends the keys of a file to a running node or cluster. The whole file is
 //! verified before the first write.
 
+use super::appendix::{AppendixOptions, Changes};
 use super::evictions::Evictions;
 use super::loader::{Loader, WriteOptions};
 use super::server::Side;
@@ -8,18 +9,19 @@ use super::target::Target;
 use super::{FileSource, MigrateError, endpoint, exit_code, verify};
 use crate::cli::backup::Progress;
 use crate::cli::client::ConnectOptions;
+use crate::cli::files::with_input;
 use crate::cli::restore::partial_backup_warning;
 use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering, describe_sources};
 use clap::Args;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Options of `import`.
 #[derive(Args, Debug)]
 pub(in crate::cli) struct ImportOptions {
     /// A backup, a snapshot from a data directory, an RDB file, an append-only file or an
-    /// appendonlydir.
+    /// appendonlydir; - for standard input.
     file: PathBuf,
     /// Client address of any node, or a redis:// or rediss:// URL [default: CRABCACHE_ADDRESS, or
     /// 127.0.0.1:7001].
@@ -39,6 +41,11 @@ pub(in crate::cli) struct ImportOptions {
     /// Overwrite keys and function libraries that already exist.
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    appendix: AppendixOptions,
+    /// Import no keys and no function libraries, but only --users or --settings.
+    #[arg(long, requires = "appendix", conflicts_with_all = ["pattern", "db", "map"])]
+    no_keys: bool,
     /// Verify the file and count what would be imported, without writing.
     #[arg(long)]
     dry_run: bool,
@@ -52,24 +59,33 @@ pub(in crate::cli) struct ImportOptions {
 
 /// Imports. The exit code is 0 if the target then has every selected key that has not expired.
 pub(in crate::cli) fn run(options: &ImportOptions) -> ExitCode {
-    exit_code(import(options))
+    exit_code(with_input(&options.file, |path| import(options, path)))
 }
 
-fn import(options: &ImportOptions) -> Result<bool, MigrateError> {
+fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     let to = endpoint::of_address("--address", options.address.as_deref(), &options.connect)?;
     if let Some(number) = to.database.filter(|number| *number != 0) {
         let reason = format!("--address: the URL names a database: use --map FROM={number}");
         return Err(MigrateError::Usage(reason));
     }
     let mut progress = Progress::new(options.quiet, "verified");
-    let file = KeyFile::verify(&options.file, &mut |bytes| progress.report(bytes))?;
+    let file = KeyFile::verify(path, &mut |bytes| progress.report(bytes))?;
     let ImportOptions { replace, dry_run: is_dry_run, rate, quiet, .. } = *options;
     let write = WriteOptions { replace, is_dry_run, ..WriteOptions::default() };
     let mut loader = Loader::new(Target::connect(to)?, write);
-    let routes = routes(options, &file, &mut loader)?;
-    let source =
-        FileSource { file: &file, routes, pattern: options.pattern.as_deref(), rate, quiet };
-    let (written, report) = (send(&source, &mut loader), &loader.report);
+    let (appendix, server) = (&file.contents.appendix, &mut loader.writer.target.server);
+    let changes = Changes::plan(&options.appendix, appendix, server, &mut loader.report)?;
+    let mut written = Ok(());
+    if !options.no_keys {
+        let (routes, pattern) = (routes(options, &file, &mut loader)?, options.pattern.as_deref());
+        written = send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader);
+    }
+    let report = &mut loader.report;
+    if is_dry_run {
+        changes.preview(report);
+    } else if written.is_ok() {
+        written = changes.apply(&mut loader.writer.target.server, report);
+    }
     if written.is_ok() && report.skipped > 0 && report.keys() == 0 {
         eprintln!("crabcache: --match selects none of the file's keys");
     }

@@ -5,6 +5,7 @@
 //! `large` for keys in pieces. `verify` and `evictions` look for losses, and `report` decides the
 //! exit code.
 
+mod appendix;
 mod budget;
 mod copy;
 mod endpoint;
@@ -52,7 +53,7 @@ pub(super) struct MigrateOptions {
     from: String,
     /// CrabCache, Redis or Valkey to copy to, in the same forms. The options for login and TLS
     /// without "from" apply to it [default: CRABCACHE_ADDRESS, or 127.0.0.1:7001].
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, short = 'a', visible_alias = "address", value_name = "ADDRESS")]
     to: Option<String>,
     #[command(flatten)]
     source: SourceOptions,

@@ -124,6 +124,16 @@ impl Report {
 
     /// Prints the results of a run that has read a file, and returns whether it is complete.
     pub(in crate::cli) fn conclude(&self, headline: &str, quiet: bool) -> bool {
+        self.conclude_with(headline, quiet, &say)
+    }
+
+    /// Like [`Report::conclude`], where `say` prints the lines that are not failures.
+    pub(in crate::cli) fn conclude_with(
+        &self,
+        headline: &str,
+        quiet: bool,
+        say: &dyn Fn(&str),
+    ) -> bool {
         if !quiet {
             say(headline);
             for (count, what, unit) in [

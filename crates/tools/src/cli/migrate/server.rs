@@ -5,12 +5,12 @@ use super::MigrateError;
 use super::outcome::{KeyError, Outcome};
 use super::router::{Router, slot_of};
 use crate::cli::client::{
-    Client, ClientError, ClientLimits, Endpoint, Explained, OptionNames, Reply, ends_connection,
+    Client, ClientError, ClientLimits, Endpoint, Explained, OptionNames, Reply, call_within_rate,
+    ends_connection, throttled_ms,
 };
 use crate::cli::cluster::wait::pause;
 use crate::clock;
-use crate::command::error_codes::{ErrorClass, retry_after_ms};
-use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_THROTTLED_MS_MAX, MIGRATE_TRIES_MAX};
+use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -326,30 +326,6 @@ impl Server {
     fn unauthenticated(&self, text: &str) -> MigrateError {
         MigrateError::Fatal(format!("cannot log in to {self}: {}", self.side.explain(text)))
     }
-}
-
-/// Sends a command until no rate limit refuses it. Fails if that takes too long.
-fn call_within_rate(client: &mut Client, words: &[&[u8]]) -> Result<Reply, ClientError> {
-    let until_ms = clock::boot_millis() + MIGRATE_THROTTLED_MS_MAX;
-    loop {
-        client.queue(words)?;
-        let reply = client.receive()?;
-        let Some(pause_ms) = throttled_ms(&reply) else { return Ok(reply) };
-        match reply {
-            Reply::Error(text) if clock::boot_millis() >= until_ms => {
-                return Err(ClientError::Refused(text));
-            }
-            _ => pause(pause_ms),
-        }
-    }
-}
-
-/// How long to pause if this reply is the refusal of a rate limit.
-pub(super) fn throttled_ms(reply: &Reply) -> Option<u64> {
-    let Reply::Error(text) = reply else { return None };
-    let (code, message) = text.split_once(' ')?;
-    let pause_ms = retry_after_ms(message).unwrap_or(MIGRATE_PAUSE_MS).clamp(1, MIGRATE_PAUSE_MS);
-    (ErrorClass::of(code) == ErrorClass::Throttled).then_some(pause_ms)
 }
 
 impl fmt::Display for Server {

@@ -104,7 +104,7 @@ fn bucket(database: DatabaseId, spread: Group) -> u32 {
 fn write_backup(path: &Path, keys: &mut Sorter, refused: &mut Refused<'_>) -> io::Result<File> {
     let salt = Salt::new((clock::random_u64() as u32).max(1));
     let Some(salt) = salt else { unreachable!("the number is not 0") };
-    let (file, now) = (BufWriter::new(File::create_new(path)?), clock::now());
+    let (file, now) = (BufWriter::new(crate::folder::private_file().open(path)?), clock::now());
     let mut out = GroupWriter { file, salt, now, values: Database::new() };
     let mut block = vec![0; HEADER_BYTES];
     let header = segment::Header { salt, number: NUMBER, created_ms: now.0 };

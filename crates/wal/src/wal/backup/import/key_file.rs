@@ -10,8 +10,8 @@ use crate::clock;
 use crate::command::Metadata;
 use crate::command::effect::Effect;
 use crate::engine::Payload;
-use crate::wal::backup::BackupError;
 use crate::wal::backup::read::scan;
+use crate::wal::backup::{Appendix, BackupError};
 use crate::wal::segment::FileKind;
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
@@ -56,6 +56,8 @@ pub struct Contents {
     pub absent: GroupSet,
     /// The code of each function library.
     pub libraries: Vec<Vec<u8>>,
+    /// What a backup holds besides keys.
+    pub appendix: Appendix,
     /// For the files of Redis, the number of unexpired keys in each database that has any.
     pub live_keys: BTreeMap<u64, u64>,
     /// For the files of Redis, their size and CRC.
@@ -87,16 +89,18 @@ impl KeyFile {
     /// # Errors
     /// When it is unreadable, truncated, corrupt, too new or of another kind.
     pub fn verify(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<KeyFile, BackupError> {
-        let mut magic = Vec::new();
-        if path.metadata().map_err(BackupError::io(path))?.is_file() {
-            let read = File::open(path).and_then(|file| file.take(7).read_to_end(&mut magic));
-            read.map_err(BackupError::io(path))?;
+        match own_kind(path)? {
+            Some(_) => KeyFile::verify_own(path, seen),
+            None => KeyFile::verify_redis(path, false, seen),
         }
-        let kind = match &magic[..] {
-            b"CRABBAK" => FileKind::Backup,
-            b"CRABSNP" => FileKind::Snapshot,
-            _ => return KeyFile::verify_redis(path, false, seen),
-        };
+    }
+
+    /// Like [`KeyFile::verify`], for backups and snapshots only.
+    ///
+    /// # Errors
+    /// As for [`KeyFile::verify`].
+    pub fn verify_own(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<KeyFile, BackupError> {
+        let kind = own_kind(path)?.ok_or_else(|| unusable(path, "not a CrabCache backup"))?;
         let mut contents = Contents::default();
         let facts = scan::<BackupError>(path, kind, seen, &mut |record, _| {
             if record.header.kind.meaning() == Meaning::Data {
@@ -105,6 +109,8 @@ impl KeyFile {
             Ok(())
         })?;
         (contents.keys, contents.absent) = (facts.items, facts.absent);
+        contents.libraries = facts.appendix.functions.clone().unwrap_or_default();
+        contents.appendix = facts.appendix;
         Ok(KeyFile { path: path.to_owned(), form: Form::Own(kind), contents })
     }
 
@@ -165,6 +171,20 @@ impl KeyFile {
             }),
         }
     }
+}
+
+/// The kind of a file that CrabCache has written.
+fn own_kind(path: &Path) -> Result<Option<FileKind>, BackupError> {
+    let mut magic = Vec::new();
+    if path.metadata().map_err(BackupError::io(path))?.is_file() {
+        let read = File::open(path).and_then(|file| file.take(7).read_to_end(&mut magic));
+        read.map_err(BackupError::io(path))?;
+    }
+    Ok(match &magic[..] {
+        b"CRABBAK" => Some(FileKind::Backup),
+        b"CRABSNP" => Some(FileKind::Snapshot),
+        _ => None,
+    })
 }
 
 /// The contents of an RDB file; `None` if the file has anything else, such as commands.

@@ -13,3 +13,4 @@ pub use database::Evaluator;
 pub use dataset::{library_name, without_unused_options};
 pub use directory::DirectoryWriter;
 pub use key_file::{Contents, KeyFile, StoredKey};
+pub use sorter::unnamed_file;

@@ -76,8 +76,11 @@ impl Sorter {
 }
 
 /// A private file that disappears when it is closed.
-fn unnamed_file(directory: &Path) -> io::Result<File> {
-    let path = directory.join(format!("crabcache-sort-{:016x}", clock::random_u64()));
+///
+/// # Errors
+/// When the directory is not writable.
+pub fn unnamed_file(directory: &Path) -> io::Result<File> {
+    let path = directory.join(format!("crabcache-temporary-{:016x}", clock::random_u64()));
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     fs::remove_file(path).map(|()| file)
 }

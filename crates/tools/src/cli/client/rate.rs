@@ -1,0 +1,34 @@
+//! Waits for the rate limits of a server.
+
+use super::{Client, ClientError, Reply};
+use crate::cli::cluster::wait::pause;
+use crate::clock;
+use crate::command::error_codes::{ErrorClass, retry_after_ms};
+use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_THROTTLED_MS_MAX};
+
+/// Sends a command until no rate limit refuses it. Fails if that takes too long.
+pub(in crate::cli) fn call_within_rate(
+    client: &mut Client,
+    words: &[&[u8]],
+) -> Result<Reply, ClientError> {
+    let until_ms = clock::boot_millis() + MIGRATE_THROTTLED_MS_MAX;
+    loop {
+        client.queue(words)?;
+        let reply = client.receive()?;
+        let Some(pause_ms) = throttled_ms(&reply) else { return Ok(reply) };
+        match reply {
+            Reply::Error(text) if clock::boot_millis() >= until_ms => {
+                return Err(ClientError::Refused(text));
+            }
+            _ => pause(pause_ms),
+        }
+    }
+}
+
+/// How long to pause if this reply is the refusal of a rate limit.
+pub(in crate::cli) fn throttled_ms(reply: &Reply) -> Option<u64> {
+    let Reply::Error(text) = reply else { return None };
+    let (code, message) = text.split_once(' ')?;
+    let pause_ms = retry_after_ms(message).unwrap_or(MIGRATE_PAUSE_MS).clamp(1, MIGRATE_PAUSE_MS);
+    (ErrorClass::of(code) == ErrorClass::Throttled).then_some(pause_ms)
+}

@@ -1,0 +1,109 @@
+//! An RDB file as a target. It reports whatever the format cannot hold.
+
+use crate::cli::files::Output;
+use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
+use crate::clock;
+use crate::wal::backup::{BackupError, StoredKey};
+use clap::ValueEnum;
+use rdb::Value;
+use std::fs::File;
+use std::io::{self, BufWriter};
+
+const FIELD_TTLS: &str = "the fields were exported without them, because Redis and Valkey store \
+    them differently: add --for redis or --for valkey";
+const FLAGS: &str = "the values were exported without them, because RDB files have no flags";
+const STALE: &str = "a memcached client has invalidated the value, which RDB files cannot express";
+
+/// The servers that can load a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Flavor {
+    /// Redis or Valkey from 7.2 on; hash fields lose their TTLs
+    Any,
+    /// Redis from 7.4 on
+    Redis,
+    /// Valkey from 9.0 on
+    Valkey,
+}
+
+pub(super) struct RdbFile<'a> {
+    writer: rdb::Writer<BufWriter<&'a File>>,
+    output: &'a Output,
+    report: &'a mut Report,
+    flavor: Flavor,
+}
+
+impl<'a> RdbFile<'a> {
+    pub(super) fn new(
+        output: &'a Output,
+        flavor: Flavor,
+        report: &'a mut Report,
+    ) -> Result<RdbFile<'a>, MigrateError> {
+        let version = match flavor {
+            Flavor::Any => rdb::VERSION_STREAM,
+            Flavor::Redis => rdb::VERSION_DEADLINES,
+            Flavor::Valkey => rdb::VERSION_VALKEY,
+        };
+        let writer = rdb::Writer::new(BufWriter::new(&output.file), version);
+        Ok(RdbFile { writer: writer.map_err(failed(output))?, output, report, flavor })
+    }
+
+    pub(super) fn finish(self) -> Result<(), MigrateError> {
+        self.writer.finish().map(drop).map_err(failed(self.output))
+    }
+
+    fn write(&mut self, database: u64, key: &StoredKey) -> io::Result<Outcome> {
+        let StoredKey { name, deadline_ms, metadata, .. } = key;
+        let is_live = |deadline: Option<u64>| deadline.is_none_or(|ms| ms > clock::now().0);
+        let payload = match &key.payload {
+            _ if !is_live(*deadline_ms) => return Ok(Outcome::Gone),
+            _ if metadata.is_stale => return Ok(Outcome::Failed(STALE.into())),
+            Err(reason) => return Ok(Outcome::Failed(reason.clone())),
+            Ok(payload) => payload,
+        };
+        if metadata.flags != 0 {
+            self.report.fail(name, "memcached flags", FLAGS);
+        }
+        if self.writer.payload(database, name, *deadline_ms, payload)? {
+            return Ok(Outcome::Copied);
+        }
+        let mut value = match rdb::load(payload) {
+            Ok(value) => value,
+            Err(error) => return Ok(Outcome::Failed(error.to_string())),
+        };
+        if let Value::Hash(fields) = &mut value {
+            fields.retain(|field| is_live(field.deadline_ms));
+            if fields.is_empty() {
+                return Ok(Outcome::Gone);
+            }
+            if self.flavor == Flavor::Any && fields.iter().any(|it| it.deadline_ms.is_some()) {
+                fields.iter_mut().for_each(|field| field.deadline_ms = None);
+                self.report.fail(name, "TTLs of hash fields", FIELD_TTLS);
+            }
+        }
+        Ok(match self.writer.item(database, name, *deadline_ms, &value)? {
+            true => Outcome::Copied,
+            false => Outcome::Failed("this version of the RDB format cannot hold it".into()),
+        })
+    }
+}
+
+impl Sink for RdbFile<'_> {
+    fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
+        self.report.database = key.database;
+        let outcome = self.write(database, &key).map_err(failed(self.output))?;
+        self.report.record_key(&key, outcome)
+    }
+
+    fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
+        self.report.libraries += 1;
+        self.writer.library(code).map_err(failed(self.output))
+    }
+
+    fn report(&mut self) -> &mut Report {
+        self.report
+    }
+}
+
+fn failed(output: &Output) -> impl Fn(io::Error) -> MigrateError {
+    |error| BackupError::Io(output.name.clone(), error).into()
+}

@@ -1,0 +1,142 @@
+//! `import --users` and `--settings`: applies the users and cluster settings of a backup with the
+//! ordinary commands, so that the target checks both them and the caller's permissions.
+
+use super::MigrateError;
+use super::report::Report;
+use super::server::Server;
+use crate::cli::client::{ClientError, Reply};
+use crate::cli::cluster::document::{self, Settings};
+use crate::wal::backup::{Appendix, quoted};
+use clap::Args;
+use std::collections::BTreeMap;
+
+/// What to import besides keys and function libraries.
+#[derive(Args, Debug)]
+#[group(id = "appendix")]
+pub(super) struct AppendixOptions {
+    /// Also restore the backup's users and passwords, overwriting users of the same names.
+    #[arg(long)]
+    users: bool,
+    /// Also restore the backup's cluster settings.
+    #[arg(long)]
+    settings: bool,
+}
+
+/// The users to write and the settings that differ; `None` if they were not requested.
+pub(super) struct Changes<'a> {
+    users: Option<Vec<Entry<'a>>>,
+    settings: Option<Vec<Entry<'a>>>,
+}
+
+type Entry<'a> = (&'a String, &'a String);
+
+impl<'a> Changes<'a> {
+    /// Checks that the file has what is requested and that the target can take it. Writes nothing.
+    pub(super) fn plan(
+        options: &AppendixOptions,
+        appendix: &'a Appendix,
+        target: &mut Server,
+        report: &mut Report,
+    ) -> Result<Changes<'a>, MigrateError> {
+        let mut select = |name, is_requested, saved: &'a Option<BTreeMap<_, _>>| {
+            match (is_requested, saved) {
+                (true, Some(all)) => return Ok(Some(Vec::from_iter(all))),
+                (true, None) => {
+                    return Err(MigrateError::Usage(format!("--{name}: the file has no {name}")));
+                }
+                (false, Some(_)) => report.note(format!("--{name} restores the backup's {name}")),
+                (false, None) => {}
+            }
+            Ok(None)
+        };
+        let mut users = select("users", options.users, &appendix.users)?;
+        let mut settings = select("settings", options.settings, &appendix.settings)?;
+        if let Some(users) = &mut users {
+            // The caller's own user comes last, since it may lose its rights.
+            let own = query(target, ["ACL", "WHOAMI"])?;
+            users.sort_by_key(|(name, _)| **name == own);
+        }
+        if let Some(settings) = &mut settings {
+            let now = document::read::<Settings>(&query(target, ["CRABCACHE", "SETTINGS"])?);
+            let now = now.map_err(|_| target.lost(ClientError::Protocol))?.settings;
+            settings.retain(|(name, value)| now.get(*name) != Some(*value));
+        }
+        Ok(Changes { users, settings })
+    }
+
+    /// Reports what [`Changes::apply`] would do.
+    pub(super) fn preview(&self, report: &mut Report) {
+        for (what, entries) in [("cluster settings", &self.settings), ("users", &self.users)] {
+            entries.iter().for_each(|all| report.note(format!("{what} to change: {}", all.len())));
+        }
+    }
+
+    /// Applies them, and reports each one that the target refuses.
+    pub(super) fn apply(
+        self,
+        target: &mut Server,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        self.settings.map_or(Ok(()), |settings| apply_settings(settings, target, report))?;
+        let Some(users) = self.users else { return Ok(()) };
+        let mut restored = 0;
+        for (name, rules) in users {
+            let words = ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules.split(' '));
+            match send(target, words)? {
+                Reply::Error(text) => report.omit(&refusal("user", name, &text)),
+                _ => restored += 1,
+            }
+        }
+        let advice = "a single node stores them with ACL SAVE or CONFIG REWRITE";
+        report.note(format!("users restored: {restored} ({advice})"));
+        Ok(())
+    }
+}
+
+/// Settings limit each other, so they are sent together. If the target refuses that, as a smaller
+/// cluster may, they are sent one by one until it accepts no more.
+fn apply_settings(
+    mut pending: Vec<Entry<'_>>,
+    target: &mut Server,
+    report: &mut Report,
+) -> Result<(), MigrateError> {
+    let mut set = |entries: &[Entry<'_>]| {
+        let pairs = entries.iter().flat_map(|(name, value)| [name.as_str(), value.as_str()]);
+        send(target, ["CRABCACHE", "SETTINGS"].into_iter().chain(pairs))
+    };
+    let (mut changed, mut refusals) = (pending.len(), Vec::new());
+    while !pending.is_empty() && matches!(set(&pending)?, Reply::Error(_)) {
+        let before = std::mem::take(&mut pending);
+        for &entry in &before {
+            if let Reply::Error(text) = set(&[entry])? {
+                refusals.push(refusal("setting", &format!("{}={}", entry.0, entry.1), &text));
+                pending.push(entry);
+            }
+        }
+        if pending.len() == before.len() {
+            refusals.iter().for_each(|line| report.omit(line));
+            changed -= pending.len();
+            break;
+        }
+        refusals.clear();
+    }
+    report.note(format!("cluster settings changed: {changed}"));
+    Ok(())
+}
+
+fn refusal(kind: &str, name: &str, reply: &str) -> String {
+    format!("{kind} {}: {}", quoted(name.as_bytes()), reply.replace(char::is_control, " "))
+}
+
+/// Sends a command that is safe to repeat.
+fn send<'w>(
+    target: &mut Server,
+    words: impl IntoIterator<Item = &'w str>,
+) -> Result<Reply, MigrateError> {
+    let words: Vec<&[u8]> = words.into_iter().map(str::as_bytes).collect();
+    Ok(target.read(&[words])?.remove(0))
+}
+
+fn query(target: &mut Server, words: [&str; 2]) -> Result<String, MigrateError> {
+    send(target, words)?.into_text().map_err(|error| target.refused(&words.join(" "), error))
+}

@@ -1,0 +1,128 @@
+//! `crabcache export`: Redis and Valkey load its files, and it names what they cannot hold.
+
+use crate::backup_files::{mode, run, shell};
+use std::fs;
+use std::path::Path;
+use testkit::import::{Connection, noise, start_node};
+use testkit::ports::free_port;
+use testkit::{Redis, dataset, memcached};
+
+fn load(program: &str, file: &Path, options: &str) -> (Redis, Connection) {
+    let dir = file.parent().expect("a directory").display();
+    let server = Redis::start_program(program, &format!("--dir {dir} {options}"));
+    let connection = server.connect();
+    (server, connection)
+}
+
+#[test]
+fn redis_and_valkey_load_equal_data() {
+    let (Some(redis), Some(valkey)) = (Redis::reference(), Redis::valkey()) else { return };
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, (node, address, mut source)) = (dir.path().join("dump.rdb"), start_node(&[]));
+    dataset::write(&mut node.connect(), &[0, 3, 16], 80);
+    for (i, piece) in noise(1_200_000).chunks(2000).enumerate() {
+        let (field, score) = (format!("HSET hash {i}"), format!("ZADD zset -0.{i}1"));
+        for command in ["RPUSH list", "SADD set", "APPEND text", "XADD stream * f", &field, &score]
+        {
+            source.get_with::<redis::Value>(command, &[piece]);
+        }
+    }
+    source.run(["XGROUP CREATE stream g 0", "XREADGROUP GROUP g c COUNT 2 STREAMS stream >"]);
+    source.run(["XGROUP CREATE empty g $ MKSTREAM", "SADD 7 1 -70000 007", "ZADD far inf a"]);
+    let export = |options: &str| {
+        run(&format!("export --replace --rdb {} -a {address} {options}", file.display()))
+    };
+    let compare = |program: &str| {
+        let (server, mut target) =
+            load(program, &file, "--databases 17 --sanitize-dump-payload yes");
+        let mut source = Connection::to(&address);
+        for database in [0, 3, 16] {
+            [&mut source, &mut target]
+                .iter_mut()
+                .for_each(|it| it.run([format!("SELECT {database}")]));
+            source.assert_same(&mut target);
+            assert_eq!(dataset::intact_keys(&mut server.client(), database, 80), 80);
+        }
+        assert_eq!(target.get::<u8>("FCALL dataset_answer 0"), 42);
+    };
+    export("").expect(0, &["249 keys", "function libraries: 1", "--databases 17", "no users"]);
+    assert_eq!((mode(&file), fs::read_dir(&dir).expect("a directory").count()), (0o600, 1));
+    [&redis, &valkey].into_iter().for_each(|program| compare(program));
+
+    source.run([
+        "HSET session a 1 b 2",
+        "HEXPIRE session 9000 FIELDS 1 a",
+        "HEXPIRE hash 9000 FIELDS 1 5",
+    ]);
+    export("").expect(1, &["2 (TTLs of hash fields)", "'session'", "--for redis"]);
+    assert_eq!(load(&valkey, &file, "--databases 17").1.get::<u8>("HLEN session"), 2);
+    for (name, program) in [("redis", &redis), ("valkey", &valkey)] {
+        export(&format!("--for {name}")).expect(0, &["250 keys"]);
+        compare(program);
+    }
+
+    export("--map 16=0").expect(2, &["would both become"]);
+    export("--db 9").expect(2, &["has no keys"]);
+    let pipeline = "crabcache export --from - --db 16 --map 16=0 --rdb - > dump.rdb";
+    shell(dir.path(), &format!("crabcache backup -a {address} --to - | {pipeline}"));
+    assert_eq!(load(&redis, &file, "").1.get::<u8>("DBSIZE"), 80);
+}
+
+#[test]
+fn losses_are_named() {
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let (node, address, mut source) = start_node(&[&memcached::listener(port, "")]);
+    let mut client = memcached::connect(port);
+    client.send(
+        "set flagged 5 0 1\r\na\r\nset stale 0 0 1\r\nb\r\nmd stale I\r\nset plain 0 0 1\r\nc\r\n",
+    );
+    client.expect("STORED\r\nSTORED\r\nHD\r\nSTORED\r\n");
+    source.run([
+        "ACL SETUSER keys on nopass +@observe +backup ~* rate:10/s",
+        "CONFIG SET guard.wait 0s",
+    ]);
+    let export =
+        format!("export --replace --rdb {}/out -a {address} --user keys", dir.path().display());
+    let losses = ["2 keys", "(memcached flags), such as 'flagged'", "'stale'", "function|dump"];
+    run(&export).expect(1, &losses);
+    run(&format!("{export} --match p*")).expect(0, &["1 keys"]);
+    for command in ["SYNC", "psync ? -1", "REPLCONF rdb-only 1"] {
+        let mut client = node.connect();
+        client.send(format!("{command}\r\n"));
+        assert!(client.line().contains("`crabcache export --rdb FILE`"), "{command}");
+    }
+}
+
+#[test]
+fn bad_input_leaves_the_output_alone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (bad, out) = (dir.path().join("bad"), dir.path().join("out"));
+    let whole = include_bytes!("../data/format-6/backup.crab");
+    let mut newer = whole.to_vec();
+    // The format version, and the checksum of the header with it.
+    newer[8] = 99;
+    newer[32..36].copy_from_slice(&0xa95b_8ecf_u32.to_le_bytes());
+    fs::write(&out, "earlier").expect("space");
+    let export = |to: &Path, more: &str| {
+        run(&format!("export --from {} --rdb {} {more}", bad.display(), to.display()))
+    };
+    fs::write(&bad, whole).expect("space");
+    export(&out, "").expect(1, &["--replace"]);
+    export(&bad, "--replace").expect(2, &["would overwrite"]);
+    let keys_end = crabcache::wal::backup::verify(&bad, &mut |_| {}).expect("a backup").keys_end;
+    for (bytes, reason) in [
+        (&whole[..whole.len() - 1], "truncated"),
+        (&whole[..keys_end as usize], "truncated"),
+        (&whole[..9000], "truncated"),
+        (&newer, "newer version"),
+        (b"name,value\n", "not a CrabCache backup"),
+        (b"", "not a CrabCache backup"),
+    ] {
+        fs::write(&bad, bytes).expect("space");
+        export(&out, "--replace").expect(1, &["/bad", reason]);
+        export("-".as_ref(), "").expect(1, &[]).expect_no("REDIS0");
+        assert_eq!(fs::read(&out).expect("a file"), b"earlier");
+        assert_eq!(fs::read_dir(&dir).expect("a directory").count(), 2);
+    }
+    run("export --from - --rdb -").expect(1, &["standard input"]);
+}
