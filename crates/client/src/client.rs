@@ -3,7 +3,7 @@
 use crate::backend::{Backend, Memory, NodeHealth, Router};
 use crate::cache::CacheBuilder;
 use crate::codec::{Codec, MessagePack};
-use crate::commands::{Command, Scan, Script, Stream, Subscription};
+use crate::commands::{Batch, Command, Scan, Script, Stream, Subscription};
 use crate::config::ClientBuilder;
 use crate::error::{CacheError, Result};
 use crate::events::Event;
@@ -28,6 +28,9 @@ pub struct Client {
 impl Client {
     /// Connects to `redis[s]://[user:password@]host[:port][,host[:port]…][/database]`. One node of
     /// a cluster is enough; further ones help if it is down. The default port is 6379.
+    ///
+    /// `redis[s]+sentinel://[user:password@]host[:port][,host[:port]…]/master[/database]` lists
+    /// Sentinels, whose default port is 26379, and connects to the primary that they report.
     pub async fn connect(url: impl AsRef<str>) -> Result<Client> {
         Client::builder(url).connect().await
     }
@@ -136,6 +139,11 @@ impl Client {
     /// Begins any command. The client's prefix does not apply to it.
     pub fn command(&self, name: &str) -> Command {
         Command::new(self.clone(), name)
+    }
+
+    /// Begins a batch of commands.
+    pub fn batch(&self) -> Batch {
+        Batch::new(self.clone())
     }
 
     /// Iterates over the keys that begin with `prefix`, on all nodes.

@@ -66,6 +66,9 @@ impl CacheError {
     pub fn is_transient(&self) -> bool {
         match self {
             CacheError::Unavailable { .. } | CacheError::Uncertain { .. } => true,
+            CacheError::Server { message, .. } if message.starts_with("max number of clients") => {
+                true
+            }
             _ => ["TRYAGAIN", "CLUSTERDOWN", "MASTERDOWN", "LOADING", "BUSY", "THROTTLED"]
                 .iter()
                 .chain(&["NOREPLICAS"])

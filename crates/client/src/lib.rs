@@ -32,7 +32,7 @@
 //! | keep hot values in the process | [`CacheBuilder::near_cache`] |
 //! | invalidate many entries | [`Entry::tag`], [`Client::invalidate_tag`], [`Cache::clear`] |
 //! | observe | [`Client::caches`], [`Client::health`], [`Client::on_event`] |
-//! | send other commands | [`Client::command`], [`Client::script`] |
+//! | send other commands | [`Client::command`], [`Client::batch`], [`Client::script`] |
 //! | exchange messages | [`Client::subscribe`], [`Client::stream`] |
 //!
 //! The client needs a Tokio runtime, and CrabCache, Valkey, or Redis 7.0 or later. Its features are
@@ -70,8 +70,10 @@ pub use backend::{NodeHealth, Value};
 pub use cache::{Cache, CacheBuilder, Entry, Format, LoadingCache, Preset, WriteBehind};
 pub use client::Client;
 pub use clock::{hours, millis, minutes, secs};
-pub use commands::{Command, Consumer, Message, Scan, Script, Stream, StreamEntry, Subscription};
-pub use config::ClientBuilder;
+pub use commands::{
+    Argument, Batch, Command, Consumer, Message, Scan, Script, Stream, StreamEntry, Subscription,
+};
+pub use config::{ClientBuilder, ReadFrom};
 pub use error::{BoxError, CacheError, LoadError};
 pub use events::Event;
 pub use stats::CacheStats;

@@ -15,6 +15,8 @@ pub(crate) const TAGS_MAX: usize = 64;
 pub(crate) const DURATION_MAX: Duration = hours(24 * 365 * 30);
 /// Keys of a batch that are in flight together.
 pub(crate) const BATCH_KEYS_MAX: usize = 1024;
+/// Bytes of a batch's commands after which it waits for their replies.
+pub(crate) const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Size of the in-memory backend.
 pub(crate) const MEMORY_BYTES_MAX: u64 = 256 << 20;
@@ -70,6 +72,17 @@ pub(crate) const BUFFER_BYTES: usize = 32 << 10;
 pub(crate) const PING_INTERVAL: Duration = secs(1);
 /// Interval at which the slot map and the server's time are fetched without a reason.
 pub(crate) const REFRESH_INTERVAL: Duration = secs(30);
+/// Interval at which a Sentinel is polled for the address of the primary.
+pub(crate) const SENTINEL_INTERVAL: Duration = millis(200);
+/// Time for which caches wait after leaving a primary that still runs, so that other processes can
+/// leave it too and repeat their removals.
+pub(crate) const SWITCH_PAUSE: Duration = SENTINEL_INTERVAL.saturating_mul(2);
+/// Interval at which the lag of replicas is measured.
+pub(crate) const REPLICA_CHECK_INTERVAL: Duration = millis(500);
+/// A replica that may lack writes of this age is not read.
+pub(crate) const REPLICA_LAG_MS: u64 = 2_000;
+/// Time for which a written slot is read from its primary, if the lag cannot be measured.
+pub(crate) const UNMEASURED_LAG_MS: u64 = 30_000;
 /// Redirects that one request follows.
 pub(crate) const REDIRECTS_MAX: usize = 8;
 /// Pause before the first retry, without jitter. Each further one is four times as long.
@@ -86,3 +99,5 @@ pub(crate) const BREAKER_OPEN_MS: (u64, u64) = (100, 2_000);
 pub(crate) const UNREAD_BYTES_MAX: usize = 32 << 20;
 /// Longest wait on the server for stream entries, after which the read is repeated.
 pub(crate) const STREAM_BLOCK: Duration = secs(2);
+/// Times in a row that a consumer creates its missing group before it reports the error.
+pub(crate) const REJOINS_MAX: usize = 3;

@@ -43,6 +43,10 @@ impl<T: Clone> Flights<T> {
 }
 
 impl<T> Leader<T> {
+    pub(crate) fn follower(&self) -> Follower<T> {
+        Follower(self.result.subscribe())
+    }
+
     pub(crate) fn finish(self, result: T) {
         // Followers wake only when the flight is gone, so that none joins it again.
         let sender = self.result.clone();

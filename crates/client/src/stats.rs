@@ -41,6 +41,8 @@ statistics! {
     near_hits,
     /// Reads served a fresh value by the server.
     remote_hits,
+    /// The part of `remote_hits` that replicas have served.
+    replica_hits,
     /// Reads that found a stale value, which they may serve.
     stale_hits,
     /// Reads that found no usable value.

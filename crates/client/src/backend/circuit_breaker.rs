@@ -15,7 +15,7 @@ impl CircuitBreaker {
         self.failures >= BREAKER_FAILURES
     }
 
-    /// Whether a request may be sent. An open breaker allows one per period, and the period grows.
+    /// Whether the node may be tried. An open breaker allows one probe per period, which grows.
     pub(super) fn allows(&mut self, now_ms: u64) -> bool {
         let is_probe = self.is_open() && now_ms >= self.next_probe_ms;
         if is_probe {
@@ -32,6 +32,15 @@ impl CircuitBreaker {
             self.wait(now_ms);
         }
         opens
+    }
+
+    /// Opens the breaker, with its first probe due at once. Returns whether it was closed.
+    pub(super) fn trip(&mut self) -> bool {
+        std::mem::replace(&mut self.failures, BREAKER_FAILURES) < BREAKER_FAILURES
+    }
+
+    pub(super) fn ms_until_probe(&self, now_ms: u64) -> u64 {
+        self.next_probe_ms.saturating_sub(now_ms)
     }
 
     fn wait(&mut self, now_ms: u64) {

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 /// Checks for progress within one response timeout.
 const CHECKS: u32 = 4;
+const TIMED_OUT: &str = "no reply within response_timeout";
 
 /// Receives what is not a reply.
 pub(crate) trait Listener: Send + Sync {
@@ -27,6 +28,9 @@ pub(crate) trait Listener: Send + Sync {
 
     /// Called before any request learns that the connection has ended.
     fn closed(&self, node: &str, reason: &str);
+
+    /// Follows [`Listener::closed`] if the server had stopped replying.
+    fn timed_out(&self) {}
 
     /// The client no longer needs the connection.
     fn dropped(&self) {}
@@ -124,9 +128,10 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         let listener = self.shared.state.lock().listener.take();
-        listener.inspect(|listener| listener.closed(&self.node, &self.reason));
+        listener.as_ref().inspect(|listener| listener.closed(&self.node, &self.reason));
         *self.shared.state.lock() =
             State { failure: Some(self.reason.clone()), ..State::default() };
+        listener.filter(|_| self.reason == TIMED_OUT).inspect(|listener| listener.timed_out());
     }
 }
 
@@ -231,7 +236,7 @@ impl Shared {
             if !self.state.lock().waiting.is_empty()
                 && self.silent_checks.fetch_add(1, Relaxed) >= CHECKS
             {
-                return Err(io::Error::other("no reply within response_timeout"));
+                return Err(io::Error::other(TIMED_OUT));
             }
         }
     }

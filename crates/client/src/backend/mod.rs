@@ -2,9 +2,13 @@
 
 mod circuit_breaker;
 mod connection;
+mod login;
 mod memory;
 mod node;
 mod operations;
+mod pipeline;
+mod primary;
+mod replicas;
 mod resp;
 mod router;
 mod slots;
@@ -13,6 +17,7 @@ mod transport;
 pub(crate) use connection::{Connection, Listener};
 pub(crate) use memory::Memory;
 pub use node::NodeHealth;
+pub(crate) use pipeline::send_all;
 pub use resp::Value;
 pub(crate) use router::{Request, Router};
 pub(crate) use transport::{Tls, TlsFiles};
@@ -72,6 +77,16 @@ pub(crate) trait Backend: Send + Sync {
 
     /// The next keys with a prefix.
     fn scan<'a>(&'a self, prefix: &'a [u8], cursor: Cursor) -> BoxFuture<'a, Result<Page>>;
+
+    /// Whether [`Backend::get_from_replica`] can ever return a value.
+    fn reads_replicas(&self) -> bool {
+        false
+    }
+
+    /// A value that may lack the latest changes of other clients. `None` proves nothing.
+    fn get_from_replica<'a>(&'a self, _key: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
+        Box::pin(async { None })
+    }
 
     /// Whether changes of tracked keys are reported.
     fn tracks(&self) -> bool {

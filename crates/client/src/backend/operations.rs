@@ -3,6 +3,7 @@
 use super::router::CLUSTER_SLOTS;
 use super::{Backend, Cursor, Op, Page, Request, Router, Value};
 use crate::error::{CacheError, Result};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -68,6 +69,14 @@ impl Backend for Router {
         Box::pin(self.scan_page(prefix, cursor))
     }
 
+    fn reads_replicas(&self) -> bool {
+        self.replicas.is_some()
+    }
+
+    fn get_from_replica<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
+        Box::pin(async move { self.replicas.as_ref()?.get(self, key).await })
+    }
+
     fn tracks(&self) -> bool {
         self.tracks.load(Relaxed)
     }
@@ -120,7 +129,10 @@ impl Router {
 
     async fn scan_page(&self, prefix: &[u8], mut cursor: Cursor) -> Result<Page> {
         if cursor.nodes.is_empty() {
-            self.refresh().await?;
+            // The primary stays usable while all Sentinels are down.
+            if self.settings.url.master.is_none() || !self.default_node().is_serving() {
+                self.refresh().await?;
+            }
             if self.local.hooks.is_missing(CLUSTER_SLOTS) {
                 return Err(CacheError::Config("scanning a cluster needs CLUSTER SLOTS".into()));
             }

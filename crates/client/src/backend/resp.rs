@@ -135,8 +135,11 @@ impl Decoder {
                     // A verbatim string begins with its format, such as `txt:`.
                     text = used + if kind == b'=' { len.min(4) } else { 0 }..used + len;
                     used += len + 2;
+                    if input.get(used - 2..used).is_some_and(|end| end != b"\r\n") {
+                        return Err(Invalid);
+                    }
                 }
-                b'*' | b'~' | b'>' | b'%' if line == b"0" => known = Some(Value::Array(Vec::new())),
+                b'*' | b'~' | b'>' | b'%' if len()? == 0 => known = Some(Value::Array(Vec::new())),
                 b'*' | b'~' | b'>' | b'%' => {
                     self.open.push((Vec::new(), len()? << u8::from(kind == b'%')));
                     input.advance(used);
@@ -193,7 +196,8 @@ mod tests {
             Frame::Reply(Value::Integer(-7)),
         ];
         assert_eq!(decode(bytes, 1).unwrap(), expected);
-        for invalid in ["HTTP/1.1", "$99999999999\r\n", &"*1\r\n".repeat(100)] {
+        assert_eq!(decode(b"*00\r\n", 1).unwrap(), [Frame::Reply(array(vec![]))]);
+        for invalid in ["HTTP/1.1", "$1\r\nabc", "$99999999999\r\n", &"*1\r\n".repeat(100)] {
             assert_eq!(decode(invalid.as_bytes(), 7), Err(Invalid));
         }
     }

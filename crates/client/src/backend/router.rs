@@ -1,14 +1,16 @@
 //! Sends each request to its node, follows redirects, retries, and keeps the slot map current.
 
-use super::node::{Node, NodeHealth};
-use super::slots::{SlotMap, parse_redirect};
+use super::node::{CIRCUIT_OPEN, Node, NodeHealth, NodeKind};
+use super::primary::{self, Primary};
+use super::replicas::{self, Replicas};
+use super::slots::{SlotMap, parse_ranges, parse_redirect};
 use super::{Connection, Listener, Value};
-use crate::config::Settings;
+use crate::config::{ReadFrom, Settings};
 use crate::error::{CacheError, Result};
 use crate::events::Event;
 use crate::limits::{
-    REDIRECTS_MAX, REFRESH_INTERVAL, REPAIR_PAUSE, REQUESTS_PER_RETRY, RETRIES_SAVED_MAX,
-    RETRY_PAUSE,
+    PING_INTERVAL, REDIRECTS_MAX, REFRESH_INTERVAL, REPAIR_PAUSE, REQUESTS_PER_RETRY,
+    RETRIES_SAVED_MAX, RETRY_PAUSE, SENTINEL_INTERVAL,
 };
 use crate::store::Local;
 use parking_lot::RwLock;
@@ -16,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
 pub(super) const CLUSTER_SLOTS: &str = "CLUSTER SLOTS";
@@ -30,16 +32,23 @@ pub(crate) struct Request<'a> {
     pub(crate) at_most_once: bool,
     pub(crate) track: bool,
     pub(crate) is_asking: bool,
+    /// Whether the router sends it to a certain node, which need not be a primary.
+    pub(crate) is_internal: bool,
 }
 
 pub(crate) struct Router {
+    pub(super) this: Weak<Router>,
     pub(super) settings: Settings,
     pub(super) local: Arc<Local>,
     /// Whether its connections report invalidations and failures to the caches.
     pub(super) serves_caches: bool,
     pub(super) tracks: AtomicBool,
     pub(super) is_cluster: AtomicBool,
+    pub(super) is_crabcache: AtomicBool,
     pub(super) slots: RwLock<SlotMap>,
+    pub(super) primary: Primary,
+    /// `None` if all reads go to primaries.
+    pub(super) replicas: Option<Replicas>,
     /// Requests that have to pass until all retries so far are paid for.
     retry_debt: AtomicU32,
     is_outdated: Arc<Notify>,
@@ -47,30 +56,64 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn start(settings: Settings, local: Arc<Local>, serves_caches: bool) -> Arc<Router> {
-        let router = Arc::new(Router {
-            slots: RwLock::new(SlotMap::new(&settings.url.nodes)),
+        let kind = if settings.url.master.is_some() { NodeKind::Sentinel } else { NodeKind::Data };
+        let reads_replicas = serves_caches && settings.read_from == ReadFrom::PreferReplica;
+        let router = Arc::new_cyclic(|this| Router {
+            this: this.clone(),
+            slots: RwLock::new(SlotMap::new(&settings.url.nodes, kind)),
+            primary: Primary::default(),
+            replicas: reads_replicas.then(Replicas::new),
             settings,
             local,
             serves_caches,
             tracks: true.into(),
             is_cluster: false.into(),
+            is_crabcache: false.into(),
             retry_debt: 0.into(),
             is_outdated: Arc::default(),
         });
         tokio::spawn(maintain(Arc::downgrade(&router), router.is_outdated.clone()));
+        if reads_replicas {
+            tokio::spawn(replicas::monitor(Arc::downgrade(&router)));
+        }
         router
     }
 
-    /// A router with its own connections, for commands that block for up to this long.
+    /// A router with its own connections, for commands that block for up to this long. It
+    /// begins with the primary that this router has found.
     pub(crate) fn for_blocking(&self, longest: Duration) -> Arc<Router> {
         let mut settings = self.settings.clone();
         settings.response_timeout += longest;
-        settings.url.nodes = self.candidates().iter().map(|node| node.address.clone()).collect();
-        Router::start(settings, self.local.clone(), false)
+        if settings.url.master.is_none() {
+            settings.url.nodes = self.candidates().iter().map(|it| it.address.clone()).collect();
+        }
+        let router = Router::start(settings, self.local.clone(), false);
+        if self.settings.url.master.is_some() {
+            let mut slots = router.slots.write();
+            slots.default = slots.node_at(&self.default_node().address);
+        }
+        router
     }
 
     pub(crate) fn health(&self) -> Vec<NodeHealth> {
-        self.slots.read().nodes.iter().map(|node| node.health()).collect()
+        let mut nodes = self.slots.read().nodes.clone();
+        for replica in self.replicas.iter().flat_map(Replicas::nodes) {
+            match nodes.iter_mut().find(|node| node.address == replica.address) {
+                Some(known) if !known.is_connected() => *known = replica,
+                Some(_) => {}
+                None => nodes.push(replica),
+            }
+        }
+        nodes.iter().map(|node| node.health()).collect()
+    }
+
+    pub(super) fn default_node(&self) -> Arc<Node> {
+        self.slots.read().default.clone()
+    }
+
+    /// Whether the servers neither redirect nor forward, so that the client must find the primary.
+    pub(super) fn has_single_primary(&self) -> bool {
+        !self.is_cluster.load(Relaxed) && !self.is_crabcache.load(Relaxed)
     }
 
     pub(crate) async fn send(&self, request: Request<'_>) -> Result<Value> {
@@ -78,15 +121,31 @@ impl Router {
             let _ = self.retry_debt.fetch_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
         }
         let node = self.slots.read().node_for(request.key);
-        match self.call(&node, &request).await {
+        let result = match self.call(&node, &request).await {
             failed @ (Err(_) | Ok(Value::Error(_))) => {
                 Box::pin(self.recover(request, node, failed)).await
             }
             reply => reply,
+        };
+        self.note_write(&request);
+        result
+    }
+
+    /// Keeps reads of a written key on the primary until the replicas have the write.
+    #[inline]
+    pub(super) fn note_write(&self, request: &Request<'_>) {
+        if request.writes
+            && let Some((replicas, key)) = self.replicas.as_ref().zip(request.key)
+        {
+            replicas.note_write(key, self.local.clock.local_ms());
         }
     }
 
-    fn call(&self, node: &Node, request: &Request<'_>) -> impl Future<Output = Result<Value>> {
+    pub(super) fn call(
+        &self,
+        node: &Node,
+        request: &Request<'_>,
+    ) -> impl Future<Output = Result<Value>> {
         let span = tracing::debug_span!(
             "cache request",
             otel.kind = "client",
@@ -129,10 +188,11 @@ impl Router {
                 self.refresh_soon();
             }
             let is_safe = error.is_transient() && !(request.at_most_once && uncertain.is_some());
-            if !is_safe
-                || retries >= self.settings.retries
-                || node.is_circuit_open()
-                || !self.take_retry()
+            let is_circuit_open = match &error {
+                CacheError::Unavailable { reason, .. } => reason.starts_with(CIRCUIT_OPEN),
+                _ => false,
+            };
+            if !is_safe || retries >= self.settings.retries || is_circuit_open || !self.take_retry()
             {
                 return Err(uncertain.unwrap_or(error));
             }
@@ -158,17 +218,20 @@ impl Router {
 
     /// `change` returns whether there was a failover. No request sees the new map before the
     /// removals that it may have undone are pending.
-    fn change_slots(&self, change: impl FnOnce(&mut SlotMap) -> bool) {
+    pub(super) fn change_slots(&self, change: impl FnOnce(&mut SlotMap) -> bool) {
         let mut slots = self.slots.write();
         if change(&mut slots) && self.serves_caches {
             self.local.reset();
         }
     }
 
-    fn error_of(&self, text: &str, node: &Node) -> CacheError {
+    pub(super) fn error_of(&self, text: &str, node: &Node) -> CacheError {
         let error = CacheError::of_reply(text);
         if error.has_code("UNCERTAIN") {
             CacheError::Uncertain { node: node.address.clone() }
+        } else if error.has_code("READONLY") {
+            self.primary.note_refused_write();
+            node.not_primary()
         } else {
             error
         }
@@ -183,14 +246,14 @@ impl Router {
 
     /// Sends a read to one node, once.
     pub(super) async fn ask(&self, node: &Node, words: &[&[u8]]) -> Result<Value> {
-        match self.call(node, &Request { words, ..Request::default() }).await? {
+        match self.call(node, &Request { words, is_internal: true, ..Request::default() }).await? {
             Value::Error(text) => Err(self.error_of(&text, node)),
             value => Ok(value),
         }
     }
 
     /// All nodes, those that are most likely to reply first.
-    fn candidates(&self) -> Vec<Arc<Node>> {
+    pub(super) fn candidates(&self) -> Vec<Arc<Node>> {
         let slots = self.slots.read();
         let mut nodes = slots.nodes.clone();
         // A node that is cut off from its cluster still replies, with an old map.
@@ -205,12 +268,12 @@ impl Router {
     }
 
     /// The result of the first node for which `attempt` succeeds, or the most telling error.
-    async fn on_any_node<T, F: Future<Output = Result<T>>>(
-        &self,
+    pub(super) async fn on_any_node<T, F: Future<Output = Result<T>>>(
+        nodes: Vec<Arc<Node>>,
         attempt: impl Fn(Arc<Node>) -> F,
     ) -> Result<T> {
         let mut errors = Vec::new();
-        for node in self.candidates() {
+        for node in nodes {
             match attempt(node).await {
                 Ok(result) => return Ok(result),
                 Err(error) => errors.push(error),
@@ -228,13 +291,13 @@ impl Router {
 
     /// Fetches the server's time and the slot map, and chooses the default node.
     pub(crate) async fn refresh(&self) -> Result<()> {
-        self.on_any_node(|node| self.refresh_from(node)).await?;
+        primary::choose(self).await?;
         self.slots.write().prune();
         Ok(())
     }
 
-    async fn refresh_from(&self, node: Arc<Node>) -> Result<()> {
-        let time = self.ask_optional(&node, "TIME").await?;
+    pub(super) async fn refresh_from(&self, node: &Node) -> Result<()> {
+        let time = self.ask_optional(node, "TIME").await?;
         if let Some([seconds, micros]) = time.as_ref().map(Value::elements)
             && let Some((seconds, micros)) = seconds.as_i64().zip(micros.as_i64())
         {
@@ -243,17 +306,24 @@ impl Router {
             );
         }
         if self.is_cluster.load(Relaxed) {
-            match self.ask_optional(&node, CLUSTER_SLOTS).await? {
-                Some(ranges) => self.change_slots(|slots| slots.update(&ranges, &node)),
+            match self.ask_optional(node, CLUSTER_SLOTS).await? {
+                Some(reply) => {
+                    let ranges = parse_ranges(&reply, node);
+                    self.change_slots(|slots| slots.update(&ranges));
+                    self.replicas.iter().for_each(|replicas| replicas.update(&ranges));
+                }
                 None => self.slots.write().forget_failing(),
             }
         }
-        self.slots.write().default = node;
         Ok(())
     }
 
     /// Sends a command that the client can do without.
-    async fn ask_optional(&self, node: &Node, command: &'static str) -> Result<Option<Value>> {
+    pub(super) async fn ask_optional(
+        &self,
+        node: &Node,
+        command: &'static str,
+    ) -> Result<Option<Value>> {
         let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         match self.call(node, &Request { words: &words, ..Request::default() }).await? {
             Value::Error(text) if CacheError::of_reply(&text).is_transient() => {
@@ -274,7 +344,13 @@ impl Router {
         names: &[Vec<u8>],
         listener: &Arc<dyn Listener>,
     ) -> Result<Connection> {
-        self.on_any_node(|node| async move {
+        let has_sentinels = self.settings.url.master.is_some();
+        if has_sentinels && !self.default_node().is_serving() {
+            self.refresh().await?;
+        }
+        self.primary.add_subscriber(listener);
+        let nodes = if has_sentinels { vec![self.default_node()] } else { self.candidates() };
+        Router::on_any_node(nodes, |node| async move {
             let connection = node.open(self).await?;
             connection.listen(listener.clone());
             for name in names {
@@ -292,14 +368,26 @@ impl Drop for Router {
     }
 }
 
+/// Refreshes the router on request, at intervals, and when the primary has changed. A client that
+/// only reads gets no error from a former primary, so that has to be polled.
 async fn maintain(router: Weak<Router>, is_outdated: Arc<Notify>) {
+    let has_sentinels = router.upgrade().is_some_and(|it| it.settings.url.master.is_some());
+    let interval = if has_sentinels { SENTINEL_INTERVAL } else { PING_INTERVAL };
+    let mut refreshed = Instant::now();
     loop {
-        let _ = timeout(REFRESH_INTERVAL, is_outdated.notified()).await;
-        match router.upgrade() {
-            Some(router) if router.refresh().await.is_err() => router.refresh_soon(),
-            Some(_) => {}
-            None => return,
+        let is_requested = timeout(interval, is_outdated.notified()).await.is_ok();
+        let Some(router) = router.upgrade() else { return };
+        let polls = has_sentinels || router.serves_caches && router.has_single_primary();
+        if is_requested
+            || refreshed.elapsed() >= REFRESH_INTERVAL
+            || polls && !primary::is_current(&router).await
+        {
+            if router.refresh().await.is_err() {
+                router.refresh_soon();
+            }
+            drop(router);
+            refreshed = Instant::now();
+            sleep(REPAIR_PAUSE).await;
         }
-        sleep(REPAIR_PAUSE).await;
     }
 }

@@ -1,12 +1,12 @@
 //! Which node serves a key. No I/O.
 
 use super::Value;
-use super::node::Node;
+use super::node::{Node, NodeKind};
 use super::transport::host_of;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-const SLOTS: usize = 16_384;
+pub(super) const SLOTS: usize = 16_384;
 
 pub(super) struct SlotMap {
     /// The nodes of the URL come first.
@@ -18,7 +18,14 @@ pub(super) struct SlotMap {
     pub(super) default: Arc<Node>,
 }
 
-fn slot_of(key: &[u8]) -> usize {
+/// Consecutive slots, with the addresses of their nodes.
+pub(super) struct SlotRange {
+    pub(super) slots: RangeInclusive<usize>,
+    pub(super) primary: String,
+    pub(super) replicas: Vec<String>,
+}
+
+pub(super) fn slot_of(key: &[u8]) -> usize {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];
         Some(&rest[..rest.iter().position(|byte| *byte == b'}').filter(|len| *len > 0)?])
@@ -35,6 +42,25 @@ fn address(host: &str, port: impl std::fmt::Display, from: &Node) -> String {
     }
 }
 
+/// The address in a reply that begins with a host and a port.
+pub(super) fn address_of(reply: &[Value], from: &Node) -> Option<String> {
+    let [host, port, ..] = reply else { return None };
+    Some(address(host.as_str().unwrap_or_default(), port.as_i64()?, from))
+}
+
+/// The ranges in a reply to CLUSTER SLOTS.
+pub(super) fn parse_ranges(reply: &Value, from: &Node) -> Vec<SlotRange> {
+    let parse = |range: &Value| {
+        let [first, last, primary, replicas @ ..] = range.elements() else { return None };
+        Some(SlotRange {
+            slots: first.as_i64()? as usize..=last.as_i64()? as usize,
+            primary: address_of(primary.elements(), from)?,
+            replicas: replicas.iter().filter_map(|it| address_of(it.elements(), from)).collect(),
+        })
+    };
+    reply.elements().iter().filter_map(parse).collect()
+}
+
 /// The slot and the address in a MOVED or ASK error.
 pub(super) fn parse_redirect(error: &str, from: &Node) -> Option<(usize, String)> {
     let (slot, target) =
@@ -45,8 +71,8 @@ pub(super) fn parse_redirect(error: &str, from: &Node) -> Option<(usize, String)
 
 impl SlotMap {
     /// There is at least one seed.
-    pub(super) fn new(seeds: &[String]) -> SlotMap {
-        let nodes: Vec<_> = seeds.iter().map(|address| Arc::new(Node::new(address))).collect();
+    pub(super) fn new(seeds: &[String], kind: NodeKind) -> SlotMap {
+        let nodes: Vec<_> = seeds.iter().map(|address| Node::new(address, kind)).collect();
         SlotMap { default: nodes[0].clone(), seeds: nodes.len(), nodes, owners: Vec::new() }
     }
 
@@ -58,10 +84,15 @@ impl SlotMap {
     pub(super) fn node_at(&mut self, address: &str) -> Arc<Node> {
         let known = self.nodes.iter().find(|node| node.address == address).cloned();
         known.unwrap_or_else(|| {
-            let node = Arc::new(Node::new(address));
+            let node = Node::new(address, NodeKind::Data);
             self.nodes.push(node.clone());
             node
         })
+    }
+
+    /// Makes a node of the URL the first to be tried.
+    pub(super) fn prefer_seed(&mut self, seed: &Arc<Node>) {
+        self.nodes[..self.seeds].sort_by_key(|node| !Arc::ptr_eq(node, seed));
     }
 
     /// Returns whether this may be a failover: an old owner is failing, or has no slots left.
@@ -78,15 +109,11 @@ impl SlotMap {
     }
 
     /// Applies the reply to CLUSTER SLOTS, with the result of [`SlotMap::assign`].
-    pub(super) fn update(&mut self, ranges: &Value, from: &Node) -> bool {
+    pub(super) fn update(&mut self, ranges: &[SlotRange]) -> bool {
         let mut has_failed_over = false;
-        for range in ranges.elements() {
-            if let [Value::Integer(first), Value::Integer(last), primary, ..] = range.elements()
-                && let [host, Value::Integer(port), ..] = primary.elements()
-            {
-                let node = self.node_at(&address(host.as_str().unwrap_or_default(), port, from));
-                has_failed_over |= self.assign(*first as usize..=*last as usize, &node);
-            }
+        for range in ranges {
+            let node = self.node_at(&range.primary);
+            has_failed_over |= self.assign(range.slots.clone(), &node);
         }
         has_failed_over
     }
@@ -113,13 +140,13 @@ impl SlotMap {
 
 #[cfg(test)]
 mod tests {
-    use super::{Node, parse_redirect, slot_of};
+    use super::{Node, NodeKind, parse_redirect, slot_of};
 
     #[test]
     fn slots_and_redirects_are_those_of_redis() {
         assert_eq!([slot_of(b"foo"), slot_of(b"a{foo}{b}")], [12182; 2]);
         assert_ne!(slot_of(b"{}{foo}"), 12182);
-        let parse = |error| parse_redirect(error, &Node::new("here:1"));
+        let parse = |error| parse_redirect(error, &Node::new("here:1", NodeKind::Data));
         assert_eq!(parse("MOVED 3 :2"), Some((3, "here:2".into())));
         assert_eq!(parse("ASK 3 ::1:2"), Some((3, "[::1]:2".into())));
         assert_eq!(parse("MOVED 16384 a:2"), None);

@@ -48,6 +48,8 @@ pub(super) struct Entries<V> {
     pub(super) everything: Target,
     codec: Box<dyn Codec<V>>,
     near: Option<NearCache<Arc<NearEntry<V>>>>,
+    /// Never with a near cache, whose invalidations come from the primary.
+    reads_replicas: bool,
 }
 
 struct NearEntry<V> {
@@ -99,6 +101,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
         let near = (options.near_entries > 0).then(|| NearCache::new(options.near_entries));
         let (stats, loads) = (Counters::default(), Loads::new(&options));
         let entries = Arc::new(Entries {
+            reads_replicas: near.is_none() && store.backend.reads_replicas(),
             store,
             options,
             policy,
@@ -186,6 +189,11 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
 
     /// Reads from the server, and counts and reports the result.
     pub(super) async fn look_up(&self, key: &[u8]) -> Found<V> {
+        if self.reads_replicas
+            && let Some(value) = Box::pin(self.replica_hit(key)).await
+        {
+            return Found::Fresh(value);
+        }
         let (found, load_ms) =
             self.fetch(key).await.unwrap_or_else(|error| (Found::Failed(error), 0));
         match &found {
@@ -199,6 +207,19 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
             self.report(error);
         }
         found
+    }
+
+    /// A fresh value from a replica. Anything else may lead to a load, which the primary decides.
+    async fn replica_hit(&self, key: &[u8]) -> Option<V> {
+        check_key(key).ok()?;
+        let stored = self.store.get_from_replica(key).await?;
+        self.stats.bytes_read.add(stored.len() as u64);
+        let (header, value, _) = self.decode(&stored).ok()?;
+        self.store.are_current(&header.tags, self.now_ms()).await.ok()?.then_some(())?;
+        let Age::Fresh(_) = self.age(&header, &value, self.now_ms()) else { return None };
+        self.stats.replica_hits.add(1);
+        self.count_hit(&self.stats.remote_hits, header.load_ms);
+        Some(value)
     }
 
     /// Like [`Entries::look_up`], for a call that has been counted.
@@ -222,8 +243,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
             Err(error) => return Err(error),
         };
         self.stats.bytes_read.add(stored.len() as u64);
-        let (Header { fresh_until_ms, load_ms, tags, .. }, value, len) = match self.decode(&stored)
-        {
+        let (header, value, len) = match self.decode(&stored) {
             Ok(decoded) => decoded,
             Err(reason) => {
                 return Ok((Found::Missing(Some(stored), Some(self.undecodable(reason))), 0));
@@ -231,14 +251,10 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
         };
         let now_ms = self.now_ms();
         let checked = self.epoch(now_ms).into();
+        let age = self.age(&header, &value, now_ms);
+        let Header { load_ms, tags, .. } = header;
         let is_current = store.are_known_current(&tags, now_ms)
             || Box::pin(store.are_current(&tags, now_ms)).await?;
-        let age = self.policy_of(&value).age(
-            fresh_until_ms,
-            load_ms,
-            store.local.clock.server_ms(now_ms),
-            fastrand::f64(),
-        );
         let found = match if is_current { age } else { Age::Expired } {
             Age::Expired => Found::Missing(Some(stored), None),
             Age::Due | Age::Stale => Found::Aging { value, stored, is_stale: age == Age::Stale },
@@ -255,6 +271,12 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
             }
         };
         Ok((found, load_ms))
+    }
+
+    #[inline]
+    fn age(&self, header: &Header, value: &V, now_ms: u64) -> Age {
+        let now = self.store.local.clock.server_ms(now_ms);
+        self.policy_of(value).age(header.fresh_until_ms, header.load_ms, now, fastrand::f64())
     }
 
     fn policy_of(&self, value: &V) -> Policy {

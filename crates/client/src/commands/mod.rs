@@ -1,9 +1,13 @@
 //! Thin wrappers for what is not a cache: any command, scripts, scans, channels and streams.
 
+mod argument;
+mod batch;
 mod scan;
 mod stream;
 mod subscription;
 
+pub use argument::Argument;
+pub use batch::Batch;
 pub use scan::Scan;
 pub use stream::{Consumer, Stream, StreamEntry};
 pub use subscription::{Message, Subscription};
@@ -46,26 +50,33 @@ impl Command {
         self.arg(key)
     }
 
-    /// Adds another argument.
-    pub fn arg(mut self, argument: impl AsRef<[u8]>) -> Command {
-        self.words.push(argument.as_ref().into());
+    /// Adds another argument: text, bytes or a number.
+    pub fn arg<Kind: ?Sized>(mut self, argument: impl Argument<Kind>) -> Command {
+        self.words.push(argument.to_argument());
         self
     }
 
     /// Sends the command. Commands that are sent concurrently share round trips.
     pub async fn send(&self) -> Result<Value> {
-        let words: &[&[u8]] = &self.words.iter().map(Vec::as_slice).collect::<Vec<_>>();
-        if is_exclusive(words) {
+        let words = self.words()?;
+        self.client.router()?.send(self.request(&words)).await
+    }
+
+    /// Fails if the command cannot share a connection.
+    fn words(&self) -> Result<Vec<&[u8]>> {
+        let words: Vec<_> = self.words.iter().map(Vec::as_slice).collect();
+        if is_exclusive(&words) {
             return Err(CacheError::Config(format!(
                 "{} needs a connection of its own: use a script, subscribe or stream",
                 words[0].escape_ascii()
             )));
         }
+        Ok(words)
+    }
+
+    fn request<'a>(&self, words: &'a [&'a [u8]]) -> Request<'a> {
         let key = self.key.map(|at| words[at]);
-        self.client
-            .router()?
-            .send(Request { key, words, writes: true, at_most_once: true, ..Request::default() })
-            .await
+        Request { key, words, writes: true, at_most_once: true, ..Request::default() }
     }
 }
 
@@ -101,7 +112,7 @@ impl Script {
     /// Runs the script. In a cluster, its keys must be in one slot.
     pub async fn run<T: AsRef<[u8]>>(&self, keys: &[T], arguments: &[T]) -> Result<Value> {
         let command = |name, script: &str| {
-            let command = self.client.command(name).arg(script).arg(keys.len().to_string());
+            let command = self.client.command(name).arg(script).arg(keys.len());
             arguments.iter().fold(keys.iter().fold(command, Command::key), Command::arg)
         };
         match command("EVALSHA", &self.sha).send().await {

@@ -3,7 +3,7 @@
 use crate::backend::{Request, Router, Value};
 use crate::client::Client;
 use crate::error::{CacheError, Result};
-use crate::limits::STREAM_BLOCK;
+use crate::limits::{REJOINS_MAX, STREAM_BLOCK};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -49,15 +49,18 @@ impl Stream {
         command.send().await?.as_str().map(String::from).ok_or_else(CacheError::unexpected_reply)
     }
 
+    async fn create_group(&self, group: &str) -> Result<()> {
+        let create =
+            self.client.command("XGROUP CREATE").key(&self.key).arg(group).arg(0).arg("MKSTREAM");
+        match create.send().await {
+            Err(error) if !error.has_code("BUSYGROUP") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Joins a group. A missing stream or group is created, and the group begins at the start.
     pub async fn consumer(&self, group: &str, name: &str) -> Result<Consumer> {
-        let create =
-            self.client.command("XGROUP CREATE").key(&self.key).arg(group).arg("0").arg("MKSTREAM");
-        if let Err(error) = create.send().await
-            && !error.has_code("BUSYGROUP")
-        {
-            return Err(error);
-        }
+        self.create_group(group).await?;
         let router = self.client.router()?.for_blocking(STREAM_BLOCK);
         Ok(Consumer {
             stream: self.clone(),
@@ -71,9 +74,11 @@ impl Stream {
 
 impl Consumer {
     /// Waits for 1 to `count` entries. At first, and after a failed or cancelled call, it returns
-    /// those that this consumer has received but not acknowledged.
+    /// those that this consumer has received but not acknowledged. If the stream or the group has
+    /// disappeared, as after a restart without data, it is created again.
     pub async fn read(&mut self, count: usize) -> Result<Vec<StreamEntry>> {
         let (count, block) = (count.max(1).to_string(), STREAM_BLOCK.as_millis().to_string());
+        let mut rejoins = 0;
         loop {
             let (key, from) =
                 (&self.stream.key, std::mem::replace(&mut self.position, PENDING.into()));
@@ -98,7 +103,19 @@ impl Consumer {
                 at_most_once: true,
                 ..Request::default()
             };
-            let reply = self.router.send(request).await?;
+            let reply = match self.router.send(request).await {
+                // A blocked read gets UNBLOCKED if its stream is deleted or its server demoted.
+                Err(error)
+                    if rejoins < REJOINS_MAX
+                        && (error.has_code("NOGROUP") || error.has_code("UNBLOCKED")) =>
+                {
+                    rejoins += 1;
+                    self.stream.create_group(&self.group).await?;
+                    continue;
+                }
+                reply => reply?,
+            };
+            rejoins = 0;
             let entries: Vec<_> =
                 reply.field(key).into_iter().flat_map(Value::elements).filter_map(entry).collect();
             self.position =

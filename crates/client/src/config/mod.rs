@@ -2,6 +2,8 @@
 
 mod url;
 
+pub(crate) use url::Credentials;
+
 use crate::backend::{Router, Tls, TlsFiles};
 use crate::client::Client;
 use crate::clock::{as_ms, hours, millis, secs};
@@ -13,6 +15,19 @@ use url::Url;
 
 const VARIABLES: &str = "CRABCACHE_CLIENT_";
 
+/// Where caches read their values; see [`ClientBuilder::read_from`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadFrom {
+    /// Only from the primary.
+    #[default]
+    Primary,
+    /// From a replica if it has a fresh value, and otherwise from the primary. Other processes'
+    /// writes and removals then show only once they are replicated. Loads, tags, near caches,
+    /// commands, and keys that this client has just written always use the primary.
+    PreferReplica,
+}
+
 /// Checked settings of connections.
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -21,6 +36,8 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
     pub(crate) retries: u32,
+    pub(crate) read_from: ReadFrom,
+    pub(crate) sentinel_credentials: Credentials,
 }
 
 /// Configures a [`Client`].
@@ -34,6 +51,8 @@ pub struct ClientBuilder {
     connect_timeout: Duration,
     response_timeout: Duration,
     retries: u32,
+    read_from: ReadFrom,
+    sentinel_credentials: Credentials,
     is_disabled: bool,
 }
 
@@ -55,6 +74,8 @@ impl ClientBuilder {
             connect_timeout: secs(1),
             response_timeout: secs(1),
             retries: 2,
+            read_from: ReadFrom::Primary,
+            sentinel_credentials: Credentials::default(),
             is_disabled: false,
         }
     }
@@ -68,6 +89,8 @@ impl ClientBuilder {
     /// | `CRABCACHE_CLIENT_PREFIX` | the prefix of all keys |
     /// | `CRABCACHE_CLIENT_CONNECT_TIMEOUT`, `…_RESPONSE_TIMEOUT` | such as `250ms` or `2s` |
     /// | `CRABCACHE_CLIENT_RETRIES` | a number |
+    /// | `CRABCACHE_CLIENT_READ_FROM` | `primary` or `prefer_replica` |
+    /// | `CRABCACHE_CLIENT_SENTINEL_USER`, `…_SENTINEL_PASSWORD` | the login for Sentinels |
     /// | `CRABCACHE_CLIENT_CA_FILE`, `…_CERT_FILE`, `…_KEY_FILE` | paths of PEM files |
     /// | `CRABCACHE_CLIENT_DISABLED` | `true` for [`Client::disabled`] |
     pub fn from_env() -> Result<ClientBuilder> {
@@ -109,6 +132,15 @@ impl ClientBuilder {
             "CONNECT_TIMEOUT" => self.connect_timeout = duration?,
             "RESPONSE_TIMEOUT" => self.response_timeout = duration?,
             "RETRIES" => self.retries = value.parse().map_err(|_| "a number")?,
+            "READ_FROM" => {
+                self.read_from = match &*value.to_ascii_lowercase() {
+                    "primary" => ReadFrom::Primary,
+                    "prefer_replica" => ReadFrom::PreferReplica,
+                    _ => return Err("primary or prefer_replica"),
+                }
+            }
+            "SENTINEL_USER" => self.sentinel_credentials.user = Some(value.into()),
+            "SENTINEL_PASSWORD" => self.sentinel_credentials.password = Some(value.into()),
             "CA_FILE" => self.tls.ca = Some(file()?),
             "CERT_FILE" => self.tls.identity.get_or_insert_default().0 = file()?,
             "KEY_FILE" => self.tls.identity.get_or_insert_default().1 = file()?,
@@ -121,7 +153,8 @@ impl ClientBuilder {
             }
             _ => {
                 return Err("a name that ends in PREFIX, CONNECT_TIMEOUT, RESPONSE_TIMEOUT, \
-                RETRIES, CA_FILE, CERT_FILE, KEY_FILE or DISABLED");
+                RETRIES, READ_FROM, SENTINEL_USER, SENTINEL_PASSWORD, CA_FILE, CERT_FILE, \
+                KEY_FILE or DISABLED");
             }
         }
         Ok(())
@@ -135,6 +168,23 @@ impl ClientBuilder {
     /// The password or token, unless the URL has one.
     pub fn password(self, password: impl Into<String>) -> Self {
         Self { password: Some(password.into()), ..self }
+    }
+
+    /// The user for [`sentinel_password`](Self::sentinel_password). Default: `default`.
+    pub fn sentinel_user(mut self, user: impl Into<String>) -> Self {
+        self.sentinel_credentials.user = Some(user.into().into_bytes());
+        self
+    }
+
+    /// The password of the Sentinels. By default, one that requires a login gets that of the URL.
+    pub fn sentinel_password(mut self, password: impl Into<String>) -> Self {
+        self.sentinel_credentials.password = Some(password.into().into_bytes());
+        self
+    }
+
+    /// Whether caches may read from replicas. Default: [`ReadFrom::Primary`].
+    pub fn read_from(self, read_from: ReadFrom) -> Self {
+        Self { read_from, ..self }
     }
 
     /// The time for connecting and logging in. Default: 1 s.
@@ -189,9 +239,13 @@ impl ClientBuilder {
         if self.is_disabled {
             return Ok(Client::disabled());
         }
-        let ClientBuilder { connect_timeout, response_timeout, retries, .. } = self;
+        let ClientBuilder { connect_timeout, response_timeout, retries, read_from, .. } = self;
         let mut url = Url::parse(&self.url)?;
-        url.password = url.password.or(self.password.map(String::into_bytes));
+        url.credentials.password =
+            url.credentials.password.or(self.password.map(String::into_bytes));
+        if url.master.is_none() && self.sentinel_credentials != Credentials::default() {
+            return Err(expected("URL", "redis+sentinel://, since a Sentinel login is configured"));
+        }
         for (name, timeout) in
             [("connect_timeout", connect_timeout), ("response_timeout", response_timeout)]
         {
@@ -213,7 +267,15 @@ impl ClientBuilder {
         let tls = url.has_tls.then(|| Tls::new(&self.tls)).transpose()?;
         tokio::runtime::Handle::try_current().map_err(|_| expected("client", "a Tokio runtime"))?;
         let (settings, local) = (
-            Settings { url, tls, connect_timeout, response_timeout, retries },
+            Settings {
+                url,
+                tls,
+                connect_timeout,
+                response_timeout,
+                retries,
+                read_from,
+                sentinel_credentials: self.sentinel_credentials,
+            },
             Local::new(&self.prefix),
         );
         local.set_detection_ms(as_ms(PING_INTERVAL + response_timeout * 5 / 4));
@@ -241,6 +303,8 @@ mod tests {
         for (variables, expected) in [
             ("", "CRABCACHE_URL: expected a URL"),
             ("CLIENT_CONNECT_TIMEOUT=5", "CONNECT_TIMEOUT: expected a duration"),
+            ("CLIENT_READ_FROM=any", "expected primary or prefer_replica"),
+            ("URL=redis://a CLIENT_SENTINEL_PASSWORD=p", "expected redis+sentinel://"),
             ("CLIENT_TIMEOUT=5s", "TIMEOUT: expected a name"),
             ("URL=redis://a CLIENT_RESPONSE_TIMEOUT=0s", "expected 1 ms"),
             ("URL=redis://a CLIENT_PREFIX=a*", "prefix: expected"),

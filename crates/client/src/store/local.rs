@@ -1,7 +1,7 @@
 //! What a client keeps in its process, and how invalidations reach it.
 
 use crate::backend::{Listener, Value};
-use crate::clock::Clock;
+use crate::clock::{Clock, as_ms, millis};
 use crate::events::{Event, Hooks};
 use crate::limits::NEAR_TAGS_MAX;
 use crate::near_cache::NearCache;
@@ -10,6 +10,7 @@ use crate::stats::CacheStats;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// A cache of any type.
@@ -38,6 +39,8 @@ pub(crate) struct Local {
     pending: AtomicUsize,
     /// How often recent removals have become pending again.
     repeats: AtomicU64,
+    /// The local time at which a pause ends; 0 without one.
+    paused_until_ms: AtomicU64,
     pub(super) has_removals: Notify,
 }
 
@@ -55,6 +58,7 @@ impl Local {
             removals: Mutex::default(),
             pending: 0.into(),
             repeats: 0.into(),
+            paused_until_ms: 0.into(),
             has_removals: Notify::new(),
         })
     }
@@ -119,6 +123,25 @@ impl Local {
             self.has_removals.notify_one();
         }
         self.invalidate_all();
+    }
+
+    /// Holds back reads and the results of writes, but not the replay of removals.
+    pub(crate) fn pause(&self, duration: Duration) {
+        self.paused_until_ms.store(self.clock.local_ms() + as_ms(duration), SeqCst);
+    }
+
+    #[inline]
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused_until_ms.load(SeqCst) != 0
+    }
+
+    pub(super) async fn end_of_pause(&self) {
+        let until_ms = self.paused_until_ms.load(SeqCst);
+        if until_ms != 0 {
+            let left = millis(until_ms.saturating_sub(self.clock.local_ms()));
+            Box::pin(tokio::time::sleep(left)).await;
+            let _ = self.paused_until_ms.compare_exchange(until_ms, 0, SeqCst, SeqCst);
+        }
     }
 
     fn change_removals<T>(&self, change: impl FnOnce(&mut Removals) -> T) -> T {

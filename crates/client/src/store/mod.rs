@@ -58,6 +58,9 @@ impl Store {
     /// Reads a key, after any removal of it that is pending.
     pub(crate) async fn get(&self, key: &[u8], track: bool) -> Result<Option<Bytes>> {
         for _ in 0..2 {
+            if self.local.is_paused() {
+                self.local.end_of_pause().await;
+            }
             let repeats = self.local.repeats();
             match self.local.pending_removal(key) {
                 Some(Target::Prefix(_)) => break,
@@ -66,7 +69,7 @@ impl Store {
             }
             let value = self.backend.run(key, Op::Get { track }).await?;
             // Otherwise a retry may have reached a node that has lost a removal.
-            if repeats == self.local.repeats() {
+            if repeats == self.local.repeats() && !self.local.is_paused() {
                 return Ok(if let Value::Bytes(bytes) = value { Some(bytes) } else { None });
             }
         }
@@ -77,11 +80,20 @@ impl Store {
         })
     }
 
+    /// Reads a key from a replica. `None` means that only the primary can tell.
+    pub(crate) async fn get_from_replica(&self, key: &[u8]) -> Option<Bytes> {
+        if self.local.is_paused() || self.local.pending_removal(key).is_some() {
+            return None;
+        }
+        self.backend.get_from_replica(key).await
+    }
+
     /// Overwrites a key, which also ends a pending removal of it.
     pub(crate) async fn set(&self, key: &Bytes, value: &[u8], ttl_ms: u64) -> Result<()> {
         let last = self.local.last_removal();
         self.backend.run(key, Op::Set { value, ttl_ms }).await?;
         self.local.confirm(&Target::Key(key.clone()), last);
+        self.local.end_of_pause().await;
         Ok(())
     }
 
@@ -89,7 +101,10 @@ impl Store {
     pub(crate) async fn remove(&self, removal: Removal) -> Result<()> {
         self.local.remember(removal.clone());
         let guard = self.guard(removal.clone());
-        self.delete(&removal.target).await.map(|()| guard.disarm())
+        self.delete(&removal.target).await?;
+        guard.disarm();
+        self.local.end_of_pause().await;
+        Ok(())
     }
 
     async fn delete(&self, target: &Target) -> Result<()> {
@@ -141,5 +156,27 @@ pub(crate) async fn replay_removals(store: Weak<Store>, local: Arc<Local>) {
             tokio::time::sleep(if error.is_transient() { REPAIR_PAUSE } else { PING_INTERVAL })
                 .await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Client, hours, millis};
+    use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn a_pause_holds_back_calls_but_not_their_removals() {
+        let client = Client::in_memory();
+        let cache = client.cache::<u8, u8>("c").ttl(hours(1)).build();
+        cache.set(&1, 1).await;
+        client.store.local.pause(hours(1));
+        assert!(
+            cache.get(&1).now_or_never().is_none() && cache.remove(&1).now_or_never().is_none()
+        );
+        assert_eq!(client.flush_removals().now_or_never(), Some(Ok(())));
+        assert_eq!(client.scan("c:").next().await, Ok(None));
+        client.store.local.pause(millis(1));
+        assert_eq!(cache.try_get(&1).await, Ok(None));
+        assert!(!client.store.local.is_paused());
     }
 }
