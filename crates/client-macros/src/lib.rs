@@ -1,12 +1,15 @@
 //! The `#[cached]` attribute. Use it through `crabcache-client`, which documents it.
 
+mod options;
+mod parameters;
+mod template;
+
+use options::Options;
 use proc_macro::TokenStream;
-use proc_macro2::{Span, TokenStream as Tokens};
+use proc_macro2::{Ident, TokenStream as Tokens};
 use quote::quote;
-use syn::parse::Parser;
-use syn::{
-    Error, GenericArgument, ItemFn, LitInt, LitStr, PathArguments, Result, ReturnType, Type,
-};
+use syn::ext::IdentExt;
+use syn::{Error, GenericArgument, ItemFn, PathArguments, Result, ReturnType, Signature, Type};
 
 /// Wrong arguments are compile errors.
 #[proc_macro_attribute]
@@ -15,54 +18,115 @@ pub fn cached(arguments: TokenStream, item: TokenStream) -> TokenStream {
 }
 
 fn expand(arguments: Tokens, item: Tokens) -> Result<Tokens> {
-    let (mut name, mut key, mut ttl, mut options) = (None, None, None, Tokens::new());
-    let parser = syn::meta::parser(|meta| {
-        match &*meta.path.require_ident()?.to_string() {
-            "name" => name = Some(cache_name(meta.value()?.parse()?)?),
-            "key" => key = Some(meta.value()?.parse::<LitStr>()?),
-            "ttl" => ttl = Some(millis(&meta.value()?.parse()?, 1)?),
-            "stale_while_revalidate" => {
-                let ms = millis(&meta.value()?.parse()?, 0)?;
-                options.extend(quote!(.stale_while_revalidate(::crabcache_client::millis(#ms))));
-            }
-            "near_cache" | "version" => {
-                let (method, number) = (&meta.path, meta.value()?.parse::<LitInt>()?);
-                options.extend(quote!(.#method(#number)));
-            }
-            _ => {
-                return Err(meta.error(
-                    "expected name, key, ttl, stale_while_revalidate, near_cache or version",
-                ));
-            }
-        }
-        Ok(())
-    });
-    parser.parse2(arguments)?;
-    let (Some(name), Some(key), Some(ttl)) = (name, key, ttl) else {
-        let usage = r#"expected #[cached(name = "user", key = "{id}", ttl = "5m")]"#;
-        return Err(Error::new(Span::call_site(), usage));
-    };
+    let options = Options::parse(arguments)?;
     let ItemFn { attrs, vis, sig, block } = syn::parse2(item)?;
     let Some((result, value)) = result_types(&sig.output).filter(|_| sig.asyncness.is_some())
     else {
         return Err(Error::new_spanned(&sig, "expected an async function that returns a Result"));
     };
-    let statements = &block.stmts;
+    let Key { expression: key, signature, warnings } = Key::new(&options, &sig)?;
+    let Options { name, ttl_ms, settings, .. } = &options;
+    let (statements, tags) = (&block.stmts, options.tags.iter().map(|tag| &tag.expression));
+    let support = quote!(::crabcache_client::__cached);
+    let probe = quote!(#support::Probe::<#result>(::std::marker::PhantomData));
+    let sharing = match options.shares_errors {
+        None => quote!(#probe.cached_sharing()),
+        Some(true) => quote!(#support::sharing()),
+        Some(false) => quote!(::std::option::Option::None),
+    };
+    let invalidate = options.invalidate.clone().map(|ident| {
+        let signature = Signature { ident, output: ReturnType::Default, ..signature };
+        let doc = format!("Removes the cached result of `{}` for these arguments.", sig.ident);
+        quote! {
+            #[doc = #doc]
+            #[allow(unused_mut, unused_variables)]
+            #vis #signature {
+                let __key = #key;
+                #support::remove(#name, __key).await
+            }
+        }
+    });
     Ok(quote! {
         #(#attrs)* #vis #sig {
             static __CACHE: ::std::sync::OnceLock<::crabcache_client::Cache<str, #value>> =
                 ::std::sync::OnceLock::new();
-            let __key = ::std::fmt::format(::std::format_args!(#key));
+            #warnings
+            let (__key, __tags) = (#key, [#(#tags),*]);
             let __load =
                 ::crabcache_client::returning::<#result, _>(async move { #(#statements)* });
-            let ::std::option::Option::Some(__client) = ::crabcache_client::Client::global() else {
+            let ::std::option::Option::Some((__client, __key)) = #support::client().zip(__key)
+            else {
                 return __load.await;
             };
             let __cache = __CACHE.get_or_init(|| {
-                __client.cache(#name).ttl(::crabcache_client::millis(#ttl)) #options .build()
+                __client.cache(#name).ttl(::crabcache_client::millis(#ttl_ms)) #settings .build()
             });
-            __cache.get_or_set(&__key, || __load).await.map_err(::std::convert::From::from)
+            let __errors = {
+                use #support::{ProbeMessage as _, ProbeSharing as _};
+                (#sharing, #probe.cached_message())
+            };
+            #support::call(__cache, &__key, &__tags, __errors, __load).await
         }
+
+        #invalidate
+    })
+}
+
+/// How a call's key is computed.
+struct Key {
+    /// An expression of type `Option<String>`.
+    expression: Tokens,
+    /// The function's signature, with only the parameters that the key needs.
+    signature: Signature,
+    /// Statements that cause a warning for each argument that may have been forgotten.
+    warnings: Tokens,
+}
+
+impl Key {
+    fn new(options: &Options, signature: &Signature) -> Result<Key> {
+        let variables: Vec<_> = signature.inputs.iter().flat_map(parameters::variables).collect();
+        if let Some(unknown) = options.skipped.iter().find(|it| !variables.contains(it)) {
+            return Err(Error::new(unknown.span(), "expected an argument of the function"));
+        }
+        let (used, unused): (Vec<_>, Vec<_>) =
+            variables.into_iter().partition(|variable| match &options.key {
+                Some(key) => key.variables.contains(&variable.unraw().to_string()),
+                None => !options.skipped.contains(variable),
+            });
+        let signature = parameters::narrow(signature, &used);
+        let expression = match &options.key {
+            Some(template::Template { expression, .. }) => {
+                quote!(::std::option::Option::Some(#expression))
+            }
+            None if parameters::is_generic(&signature) => {
+                let advice = "expected `key` or `skip`, since the default key cannot tell the \
+                              types of a generic function apart";
+                return Err(Error::new(signature.ident.span(), advice));
+            }
+            None => {
+                let parts =
+                    used.iter().map(|it| quote!(::crabcache_client::__cached::key_part(&#it)));
+                quote!(::crabcache_client::__cached::key_of([#(#parts),*]))
+            }
+        };
+        let forgotten = unused.iter().filter(|variable| !options.skipped.contains(variable));
+        Ok(Key { expression, signature, warnings: forgotten.map(warning).collect() })
+    }
+}
+
+/// On stable Rust, a macro can warn only by using something deprecated.
+fn warning(variable: &Ident) -> Tokens {
+    let placeholder =
+        if variable == "self" { "self.field".into() } else { variable.unraw().to_string() };
+    let note = format!(
+        "calls that differ only in `{variable}` get the same cached result: add \
+         `{{{placeholder}}}` to the key, or write `skip({variable})`"
+    );
+    let marker = Ident::new("ArgumentMissingFromCacheKey", variable.span());
+    quote!({
+        #[deprecated(note = #note)]
+        struct #marker;
+        let _ = #marker;
     })
 }
 
@@ -75,29 +139,24 @@ fn result_types(output: &ReturnType) -> Option<(&Type, &GenericArgument)> {
     Some((result, arguments.args.first()?))
 }
 
-fn cache_name(name: LitStr) -> Result<LitStr> {
-    let (text, is_allowed) =
-        (name.value(), |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c));
-    if text.is_empty() || !text.chars().all(is_allowed) {
-        return Err(Error::new(name.span(), "expected letters, digits, `_`, `-` and `.`"));
-    }
-    Ok(name)
-}
-
-fn millis(duration: &LitStr, least: u64) -> Result<u64> {
-    const UNITS: [(&str, u64); 5] =
-        [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-    let text = duration.value();
-    let parse =
-        |(unit, ms): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(ms);
-    let ms = UNITS.into_iter().find_map(parse).filter(|ms| *ms >= least);
-    ms.ok_or_else(|| {
-        Error::new(duration.span(), "expected a duration such as 500ms, 30s, 5m, 1h or 7d")
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn each_forgotten_argument_gets_a_warning() {
+        let item = "async fn f(&self, id: u8, Path((a, _)): P, r#type: u8) -> Result<u8> {}";
+        for (options, expected) in [
+            ("", &[][..]),
+            (r#"key = "id""#, &["{self.field}", "{id}", "{a}", "{type}"]),
+            (r#"key = "{{id}}{self.x}{type}", tags("{a}")"#, &["{id}", "{a}"]),
+            (r#"key = "{id:0a$}", skip(self, r#type)"#, &[]),
+        ] {
+            let arguments = format!(r#"name = "a", ttl = "1s", {options}"#).parse().unwrap();
+            let code = super::expand(arguments, item.parse().unwrap()).unwrap().to_string();
+            let named = code.split("add `").skip(1).filter_map(|it| it.split('`').next());
+            assert_eq!(named.collect::<Vec<_>>(), expected);
+        }
+    }
+
     #[test]
     fn mistakes_say_what_was_expected() {
         let (valid, function) =
@@ -107,6 +166,12 @@ mod tests {
             (r#"name = "a:b""#, function, "expected letters"),
             (r#"ttl = "5""#, function, "expected a duration"),
             (r#"ttl = "0s""#, function, "expected a duration"),
+            (r#"key = "{}""#, function, "expected placeholders"),
+            (r#"key = "{a.}""#, function, "expected placeholders"),
+            (r#"tags("{a")"#, function, "expected placeholders"),
+            (r#"errors = "all""#, function, "expected \"own"),
+            (r#"name = "a", ttl = "1s", skip(db)"#, function, "expected an argument"),
+            (r#"name = "a", ttl = "1s""#, "async fn f<T>() -> Result<u8> {}", "expected `key`"),
             ("size = 1", function, "expected name, key"),
             (valid, "fn f() -> Result<u8> {}", "expected an async"),
             (valid, "async fn f() -> Option<u8> {}", "expected an async"),

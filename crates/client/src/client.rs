@@ -123,7 +123,7 @@ impl Client {
 
     /// The statistics of all caches that exist, in the order in which they were built.
     pub fn caches(&self) -> Vec<CacheStats> {
-        self.store.local.caches(None).iter().map(|cache| cache.stats()).collect()
+        self.store.local.caches(None).iter().map(|cache| cache.counters().read()).collect()
     }
 
     /// The state of each known node.

@@ -5,6 +5,9 @@
 //! value   C7 01 | codec u8 | version u16 | fresh until u64 | load time u32 | tag count u8
 //!         | (tag u64, its version u64)… | length before LZ4 u32, or 0 | payload
 //! ```
+//!
+//! A value with its own TTL begins with C7 02 instead. Clients that know only format 1 would serve
+//! it after that TTL, and so must miss it.
 
 use crate::limits::{COMPRESSED_BYTES_MIN, VALUE_BYTES_MAX};
 use bytes::{Buf, BufMut, TryGetError};
@@ -13,6 +16,7 @@ use std::borrow::Cow;
 
 const LEASE: [u8; 2] = [0xc7, 0];
 const VALUE: [u8; 2] = [0xc7, 1];
+const VALUE_WITH_OWN_TTL: [u8; 2] = [0xc7, 2];
 const TOKEN_BYTES: usize = 16;
 
 /// The hash of each tag's name, with the version that it had before the value was loaded.
@@ -25,6 +29,8 @@ pub(crate) struct Header {
     pub(crate) version: u16,
     /// By the server's clock.
     pub(crate) fresh_until_ms: u64,
+    /// Whether the value is neither refreshed before that time nor served after it.
+    pub(crate) has_own_ttl: bool,
     pub(crate) load_ms: u32,
     pub(crate) tags: Tags,
 }
@@ -44,7 +50,7 @@ pub(crate) fn encode(header: &Header, payload: &[u8], compresses: bool) -> Vec<u
         .filter(|packed| packed.len() <= payload.len() / 10 * 9);
     let body = packed.as_deref().unwrap_or(payload);
     let mut out = Vec::with_capacity(22 + 16 * header.tags.len() + body.len());
-    out.put_slice(&VALUE);
+    out.put_slice(if header.has_own_ttl { &VALUE_WITH_OWN_TTL } else { &VALUE });
     out.put_u8(header.codec);
     out.put_u16_le(header.version);
     out.put_u64_le(header.fresh_until_ms);
@@ -61,8 +67,11 @@ pub(crate) fn encode(header: &Header, payload: &[u8], compresses: bool) -> Vec<u
 
 /// The header and the payload; `None` for any other format.
 pub(crate) fn decode(bytes: &[u8]) -> Option<(Header, Cow<'_, [u8]>)> {
-    let mut rest = bytes.strip_prefix(&VALUE)?;
-    let header = take_header(&mut rest).ok()?;
+    let (format @ (&VALUE | &VALUE_WITH_OWN_TTL), mut rest) = bytes.split_first_chunk::<2>()?
+    else {
+        return None;
+    };
+    let header = take_header(&mut rest, *format == VALUE_WITH_OWN_TTL).ok()?;
     let payload = match rest.try_get_u32_le().ok()? as usize {
         0 => rest.into(),
         len @ ..=VALUE_BYTES_MAX => {
@@ -73,11 +82,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<(Header, Cow<'_, [u8]>)> {
     Some((header, payload))
 }
 
-fn take_header(bytes: &mut &[u8]) -> Result<Header, TryGetError> {
+fn take_header(bytes: &mut &[u8], has_own_ttl: bool) -> Result<Header, TryGetError> {
     let mut header = Header {
         codec: bytes.try_get_u8()?,
         version: bytes.try_get_u16_le()?,
         fresh_until_ms: bytes.try_get_u64_le()?,
+        has_own_ttl,
         load_ms: bytes.try_get_u32_le()?,
         tags: Tags::new(),
     };
@@ -94,7 +104,14 @@ mod tests {
     use proptest::proptest;
 
     fn header() -> Header {
-        Header { codec: 1, version: 2, fresh_until_ms: 3, load_ms: 4, tags: vec![(5, 6)].into() }
+        Header {
+            codec: 1,
+            version: 2,
+            fresh_until_ms: 3,
+            has_own_ttl: false,
+            load_ms: 4,
+            tags: vec![(5, 6)].into(),
+        }
     }
 
     #[test]
@@ -104,6 +121,14 @@ mod tests {
         assert_eq!(encode(&header(), b"ab", true), [&start[..], b"\0\0\0\0ab"].concat());
         let packed = [&start[..], b"\x14\0\0\0\x1aa\x01\0\x50aaaaa"].concat();
         assert_eq!(decode(&packed), Some((header(), vec![b'a'; 20].into())));
+    }
+
+    #[test]
+    fn format_2_keeps_its_bytes() {
+        let header = Header { has_own_ttl: true, tags: Vec::new().into(), ..header() };
+        let bytes = b"\xc7\x02\x01\x02\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\0ab";
+        assert_eq!(encode(&header, b"ab", true), bytes);
+        assert_eq!(decode(bytes), Some((header, b"ab".into())));
     }
 
     proptest! {

@@ -29,6 +29,7 @@
 //! | update source and cache together | [`Cache::write_through`] |
 //! | update the source later, in batches | [`Cache::write_behind`] |
 //! | reload before a value expires | [`CacheBuilder::loader`], [`CacheBuilder::refresh_ahead`] |
+//! | give one entry its own TTL | [`Cache::set_with_ttl`], [`Entry::ttl`] |
 //! | keep hot values in the process | [`CacheBuilder::near_cache`] |
 //! | invalidate many entries | [`Entry::tag`], [`Client::invalidate_tag`], [`Cache::clear`] |
 //! | observe | [`Client::caches`], [`Client::health`], [`Client::on_event`] |
@@ -36,7 +37,7 @@
 //! | exchange messages | [`Client::subscribe`], [`Client::stream`] |
 //!
 //! The client needs a Tokio runtime, and CrabCache, Valkey, or Redis 7.0 or later. Its features are
-//! `macros` (default), `tls`, `json` and `postcard`.
+//! `macros` (default), `tls`, `json`, `postcard` and `metrics`.
 //!
 //! # Compatibility
 //!
@@ -55,6 +56,8 @@ mod config;
 mod envelope;
 mod error;
 mod events;
+mod key;
+mod latency;
 mod limits;
 mod near_cache;
 mod policy;
@@ -76,31 +79,69 @@ pub use commands::{
 pub use config::{ClientBuilder, ReadFrom};
 pub use error::{BoxError, CacheError, LoadError};
 pub use events::Event;
+pub use key::TupleKey;
 pub use stats::CacheStats;
 
 /// Caches the results of an async function in the client of [`Client::set_global`]. Without that
-/// client, every call runs the function.
+/// client, every call runs the function, and the first one logs a warning.
 ///
 /// ```
-/// use crabcache_client::{BoxError, Client, cached};
+/// use crabcache_client::{Client, cached};
+/// # struct Database;
+/// # impl Database { async fn price(&self, _: u64, _: &str) -> std::io::Result<u32> { Ok(499) } }
 ///
-/// #[cached(name = "greeting", key = "{language}:{id}", ttl = "5m")]
-/// async fn greeting(language: &str, id: u64) -> Result<String, BoxError> {
-///     Ok(format!("greeting {id} in {language}"))
+/// #[cached(name = "price", ttl = "5m", skip(db), tags("product:{id}"), invalidate = forget_price)]
+/// async fn price(db: &Database, id: u64, currency: &str) -> std::io::Result<u32> {
+///     db.price(id, currency).await
 /// }
 ///
-/// // Once, when the application starts:
-/// Client::in_memory().set_global();
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> std::io::Result<()> {
+/// # let (client, db) = (Client::in_memory(), Database);
+/// client.set_global(); // once, when the application starts
+/// price(&db, 7, "EUR").await?; // cached as price:7:EUR
+/// forget_price(7, "EUR").await;
+/// client.invalidate_tag("product:7").await; // in all currencies
+/// # Ok(()) }
 /// ```
 ///
-/// `key` is a format string over the arguments. `stale_while_revalidate`, `near_cache` and
-/// `version` are optional, as in [`CacheBuilder`]. The error type must convert from [`LoadError`],
-/// as `anyhow::Error` does: callers share an error, so they receive it inside a `LoadError`, and
-/// code that checks its type has to use [`LoadError::downcast_ref`]. An `anyhow::Error` keeps its
-/// messages there, but not its type. To remove a result, use a [`Cache`] with the same name.
+/// | option | meaning |
+/// |---|---|
+/// | `name`, `ttl` | required. Give each function its own name |
+/// | `skip(db, self)` | arguments that the result does not depend on |
+/// | `key = "{self.tenant}:{id}"` | a format string in place of the default key |
+/// | `tags("org:{user.org}")` | format strings, for [`Client::invalidate_tag`] |
+/// | `invalidate = name` | defines a function that takes the key's arguments and removes a result |
+/// | `errors = "own"` or `"shared"` | see below |
+/// | `stale_while_revalidate`, `near_cache`, `version` | as in [`CacheBuilder`] |
+///
+/// # Keys
+///
+/// The default key consists of all arguments that are not skipped, including `self`. They must
+/// implement `Serialize`, and two calls share a result if their arguments serialize equally. A
+/// `HashMap` has no fixed order, so use a `BTreeMap`.
+///
+/// An explicit `key` is not escaped: choose separators that its arguments cannot contain. An
+/// argument that is neither in it nor skipped causes a compiler warning.
+///
+/// # Errors
+///
+/// Errors are not stored, and a stale value is served in place of one.
+///
+/// - With `"own"`, each caller gets the error of its own call, unchanged. After a failure, the
+///   callers that waited for it run the function themselves.
+/// - With `"shared"`, they and the callers of the next second all get the same [`LoadError`],
+///   converted to the error type. [`LoadError::downcast_ref`] returns the original.
+///
+/// The default is `"shared"` for [`BoxError`] and for types that implement both `std::error::Error`
+/// and `From<LoadError>`. It is `"own"` for all others, such as `anyhow::Error` and `io::Error`.
 ///
 #[cfg(feature = "macros")]
 pub use crabcache_client_macros::cached;
+
+#[cfg(feature = "macros")]
+#[doc(hidden)]
+pub use cache::function as __cached;
 
 /// Gives the body of a `#[cached]` function its return type.
 #[doc(hidden)]

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 /// Longest key, with its prefix and cache name.
 pub(crate) const KEY_BYTES_MAX: usize = 512;
+/// A longer default key of `#[cached]` is replaced by its hash, to fit any prefix and name.
+#[cfg(feature = "macros")]
+pub(crate) const DERIVED_KEY_BYTES_MAX: usize = 250;
 /// Longest encoded value, before compression.
 pub(crate) const VALUE_BYTES_MAX: usize = 16 << 20;
 /// Shorter values are not compressed.

@@ -6,14 +6,14 @@
 
 use crate::limits::{NEAR_BYTES_MAX, NEAR_VALUE_BYTES_MAX};
 use parking_lot::Mutex;
-use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use quick_cache::{DefaultHashBuilder, Lifecycle, Weighter};
 use xxhash_rust::xxh3::xxh3_64;
 
 const STRIPES: usize = 256;
 
 pub(crate) struct NearCache<T> {
-    entries: Cache<Box<[u8]>, Item<T>, ItemWeight>,
+    entries: Cache<Box<[u8]>, Item<T>, ItemWeight, DefaultHashBuilder, CountEvictions>,
     /// The number of invalidations of each stripe. Its lock orders them with inserts.
     stripes: Box<[Mutex<u64>]>,
 }
@@ -35,6 +35,17 @@ impl<T> Weighter<Box<[u8]>, Item<T>> for ItemWeight {
     }
 }
 
+#[derive(Clone)]
+struct CountEvictions;
+
+impl<K, V> Lifecycle<K, V> for CountEvictions {
+    type RequestState = u64;
+
+    fn before_evict(&self, evictions: &mut u64, _: &K, _: &mut V) {
+        *evictions += 1;
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Stamp(u64);
 
@@ -42,10 +53,12 @@ impl<T: Clone> NearCache<T> {
     pub(crate) fn new(entries: usize) -> NearCache<T> {
         let entries = entries.clamp(2, NEAR_BYTES_MAX as usize / 16);
         NearCache {
-            entries: Cache::with_weighter(
+            entries: Cache::with(
                 entries,
                 NEAR_BYTES_MAX,
                 ItemWeight(NEAR_BYTES_MAX / entries as u64),
+                DefaultHashBuilder::default(),
+                CountEvictions,
             ),
             stripes: (0..STRIPES).map(|_| Mutex::new(0)).collect(),
         }
@@ -64,12 +77,21 @@ impl<T: Clone> NearCache<T> {
         Stamp(*self.stripe(key).lock())
     }
 
-    pub(crate) fn insert(&self, key: &[u8], stamp: Stamp, value: T, bytes: usize, until_ms: u64) {
-        let invalidations = self.stripe(key).lock();
+    /// Returns the number of entries that were evicted.
+    pub(crate) fn insert(
+        &self,
+        key: &[u8],
+        stamp: Stamp,
+        value: T,
+        bytes: usize,
+        until_ms: u64,
+    ) -> u64 {
+        let (invalidations, mut evictions) = (self.stripe(key).lock(), 0);
         if *invalidations == stamp.0 && bytes <= NEAR_VALUE_BYTES_MAX {
-            self.entries
-                .insert(key.into(), Item { value, until_ms, bytes: (bytes + key.len()) as u64 });
+            let item = Item { value, until_ms, bytes: (bytes + key.len()) as u64 };
+            self.entries.insert_with_lifecycle(key.into(), item, &mut evictions);
         }
+        evictions
     }
 
     /// Invalidates a key, or all keys.

@@ -1,6 +1,9 @@
 //! Decides how long a value lives, and whether it is served or refreshed. Time and random numbers
 //! are arguments.
 
+use crate::clock::as_ms;
+use crate::limits::DURATION_MAX;
+
 /// A cache's lifetimes, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
@@ -19,6 +22,16 @@ pub(crate) enum Age {
     Due,
     Stale,
     Expired,
+}
+
+impl Age {
+    /// The age of a value with its own TTL, to which the cache's policy does not apply.
+    pub(crate) fn exact(fresh_until: u64, now: u64) -> Age {
+        match fresh_until.saturating_sub(now) {
+            0 => Age::Expired,
+            left => Age::Fresh(left.min(as_ms(DURATION_MAX))),
+        }
+    }
 }
 
 impl Policy {
@@ -40,7 +53,10 @@ impl Policy {
         if now >= fresh_until {
             return if now - fresh_until < self.stale { Age::Stale } else { Age::Expired };
         }
-        let early = (-f64::from(load_ms) * (1.0 - chance).ln()) as u64;
+        let early = match load_ms {
+            0 => 0,
+            _ => (-f64::from(load_ms) * (1.0 - chance).ln()) as u64,
+        };
         // Otherwise a short TTL with a slow loader would be refreshed all the time.
         let early = early.min(self.ttl / 2).max(self.refresh_ahead);
         match (fresh_until - now).min(self.ttl.max(1)).saturating_sub(early) {

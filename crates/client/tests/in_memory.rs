@@ -1,8 +1,8 @@
 //! The public API without a server.
 
 use crabcache_client::{
-    BoxError, Cache, CacheError, Client, Event, Format, LoadError, Preset, codec, hours, millis,
-    minutes, secs,
+    BoxError, Cache, CacheError, Client, Event, Format, LoadError, Preset, TupleKey, codec, hours,
+    millis, minutes, secs,
 };
 use futures_util::FutureExt;
 use std::future::pending;
@@ -228,7 +228,9 @@ fn wrong_settings_say_what_was_expected() {
 #[cfg(feature = "macros")]
 #[tokio::test]
 async fn a_cached_function_runs_once_per_key() {
-    #[crabcache_client::cached(name = "n", key = "{text}", ttl = "5m", near_cache = 10)]
+    use crabcache_client::cached;
+
+    #[cached(name = "n", key = "{text}", skip(calls), ttl = "5m", near_cache = 10)]
     async fn parse(calls: &AtomicU64, text: String) -> Result<u64, BoxError> {
         Ok(text.parse::<u64>()? + calls.fetch_add(1, SeqCst))
     }
@@ -283,4 +285,62 @@ async fn futures_that_borrow_can_be_spawned() {
         Ok::<_, BoxError>((cache.get("a").await, queue.get(&1).await))
     });
     assert_eq!(task.await.unwrap().unwrap(), (None, Some(2)));
+}
+
+#[tokio::test]
+async fn an_entry_has_exactly_its_own_ttl() {
+    for ttl in [minutes(2), hours(5)] {
+        let client = Client::in_memory();
+        let cache =
+            client.cache("t").ttl(hours(1)).refresh_ahead(minutes(30)).near_cache(9).build();
+        cache.set_with_ttl("set", 1, ttl).await;
+        let load = cache.get_or_set_with("loaded", async |entry| {
+            entry.ttl(ttl);
+            entry.tag("tag").await;
+            ok(1).await
+        });
+        load.await.unwrap();
+        client.advance_time(ttl - minutes(1));
+        for key in ["set", "loaded"] {
+            assert_eq!(cache.get_or_set(key, || ok(2)).await.unwrap(), 1);
+            assert!(cache.contains(key).await);
+        }
+        client.advance_time(minutes(1));
+        for key in ["set", "loaded"] {
+            assert!(!cache.contains(key).await && cache.get_or_set(key, fail).await.is_err());
+        }
+        for (ttl, expected) in [(std::time::Duration::MAX, Some(3)), (secs(0), None)] {
+            cache.set_with_ttl("set", 3, ttl).await;
+            assert_eq!(cache.get("set").await, expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn tuple_keys_keep_their_parts_apart() {
+    let cache = Client::in_memory().cache::<TupleKey<(&str, &str)>, u8>("t").ttl(hours(1)).build();
+    let keys = [("a:b", "c"), ("a", "b:c"), ("a%3Ab", "c")].map(TupleKey);
+    cache.set_many(&[(keys[0], 0), (keys[1], 1)]).await;
+    assert_eq!(cache.get_many(&keys).await, [Some(0), Some(1), None]);
+    assert_eq!(TupleKey((7, "EUR", true)).to_string(), "7:EUR:true");
+}
+
+#[tokio::test]
+async fn sets_removals_and_evictions_are_counted() {
+    let cache = Client::in_memory().cache::<u32, u32>("c").ttl(hours(1)).near_cache(10).loader(ok);
+    for key in 0..100 {
+        cache.set(&key, key).await;
+        assert!(cache.contains(&key).await);
+    }
+    cache.remove_many(&[98, 99]).await;
+    let stats = cache.stats();
+    assert_eq!(
+        (stats.sets, stats.removals, stats.near_evictions, stats.remote_hits),
+        (100, 2, 90, 0)
+    );
+    let queue = (*cache).clone().write_behind(|_| ok(()));
+    assert_eq!(
+        format!("{cache:?} {queue:?}"),
+        r#"LoadingCache("c") WriteBehind { cache: "c", queued: 0 }"#
+    );
 }

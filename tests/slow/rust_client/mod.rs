@@ -1,9 +1,13 @@
 //! `crabcache-client` against one node, each port of a cluster, and Redis and Valkey.
 
+mod cancellation;
+mod failover;
 mod outages;
+mod replicas;
 
 use crabcache_client::{
-    BoxError, Cache, CacheError, Client, Event, Format, Message, codec, hours, millis,
+    BoxError, Cache, CacheError, Client, ClientBuilder, Event, Format, Message, codec, hours,
+    millis,
 };
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -27,13 +31,12 @@ fn url(port: u16) -> String {
 }
 
 /// A client that a busy machine does not disturb.
+fn builder(url: &str) -> ClientBuilder {
+    Client::builder(url).prefix("app").connect_timeout(PATIENCE).response_timeout(PATIENCE)
+}
+
 async fn connect(url: &str) -> Result<Client, CacheError> {
-    Client::builder(url)
-        .prefix("app")
-        .connect_timeout(PATIENCE)
-        .response_timeout(PATIENCE)
-        .connect()
-        .await
+    builder(url).connect().await
 }
 
 async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
@@ -129,6 +132,31 @@ async fn batches_codecs_and_scans_work(client: &Client) -> Outcome {
     Ok(())
 }
 
+async fn batches_keep_their_order(client: &Client) -> Outcome {
+    let on = |name, key: i64| client.command(name).key(format!("app:batch:{key}"));
+    let mut batch = client.batch();
+    batch.extend((0..7).map(|key| on("SET", key).arg(-1)));
+    batch.extend((0..1100).map(|at| on("INCRBY", at % 7).arg(1u8)));
+    let batch = batch.push(on("LPOP", 0)).push(on("SET", 0).arg(0.5)).push(on("GET", 0));
+    let replies = tokio::spawn(async move { batch.send().await }).await??;
+    let [counts @ .., Err(_), Ok(_), Ok(last)] = &replies[7..] else { panic!("{replies:?}") };
+    assert!(counts.iter().map(|it| it.clone().ok()?.as_i64()).eq((0..1100).map(|at| Some(at / 7))));
+    assert!(client.batch().push(on("DEL", 0)).push(on("BLPOP", 1)).send().await.is_err());
+    assert_eq!([last.as_str(), on("GET", 0).send().await?.as_str()], [Some("0.5"); 2]);
+    Ok(())
+}
+
+async fn entries_have_their_own_ttl(client: &Client) -> Outcome {
+    let cache = client.cache::<u8, u8>("ttl").ttl(hours(1)).near_cache(9).build();
+    cache.try_set_with_ttl(&1, 1, hours(9)).await?;
+    let seconds = client.command("TTL").key("app:ttl:1").send().await?.as_i64();
+    assert!((Some(32_000)..=Some(32_400)).contains(&seconds) && cache.contains(&1).await);
+    cache.try_set_with_ttl(&1, 1, millis(30)).await?;
+    until("the expiry", async || !cache.contains(&1).await).await;
+    assert!(cache.get_or_set(&1, async || Err("down")).await.is_err());
+    Ok(())
+}
+
 async fn messages_and_streams_work(client: &Client) -> Outcome {
     let subscriptions =
         [client.subscribe(&["a", "news"]).await?, client.psubscribe(&["n*"]).await?];
@@ -164,6 +192,8 @@ fn use_all_features(url: &str) {
         stores_are_conditional(&a, &b).await?;
         near_copies_are_invalidated(&a, &b).await;
         batches_codecs_and_scans_work(&a).await?;
+        batches_keep_their_order(&a).await?;
+        entries_have_their_own_ttl(&a).await?;
         tokio::time::timeout(PATIENCE, messages_and_streams_work(&a)).await?
     });
 }
@@ -176,6 +206,7 @@ fn all_features_work_on_every_port_of_a_cluster() {
         url(nodes.forward_port(2)),
         url(nodes.standalone_port(3)),
         url(nodes.port(2)) + "/3",
+        format!("redis+sentinel://127.0.0.1:{}/mymaster/4", nodes.sentinel_port(1)),
     ] {
         use_all_features(&url);
     }
@@ -249,6 +280,44 @@ fn a_full_node_causes_no_error_and_no_old_value() {
         let refused = cache.try_set(&0, "x".repeat(8 << 20)).await;
         assert!(matches!(refused, Err(CacheError::Server { code, .. }) if code == "OOM"));
         assert_eq!(cache.try_get(&0).await?, None);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_batch_may_exceed_the_buffer_of_its_connection() {
+    let node = Node::start(&[]);
+    run(async {
+        let client = connect(&url(node.address().port())).await?;
+        let mut batch = client.batch();
+        batch.extend((0..140).map(|byte| client.command("SET").key("k").arg(vec![byte; 1 << 20])));
+        let replies = batch.push(client.command("GET").key("k")).send().await?;
+        let replies = replies.into_iter().collect::<Result<Vec<_>, _>>()?;
+        assert_eq!(replies[140].as_bytes().map(|it| it[0]), Some(139));
+        Ok(())
+    });
+}
+
+/// The client of 8782606 has stored these keys, with a TTL of 30 years.
+#[test]
+fn a_tagged_and_compressed_value_of_an_earlier_release_is_read() {
+    const VALUE: &[u8] = b"\xc7\x01\x01\0\0\xab4`\n\x7f\x02\0\0\0\0\0\0\x02\x86}\xa4KD\xc8\x02\x0c\
+        1\xd9\xa9\x0c9\xcd\x99#\xc2j\x83\xa5*[}\x85\x97\xd0\xe8\xa1B>\xcc\xdd\xb3\x04\0\0\
+        _\xda\x04\xb0ab\x02\0\xff\xff\xff\xff\x99`ababab";
+    let node = Node::start(&[]);
+    run(async {
+        let client = connect(&url(node.address().port())).await?;
+        for (key, value) in [
+            ("app:old:7", VALUE),
+            ("app:~tag:857d5b2aa5836ac2", b"4\x14\xa5\xc1\xac\x86q_"),
+            ("app:~tag:0c02c8444ba47d86", b"\xff\xece\x05\xffc\x84`"),
+        ] {
+            client.command("SET").key(key).arg(value).send().await?;
+        }
+        let cache = client.cache::<u8, String>("old").ttl(hours(1)).build();
+        assert_eq!(cache.try_get(&7).await?, Some("ab".repeat(600)));
+        client.invalidate_tag("tag").await;
+        assert_eq!(cache.try_get(&7).await?, None);
         Ok(())
     });
 }

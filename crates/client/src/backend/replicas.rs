@@ -132,6 +132,9 @@ impl Replica {
         let now_ms = router.local.clock.local_ms();
         // CrabCache replicates each group of slots on its own, so a node has no single position.
         if router.is_crabcache.load(Relaxed) {
+            // A node that is cut off from its cluster still serves reads.
+            let info = router.ask_optional(&self.node, "CLUSTER INFO").await.ok()??;
+            info.as_str()?.contains("cluster_state:ok").then_some(())?;
             let complete_ms = now_ms.saturating_sub(UNMEASURED_LAG_MS);
             return Some(Progress { complete_ms, usable_until_ms: now_ms + REPLICA_LAG_MS });
         }

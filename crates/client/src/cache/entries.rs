@@ -2,16 +2,18 @@
 
 use super::Format;
 use super::builder::Options;
+use super::entry::Attributes;
 use super::loads::Loads;
 use crate::codec::Codec;
 use crate::envelope::{self, Header, Tags};
 use crate::error::{CacheError, Result};
 use crate::events::Event;
+use crate::latency::Latencies;
 use crate::limits::{KEY_BYTES_MAX, TAG_REREAD_MS, VALUE_BYTES_MAX};
 use crate::near_cache::NearCache;
 use crate::policy::{Age, Policy};
 use crate::removals::{Removal, Target};
-use crate::stats::{CacheStats, Counter, Counters};
+use crate::stats::{Counter, Counters};
 use crate::store::{LocalCache, Store};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -39,6 +41,7 @@ pub(super) struct Entries<V> {
     pub(super) options: Options,
     pub(super) policy: Policy,
     pub(super) stats: Counters,
+    pub(super) latencies: Latencies,
     pub(super) loads: Loads<V>,
     /// The start of its keys, with the final colon.
     pub(super) namespace: String,
@@ -92,15 +95,15 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
         policy: Policy,
     ) -> Arc<Entries<V>> {
         let namespace = format!("{}{}:", store.local.prefix, options.name);
-        // The seed keeps it apart from the application's tags.
-        let tag = xxh3_64_with_seed(options.name.as_bytes(), 1);
+        let tag = own_tag(&options.name);
         let everything = match options.format {
             Format::Envelope => store.tag_target(tag),
             Format::Plain => Target::Prefix(namespace.clone().into()),
         };
         let near = (options.near_entries > 0).then(|| NearCache::new(options.near_entries));
-        let (stats, loads) = (Counters::default(), Loads::new(&options));
+        let (stats, loads) = (Counters::new(&options.name), Loads::new(&options));
         let entries = Arc::new(Entries {
+            latencies: Latencies::new(&options.name),
             reads_replicas: near.is_none() && store.backend.reads_replicas(),
             store,
             options,
@@ -177,18 +180,40 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
     /// The hot path: a fresh value that needs no request.
     #[inline]
     pub(super) fn near_hit(&self, key: &[u8]) -> Option<V> {
+        let entry = self.near_entry(key)?;
+        self.count_hit(&self.stats.near_hits, entry.load_ms);
+        Some(entry.value.clone())
+    }
+
+    /// Whether a read would return a value. It counts as neither hit nor miss.
+    pub(super) async fn contains(&self, key: &[u8]) -> bool {
+        if self.near_entry(key).is_some() {
+            return true;
+        }
+        match self.look_again(key).await {
+            Found::Fresh(_) | Found::Aging { is_stale: false, .. } => true,
+            Found::Failed(error) => {
+                self.report(&error);
+                self.loads.fallback_value(key, self.now_ms()).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    #[inline]
+    fn near_entry(&self, key: &[u8]) -> Option<Arc<NearEntry<V>>> {
         let (near, now_ms) = (self.near.as_ref()?, self.now_ms());
         let (entry, epoch) = (near.get(key, now_ms)?, self.epoch(now_ms));
         if entry.checked.load(Relaxed) != epoch {
             self.store.are_known_current(&entry.tags, now_ms).then_some(())?;
             entry.checked.store(epoch, Relaxed);
         }
-        self.count_hit(&self.stats.near_hits, entry.load_ms);
-        Some(entry.value.clone())
+        Some(entry)
     }
 
     /// Reads from the server, and counts and reports the result.
     pub(super) async fn look_up(&self, key: &[u8]) -> Found<V> {
+        let _timer = self.latencies.get.start();
         if self.reads_replicas
             && let Some(value) = Box::pin(self.replica_hit(key)).await
         {
@@ -265,7 +290,8 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
                 {
                     let entry =
                         Arc::new(NearEntry { value: value.clone(), load_ms, tags, checked });
-                    near.insert(key, stamp, entry, len, now_ms + ms.min(left_ms));
+                    let evictions = near.insert(key, stamp, entry, len, now_ms + ms.min(left_ms));
+                    self.stats.near_evictions.add(evictions);
                 }
                 Found::Fresh(value)
             }
@@ -276,6 +302,9 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
     #[inline]
     fn age(&self, header: &Header, value: &V, now_ms: u64) -> Age {
         let now = self.store.local.clock.server_ms(now_ms);
+        if header.has_own_ttl {
+            return Age::exact(header.fresh_until_ms, now);
+        }
         self.policy_of(value).age(header.fresh_until_ms, header.load_ms, now, fastrand::f64())
     }
 
@@ -303,7 +332,13 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
         Ok((header, value, payload.len()))
     }
 
-    pub(super) fn encode(&self, value: &V, tags: Tags, load_ms: u64) -> Result<Encoded> {
+    pub(super) fn encode(
+        &self,
+        value: &V,
+        attributes: Attributes,
+        load_ms: u64,
+    ) -> Result<Encoded> {
+        let Attributes { tags, ttl_ms: own_ttl_ms } = attributes;
         let invalid = |what| CacheError::Config(format!("cache {:?}: {what}", self.options.name));
         let mut bytes = self
             .codec
@@ -311,12 +346,16 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
             .map_err(|_| invalid("its codec cannot serialize this value"))?;
         let payload_len = bytes.len();
         CacheError::check_size("the value's size in bytes", payload_len, VALUE_BYTES_MAX)?;
-        let (fresh_ms, ttl_ms) = self.policy_of(value).lifetimes(fastrand::f64());
+        let (fresh_ms, ttl_ms) = match own_ttl_ms {
+            Some(ms) => (ms, ms),
+            None => self.policy_of(value).lifetimes(fastrand::f64()),
+        };
         if !self.is_plain() {
             let header = Header {
                 codec: self.codec.id(),
                 version: self.options.version,
                 fresh_until_ms: self.store.local.clock.server_ms(self.now_ms()) + fresh_ms,
+                has_own_ttl: own_ttl_ms.is_some(),
                 load_ms: load_ms.try_into().unwrap_or(u32::MAX),
                 tags,
             };
@@ -326,6 +365,11 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
         }
         Ok(Encoded { bytes, ttl_ms, payload_len })
     }
+}
+
+/// The tag that all entries of a cache have. The seed keeps it apart from the application's tags.
+pub(super) fn own_tag(cache: &str) -> u64 {
+    xxh3_64_with_seed(cache.as_bytes(), 1)
 }
 
 pub(super) fn check_key(key: &[u8]) -> Result<()> {
@@ -342,7 +386,7 @@ impl<V: Clone + Send + Sync> LocalCache for Entries<V> {
         self.loads.discard(key);
     }
 
-    fn stats(&self) -> CacheStats {
-        self.stats.read(&self.options.name)
+    fn counters(&self) -> &Counters {
+        &self.stats
     }
 }

@@ -7,7 +7,7 @@ use crate::error::{BoxError, LoadError};
 use crate::limits::REFRESHES_MAX;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,5 +90,11 @@ impl<K, V> Deref for LoadingCache<K, V> {
 
     fn deref(&self) -> &Cache<K, V> {
         &self.cache
+    }
+}
+
+impl<K, V> fmt::Debug for LoadingCache<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("LoadingCache").field(&self.cache.entries.options.name).finish()
     }
 }

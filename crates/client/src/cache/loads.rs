@@ -93,6 +93,7 @@ where
         };
         let began = entries.now_ms();
         stats.loads.add(1);
+        let _timer = entries.latencies.load.start();
         let error = match within(options.hard_timeout, loader()).await {
             Some(Ok(loaded)) => return Ok((loaded, entries.now_ms() - began)),
             Some(Err(error)) => LoadError::Loader(error.into().into()),

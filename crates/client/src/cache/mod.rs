@@ -3,6 +3,8 @@
 mod builder;
 mod entries;
 mod entry;
+#[cfg(feature = "macros")]
+pub mod function;
 mod loading;
 mod loads;
 mod read_through;
@@ -16,11 +18,12 @@ pub use loading::LoadingCache;
 pub use write_behind::WriteBehind;
 
 use crate::backend::Op;
+use crate::clock::as_ms;
 use crate::commands::Scan;
 use crate::error::{BoxError, CacheError, LoadError, Result};
 use crate::removals::Removal;
 use crate::stats::CacheStats;
-use crate::store::{LocalCache, in_batches};
+use crate::store::in_batches;
 use entries::{Entries, Found, Key, check_key};
 use futures_util::TryFutureExt;
 use std::borrow::Borrow;
@@ -28,13 +31,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 use writes::Write;
 
 /// Values of type `V` under keys of type `K`, which may be `str`. Build it once; clones share it.
 ///
 /// Only the `try_` methods return errors of the cache. The others count them, report an
 /// [`Event`](crate::Event), and treat a failed read as a miss. Keys are formatted with `Display`
-/// and may have 512 bytes, and values 16 MiB. Use an `Option` for what may not exist.
+/// and may have 512 bytes, and values 16 MiB. Use an `Option` for what may not exist, and a
+/// [`TupleKey`](crate::TupleKey) for a key of several parts.
 pub struct Cache<K: ?Sized, V> {
     entries: Arc<Entries<V>>,
     key: PhantomData<fn(&K)>,
@@ -58,7 +63,7 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
         self.get_or_set_with(key, |_| loader()).await
     }
 
-    /// Like [`Cache::get_or_set`], for a loader that tags its entry.
+    /// Like [`Cache::get_or_set`], for a loader that gives its entry tags or a TTL.
     ///
     /// ```
     /// # use crabcache_client::{BoxError, Cache, Client, Preset};
@@ -146,6 +151,12 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
         }
     }
 
+    /// Whether [`Cache::get`] would return a value. It transfers the value too, to check its type
+    /// and tags, but counts as neither hit nor miss.
+    pub async fn contains(&self, key: &K) -> bool {
+        self.entries.contains(&self.entries.key(key)).await
+    }
+
     async fn read(&self, key: &[u8]) -> Result<Option<V>> {
         match self.entries.look_up(key).await {
             Found::Fresh(value) | Found::Aging { value, is_stale: false, .. } => Ok(Some(value)),
@@ -167,13 +178,29 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
     /// Like [`Cache::set`], with tags.
     pub async fn set_with_tags(&self, key: &K, value: impl Borrow<V>, tags: &[&str]) {
         if let Ok(write) = self.write(key) {
-            let _ = write.set(value.borrow(), tags).await;
+            let _ = write.set(value.borrow(), tags, None).await;
         }
     }
 
     /// Like [`Cache::set`], but returns why the cache has failed.
     pub async fn try_set(&self, key: &K, value: impl Borrow<V>) -> Result<()> {
-        self.write(key)?.set(value.borrow(), &[]).await
+        self.write(key)?.set(value.borrow(), &[], None).await
+    }
+
+    /// Like [`Cache::set`], with a TTL that may be shorter or longer than the cache's. It is exact:
+    /// the value gets no jitter or early refresh, and is never served stale. Zero removes the key.
+    pub async fn set_with_ttl(&self, key: &K, value: impl Borrow<V>, ttl: Duration) {
+        let _ = self.try_set_with_ttl(key, value, ttl).await;
+    }
+
+    /// Like [`Cache::set_with_ttl`], but returns why the cache has failed.
+    pub async fn try_set_with_ttl(
+        &self,
+        key: &K,
+        value: impl Borrow<V>,
+        ttl: Duration,
+    ) -> Result<()> {
+        self.write(key)?.set(value.borrow(), &[], Some(as_ms(ttl))).await
     }
 
     /// Removes a value, and discards the loads of it in all processes. If the server is down, that
@@ -222,7 +249,10 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
 
     /// Like [`Cache::set`], for many keys together. It is not atomic.
     pub async fn set_many(&self, entries: &[(impl Borrow<K>, V)]) {
-        let writes = entries.iter().map(|(key, value)| self.set(key.borrow(), value)).collect();
+        // All have begun, so no old value is left even if this call is cancelled.
+        let writes = (entries.iter())
+            .filter_map(|(key, value)| Some(self.write(key.borrow()).ok()?.set(value, &[], None)))
+            .collect();
         in_batches(writes).await;
     }
 
@@ -273,7 +303,7 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
 
     /// Its statistics.
     pub fn stats(&self) -> CacheStats {
-        self.entries.stats()
+        self.entries.stats.read()
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::Entry;
 use super::entries::{Entries, Found, Key};
+use super::entry::Attributes;
 use super::loads::{self, Outcome};
 use super::ticket::Ticket;
-use crate::envelope::Tags;
 use crate::error::{BoxError, LoadError};
 use crate::limits::{LEASE_POLL, LOAD_ERROR_MS};
 use crate::single_flight::Leader;
@@ -119,7 +119,8 @@ where
     let outcome =
         match loads::run(entries, std::slice::from_ref(&ticket), || loader(entry.clone())).await {
             Ok((value, load_ms)) => {
-                let is_decided = ticket.store(entries, key, (&value, load_ms), entry.tags()).await;
+                let is_decided =
+                    ticket.store(entries, key, (&value, load_ms), entry.attributes()).await;
                 Outcome {
                     result: Ok(value),
                     is_verifiable: is_decided || !entries.loads.is_limited(entries.now_ms()),
@@ -215,7 +216,9 @@ async fn store<V: Clone + Send + Sync + 'static>(
     load_ms: u64,
 ) {
     match value {
-        Some(value) => _ = ticket.store(entries, key, (value, load_ms), Ok(Tags::new())).await,
+        Some(value) => {
+            _ = ticket.store(entries, key, (value, load_ms), Ok(Attributes::default())).await
+        }
         None => ticket.remove_old(entries, key).await,
     }
 }

@@ -5,6 +5,7 @@
 //! in between discards it.
 
 use super::entries::{Entries, Found};
+use super::entry::Attributes;
 use crate::backend::{Op, Value};
 use crate::clock::{millis, token};
 use crate::envelope::{self, Tags};
@@ -84,11 +85,12 @@ impl<'a> Ticket<'a> {
         entries: &Entries<V>,
         key: &[u8],
         (value, load_ms): (&V, u64),
-        tags: Result<Tags>,
+        attributes: Result<Attributes>,
     ) -> bool {
         let own = if let Ticket::Leased(lease) = &self { &lease.tags[..] } else { &[] };
-        let encoded = tags.and_then(|tags| {
-            entries.encode(value, own.iter().copied().chain(tags).collect(), load_ms)
+        let encoded = attributes.and_then(|mut attributes| {
+            attributes.tags.insert_from_slice(0, own);
+            entries.encode(value, attributes, load_ms)
         });
         let Some(encoded) =
             encoded.inspect_err(|error| entries.report(error)).ok().filter(|it| it.ttl_ms > 0)
@@ -110,11 +112,12 @@ impl<'a> Ticket<'a> {
                 return false;
             }
         };
+        let _timer = entries.latencies.set.start();
         let reply = entries.store.backend.run(key, op).await;
         entries.store.local.invalidate(key);
         match &reply {
             Ok(Value::Null) => entries.stats.rejected_stores.add(1),
-            Ok(_) => entries.stats.bytes_written.add(encoded.bytes.len() as u64),
+            Ok(_) => entries.stats.count_set(&encoded.bytes),
             Err(error) => entries.report(error),
         }
         match self {

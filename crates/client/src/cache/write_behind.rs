@@ -12,7 +12,7 @@ use futures_util::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::error::Error;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -208,5 +208,13 @@ impl<K: Display + Clone + Send + Sync + 'static, V: Clone + Send + Sync + 'stati
                 error: error.clone(),
             })
         })
+    }
+}
+
+impl<K, V> fmt::Debug for WriteBehind<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (cache, queued) =
+            (&self.queue.cache.entries.options.name, self.queue.unsaved.lock().len());
+        f.debug_struct("WriteBehind").field("cache", cache).field("queued", &queued).finish()
     }
 }

@@ -3,6 +3,7 @@
 
 use super::Entry;
 use super::entries::{Entries, check_key};
+use super::entry::Attributes;
 use crate::backend::{Op, Value};
 use crate::clock::token;
 use crate::envelope::{self, Tags};
@@ -44,25 +45,29 @@ impl<'a, V: Clone + Send + Sync + 'static> Write<'a, V> {
             for name in names {
                 entry.tag(name).await;
             }
-            tags.extend(entry.tags()?);
+            tags.extend(entry.attributes()?.tags);
         }
         Ok(tags)
     }
 
     pub(super) async fn remove(self) -> Result<()> {
+        let _timer = self.entries.latencies.remove.start();
+        self.entries.stats.removals.add(1);
         let result = self.entries.store.remove(self.entries.removal(&self.key)).await;
         self.end(result)
     }
 
-    pub(super) async fn set(self, value: &V, tags: &[&str]) -> Result<()> {
+    pub(super) async fn set(self, value: &V, tags: &[&str], ttl_ms: Option<u64>) -> Result<()> {
         let entries = self.entries;
-        let result = match self.tags(tags).await.and_then(|tags| entries.encode(value, tags, 0)) {
+        let _timer = entries.latencies.set.start();
+        let encode = |tags| entries.encode(value, Attributes { tags, ttl_ms }, 0);
+        let result = match self.tags(tags).await.and_then(encode) {
             Ok(encoded) if encoded.ttl_ms == 0 => return self.remove().await,
             Ok(encoded) => entries
                 .store
                 .set(&self.key, &encoded.bytes, encoded.ttl_ms)
                 .await
-                .map(|()| entries.stats.bytes_written.add(encoded.bytes.len() as u64)),
+                .map(|()| entries.stats.count_set(&encoded.bytes)),
             Err(error) => Err(error),
         };
         self.end(result)
@@ -86,7 +91,10 @@ impl<'a, V: Clone + Send + Sync + 'static> Write<'a, V> {
     pub(super) async fn commit(self, written: Option<(Reserved, &V)>) -> Result<()> {
         let (entries, store) = (self.entries, &self.entries.store);
         let Some(((lease, tags), value)) = written else { return self.remove().await };
-        let encoded = entries.encode(value, tags, 0).inspect_err(|error| entries.report(error));
+        let _timer = entries.latencies.set.start();
+        let encoded = entries
+            .encode(value, Attributes { tags, ttl_ms: None }, 0)
+            .inspect_err(|error| entries.report(error));
         let Some(encoded) = encoded.ok().filter(|it| it.ttl_ms > 0) else {
             return self.remove().await;
         };
@@ -99,6 +107,6 @@ impl<'a, V: Clone + Send + Sync + 'static> Write<'a, V> {
             return self.remove().await;
         }
         store.local.forget(&Target::Key(self.key.clone()));
-        self.end(reply.map(|_| entries.stats.bytes_written.add(encoded.bytes.len() as u64)))
+        self.end(reply.map(|_| entries.stats.count_set(&encoded.bytes)))
     }
 }

@@ -6,7 +6,7 @@ use crate::events::{Event, Hooks};
 use crate::limits::NEAR_TAGS_MAX;
 use crate::near_cache::NearCache;
 use crate::removals::{Removal, Removals, Target};
-use crate::stats::CacheStats;
+use crate::stats::Counters;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
@@ -21,7 +21,7 @@ pub(crate) trait LocalCache: Send + Sync {
     /// Drops what the server cannot invalidate: loads in progress, their errors, and the fallback.
     fn discard_loads(&self, key: Option<&[u8]>);
 
-    fn stats(&self) -> CacheStats;
+    fn counters(&self) -> &Counters;
 }
 
 pub(crate) struct Local {
