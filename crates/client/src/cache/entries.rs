@@ -8,6 +8,7 @@ use crate::codec::Codec;
 use crate::envelope::{self, Header, Tags};
 use crate::error::{CacheError, Result};
 use crate::events::Event;
+use crate::key::{Key, KeyWriter};
 use crate::latency::Latencies;
 use crate::limits::{KEY_BYTES_MAX, TAG_REREAD_MS, VALUE_BYTES_MAX};
 use crate::near_cache::NearCache;
@@ -16,24 +17,10 @@ use crate::removals::{Removal, Target};
 use crate::stats::{Counter, Counters};
 use crate::store::{LocalCache, Store};
 use bytes::Bytes;
-use smallvec::SmallVec;
-use std::fmt::{self, Display, Write};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// A key on the server. Most need no allocation.
-pub(super) type Key = SmallVec<[u8; 96]>;
-
-struct KeyWriter<'a>(&'a mut Key);
-
-impl Write for KeyWriter<'_> {
-    #[inline]
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.0.extend_from_slice(text.as_bytes());
-        Ok(())
-    }
-}
 
 /// What the clones of a cache share.
 pub(super) struct Entries<V> {
@@ -122,10 +109,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
 
     #[inline]
     pub(super) fn key(&self, key: &(impl Display + ?Sized)) -> Key {
-        let mut full = Key::from_slice(self.namespace.as_bytes());
-        // `Display` may fail only if the writer does.
-        let _ = write!(KeyWriter(&mut full), "{key}");
-        full
+        Key::from_slice(KeyWriter::new().format(&self.namespace, key))
     }
 
     /// A key that belongs to `key`, and that no key of any cache can equal.

@@ -4,6 +4,7 @@ use super::entries::Found;
 use super::{Cache, read_through};
 use crate::clock::millis;
 use crate::error::{BoxError, LoadError};
+use crate::key::KeyWriter;
 use crate::limits::REFRESHES_MAX;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
@@ -48,13 +49,14 @@ impl<K: Display + Clone + Send + 'static, V: Clone + Send + Sync + 'static> Load
     /// Like [`Cache::get_or_set`]. A caller does not wait for the refresh of a fresh value, and at
     /// most `soft_timeout` for that of a stale one.
     pub async fn load(&self, key: &K) -> Result<V, LoadError> {
-        let (entries, name) = (&self.cache.entries, self.cache.entries.key(key));
-        if let Some(value) = entries.near_hit(&name) {
+        let (entries, mut writer) = (&self.cache.entries, KeyWriter::new());
+        let name = writer.format(&entries.namespace, key);
+        if let Some(value) = entries.near_hit(name) {
             return Ok(value);
         }
-        let found = Box::pin(entries.look_up(&name)).await;
+        let found = Box::pin(entries.look_up(name)).await;
         let Found::Aging { value, is_stale, .. } = &found else {
-            return Box::pin(read_through::resolve(entries, &name, found, |_| {
+            return Box::pin(read_through::resolve(entries, name, found, |_| {
                 (self.loader)(key.clone())
             }))
             .await;

@@ -21,10 +21,11 @@ use crate::backend::Op;
 use crate::clock::as_ms;
 use crate::commands::Scan;
 use crate::error::{BoxError, CacheError, LoadError, Result};
+use crate::key::{Key, KeyWriter};
 use crate::removals::Removal;
 use crate::stats::CacheStats;
 use crate::store::in_batches;
-use entries::{Entries, Found, Key, check_key};
+use entries::{Entries, Found, check_key};
 use futures_util::TryFutureExt;
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
@@ -89,14 +90,15 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
         F: Future<Output = Result<V, E>>,
         E: Into<BoxError>,
     {
-        let key = self.entries.key(key);
-        if let Some(value) = self.entries.near_hit(&key) {
+        let mut writer = KeyWriter::new();
+        let key = writer.format(&self.entries.namespace, key);
+        if let Some(value) = self.entries.near_hit(key) {
             return Ok(value);
         }
         // Boxed, so that the future of a near hit stays small.
-        match Box::pin(self.entries.look_up(&key)).await {
+        match Box::pin(self.entries.look_up(key)).await {
             Found::Fresh(value) => Ok(value),
-            found => Box::pin(read_through::resolve(&self.entries, &key, found, loader)).await,
+            found => Box::pin(read_through::resolve(&self.entries, key, found, loader)).await,
         }
     }
 
@@ -133,20 +135,22 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
 
     /// The value, if it is fresh.
     pub async fn get(&self, key: &K) -> Option<V> {
-        let (entries, key) = (&self.entries, self.entries.key(key));
-        if let Some(value) = entries.near_hit(&key) {
+        let (entries, mut writer) = (&self.entries, KeyWriter::new());
+        let key = writer.format(&entries.namespace, key);
+        if let Some(value) = entries.near_hit(key) {
             return Some(value);
         }
-        Box::pin(self.read(&key))
+        Box::pin(self.read(key))
             .await
-            .unwrap_or_else(|_| entries.loads.fallback_value(&key, entries.now_ms()))
+            .unwrap_or_else(|_| entries.loads.fallback_value(key, entries.now_ms()))
     }
 
     /// Like [`Cache::get`], but returns why the cache has failed.
     pub async fn try_get(&self, key: &K) -> Result<Option<V>> {
-        let key = self.entries.key(key);
-        match self.entries.near_hit(&key) {
-            None => Box::pin(self.read(&key)).await,
+        let mut writer = KeyWriter::new();
+        let key = writer.format(&self.entries.namespace, key);
+        match self.entries.near_hit(key) {
+            None => Box::pin(self.read(key)).await,
             hit => Ok(hit),
         }
     }

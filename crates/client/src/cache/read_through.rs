@@ -1,11 +1,12 @@
 //! `get_or_set`: one task of the process, and one process, loads a key while the others wait.
 
 use super::Entry;
-use super::entries::{Entries, Found, Key};
+use super::entries::{Entries, Found};
 use super::entry::Attributes;
 use super::loads::{self, Outcome};
 use super::ticket::Ticket;
 use crate::error::{BoxError, LoadError};
+use crate::key::Key;
 use crate::limits::{LEASE_POLL, LOAD_ERROR_MS};
 use crate::single_flight::Leader;
 use crate::store::in_batches;

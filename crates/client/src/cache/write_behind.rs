@@ -1,10 +1,11 @@
 //! Write-behind: values are cached at once, and saved to their source later, in batches.
 
 use super::Cache;
-use super::entries::{Key, check_key};
+use super::entries::check_key;
 use crate::clock::millis;
 use crate::error::{BoxError, Result};
 use crate::events::Event;
+use crate::key::Key;
 use crate::limits::{BATCH_KEYS_MAX, FINAL_FLUSHES_MAX, FLUSH_RETRY_PAUSE};
 use crate::store::in_batches;
 use futures_util::future::BoxFuture;
