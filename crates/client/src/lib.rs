@@ -32,12 +32,13 @@
 //! | give one entry its own TTL | [`Cache::set_with_ttl`], [`Entry::ttl`] |
 //! | keep hot values in the process | [`CacheBuilder::near_cache`] |
 //! | invalidate many entries | [`Entry::tag`], [`Client::invalidate_tag`], [`Cache::clear`] |
+//! | cache HTTP responses | `http::CacheLayer` |
 //! | observe | [`Client::caches`], [`Client::health`], [`Client::on_event`] |
 //! | send other commands | [`Client::command`], [`Client::batch`], [`Client::script`] |
 //! | exchange messages | [`Client::subscribe`], [`Client::stream`] |
 //!
 //! The client needs a Tokio runtime, and CrabCache, Valkey, or Redis 7.0 or later. Its features are
-//! `macros` (default), `tls`, `json`, `postcard` and `metrics`.
+//! `macros` (default), `tls`, `json`, `postcard`, `metrics` and `http`.
 //!
 //! # Compatibility
 //!
@@ -56,6 +57,8 @@ mod config;
 mod envelope;
 mod error;
 mod events;
+#[cfg(feature = "http")]
+pub mod http;
 mod key;
 mod latency;
 mod limits;

@@ -104,3 +104,16 @@ pub(crate) const UNREAD_BYTES_MAX: usize = 32 << 20;
 pub(crate) const STREAM_BLOCK: Duration = secs(2);
 /// Times in a row that a consumer creates its missing group before it reports the error.
 pub(crate) const REJOINS_MAX: usize = 3;
+
+/// Largest body of a cached HTTP response, unless the application sets another size.
+#[cfg(feature = "http")]
+pub(crate) const PAGE_BYTES_DEFAULT: usize = 1 << 20;
+/// Largest size that it can set, which leaves space for the headers.
+#[cfg(feature = "http")]
+pub(crate) const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX - (1 << 20);
+/// A body that takes longer is streamed to its client and not stored.
+#[cfg(feature = "http")]
+pub(crate) const PAGE_BODY_WAIT: Duration = secs(1);
+/// Time for which requests go straight to a handler whose response could not be stored.
+#[cfg(feature = "http")]
+pub(crate) const PAGE_REFUSAL_TTL: Duration = secs(60);

@@ -4,6 +4,7 @@ mod cancellation;
 mod failover;
 mod outages;
 mod replicas;
+mod web;
 
 use crabcache_client::{
     BoxError, Cache, CacheError, Client, ClientBuilder, Event, Format, Message, codec, hours,

@@ -125,6 +125,13 @@ impl<K: ?Sized, V> CacheBuilder<K, V> {
         CacheBuilder { store, codec, options, key: PhantomData }
     }
 
+    /// The same settings for another type of values.
+    #[cfg(feature = "http")]
+    pub(crate) fn with_codec<W>(self, codec: impl Codec<W>) -> CacheBuilder<K, W> {
+        let CacheBuilder { store, options, key, .. } = self;
+        CacheBuilder { store, codec: Box::new(codec), options, key }
+    }
+
     /// Applies a preset. Later calls override it.
     pub fn preset(mut self, preset: Preset) -> Self {
         self.options.stale = preset.is_exact.then_some(Duration::ZERO).or(self.options.stale);

@@ -69,6 +69,9 @@ pub fn key_of<const N: usize>(parts: [Option<String>; N]) -> Option<String> {
 /// The conversions with which callers share an error.
 pub type Sharing<E> = (fn(E) -> BoxError, fn(LoadError) -> E);
 
+/// Describes an error that is not shared.
+pub type Message<E> = fn(&E) -> String;
+
 /// The conversions of an error type that has them.
 pub fn sharing<E: Into<BoxError> + From<LoadError>>() -> Option<Sharing<E>> {
     Some((E::into, E::from))
@@ -109,17 +112,17 @@ impl<T, E> ProbeSharing<E> for &Probe<Result<T, E>> {
 /// How an error that stays with its caller appears in [`Event::SourceFailed`].
 pub trait ProbeMessage<E> {
     /// Returns the function that describes an error.
-    fn cached_message(self) -> fn(&E) -> String;
+    fn cached_message(self) -> Message<E>;
 }
 
 impl<T, E: Display> ProbeMessage<E> for Probe<Result<T, E>> {
-    fn cached_message(self) -> fn(&E) -> String {
+    fn cached_message(self) -> Message<E> {
         E::to_string
     }
 }
 
 impl<T, E> ProbeMessage<E> for &Probe<Result<T, E>> {
-    fn cached_message(self) -> fn(&E) -> String {
+    fn cached_message(self) -> Message<E> {
         |_| "the function returned an error".into()
     }
 }
@@ -129,7 +132,7 @@ pub async fn call<V: Clone + Send + Sync + 'static, E>(
     cache: &Cache<str, V>,
     key: &str,
     tags: &[String],
-    (sharing, message): (Option<Sharing<E>>, fn(&E) -> String),
+    (sharing, message): (Option<Sharing<E>>, Message<E>),
     body: impl Future<Output = Result<V, E>>,
 ) -> Result<V, E> {
     let (mut body, mut own_error) = (Some(body), None);

@@ -311,6 +311,23 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
     }
 }
 
+#[cfg(feature = "http")]
+impl<K: ?Sized, V> Cache<K, V> {
+    pub(crate) fn ttl(&self) -> Duration {
+        Duration::from_millis(self.entries.policy.ttl)
+    }
+
+    pub(crate) fn lease_wait(&self) -> Duration {
+        Duration::from_millis(self.entries.options.lease_wait_ms)
+    }
+
+    /// The server's Unix time, on which all processes agree.
+    pub(crate) fn server_ms(&self) -> u64 {
+        let clock = &self.entries.store.local.clock;
+        clock.server_ms(clock.local_ms())
+    }
+}
+
 impl<K: ?Sized, V> Clone for Cache<K, V> {
     fn clone(&self) -> Self {
         Cache { entries: self.entries.clone(), key: PhantomData }

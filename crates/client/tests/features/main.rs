@@ -4,3 +4,5 @@
 mod cached;
 #[cfg(feature = "metrics")]
 mod exported;
+#[cfg(feature = "http")]
+mod pages;
