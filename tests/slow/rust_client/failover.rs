@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
+use testkit::nodes::Nodes;
 use testkit::ports::free_port;
 use testkit::{Node, PATIENCE, Redis, Running, eventually};
 use tokio::net::{TcpListener, TcpStream};
@@ -126,6 +127,24 @@ fn clients_follow_a_failover_with_sentinel() {
             Ok(())
         });
     }
+}
+
+/// No connection is lost here, as when the Sentinel port is the first to notice a hung primary.
+#[test]
+fn removals_are_repeated_when_a_sentinel_port_reports_another_primary() {
+    let nodes = Nodes::steady();
+    run(async {
+        let url = format!("redis+sentinel://127.0.0.1:{}/mymaster", nodes.sentinel_port(1));
+        let client = connect(&url).await?;
+        client.cache::<u8, u8>("c").ttl(hours(1)).build().try_remove(&1).await?;
+        client.command("SET").key("app:c:1").arg("as if the removal were lost").send().await?;
+        let is_first = client.health()[1].address.ends_with(&nodes.standalone_port(1).to_string());
+        nodes.operate(1, &["move", "--db", "16", "--to", if is_first { "2" } else { "1" }]);
+        let exists = client.command("EXISTS").key("app:c:1");
+        until("the removal", async || exists.send().await.is_ok_and(|it| it.as_i64() == Some(0)))
+            .await;
+        Ok(())
+    });
 }
 
 /// The client cannot run ROLE, so only a new connection leads it to the primary.

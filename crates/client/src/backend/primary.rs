@@ -138,13 +138,15 @@ async fn leave(router: &Router, replica: Arc<Node>) -> Result<()> {
 fn switch_to(router: &Router, node: Arc<Node>) {
     router.change_slots(|slots| {
         let old = std::mem::replace(&mut slots.default, node);
-        let has_failed_over = router.has_single_primary()
+        let has_sentinels = router.settings.url.master.is_some();
+        let has_failed_over = (has_sentinels || router.has_single_primary())
             && old.kind == NodeKind::Data
             && !Arc::ptr_eq(&old, &slots.default);
-        if has_failed_over {
+        // A former primary of CrabCache forwards commands and messages.
+        if has_failed_over && router.has_single_primary() {
             // Sentinel demotes the old primary only seconds later. Other processes keep reading
             // and removing values there until they have polled too.
-            if router.settings.url.master.is_some() && router.serves_caches && old.is_connected() {
+            if has_sentinels && router.serves_caches && old.is_connected() {
                 router.local.pause(SWITCH_PAUSE);
             }
             let subscribers = std::mem::take(&mut *router.primary.subscribers.lock());
