@@ -212,13 +212,15 @@ fn users_are_restored_only_on_request() {
 
     let (_target, to, mut client) = start_node(&[]);
     client.run(["ACL SETUSER dataset on nopass +flushall rate:9/s"]);
+    client.run(["ACL SETUSER root on nopass +@all -@admin ~*"]);
     let before: Vec<String> = client.get("ACL LIST");
     let import = |options: &str| run(&format!("import {} -a {to} {options}", file.display()));
     import("--settings").expect(2, &["has no settings"]);
     import("--no-keys").expect(2, &["--users"]);
     import("--users --dry-run").expect(0, &["users to change: 4"]);
     assert_eq!(client.get::<u8>("DBSIZE"), 0);
-    shell(dir.path(), &format!("cat file | crabcache import - -a {to}"));
+    shell(dir.path(), &format!("cat file | crabcache import - -a {to} --user root"));
+    import("--users --user root").expect(1, &["user 'dataset': NOPERM"]);
     assert_eq!((client.get("DBSIZE"), client.get("FCALL dataset_answer 0")), (10_u8, 42_u8));
     assert_eq!(client.get::<Vec<String>>("ACL LIST"), before);
     // The command turns off the user under which it runs.

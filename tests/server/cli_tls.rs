@@ -335,3 +335,35 @@ fn home_made_certificates_are_explained_and_can_be_trusted() {
     backup("sha512").expect(1, &[]);
     node.logged("the client's certificate is signed with an unsupported algorithm");
 }
+
+#[test]
+fn trusted_certificate_is_refused_from_a_server_without_its_key() {
+    use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    use std::sync::Arc;
+
+    let (files, provider) = (Files::new(), Arc::new(crabcache::security::crypto_provider()));
+    for version in rustls::ALL_VERSIONS {
+        let cert = CertificateDer::from_pem_file(files.path("server.crt")).expect("a certificate");
+        let key = PrivateKeyDer::from_pem_file(files.path("client.key")).expect("a key");
+        let key = provider.key_provider.load_private_key(key).expect("a key");
+        let config = rustls::ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[version])
+            .expect("a version")
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(
+                vec![cert],
+                key,
+            ))));
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let server = std::thread::spawn(move || {
+            let mut session = rustls::ServerConnection::new(Arc::new(config)).expect("a session");
+            session.complete_io(&mut listener.accept().expect("a client").0)
+        });
+        files
+            .run(&format!("backup --to $b -a {address} --server-cert $server.crt"))
+            .expect(1, &["the server's certificate"]);
+        assert!(server.join().expect("no panic").is_err(), "{version:?}");
+    }
+}
