@@ -111,6 +111,7 @@ impl DataHistory {
         if !matches!(origin, Origin::Other(_)) {
             seed.users = previous_users(config).map_err(io::Error::other)?;
             seed.functions = functions::previous(&self.dir, shared);
+            seed.synchronous = config.memory.synchronous;
         }
         if !self.is_member && !seed.holdings.groups.is_empty() {
             let control = self.dir.join(CONTROL_FOLDER);
@@ -121,7 +122,7 @@ impl DataHistory {
                 File::create(functions::mark(&self.dir))?;
             }
             folder::sync(&control)?;
-            warn_of_limits(config, engine);
+            warn_of_excess(engine);
         }
         let _ = self.loaded.set(seed);
         Ok(())
@@ -210,16 +211,7 @@ fn positions(engine: &Engine) -> u64 {
     )
 }
 
-/// Warns of settings under which a new cluster would protect the data less than before.
-fn warn_of_limits(config: &Config, engine: &Engine) {
-    let databases = config.memory.synchronous.without(config.cluster.settings().synchronous());
-    if !databases.is_empty() {
-        tracing::warn!(
-            %databases,
-            "these databases were synchronous, but are not in this node's configuration: if a new \
-             cluster forms, set their mode again with `crabcache cluster config set`"
-        );
-    }
+fn warn_of_excess(engine: &Engine) {
     if engine.max_memory().is_some_and(|limit| engine.used_bytes() > limit) {
         tracing::warn!(
             "the data exceeds memory.max_memory: the node evicts keys or refuses writes, as its \

@@ -183,7 +183,11 @@ fn cluster_is_rebuilt_from_a_backup() {
 
 #[test]
 fn cluster_without_control_stores_continues_from_the_newest_copies() {
-    let mut nodes = Nodes::start(3, &["wal.policy=sync", "cluster.replication=sync"]);
+    let mut nodes = Nodes::start(3, &["wal.policy=sync"]);
+    nodes.hurry();
+    let words = ["config", "set", "replication=sync"];
+    eventually("synchronous mode", || nodes.try_operate(1, &words).status.success());
+    nodes.until_well();
     let mut client = nodes.plain(3);
     let deleted = "#!lua name=gone\nredis.register_function('gone', function() end)";
     check_answered(&mut client, &["FUNCTION", "LOAD", "REPLACE", deleted], "$4\r\ngone\r\n");
@@ -207,6 +211,38 @@ fn cluster_without_control_stores_continues_from_the_newest_copies() {
     dataset::verify(&mut client, DATABASES, KEYS);
     assert_eq!(client.run(&["FUNCTION", "LIST"]).array().len(), 1);
     assert!(!client.run(&["ACL", "USERS"]).array().contains(&Reply::bulk("gone")));
+    let mode = nodes.try_operate(1, &["config", "get", "replication"]).stdout;
+    assert!(String::from_utf8_lossy(&mode).split_whitespace().any(|word| word == "sync"));
+}
+
+#[test]
+fn seeds_that_lack_groups_wait_for_their_node_or_an_operator() {
+    let mut nodes = Nodes::start(2, &["wal.policy=sync", "cluster.replication_factor=1"]);
+    dataset::write_keys(&mut nodes.plain(1), 0, 100);
+    let (second, aside) = (data(&nodes, 2), nodes.folder(2).join("aside"));
+    let form_without_second_disk = |nodes: &mut Nodes| {
+        for number in [1, 2] {
+            nodes.kill(number);
+            fs::remove_dir_all(data(nodes, number).join("control")).expect("a directory");
+        }
+        fs::rename(&second, &aside).expect("a directory");
+        [1, 2].into_iter().for_each(|number| nodes.start_one(number));
+        eventually("the reason for waiting", || {
+            nodes.status(1).is_some_and(|it| it.to_string().contains("earlier cluster, but lack"))
+        });
+    };
+    form_without_second_disk(&mut nodes);
+    nodes.kill(2);
+    fs::remove_dir_all(&second).expect("a directory");
+    fs::rename(&aside, &second).expect("a directory");
+    nodes.start_one(2);
+    nodes.until_well();
+    assert_eq!(dataset::intact_keys(&mut nodes.plain(1), 0, 100), 100);
+
+    form_without_second_disk(&mut nodes);
+    nodes.operate(1, &["form", "--without", "lost:7101"]);
+    nodes.until_well();
+    assert!((20..80).contains(&dataset::intact_keys(&mut nodes.plain(1), 0, 100)));
 }
 
 #[test]

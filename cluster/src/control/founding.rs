@@ -2,11 +2,14 @@
 
 use super::command::Rejection;
 use super::functions::Functions;
-use super::history::{Conflict, HeldGroup, History, HistoryId, Holdings, Origin, common_origin};
+use super::history::{
+    Conflict, HeldGroup, History, HistoryId, Holdings, Origin, common_origin, missing_groups,
+};
 use super::placement::place;
-use super::settings::{ExtendedSettings, Settings};
+use super::settings::{ExtendedSettings, Replication, Settings};
 use super::state::{ControlState, GroupConfig};
 use super::users::Users;
+use crate::database::DatabaseSet;
 use crate::features::RECOVERY_PROTOCOL;
 use crate::node::{ClusterId, Member, NodeId, Registration};
 use crate::record::Epoch;
@@ -24,6 +27,9 @@ pub struct SeedData {
     pub users: Users,
     /// The same for function libraries.
     pub functions: Functions,
+    /// The databases that were synchronous there. Messages carry them separately.
+    #[serde(skip)]
+    pub synchronous: DatabaseSet,
 }
 
 /// The first entry of a cluster's control log.
@@ -39,14 +45,15 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// Combines the data of these seeds. The newest users and libraries of its origin are kept.
+    /// Combines the data of these seeds. The newest users and libraries of its origin are kept, and
+    /// synchronous databases stay synchronous.
     ///
     /// # Errors
     /// When two seeds have data of different origins.
     pub fn new(
         cluster: ClusterId,
         history: HistoryId,
-        settings: Settings,
+        mut settings: Settings,
         seeds: Vec<(Registration, SeedData)>,
     ) -> Result<Founding, Conflict> {
         let origin = common_origin(seeds.iter().map(|(it, data)| (it.node, &data.holdings)))?;
@@ -54,6 +61,13 @@ impl Founding {
         let related = || seeds.iter().map(|(_, data)| data).filter(is_related);
         let users = related().map(|data| &data.users).max_by_key(|it| it.version);
         let functions = related().map(|data| &data.functions).max_by_key(|it| it.version);
+        let previous: DatabaseSet = related().flat_map(|data| data.synchronous.iter()).collect();
+        if previous == DatabaseSet::ALL {
+            settings.replication = Replication::Sync;
+        }
+        let added = previous.without(settings.synchronous());
+        let listed = &mut settings.extended.sync_databases;
+        *listed = listed.iter().chain(added.iter()).collect();
         Ok(Founding {
             cluster,
             history,
@@ -67,10 +81,7 @@ impl Founding {
 
     /// How many groups of a previous cluster no seed has. They start empty.
     pub fn missing_groups(&self) -> usize {
-        match self.origin() {
-            Ok(Some(Origin::Cluster(_))) => self.copies().iter().filter(|it| it.is_empty()).count(),
-            _ => 0,
-        }
+        missing_groups(self.seeds.iter().map(|(_, held)| held))
     }
 
     fn origin(&self) -> Result<Option<Origin>, Conflict> {

@@ -4,7 +4,7 @@
 use super::state::ControlState;
 use crate::node::{ClusterId, NodeId};
 use crate::record::{Epoch, Seq};
-use crate::slot::Group;
+use crate::slot::{GROUPS_WITH_PINNED, Group};
 use rapidhash::v3::rapidhash_v3;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -99,6 +99,13 @@ pub fn common_origin<'a>(
         Some(other) => Err(Conflict([first, other])),
         None => Ok(Some(first.1)),
     }
+}
+
+/// How many groups of a previous cluster none of these seeds has.
+pub fn missing_groups<'a>(seeds: impl IntoIterator<Item = &'a Holdings>) -> usize {
+    let of_cluster = seeds.into_iter().filter(|held| matches!(held.origin, Origin::Cluster(_)));
+    let held: BTreeSet<Group> = of_cluster.flat_map(|it| &it.groups).map(|it| it.group).collect();
+    if held.is_empty() { 0 } else { usize::from(GROUPS_WITH_PINNED) - held.len() }
 }
 
 impl Default for Holdings {

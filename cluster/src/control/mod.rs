@@ -49,6 +49,7 @@ pub use functions::{
 pub use health::{Health, Position};
 pub use history::{
     Conflict, HeldGroup, History, HistoryId, Holdings, Origin, common_origin, fingerprint,
+    missing_groups,
 };
 pub use load::{Advice, Balancer, NodeLoad};
 pub use pinned::PinnedState;

@@ -88,7 +88,9 @@ fn existing_copy(config: &Config) -> Option<PathBuf> {
 pub fn stored_users(config: &Config) -> Result<Definitions, String> {
     match existing_copy(config) {
         Some(path) => config::read_acl_file(&path).map_err(|reason| {
-            format!("{reason}; this is a copy of the cluster's users, which can be deleted")
+            format!(
+                "{reason}; this is a copy of the cluster's users: replace it with another node's"
+            )
         }),
         None => config.users(),
     }

@@ -56,12 +56,15 @@ pub(super) async fn watch(core: Arc<Core>) {
         for node in down.into_iter().take(FENCE_WITNESSES_MAX) {
             let (transport, body) = (transport.clone(), encoded(&core.standing()));
             let wait = Duration::from_millis(CONTROL_WHO_MS_MAX);
-            calls
-                .spawn(async move { transport.call(node, Kind::Standing as u8, body, wait).await });
+            calls.spawn(async move {
+                (node, transport.call(node, Kind::Standing as u8, body, wait).await)
+            });
         }
         while let Some(call) = calls.join_next().await {
-            if matches!(call, Ok(Ok(reply)) if codec::decode(&reply) == Ok(true)) {
-                core.fence().await;
+            if let Ok((node, Ok(reply))) = call
+                && codec::decode(&reply) == Ok(true)
+            {
+                core.fence_if_same_history(node).await;
             }
         }
     }
@@ -101,11 +104,22 @@ impl Core {
         members.sort_unstable();
         let asked: Vec<_> = members.iter().take(FENCE_WITNESSES_MAX).map(|(_, id)| *id).collect();
         let verdicts = self.visit_all(asked, Kind::Standing, encoded(&self.standing())).await;
-        let is_superseded = verdicts.into_values().any(|verdict| verdict);
-        if is_superseded {
+        for (witness, is_superseded) in verdicts {
+            if is_superseded && self.fence_if_same_history(witness).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Acts on the verdict of a witness, and returns whether that fenced this node. Generations are
+    /// comparable only within one history: a cluster that forms again starts with the first one.
+    async fn fence_if_same_history(&self, witness: NodeId) -> bool {
+        let is_same = self.shares_history_with(witness).await;
+        if is_same {
             self.fence().await;
         }
-        is_superseded
+        is_same
     }
 
     /// Ends this node's lease and its process.

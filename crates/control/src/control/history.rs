@@ -10,10 +10,12 @@ use crate::{clock, logging};
 use bytes::Bytes;
 use cluster::control::{
     Conflict, ControlCommand, ControlState, Founding, History, HistoryId, Origin, SeedData,
-    Settings, common_origin,
+    Settings, common_origin, missing_groups,
 };
+use cluster::database::DatabaseSet;
+use cluster::discard::{Grounds, may_discard};
 use cluster::features::RECOVERY_PROTOCOL;
-use cluster::node::{ClusterId, Registration};
+use cluster::node::{ClusterId, NodeId, Registration};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +44,8 @@ enum Report {
     /// The node's cluster is not formed yet. The number is [`Registration::start`].
     Seed(u64, Box<SeedData>),
     Formed(History),
+    /// Like `Seed`, with the databases that were synchronous in its previous cluster.
+    SynchronousSeed(u64, Box<SeedData>, DatabaseSet),
 }
 
 impl Core {
@@ -50,7 +54,11 @@ impl Core {
     }
 
     fn report(&self) -> Report {
-        let seed = || Report::Seed(self.registration.start, self.options.data.seed.clone().into());
+        let (start, data) = (self.registration.start, &self.options.data.seed);
+        let seed = || match data.synchronous.is_empty() {
+            true => Report::Seed(start, data.clone().into()),
+            false => Report::SynchronousSeed(start, data.clone().into(), data.synchronous),
+        };
         self.state().history().map_or_else(seed, Report::Formed)
     }
 
@@ -68,6 +76,13 @@ impl Core {
         let called = transport.call_address(address, Kind::History as u8, encoded(&()), bound);
         let (_, reply) = called.await.map_err(|error| format!("{address}: {error}"))?;
         codec::decode(&reply).map_err(|error| format!("{address}: {error}"))
+    }
+
+    /// Whether another node reports the history of this node's cluster.
+    pub(super) async fn shares_history_with(&self, node: NodeId) -> bool {
+        let report = self.visit(node, Kind::History, encoded(&()), CONTROL_HISTORY_MS_MAX).await;
+        let Some(Report::Formed(theirs)) = report else { return false };
+        self.state().history().is_some_and(|own| own.id == theirs.id)
     }
 
     /// Asks these seeds for their data. A seed that has any must reply, and so must the others
@@ -88,6 +103,9 @@ impl Core {
             let address = &seed.addresses.control;
             match report {
                 Ok(Report::Seed(start, data)) if start == seed.start => found.push((seed, *data)),
+                Ok(Report::SynchronousSeed(start, data, synchronous)) if start == seed.start => {
+                    found.push((seed, SeedData { synchronous, ..*data }));
+                }
                 Err(_) if self.without.lock().contains(address) || is_late && !seed.restored => {
                     found.push((seed, SeedData::default()));
                 }
@@ -119,7 +137,7 @@ impl Core {
         seeds.retain(|seed| seed.restored);
         let seeds = self.survey(seeds, false).await?;
         let holdings = seeds.iter().map(|(seed, data)| (seed.node, &data.holdings));
-        let Err(conflict) = common_origin(holdings) else { return Ok(()) };
+        let Err(conflict) = common_origin(holdings) else { return self.check_complete(&seeds) };
         let reason = describe(conflict);
         if seeds.iter().any(|(seed, _)| seed.node == self.me()) {
             self.shared.trouble(Some(reason.clone()));
@@ -127,6 +145,22 @@ impl Core {
             self.refuse_data(&reason);
         }
         Err(reason)
+    }
+
+    /// Waits for an operator while the seeds lack groups of their previous cluster. A node that has
+    /// them could not join later, because the new cluster has another history.
+    fn check_complete(&self, seeds: &[(Registration, SeedData)]) -> Result<(), String> {
+        let missing = missing_groups(seeds.iter().map(|(_, data)| &data.holdings));
+        let accepts_loss = !self.without.lock().is_empty();
+        if missing == 0 || may_discard(Grounds::Operator { accepts_loss }) {
+            return Ok(());
+        }
+        Err(format!(
+            "the seeds have data of an earlier cluster, but lack {missing} of its groups. List \
+             every node that has data in cluster.seeds, and restart the nodes. If a node's data \
+             is lost, send `crabcache cluster form --without HOST:PORT` with its address to the \
+             first seed, and those groups start empty"
+        ))
     }
 
     /// Makes the seeds with data founders, also if this node leads without having begun to form.
@@ -180,7 +214,7 @@ impl Core {
             }
             Affiliation::Member { .. } => match self.ask_history(address).await? {
                 Report::Formed(history) => Some(history),
-                Report::Seed(..) => None,
+                Report::Seed(..) | Report::SynchronousSeed(..) => None,
             },
         };
         let history = history.ok_or("the cluster is being formed")?;

@@ -1,7 +1,9 @@
 //! Recovery from a lost majority: several survivors, learners, restarts, and old members that
 //! return.
 
-use crate::control_world::{World, node, steady};
+use crate::control_world::{World, address, node, steady};
+use cluster::features::PROTOCOLS;
+use cluster::node::ClusterId;
 use crabcache_control::control::{Recovered, StartError};
 use testkit::eventually;
 
@@ -43,7 +45,7 @@ fn running_survivors_are_not_down_and_keep_their_groups() {
     let mut world = World::formed_with(5, steady());
     (1..=3).for_each(|number| world.stop(number));
     eventually("a census", || [4, 5].iter().all(|id| world.control(*id).census().is_some()));
-    world.wait(4, "sure who is down", |p| p.down == [1, 2, 3].map(node).into());
+    world.wait(4, "aware of the stopped nodes", |p| p.down == [1, 2, 3].map(node).into());
     let before = world.published(4).state.clone();
     let is_lost = |id: cluster::node::NodeId| id.number() <= 3;
     let lost = before.groups().filter(|(_, config)| config.nodes().all(is_lost)).count();
@@ -89,4 +91,37 @@ fn a_running_old_majority_is_fenced_when_the_partition_heals() {
     assert_eq!(world.published(3).state.settings.moves_max, 7);
     (1..=3).for_each(|number| world.stop(number));
     assert!(matches!(world.try_start_with(1, |_| {}), Err(StartError::Fenced)));
+}
+
+#[test]
+fn a_recovered_node_of_an_earlier_history_fences_no_member_of_a_new_cluster() {
+    let mut world = World::new(3);
+    world.settings = steady();
+    // Clusters with the same certificate authority have the same ID.
+    let start = |world: &mut World, number| {
+        world.start_with(number, |options| {
+            (options.cluster, options.protocol) = (Some(ClusterId(7)), PROTOCOLS);
+        });
+    };
+    let until_member = |world: &World, number| {
+        world.wait(number, "registered or fenced", |p| p.me.is_some() || p.must_end.is_some());
+        assert_eq!(world.published(number).must_end, None);
+    };
+    (1..=3).for_each(|number| start(&mut world, number));
+    (1..=3).for_each(|number| until_member(&world, number));
+    (1..=2).for_each(|number| world.stop(number));
+    recover(&world, 3, &[1, 2]).expect("a recovery");
+    world.stop(3);
+    for number in 1..=2 {
+        world.wipe(number);
+        start(&mut world, number);
+        world.control(number).form_without(vec![address(3)]).expect("it runs");
+    }
+    (1..=2).for_each(|number| until_member(&world, number));
+
+    world.stop(1);
+    start(&mut world, 3);
+    until_member(&world, 3);
+    start(&mut world, 1);
+    until_member(&world, 1);
 }

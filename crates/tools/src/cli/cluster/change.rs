@@ -133,7 +133,8 @@ pub(in crate::cli) struct RecoverMajority {
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Form {
     /// Seed to skip, as written in cluster.seeds; may be repeated. Use this only if no seed
-    /// belongs to a cluster, or there will be two clusters.
+    /// belongs to a cluster, or there will be two clusters. Groups that no other seed has start
+    /// empty.
     #[arg(long, required = true, value_name = "HOST:PORT")]
     without: Vec<String>,
     #[command(flatten)]
