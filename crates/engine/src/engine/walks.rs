@@ -35,7 +35,7 @@ pub(super) struct Walk {
     waiting_bytes: usize,
     /// With more waiting changes, the walk is overrun.
     waiting_bytes_max: usize,
-    /// A copy of `waiting_bytes` that can be read without the lock.
+    /// The waiting bytes beyond [`Walk::held_bytes_max`], which can be read without the lock.
     meter: Option<Arc<AtomicUsize>>,
     /// Whether all items were visited.
     is_through: bool,
@@ -159,9 +159,16 @@ impl Walk {
         }
     }
 
+    /// The size of the changes that may wait for the large collections which are being copied.
+    fn held_bytes_max(&self) -> usize {
+        let copied = self.inner.iter().filter_map(|inner| inner.export.as_ref());
+        copied.map(Export::bytes).sum::<usize>() / WALK_HELD_PART
+    }
+
     fn update_meter(&self) {
         if let Some(meter) = &self.meter {
-            meter.store(self.waiting_bytes, Ordering::Relaxed);
+            meter
+                .store(self.waiting_bytes.saturating_sub(self.held_bytes_max()), Ordering::Relaxed);
         }
     }
 
@@ -201,9 +208,7 @@ impl Walk {
         }
         self.waiting_bytes += effect.encoded_bytes();
         self.update_meter();
-        let copied = self.inner.iter().filter_map(|inner| inner.export.as_ref());
-        if self.waiting_bytes > self.waiting_bytes_max
-            && self.waiting_bytes > copied.map(Export::bytes).sum::<usize>() / WALK_HELD_PART
+        if self.waiting_bytes > self.waiting_bytes_max && self.waiting_bytes > self.held_bytes_max()
         {
             return self.abandon();
         }

@@ -14,6 +14,8 @@ use crabcache_engine::limits::{LARGE_EXPORT_BYTES, LOG_POSTPONED_BYTES, LONG_STE
 use crabcache_protocol::command::Time;
 use crabcache_protocol::command::reply::{Reply, ReplyWriter};
 use crabcache_protocol::resp::{Encoder, Output, Version};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use testkit::Random;
 
 pub(crate) const NOW: Time = Time(1_800_000_000_000);
@@ -210,6 +212,20 @@ fn a_queue_that_grows_while_it_is_copied_keeps_its_order() {
         command(&engine, &format!("lpush {{a}}2 {steps}"));
     }
     assert!(steps > 4, "{steps} steps");
+}
+
+#[test]
+fn writers_of_a_collection_that_is_being_copied_are_slowed_only_beyond_an_allowance() {
+    let (engine, meter) = (logging(&EngineOptions::default()), Arc::new(AtomicUsize::new(0)));
+    push(&engine, "{a}1", "an-element-of-the-list", 100);
+    let copying = Copying::new(&engine);
+    engine.meter_walk(copying.walk, u64::MAX, meter.clone());
+    copying.step(&engine);
+    for (thousands, is_slowed) in [(3, false), (10, true)] {
+        push(&engine, "{a}1", "an-element-of-the-list", thousands);
+        assert_eq!(meter.load(Ordering::Relaxed) > 0, is_slowed);
+    }
+    while copying.step(&engine).is_some() {}
 }
 
 #[test]
