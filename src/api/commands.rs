@@ -154,10 +154,11 @@ pub fn pipeline_commands(body: &[u8]) -> Option<(Vec<u8>, usize)> {
 /// Executes commands outside a transaction.
 async fn execute(request: &mut Request, list: Vec<Command>) -> Result<Replies, Problem> {
     let is_script = |spec: &Spec| matches!(spec.session_op(), Some(SessionOp::Run(_)));
-    let has_script = list.iter().filter_map(Command::spec).any(is_script);
+    // The worker limits the reply of one script, but not the sum of a pipeline's replies.
+    let is_one_script = matches!(&list[..], [only] if only.spec().is_some_and(is_script));
     let mut commands = Commands::default();
     encode(list, &mut commands)?;
-    match has_script {
+    match is_one_script {
         true => request.execute_atomic(&commands).await,
         false => request.execute(&commands).await,
     }

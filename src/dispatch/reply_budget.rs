@@ -22,6 +22,8 @@ pub(crate) struct ReplyBudget {
     pub(super) limit: ReplyLimit,
     /// What they may take once it has written.
     ceiling: u64,
+    /// The most that can be sent to the caller.
+    transferable: u64,
     /// The length of the output before them, and how much of that was copied.
     start_len: usize,
     start_copied: usize,
@@ -60,6 +62,7 @@ impl Dispatch<'_> {
                 copies_values: out.buffering() == Buffering::Copied || self.caller.is_http,
             },
             ceiling: with_forecast_margin(working).min(most),
+            transferable: most,
             start_len: out.output().len(),
             start_copied: out.output().copied_bytes(),
         }
@@ -78,11 +81,20 @@ impl ReplyBudget {
         self.exceeds(self.limit.bytes, engine, out)
     }
 
-    /// Marks the start of the next reply, if the earlier ones exceed the ceiling.
+    /// Marks the start of the next reply, if the earlier ones exceed the ceiling. The reply of a
+    /// command that `may_write` can be the only copy of what it removes, so it is kept until the
+    /// replies are also larger than all the data that the node can hold.
     #[inline]
-    pub(crate) fn excess(&self, engine: &Engine, out: &mut Answer<'_>) -> Option<ExcessReply> {
-        self.exceeds(self.ceiling, engine, out)
-            .then(|| ExcessReply { mark: out.output().mark(), output_len: out.output().len() })
+    pub(crate) fn excess(
+        &self,
+        engine: &Engine,
+        may_write: impl FnOnce() -> bool,
+        out: &mut Answer<'_>,
+    ) -> Option<ExcessReply> {
+        let removable = || engine.max_memory().unwrap_or(0).min(self.transferable);
+        (self.exceeds(self.ceiling, engine, out)
+            && (!may_write() || self.exceeds(removable(), engine, out)))
+        .then(|| ExcessReply { mark: out.output().mark(), output_len: out.output().len() })
     }
 
     #[inline]

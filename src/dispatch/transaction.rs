@@ -136,7 +136,7 @@ impl Dispatch<'_> {
             let out = &mut budget.answer(out);
             for plan in plans {
                 if let Plan::Key { spec, .. } = plan {
-                    let excess = budget.excess(&node.engine, out);
+                    let excess = budget.excess(&node.engine, || has_effect(plan), out);
                     self.execute_queued_data(spec, plan, transaction, out);
                     excess.into_iter().for_each(|excess| excess.drop_if_long(out));
                 }
@@ -182,7 +182,7 @@ impl Dispatch<'_> {
                 }
                 self.observe(&plan, args, client.address().as_ref(), client);
                 if !is_deferred {
-                    let excess = budget.excess(&node.engine, out);
+                    let excess = budget.excess(&node.engine, || has_effect(&plan), out);
                     self.execute_queued(&plan, &mut running, client, out);
                     excess.into_iter().for_each(|excess| excess.drop_if_long(out));
                 }

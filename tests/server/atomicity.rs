@@ -117,6 +117,24 @@ fn short_replies_from_large_keys_are_not_refused() {
 }
 
 #[test]
+fn a_consumer_is_charged_only_for_the_entries_that_it_can_get() {
+    let node = Node::start(&NO_EVICTION);
+    let client = &mut node.connect();
+    add(client, "RPUSH list", 500);
+    let value = "v".repeat(10_000);
+    let entry = ["XADD", "s", "*", "field", &value];
+    (0..1500).for_each(|_| drop(client.run(&entry)));
+    sizes(exec(client, &["XGROUP CREATE s current $", "XGROUP CREATE s late 0"]));
+    client.run(&entry);
+    // These leave less reply space than the stream takes.
+    let beside_reads = |line| [&[line][..], &["LRANGE list 0 -1"; 4]].concat();
+    for line in ["XREADGROUP GROUP current c STREAMS s >", "XREADGROUP GROUP late c STREAMS s 0"] {
+        assert_eq!(sizes(exec(client, &beside_reads(line)))[0], 1);
+    }
+    check_refused(client, &beside_reads("XREADGROUP GROUP late c STREAMS s >"));
+}
+
+#[test]
 fn large_stored_results_are_refused_before_the_first_write() {
     let quota = ["memory.max_memory=256MiB", "databases.max_memory=1=32MiB"];
     for (settings, database) in [(&NO_EVICTION[..], "0"), (&quota, "1")] {
@@ -170,6 +188,8 @@ fn the_rest_api_returns_what_a_transaction_has_removed() {
     let (node, port) = crate::rest_api::start(&["memory.max_memory=32MiB"]);
     let (client, mut http) = (&mut node.connect(), Http::connect(port));
     client.check(&["SET", "a", &"v".repeat(17 << 20)], "+OK\r\n");
+    let pipeline = json!([["EVAL", "return 1", "0"], ["GET", "a"]]).to_string();
+    assert_eq!(Http::connect(port).call("POST /v1/commands/pipeline", &[], pipeline).status, 413);
     let mut call = |commands: serde_json::Value| {
         http.call("POST /v1/commands/multi-exec", &[], commands.to_string())
     };

@@ -34,16 +34,24 @@ struct Group(PathBuf);
 
 impl Group {
     /// A new one below this process's own, or else below the root; `None` where there can be none.
-    fn new() -> Option<Group> {
+    fn new(test: &str) -> Option<Group> {
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let own = own.lines().find_map(|line| line.split_once(":memory:"));
         let own = own.map_or("", |(_, path)| path.trim_start_matches('/'));
-        let name = format!("crabcache-test-{}", std::process::id());
+        let name = format!("crabcache-test-{}-{test}", std::process::id());
         let below = [Path::new("/sys/fs/cgroup/memory").join(own), "/sys/fs/cgroup".into()];
         below
             .into_iter()
             .map(|folder| Group(folder.join(&name)))
             .find(|group| fs::create_dir(&group.0).is_ok() && group.charged().is_some())
+    }
+
+    fn start(&self, settings: &[&str]) -> Node {
+        // Join before the server starts: a group is not charged for memory touched earlier.
+        let mut in_group = Command::new("/bin/sh");
+        in_group.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(self.0.join("cgroup.procs"));
+        in_group.arg(env!("CARGO_BIN_EXE_crabcache"));
+        Node::run(in_group, None, settings)
     }
 
     /// Bytes that it is charged for.
@@ -62,14 +70,11 @@ impl Drop for Group {
 
 #[test]
 fn a_control_group_is_not_charged_for_what_was_deleted() {
-    let Some(group) = require_some("permission to create a memory cgroup", Group::new()) else {
+    let Some(group) = require_some("permission to create a memory cgroup", Group::new("deleted"))
+    else {
         return;
     };
-    // Join before the server starts: a group is not charged for memory that was touched earlier.
-    let mut in_group = Command::new("/bin/sh");
-    in_group.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(group.0.join("cgroup.procs"));
-    in_group.arg(env!("CARGO_BIN_EXE_crabcache"));
-    let node = Node::run(in_group, None, &["server.workers=1", "memory.max_memory=256MiB"]);
+    let node = group.start(&["server.workers=1", "memory.max_memory=256MiB"]);
     let mut client = node.connect();
     let value = "v".repeat(1000);
     let keys: Vec<String> = (0..100_000).map(|i| format!("key:{i}")).collect();
@@ -89,4 +94,23 @@ fn a_control_group_is_not_charged_for_what_was_deleted() {
     }
     eventually("the charge sinks", || charged() < full - 50 * MIB);
     drop(node);
+}
+
+#[test]
+#[cfg(feature = "scripts")]
+fn a_transaction_in_a_small_container_returns_all_that_its_scripts_pop() {
+    let Some(group) = require_some("permission to create a memory cgroup", Group::new("pop"))
+    else {
+        return;
+    };
+    let set_limit = |file| fs::write(group.0.join(file), (384 * MIB).to_string());
+    set_limit("memory.limit_in_bytes").or_else(|_| set_limit("memory.max")).expect("a limit");
+    let node = group.start(&["server.workers=1", "memory.max_memory=288MiB"]);
+    let (mut client, value) = (node.connect(), "v".repeat(10_000));
+    let push = [&["RPUSH", "jobs"][..], &[value.as_str(); 100]].concat();
+    assert!((1..=220).all(|round| client.number(&push) == round * 100));
+    let pop = &["EVAL", "return redis.call('LPOP', KEYS[1], 200)", "1", "jobs"][..];
+    let commands = [&[&["MULTI"][..]][..], &[pop; 100], &[&["EXEC"]]].concat();
+    let replies = client.run_all(&commands).pop().expect("a reply").array();
+    assert_eq!(replies.into_iter().map(|it| it.array().len()).sum::<usize>(), 20_000);
 }

@@ -188,7 +188,7 @@ impl Batch<'_> {
                 Plan::Refused(_) if !has_reply => {}
                 _ => continue,
             }
-            let excess = budget.excess(&self.worker.shared.engine, &mut self.answer);
+            let excess = budget.excess(&self.worker.shared.engine, || false, &mut self.answer);
             match self.execute_one(session, &plan) {
                 Some(Pause::Reply) => {
                     // A function of this transaction would have run its old code.

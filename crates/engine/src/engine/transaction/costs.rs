@@ -9,6 +9,7 @@ use crate::command::types::{
 };
 use crate::command::{Args, Command, KeyOp, KeysOp, SetOp, SpaceOp};
 use std::collections::HashSet;
+use values::stream::{Id, Stream};
 
 /// In a reply, short elements take up to this many times their stored size.
 const ENCODED_FACTOR: u64 = 4;
@@ -152,6 +153,22 @@ fn returned_to_group(args: Args<'_>) -> Returned {
         true => Returned::Elements(ANY),
         false => Returned::Taken(if op.count == 0 { ANY } else { op.count }),
     }
+}
+
+/// The most entries that an XREADGROUP can return from the stream `name`. It is `None` for other
+/// commands, and if the consumer group does not exist yet.
+pub(super) fn deliverable(command: &Command<'_>, name: &[u8], stream: &Stream) -> Option<u64> {
+    let Command::Keys(KeysOp::Typed(_, SeveralOp::Streams(read))) = command else { return None };
+    let (op, claim) = ReadOp::parse_with_claim(read.args, true).ok()?;
+    let (group_name, consumer) = op.group?;
+    let group = stream.group(group_name)?;
+    let (_, id) = op.keys.iter().zip(op.ids.iter()).find(|(key, _)| *key == name)?;
+    let most = if op.count == 0 { ANY } else { op.count };
+    if id != b">" {
+        return Some(group.pending_of(consumer, Id::MIN).take(most as usize).count() as u64);
+    }
+    let unread = group.last().next().map_or(0, |from| stream.count(from, Id::MAX, most));
+    Some(claim.map_or(unread, |_| unread + group.pending_len() as u64).min(most))
 }
 
 pub(super) fn stored<'c>(command: &Command<'c>) -> Stored<'c> {

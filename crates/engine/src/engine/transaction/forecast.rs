@@ -165,6 +165,7 @@ impl<'c> Forecaster<'_, '_, 'c> {
             }
             (Returned::Taken(count), Some(limit)) => {
                 for name in names {
+                    let count = self.deliverable(command, name).unwrap_or(count);
                     let [part, all] = [count, ANY].map(|count| self.part(name, count, limit));
                     let taken = &mut self.pending.entry(name).or_default().taken_bytes;
                     let part = part.min(all.saturating_sub(*taken));
@@ -183,12 +184,20 @@ impl<'c> Forecaster<'_, '_, 'c> {
         bytes
     }
 
-    /// The size in a reply of a key's string, or of `count` average elements of its collection.
-    fn part(&self, name: &[u8], count: u64, limit: ReplyLimit) -> u64 {
+    fn value(&self, name: &[u8]) -> Option<ItemValue<'_>> {
         let Transaction { engine, guards, when, .. } = &*self.transaction;
         let key = engine.key(name);
-        let Some(shard) = guards.get(engine.shard_of(&key)) else { return 0 };
-        let view = match shard.store.peek(&key, when.now).map(|item| item.value) {
+        Some(guards.get(engine.shard_of(&key))?.store.peek(&key, when.now)?.value)
+    }
+
+    fn deliverable(&self, command: &Command<'_>, name: &[u8]) -> Option<u64> {
+        let ItemValue::Elements(view) = self.value(name)? else { return None };
+        costs::deliverable(command, name, view.as_large()?.as_stream()?)
+    }
+
+    /// The size in a reply of a key's string, or of `count` average elements of its collection.
+    fn part(&self, name: &[u8], count: u64, limit: ReplyLimit) -> u64 {
+        let view = match self.value(name) {
             Some(ItemValue::Elements(view)) => view,
             Some(ItemValue::Shared(_)) if !limit.copies_values => return 0,
             string => return string.map_or(0, |string| string.bytes().len() as u64),
