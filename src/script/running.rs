@@ -1,6 +1,6 @@
-//! Which scripts run now and for how long, and who ends them. A worker that runs a script serves
-//! nobody else, and others wait for its locks, so a script is stopped after a while. One that has
-//! written runs to its end, unless `server.stop_writing_scripts` is set.
+//! Tracks the running scripts and their time limits. A script blocks its worker and its shards, so
+//! it is stopped after a while. One that has written runs to its end, unless
+//! `server.stop_writing_scripts` is set.
 
 use super::Lateness;
 use crate::clock;

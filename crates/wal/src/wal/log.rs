@@ -1,6 +1,6 @@
-//! The log of a running node. One thread writes the records of all shards, and syncs for everyone
-//! who waits. Records are kept until they are synced: after an error, all of them are written again
-//! to another segment.
+//! The log of a running node. One thread writes the records of all shards, and one sync serves all
+//! waiting writes. Records are kept until they are synced: after an error, all of them are written
+//! again to another segment.
 
 mod figures;
 mod put;
