@@ -63,6 +63,12 @@ impl Asker {
     }
 }
 
+/// The number of keys on a node, including those of its replicas.
+pub fn stored_keys(address: SocketAddr) -> Option<u64> {
+    let reply = Asker::connect(address, ASK_MS_MAX).ok()?.ask(&["STATS"]).ok()?;
+    serde_json::from_str::<Value>(reply.text()?).ok()?["global"]["items"].as_u64()
+}
+
 /// How a cluster stands, as one node tells.
 #[derive(Clone, Debug)]
 pub struct Status(Value);

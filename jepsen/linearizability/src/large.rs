@@ -6,12 +6,13 @@ use jepsen::Failure;
 use jepsen::clock;
 use jepsen::limits::WELL_NS_MAX;
 use jepsen::reply::Reply;
-use jepsen::status::Asker;
-use std::net::IpAddr;
+use jepsen::status::{Asker, stored_keys};
+use std::net::{IpAddr, SocketAddr};
 
 /// The replication backlog and the staging buffer each have 16 MiB.
 const LARGE_BYTES: usize = 20 << 20;
 const FILLER_BYTES: usize = 256 << 10;
+const FILLERS: usize = LARGE_BYTES / FILLER_BYTES;
 const REPLY_MS_MAX: u64 = 30_000;
 const LONG_SCRIPT: &str = "redis.call('INCR', KEYS[1]) \
     local began = os.clock() \
@@ -32,7 +33,7 @@ impl Value {
     /// Values that together make the database larger than the buffers.
     pub fn fillers() -> impl Iterator<Item = Value> {
         let filler = |number| Value { key: format!("filler:{number}"), bytes: FILLER_BYTES };
-        (0..LARGE_BYTES / FILLER_BYTES).map(filler)
+        (0..FILLERS).map(filler)
     }
 
     fn content(&self) -> String {
@@ -55,6 +56,14 @@ impl Value {
     pub fn delete(&self, host: IpAddr) -> Done {
         Ok(repeat(host, &["DEL", &self.key]).map(drop)?)
     }
+}
+
+/// Whether each of these nodes lacks many of the fillers, judging by its earlier number of keys.
+pub fn have_discarded(before: &[(SocketAddr, u64)]) -> bool {
+    let has_discarded = |&(node, count): &(SocketAddr, u64)| {
+        stored_keys(node).is_some_and(|now| now + FILLERS as u64 / 4 < count)
+    };
+    !before.is_empty() && before.iter().all(has_discarded)
 }
 
 /// Runs a script that writes and then holds the database for four seconds.

@@ -35,6 +35,9 @@ struct Options {
     /// Faults, separated by commas [default: all]. With several, two may overlap.
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
+    /// Inject all the faults in each round, in their order.
+    #[arg(long, requires = "faults")]
+    together: bool,
     /// Also add and remove nodes.
     #[arg(long)]
     resize: bool,
@@ -106,6 +109,9 @@ fn record(options: &Options, nemesis: &mut Nemesis, workload: &Workload) -> Done
             if options.resize {
                 nemesis.resize()?;
                 workload.lock().hosts = hosts(nemesis);
+            }
+            if options.together {
+                return nemesis.round(faults);
             }
             let other = fastrand::choice(faults).filter(|it| *it != fault && fastrand::bool());
             nemesis.round(&[fault].into_iter().chain(other).copied().collect::<Vec<_>>())

@@ -9,9 +9,10 @@ use jepsen::clock::{self, MS, now_ns};
 use jepsen::limits::{ASK_MS_MAX, WELL_NS_MAX};
 use jepsen::nodes::{self, Nodes, PORT_FORWARD};
 use jepsen::reply::Reply;
-use jepsen::status::{Asker, Status};
+use jepsen::status::{Asker, Status, stored_keys};
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -19,6 +20,8 @@ pub type Done = Result<(), Box<dyn Error>>;
 
 /// Enough keys that every node leads some of them.
 const PROBED_KEYS: u32 = 16;
+/// With several, one large record is still unsent when the next one needs its space.
+const LARGE_WRITERS: usize = 4;
 const PORT_SENTINEL: u16 = 26379;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -47,7 +50,7 @@ pub enum Fault {
     HungDisk,
     /// A script writes and then runs for four seconds.
     LongScript,
-    /// A client writes a value that is larger than the replication buffers.
+    /// Four clients each write a value that is larger than the replication buffers.
     LargeValue,
     /// SIGKILL for one node, which returns with an empty data directory.
     LostDisk,
@@ -74,8 +77,8 @@ pub struct Nemesis {
     pub events: BTreeMap<String, u64>,
     /// For each single kill, the time until all probed keys took writes again.
     pub outages_ns: Vec<u64>,
-    /// The large value of this round, and whether its write was acknowledged.
-    large_write: Option<JoinHandle<(Value, bool)>>,
+    /// The large values of this round, and whether their writes were acknowledged.
+    large_writes: Vec<JoinHandle<(Value, bool)>>,
     /// How many acknowledged large values were missing or wrong.
     pub lost_values: usize,
 }
@@ -92,7 +95,7 @@ impl Nemesis {
             next_id,
             events,
             outages_ns,
-            large_write: None,
+            large_writes: Vec::new(),
             lost_values: 0,
         }
     }
@@ -115,6 +118,7 @@ impl Nemesis {
         }
         // A large value is most at risk when its primary fails.
         let preferred = faults.contains(&Fault::LargeValue).then(|| self.large_primary()).flatten();
+        let replicas = preferred.map(|primary| self.key_counts(primary)).unwrap_or_default();
         for fault in faults {
             let began = now_ns();
             self.inject(*fault, preferred)?;
@@ -122,7 +126,11 @@ impl Nemesis {
                 self.probe()?;
                 self.outages_ns.push(now_ns() - began);
             }
-            clock::wait_until(began + fastrand::u64(100..fault.duration_ms_max()) * MS);
+            let until = began + fastrand::u64(100..fault.duration_ms_max()) * MS;
+            match fault {
+                Fault::LargeValue => self.until_written(until, &replicas),
+                _ => clock::wait_until(until),
+            }
         }
         *self.machines.relay.conditions() = Conditions::default();
         for id in self.members.clone() {
@@ -137,7 +145,7 @@ impl Nemesis {
             }
         }
         self.until_replicated()?;
-        if let Some(write) = self.large_write.take() {
+        for write in std::mem::take(&mut self.large_writes) {
             let (value, is_acknowledged) = write.join().map_err(|_| "a client has panicked")?;
             if is_acknowledged {
                 self.check_value(&value)?;
@@ -152,6 +160,22 @@ impl Nemesis {
     pub fn check_value(&mut self, value: &Value) -> Done {
         self.lost_values += usize::from(!value.is_intact(self.nodes.clients(1).ip())?);
         Ok(())
+    }
+
+    /// Waits until this time, and in most rounds until the large writes end. It returns at once
+    /// if the replicas discard their copies, so that the next fault strikes the only one.
+    fn until_written(&self, until: u64, replicas: &[(SocketAddr, u64)]) {
+        let interrupts = fastrand::u8(..4) == 0;
+        let have_ended = || interrupts || self.large_writes.iter().all(JoinHandle::is_finished);
+        let is_over = || now_ns() >= until && have_ended() || large::have_discarded(replicas);
+        clock::eventually(WELL_NS_MAX, || is_over().then_some(()));
+    }
+
+    /// The number of keys on each member but one.
+    fn key_counts(&self, except: u64) -> Vec<(SocketAddr, u64)> {
+        let others = self.members.iter().filter(|id| **id != except);
+        let addresses = others.map(|id| self.nodes.clients(*id));
+        addresses.filter_map(|address| Some((address, stored_keys(address)?))).collect()
     }
 
     /// The primary of the standalone port's database.
@@ -220,11 +244,13 @@ impl Nemesis {
             }
             Fault::LongScript => drop(thread::spawn(move || large::run_long_script(host))),
             Fault::LargeValue => {
-                self.large_write = Some(thread::spawn(move || {
-                    let value = Value::large(now_ns());
-                    let is_acknowledged = value.try_write(host);
-                    (value, is_acknowledged)
-                }));
+                for _ in 0..LARGE_WRITERS {
+                    let value = Value::large(fastrand::u64(..));
+                    self.large_writes.push(thread::spawn(move || {
+                        let is_acknowledged = value.try_write(host);
+                        (value, is_acknowledged)
+                    }));
+                }
             }
             Fault::LostDisk => {
                 self.nodes.break_node(victim, nodes::Fault::Kill)?;
