@@ -102,6 +102,19 @@ pub fn name_databases(databases: &[Database]) -> String {
     format!("database{} {}", if databases.len() == 1 { "" } else { "s" }, runs.join(", "))
 }
 
+/// Names groups for a message, as in "3 groups of database 0 and databases 1 to 16".
+pub fn name_groups(groups: &[Group]) -> String {
+    let pinned: Vec<Database> =
+        groups.iter().filter(|group| group.is_pinned()).map(|group| group.database()).collect();
+    let count = groups.len() - pinned.len();
+    let spread = format!("{count} group{} of database 0", if count == 1 { "" } else { "s" });
+    match (count, pinned.len()) {
+        (_, 0) => spread,
+        (0, _) => name_databases(&pinned),
+        _ => format!("{spread} and {}", name_databases(&pinned)),
+    }
+}
+
 /// The numbers under which a listener shows databases. One database is shown as 0, and only as 0;
 /// the others keep their numbers. If that is a pinned one, the spread database is hidden.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -39,6 +39,10 @@ impl ClusterAdmin for Admin {
         Box::pin(async move { control.recover_majority(without, accepts_loss).await })
     }
 
+    fn accept_missing_groups(&self) -> Result<(), String> {
+        self.0.accept_missing_groups().map_err(|error| error.to_string())
+    }
+
     fn form_without(&self, seeds: Vec<String>) -> Result<(), String> {
         self.0.form_without(seeds).map_err(|error| error.to_string())
     }

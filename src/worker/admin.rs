@@ -59,4 +59,12 @@ pub trait ClusterAdmin: Send + Sync {
     /// # Errors
     /// Why that cannot be.
     fn form_without(&self, seeds: Vec<String>) -> Result<(), String>;
+
+    /// Lets a cluster form although its seeds lack groups of their previous one.
+    ///
+    /// # Errors
+    /// When the control plane cannot take the request.
+    fn accept_missing_groups(&self) -> Result<(), String> {
+        Err("this cluster has no Raft group".into())
+    }
 }

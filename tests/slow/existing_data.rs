@@ -240,7 +240,9 @@ fn seeds_that_lack_groups_wait_for_their_node_or_an_operator() {
     assert_eq!(dataset::intact_keys(&mut nodes.plain(1), 0, 100), 100);
 
     form_without_second_disk(&mut nodes);
-    nodes.operate(1, &["form", "--without", "lost:7101"]);
+    let mistyped = nodes.try_operate(1, &["form", "--without", "127.0.0.1:1"]);
+    assert!(String::from_utf8_lossy(&mistyped.stderr).contains("unknown seed"));
+    nodes.operate(1, &["form", "--accept-data-loss"]);
     nodes.until_well();
     assert!((20..80).contains(&dataset::intact_keys(&mut nodes.plain(1), 0, 100)));
 }

@@ -81,7 +81,7 @@ impl Founding {
 
     /// How many groups of a previous cluster no seed has. They start empty.
     pub fn missing_groups(&self) -> usize {
-        missing_groups(self.seeds.iter().map(|(_, held)| held))
+        missing_groups(self.seeds.iter().map(|(_, held)| held)).len()
     }
 
     fn origin(&self) -> Result<Option<Origin>, Conflict> {

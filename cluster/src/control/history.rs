@@ -4,7 +4,7 @@
 use super::state::ControlState;
 use crate::node::{ClusterId, NodeId};
 use crate::record::{Epoch, Seq};
-use crate::slot::{GROUPS_WITH_PINNED, Group};
+use crate::slot::Group;
 use rapidhash::v3::rapidhash_v3;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -101,11 +101,11 @@ pub fn common_origin<'a>(
     }
 }
 
-/// How many groups of a previous cluster none of these seeds has.
-pub fn missing_groups<'a>(seeds: impl IntoIterator<Item = &'a Holdings>) -> usize {
+/// The groups of a previous cluster that none of these seeds has.
+pub fn missing_groups<'a>(seeds: impl IntoIterator<Item = &'a Holdings>) -> Vec<Group> {
     let of_cluster = seeds.into_iter().filter(|held| matches!(held.origin, Origin::Cluster(_)));
     let held: BTreeSet<Group> = of_cluster.flat_map(|it| &it.groups).map(|it| it.group).collect();
-    if held.is_empty() { 0 } else { usize::from(GROUPS_WITH_PINNED) - held.len() }
+    Group::with_pinned().filter(|group| !held.is_empty() && !held.contains(group)).collect()
 }
 
 impl Default for Holdings {

@@ -47,9 +47,10 @@ pub(super) enum Asked {
         without: BTreeSet<NodeId>,
         accepts_loss: bool,
     },
-    /// Form the cluster without these seeds.
+    /// Form the cluster without these seeds, or without the groups that no seed has.
     Form {
         without: Vec<String>,
+        accepts_loss: bool,
     },
 }
 
@@ -71,20 +72,20 @@ impl Asked {
             CrabcacheOp::Plan => return Ok(Asked::Plan),
             CrabcacheOp::Settings => return pairs(args).map(Asked::Settings),
             CrabcacheOp::Recover => {
-                let is_valid = args.iter().all(|it| it.eq_ignore_ascii_case(b"accept-data-loss"));
+                let is_valid = args.iter().all(|it| is_consent(it));
                 let asked = Asked::Recover { accepts_loss: !args.is_empty() };
                 return is_valid.then_some(asked).ok_or_else(|| "ERR syntax error".into());
             }
             CrabcacheOp::RecoverMajority => {
-                let accepts_loss =
-                    matches!(args, [_, .., last] if last.eq_ignore_ascii_case(b"accept-data-loss"));
+                let accepts_loss = matches!(args, [_, .., last] if is_consent(last));
                 let nodes = &args[..args.len() - usize::from(accepts_loss)];
                 let without = nodes.iter().map(|word| node(word)).collect::<Result<_, _>>()?;
                 return Ok(Asked::RecoverMajority { without, accepts_loss });
             }
             CrabcacheOp::Form => {
-                let without = args.iter().map(|word| text(word)).collect();
-                return Ok(Asked::Form { without });
+                let seeds = args.iter().filter(|word| !is_consent(word));
+                let without: Vec<_> = seeds.map(|word| text(word)).collect();
+                return Ok(Asked::Form { accepts_loss: without.len() < args.len(), without });
             }
             CrabcacheOp::Move => {
                 let (first, last) = (slot(args[0])?, slot(args[1])?);
@@ -116,6 +117,10 @@ impl Asked {
         };
         Ok(Asked::Node { node: node(args[0])?, verb, force })
     }
+}
+
+fn is_consent(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"accept-data-loss")
 }
 
 fn text(word: &[u8]) -> String {

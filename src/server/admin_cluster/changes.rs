@@ -250,7 +250,7 @@ impl Wish<'_> {
         if !only.is_empty() && !force {
             return Err(format!(
                 "ERR node {id} has the only complete replica of {}: restart it, or use FORCE to \
-                 discard their keys",
+                 continue from outdated replicas, and empty where there are none",
                 held_text(&only)
             ));
         }

@@ -1,10 +1,10 @@
 //! CRABCACHE RECOVER-MAJORITY, and the errors of other commands while the majority is lost.
 
 use super::message;
-use super::synchronous::name_groups;
 use crate::worker::{ClusterAdmin, Shared};
 use cluster::control::Settings;
 use cluster::control::majority::{Summary, name_nodes};
+use cluster::database::name_groups;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use std::collections::BTreeSet;

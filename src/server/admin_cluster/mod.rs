@@ -5,6 +5,7 @@
 mod asked;
 mod changes;
 pub(super) mod databases;
+mod form;
 mod growth;
 mod majority;
 pub(super) mod memory;
@@ -89,14 +90,10 @@ impl Server {
     }
 
     fn do_asked(&self, admin: &dyn ClusterAdmin, asked: &Asked) -> Result<Completed, String> {
-        if let Asked::Form { without } = asked {
-            if admin.published().state.is_formed() {
-                return Err(
-                    "ERR the cluster is already formed, so no node is waiting for seeds".into()
-                );
-            }
-            admin.form_without(without.clone()).map_err(|error| format!("ERR {error}"))?;
-            let told = format!("no longer waiting for {}", without.join(", "));
+        if let Asked::Form { without, accepts_loss } = asked {
+            let seeds = self.config.lock().cluster.seeds.clone();
+            let told = form::form(admin, &seeds, without, *accepts_loss)
+                .map_err(|error| format!("ERR {error}"))?;
             return Ok(Completed::Now(message(true, &told, 0)));
         }
         // Their own objections would advise options that cannot help.

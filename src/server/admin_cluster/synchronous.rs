@@ -1,7 +1,7 @@
 //! Synchronous databases for operators: their status, turning the mode on, and recovery.
 
 use super::asked::Asked;
-use super::changes::{Change, groups_text};
+use super::changes::Change;
 use super::status::{Seen, live_copies};
 use crate::clock;
 use crate::limits::operators::{ADMIN_NEWS_LOOK_MS, ADMIN_SYNC_MS_MAX};
@@ -9,7 +9,7 @@ use crate::metrics::SyncFacts;
 use crate::server::peers::{PeerQuery, Peers};
 use crate::worker::Shared;
 use cluster::control::{self, ControlCommand, ControlState, GroupChange, GroupConfig, Settings};
-use cluster::database::{Database, name_databases};
+use cluster::database::name_groups;
 use cluster::discard::{Grounds, may_discard};
 use cluster::node::{Node, NodeId};
 use cluster::slot::Group;
@@ -113,18 +113,6 @@ pub(super) fn min_isr_warning(
         let (what, min_isr) = (name_groups(&blocked), settings.extended.min_isr);
         format!("warning: {what} will refuse commands until {min_isr} replicas are in sync")
     })
-}
-
-/// Names pinned databases, and counts the groups of the spread one.
-pub(super) fn name_groups(groups: &[Group]) -> String {
-    let pinned: Vec<Database> =
-        groups.iter().filter(|group| group.is_pinned()).map(|group| group.database()).collect();
-    let spread = || format!("{} of database 0", groups_text(groups.len() - pinned.len()));
-    match pinned.len() {
-        0 => spread(),
-        count if count == groups.len() => name_databases(&pinned),
-        _ => format!("{} and {}", spread(), name_databases(&pinned)),
-    }
 }
 
 /// Waits until every node that is up obeys the current settings and can commit.

@@ -51,6 +51,8 @@ pub(super) struct Core {
     pub(super) founders: Mutex<BTreeMap<u64, MemberStore>>,
     /// Seeds that an operator has excluded.
     pub(super) without: Mutex<BTreeSet<String>>,
+    /// Whether an operator has accepted that groups which no seed has start empty.
+    pub(super) accepts_missing_groups: Mutex<bool>,
     /// Locked while a node is added or the membership changes, so that there is one change at a
     /// time.
     pub(super) seating: tokio::sync::Mutex<()>,
@@ -117,6 +119,7 @@ impl Core {
             seen: Mutex::default(),
             founders: Mutex::default(),
             without: Mutex::default(),
+            accepts_missing_groups: Mutex::default(),
             seating: tokio::sync::Mutex::default(),
             recovering: tokio::sync::Mutex::default(),
             recovery_requests: Arc::new(Semaphore::new(RECOVERY_REQUESTS_MAX)),

@@ -3,13 +3,13 @@
 
 use super::core::{Core, encoded};
 use super::message::{Affiliation, Iam, Kind};
-use super::{Store, codec};
+use super::{ControlOptions, Store, codec};
 use crate::limits::{CONTROL_LOST_MS, CONTROL_WHO_MS_MAX, FENCE_WITNESSES_MAX};
 use crate::{clock, folder, logging};
 use cluster::control::majority::Generation;
 use cluster::node::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -17,7 +17,8 @@ use tokio::time::sleep;
 
 /// Why an old member is refused, and what to do.
 pub(super) const FENCED: &str = "the cluster was recovered from a lost majority without this node. \
-    Its files are kept; to join again, move the contents of data.dir away and start the node empty";
+    Its files are kept; to join again, move the contents of data.dir away and start the node \
+    empty. To save its keys first, see \"Losing the majority\" in docs/operate/failures.md";
 
 /// The file that keeps a fenced node from starting while no survivor can be reached.
 const MARKER: &str = "FENCED";
@@ -30,16 +31,20 @@ pub(super) struct Standing {
     store: u64,
 }
 
-fn directory(store: &Store) -> Option<&Path> {
-    match store {
-        Store::Folder(path) | Store::Fillable(path, _) | Store::Bad(path, _) => Some(path),
+/// The directories that get the marker. The one beside the data outlasts a deleted store, after
+/// which the node would join and drop keys that the survivors may lack.
+fn marked_directories(options: &ControlOptions) -> Vec<PathBuf> {
+    let store = match &options.store {
+        Store::Folder(path) | Store::Fillable(path, _) | Store::Bad(path, _) => Some(path.clone()),
         Store::Memory => None,
-    }
+    };
+    let data = Some(&options.data.directory).filter(|it| !it.is_empty()).map(PathBuf::from);
+    store.into_iter().chain(data).collect()
 }
 
-/// Whether an earlier process with this store was fenced.
-pub(super) fn is_marked(store: &Store) -> bool {
-    directory(store).is_some_and(|path| path.join(MARKER).exists())
+/// Whether an earlier process with this store or data was fenced.
+pub(super) fn is_marked(options: &ControlOptions) -> bool {
+    marked_directories(options).iter().any(|path| path.join(MARKER).exists())
 }
 
 /// Keeps asking the nodes that seem to be down, as survivors do to an old member. Never returns.
@@ -124,8 +129,9 @@ impl Core {
 
     /// Ends this node's lease and its process.
     async fn fence(&self) {
-        let marked = directory(&self.options.store).map(Path::to_owned).map(|path| {
-            spawn_blocking(move || {
+        let directories = marked_directories(&self.options);
+        let marked = spawn_blocking(move || {
+            directories.into_iter().try_for_each(|path| {
                 std::fs::write(path.join(MARKER), format!("{FENCED}\n"))?;
                 folder::sync(&path)
             })
@@ -133,9 +139,7 @@ impl Core {
         *self.liveness.lock() = None;
         self.shared.end_lease();
         self.shared.update(|published| published.must_end = Some(FENCED.into()));
-        if let Some(marked) = marked
-            && let Ok(Err(error)) = marked.await
-        {
+        if let Ok(Err(error)) = marked.await {
             logging::warn!(%error, "cannot record that this node is fenced");
         }
     }

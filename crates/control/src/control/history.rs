@@ -12,7 +12,7 @@ use cluster::control::{
     Conflict, ControlCommand, ControlState, Founding, History, HistoryId, Origin, SeedData,
     Settings, common_origin, missing_groups,
 };
-use cluster::database::DatabaseSet;
+use cluster::database::{DatabaseSet, name_groups};
 use cluster::discard::{Grounds, may_discard};
 use cluster::features::RECOVERY_PROTOCOL;
 use cluster::node::{ClusterId, NodeId, Registration};
@@ -151,15 +151,15 @@ impl Core {
     /// them could not join later, because the new cluster has another history.
     fn check_complete(&self, seeds: &[(Registration, SeedData)]) -> Result<(), String> {
         let missing = missing_groups(seeds.iter().map(|(_, data)| &data.holdings));
-        let accepts_loss = !self.without.lock().is_empty();
-        if missing == 0 || may_discard(Grounds::Operator { accepts_loss }) {
+        let accepts_loss = *self.accepts_missing_groups.lock();
+        if missing.is_empty() || may_discard(Grounds::Operator { accepts_loss }) {
             return Ok(());
         }
         Err(format!(
-            "the seeds have data of an earlier cluster, but lack {missing} of its groups. List \
-             every node that has data in cluster.seeds, and restart the nodes. If a node's data \
-             is lost, send `crabcache cluster form --without HOST:PORT` with its address to the \
-             first seed, and those groups start empty"
+            "the seeds have data of an earlier cluster, but lack {}. List every node that has \
+             data in cluster.seeds, and restart the nodes. If that data is lost, send `crabcache \
+             cluster form --accept-data-loss` to the first running seed",
+            name_groups(&missing)
         ))
     }
 

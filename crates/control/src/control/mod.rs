@@ -192,7 +192,7 @@ impl Control {
     /// # Errors
     /// When its store cannot be used, or the system refuses something.
     pub fn start(options: ControlOptions) -> Result<Arc<Control>, StartError> {
-        if fence::is_marked(&options.store) {
+        if fence::is_marked(&options) {
             return Err(StartError::Fenced);
         }
         let registration = Registration {
@@ -296,6 +296,14 @@ impl Control {
     /// When it is busy or stopped.
     pub fn form_without(&self, seeds: Vec<String>) -> Result<(), ControlError> {
         self.requests.try_send(Request::Without(seeds)).map_err(refused)
+    }
+
+    /// Lets this node form a cluster although the seeds lack groups of their previous one.
+    ///
+    /// # Errors
+    /// When it is busy or stopped.
+    pub fn accept_missing_groups(&self) -> Result<(), ControlError> {
+        self.requests.try_send(Request::AcceptMissingGroups).map_err(refused)
     }
 
     /// Reports whether this node can store more replicas. If it cannot, its groups move elsewhere

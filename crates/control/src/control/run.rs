@@ -43,6 +43,7 @@ pub(super) enum Request {
     Propose(ControlCommand, oneshot::Sender<Result<Outcome, ControlError>>),
     Recover(Recover, oneshot::Sender<Recovered>),
     Without(Vec<String>),
+    AcceptMissingGroups,
     RefusesReplicas(bool),
 }
 
@@ -273,7 +274,7 @@ impl Surviving {
                         Some(Request::Recover(_, tell)) => {
                             let _ = tell.send(Err(reason.to_owned()));
                         }
-                        Some(Request::Without(_) | Request::RefusesReplicas(_)) => {}
+                        Some(_) => {}
                         None => return,
                     },
                 }
@@ -308,6 +309,7 @@ fn take(core: &Arc<Core>, request: Request, proposals: &mut JoinSet<()>) {
             });
         }
         Request::Without(seeds) => core.without.lock().extend(seeds),
+        Request::AcceptMissingGroups => *core.accepts_missing_groups.lock() = true,
         Request::RefusesReplicas(refuses_replicas) => {
             core.live(&Input::RefusesReplicas(refuses_replicas))
         }

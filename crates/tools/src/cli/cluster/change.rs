@@ -133,10 +133,12 @@ pub(in crate::cli) struct RecoverMajority {
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Form {
     /// Seed to skip, as written in cluster.seeds; may be repeated. Use this only if no seed
-    /// belongs to a cluster, or there will be two clusters. Groups that no other seed has start
-    /// empty.
-    #[arg(long, required = true, value_name = "HOST:PORT")]
+    /// belongs to a cluster, or there will be two clusters.
+    #[arg(long, required_unless_present = "accept_data_loss", value_name = "HOST:PORT")]
     without: Vec<String>,
+    /// Start the groups of an earlier cluster empty if no seed has them. `status` lists them.
+    #[arg(long)]
+    accept_data_loss: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -510,6 +512,8 @@ pub(super) fn config(options: &Config) -> CallResult {
 }
 
 pub(super) fn form(options: &Form) -> CallResult {
-    let seeds: Vec<&str> = options.without.iter().map(String::as_str).collect();
-    wish(&options.target, &[&["FORM"], &seeds[..]].concat())
+    let mut words = vec!["FORM"];
+    words.extend(options.without.iter().map(String::as_str));
+    words.extend(options.accept_data_loss.then_some("ACCEPT-DATA-LOSS"));
+    wish(&options.target, &words)
 }
