@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// The crates of the server, which share one namespace of modules with `src/`.
 const SERVER_CRATES: &[&str] = &["protocol", "engine", "common", "wal", "control", "tools"];
@@ -226,7 +227,12 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn sources() -> Vec<Source> {
+fn sources() -> &'static [Source] {
+    static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(read_sources);
+    &SOURCES
+}
+
+fn read_sources() -> Vec<Source> {
     let mut paths = Vec::new();
     for directory in ["src", "cluster", "jepsen", "crates", "tests", "benches", "fuzz"] {
         collect(&root().join(directory), &mut paths);
@@ -278,7 +284,7 @@ fn modules_use_only_listed_dependencies() {
             findings.push(format!("{}: {module} is not in DEPENDENCIES", source.path));
             continue;
         };
-        for used in modules_used(&source) {
+        for used in modules_used(source) {
             if used != module && !allowed.contains(&used.as_str()) {
                 findings.push(format!("{}: {module} may not use {used}", source.path));
             }
@@ -445,8 +451,8 @@ fn jepsen_is_a_black_box() {
 
 #[test]
 fn every_file_has_a_module_comment() {
-    let silent = sources().into_iter().filter(|s| !s.text.starts_with("//! "));
-    report(silent.map(|s| s.path).collect(), "a file opens with a `//!` sentence");
+    let silent = sources().iter().filter(|s| !s.text.starts_with("//! "));
+    report(silent.map(|s| s.path.clone()).collect(), "a file opens with a `//!` sentence");
 }
 
 #[test]
