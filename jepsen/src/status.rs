@@ -111,6 +111,14 @@ impl Status {
         self.0["leader"].as_u64()
     }
 
+    /// The primary of a pinned database.
+    pub fn primary_of(&self, database: u8) -> Option<u64> {
+        let leads = |node: &&Value| {
+            node["primary_of_databases"].as_array().is_some_and(|it| it.contains(&database.into()))
+        };
+        self.nodes().find(leads)?["id"].as_u64()
+    }
+
     /// Nodes that are not thought to be up.
     pub fn down(&self) -> Vec<u64> {
         self.nodes().filter(|node| node["up"] != true).filter_map(|n| n["id"].as_u64()).collect()

@@ -6,10 +6,9 @@ use crate::model::Call;
 use crate::relay::{Conditions, NODES_MAX};
 use crate::workload::{Client, Outcome, PORT_STANDALONE};
 use jepsen::clock::{self, MS, now_ns};
-use jepsen::limits::{ASK_MS_MAX, WELL_NS_MAX};
+use jepsen::limits::WELL_NS_MAX;
 use jepsen::nodes::{self, Nodes, PORT_FORWARD};
-use jepsen::reply::Reply;
-use jepsen::status::{Asker, Status, stored_keys};
+use jepsen::status::{Status, stored_keys};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::SocketAddr;
@@ -22,7 +21,7 @@ pub type Done = Result<(), Box<dyn Error>>;
 const PROBED_KEYS: u32 = 16;
 /// With several, one large record is still unsent when the next one needs its space.
 const LARGE_WRITERS: usize = 4;
-const PORT_SENTINEL: u16 = 26379;
+const STANDALONE_DATABASE: u8 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Fault {
@@ -117,7 +116,8 @@ impl Nemesis {
             self.until_started()?;
         }
         // A large value is most at risk when its primary fails.
-        let preferred = faults.contains(&Fault::LargeValue).then(|| self.large_primary()).flatten();
+        let preferred =
+            faults.contains(&Fault::LargeValue).then(|| self.large_primary()).transpose()?;
         let replicas = preferred.map(|primary| self.key_counts(primary)).unwrap_or_default();
         for fault in faults {
             let began = now_ns();
@@ -179,13 +179,9 @@ impl Nemesis {
     }
 
     /// The primary of the standalone port's database.
-    fn large_primary(&self) -> Option<u64> {
-        let sentinel = (self.nodes.clients(1).ip(), PORT_SENTINEL).into();
-        let words = ["SENTINEL", "get-master-addr-by-name", "mymaster"];
-        let reply = Asker::connect(sentinel, ASK_MS_MAX).ok()?.ask(&words).ok()?;
-        let Reply::Array(address) = reply else { return None };
-        let host = address.first()?.text()?;
-        self.members.iter().copied().find(|id| self.nodes.clients(*id).ip().to_string() == host)
+    fn large_primary(&self) -> Result<u64, &'static str> {
+        let primary = || Status::of(self.nodes.clients(1)).ok()?.primary_of(STANDALONE_DATABASE);
+        clock::eventually(WELL_NS_MAX, primary).ok_or("the standalone database has no primary")
     }
 
     fn inject(&mut self, fault: Fault, preferred: Option<u64>) -> Done {
