@@ -35,6 +35,8 @@ mod storage;
 mod streams;
 mod vote;
 
+pub(crate) use crate::script::library_check;
+
 use crate::acl::Acl;
 use crate::clock;
 use crate::clock::ticks;

@@ -54,7 +54,7 @@ pub fn main() -> ExitCode {
         Command::Server(settings) => {
             with_config(&settings, |config| serve(config, settings.config.as_deref()))
         }
-        Command::Tool(tool) => tool.run(),
+        Command::Tool(tool) => tool.run(&mut node::library_check()),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),
         Command::CheckPod(check) => check.run(),

@@ -179,3 +179,8 @@ impl Runner {
         None
     }
 }
+
+/// Returns a function that refuses every library.
+pub(crate) fn library_check() -> impl FnMut(&[u8]) -> Result<(), String> {
+    |_| Err("this build has no scripts".to_owned())
+}

@@ -111,6 +111,13 @@ fn save(folder: &Path, libraries: &Shelf) -> io::Result<()> {
     folder::sync(folder)
 }
 
+/// Returns a function that checks whether a node can load a library beside those that it has
+/// accepted so far.
+pub(crate) fn library_check() -> impl FnMut(&[u8]) -> Result<(), String> {
+    let mut accepted = Shelf::new();
+    move |source| add(&mut accepted, source, false).map(drop)
+}
+
 /// Compiles a library and adds it to others. The error is the text of a reply.
 pub(super) fn add(libraries: &mut Shelf, source: &[u8], replace: bool) -> Result<String, String> {
     let library = learn(source, FUNCTION_LOAD_MS_MAX)?;

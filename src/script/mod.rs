@@ -33,9 +33,13 @@ mod shared;
 mod tokens;
 
 #[cfg(not(feature = "scripts"))]
+pub(crate) use absent::library_check;
+#[cfg(not(feature = "scripts"))]
 pub use absent::{Edit, Runner, Scripting};
 #[cfg(feature = "scripts")]
 pub use edit::Edit;
+#[cfg(feature = "scripts")]
+pub(crate) use libraries::library_check;
 #[cfg(feature = "scripts")]
 pub use runner::Runner;
 #[cfg(feature = "scripts")]

@@ -81,6 +81,14 @@ impl Server {
     /// keys of all nodes, and in a pinned database the primary's figures about data.
     fn info(&self, call: &Call<'_>, session: &mut Session, out: &mut Answer<'_>) -> Option<Pause> {
         let (sections, peers) = (call.args.from(1), self.peers());
+        if call.may_wait && super::evictions::is_requested(sections) {
+            let (text, version) = (self.evictions_info(), session.version);
+            session.answer_later(async move {
+                let text = text.await;
+                encoded(version, |out| out.verbatim(&text))
+            });
+            return Some(Pause::Reply);
+        }
         let mut reading = self.info_reading(session.database);
         reading.facts.cluster_enabled &= !session.forwards;
         reading.facts.numbering = session.numbering;

@@ -12,6 +12,7 @@ mod client;
 mod client_filter;
 mod cluster;
 mod debug;
+mod evictions;
 mod facts;
 mod functions;
 mod handshake;

@@ -28,6 +28,8 @@ pub(super) enum PeerQuery {
     Keyspace,
     /// The name of its eviction policy.
     EvictionPolicy,
+    /// The number of keys that it has evicted.
+    Evictions,
     /// The quotas of its databases.
     Quotas,
     /// The size of its data, and its memory for new replicas.
@@ -82,6 +84,7 @@ impl Server {
             PeerQuery::Ping => serde_json::to_vec(&()),
             PeerQuery::Keyspace => serde_json::to_vec(&keyspace::NodeKeys::of(&self.shard_stats)),
             PeerQuery::EvictionPolicy => serde_json::to_vec(&self.eviction_policy()),
+            PeerQuery::Evictions => serde_json::to_vec(&self.evicted_keys()),
             PeerQuery::Quotas => serde_json::to_vec(&self.quotas()),
             PeerQuery::Memory => serde_json::to_vec(&NodeMemory::of(self)),
             PeerQuery::DatabaseSizes => serde_json::to_vec(&DatabaseSizes::of(self)),

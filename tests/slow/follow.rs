@@ -5,6 +5,7 @@ use crabcache::clock;
 use std::process::Command;
 use std::time::Duration;
 use tempfile::NamedTempFile;
+use testkit::dataset::LIBRARY;
 use testkit::import::{Connection, migrate, start_node};
 use testkit::nodes::Nodes;
 use testkit::{Redis, Running, eventually, ports};
@@ -290,4 +291,20 @@ fn target_with_a_rate_limit_receives_everything_in_order() {
     source.assert_same(&mut target);
     assert_eq!(source.info("sync_full"), 1);
     assert!(target.get::<String>("INFO errorstats").contains("errorstat_THROTTLED"));
+}
+
+#[test]
+fn differing_library_and_unknown_evictions_of_the_target_count_as_missing() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    source.get_with::<()>("FUNCTION LOAD", &[LIBRARY.as_bytes()]);
+    target.get_with::<()>("FUNCTION LOAD", &[LIBRARY.replace("42", "7").as_bytes()]);
+    let (is_success, output) = Follow::start(&redis.address, &to, &[]).load_and_stop();
+    assert!(!is_success && output.contains("not copied: function library 'dataset'"));
+
+    target.run(["ACL SETUSER default -info"]);
+    let follow = Follow::start(&redis.address, &to, &["--replace"]);
+    follow.until(&["allow INFO", "in sync"]);
+    source.run(["INCR count"]);
+    assert!(!follow.load_and_stop().0);
 }

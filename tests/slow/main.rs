@@ -42,6 +42,7 @@ mod slow_links;
 mod stalls;
 mod synchronous;
 mod tls_clients;
+mod transfers;
 mod trust;
 mod upgrade;
 mod wal_deadlines;

@@ -3,7 +3,7 @@
 
 use crate::import::proxy::{Action, proxy};
 use testkit::Redis;
-use testkit::import::{Connection, migrate, noise, start_node};
+use testkit::import::{Connection, Run, migrate, noise, start_node};
 
 /// Stores each database's number under the same key.
 fn fill(server: &mut Connection, databases: &[u8]) {
@@ -115,4 +115,15 @@ fn failover_of_the_target_may_undo_overwrites() {
     });
     migrate(&from, &to, &[]).expect(0, &["copied: 1 keys"]);
     migrate(&from, &to, &["--replace"]).expect(1, &["had a failover", "old values"]);
+}
+
+#[test]
+fn import_looks_up_its_keys_if_the_target_hides_its_evictions() {
+    let Some(redis) = Redis::start("") else { return };
+    let (_node, to, mut target) = start_node(&["memory.max_items=500"]);
+    redis.connect().run((0..1000).map(|n| format!("SET key{n} 1")).chain(["SAVE".into()]));
+    target.run(["ACL SETUSER default -info"]);
+    let file = redis.directory().join("dump.rdb");
+    Run::of(&["import", &file.to_string_lossy(), "--address", &to])
+        .expect(1, &["such as 'key", "evicted or lost"]);
 }

@@ -50,9 +50,12 @@ pub enum Tool {
     Cluster(cluster::ClusterCommand),
 }
 
+/// Checks that a node can load a function library. The tools have no Lua runtime of their own.
+pub type LibraryCheck = dyn FnMut(&[u8]) -> Result<(), String>;
+
 impl Tool {
     /// Runs the subcommand to its end.
-    pub fn run(self) -> ExitCode {
+    pub fn run(self, check_library: &mut LibraryCheck) -> ExitCode {
         match self {
             Tool::Healthcheck(options) => {
                 with_config(&options.settings, |config| healthcheck::run(&config, &options))
@@ -60,7 +63,7 @@ impl Tool {
             Tool::Demo(options) => demo::run(&options),
             Tool::Bench(options) => bench::run(*options),
             Tool::Backup(options) => backup::backup(&options),
-            Tool::Restore(options) => restore::run(&options),
+            Tool::Restore(options) => restore::run(&options, check_library),
             Tool::Migrate(options) => migrate::run(&options),
             Tool::Import(options) => migrate::import::run(&options),
             Tool::Export(options) => export::run(&options),

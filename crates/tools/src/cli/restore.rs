@@ -1,6 +1,7 @@
 //! `crabcache restore`: creates a data directory from a backup, or from the files of Redis or
 //! Valkey. `wal::backup` knows the file formats.
 
+use super::LibraryCheck;
 use super::backup::{Progress, describe};
 use super::files::{Output, is_standard, with_input};
 use super::migrate::{FileSource, MigrateError, Outcome, Report, Sink, exit_code};
@@ -52,11 +53,11 @@ pub(super) struct RestoreOptions {
 }
 
 /// Restores or verifies. The exit code is 0 if nothing in the file is left behind.
-pub(super) fn run(options: &RestoreOptions) -> ExitCode {
+pub(super) fn run(options: &RestoreOptions, check_library: &mut LibraryCheck) -> ExitCode {
     exit_code(match (&options.from, &options.rdb, &options.data_dir) {
         (Some(from), ..) => with_input(from, |path| from_backup(options, from, path)),
         (None, Some(rdb), Some(directory)) => {
-            with_input(rdb, |path| from_redis(options, path, directory))
+            with_input(rdb, |path| from_redis(options, path, directory, check_library))
         }
         (None, ..) => Err(MigrateError::Usage("--rdb needs --data-dir".into())),
     })
@@ -125,7 +126,12 @@ pub(super) fn partial_backup_warning(absent: &GroupSet) -> Option<String> {
     })
 }
 
-fn from_redis(options: &RestoreOptions, from: &Path, path: &Path) -> Result<bool, MigrateError> {
+fn from_redis(
+    options: &RestoreOptions,
+    from: &Path,
+    path: &Path,
+    check_library: &mut LibraryCheck,
+) -> Result<bool, MigrateError> {
     let map = DatabaseMap::new(options.db, &options.map)?;
     DirectoryWriter::check(path)?;
     let mut progress = Progress::new(options.quiet, "verified");
@@ -143,11 +149,11 @@ fn from_redis(options: &RestoreOptions, from: &Path, path: &Path) -> Result<bool
     describe_sources(&sources).into_iter().for_each(|line| report.note(line));
     let route = |number: &u64| Some((*number, map.target(*number)?.number().into()));
     let routes = contents.databases.iter().filter_map(route).collect();
-    let mut target = Directory { writer: DirectoryWriter::create(path)?, report };
+    let mut target = Directory { writer: DirectoryWriter::create(path)?, report, check_library };
     FileSource { file: &file, routes, pattern: None, rate: 0, quiet: options.quiet }
         .send(&mut target)?;
 
-    let Directory { writer, mut report } = target;
+    let Directory { writer, mut report, .. } = target;
     let numbers = sources.iter().flat_map(|(to, from)| [u64::from(to.number()), *from]);
     let identity: Vec<_> = numbers.chain(contents.checksum).collect();
     let mut refused = |database, name: &[u8], kind: &str, reason: &str| {
@@ -160,12 +166,14 @@ fn from_redis(options: &RestoreOptions, from: &Path, path: &Path) -> Result<bool
 }
 
 /// A data directory as a target.
-struct Directory {
+struct Directory<'a> {
     writer: DirectoryWriter,
     report: Report,
+    /// A node does not start with a library that it cannot load.
+    check_library: &'a mut LibraryCheck,
 }
 
-impl Sink for Directory {
+impl Sink for Directory<'_> {
     fn add(&mut self, database: u64, key: StoredKey) -> Result<(), MigrateError> {
         let database = u8::try_from(database).ok().and_then(Database::new);
         let Some(database) = database else { unreachable!("the routes lead to databases") };
@@ -183,8 +191,15 @@ impl Sink for Directory {
     }
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
-        let name = library_name(code);
-        self.report.omit(&format!("function libraries {name}: load them with FUNCTION LOAD"));
+        match (self.check_library)(code) {
+            Ok(()) => {
+                self.writer.add_library(code);
+                self.report.libraries += 1;
+            }
+            Err(text) => {
+                self.report.omit(&format!("function libraries {}: {text}", library_name(code)))
+            }
+        }
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use std::io::{self, BufWriter};
 const FIELD_TTLS: &str = "the fields were exported without them, because Redis and Valkey store \
     them differently: add --for redis or --for valkey";
 const FLAGS: &str = "the values were exported without them, because RDB files have no flags";
-const STALE: &str = "a memcached client has invalidated the value, which RDB files cannot express";
+const STALE: &str = "a memcached client has invalidated the value or is refreshing it";
 
 /// The servers that can load a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -56,7 +56,9 @@ impl<'a> RdbFile<'a> {
         let is_live = |deadline: Option<u64>| deadline.is_none_or(|ms| ms > clock::now().0);
         let payload = match &key.payload {
             _ if !is_live(*deadline_ms) => return Ok(Outcome::Gone),
-            _ if metadata.is_stale => return Ok(Outcome::Failed(STALE.into())),
+            _ if metadata.is_stale || metadata.is_claimed => {
+                return Ok(Outcome::Failed(STALE.into()));
+            }
             Err(reason) => return Ok(Outcome::Failed(reason.clone())),
             Ok(payload) => payload,
         };

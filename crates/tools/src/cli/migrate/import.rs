@@ -4,7 +4,6 @@
 use super::appendix::{AppendixOptions, Changes};
 use super::evictions::Evictions;
 use super::loader::{Loader, WriteOptions};
-use super::server::Side;
 use super::target::Target;
 use super::{FileSource, MigrateError, endpoint, exit_code, verify};
 use crate::cli::backup::Progress;
@@ -128,7 +127,7 @@ fn routes(
 
 /// Writes the keys, and checks that the target has kept them.
 fn send(source: &FileSource<'_>, loader: &mut Loader) -> Result<(), MigrateError> {
-    let mut evictions = Evictions::of_cluster(Side::Target, &loader.writer.target.server.endpoint);
+    let evictions = Evictions::of(&mut loader.writer.target.server);
     source.send(loader)?;
     loader.flush()?;
     let Loader { writer, report, .. } = loader;
@@ -136,5 +135,9 @@ fn send(source: &FileSource<'_>, loader: &mut Loader) -> Result<(), MigrateError
         return Ok(());
     }
     writer.target.check_no_lost_writes(report)?;
-    if evictions.check(report) { Ok(()) } else { verify::check_file(source, writer, report) }
+    if evictions.check(&mut writer.target.server, report) {
+        Ok(())
+    } else {
+        verify::check_file(source, writer, report)
+    }
 }

@@ -116,7 +116,7 @@ pub(super) fn copy_libraries(
 }
 
 /// The code of a server's function libraries; `None` if it may have some and does not list them.
-fn library_code(server: &mut Server) -> Result<Option<Vec<Vec<u8>>>, MigrateError> {
+pub(super) fn library_code(server: &mut Server) -> Result<Option<Vec<Vec<u8>>>, MigrateError> {
     let code = |library: Reply| library.field("library_code")?.into_bulk().ok();
     Ok(match server.read(&[[b"FUNCTION".as_slice(), b"LIST", b"WITHCODE"]])?.pop() {
         Some(Reply::Array(libraries)) => libraries.into_iter().map(code).collect(),
@@ -177,13 +177,11 @@ fn count_by_selecting(
                 let message = format!("cannot read database {number} of {server}: {text}");
                 return Err(MigrateError::Interrupted(server.side, message));
             }
-            [Reply::Error(_), _] | [_, Reply::Error(_)] => {
-                if map.chosen().is_none() {
-                    report.omit(
-                        "any keys in databases that the user may not select or count: allow that, \
+            [Reply::Error(_), _] | [_, Reply::Error(_)] if map.chosen().is_none() => {
+                report.omit(
+                    "any keys in databases that the user may not select or count: allow that, \
                          or choose a database with --db",
-                    );
-                }
+                );
             }
             [_, Reply::Integer(keys)] => counts.push((number, keys.unsigned_abs())),
             _ => {}

@@ -19,6 +19,8 @@ use std::borrow::Cow;
 
 const NO_METADATA: &str = "the target has its value, but cannot store its memcached flags";
 
+const OUTDATED: &str = "the target cannot mark a memcached item as stale or as being refreshed";
+
 /// The words of a command.
 type Words<'a> = Vec<Cow<'a, [u8]>>;
 
@@ -166,15 +168,15 @@ impl Writer {
         (name, value): (Vec<u8>, Vec<u8>),
         deadline_ms: Option<u64>,
         metadata: Metadata,
-    ) -> Result<Outcome, MigrateError> {
-        let words = self.set_command((name, value), deadline_ms, metadata);
+    ) -> Result<Outcome, KeyError> {
+        let words = self.set_command((name, value), deadline_ms, metadata)?;
         let reply = self.target.server.call(&words.iter().map(|it| &it[..]).collect::<Vec<_>>())?;
         Ok(self.outcome(reply, metadata))
     }
 
     fn outcome(&self, reply: Reply, metadata: Metadata) -> Outcome {
         let WriteOptions { is_dry_run, replace, .. } = self.options;
-        let has_flags = Metadata { cas: 0, ..metadata } != Metadata::NONE;
+        let has_flags = metadata.flags != 0;
         match reply {
             Reply::Error(text) => Outcome::of_error(Side::Target, &text),
             Reply::Integer(1) if is_dry_run && !replace => Outcome::Existed,
@@ -206,7 +208,11 @@ impl Writer {
                 };
                 match self.target.check_length(value.len()) {
                     Ok(()) => {
-                        return Ok(self.set_command((name, value), key.deadline_ms, key.metadata));
+                        return Ok(self.set_command(
+                            (name, value),
+                            key.deadline_ms,
+                            key.metadata,
+                        )?);
                     }
                     Err(outcome) if has_metadata => return Err(outcome.into()),
                     // The compressed payload may still fit.
@@ -233,17 +239,19 @@ impl Writer {
         (name, value): (Vec<u8>, Vec<u8>),
         deadline_ms: Option<u64>,
         metadata: Metadata,
-    ) -> Words<'static> {
+    ) -> Result<Words<'static>, Outcome> {
         let WriteOptions { replace, has_relative_ttls, .. } = self.options;
         if metadata != Metadata::NONE && self.target.server.is_crabcache {
             let command = metadata::store_command(metadata, deadline_ms, replace);
-            return vec![command.into_bytes().into(), name.into(), value.into()];
+            return Ok(vec![command.into_bytes().into(), name.into(), value.into()]);
+        } else if metadata.is_stale || metadata.is_claimed {
+            return Err(Outcome::Failed(OUTDATED.into()));
         }
         let mut words: Words<'_> = vec![b"SET".into(), name.into(), value.into()];
         let option: &[u8] = if has_relative_ttls { b"PX" } else { b"PXAT" };
         words.extend(deadline_ms.into_iter().flat_map(|at| [option.into(), self.ttl(at)]));
         words.extend((!replace).then(|| b"NX".into()));
-        words
+        Ok(words)
     }
 
     fn ttl(&self, deadline_ms: u64) -> Cow<'static, [u8]> {

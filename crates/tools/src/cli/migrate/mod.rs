@@ -182,7 +182,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
         total += node.note_key_count(&plan.routes)?;
         Ok(())
     })?;
-    let mut evictions = Evictions::of_cluster(Side::Target, &target.server.endpoint);
+    let evictions = Evictions::of(&mut target.server);
     let mut writer = Writer { target, options: options.write_options() };
     let mut copier = Copier::new(options, &mut writer, total);
     let copy = |route: &Route| copier.copy_database(*route, &mut source, report);
@@ -200,7 +200,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     inventory::copy_libraries(options, &mut source, &mut writer, report)?;
     source.check_slots_unchanged(report)?;
     // Where the counters are unknown, every key has been looked up.
-    evictions.check(report);
+    evictions.check(&mut writer.target.server, report);
     if options.replace {
         writer.target.check_no_lost_writes(report)?;
     }

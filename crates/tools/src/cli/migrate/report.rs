@@ -115,7 +115,7 @@ impl Report {
 
     /// Names something other than a single key that the target lacks.
     pub(in crate::cli) fn omit(&mut self, what: &str) {
-        self.problem(self.omission(what));
+        self.problem(self.omission(&what.replace(char::is_control, " ")));
     }
 
     fn omission(&self, what: &str) -> String {

@@ -106,11 +106,7 @@ impl Node {
     pub(super) fn prepare(&mut self) -> Result<(), MigrateError> {
         self.check_link()?;
         self.clock_offset_ms = self.server.clock_offset_ms()?;
-        self.server.disconnect();
-        self.evictions = Some(match self.server.is_crabcache {
-            true => Evictions::of_cluster(Side::Source, &self.server.endpoint),
-            false => Evictions::of_source(&self.server.endpoint),
-        });
+        self.evictions = Some(Evictions::of(&mut self.server));
         Ok(())
     }
 
@@ -136,9 +132,8 @@ impl Node {
     ) -> Result<(), MigrateError> {
         self.check_link()?;
         let has_lost_keys = report.gone > 0 || self.key_count(routes)? < self.keys;
-        self.server.disconnect();
-        if let Some(evictions) = &mut self.evictions {
-            evictions.check_source(&self.server, has_lost_keys, report);
+        if let Some(evictions) = &self.evictions {
+            evictions.check_source(&mut self.server, has_lost_keys, report);
         }
         Ok(())
     }

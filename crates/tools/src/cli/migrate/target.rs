@@ -23,6 +23,8 @@ const FIELD_TTLS_VERSION: u16 = 12;
 pub(super) struct Target {
     pub(super) server: Server,
     pub(super) run_id: Option<String>,
+    /// The run IDs of the servers that it writes to.
+    run_ids: Vec<Option<String>>,
     /// Longest value that it accepts. A longer one makes it close the connection.
     value_bytes_max: usize,
     clock_offset_ms: i64,
@@ -65,6 +67,7 @@ impl Target {
             limit.field("proto-max-bulk-len").and_then(|v| v.into_text().ok()?.parse().ok());
         Ok(Target {
             run_id: info.text("run_id").map(str::to_owned),
+            run_ids: run_ids(&mut server)?,
             value_bytes_max: limit.unwrap_or(VALUE_BYTES_MAX),
             clock_offset_ms: server.clock_offset_ms()?.unwrap_or(0),
             rdb_version: (!server.is_crabcache).then(|| rdb_version(&info)),
@@ -167,9 +170,14 @@ impl Target {
         {
             return Ok(Some("had a failover or moved slots"));
         }
-        let info = self.server.info(&[b"server"])?;
-        Ok((info.text("run_id") != self.run_id.as_deref()).then_some("restarted"))
+        let now = run_ids(&mut self.server)?;
+        Ok((!now.starts_with(&self.run_ids)).then_some("restarted"))
     }
+}
+
+fn run_ids(server: &mut Server) -> Result<Vec<Option<String>>, MigrateError> {
+    let run_id = |node: &mut Server| Ok(node.info(&[b"server"])?.0.remove("run_id"));
+    server.primaries().iter_mut().map(run_id).collect()
 }
 
 /// The RDB version to write for a Redis or Valkey.

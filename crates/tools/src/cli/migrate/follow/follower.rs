@@ -27,6 +27,9 @@ use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 
+const UNKNOWN_EVICTIONS: &str = "does not report the evictions of all its nodes, so the copy \
+    cannot be confirmed after a write: allow INFO, and keep all nodes up and on this version";
+
 pub(super) struct Follower<'a> {
     run: &'a Run<'a>,
     control: &'a Control,
@@ -159,12 +162,12 @@ impl<'a> Follower<'a> {
         let retry =
             |error: MigrateError| MigrateError::Interrupted(Side::Source, error.to_string());
         self.offset(&mut probe).map_err(retry)?;
+        let run_id = source.info(&[b"server"]).map_err(retry)?.text("run_id").map(str::to_owned);
         self.check_not_resharding(&mut source, &mut Report::default())?;
         let target = Target::connect(self.run.to.clone()).map_err(retry)?;
         let lead_ms = target.clock_shift_ms(source.clock_offset_ms()?).min(0).unsigned_abs();
-        let run_id = source.info(&[b"server"])?.text("run_id").map(str::to_owned);
         if self.process.as_ref().is_none_or(|process| process.address != address) {
-            let (address, evictions) = (address.clone(), Evictions::of_source(&source.endpoint));
+            let (address, evictions) = (address.clone(), Evictions::of(&mut source));
             let (run_id, replication_id) = (run_id.clone(), String::new());
             self.process = Some(Process { address, run_id, replication_id, evictions });
             self.sentinels.has_switched = false;
@@ -236,8 +239,8 @@ impl<'a> Follower<'a> {
         }
         self.has_data |= !is_empty;
         mirror.loader.flush()?;
-        for code in libraries.iter().filter(|_| options.pattern.is_none()) {
-            mirror.loader.writer.load_library(code, options.replace, &mut mirror.loader.report)?;
+        if options.pattern.is_none() && !libraries.is_empty() {
+            mirror.load_libraries(&libraries)?;
         }
         self.progress.lock().keys = mirror.loader.report.copied;
         Ok(mirror)
@@ -291,7 +294,7 @@ impl<'a> Follower<'a> {
                 // Any client can publish an announcement, so only a known replica is believed.
                 let announced = self.sentinels.observe(&words, &source.probe.endpoint.address);
                 if let Some(address) = announced.filter(|it| self.candidates.contains(it)) {
-                    (*self.shard.address.lock(), self.sentinels.has_switched) = (address, true);
+                    *self.shard.address.lock() = address;
                 }
                 mirror.apply(words, link.position.offset)?;
             }
@@ -349,14 +352,8 @@ impl<'a> Follower<'a> {
         if timers.is_responsive && repairs {
             self.while_reading(|| repair_for_a_tick(&mut source.reader, mirror))?;
         }
-        if timers.is_responsive
-            && has_passed(FOLLOW_EVICTIONS_MS, timers.evictions_ms)
-            && mirror.loader.report.is_complete()
-        {
-            let sides = self.process.iter_mut().map(|it| &mut it.evictions);
-            for side in sides.chain([&mut mirror.target_evictions]) {
-                side.check(&mut mirror.loader.report);
-            }
+        if timers.is_responsive && has_passed(FOLLOW_EVICTIONS_MS, timers.evictions_ms) {
+            self.check_evictions(&mut source.probe, mirror);
             timers.evictions_ms = Some(now_ms);
         }
         if is_check_due {
@@ -364,7 +361,9 @@ impl<'a> Follower<'a> {
             timers.checked_ms = Some(clock::boot_millis());
         }
         self.worked_ms = now_ms;
-        let is_primary = timers.is_responsive && !self.sentinels.has_switched;
+        let is_primary = timers.is_responsive
+            && !self.sentinels.has_switched
+            && *self.shard.address.lock() == source.probe.endpoint.address;
         let mut progress = self.progress.lock();
         *progress = Progress {
             phase: if is_primary { Phase::Following } else { Phase::Connecting },
@@ -379,6 +378,17 @@ impl<'a> Follower<'a> {
         let has_listened =
             !self.sentinels.are_present() || has_passed(FOLLOW_SENTINEL_MS, timers.finishing_ms);
         Ok(is_finishing && is_quiet && has_listened && progress.has_caught_up())
+    }
+
+    /// Reports the first evictions early. The final checks have their total.
+    fn check_evictions(&self, source: &mut Server, mirror: &mut Mirror<'_>) {
+        let Loader { writer, report, .. } = &mut mirror.loader;
+        if let Some(process) = self.process.as_ref().filter(|_| report.is_complete()) {
+            process.evictions.check(source, report);
+            if !mirror.target_evictions.check(&mut writer.target.server, report) {
+                report.note(format!("{} {UNKNOWN_EVICTIONS}", writer.target.server));
+            }
+        }
     }
 
     fn while_reading<T>(&self, read: impl FnOnce() -> T) -> T {
@@ -396,11 +406,17 @@ impl<'a> Follower<'a> {
     ) -> Result<bool, MigrateError> {
         let report = &mut mirror.loader.report;
         self.check_not_resharding(source, report)?;
-        if let Some(process) = &mut self.process {
+        if let Some(process) = &self.process {
             process.evictions.check_source(source, mirror.has_deleted, report);
         }
-        if !mirror.target_evictions.check(report) {
-            self.while_reading(|| look_up_all_keys(source, mirror))?;
+        let target = &mut mirror.loader.writer.target.server;
+        match mirror.target_evictions.check(target, report) {
+            true => {}
+            false if mirror.changes == 0 => {
+                self.while_reading(|| look_up_all_keys(source, mirror))?
+            }
+            // A write may have created an evicted key again, with only a part of its value.
+            false => report.problem(format!("{target} {UNKNOWN_EVICTIONS}")),
         }
         self.check(mirror, MIGRATE_REPLICA_WAIT_MS)
     }

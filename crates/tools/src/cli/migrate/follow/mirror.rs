@@ -8,13 +8,14 @@ use super::scope::{Scope, delete};
 use super::{repair, replay};
 use crate::cli::client::Reply;
 use crate::cli::migrate::evictions::Evictions;
+use crate::cli::migrate::inventory::library_code;
 use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::Side;
 use crate::cli::migrate::{MigrateError, Sink};
 use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS};
-use crate::wal::backup::{Evaluator, StoredKey, quoted};
+use crate::wal::backup::{Evaluator, StoredKey, library_name, quoted};
 use bytes::Bytes;
 use cluster::slot::Slot;
 use std::collections::BTreeMap;
@@ -49,12 +50,9 @@ pub(super) fn start_over(reason: impl Into<String>) -> MigrateError {
 }
 
 impl<'a> Mirror<'a> {
-    pub(super) fn new(loader: Loader, scope: Scope<'a>) -> Mirror<'a> {
+    pub(super) fn new(mut loader: Loader, scope: Scope<'a>) -> Mirror<'a> {
         Mirror {
-            target_evictions: Evictions::of_cluster(
-                Side::Target,
-                &loader.writer.target.server.endpoint,
-            ),
+            target_evictions: Evictions::of(&mut loader.writer.target.server),
             loader,
             scope,
             ledger: Ledger::default(),
@@ -84,6 +82,21 @@ impl<'a> Mirror<'a> {
         let payload = key.payload.as_deref().unwrap_or_default();
         self.ledger.deadlines.load(&(key.database, key.name.clone()), key.deadline_ms, payload);
         self.loader.add(to, key)
+    }
+
+    /// Loads the libraries of the full copy, and reports those that stay different on the target.
+    pub(super) fn load_libraries(&mut self, libraries: &[Vec<u8>]) -> Result<(), MigrateError> {
+        let Loader { writer, report, .. } = &mut self.loader;
+        let present = library_code(&mut writer.target.server.primaries()[0])?.unwrap_or_default();
+        for code in libraries {
+            let loaded = report.libraries;
+            writer.load_library(code, self.scope.selection.options.replace, report)?;
+            if report.libraries == loaded && !present.contains(code) {
+                let name = library_name(code);
+                report.omit(&format!("function library {name}: --replace overwrites another one"));
+            }
+        }
+        Ok(())
     }
 
     /// Gives each key its value in one step, and deletes those that have none.

@@ -3,7 +3,6 @@
 
 use super::database::{Clocks, Database};
 use super::sorter::Sorter;
-use crate::clock;
 use crate::command::Time;
 use crate::engine::{WalkChunk, WalkStep};
 use crate::limits::SNAPSHOT_FRAME_BYTES;
@@ -12,6 +11,7 @@ use crate::wal::backup::{BackupError, BackupFacts, end_marker, verify};
 use crate::wal::history::Record;
 use crate::wal::segment::{self, FileKind, HEADER_BYTES};
 use crate::wal::snapshot::chunk;
+use crate::{clock, folder};
 use bytes::{Buf, Bytes};
 use cluster::control::fingerprint;
 use cluster::database::Database as DatabaseId;
@@ -33,6 +33,7 @@ type Refused<'a> = dyn FnMut(DatabaseId, &[u8], &str, &str) + 'a;
 pub struct DirectoryWriter {
     path: PathBuf,
     keys: Sorter,
+    libraries: Vec<Vec<u8>>,
 }
 
 impl DirectoryWriter {
@@ -51,7 +52,11 @@ impl DirectoryWriter {
     pub fn create(path: &Path) -> Result<DirectoryWriter, BackupError> {
         check_place(path)?;
         fs::create_dir_all(path).map_err(BackupError::io(path))?;
-        Ok(DirectoryWriter { path: path.to_owned(), keys: Sorter::new(path.to_owned()) })
+        Ok(DirectoryWriter {
+            path: path.to_owned(),
+            keys: Sorter::new(path.to_owned()),
+            libraries: Vec::new(),
+        })
     }
 
     /// Adds a key with its DUMP payload.
@@ -72,6 +77,11 @@ impl DirectoryWriter {
         added.map_err(|error| BackupError::Io(self.path.clone(), error))
     }
 
+    /// Adds a function library, which a node must be able to load.
+    pub fn add_library(&mut self, code: &[u8]) {
+        self.libraries.push(code.to_vec());
+    }
+
     /// Writes and verifies the snapshot. Directories with the same `identity` count as copies of
     /// each other when their nodes form a cluster.
     ///
@@ -85,6 +95,7 @@ impl DirectoryWriter {
     ) -> Result<BackupFacts, BackupError> {
         let restored = Some(fingerprint(identity.iter().copied()));
         fill(&self.path, Record { restored, ..Record::default() }, |path| {
+            write_libraries(&self.path, &self.libraries).map_err(BackupError::io(&self.path))?;
             let written = write_backup(path, &mut self.keys, refused);
             let file = written.map_err(BackupError::io(path))?;
             let facts = verify(path, seen)?;
@@ -101,10 +112,19 @@ fn bucket(database: DatabaseId, spread: Group) -> u32 {
     u32::from(database.number()) * u32::from(GROUPS) + u32::from(spread.number())
 }
 
+fn write_libraries(directory: &Path, libraries: &[Vec<u8>]) -> io::Result<()> {
+    if libraries.is_empty() {
+        return Ok(());
+    }
+    let mut file = folder::private_file().open(directory.join(folder::FUNCTIONS_FILE))?;
+    file.write_all(&rdb::dump_functions(libraries.iter().map(Vec::as_slice)))?;
+    file.sync_all()
+}
+
 fn write_backup(path: &Path, keys: &mut Sorter, refused: &mut Refused<'_>) -> io::Result<File> {
     let salt = Salt::new((clock::random_u64() as u32).max(1));
     let Some(salt) = salt else { unreachable!("the number is not 0") };
-    let (file, now) = (BufWriter::new(crate::folder::private_file().open(path)?), clock::now());
+    let (file, now) = (BufWriter::new(folder::private_file().open(path)?), clock::now());
     let mut out = GroupWriter { file, salt, now, values: Database::new() };
     let mut block = vec![0; HEADER_BYTES];
     let header = segment::Header { salt, number: NUMBER, created_ms: now.0 };
