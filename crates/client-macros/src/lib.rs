@@ -93,12 +93,15 @@ impl Key {
                 Some(key) => key.variables.contains(&variable.unraw().to_string()),
                 None => !options.skipped.contains(variable),
             });
-        let signature = parameters::narrow(signature, &used);
+        // A parameter without a name, such as `_: PhantomData<T>`, has not been skipped.
+        let is_used = |variables: &[Ident]| variables.iter().any(|it| used.contains(it));
+        let unskipped = parameters::narrow(signature, |it| it.is_empty() || is_used(it));
+        let signature = parameters::narrow(signature, is_used);
         let expression = match &options.key {
             Some(template::Template { expression, .. }) => {
                 quote!(::std::option::Option::Some(#expression))
             }
-            None if parameters::is_generic(&signature) => {
+            None if parameters::is_generic(&unskipped) => {
                 let advice = "expected `key` or `skip`, since the default key cannot tell the \
                               types of a generic function apart";
                 return Err(Error::new(signature.ident.span(), advice));
@@ -106,7 +109,8 @@ impl Key {
             None => {
                 let parts =
                     used.iter().map(|it| quote!(::crabcache_client::__cached::key_part(&#it)));
-                quote!(::crabcache_client::__cached::key_of([#(#parts),*]))
+                let closure = quote!(::std::any::type_name_of_val(&|| ()));
+                quote!(::crabcache_client::__cached::key_of(#closure, [#(#parts),*]))
             }
         };
         let forgotten = unused.iter().filter(|variable| !options.skipped.contains(variable));
@@ -172,6 +176,11 @@ mod tests {
             (r#"errors = "all""#, function, "expected \"own"),
             (r#"name = "a", ttl = "1s", skip(db)"#, function, "expected an argument"),
             (r#"name = "a", ttl = "1s""#, "async fn f<T>() -> Result<u8> {}", "expected `key`"),
+            (
+                r#"name = "a", ttl = "1s""#,
+                "async fn f<T>(_: P<T>, a: u8) -> Result<u8> {}",
+                "expected `key`",
+            ),
             ("size = 1", function, "expected name, key"),
             (valid, "fn f() -> Result<u8> {}", "expected an async"),
             (valid, "async fn f() -> Option<u8> {}", "expected an async"),

@@ -26,9 +26,10 @@ fn bindings(pattern: &Pat) -> Vec<Ident> {
     }
 }
 
-/// The signature without the parameters that bind none of `kept`, and without their generics.
-pub(crate) fn narrow(signature: &Signature, kept: &[Ident]) -> Signature {
-    let is_kept = |parameter: &&FnArg| variables(parameter).iter().any(|it| kept.contains(it));
+/// The signature with only the parameters whose variables `keeps` accepts, and without the generics
+/// of the others.
+pub(crate) fn narrow(signature: &Signature, keeps: impl Fn(&[Ident]) -> bool) -> Signature {
+    let is_kept = |parameter: &&FnArg| keeps(&variables(parameter));
     let mut narrow = signature.clone();
     narrow.inputs = signature.inputs.iter().filter(is_kept).cloned().collect();
     let dropped: Vec<_> = (signature.generics.params.iter().map(name_of))

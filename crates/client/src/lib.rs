@@ -121,11 +121,15 @@ pub use stats::CacheStats;
 /// # Keys
 ///
 /// The default key consists of all arguments that are not skipped, including `self`. They must
-/// implement `Serialize`, and two calls share a result if their arguments serialize equally. A
-/// `HashMap` has no fixed order, so use a `BTreeMap`.
+/// implement `Serialize`, and two calls share a result if their arguments serialize equally. **What
+/// serde leaves out is not in the key**, such as a `#[serde(skip)]` field or the variant of an
+/// untagged enum. A `HashMap` has no fixed order, so use a `BTreeMap`.
 ///
-/// An explicit `key` is not escaped: choose separators that its arguments cannot contain. An
-/// argument that is neither in it nor skipped causes a compiler warning.
+/// In a trait or a generic `impl`, the default key also depends on the name of `Self`, which may
+/// differ between builds. Use tags to invalidate the results of other builds too.
+///
+/// An explicit `key` contains no type, and is not escaped: choose separators that its arguments
+/// cannot contain. An argument that is neither in it nor skipped causes a compiler warning.
 ///
 /// # Errors
 ///
@@ -136,8 +140,9 @@ pub use stats::CacheStats;
 /// - With `"shared"`, they and the callers of the next second all get the same [`LoadError`],
 ///   converted to the error type. [`LoadError::downcast_ref`] returns the original.
 ///
-/// The default is `"shared"` for [`BoxError`] and for types that implement both `std::error::Error`
-/// and `From<LoadError>`. It is `"own"` for all others, such as `anyhow::Error` and `io::Error`.
+/// The default is `"shared"` for types that implement both `From<LoadError>` and `Into<BoxError>`,
+/// such as [`BoxError`] and `anyhow::Error`. It is `"own"` for all others, such as `io::Error`.
+/// A shared `anyhow::Error` loses the type of its cause, so choose `"own"` to downcast to that.
 ///
 #[cfg(feature = "macros")]
 pub use crabcache_client_macros::cached;

@@ -3,6 +3,7 @@
 use crabcache_client::{BoxError, Client, LoadError, cached};
 use futures_util::future::join_all;
 use std::io;
+use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use tokio::task::yield_now;
 
@@ -45,6 +46,55 @@ async fn the_default_key_tells_all_arguments_apart() {
         }
         assert_eq!(results, (1..=18).collect::<Vec<_>>());
     }
+}
+
+#[tokio::test]
+async fn the_default_key_tells_nested_options_apart() {
+    type Change = Option<Option<u8>>;
+    #[cached(name = "nested", ttl = "5m")]
+    async fn show(a: Change, b: Vec<Result<Change, Option<()>>>) -> io::Result<String> {
+        Ok(format!("{a:?} {b:?}"))
+    }
+    let _client = client().await;
+    let items = [Ok(None), Ok(Some(None)), Ok(Some(Some(0xc0))), Err(None), Err(Some(()))];
+    for a in [None, Some(None), Some(Some(0))] {
+        for b in items.iter().flat_map(|first| items.map(|second| vec![*first, second])) {
+            assert_eq!(format!("{a:?} {b:?}"), show(a, b).await.unwrap());
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_default_key_tells_the_types_of_self_apart() {
+    struct Repo<T>(PhantomData<T>);
+    impl<T> Repo<T> {
+        #[cached(name = "method", ttl = "5m", skip(self, source, _hook), invalidate = forget)]
+        async fn count<F>(&self, source: &Source, _hook: F) -> io::Result<u64> {
+            source.read().await
+        }
+        #[cached(name = "associated", ttl = "5m")]
+        async fn size() -> io::Result<usize> {
+            Ok(size_of::<T>())
+        }
+    }
+    trait Width: Sized + serde::Serialize {
+        #[cached(name = "provided", ttl = "5m")]
+        async fn width(&self) -> io::Result<usize> {
+            Ok(size_of::<Self>())
+        }
+    }
+    impl Width for u8 {}
+    impl Width for u16 {}
+    let (_client, source) = (client().await, &Source::default());
+    let (a, b) = (Repo::<u8>(PhantomData), Repo::<u16>(PhantomData));
+    let hook: fn() -> Vec<u8> = Vec::new;
+    for expected in [[1, 2], [3, 2]] {
+        let counts = [a.count(source, hook).await, b.count(source, || ()).await];
+        assert_eq!(counts.map(Result::unwrap), expected);
+        Repo::<u8>::forget().await;
+    }
+    assert_eq!([Repo::<u8>::size().await, Repo::<u16>::size().await].map(Result::unwrap), [1, 2]);
+    assert_eq!([0u8.width().await, 0u16.width().await].map(Result::unwrap), [1, 2]);
 }
 
 struct Shop {
@@ -101,7 +151,7 @@ async fn a_forgotten_argument_is_only_a_warning() {
 
 #[tokio::test]
 async fn every_caller_gets_its_own_error() {
-    #[cached(name = "anyhow", key = "k", ttl = "5m")]
+    #[cached(name = "anyhow", key = "k", ttl = "5m", errors = "own")]
     async fn with_anyhow() -> anyhow::Result<u64> {
         yield_now().await;
         Err(NotFound.into())
@@ -155,6 +205,23 @@ async fn error_types_that_carry_a_load_error_share_it() {
     assert_eq!(source.0.into_inner(), 1);
     assert!(matches!(with_enum().await, Err(Failure::Load(_))));
     assert!(chosen().await.unwrap_err().is::<LoadError>());
+}
+
+#[tokio::test]
+async fn an_anyhow_error_is_shared_by_default() {
+    #[cached(name = "once", key = "k", ttl = "5m", skip(source))]
+    async fn fail(source: &Source) -> anyhow::Result<u64> {
+        source.read().await?;
+        Err(NotFound.into())
+    }
+    let (_client, source) = (client().await, Source::default());
+    for result in join_all((0..20).map(|_| fail(&source))).await {
+        assert_eq!(
+            result.unwrap_err().downcast_ref::<LoadError>().unwrap().to_string(),
+            "not found"
+        );
+    }
+    assert_eq!(source.0.into_inner(), 1);
 }
 
 #[tokio::test]

@@ -1,15 +1,16 @@
 //! What the code that `#[cached]` generates calls. None of this is a stable API.
 
+mod default_key;
+mod nested_options;
+
+pub use default_key::{key_of, key_part};
+
 use super::entries::{check_key, own_tag};
 use super::{Cache, Entry, loads};
 use crate::client::Client;
 use crate::error::{BoxError, LoadError};
 use crate::events::Event;
-use crate::key::Escaped;
-use crate::limits::DERIVED_KEY_BYTES_MAX;
 use crate::removals::{Removal, Target};
-use serde::Serialize;
-use std::error::Error;
 use std::fmt::Display;
 use std::io::Write;
 use std::marker::PhantomData;
@@ -32,40 +33,6 @@ fn warn(message: &str) {
     tracing::warn!("{message}");
 }
 
-/// One argument's part of a default key: an integer or a string as text, and anything else as
-/// MessagePack in hexadecimal. `Display` and `Debug` often leave out what tells two values apart.
-pub fn key_part(argument: &(impl Serialize + ?Sized)) -> Option<String> {
-    let bytes = rmp_serde::to_vec_named(argument).ok()?;
-    // The first byte is MessagePack's type.
-    let text = match bytes.first()? {
-        0..=0x7f | 0xcc..=0xcf => rmp_serde::from_slice(&bytes).ok().map(|it: u64| it.to_string()),
-        0xd0..=0xd3 | 0xe0.. => rmp_serde::from_slice(&bytes).ok().map(|it: i64| it.to_string()),
-        0xa0..=0xbf | 0xd9..=0xdb => rmp_serde::from_slice::<&str>(&bytes)
-            .ok()
-            .filter(|text| text.parse::<i128>().is_err())
-            .map(|text| Escaped(text).to_string()),
-        _ => None,
-    };
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let digits = digits.filter_map(|digit| char::from_digit(digit.into(), 16));
-    Some(text.unwrap_or_else(|| std::iter::once('~').chain(digits).collect()))
-}
-
-/// The default key; `None` if an argument cannot be serialized.
-pub fn key_of<const N: usize>(parts: [Option<String>; N]) -> Option<String> {
-    static WARNED: Once = Once::new();
-    let Some(parts) = parts.into_iter().collect::<Option<Vec<_>>>() else {
-        WARNED
-            .call_once(|| warn("#[cached] does not cache calls whose arguments fail to serialize"));
-        return None;
-    };
-    let key = parts.join(":");
-    Some(match key.len() {
-        ..=DERIVED_KEY_BYTES_MAX => key,
-        _ => format!("~~{}", sha1_smol::Sha1::from(key).digest()),
-    })
-}
-
 /// The conversions with which callers share an error.
 pub type Sharing<E> = (fn(E) -> BoxError, fn(LoadError) -> E);
 
@@ -77,16 +44,9 @@ pub fn sharing<E: Into<BoxError> + From<LoadError>>() -> Option<Sharing<E>> {
     Some((E::into, E::from))
 }
 
-/// Finds out which traits the error of a `Result` has. A method call prefers an inherent method,
-/// then a trait of the value, then a trait of its reference.
+/// Finds out which traits the error of a `Result` has. A method call prefers a trait of the value
+/// to a trait of its reference.
 pub struct Probe<R>(pub PhantomData<R>);
-
-impl<T> Probe<Result<T, BoxError>> {
-    /// A box can carry a `LoadError`, although it does not implement `Error`.
-    pub fn cached_sharing(self) -> Option<Sharing<BoxError>> {
-        sharing()
-    }
-}
 
 /// Whether the callers of a function share its errors by default.
 pub trait ProbeSharing<E> {
@@ -96,7 +56,7 @@ pub trait ProbeSharing<E> {
 
 impl<T, E> ProbeSharing<E> for Probe<Result<T, E>>
 where
-    E: Error + Send + Sync + From<LoadError> + 'static,
+    E: Into<BoxError> + From<LoadError>,
 {
     fn cached_sharing(self) -> Option<Sharing<E>> {
         sharing()
@@ -178,19 +138,5 @@ pub async fn remove(name: &str, key: Option<String>) {
     }
     if let Err(error) = result {
         store.local.hooks.emit(Event::Error { cache: name.into(), error });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{key_of, key_part};
-
-    #[test]
-    fn default_keys_keep_their_form() {
-        let numbers = [key_part(&7), key_part(&-300), key_part(&u64::MAX), key_part("7")];
-        assert_eq!(key_of(numbers).unwrap(), "7:-300:18446744073709551615:~a137");
-        let others = [key_part("é:%~"), key_part(""), key_part(&None::<u8>), key_part(&[1, 2])];
-        assert_eq!(key_of(others).unwrap(), "é%3A%25%7E::~c0:~920102");
-        assert_eq!(key_of([key_part(&"x".repeat(9999))]).unwrap().len(), 42);
     }
 }
