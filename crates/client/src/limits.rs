@@ -42,6 +42,10 @@ pub(crate) const LEASE_POLL: (Duration, Duration) = (millis(5), millis(100));
 pub(crate) const LOAD_ERROR_MS: u64 = 1_000;
 /// Failed loads that a cache remembers.
 pub(crate) const LOAD_ERRORS_MAX: usize = 1024;
+/// Concurrent loads of a cache during an outage, unless the application sets another number.
+pub(crate) const OUTAGE_LOADS_DEFAULT: u32 = 32;
+/// Largest number that it can set.
+pub(crate) const OUTAGE_LOADS_MAX: u32 = 1_000_000;
 /// Loads stay limited for this long after an outage, because the server may have returned empty.
 pub(crate) const RECOVERY_MS: u64 = 10_000;
 /// Entries of a cache's fallback for outages.
@@ -77,6 +81,8 @@ pub(crate) const PING_INTERVAL: Duration = secs(1);
 pub(crate) const REFRESH_INTERVAL: Duration = secs(30);
 /// Interval at which a Sentinel is polled for the address of the primary.
 pub(crate) const SENTINEL_INTERVAL: Duration = millis(200);
+/// Least time between searches for a primary by a client that has seen only replicas.
+pub(crate) const PRIMARY_SEARCH_MS: u64 = 1_000;
 /// Time for which caches wait after leaving a primary that still runs, so that other processes can
 /// leave it too and repeat their removals.
 pub(crate) const SWITCH_PAUSE: Duration = SENTINEL_INTERVAL.saturating_mul(2);

@@ -12,6 +12,7 @@ use crabcache_client::{Client, cached, hours, millis};
 use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use testkit::ports::free_port;
 use testkit::{Node, PATIENCE, Random, seed};
 use tower_service::Service;
 
@@ -49,6 +50,25 @@ fn one_request_of_all_clients_loads_a_page() {
         let sites: Vec<_> = layers.into_iter().map(site).collect();
         let requests = try_join_all((0..200).map(|at| fetch(&sites[at % 4], 0)));
         assert!(tokio::time::timeout(PATIENCE, requests).await??.iter().all(|page| page.0 == 1));
+        Ok(())
+    });
+}
+
+#[test]
+fn slow_requests_do_not_hold_up_other_pages_during_an_outage() {
+    run(async {
+        let client = Client::builder(url(free_port())).connect_lazy()?;
+        let layer = CacheLayer::new(client.cache("page").ttl(hours(1)).lease_wait(hours(1)));
+        let site = Router::new()
+            .route("/0", get(async || (SHARED, "7")))
+            .route("/{poll}", get(std::future::pending::<()>))
+            .layer(layer.clone());
+        for poll in 1..=40 {
+            let site = site.clone();
+            tokio::spawn(async move { fetch(&site, poll).await });
+        }
+        until("long polls", async || layer.stats().loads >= 32).await;
+        assert_eq!(tokio::time::timeout(PATIENCE, fetch(&site, 0)).await??, (7, false));
         Ok(())
     });
 }

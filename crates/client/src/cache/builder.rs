@@ -5,7 +5,7 @@ use crate::clock::{as_ms, hours, minutes, secs};
 use crate::codec::Codec;
 use crate::config::is_name;
 use crate::error::{BoxError, CacheError, Result};
-use crate::limits::LEASE_MS;
+use crate::limits::{LEASE_MS, OUTAGE_LOADS_MAX};
 use crate::policy::Policy;
 use crate::store::Store;
 use std::marker::PhantomData;
@@ -63,7 +63,7 @@ pub(super) struct Options {
     pub(super) near_entries: usize,
     pub(super) near_ttl_ms: Option<u64>,
     pub(super) fallback_ttl_ms: u64,
-    pub(super) outage_loads: u32,
+    pub(super) outage_loads: Option<u32>,
     pub(super) compresses: bool,
     pub(super) version: u16,
     pub(super) format: Format,
@@ -87,7 +87,10 @@ impl Options {
             ),
             (policy.ttl > 0, "a preset, or a ttl of at least 1 ms"),
             (policy.refresh_ahead * 10 < policy.ttl * 9, "refresh_ahead below 90 % of the ttl"),
-            ((1..=1_000_000).contains(&self.outage_loads), "outage_loads from 1 to 1,000,000"),
+            (
+                self.outage_loads.is_none_or(|loads| (1..=OUTAGE_LOADS_MAX).contains(&loads)),
+                "outage_loads from 1 to 1,000,000",
+            ),
             (self.hard_timeout != Some(Duration::ZERO), "a hard_timeout above 0"),
             (
                 !is_plain || policy.stale + policy.refresh_ahead == 0 && self.version == 0,
@@ -118,7 +121,6 @@ impl<K: ?Sized, V> CacheBuilder<K, V> {
             name: name.into(),
             has_jitter: true,
             lease_wait_ms: LEASE_MS,
-            outage_loads: 32,
             compresses: true,
             ..Options::default()
         };
@@ -130,6 +132,13 @@ impl<K: ?Sized, V> CacheBuilder<K, V> {
     pub(crate) fn with_codec<W>(self, codec: impl Codec<W>) -> CacheBuilder<K, W> {
         let CacheBuilder { store, options, key, .. } = self;
         CacheBuilder { store, codec: Box::new(codec), options, key }
+    }
+
+    /// Sets `outage_loads`, unless the application has.
+    #[cfg(feature = "http")]
+    pub(crate) fn default_outage_loads(mut self, loads: u32) -> Self {
+        self.options.outage_loads.get_or_insert(loads);
+        self
     }
 
     /// Applies a preset. Later calls override it.
@@ -209,9 +218,10 @@ impl<K: ?Sized, V> CacheBuilder<K, V> {
         self
     }
 
-    /// Concurrent loads during an outage, and for 10 s after it. Default: 32.
+    /// Concurrent loads during an outage, and for 10 s after it. Default: 32, but no limit for the
+    /// cache of an `http::CacheLayer`.
     pub fn outage_loads(mut self, loads: u32) -> Self {
-        self.options.outage_loads = loads;
+        self.options.outage_loads = Some(loads);
         self
     }
 

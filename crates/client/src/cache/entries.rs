@@ -301,7 +301,7 @@ impl<V: Clone + Send + Sync + 'static> Entries<V> {
     }
 
     /// Also returns the length of the payload.
-    fn decode(&self, stored: &[u8]) -> Result<(Header, V, usize), &'static str> {
+    pub(super) fn decode(&self, stored: &[u8]) -> Result<(Header, V, usize), &'static str> {
         let codec = self.codec.id();
         let (header, payload) = match self.is_plain() {
             true => {

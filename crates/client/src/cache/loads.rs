@@ -5,7 +5,7 @@ use super::builder::Options;
 use super::ticket::{Ticket, renewing};
 use crate::error::{BoxError, LoadError};
 use crate::events::Event;
-use crate::limits::{FALLBACK_ENTRIES_MAX, LOAD_ERRORS_MAX, RECOVERY_MS};
+use crate::limits::{FALLBACK_ENTRIES_MAX, LOAD_ERRORS_MAX, OUTAGE_LOADS_DEFAULT, RECOVERY_MS};
 use crate::near_cache::NearCache;
 use crate::single_flight::Flights;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl<V: Clone> Loads<V> {
             flights: Flights::new(),
             errors: NearCache::new(LOAD_ERRORS_MAX),
             fallback: (options.fallback_ttl_ms > 0).then(|| NearCache::new(FALLBACK_ENTRIES_MAX)),
-            permits: Semaphore::new(options.outage_loads as usize),
+            permits: Semaphore::new(options.outage_loads.unwrap_or(OUTAGE_LOADS_DEFAULT) as usize),
             limited_until_ms: 0.into(),
         }
     }

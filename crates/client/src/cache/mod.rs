@@ -7,6 +7,8 @@ mod entry;
 pub mod function;
 mod loading;
 mod loads;
+#[cfg(feature = "http")]
+mod pages;
 mod read_through;
 mod ticket;
 mod write_behind;
@@ -308,23 +310,6 @@ impl<K: Display + ?Sized, V: Clone + Send + Sync + 'static> Cache<K, V> {
     /// Its statistics.
     pub fn stats(&self) -> CacheStats {
         self.entries.stats.read()
-    }
-}
-
-#[cfg(feature = "http")]
-impl<K: ?Sized, V> Cache<K, V> {
-    pub(crate) fn ttl(&self) -> Duration {
-        Duration::from_millis(self.entries.policy.ttl)
-    }
-
-    pub(crate) fn lease_wait(&self) -> Duration {
-        Duration::from_millis(self.entries.options.lease_wait_ms)
-    }
-
-    /// The server's Unix time, on which all processes agree.
-    pub(crate) fn server_ms(&self) -> u64 {
-        let clock = &self.entries.store.local.clock;
-        clock.server_ms(clock.local_ms())
     }
 }
 

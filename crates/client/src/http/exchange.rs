@@ -42,9 +42,15 @@ pub(super) async fn respond<E>(
     if !has_body && layer.rules.admits(&head) {
         return through_cache(&layer, head, handler).await;
     }
-    let changed = (!head.method.is_safe()).then(|| rules::key(&head));
+    if head.method.is_safe() {
+        return Ok(with_status(handler(head).await?, BYPASS));
+    }
+    let key = rules::key(&head);
+    // A handler that ends without a response may have made its change already.
+    let guard = layer.cache.removal_guard(&key);
     let response = handler(head).await?;
-    if let Some(key) = changed.filter(|_| (200..400).contains(&response.status().as_u16())) {
+    guard.disarm();
+    if (200..400).contains(&response.status().as_u16()) {
         layer.cache.remove(&key).await;
     }
     Ok(with_status(response, BYPASS))
@@ -74,10 +80,11 @@ async fn through_cache<E>(
     }
     let response = handler(head).await?;
     // One error or cookie must not keep a page out of the cache for long.
-    if matches!(stored, Some(Stored::Refused(Refusal::Headers)))
+    let is_refusal = |stored: &Stored| matches!(stored, Stored::Refused(Refusal::Headers));
+    if stored.as_ref().is_some_and(is_refusal)
         && layer.rules.lifetime(&response, layer.cache.server_ms()).is_some()
     {
-        layer.cache.remove(&key).await;
+        layer.cache.evict_if(&key, is_refusal).await;
     }
     Ok(with_status(response, BYPASS))
 }

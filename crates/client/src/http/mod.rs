@@ -15,17 +15,24 @@
 //! let app: Router = Router::new().route("/products/{id}", get(product)).layer(pages);
 //! ```
 //!
-//! One request of all processes runs the handler of a missing page, and the others wait for it.
-//! While the server is down, requests go to their handlers.
+//! When a page is missing, only one request runs its handler. Other requests for that page, in any
+//! process, wait for the result. While the server is down, requests go to their handlers.
 //!
 //! - Only GET requests without credentials, cookies or a range use the cache.
 //! - A response is stored for as long as its `Cache-Control` or `Expires` allows a shared cache
 //!   to, unless it sets a cookie. `Vary` selects among the responses of a URL.
 //! - [`Client::invalidate_tag`](crate::Client::invalidate_tag) removes the pages with a tag, and a
-//!   successful POST, PUT, PATCH or DELETE those of its URL.
+//!   successful or cancelled POST, PUT, PATCH or DELETE those of its URL.
 //!
-//! A hit skips everything inside the layer. Add layers that check access, or that give each
-//! response a header of its own, outside it; with axum's `Router::layer`, that means later.
+//! # Order of layers
+//!
+//! A hit skips everything inside this layer, which cannot see what outer layers add to a response.
+//! With axum's `Router::layer`, a layer that is added later is further outside.
+//!
+//! - **Session and CSRF layers belong inside**, as does any layer that sets a cookie, `Vary` or
+//!   `Cache-Control`. Otherwise a page with one visitor's token is served to other visitors.
+//! - Access checks, rate limits and request IDs belong outside, so that they also run for hits.
+//! - If an access check needs the session, do not put this layer on its routes.
 
 mod body;
 mod exchange;
@@ -34,7 +41,7 @@ mod rules;
 
 use crate::cache::{Cache, CacheBuilder, Entry};
 use crate::error::BoxError;
-use crate::limits::{PAGE_BYTES_DEFAULT, PAGE_BYTES_MAX};
+use crate::limits::{OUTAGE_LOADS_MAX, PAGE_BYTES_DEFAULT, PAGE_BYTES_MAX};
 use crate::stats::CacheStats;
 use axum::body::{Body, HttpBody};
 use axum::extract::FromRequestParts;
@@ -65,7 +72,8 @@ impl CacheLayer {
     /// If a setting of the cache is wrong.
     #[track_caller]
     pub fn new(cache: CacheBuilder<str, ()>) -> CacheLayer {
-        let cache = cache.with_codec(PageCodec).build();
+        // In an outage every request is a load, so a few long polls would use up a small limit.
+        let cache = cache.with_codec(PageCodec).default_outage_loads(OUTAGE_LOADS_MAX).build();
         let rules = Rules {
             ttl_max: cache.ttl(),
             default_ttl: None,
@@ -100,8 +108,8 @@ impl CacheLayer {
         self
     }
 
-    /// Lets requests with cookies use the cache. Every response that depends on a cookie must then
-    /// have `Cache-Control: private` or `Vary: Cookie`.
+    /// Lets requests with cookies use the cache. If a page depends on a cookie, all its responses
+    /// must then have `Cache-Control: private` or `Vary: Cookie`, also for anonymous visitors.
     pub fn allow_cookies(mut self) -> Self {
         Arc::make_mut(&mut self.rules).private_headers.retain(|name| name != header::COOKIE);
         self

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::OriginalUri;
 use axum::http::header::{self, AsHeaderName};
 use axum::http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, request,
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request,
 };
 use http_cache_semantics::{CacheOptions, CachePolicy};
 use sha1_smol::Sha1;
@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime};
 /// Only the handler can answer requests with these headers.
 const UNSUPPORTED: [&str; 4] = ["range", "upgrade", "if-match", "if-unmodified-since"];
 /// Behind a proxy, these are part of the URL.
-const ORIGIN: [&str; 4] = ["host", "x-forwarded-host", "x-forwarded-proto", "x-forwarded-prefix"];
+const ORIGIN: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-forwarded-prefix"];
 /// These describe one connection.
 const HOP_BY_HOP: [&str; 5] =
     ["connection", "keep-alive", "proxy-authenticate", "transfer-encoding", "upgrade"];
@@ -126,7 +126,7 @@ fn hash<'a>(mut sha: Sha1, names: impl Iterator<Item = &'a str>, headers: &Heade
 pub(super) fn key(request: &request::Parts) -> String {
     // A nested router sees only the end of the path.
     let original = request.extensions.get().map_or(&request.uri, |OriginalUri(uri)| uri);
-    let mut url = format!("{original} {}", request.uri);
+    let mut url = format!("{} {}", target(original), target(&request.uri));
     // The rest of this header differs for each client.
     let forwarded = list(&request.headers, header::FORWARDED).flat_map(|it| it.split(';'));
     for pair in forwarded.map(|pair| pair.trim().to_ascii_lowercase()) {
@@ -134,7 +134,22 @@ pub(super) fn key(request: &request::Parts) -> String {
             url.extend([" ", &pair]);
         }
     }
-    hash(Sha1::from(url), ORIGIN.into_iter(), &request.headers)
+    // HTTP/2 has the host in the URI. HTTP/1.1 has it in a header, and has no scheme.
+    let authority = original.authority().map(|it| it.as_str().as_bytes());
+    let hosts = request.headers.get_all(header::HOST).into_iter().map(HeaderValue::as_bytes);
+    let mut hosts = hosts.peekable();
+    hosts.next_if(|host| Some(*host) == authority);
+    let mut sha = Sha1::from(url);
+    sha.update(b"\nhost");
+    for host in authority.into_iter().chain(hosts) {
+        sha.update(b"\r");
+        sha.update(host);
+    }
+    hash(sha, ORIGIN.into_iter(), &request.headers)
+}
+
+fn target(uri: &Uri) -> &str {
+    uri.path_and_query().map_or("/", |it| it.as_str())
 }
 
 /// Identifies the variant that a request selects, given a response of its URL.

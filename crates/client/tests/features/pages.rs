@@ -137,6 +137,48 @@ async fn hosts_queries_and_nested_routers_have_their_own_pages() {
 }
 
 #[tokio::test]
+async fn all_versions_of_http_share_a_page() {
+    let site = &Router::new().nest("/x", site(layer(&Client::in_memory()), PUBLIC));
+    let forms =
+        [("/x/a?q", "host: h:1"), ("https://h:1/x/a?q", ""), ("http://h:1/x/a?q", "host: h:1")];
+    let read = async |uri, lines| number(send(site, &format!("GET {uri}"), lines).await).await;
+    for ((uri, lines), expected) in forms.into_iter().zip([2, 4, 6]) {
+        send(site, &format!("PUT {uri}"), lines).await;
+        for (uri, lines) in forms {
+            assert_eq!(read(uri, lines).await, expected);
+        }
+    }
+    // A handler may use either of two hosts that disagree.
+    assert_eq!(read("https://h:1/x/a?q", "host: other").await, 7);
+    assert_eq!(read("https://other/x/a?q", "host: h:1").await, 8);
+}
+
+#[tokio::test]
+async fn a_cancelled_write_removes_its_page() {
+    let site = &site(layer(&Client::in_memory()), PUBLIC);
+    assert_eq!([fetch(site, "").await, fetch(site, "").await], [1, 1]);
+    assert!(send(site, "PUT /a", "").now_or_never().is_none());
+    assert_eq!(fetch(site, "").await, 3);
+}
+
+#[tokio::test]
+async fn clearing_a_refusal_spares_a_newer_lease_and_page() {
+    let layer = layer(&Client::in_memory());
+    let site = &site(layer.clone(), PUBLIC);
+    let begin = || {
+        let mut request = Box::pin(fetch(site, ""));
+        assert!((&mut request).now_or_never().is_none());
+        request
+    };
+    fetch(site, "fail: 1").await;
+    let [first, during_load, after_load] = [begin(), begin(), begin()];
+    first.await;
+    let load = begin();
+    assert_eq!([during_load.await, load.await, after_load.await], [3, 5, 4]);
+    assert_eq!((fetch(site, "").await, layer.stats().removals), (5, 0));
+}
+
+#[tokio::test]
 async fn a_page_lives_as_long_as_its_headers_allow() {
     for (lines, lifetime) in [
         ("", 5),
