@@ -76,6 +76,11 @@ impl CacheError {
         }
     }
 
+    /// Whether the client tries again. READONLY lasts only until it has found the primary.
+    pub(crate) fn is_retryable(&self) -> bool {
+        self.is_transient() || self.has_code("READONLY")
+    }
+
     pub(crate) fn has_code(&self, wanted: &str) -> bool {
         matches!(self, CacheError::Server { code, .. } if code == wanted)
     }

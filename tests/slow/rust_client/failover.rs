@@ -2,7 +2,7 @@
 //! Sentinel port.
 
 use super::{Outcome, builder, connect, ok, run, until, url};
-use crabcache_client::{Cache, Client, Message, hours, millis};
+use crabcache_client::{Cache, CacheError, Client, Message, hours, millis};
 use futures_util::StreamExt;
 use std::process::Command;
 use std::sync::Arc;
@@ -45,6 +45,8 @@ async fn follow_failover(clients: &[Client; 2], new: &Redis, trigger: impl FnOnc
     let [writer, reader]: [Cache<u32, u8>; 2] =
         clients.each_ref().map(|it| it.cache("c").ttl(hours(1)).build());
     let keys: Vec<u32> = (0..200).collect();
+    writer.try_set(&500, 1).await?;
+    writer.try_remove(&500).await?;
     writer.set_many(&keys.iter().map(|key| (*key, 1)).collect::<Vec<_>>()).await;
     until("replication", async || new.client().number(&["EXISTS", "app:c:199"]) == 1).await;
     let mut news = clients[1].subscribe(&["news"]).await?;
@@ -53,7 +55,7 @@ async fn follow_failover(clients: &[Client; 2], new: &Redis, trigger: impl FnOnc
 
     trigger();
     let (began, mut removed) = (Instant::now(), 0);
-    until("a write on the new primary", async || {
+    let write = until("a write on the new primary", async || {
         writer.remove(&keys[removed]).await;
         removed = (removed + 1).min(keys.len() - 1);
         assert!(writer.get_many(&keys[..removed]).await.iter().all(Option::is_none));
@@ -62,8 +64,15 @@ async fn follow_failover(clients: &[Client; 2], new: &Redis, trigger: impl FnOnc
         is_primary(new)
             && writer.try_set(&key, 1).await.is_ok()
             && new.client().number(&["EXISTS", &format!("app:c:{key}")]) == 1
-    })
-    .await;
+    });
+    // Until the writer has repeated its latest removals, the reader may still see those values.
+    let read = until("the end of the writes", async || {
+        assert_eq!(reader.get(&500).await, None);
+        assert!(reader.get_many(&keys).await.iter().flatten().all(|value| *value == 1));
+        sleep(millis(20)).await;
+        false
+    });
+    tokio::select! { biased; () = read => {}, () = write => {} }
     println!("the new primary has a write after {:?}", began.elapsed());
     clients[0].flush_removals().await?;
     for key in &keys[..removed] {
@@ -129,6 +138,59 @@ fn clients_follow_a_failover_with_sentinel() {
     }
 }
 
+#[test]
+fn clients_follow_a_failover_that_sentinel_has_not_noticed() {
+    for program in Redis::all_programs() {
+        let [a, b] = &replicated(&program);
+        let (port, sentinel) = start_sentinel(&program, a);
+        let mut operator = testkit::Client::connect(port);
+        operator.check(&["AUTH", "watch"], "+OK\r\n");
+        operator.check(&["SENTINEL", "SET", "main", "quorum", "2"], "+OK\r\n");
+        let url = format!("redis+sentinel://127.0.0.1:{port}/main");
+        run(async {
+            let connect = || builder(&url).sentinel_password("watch").connect();
+            let clients = [connect().await?, connect().await?];
+            follow_failover(&clients, b, || a.client().check(&["FAILOVER"], "+OK\r\n")).await?;
+            connect().await?.command("INCR").key("n").send().await?;
+
+            drop(sentinel);
+            b.client().check(&["FAILOVER"], "+OK\r\n");
+            let write = clients[0].command("INCR").key("n");
+            until("a write", async || is_primary(a) && write.send().await.is_ok()).await;
+            Ok(())
+        });
+    }
+}
+
+fn has_code<T>(result: Result<T, CacheError>, expected: &str) -> bool {
+    matches!(result, Err(CacheError::Server { code, .. }) if code == expected)
+}
+
+#[test]
+fn a_replica_without_its_primary_keeps_its_connection() {
+    let Some(program) = Redis::reference() else { return };
+    let [primary, replica] = replicated(&program);
+    primary.client().check(&["CONFIG", "SET", "requirepass", "unknown"], "+OK\r\n");
+    run(async {
+        let client = connect(&url(replica.port)).await?;
+        let (id, write) = (client.command("CLIENT ID"), client.command("INCR").key("n"));
+        let (first, mut operator) = (id.send().await?, replica.client());
+        until("two searches for the primary", async || {
+            assert!(write.send().await.is_err());
+            let calls = operator.text(&["INFO", "commandstats"]);
+            calls.contains("cmdstat_role:") && !calls.contains("cmdstat_role:calls=1,")
+        })
+        .await;
+        assert_eq!(id.send().await?, first);
+        assert!(has_code(write.send().await, "READONLY"));
+        assert!(has_code(client.batch().push(write.clone()).send().await?.remove(0), "READONLY"));
+
+        let _primary = primary.restart("");
+        until("a write", async || write.send().await.is_ok()).await;
+        Ok(())
+    });
+}
+
 /// No connection is lost here, as when the Sentinel port is the first to notice a hung primary.
 #[test]
 fn removals_are_repeated_when_a_sentinel_port_reports_another_primary() {
@@ -168,7 +230,9 @@ fn a_load_balancer_is_dialled_again_after_a_failover() {
         let write = connect(&url(port)).await?.command("INCR").key("n");
         old.client().check(&["FAILOVER"], "+OK\r\n");
         until("the failover", async || is_primary(new)).await;
-        assert!(write.send().await.is_err_and(|error| error.is_transient()));
+        assert!(has_code(write.send().await, "READONLY"));
+        // By now the client knows the server's role.
+        assert!(has_code(write.send().await, "READONLY"));
         target.store(new.port, SeqCst);
         until("a write", async || write.send().await.is_ok()).await;
 
@@ -270,4 +334,26 @@ fn consumers_and_subscriptions_outlast_an_empty_and_a_full_server() {
         assert_eq!(entries[0].id, id);
         Ok(())
     });
+}
+
+#[test]
+fn consumers_do_not_restore_a_destroyed_group() {
+    let (node, redis) = (Node::start(&[]), Redis::start(""));
+    for port in redis.iter().map(|it| it.port).chain([node.address().port()]) {
+        run(async {
+            let client = connect(&url(port)).await?;
+            let jobs = client.stream("jobs");
+            let mut busy = jobs.consumer("group", "busy").await?;
+            jobs.add(&[("n", "1")]).await?;
+            let entries = busy.read(9).await?;
+            busy.ack(&entries[0]).await?;
+            let mut idle = jobs.consumer("group", "idle").await?;
+            client.command("XGROUP DESTROY").key("jobs").arg("group").send().await?;
+            for _ in 0..2 {
+                assert!(has_code(busy.read(9).await, "NOGROUP"));
+                assert!(has_code(idle.read(9).await, "NOGROUP"));
+            }
+            Ok(())
+        });
+    }
 }

@@ -2,6 +2,7 @@
 
 mod cancellation;
 mod failover;
+mod migration;
 mod outages;
 mod replicas;
 mod web;

@@ -19,6 +19,8 @@ use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(super) const CIRCUIT_OPEN: &str = "its circuit breaker is open";
+/// A write gets the same code before and after the client has noticed a demotion.
+const DEMOTED: &str = "READONLY the server has become a replica, and no primary is known yet";
 const CONNECTION_LOST: &str = "the connection was lost";
 pub(super) const CACHING: &[&[u8]] = &[b"CLIENT", b"CACHING", b"YES"];
 
@@ -169,7 +171,10 @@ impl Node {
     /// Appends a request to the open connection.
     pub(super) fn enqueue(&self, router: &Router, request: &Request<'_>) -> Result<Reply> {
         if !self.is_serving() && !request.is_internal {
-            let cause = router.primary.search_error().filter(|_| self.kind == NodeKind::Sentinel);
+            let cause = match self.kind {
+                NodeKind::Sentinel => router.primary.search_error(),
+                _ => request.writes.then(|| CacheError::of_reply(DEMOTED)),
+            };
             return Err(cause.unwrap_or_else(|| self.not_primary()));
         }
         self.send(router, request).map_err(|refused| match refused {

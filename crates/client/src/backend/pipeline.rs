@@ -1,11 +1,13 @@
 //! Sends many requests without waiting for each reply, and keeps their order through retries.
 
-use super::slots::slot_of;
+use super::node::Node;
+use super::slots::{parse_redirect, slot_of};
 use super::{Request, Router, Value};
 use crate::error::{CacheError, Result};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, REDIRECTS_MAX};
 use futures_util::future::join_all;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tracing::Instrument;
 
@@ -32,52 +34,100 @@ pub(crate) async fn send_all(router: &Router, mut requests: &[Request<'_>]) -> V
     results
 }
 
+/// A request that has not been executed yet.
+struct Pending<'a> {
+    /// Its position among the results.
+    at: usize,
+    request: Request<'a>,
+    /// Where its last reply has redirected it.
+    redirect: Option<Arc<Node>>,
+}
+
+/// Sends the requests, and then in further rounds those that were redirected or refused.
 async fn send_together(router: &Router, requests: &[Request<'_>]) -> Vec<Result<Value>> {
-    let nodes: Vec<_> = {
-        let slots = router.slots.read();
-        requests.iter().map(|request| slots.node_for(request.key)).collect()
-    };
-    let ready = join_all(nodes.iter().map(|node| node.ready(router))).await;
-    // Nothing is awaited here, so each connection gets its requests in order.
-    let replies: Vec<_> = (ready.into_iter().enumerate())
-        .map(|(at, ready)| ready.and_then(|()| nodes[at].enqueue(router, &requests[at])))
-        .collect();
-
-    // Requests have an order within a slot, or without a cluster among all of them.
-    let is_cluster = router.is_cluster.load(Relaxed);
-    let sequence_of = |at: usize| requests[at].key.filter(|_| is_cluster).map(slot_of);
-    let (mut attempts, mut last_executed) = (Vec::new(), HashMap::new());
-    for (at, reply) in replies.into_iter().enumerate() {
-        let attempt = match reply {
-            Ok(reply) => nodes[at].finish(router, &requests[at], reply.await.ok()),
-            Err(error) => Err(error),
-        };
-        if !was_refused(&attempt) {
-            last_executed.insert(sequence_of(at), at);
-        }
-        attempts.push(attempt);
+    let mut results = vec![Ok(Value::Null); requests.len()];
+    let mut pending = Vec::new();
+    for (at, request) in requests.iter().enumerate() {
+        router.earn_retry();
+        pending.push(Pending { at, request: *request, redirect: None });
     }
-
-    let mut results = Vec::new();
-    for (at, attempt) in attempts.into_iter().enumerate() {
-        let is_overtaken = last_executed.get(&sequence_of(at)).is_some_and(|last| *last > at);
-        results.push(match attempt {
-            _ if was_refused(&attempt) && !is_overtaken => router.send(requests[at]).await,
-            Ok(Value::Error(text)) => Err(router.error_of(&text, &nodes[at])),
-            attempt => attempt,
-        });
-        router.note_write(&requests[at]);
+    let (mut redirects, mut retries) = (0..REDIRECTS_MAX, 0);
+    while !pending.is_empty() {
+        pending = send_round(router, pending, &mut results).await;
+        let mut is_retry = false;
+        for Pending { at, redirect, .. } in &pending {
+            if let (None, Err(error)) = (redirect, &results[*at]) {
+                router.refresh_soon();
+                is_retry = is_retry || router.wait_for_retry(error, retries).await;
+            }
+        }
+        if is_retry {
+            retries += 1;
+        } else if redirects.next().is_some() {
+            pending.retain(|it| it.redirect.is_some());
+        } else {
+            break;
+        }
     }
     results
 }
 
-/// Whether a request has certainly not been executed, and may succeed if it is sent again.
-fn was_refused(attempt: &Result<Value>) -> bool {
-    match attempt {
-        Ok(Value::Error(text)) => {
-            let error = CacheError::of_reply(text);
-            error.is_transient() || ["MOVED", "ASK", "READONLY"].iter().any(|it| error.has_code(it))
+/// Sends each request once and stores its result. Returns those that may be sent again.
+async fn send_round<'a>(
+    router: &Router,
+    pending: Vec<Pending<'a>>,
+    results: &mut [Result<Value>],
+) -> Vec<Pending<'a>> {
+    let nodes: Vec<_> = {
+        let slots = router.slots.read();
+        (pending.iter())
+            .map(|it| it.redirect.clone().unwrap_or_else(|| slots.node_for(it.request.key)))
+            .collect()
+    };
+    let ready = join_all(nodes.iter().map(|node| node.ready(router))).await;
+    // Nothing is awaited here, so each connection gets its requests in order.
+    let replies: Vec<_> = (ready.into_iter().enumerate())
+        .map(|(at, ready)| ready.and_then(|()| nodes[at].enqueue(router, &pending[at].request)))
+        .collect();
+
+    // Requests have an order within a slot, or without a cluster among all of them.
+    let is_cluster = router.is_cluster.load(Relaxed);
+    let sequence_of = |key: Option<&[u8]>| key.filter(|_| is_cluster).map(slot_of);
+    let (mut refused, mut last_executed) = (Vec::new(), HashMap::new());
+    for (index, reply) in replies.into_iter().enumerate() {
+        let (node, sent) = (&nodes[index], &pending[index]);
+        let reply = match reply {
+            Ok(reply) => node.finish(router, &sent.request, reply.await.ok()),
+            Err(error) => Err(error),
+        };
+        router.note_write(&sent.request);
+        let (at, mut request, mut redirect) =
+            (sent.at, Request { is_asking: false, ..sent.request }, None);
+        results[at] = match reply {
+            Ok(Value::Error(text)) => Err(match parse_redirect(&text, node) {
+                Some((slot, address)) => {
+                    request.is_asking = text.starts_with("ASK");
+                    redirect = Some(router.redirect(&request, slot, &address));
+                    node.unavailable("the key's slot is moving to another node")
+                }
+                None => router.error_of(&text, node),
+            }),
+            reply => reply,
+        };
+        if results[at].as_ref().is_err_and(was_refused) {
+            refused.push(Pending { at, request, redirect });
+        } else {
+            last_executed.insert(sequence_of(request.key), at);
         }
-        other => matches!(other, Err(CacheError::Unavailable { .. })),
     }
+    // A request must not run after a later one. After ASK, the later ones that ran had other keys.
+    refused.retain(|Pending { at, request, .. }| {
+        request.is_asking || last_executed.get(&sequence_of(request.key)).is_none_or(|it| it < at)
+    });
+    refused
+}
+
+/// Whether a request has certainly not been executed, and may succeed if it is sent again.
+fn was_refused(error: &CacheError) -> bool {
+    error.is_retryable() && !matches!(error, CacheError::Uncertain { .. })
 }

@@ -5,9 +5,9 @@ use super::node::{Node, NodeKind};
 use super::slots::address_of;
 use super::{Listener, Router, Value};
 use crate::error::{CacheError, Result};
-use crate::limits::SWITCH_PAUSE;
+use crate::limits::{PRIMARY_SEARCH_MS, SWITCH_PAUSE};
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 /// What a router knows about its primary, apart from the address.
@@ -15,8 +15,10 @@ use std::sync::{Arc, Weak};
 pub(super) struct Primary {
     /// Until the client has seen a primary, its URL may name a replica on purpose.
     was_seen: AtomicBool,
-    /// Whether a write was refused with READONLY.
+    /// Whether a write was refused with READONLY since the last search for a first primary.
     is_needed: AtomicBool,
+    /// The local time before which that search is not repeated.
+    next_search_ms: AtomicU64,
     /// The mistake that keeps the Sentinels from leading to a primary, such as a wrong name.
     search_error: Mutex<Option<CacheError>>,
     /// Subscriptions, which have to move when the primary changes.
@@ -38,6 +40,16 @@ impl Primary {
         self.is_needed.store(true, Relaxed);
     }
 
+    /// Whether a client that has seen only replicas should search for their primary now.
+    fn starts_search(&self, now_ms: u64) -> bool {
+        let starts =
+            now_ms >= self.next_search_ms.load(Relaxed) && self.is_needed.swap(false, Relaxed);
+        if starts {
+            self.next_search_ms.store(now_ms + PRIMARY_SEARCH_MS, Relaxed);
+        }
+        starts
+    }
+
     pub(super) fn search_error(&self) -> Option<CacheError> {
         self.search_error.lock().clone()
     }
@@ -54,13 +66,20 @@ pub(super) async fn choose(router: &Router) -> Result<()> {
     if let Some(master) = &router.settings.url.master {
         let through = |sentinel| async move {
             let address = ask_sentinel(router, &sentinel, master).await?;
-            let node = router.slots.write().node_at(&address);
-            adopt(router, node).await?;
+            adopt(router, locate(router, &address).await?).await?;
             router.slots.write().prefer_seed(&sentinel);
             Ok(())
         };
         let found = Router::on_any_node(sentinels(router), through).await;
         *router.primary.search_error.lock() = found.clone().err().filter(|it| !it.is_transient());
+        // Without any Sentinel, a demoted primary still knows its successor.
+        let current = router.default_node();
+        if found.is_err() && current.kind == NodeKind::Data && router.has_single_primary() {
+            let Ok(node) = locate(router, &current.address).await else { return found };
+            if !Arc::ptr_eq(&node, &current) {
+                return adopt(router, node).await;
+            }
+        }
         return found;
     }
     let found = Router::on_any_node(router.candidates(), |node| adopt(router, node)).await;
@@ -70,7 +89,7 @@ pub(super) async fn choose(router: &Router) -> Result<()> {
     let mut replicas = router.candidates();
     replicas.retain(|node| node.is_read_only() && node.is_connected());
     let was_seen = router.primary.was_seen.load(Relaxed);
-    if (was_seen || router.primary.is_needed.load(Relaxed))
+    if (was_seen || router.primary.starts_search(router.local.clock.local_ms()))
         && Router::on_any_node(replicas.clone(), |node| leave(router, node)).await.is_ok()
     {
         return Ok(());
@@ -88,7 +107,31 @@ pub(super) async fn is_current(router: &Router) -> bool {
         return check_role(router, &current).await.is_ok();
     };
     let ask = |sentinel| async move { ask_sentinel(router, &sentinel, master).await };
-    Router::on_any_node(sentinels(router), ask).await.is_ok_and(|it| it == current.address)
+    let Ok(address) = Router::on_any_node(sentinels(router), ask).await else { return false };
+    // A blocked connection could not reply, and a demotion unblocks it with an error.
+    (address == current.address && !router.serves_caches)
+        || locate(router, &address).await.is_ok_and(|node| Arc::ptr_eq(&node, &current))
+}
+
+/// The primary at this address, or the one that it replicates. Sentinel keeps reporting the old
+/// address long after a failover that it has not led.
+async fn locate(router: &Router, address: &str) -> Result<Arc<Node>> {
+    let mut node = router.slots.write().node_at(address);
+    match check_role(router, &node).await {
+        Err(_) if node.is_read_only() && node.is_connected() => {
+            let address = primary_of(router, &node).await?;
+            node = router.slots.write().node_at(&address);
+            check_role(router, &node).await?;
+        }
+        checked => checked?,
+    }
+    Ok(node)
+}
+
+async fn primary_of(router: &Router, replica: &Node) -> Result<String> {
+    let role = router.ask(replica, &[b"ROLE"]).await.ok();
+    let address = role.and_then(|role| address_of(role.elements().get(1..)?, replica));
+    address.ok_or_else(|| replica.not_primary())
 }
 
 fn sentinels(router: &Router) -> Vec<Arc<Node>> {
@@ -124,15 +167,23 @@ async fn adopt(router: &Router, node: Arc<Node>) -> Result<()> {
 /// Finds the primary when all known addresses lead to replicas.
 async fn leave(router: &Router, replica: Arc<Node>) -> Result<()> {
     // A host name or a load balancer may lead to the new primary by now.
-    replica.disconnect();
-    router.change_slots(|_| true);
-    if adopt(router, replica.clone()).await.is_ok() {
-        return Ok(());
+    if probe(router, &replica.address).await.is_ok() {
+        replica.disconnect();
+        router.change_slots(|_| true);
+        return adopt(router, replica).await;
     }
-    let role = router.ask(&replica, &[b"ROLE"]).await?;
-    let address = role.elements().get(1..).and_then(|primary| address_of(primary, &replica));
-    let node = router.slots.write().node_at(&address.ok_or_else(|| replica.not_primary())?);
+    let address = primary_of(router, &replica).await?;
+    probe(router, &address).await?;
+    let node = router.slots.write().node_at(&address);
     adopt(router, node).await
+}
+
+/// Checks that a new connection reaches a primary. It is a separate one, because opening or
+/// closing a connection of the caches empties the near caches.
+async fn probe(router: &Router, address: &str) -> Result<()> {
+    let node = Node::new(address, NodeKind::Data);
+    node.open(router).await?;
+    if node.is_read_only() { Err(node.not_primary()) } else { Ok(()) }
 }
 
 fn switch_to(router: &Router, node: Arc<Node>) {

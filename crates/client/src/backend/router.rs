@@ -117,9 +117,7 @@ impl Router {
     }
 
     pub(crate) async fn send(&self, request: Request<'_>) -> Result<Value> {
-        if self.retry_debt.load(Relaxed) > 0 {
-            let _ = self.retry_debt.fetch_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
-        }
+        self.earn_retry();
         let node = self.slots.read().node_for(request.key);
         let result = match self.call(&node, &request).await {
             failed @ (Err(_) | Ok(Value::Error(_))) => {
@@ -184,27 +182,34 @@ impl Router {
             if let CacheError::Uncertain { .. } = error {
                 uncertain = Some(error.clone());
             }
-            if error.is_transient() || node.is_failing() {
+            if error.is_retryable() || node.is_failing() {
                 self.refresh_soon();
             }
-            let is_safe = error.is_transient() && !(request.at_most_once && uncertain.is_some());
-            let is_circuit_open = match &error {
-                CacheError::Unavailable { reason, .. } => reason.starts_with(CIRCUIT_OPEN),
-                _ => false,
-            };
-            if !is_safe || retries >= self.settings.retries || is_circuit_open || !self.take_retry()
-            {
+            let is_safe = error.is_retryable() && !(request.at_most_once && uncertain.is_some());
+            if !is_safe || !self.wait_for_retry(&error, retries).await {
                 return Err(uncertain.unwrap_or(error));
             }
-            self.local.hooks.emit(Event::Retry(error));
-            sleep((RETRY_PAUSE * 4u32.pow(retries.min(3))).mul_f64(1.0 + fastrand::f64())).await;
             (retries, request.is_asking) = (retries + 1, false);
             node = self.slots.read().node_for(request.key);
             result = self.call(&node, &request).await;
         }
     }
 
-    fn redirect(&self, request: &Request<'_>, slot: usize, address: &str) -> Arc<Node> {
+    /// Pauses after a retryable error. Returns false at once if no further retry is allowed.
+    pub(super) async fn wait_for_retry(&self, error: &CacheError, retries: u32) -> bool {
+        let is_circuit_open = match error {
+            CacheError::Unavailable { reason, .. } => reason.starts_with(CIRCUIT_OPEN),
+            _ => false,
+        };
+        if retries >= self.settings.retries || is_circuit_open || !self.take_retry() {
+            return false;
+        }
+        self.local.hooks.emit(Event::Retry(error.clone()));
+        sleep((RETRY_PAUSE * 4u32.pow(retries.min(3))).mul_f64(1.0 + fastrand::f64())).await;
+        true
+    }
+
+    pub(super) fn redirect(&self, request: &Request<'_>, slot: usize, address: &str) -> Arc<Node> {
         let node = self.slots.write().node_at(address);
         if !request.is_asking {
             self.change_slots(|slots| slots.assign(slot..=slot, &node));
@@ -228,12 +233,19 @@ impl Router {
     pub(super) fn error_of(&self, text: &str, node: &Node) -> CacheError {
         let error = CacheError::of_reply(text);
         if error.has_code("UNCERTAIN") {
-            CacheError::Uncertain { node: node.address.clone() }
-        } else if error.has_code("READONLY") {
+            return CacheError::Uncertain { node: node.address.clone() };
+        }
+        if error.has_code("READONLY") {
             self.primary.note_refused_write();
-            node.not_primary()
-        } else {
-            error
+        }
+        error
+    }
+
+    /// Counts a request towards the budget of retries.
+    #[inline]
+    pub(super) fn earn_retry(&self) {
+        if self.retry_debt.load(Relaxed) > 0 {
+            let _ = self.retry_debt.fetch_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
         }
     }
 

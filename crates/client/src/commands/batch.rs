@@ -7,8 +7,9 @@ use crate::error::Result;
 
 /// Commands that are sent together, with one round trip per node for each 1,024 of them.
 ///
-/// They run in order; in a cluster, only those whose keys share a slot do. A batch is not atomic,
-/// and a failed command does not stop the others.
+/// They run in order; in a cluster, only those whose keys share a slot do, and while Redis or
+/// Valkey migrates that slot, only those with the same key. A batch is not atomic, and a failed
+/// command does not stop the others.
 ///
 /// ```no_run
 /// # async fn example(client: crabcache_client::Client) -> Result<(), crabcache_client::BoxError> {

@@ -34,6 +34,8 @@ pub struct Consumer {
     group: String,
     name: String,
     position: String,
+    /// The ID of a recent entry. A stream that was lost and created again has only later ones.
+    known_id: Option<String>,
 }
 
 impl Stream {
@@ -58,9 +60,19 @@ impl Stream {
         }
     }
 
+    /// The ID of the last entry up to `end`. A user who may not run XREVRANGE finds none.
+    async fn last_id(&self, end: &str) -> Result<Option<String>> {
+        let range = self.client.command("XREVRANGE").key(&self.key).arg(end).arg("-");
+        match range.arg("COUNT").arg(1).send().await {
+            Err(error) if error.has_code("NOPERM") => Ok(None),
+            reply => Ok(reply?.elements().first().and_then(entry).map(|it| it.id)),
+        }
+    }
+
     /// Joins a group. A missing stream or group is created, and the group begins at the start.
     pub async fn consumer(&self, group: &str, name: &str) -> Result<Consumer> {
         self.create_group(group).await?;
+        let known_id = self.last_id("+").await?;
         let router = self.client.router()?.for_blocking(STREAM_BLOCK);
         Ok(Consumer {
             stream: self.clone(),
@@ -68,14 +80,18 @@ impl Stream {
             group: group.into(),
             name: name.into(),
             position: PENDING.into(),
+            known_id,
         })
     }
 }
 
 impl Consumer {
     /// Waits for 1 to `count` entries. At first, and after a failed or cancelled call, it returns
-    /// those that this consumer has received but not acknowledged. If the stream or the group has
-    /// disappeared, as after a restart without data, it is created again.
+    /// those that this consumer has received but not acknowledged.
+    ///
+    /// If the stream was lost, as in a restart without data, the group is created again. If only
+    /// the group was destroyed, this fails with `NOGROUP`, since a new group would deliver the
+    /// acknowledged entries again.
     pub async fn read(&mut self, count: usize) -> Result<Vec<StreamEntry>> {
         let (count, block) = (count.max(1).to_string(), STREAM_BLOCK.as_millis().to_string());
         let mut rejoins = 0;
@@ -105,11 +121,17 @@ impl Consumer {
             };
             let reply = match self.router.send(request).await {
                 // A blocked read gets UNBLOCKED if its stream is deleted or its server demoted.
-                Err(error)
-                    if rejoins < REJOINS_MAX
-                        && (error.has_code("NOGROUP") || error.has_code("UNBLOCKED")) =>
-                {
+                Err(error) if rejoins < REJOINS_MAX && error.has_code("UNBLOCKED") => {
                     rejoins += 1;
+                    continue;
+                }
+                Err(error) if rejoins < REJOINS_MAX && error.has_code("NOGROUP") => {
+                    if let Some(id) = &self.known_id
+                        && self.stream.last_id(id).await?.is_some()
+                    {
+                        return Err(error);
+                    }
+                    (rejoins, self.known_id) = (rejoins + 1, None);
                     self.stream.create_group(&self.group).await?;
                     continue;
                 }
@@ -120,8 +142,13 @@ impl Consumer {
                 reply.field(key).into_iter().flat_map(Value::elements).filter_map(entry).collect();
             self.position =
                 entries.last().filter(|_| from != NEW).map_or(NEW, |last| &last.id).into();
-            if !entries.is_empty() {
+            if let Some(last) = entries.last() {
+                self.known_id = Some(last.id.clone());
                 return Ok(entries);
+            }
+            // Other consumers may be receiving all entries.
+            if self.known_id.is_none() {
+                self.known_id = self.stream.last_id("+").await.unwrap_or_default();
             }
         }
     }

@@ -153,7 +153,7 @@ pub(crate) async fn replay_removals(store: Weak<Store>, local: Arc<Local>) {
         if let Err(error) = store.replay().await {
             drop(store);
             local.has_removals.notify_one();
-            tokio::time::sleep(if error.is_transient() { REPAIR_PAUSE } else { PING_INTERVAL })
+            tokio::time::sleep(if error.is_retryable() { REPAIR_PAUSE } else { PING_INTERVAL })
                 .await;
         }
     }
