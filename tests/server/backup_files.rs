@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use testkit::import::{Connection, Run, start_node};
+use testkit::nodes::Nodes;
 use testkit::ports::free_port;
 use testkit::replies::Reply;
 use testkit::rest::Http;
@@ -59,7 +60,7 @@ fn piped_backup_restores_keys_and_functions_into_private_files() {
     fs::write(&file, piped.stdout).expect("space");
 
     run(&format!("restore --from {} --data-dir {}", file.display(), data.display()))
-        .expect(0, &["200 items", "1 function libraries, 2 users"]);
+        .expect(0, &["200 items", "1 function libraries, 2 users", "piped --no-keys --users"]);
     let node = loaded(Node::start(&[&format!("data.dir={}", data.display()), "wal.policy=sync"]));
     let mut client = node.connect();
     assert_eq!(dataset::intact_keys(&mut client, 5, 100), 100);
@@ -270,4 +271,42 @@ fn documented_upload_and_export_work() {
     }
     let uploaded = files(&dir.path().join("crabcache")).pop_first().expect("a file");
     assert_eq!(verify(&uploaded, &mut |_| {}).expect("a backup").items, 1);
+}
+
+#[test]
+fn libraries_of_a_node_with_an_older_format_are_named_or_exported() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [file, kept, rdb] = ["file", "kept", "rdb"].map(|name| dir.path().join(name));
+    let (_node, address, mut client) = start_node(&[]);
+    client.get_with::<()>("FUNCTION LOAD", &[dataset::LIBRARY.as_bytes()]);
+    let (bytes, mut is_at_end) = (include_bytes!("../data/format-4/backup.crab"), true);
+    let old = proxy(&address, move |line| {
+        if !line.starts_with("BACKUP READ") {
+            return Action::Forward;
+        }
+        is_at_end = !is_at_end;
+        let part = if is_at_end { &bytes[..0] } else { &bytes[..] };
+        Action::Binary([format!("*1\r\n${}\r\n", part.len()).as_bytes(), part, b"\r\n"].concat())
+    });
+    backup(&old, &file, "").expect(0, &["functions were not saved", "users were not saved"]);
+    backup(&old, &kept, "--keep 1").expect(1, &["upgraded", "--without functions"]);
+    assert!(files(&kept).is_empty());
+    backup(&old, &kept, "--keep 1 --without functions,users").expect(0, &[]);
+    run(&format!("export -a {old} --for redis --rdb {}", rdb.display())).expect(0, &[]);
+    client.run(["FUNCTION FLUSH"]);
+    run(&format!("import {} -a {address}", rdb.display())).expect(0, &[]);
+    assert_eq!(client.get::<u8>("FCALL dataset_answer 0"), 42);
+}
+
+#[test]
+fn outage_is_waited_for_and_not_blamed_on_permissions() {
+    let nodes = Nodes::start(1, &[]);
+    let file = nodes.folder(1).join("file");
+    // A second attempt connects to the node's own address.
+    let address = proxy(&format!("127.0.0.1:{}", nodes.port(1)), |line| match line {
+        "CRABCACHE SETTINGS" => Action::Reply("-CLUSTERDOWN no majority\r\n".into()),
+        _ => Action::Forward,
+    });
+    backup(&address, &file, "").expect(0, &["settings were not saved"]).expect_no("Allow");
+    backup(&address, &file, "--cluster --replace").expect(0, &["cluster settings"]);
 }

@@ -45,7 +45,9 @@ fn redis_and_valkey_load_equal_data() {
         }
         assert_eq!(target.get::<u8>("FCALL dataset_answer 0"), 42);
     };
-    export("").expect(0, &["249 keys", "function libraries: 1", "--databases 17", "no users"]);
+    export("")
+        .expect(0, &["249 keys", "function libraries: 1", "--databases 17", "no users"])
+        .expect(0, &["libraries 'dataset'", "Luau's own syntax"]);
     assert_eq!((mode(&file), fs::read_dir(&dir).expect("a directory").count()), (0o600, 1));
     [&redis, &valkey].into_iter().for_each(|program| compare(program));
 

@@ -63,6 +63,8 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
 
     let export = ["export", "--replace", "--rdb", &rdb.to_string_lossy(), "--from", &partial];
     Run::of(&export).expect(1, &["only part of a cluster's data"]);
+    Run::of(&["import", &partial, "-a", &node.address().to_string()])
+        .expect(0, &["only part of a cluster's data"]);
 
     // Backups of another history do not count for --keep.
     let dir = nodes.folder(1).join("kept").display().to_string();

@@ -308,3 +308,25 @@ fn differing_library_and_unknown_evictions_of_the_target_count_as_missing() {
     source.run(["INCR count"]);
     assert!(!follow.load_and_stop().0);
 }
+
+#[cfg(feature = "scripts")]
+#[test]
+fn stream_changes_copied_libraries_but_not_the_targets_own() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    let load = |server: &mut Connection, name: &str, answer: &str| {
+        let code = LIBRARY.replace("dataset", name).replace("42", answer);
+        server.get_with::<()>("FUNCTION LOAD REPLACE", &[code.as_bytes()]);
+    };
+    load(&mut source, "copied", "1");
+    load(&mut target, "own", "1");
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    ["copied", "own", "brief"].iter().for_each(|name| load(&mut source, name, "2"));
+    source.run(["FUNCTION DELETE own", "FUNCTION DELETE brief"]);
+    let (is_success, output) = follow.load_and_stop();
+    assert!(!is_success && output.contains("not copied: function library 'own'"));
+    assert_eq!(target.get::<u8>("FCALL copied_answer 0"), 2);
+    assert_eq!(target.get::<u8>("FCALL own_answer 0"), 1);
+    assert_eq!(target.get::<Vec<redis::Value>>("FUNCTION LIST").len(), 2);
+}

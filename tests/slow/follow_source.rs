@@ -3,7 +3,7 @@
 use crate::follow::{DISKLESS, Follow, redis_cluster};
 use crate::rollback::{assert_equal, contents};
 use std::process::Command;
-use testkit::import::{Connection, noise, start_node};
+use testkit::import::{Connection, migrate, noise, start_node};
 use testkit::nodes::Nodes;
 use testkit::{Redis, Running, eventually, ports};
 
@@ -241,4 +241,80 @@ fn full_copies_that_never_catch_up_are_limited() {
     });
     assert_eq!((follow.exit_code(), source.info("sync_full")), (Some(1), 3));
     assert!(follow.output().contains("client-output-buffer-limit"));
+}
+
+#[test]
+fn target_that_overlaps_the_source_is_refused() {
+    let Some(program) = Redis::installed() else { return };
+    let refuse = |from: &str, to: &str, reason: &str| {
+        migrate(from, to, &["--replace"]).expect(2, &[reason]);
+        let mut follow = Follow::start(from, to, &["--replace"]);
+        assert!(follow.exit_code() == Some(2) && follow.output().contains(reason));
+    };
+    let (cluster, single) = (redis_cluster(&program, 2), Redis::start_program(&program, DISKLESS));
+    let replica = replica_of(&program, &single);
+    refuse(&replica.address, &single.address, "replicate the same data");
+    for rule in ["+info", "-info"] {
+        for server in cluster.iter().chain([&single]) {
+            server.connect().run([format!("ACL SETUSER default {rule}")]);
+        }
+        refuse(&cluster[0].address, &cluster[1].address, "the same server");
+        refuse(&single.address, &format!("localhost:{}", single.port), "the same server");
+    }
+    assert_eq!(single.connect().get::<u8>("GET first"), 1);
+}
+
+fn evict_all_keys(server: &mut Connection) {
+    server.run(["CONFIG SET maxmemory-policy allkeys-lru maxmemory 1"]);
+    eventually("the eviction", || server.get::<u64>("DBSIZE") == 0);
+    server.run(["CONFIG SET maxmemory 0"]);
+}
+
+#[test]
+fn evictions_are_remembered_after_a_failover_and_a_full_copy() {
+    let Some(program) = Redis::installed() else { return };
+    let (redis, (_node, to, mut target)) =
+        (Redis::start_program(&program, DISKLESS), start_node(&[]));
+    let replica = replica_of(&program, &redis);
+    let (mut old, mut new) = (redis.connect(), replica.connect());
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    evict_all_keys(&mut old);
+    old.run(["FAILOVER"]);
+    eventually("the failover", || new.get::<String>("INFO").contains("role:master"));
+    new.run(["SET a 1"]);
+    eventually("the write", || target.get("EXISTS a"));
+    new.run(["SWAPDB 1 2"]);
+    follow.until(&["swapped", "starting over", "writes, lag"]);
+    let (is_success, output) = follow.load_and_stop();
+    assert!(!is_success && output.contains("evicted 1 keys") && output.contains("are missing"));
+}
+
+#[test]
+fn resharding_costs_one_full_copy_and_keeps_earlier_evictions() {
+    let Some(program) = Redis::installed() else { return };
+    let (cluster, (_node, to, _)) = (redis_cluster(&program, 2), start_node(&[]));
+    let [mut low, mut high] = [0, 1].map(|at| cluster[at].connect());
+    let high_id: String = high.get("CLUSTER MYID");
+    low.run(["SET b 1"]);
+    let follow = Follow::start(&cluster[0].address, &to, &[]);
+    follow.until(&["in sync"]);
+    evict_all_keys(&mut low);
+    // The open slot keeps the resharding going, however slowly this test runs.
+    low.run([format!("CLUSTER SETSLOT 3 MIGRATING {high_id}")]);
+    for slot in 0..=3 {
+        let assign = format!("CLUSTER SETSLOT {slot} NODE {high_id}");
+        high.run([&assign]);
+        low.run([&assign]);
+        let seen = slot_queries(&mut low);
+        eventually("the next query", || slot_queries(&mut low) != seen);
+    }
+    follow.until(&["slots have moved", "starting over", "writes, lag"]);
+    assert_eq!([low.info("sync_full"), high.info("sync_full")], [2, 2]);
+    let (is_success, output) = follow.load_and_stop();
+    assert!(!is_success && output.contains("evicted 1 keys") && output.contains("are missing"));
+}
+
+fn slot_queries(server: &mut Connection) -> Option<String> {
+    server.get::<redis::InfoDict>("INFO commandstats").get("cmdstat_cluster|slots")
 }

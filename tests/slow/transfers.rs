@@ -38,7 +38,20 @@ enum Condition {
     /// A user of the target with these rules, and whether they allow everything that is needed.
     User(&'static str, bool),
     RateLimit,
+    /// A user of the source with the documented commands, who may read these keys.
+    SourceUser(&'static str),
+    SourceRateLimit,
 }
+
+/// How the lines begin that `migrate --quiet` prints besides its failures.
+const SUMMARY: [&str; 6] = [
+    "copied: ",
+    "function libraries: ",
+    "the source has ",
+    "compared: ",
+    "databases: ",
+    "not checked: ",
+];
 
 const PAIRS: [(Source, &[Target]); 6] = [
     (Source::CrabCache, &[Target::File, Target::CrabCache, Target::Valkey]),
@@ -89,6 +102,28 @@ fn start_with_memcached(settings: &[&str]) -> (Node, String, u16) {
     (node, address, port)
 }
 
+/// The rules of the user who reads a running source.
+fn reader_rules(source: Source, target: Target, condition: Condition) -> String {
+    const MIGRATE: &str = "+@read +@connection +@transaction +info +time +cluster|slots \
+        +cluster|nodes +function|list";
+    match (condition, source, target) {
+        (Condition::SourceUser(keys), _, Target::File) => {
+            format!("{keys} +@observe +backup +function|dump")
+        }
+        (Condition::SourceUser(keys), Source::Stream, _) => {
+            format!("{keys} {MIGRATE} +psync +replconf +role")
+        }
+        (Condition::SourceUser(keys), ..) => format!("{keys} {MIGRATE}"),
+        (Condition::SourceRateLimit, _, Target::File) => "~* +@all rate:3/s".into(),
+        (Condition::SourceRateLimit, ..) => "~* +@all rate:100/s".into(),
+        _ => "~* +@all".into(),
+    }
+}
+
+fn throttled(server: &mut Connection) -> Option<String> {
+    server.get::<redis::InfoDict>("INFO errorstats").get("errorstat_THROTTLED")
+}
+
 /// The dataset in a Redis, in a CrabCache, and in their files.
 struct Origins {
     redis: Redis,
@@ -131,15 +166,27 @@ impl Origins {
         self.redis.directory().join(name).display().to_string()
     }
 
+    fn address(&self, source: Source) -> &str {
+        match source {
+            Source::CrabCache | Source::Backup => &self.crab.1,
+            _ => &self.redis.address,
+        }
+    }
+
+    fn url(&self, source: Source) -> String {
+        format!("redis://reader:secret@{}", self.address(source))
+    }
+
     /// Copies to a running server. Returns whether the exit code is 0, and the output.
     fn send(&self, source: Source, to: &str) -> (bool, String) {
         let run = match source {
-            Source::CrabCache => migrate(&self.crab.1, to, &["--rate", "0"]),
-            Source::Redis => migrate(&self.redis.address, to, &["--rate", "0"]),
-            Source::Stream => {
-                return Follow::start(&self.redis.address, to, &["--rate", "0"]).load_and_stop();
+            Source::CrabCache | Source::Redis => {
+                migrate(&self.url(source), to, &["--rate=0", "-q"])
             }
-            _ => Run::of(&["import", &self.path(source), "--address", to, "--rate", "0"]),
+            Source::Stream => {
+                return Follow::start(&self.url(source), to, &["--rate=0"]).load_and_stop();
+            }
+            _ => Run::of(&["import", &self.path(source), "--address", to, "--rate=0", "-q"]),
         };
         (run.is_success(), run.output)
     }
@@ -147,14 +194,16 @@ impl Origins {
     /// Writes to a directory, if the target is not a running server.
     fn write_files(&self, source: Source, target: Target, path: &str) -> Option<Run> {
         let from = match source {
-            Source::CrabCache => format!("--address={}", self.crab.1),
+            Source::CrabCache => format!("--address={}", self.url(source)),
             Source::Backup => format!("--from={}", self.path(source)),
             _ => format!("--rdb={}", self.path(source)),
         };
         let file = format!("--rdb={path}/dump.rdb");
         match target {
             Target::Directory => Some(Run::of(&["restore", &from, "--data-dir", path])),
-            Target::File => Some(Run::of(&["export", &from, &file, "--for=valkey", "--rate=0"])),
+            Target::File => {
+                Some(Run::of(&["export", &from, &file, "--for=valkey", "--rate=0", "-q"]))
+            }
             Target::CrabCache | Target::Valkey => None,
         }
     }
@@ -164,7 +213,8 @@ impl Origins {
             let is_server = matches!(source, Source::CrabCache | Source::Redis | Source::Stream);
             let applies = |target: &&Target| match condition {
                 Condition::Normal => true,
-                Condition::FullSource => is_server,
+                Condition::FullSource | Condition::SourceUser(_) => is_server,
+                Condition::SourceRateLimit => source == Source::CrabCache,
                 Condition::RateLimit => **target == Target::CrabCache,
                 _ => matches!(target, Target::CrabCache | Target::Valkey),
             };
@@ -176,6 +226,10 @@ impl Origins {
         eprintln!("{source:?} to {target:?}, {condition:?}");
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().display().to_string();
+        let mut original = Connection::to(self.address(source));
+        let rules = reader_rules(source, target, condition);
+        original.run([format!("ACL SETUSER reader reset on >secret {rules}")]);
+        let throttled_before = throttled(&mut original);
         let written = self.write_files(source, target, &path);
         let mut settings = Vec::from_iter(written.is_some().then(|| format!("data.dir={path}")));
         let mut options = format!("--dir {path}");
@@ -204,11 +258,15 @@ impl Origins {
             None => self.send(source, &format!("redis://app:secret@{address}")),
         };
         let has_items = matches!(source, Source::CrabCache | Source::Backup);
-        let mut original =
-            Connection::to(if has_items { &self.crab.1 } else { &self.redis.address });
+        if condition == Condition::SourceRateLimit {
+            assert_ne!(throttled(&mut original), throttled_before);
+        }
         assert_eq!(original.info("evicted_keys"), 0);
-        if matches!(condition, Condition::FullTarget(_) | Condition::User(_, false)) {
-            let reasons = ["is full", "evicted", "may not access", "NOPERM"];
+        // Key patterns do not apply to a replication stream.
+        let hides_keys = source != Source::Stream
+            && matches!(condition, Condition::SourceUser(keys) if keys != "~*");
+        if hides_keys || matches!(condition, Condition::FullTarget(_) | Condition::User(_, false)) {
+            let reasons = ["is full", "evicted", "may not access", "may not read", "NOPERM"];
             return assert!(
                 !is_success && reasons.iter().any(|it| output.contains(it)),
                 "{output}"
@@ -221,6 +279,9 @@ impl Origins {
             (!loses_flags, loses_flags),
             "{output}"
         );
+        for line in output.lines().filter(|line| loses_flags && !line.contains("memcached")) {
+            assert!(SUMMARY.iter().any(|start| line.starts_with(start)), "{output}");
+        }
         if let Some((.., port)) = crab.as_ref().filter(|_| has_items) {
             let items = |port| memcached::contents(&mut memcached::connect(port), "app:item");
             assert!(items(*port) == items(self.crab.2));
@@ -271,6 +332,15 @@ fn every_pair_succeeds_exactly_if_its_limits_allow_a_complete_copy() {
     // The dataset has 113 keys, and a node begins to evict slightly below its limit.
     Connection::to(&origins.crab.1).run(["CONFIG SET memory.max_items 125"]);
     origins.check_all_pairs(Condition::FullSource);
+}
+
+#[test]
+fn every_running_source_is_read_within_the_limits_of_its_user() {
+    let Some(origins) = Origins::new(1_500_000) else { return };
+    Connection::to(&origins.crab.1).run(["CONFIG SET guard.wait 0s"]);
+    origins.check_all_pairs(Condition::SourceUser("~*"));
+    origins.check_all_pairs(Condition::SourceRateLimit);
+    origins.check_all_pairs(Condition::SourceUser("~app:s*"));
 }
 
 #[test]

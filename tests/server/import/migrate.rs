@@ -100,6 +100,9 @@ fn function_libraries_are_copied_or_named() {
         migrate(from, &to, &[]).expect(0, &["function libraries: 1"]);
         assert_eq!(target.get::<u8>("FCALL one 0"), 1);
         migrate(from, &to, &[]).expect(0, &["already present: function library 'tools'"]);
+        source.get_with::<()>("FUNCTION LOAD REPLACE", &[&[&code[..], b" -- new"].concat()]);
+        migrate(from, &to, &[]).expect(1, &["library 'tools': the target has other code"]);
+        migrate(from, &to, &["--replace"]).expect(0, &["function libraries: 1"]);
     }
 }
 

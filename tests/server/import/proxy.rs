@@ -9,6 +9,7 @@ use std::thread;
 pub(crate) enum Action {
     Forward,
     Reply(String),
+    Binary(Vec<u8>),
     Close,
 }
 
@@ -49,6 +50,7 @@ fn relay(client: TcpStream, server: TcpStream, intercept: &dyn Fn(&str) -> Actio
         match intercept(&start.collect::<Vec<_>>().join(" ")) {
             Action::Close => return None,
             Action::Reply(text) => reply = text.into_bytes(),
+            Action::Binary(bytes) => reply = bytes,
             Action::Forward => {
                 server.get_mut().write_all(&command).ok()?;
                 read_value(&mut server, &mut reply)?;

@@ -17,7 +17,7 @@ use cluster::database::{Database, name_databases};
 use cluster::group_set::GroupSet;
 use cluster::slot::{GROUPS, Group};
 use download::{Download, Source};
-use sections::Section;
+use sections::{Section, Unsaved};
 use std::fmt;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
@@ -25,8 +25,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
-
-const REFUSAL_ADVICE: &str = "Allow that command, or leave them out with --without";
 
 /// Options of `backup`.
 #[derive(Args, Debug)]
@@ -66,7 +64,7 @@ pub(super) enum BackupFailure {
     Connect(#[from] CallError),
     #[error("{}", explain(.0))]
     Transfer(#[from] ClientError),
-    #[error("{0}. {REFUSAL_ADVICE}")]
+    #[error("{0}")]
     Incomplete(String),
 }
 
@@ -112,28 +110,36 @@ fn make(options: &BackupOptions) -> Result<(), BackupFailure> {
         true => Source::everything(&target)?,
         false => Source::node(&target)?,
     };
-    let (appendix, refusals) = source.sections(&options.without)?;
-    // Nobody reads the warnings of a scheduled backup, which would replace complete ones.
-    if keep.is_some() && !refusals.is_empty() {
-        return Err(BackupFailure::Incomplete(refusals.join("; ")));
-    }
-    let facts =
-        source.copy(Download::new(&mut output.file, &output.name, appendix, *rate, *quiet))?;
+    let (appendix, mut unsaved) = source.sections(&options.without)?;
+    check_complete(options, &unsaved)?;
+    let download = Download::new(&mut output.file, &output.name, appendix.clone(), *rate, *quiet);
+    let facts = source.copy(download)?;
+    unsaved.extend(sections::dropped(&appendix, &facts.appendix));
+    check_complete(options, &unsaved)?;
     if keep.is_some() {
         output.name = to.join(retention::file_name(&facts.header));
     }
     report(&format!("backed up to {}: {}", output.finish()?.display(), describe(&facts)));
-    refusals.iter().for_each(|line| eprintln!("crabcache: {line}. {REFUSAL_ADVICE}"));
-    if let Some(warning) = partial_backup_warning(&target, &facts.absent) {
+    unsaved.iter().for_each(|section| eprintln!("crabcache: {}", section.with_advice()));
+    if let Some(warning) = other_nodes_advice(&target, &facts.absent) {
         eprintln!("crabcache: {warning}");
-    } else if refusals.is_empty() {
+    } else if unsaved.is_empty() {
         source.record_success();
     }
     Ok(keep.map_or(Ok(()), |keep| retention::prune(to, &facts, keep, &report))?)
 }
 
-/// Warns that the backup holds only part of the cluster, if it does.
-fn partial_backup_warning(target: &Target, absent: &GroupSet) -> Option<String> {
+/// Nobody reads the warnings of a scheduled backup, which would replace complete ones.
+fn check_complete(options: &BackupOptions, unsaved: &[Unsaved]) -> Result<(), BackupFailure> {
+    if options.keep.is_none() || unsaved.is_empty() {
+        return Ok(());
+    }
+    let messages: Vec<_> = unsaved.iter().map(Unsaved::with_advice).collect();
+    Err(BackupFailure::Incomplete(messages.join("; ")))
+}
+
+/// Advises to back up the other nodes too, if they store data that this one does not.
+fn other_nodes_advice(target: &Target, absent: &GroupSet) -> Option<String> {
     if absent.is_empty() {
         return None;
     }

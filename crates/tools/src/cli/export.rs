@@ -10,7 +10,7 @@ use super::client::ServerOptions;
 use super::files::{Output, Temporary, is_standard, report_on, with_input};
 use super::migrate::{FileSource, MigrateError, Report, exit_code};
 use super::restore::partial_backup_warning;
-use crate::wal::backup::{DatabaseMap, KeyFile, Renumbering};
+use crate::wal::backup::{Appendix, DatabaseMap, KeyFile, Renumbering, library_name};
 use clap::Args;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
@@ -68,40 +68,52 @@ fn export(options: &ExportOptions) -> Result<bool, MigrateError> {
     let output = Output::create(&options.rdb, options.replace)?;
     let mut report = Report::with_verb("exported");
     if let Some(from) = &options.from {
-        with_input(from, |path| convert(options, &map, path, &output, &mut report))?;
+        with_input(from, |path| {
+            convert(options, &map, &verify(options, path)?, &output, &mut report)
+        })?;
     } else {
         let backup = back_up(options, &mut report);
-        let backup = backup.map_err(|error| MigrateError::Fatal(error.to_string()))?;
-        convert(options, &map, &backup.path(), &output, &mut report)?;
+        let (backup, appendix) = backup.map_err(|error| MigrateError::Fatal(error.to_string()))?;
+        let mut file = verify(options, &backup.path())?;
+        file.contents.libraries = appendix.functions.clone().unwrap_or_default();
+        file.contents.appendix = appendix;
+        convert(options, &map, &file, &output, &mut report)?;
     }
     let headline = format!("exported to {}: {} keys", output.finish()?.display(), report.copied);
     Ok(report.conclude_with(&headline, options.quiet, &|line| report_on(&options.rdb, line)))
 }
 
 /// Backs the server up beside the output, since the directory for temporary files may be small.
-fn back_up(options: &ExportOptions, report: &mut Report) -> Result<Temporary, BackupFailure> {
+/// The libraries are returned separately, because the backup of an older node cannot hold them.
+fn back_up(
+    options: &ExportOptions,
+    report: &mut Report,
+) -> Result<(Temporary, Appendix), BackupFailure> {
     let mut backup = Temporary::new(options.rdb.parent().filter(|_| !is_standard(&options.rdb)))?;
     let target = options.server.target();
     let mut source = Source::everything(&target)?;
     let (appendix, refusals) = source.sections(&[Section::Users, Section::Settings])?;
     if options.pattern.is_none() {
-        refusals.into_iter().for_each(|line| report.problem(line));
+        refusals.iter().for_each(|refusal| report.problem(refusal.to_string()));
     }
     let Temporary { file, name } = &mut backup;
-    source.copy(Download::new(file, name, appendix, options.rate, options.quiet))?;
-    Ok(backup)
+    source.copy(Download::new(file, name, Appendix::default(), options.rate, options.quiet))?;
+    Ok((backup, appendix))
+}
+
+fn verify(options: &ExportOptions, backup: &Path) -> Result<KeyFile, MigrateError> {
+    let mut progress = Progress::new(options.quiet, "verified");
+    Ok(KeyFile::verify_own(backup, &mut |bytes| progress.report(bytes))?)
 }
 
 fn convert(
     options: &ExportOptions,
     map: &DatabaseMap,
-    backup: &Path,
+    file: &KeyFile,
     output: &Output,
     report: &mut Report,
 ) -> Result<(), MigrateError> {
-    let mut progress = Progress::new(options.quiet, "verified");
-    let file = KeyFile::verify_own(backup, &mut |bytes| progress.report(bytes))?;
-    let routes = routes(options.db, map, &file, report)?;
+    let routes = routes(options.db, map, file, report)?;
     let absent = match options.db.and_then(|number| Database::new(number.try_into().ok()?)) {
         Some(chosen) => file.contents.absent.intersection(&GroupSet::of(chosen)),
         None => file.contents.absent.clone(),
@@ -110,11 +122,19 @@ fn convert(
     if file.contents.appendix.functions.is_none() {
         report.note("the backup was made without function libraries".into());
     }
+    let names: Vec<_> = file.contents.libraries.iter().map(|code| library_name(code)).collect();
+    if options.pattern.is_none() && !names.is_empty() {
+        report.note(format!(
+            "not checked: the syntax of the function libraries {}. Redis and Valkey refuse the \
+             whole file if one uses Luau's own syntax, such as `+=`; --match '*' leaves them out",
+            names.join(", ")
+        ));
+    }
     report.note("an RDB file holds no users or settings; ACL LIST shows the users".into());
 
     let (pattern, quiet) = (options.pattern.as_deref(), options.quiet);
     let mut target = RdbFile::new(output, options.flavor, report)?;
-    FileSource { file: &file, routes, pattern, rate: 0, quiet }.send(&mut target)?;
+    FileSource { file, routes, pattern, rate: 0, quiet }.send(&mut target)?;
     target.finish()
 }
 

@@ -77,13 +77,14 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
         None => (backup::verify(from, &mut seen), format!("{} is complete", name.display())),
     };
     let (facts, mut report) = (result?, Report::with_verb("restored"));
+    let import = format!("crabcache import {} --no-keys", name.display());
     if let Some(users) = users {
         report.note(format!("set server.acl_file to {}", users.finish()?.display()));
     } else if options.data_dir.is_some() && facts.appendix.users.is_some() {
-        report.note("`crabcache import --no-keys --users` restores the users".into());
+        report.note(format!("`{import} --users` restores the users"));
     }
     if options.data_dir.is_some() && facts.appendix.settings.is_some() {
-        report.note("`crabcache import --no-keys --settings` restores the cluster settings".into());
+        report.note(format!("`{import} --settings` restores the cluster settings"));
     }
     if let Some(warning) = partial_backup_warning(&facts.absent) {
         eprintln!("crabcache: {warning}");

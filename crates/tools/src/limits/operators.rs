@@ -128,6 +128,8 @@ pub const FOLLOW_EVICTIONS_MS: u64 = 30_000;
 pub const FOLLOW_QUIET_MS: u64 = 1000;
 /// How long it listens for a failover before it ends. Sentinels announce the primary every 2 s.
 pub const FOLLOW_SENTINEL_MS: u64 = 2500;
+/// How long the source's slots must stay in place before it starts over.
+pub const FOLLOW_SETTLE_MS: u64 = 5000;
 /// Full copies in a row that never catch up, after which it gives up.
 pub const FOLLOW_FULL_COPIES_MAX: u32 = 3;
 /// Longest wait for a server's role, slots or counters.

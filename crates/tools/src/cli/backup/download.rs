@@ -1,6 +1,6 @@
 //! Reads a backup from a node or a whole cluster, and tells the nodes once it is safe.
 
-use super::sections::{self, Section};
+use super::sections::{self, Section, Unsaved};
 use super::whole_cluster::Nodes;
 use super::{BackupFailure, Progress, is_single_node, pace};
 use crate::cli::client::{Client, ClientLimits, Target, call_within_rate};
@@ -39,10 +39,10 @@ impl<'a> Source<'a> {
     pub(in crate::cli) fn sections(
         &mut self,
         without: &[Section],
-    ) -> Result<(Appendix, Vec<String>), BackupFailure> {
+    ) -> Result<(Appendix, Vec<Unsaved>), BackupFailure> {
         match self {
-            Source::Node(client) => sections::read(client, without),
-            Source::Cluster(nodes) => nodes.ask_a_primary(|it| sections::read(it, without)),
+            Source::Node(client) => sections::read(client, without, false),
+            Source::Cluster(nodes) => nodes.ask_a_primary(|it| sections::read(it, without, true)),
         }
     }
 

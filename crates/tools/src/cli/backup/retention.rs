@@ -44,7 +44,7 @@ pub(super) fn prune(
     own.sort_by_key(|(header, _)| Reverse(header.created_ms));
     let mut has_keys = new.items > 0;
     for (place, (_, path)) in (1..).zip(&own) {
-        if !has_keys && verify(path, &mut |_| {}).is_ok_and(|facts| facts.items > 0) {
+        if !has_keys && is_intact_with_keys(path)? {
             has_keys = true;
             report(&format!("kept {}, the last backup with keys", path.display()));
         } else if place >= keep.get() {
@@ -55,9 +55,29 @@ pub(super) fn prune(
     Ok(())
 }
 
+/// Fails if the file cannot be read, since it may then be the last backup with keys.
+fn is_intact_with_keys(path: &Path) -> Result<bool, BackupError> {
+    match verify(path, &mut |_| {}) {
+        Err(BackupError::Damaged { .. }) => Ok(false),
+        result => result.map(|facts| facts.items > 0),
+    }
+}
+
 /// The header and path of a file that `--keep` has written.
 fn recognise(entry: DirEntry) -> Option<(Header, PathBuf)> {
     let path = entry.file_type().ok()?.is_file().then(|| entry.path())?;
     let header = Header::read(&File::open(&path).ok()?, FileKind::Backup).ok()?.ok()?;
     (entry.file_name() == *file_name(&header)).then_some((header, path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BackupError, Path, is_intact_with_keys};
+
+    #[test]
+    fn read_error_is_not_taken_for_damage() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+        assert!(matches!(is_intact_with_keys(directory), Err(BackupError::Io(..))));
+        assert!(matches!(is_intact_with_keys(&directory.join("Cargo.toml")), Ok(false)));
+    }
 }

@@ -7,6 +7,7 @@ use crate::cli::cluster::document::{self, Settings};
 use crate::limits::BACKUP_APPENDIX_BYTES_MAX;
 use crate::wal::backup::Appendix;
 use clap::ValueEnum;
+use std::fmt;
 
 /// What a backup holds besides keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -23,6 +24,14 @@ impl Section {
             Section::Functions => ("functions", ["FUNCTION", "DUMP"]),
             Section::Users => ("users", ["ACL", "LIST"]),
             Section::Settings => ("settings", ["CRABCACHE", "SETTINGS"]),
+        }
+    }
+
+    fn has_entries(self, appendix: &Appendix) -> bool {
+        match self {
+            Section::Functions => appendix.functions.as_ref().is_some_and(|all| !all.is_empty()),
+            Section::Users => appendix.users.is_some(),
+            Section::Settings => appendix.settings.is_some(),
         }
     }
 
@@ -50,22 +59,56 @@ impl Section {
     }
 }
 
-/// Returns the sections, and a message for each one that the node refused.
+/// A section that was requested and is not in the backup.
+pub(in crate::cli) struct Unsaved {
+    section: Section,
+    reason: String,
+}
+
+impl Unsaved {
+    /// The message, followed by what a user of `backup` can do.
+    pub(super) fn with_advice(&self) -> String {
+        let advice = match self.reason.split(' ').next() {
+            Some("NOPERM") => "Allow that command, or leave",
+            Some("CLUSTERDOWN") => "Try again when the cluster is available, or leave",
+            _ => "Leave",
+        };
+        format!("{self}. {advice} them out with --without {}", self.section.name_and_command().0)
+    }
+}
+
+impl fmt::Display for Unsaved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the {} were not saved: {}", self.section.name_and_command().0, self.reason)
+    }
+}
+
+/// The sections that were read, but for which the format of an older node has no place.
+pub(super) fn dropped(read: &Appendix, saved: &Appendix) -> Vec<Unsaved> {
+    const REASON: &str = "backups of this node hold only keys until it is upgraded";
+    let all = Section::value_variants().iter().copied();
+    let dropped = all.filter(|it| it.has_entries(read) && !it.has_entries(saved));
+    dropped.map(|section| Unsaved { section, reason: REASON.into() }).collect()
+}
+
+/// Returns the sections, and those that the node refused. If the caller `can_retry`, an outage of
+/// the cluster is an error instead.
 pub(super) fn read(
     client: &mut Client,
     without: &[Section],
-) -> Result<(Appendix, Vec<String>), BackupFailure> {
+    can_retry: bool,
+) -> Result<(Appendix, Vec<Unsaved>), BackupFailure> {
     let (mut appendix, mut refusals) = (Appendix::default(), Vec::new());
     for section in Section::value_variants().iter().filter(|it| !without.contains(it)) {
-        let (name, command) = section.name_and_command();
+        let (_, command) = section.name_and_command();
         match client.call(&command.map(str::as_bytes)) {
             Err(ClientError::Refused(_))
                 if *section == Section::Settings && has_no_cluster(client) => {}
             Err(ClientError::Refused(text)) if text.ends_with("does not support scripts") => {
                 appendix.functions = Some(Vec::new());
             }
-            Err(ClientError::Refused(text)) if is_final(&text) => {
-                refusals.push(format!("the {name} were not saved: {text}"));
+            Err(ClientError::Refused(text)) if is_final(&text, can_retry) => {
+                refusals.push(Unsaved { section: *section, reason: text });
             }
             reply => section.add_to(&mut appendix, reply?)?,
         }
@@ -78,6 +121,7 @@ fn has_no_cluster(client: &mut Client) -> bool {
 }
 
 /// Whether an error concerns only this command, so that the keys can still be saved.
-fn is_final(reply: &str) -> bool {
-    ["NOPERM ", "ERR ", "CLUSTERDOWN "].iter().any(|code| reply.starts_with(code))
+fn is_final(reply: &str, can_retry: bool) -> bool {
+    ["NOPERM ", "ERR "].iter().any(|code| reply.starts_with(code))
+        || !can_retry && reply.starts_with("CLUSTERDOWN ")
 }

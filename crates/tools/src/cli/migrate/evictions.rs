@@ -6,6 +6,7 @@ use crate::cli::client::Endpoint;
 use std::collections::BTreeMap;
 
 /// The evicted keys of each node, where they are known.
+#[derive(Clone)]
 pub(super) struct Evictions(BTreeMap<String, Option<u64>>);
 
 impl Evictions {

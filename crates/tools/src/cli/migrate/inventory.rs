@@ -112,7 +112,9 @@ pub(super) fn copy_libraries(
         report.note(format!("ignored: function libraries {}", names.join(", ")));
         return Ok(());
     }
-    libraries.iter().try_for_each(|code| writer.load_library(code, options.replace, report))
+    libraries
+        .iter()
+        .try_for_each(|code| writer.load_library(code, options.replace, report).map(drop))
 }
 
 /// The code of a server's function libraries; `None` if it may have some and does not list them.

@@ -1,6 +1,7 @@
 //! A running server as a target: writes whole keys and function libraries, for every source.
 
 use super::file::Sink;
+use super::inventory::library_code;
 use super::large::{Kind, UNSUPPORTED_TYPE, write_in_pieces};
 use super::outcome::{KeyError, Outcome};
 use super::report::Report;
@@ -20,6 +21,11 @@ use std::borrow::Cow;
 const NO_METADATA: &str = "the target has its value, but cannot store its memcached flags";
 
 const OUTDATED: &str = "the target cannot mark a memcached item as stale or as being refreshed";
+
+const OTHER_CODE: &str = "the target has other code under that name, which --replace overwrites";
+
+const UNKNOWN_CODE: &str = "the target has one of that name, and comparing them needs \
+    +function|list; --replace overwrites it";
 
 /// The words of a command.
 type Words<'a> = Vec<Cow<'a, [u8]>>;
@@ -63,7 +69,7 @@ impl Sink for Loader {
     }
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
-        self.writer.load_library(code, self.writer.options.replace, &mut self.report)
+        self.writer.load_library(code, self.writer.options.replace, &mut self.report).map(drop)
     }
 
     fn report(&mut self) -> &mut Report {
@@ -259,17 +265,18 @@ impl Writer {
         deadline_ms.saturating_sub(start_ms).max(1).to_string().into_bytes().into()
     }
 
-    /// Loads a function library.
+    /// Loads a function library. Returns whether the whole target then has this code.
     pub(super) fn load_library(
         &mut self,
         code: &[u8],
         replace: bool,
         report: &mut Report,
-    ) -> Result<(), MigrateError> {
+    ) -> Result<bool, MigrateError> {
         let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
         words.extend(replace.then_some(b"REPLACE".as_slice()));
         words.push(code);
         let (name, mut is_loaded) = (library_name(code), self.options.is_dry_run);
+        let mut failures = Vec::new();
         for server in self.target.server.primaries().iter_mut().filter(|_| !self.options.is_dry_run)
         {
             match server.read(&[&words])?.pop() {
@@ -277,16 +284,21 @@ impl Writer {
                 Some(Reply::Error(text))
                     if text.starts_with("ERR Library") && text.contains("already exists") =>
                 {
-                    report.note(format!("already present: function library {name}"));
+                    match library_code(server)? {
+                        Some(present) if present.iter().any(|it| it == code) => {
+                            report.note(format!("already present: function library {name}"));
+                        }
+                        Some(_) => failures.push(OTHER_CODE.to_owned()),
+                        None => failures.push(UNKNOWN_CODE.to_owned()),
+                    }
                 }
-                Some(Reply::Error(text)) => {
-                    report.omit(&format!("function library {name}: {text}"))
-                }
+                Some(Reply::Error(text)) => failures.push(text),
                 _ => is_loaded = true,
             }
         }
+        failures.iter().for_each(|text| report.omit(&format!("function library {name}: {text}")));
         report.libraries += u64::from(is_loaded);
-        Ok(())
+        Ok(failures.is_empty())
     }
 }
 

@@ -18,6 +18,7 @@ mod large;
 mod loader;
 mod metadata;
 mod outcome;
+mod overlap;
 mod progress;
 mod report;
 mod router;
@@ -172,9 +173,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     let map = options.database_map(from.database, to.database.take())?;
     let mut source = Source::connect(from)?;
     let mut target = Target::connect(to)?;
-    if source.run_id.is_some() && source.run_id == target.run_id {
-        return Err(MigrateError::Usage("the source and the target are the same server".into()));
-    }
+    overlap::check(&mut source, &mut target)?;
     source.for_each_node(report, |node, _| node.prepare())?;
     let plan = Plan::new(map, &mut source, &mut target, report)?;
     let mut total = 0;

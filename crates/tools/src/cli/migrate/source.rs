@@ -15,7 +15,6 @@ pub(super) type SlotMap = BTreeSet<(i64, i64, String)>;
 pub(super) struct Source {
     /// The server that the user named.
     seed: Server,
-    pub(super) run_id: Option<String>,
     /// `None` unless the source is a Redis cluster.
     pub(super) slots: Option<SlotMap>,
     nodes: Vec<Node>,
@@ -55,11 +54,18 @@ impl Source {
         };
         let nodes = addresses.into_iter().map(node).collect();
         seed.disconnect();
-        Ok(Source { seed, run_id: info.text("run_id").map(str::to_owned), slots, nodes })
+        Ok(Source { seed, slots, nodes })
     }
 
     pub(super) fn is_crabcache(&self) -> bool {
         self.seed.is_crabcache
+    }
+
+    /// The named server, and the others that keys are read from.
+    pub(super) fn servers(&mut self) -> impl Iterator<Item = &mut Server> {
+        let named = self.seed.endpoint.address.clone();
+        let nodes = self.nodes.iter_mut().map(|node| &mut node.server);
+        std::iter::once(&mut self.seed).chain(nodes.filter(move |it| it.endpoint.address != named))
     }
 
     /// Visits the nodes in turn, each on a new connection. A node that fails is reported and not

@@ -22,7 +22,6 @@ const FIELD_TTLS_VERSION: u16 = 12;
 
 pub(super) struct Target {
     pub(super) server: Server,
-    pub(super) run_id: Option<String>,
     /// The run IDs of the servers that it writes to.
     run_ids: Vec<Option<String>>,
     /// Longest value that it accepts. A longer one makes it close the connection.
@@ -66,7 +65,6 @@ impl Target {
         let limit =
             limit.field("proto-max-bulk-len").and_then(|v| v.into_text().ok()?.parse().ok());
         Ok(Target {
-            run_id: info.text("run_id").map(str::to_owned),
             run_ids: run_ids(&mut server)?,
             value_bytes_max: limit.unwrap_or(VALUE_BYTES_MAX),
             clock_offset_ms: server.clock_offset_ms()?.unwrap_or(0),

@@ -9,7 +9,6 @@ use super::topology::{Role, Shard};
 use super::{Control, Run, repair};
 use crate::cli::client::Endpoint;
 use crate::cli::cluster::wait::pause;
-use crate::cli::migrate::evictions::Evictions;
 use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::progress::Meter;
 use crate::cli::migrate::server::{Server, Side};
@@ -37,13 +36,10 @@ pub(super) struct Follower<'a> {
     progress: &'a Mutex<Progress>,
     /// The target's copy, and the position up to which it is complete.
     copy: Option<(Mirror<'a>, Position)>,
-    /// Whether a copy was begun, and whether one has received any data.
+    /// Whether a copy of these slots was begun, and whether one was completed.
     has_begun: bool,
-    has_data: bool,
-    /// Full copies since the target last caught up.
-    full_copies: u32,
-    /// The server that was last followed.
-    process: Option<Process>,
+    has_copied: bool,
+    history: History,
     sentinels: Sentinels,
     /// Replicas that the primary has listed and that were not promoted yet.
     candidates: BTreeSet<String>,
@@ -51,11 +47,21 @@ pub(super) struct Follower<'a> {
     worked_ms: u64,
 }
 
+/// What is known about a primary, whichever slots it has.
+#[derive(Default)]
+pub(super) struct History {
+    /// Whether a copy has received any data.
+    has_data: bool,
+    /// Full copies since the target last caught up.
+    full_copies: u32,
+    /// The server that was last followed.
+    process: Option<Process>,
+}
+
 struct Process {
     address: String,
     run_id: Option<String>,
     replication_id: String,
-    evictions: Evictions,
 }
 
 impl Process {
@@ -103,6 +109,7 @@ impl<'a> Follower<'a> {
         progress: &'a Mutex<Progress>,
     ) -> Follower<'a> {
         let worked_ms = clock::boot_millis();
+        let history = run.histories.lock().remove(&*shard.address.lock()).unwrap_or_default();
         Follower {
             run,
             control,
@@ -110,9 +117,8 @@ impl<'a> Follower<'a> {
             progress,
             copy: None,
             has_begun: false,
-            has_data: false,
-            full_copies: 0,
-            process: None,
+            has_copied: false,
+            history,
             sentinels: Sentinels::default(),
             candidates: BTreeSet::new(),
             worked_ms,
@@ -121,6 +127,21 @@ impl<'a> Follower<'a> {
 
     /// Follows until it has finished as requested. Returns whether the target is then complete.
     pub(super) fn run(mut self) -> Result<bool, MigrateError> {
+        if self.history.full_copies >= FOLLOW_FULL_COPIES_MAX {
+            return Err(MigrateError::Fatal(format!(
+                "giving up after {FOLLOW_FULL_COPIES_MAX} full copies that never caught up: run \
+                 again with --replace when the source's slots no longer move"
+            )));
+        }
+        let result = self.follow_with_retries();
+        if let Some(address) = self.history.process.as_ref().map(|process| process.address.clone())
+        {
+            self.run.histories.lock().insert(address, self.history);
+        }
+        result
+    }
+
+    fn follow_with_retries(&mut self) -> Result<bool, MigrateError> {
         let mut last_reason = String::new();
         loop {
             let began_ms = clock::boot_millis();
@@ -135,7 +156,7 @@ impl<'a> Follower<'a> {
             if clock::boot_millis() - self.worked_ms >= FOLLOW_OUTAGE_MS_MAX {
                 return Err(MigrateError::Fatal(reason));
             }
-            if self.full_copies >= FOLLOW_FULL_COPIES_MAX {
+            if self.history.full_copies >= FOLLOW_FULL_COPIES_MAX {
                 return Err(MigrateError::Fatal(format!(
                     "{reason}. Giving up after {FOLLOW_FULL_COPIES_MAX} full copies that never \
                      caught up, since the source forks for each. If it closed the link, raise its \
@@ -149,7 +170,7 @@ impl<'a> Follower<'a> {
                 self.run.console.event(&reason);
                 last_reason = reason;
             }
-            pause(MIGRATE_PAUSE_MS << self.full_copies);
+            pause(MIGRATE_PAUSE_MS << self.history.full_copies);
         }
     }
 
@@ -166,10 +187,13 @@ impl<'a> Follower<'a> {
         self.check_not_resharding(&mut source, &mut Report::default())?;
         let target = Target::connect(self.run.to.clone()).map_err(retry)?;
         let lead_ms = target.clock_shift_ms(source.clock_offset_ms()?).min(0).unsigned_abs();
-        if self.process.as_ref().is_none_or(|process| process.address != address) {
-            let (address, evictions) = (address.clone(), Evictions::of(&mut source));
-            let (run_id, replication_id) = (run_id.clone(), String::new());
-            self.process = Some(Process { address, run_id, replication_id, evictions });
+        self.run.losses.watch(&mut source);
+        if self.history.process.as_ref().is_none_or(|process| process.address != address) {
+            let (address, run_id) = (address.clone(), run_id.clone());
+            let process = Process { address, run_id, replication_id: String::new() };
+            if let Some(former) = self.history.process.replace(process) {
+                self.run.losses.retire(&mut self.run.probe(&former.address));
+            }
             self.sentinels.has_switched = false;
         }
         let (control, shard) = (self.control, self.shard);
@@ -179,8 +203,9 @@ impl<'a> Follower<'a> {
         };
         let from = self.copy.as_ref().map(|(_, position)| position);
         let mut link = Link::open(&mut source, from, &obsolete)?;
-        let is_same = self.process.as_mut().is_some_and(|it| it.continues(run_id, &link.position));
-        if link.is_full && self.has_data && !is_same {
+        let is_same =
+            self.history.process.as_mut().is_some_and(|it| it.continues(run_id, &link.position));
+        if link.is_full && self.history.has_data && !is_same {
             return Err(MigrateError::Fatal(format!(
                 "{source} has restarted and may have lost data. The target keeps its keys; run \
                  again with --replace to copy the source as it is now"
@@ -195,8 +220,10 @@ impl<'a> Follower<'a> {
             None => self.copy_all(&source, &mut link, target)?,
         };
         mirror.source_lead_ms = lead_ms;
-        let result = self.stream(&mut Primary { reader: source, probe }, &mut link, &mut mirror);
-        self.has_data |= mirror.writes > 0;
+        let mut primary = Primary { reader: source, probe };
+        let result = self.stream(&mut primary, &mut link, &mut mirror);
+        self.note_deletions(&primary, &mut mirror);
+        self.history.has_data |= mirror.writes > 0;
         self.copy = Some((mirror, link.position));
         result
     }
@@ -212,7 +239,7 @@ impl<'a> Follower<'a> {
                 .console
                 .event(&format!("cannot resume: starting over with a full copy of {source}"));
         }
-        self.full_copies += 1;
+        self.history.full_copies += 1;
         let (selection, options) = (&self.run.selection, self.run.selection.options);
         let (loader, mut meter) =
             (Loader::new(target, options.write_options()), Meter::new(true, options.rate, 0));
@@ -229,7 +256,8 @@ impl<'a> Follower<'a> {
             self.worked_ms = clock::boot_millis();
             Ok(())
         })?;
-        if is_empty && self.has_data {
+        // Before the first copy, all keys of the primary may have left with their slots.
+        if is_empty && self.history.has_data && self.has_copied {
             return Err(MigrateError::Fatal(format!(
                 "{source} is empty now, as after a restart without persistence. The target keeps \
                  its keys; flush it if they should be deleted"
@@ -237,10 +265,10 @@ impl<'a> Follower<'a> {
         } else if is_empty {
             mirror.scope.clear(None, &mut mirror.loader)?;
         }
-        self.has_data |= !is_empty;
+        (self.history.has_data, self.has_copied) = (!is_empty, true);
         mirror.loader.flush()?;
-        if options.pattern.is_none() && !libraries.is_empty() {
-            mirror.load_libraries(&libraries)?;
+        for code in libraries.iter().filter(|_| options.pattern.is_none()) {
+            mirror.load_library(code, options.replace)?;
         }
         self.progress.lock().keys = mirror.loader.report.copied;
         Ok(mirror)
@@ -275,8 +303,7 @@ impl<'a> Follower<'a> {
     }
 
     fn is_primary(&self, address: &str) -> bool {
-        let endpoint = Endpoint { address: address.to_owned(), ..self.run.from.clone() };
-        matches!(Role::of(&mut Server::probe(Side::Source, endpoint)), Ok(Role::Primary { .. }))
+        matches!(Role::of(&mut self.run.probe(address)), Ok(Role::Primary { .. }))
     }
 
     fn stream(
@@ -305,6 +332,7 @@ impl<'a> Follower<'a> {
             }
             if has_passed(FOLLOW_TICK_MS, ticked_ms) {
                 link.acknowledge()?;
+                self.note_deletions(source, mirror);
                 if self.tick(source, mirror, &mut timers, link.position.offset)? {
                     return self.finish(&mut source.reader, mirror);
                 }
@@ -327,7 +355,7 @@ impl<'a> Follower<'a> {
         timers.samples.retain(|(offset, _)| *offset > applied);
         let is_level = timers.samples.is_empty() && timers.is_responsive;
         if is_level {
-            self.full_copies = 0;
+            self.history.full_copies = 0;
             ledger
                 .deadlines
                 .prune(mirror.loader.writer.target.now_ms().saturating_sub(FOLLOW_OUTAGE_MS_MAX));
@@ -371,7 +399,7 @@ impl<'a> Follower<'a> {
             lag_bytes: timers.samples.back().map_or(0, |(offset, _)| offset - applied),
             lag_ms: timers.samples.front().map_or(0, |(_, at_ms)| now_ms - at_ms),
             stale_keys: mirror.ledger.len() as u64,
-            is_incomplete: !mirror.loader.report.is_complete(),
+            is_incomplete: !mirror.loader.report.is_complete() || !self.run.losses.is_empty(),
             is_written: !is_quiet,
             ..*progress
         };
@@ -383,11 +411,16 @@ impl<'a> Follower<'a> {
     /// Reports the first evictions early. The final checks have their total.
     fn check_evictions(&self, source: &mut Server, mirror: &mut Mirror<'_>) {
         let Loader { writer, report, .. } = &mut mirror.loader;
-        if let Some(process) = self.process.as_ref().filter(|_| report.is_complete()) {
-            process.evictions.check(source, report);
-            if !mirror.target_evictions.check(&mut writer.target.server, report) {
-                report.note(format!("{} {UNKNOWN_EVICTIONS}", writer.target.server));
-            }
+        self.run.losses.check_early(source);
+        if report.is_complete() && !mirror.target_evictions.check(&mut writer.target.server, report)
+        {
+            report.note(format!("{} {UNKNOWN_EVICTIONS}", writer.target.server));
+        }
+    }
+
+    fn note_deletions(&self, source: &Primary, mirror: &mut Mirror<'_>) {
+        if std::mem::take(&mut mirror.has_deleted) {
+            self.run.losses.note_deletion(&source.probe);
         }
     }
 
@@ -406,9 +439,7 @@ impl<'a> Follower<'a> {
     ) -> Result<bool, MigrateError> {
         let report = &mut mirror.loader.report;
         self.check_not_resharding(source, report)?;
-        if let Some(process) = &self.process {
-            process.evictions.check_source(source, mirror.has_deleted, report);
-        }
+        self.run.losses.check_at_end(source);
         let target = &mut mirror.loader.writer.target.server;
         match mirror.target_evictions.check(target, report) {
             true => {}
@@ -433,8 +464,11 @@ impl<'a> Follower<'a> {
                 "too many TTLs to track: keys that were about to expire may differ".into(),
             );
         }
-        self.run.console.warn_once(report.failures().chain(report.notes().iter().cloned()));
-        Ok(report.is_complete())
+        let losses = self.run.losses.report.lock();
+        for report in [&*report, &*losses] {
+            self.run.console.warn_once(report.failures().chain(report.notes().iter().cloned()));
+        }
+        Ok(report.is_complete() && losses.is_complete())
     }
 
     /// While a slot moves, the streams of two primaries have its keys in no defined order.

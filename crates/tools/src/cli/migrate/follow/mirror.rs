@@ -8,7 +8,6 @@ use super::scope::{Scope, delete};
 use super::{repair, replay};
 use crate::cli::client::Reply;
 use crate::cli::migrate::evictions::Evictions;
-use crate::cli::migrate::inventory::library_code;
 use crate::cli::migrate::loader::Loader;
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::Side;
@@ -30,7 +29,7 @@ pub(super) struct Mirror<'a> {
     pub(super) writes: u64,
     /// The number of changes to selected data, apart from expiry.
     pub(super) changes: u64,
-    /// Whether one of those has deleted a key, as an eviction does.
+    /// Whether one of those has deleted a key, as an eviction does. The follower resets it.
     pub(super) has_deleted: bool,
     /// How far the source's clock is ahead of the target's.
     pub(super) source_lead_ms: u64,
@@ -84,19 +83,19 @@ impl<'a> Mirror<'a> {
         self.loader.add(to, key)
     }
 
-    /// Loads the libraries of the full copy, and reports those that stay different on the target.
-    pub(super) fn load_libraries(&mut self, libraries: &[Vec<u8>]) -> Result<(), MigrateError> {
+    /// Loads a library, and remembers if the target then has the source's code.
+    pub(super) fn load_library(&mut self, code: &[u8], replace: bool) -> Result<(), MigrateError> {
         let Loader { writer, report, .. } = &mut self.loader;
-        let present = library_code(&mut writer.target.server.primaries()[0])?.unwrap_or_default();
-        for code in libraries {
-            let loaded = report.libraries;
-            writer.load_library(code, self.scope.selection.options.replace, report)?;
-            if report.libraries == loaded && !present.contains(code) {
-                let name = library_name(code);
-                report.omit(&format!("function library {name}: --replace overwrites another one"));
-            }
+        if writer.load_library(code, replace, report)? {
+            self.scope.selection.libraries.lock().insert(library_name(code));
         }
         Ok(())
+    }
+
+    /// Whether the stream may overwrite or delete the target's library with this quoted name.
+    fn may_change_library(&self, name: &str) -> bool {
+        let selection = self.scope.selection;
+        selection.options.replace || selection.libraries.lock().contains(name)
     }
 
     /// Gives each key its value in one step, and deletes those that have none.
@@ -338,8 +337,11 @@ impl<'a> Mirror<'a> {
         match words[1..] {
             _ if self.scope.selection.options.pattern.is_some() => {}
             [action, .., code] if action.eq_ignore_ascii_case(b"LOAD") => {
-                self.loader.add_library(code)?;
+                self.load_library(code, self.may_change_library(&library_name(code)))?;
             }
+            [action, name]
+                if action.eq_ignore_ascii_case(b"DELETE")
+                    && !self.may_change_library(&quoted(name)) => {}
             [action, ..]
                 if !action.eq_ignore_ascii_case(b"DELETE")
                     && !self.scope.selection.options.replace =>

@@ -7,6 +7,7 @@ mod deadlines;
 mod follower;
 mod ledger;
 mod link;
+mod losses;
 mod mirror;
 mod repair;
 mod replay;
@@ -17,17 +18,21 @@ mod topology;
 
 use super::loader::Loader;
 use super::server::{Server, Side};
-use super::source::Source;
+use super::source::{Source, is_resharding};
 use super::target::Target;
-use super::{MigrateError, MigrateOptions, endpoint};
+use super::{MigrateError, MigrateOptions, Report, endpoint, overlap};
 use crate::cli::backup::say;
 use crate::cli::client::Endpoint;
 use crate::clock;
-use crate::limits::operators::{FOLLOW_CHECK_MS, FOLLOW_FINISH_MS_MAX, FOLLOW_TICK_MS};
-use follower::Follower;
+use crate::limits::operators::{
+    FOLLOW_CHECK_MS, FOLLOW_FINISH_MS_MAX, FOLLOW_OUTAGE_MS_MAX, FOLLOW_SETTLE_MS, FOLLOW_TICK_MS,
+};
+use follower::{Follower, History};
+use losses::Losses;
 use parking_lot::Mutex;
 use scope::Selection;
 use status::{Console, Phase, Progress};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
@@ -35,12 +40,18 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use topology::{Shard, Slots, source_offset};
 
+const STOPPED_EARLY: &str = "stopped before the target had caught up. Run again with --replace, \
+    and stop the source's writers before you stop this command";
+
 /// What lasts for the whole run.
 struct Run<'a> {
     from: Endpoint,
     to: Endpoint,
     selection: Selection<'a>,
     console: Console,
+    losses: Losses,
+    /// What the followers leave to their successors when slots move, by their primaries' addresses.
+    histories: Mutex<BTreeMap<String, History>>,
 }
 
 /// Requests to the followers.
@@ -80,8 +91,9 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
         run.console.line.lock().end();
         let is_complete = results?.into_iter().all(|is_complete| is_complete);
         if let Some(moved) = moved {
-            run.console.event("the source's slots have moved: starting over with a full copy");
-            shards = moved;
+            run.console.event("the source's slots have moved: waiting until they are stable");
+            shards = run.await_stable_slots(moved, &mut signals, informant)?;
+            run.console.event("starting over with a full copy");
             continue;
         }
         let total = Progress::total(&progress);
@@ -93,11 +105,7 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
             ));
         }
         if !total.has_caught_up() || !is_unchanged(&shards, informant) {
-            return Err(MigrateError::Fatal(
-                "stopped before the target had caught up. Run again with --replace, and stop the \
-                 source's writers before you stop this command"
-                    .into(),
-            ));
+            return Err(MigrateError::Fatal(STOPPED_EARLY.into()));
         }
         if !options.quiet {
             say(&format!("copied: {} keys, then {} writes", total.keys, total.writes));
@@ -123,14 +131,12 @@ fn is_unchanged(shards: &[Shard], informant: &Server) -> bool {
 fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateError> {
     let (mut from, mut to) = (endpoint::of_source(options)?, endpoint::of_target(options)?);
     let map = options.database_map(from.database.take(), to.database.take())?;
-    let (source, mut target) = (Source::connect(from.clone())?, Target::connect(to.clone())?);
+    let (mut source, mut target) = (Source::connect(from.clone())?, Target::connect(to.clone())?);
     if source.is_crabcache() {
         let reason = "the source is a CrabCache, which has no PSYNC: run migrate without --follow";
         return Err(MigrateError::Usage(reason.into()));
     }
-    if source.run_id.is_some() && source.run_id == target.run_id {
-        return Err(MigrateError::Usage("the source and the target are the same server".into()));
-    }
+    overlap::check(&mut source, &mut target)?;
     let (shards, console) = (Shard::all(source.slots.as_ref(), &from), Console::new(options.quiet));
     let mut databases = vec![map.chosen().unwrap_or(0)];
     for shard in &shards {
@@ -156,14 +162,66 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
         // The default database is claimed only for a source that reports no others.
         databases.remove(0);
     }
-    let selection =
-        Selection { options, map, offer: target.databases()?, claimed: Mutex::default() };
+    let (claimed, libraries, losses, histories) = Default::default();
+    let selection = Selection { options, map, offer: target.databases()?, claimed, libraries };
     let mut loader = Loader::new(target, options.write_options());
     databases.into_iter().try_for_each(|number| selection.claim(number, &mut loader).map(drop))?;
-    Ok((Run { from, to, selection, console }, shards))
+    Ok((Run { from, to, selection, console, losses, histories }, shards))
 }
 
 impl Run<'_> {
+    /// A connection for short queries to a server of the source.
+    fn probe(&self, address: &str) -> Server {
+        Server::probe(Side::Source, Endpoint { address: address.to_owned(), ..self.from.clone() })
+    }
+
+    /// Waits for the end of a resharding, since every primary forks for each full copy. Returns the
+    /// primaries after it.
+    fn await_stable_slots(
+        &self,
+        mut shards: Vec<Shard>,
+        signals: &mut Signals,
+        informant: &mut Server,
+    ) -> Result<Vec<Shard>, MigrateError> {
+        let [mut moved_ms, mut unstable_ms] = [clock::boot_millis(); 2];
+        loop {
+            let is_moving = self
+                .track_primaries(&shards)
+                .iter_mut()
+                .any(|primary| matches!(is_resharding(primary, &mut Report::default()), Ok(true)));
+            let now_ms = clock::boot_millis();
+            if is_moving {
+                unstable_ms = now_ms;
+            } else if now_ms - unstable_ms >= FOLLOW_SETTLE_MS {
+                return Ok(shards);
+            }
+            if now_ms - moved_ms >= FOLLOW_OUTAGE_MS_MAX {
+                let reason = "a slot of the source stays half moved: finish the move, and run \
+                              again with --replace";
+                return Err(MigrateError::Fatal(reason.into()));
+            }
+            if (0..FOLLOW_CHECK_MS / FOLLOW_TICK_MS).any(|_| signals.wait_one_tick()) {
+                return Err(MigrateError::Fatal(STOPPED_EARLY.into()));
+            }
+            if let Slots::Moved(moved) = topology::refresh(&shards, informant) {
+                shards = moved;
+                [moved_ms, unstable_ms] = [clock::boot_millis(); 2];
+            }
+        }
+    }
+
+    /// Watches these primaries for evictions, retires all others, and returns connections to them.
+    fn track_primaries(&self, shards: &[Shard]) -> Vec<Server> {
+        let addresses: Vec<_> = shards.iter().map(|shard| shard.address.lock().clone()).collect();
+        for former in self.losses.addresses().iter().filter(|it| !addresses.contains(it)) {
+            self.losses.retire(&mut self.probe(former));
+            self.histories.lock().remove(former);
+        }
+        let mut primaries: Vec<_> = addresses.iter().map(|address| self.probe(address)).collect();
+        primaries.iter_mut().for_each(|primary| self.losses.watch(primary));
+        primaries
+    }
+
     /// Shows the progress until the followers must end. Returns the new primaries if slots moved.
     fn supervise(
         &self,

@@ -20,6 +20,8 @@ pub(super) struct Selection<'a> {
     pub(super) offer: Offer,
     /// The source's databases whose place on the target was empty, or may be emptied.
     pub(super) claimed: Mutex<BTreeSet<u64>>,
+    /// The quoted names of the target's function libraries that are copies of the source's.
+    pub(super) libraries: Mutex<BTreeSet<String>>,
 }
 
 pub(super) struct Scope<'a> {

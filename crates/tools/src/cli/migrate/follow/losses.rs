@@ -1,0 +1,91 @@
+//! The evictions on the source during a whole run. No full copy brings an evicted key back, so they
+//! are remembered across failovers, full copies and moved slots.
+
+use crate::cli::migrate::Report;
+use crate::cli::migrate::evictions::Evictions;
+use crate::cli::migrate::server::Server;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub(super) struct Losses {
+    /// The primaries by their addresses. The lock is not held while one of them is asked.
+    watched: Mutex<BTreeMap<String, Watched>>,
+    pub(super) report: Mutex<Report>,
+}
+
+#[derive(Clone)]
+struct Watched {
+    evictions: Evictions,
+    /// Whether its stream has deleted a key, as an eviction does, since its counter was last read.
+    has_deleted: bool,
+}
+
+impl Losses {
+    /// Counts the evictions of a primary from now on, unless they are counted already.
+    pub(super) fn watch(&self, primary: &mut Server) {
+        if self.get(primary).is_none() {
+            let watched = Watched { evictions: Evictions::of(primary), has_deleted: false };
+            self.watched.lock().insert(primary.endpoint.address.clone(), watched);
+        }
+    }
+
+    pub(super) fn addresses(&self) -> Vec<String> {
+        self.watched.lock().keys().cloned().collect()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.report.lock().is_complete()
+    }
+
+    pub(super) fn note_deletion(&self, primary: &Server) {
+        self.set_deleted(primary, true);
+    }
+
+    /// Reports the first evictions early. The last check of each primary has its total.
+    pub(super) fn check_early(&self, primary: &mut Server) {
+        let Some(watched) = self.get(primary).filter(|_| self.is_empty()) else { return };
+        let mut found = Report::default();
+        if watched.evictions.check(primary, &mut found) {
+            self.set_deleted(primary, false);
+        }
+        self.add(&found);
+    }
+
+    /// Checks a primary at the end of the run.
+    pub(super) fn check_at_end(&self, primary: &mut Server) {
+        let Some(watched) = self.get(primary) else { return };
+        let mut found = Report::default();
+        watched.evictions.check_source(primary, watched.has_deleted, &mut found);
+        self.add(&found);
+    }
+
+    /// Checks a server that is no longer a primary, and stops watching it.
+    pub(super) fn retire(&self, server: &mut Server) {
+        let Some(watched) = self.watched.lock().remove(&server.endpoint.address) else { return };
+        let mut found = Report::default();
+        if !watched.evictions.check(server, &mut found) && watched.has_deleted {
+            found.problem(format!(
+                "{server} deleted keys before it was replaced, and INFO cannot show whether it \
+                 evicted them"
+            ));
+        }
+        self.add(&found);
+    }
+
+    fn get(&self, primary: &Server) -> Option<Watched> {
+        self.watched.lock().get(&primary.endpoint.address).cloned()
+    }
+
+    fn set_deleted(&self, primary: &Server, has_deleted: bool) {
+        if let Some(watched) = self.watched.lock().get_mut(&primary.endpoint.address) {
+            watched.has_deleted = has_deleted;
+        }
+    }
+
+    fn add(&self, found: &Report) {
+        let mut report = self.report.lock();
+        found.failures().for_each(|line| report.problem(line));
+        found.notes().iter().for_each(|line| report.note(line.clone()));
+    }
+}
