@@ -170,6 +170,12 @@ fn keep_deletes_only_its_own_old_backups() {
     add(1);
     let expected = with(&[newest[0].clone(), add(1)]);
     assert_eq!(files(dir), expected);
+
+    client.run(["SET a b"]);
+    let [intact, damaged] = [add(2), add(2)];
+    File::options().write(true).open(damaged).and_then(|it| it.set_len(5000)).expect("a file");
+    backup(&address, dir, "--keep 2").expect(0, &["is damaged"]);
+    assert!(intact.exists());
 }
 
 #[test]
@@ -294,7 +300,7 @@ fn libraries_of_a_node_with_an_older_format_are_named_or_exported() {
     backup(&old, &kept, "--keep 1 --without functions,users").expect(0, &[]);
     run(&format!("export -a {old} --for redis --rdb {}", rdb.display())).expect(0, &[]);
     client.run(["FUNCTION FLUSH"]);
-    run(&format!("import {} -a {address}", rdb.display())).expect(0, &[]);
+    run(&format!("import {} -a {address} --db 0", rdb.display())).expect(0, &[]);
     assert_eq!(client.get::<u8>("FCALL dataset_answer 0"), 42);
 }
 

@@ -18,7 +18,7 @@ impl Follow {
     pub(crate) fn start(from: &str, to: &str, options: &[&str]) -> Follow {
         let log = NamedTempFile::new().expect("a file");
         let output = || log.as_file().try_clone().expect("a file");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_crabcache"));
+        let mut command = Command::new(testkit::binary());
         command.args(["migrate", "--follow", "--from", from, "--to", to]).args(options).env_clear();
         let child = command.stdout(output()).stderr(output()).spawn().expect("the binary runs");
         Follow(Running(child), log)
@@ -329,4 +329,16 @@ fn stream_changes_copied_libraries_but_not_the_targets_own() {
     assert_eq!(target.get::<u8>("FCALL copied_answer 0"), 2);
     assert_eq!(target.get::<u8>("FCALL own_answer 0"), 1);
     assert_eq!(target.get::<Vec<redis::Value>>("FUNCTION LIST").len(), 2);
+}
+
+#[test]
+fn backlog_is_applied_however_long_after_the_signal() {
+    let (Some(redis), Some(slow)) = (Redis::start(DISKLESS), Redis::start("")) else { return };
+    let (mut source, mut target) = (redis.connect(), slow.connect());
+    let follow = Follow::start(&redis.address, &slow.address, &[]);
+    follow.until(&["in sync"]);
+    target.run(["CLIENT PAUSE 13000 WRITE"]);
+    source.run((0..1000).map(|n| format!("SET key{n} {n:01000}")));
+    follow.finish();
+    source.assert_same(&mut target);
 }

@@ -69,14 +69,16 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
     let mut seen = |bytes| progress.report(bytes);
     let users =
         options.acl_file.as_ref().map(|path| write_users(from, path, &mut seen)).transpose()?;
-    let (result, outcome) = match &options.data_dir {
-        Some(directory) => (
-            backup::restore(from, directory, &mut seen),
-            format!("restored to {}", directory.display()),
-        ),
-        None => (backup::verify(from, &mut seen), format!("{} is complete", name.display())),
+    let facts = match &options.data_dir {
+        Some(directory) => backup::restore(from, directory, &mut seen)?,
+        None => backup::verify(from, &mut seen)?,
     };
-    let (facts, mut report) = (result?, Report::with_verb("restored"));
+    let outcome = match &options.data_dir {
+        Some(directory) => format!("restored to {}", directory.display()),
+        None if facts.absent.is_empty() => format!("{} is complete", name.display()),
+        None => format!("{} is intact", name.display()),
+    };
+    let mut report = Report::with_verb("restored");
     let import = format!("crabcache import {} --no-keys", name.display());
     if let Some(users) = users {
         report.note(format!("set server.acl_file to {}", users.finish()?.display()));

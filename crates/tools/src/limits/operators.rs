@@ -104,7 +104,7 @@ pub const FOLLOW_CHECK_MS: u64 = 1000;
 pub const FOLLOW_SILENCE_MS_MAX: u64 = 60_000;
 /// How long it tries to reach a server again before it gives up.
 pub const FOLLOW_OUTAGE_MS_MAX: u64 = 600_000;
-/// How long it tries to catch up after a signal.
+/// How long it tries to catch up after it has applied the writes from before a signal.
 pub const FOLLOW_FINISH_MS_MAX: u64 = 10_000;
 /// Longest command in the stream.
 pub const FOLLOW_COMMAND_BYTES_MAX: usize = 1 << 30;

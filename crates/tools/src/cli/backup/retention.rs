@@ -42,12 +42,17 @@ pub(super) fn prune(
         report(&format!("kept {} backups of another or an earlier cluster", foreign.len()));
     }
     own.sort_by_key(|(header, _)| Reverse(header.created_ms));
-    let mut has_keys = new.items > 0;
-    for (place, (_, path)) in (1..).zip(&own) {
-        if !has_keys && is_intact_with_keys(path)? {
+    let (mut kept, mut has_keys) = (1, new.items > 0);
+    for (_, path) in &own {
+        if kept < keep.get() {
+            match count_keys(path)? {
+                Some(keys) => (kept, has_keys) = (kept + 1, has_keys || keys > 0),
+                None => eprintln!("crabcache: {} is damaged and does not count", path.display()),
+            }
+        } else if !has_keys && count_keys(path)?.is_some_and(|keys| keys > 0) {
             has_keys = true;
             report(&format!("kept {}, the last backup with keys", path.display()));
-        } else if place >= keep.get() {
+        } else {
             fs::remove_file(path).map_err(BackupError::io(path))?;
             report(&format!("deleted {}", path.display()));
         }
@@ -55,11 +60,11 @@ pub(super) fn prune(
     Ok(())
 }
 
-/// Fails if the file cannot be read, since it may then be the last backup with keys.
-fn is_intact_with_keys(path: &Path) -> Result<bool, BackupError> {
+/// `None` if the backup is damaged. Fails if it cannot be read, since it may be the last with keys.
+fn count_keys(path: &Path) -> Result<Option<u64>, BackupError> {
     match verify(path, &mut |_| {}) {
-        Err(BackupError::Damaged { .. }) => Ok(false),
-        result => result.map(|facts| facts.items > 0),
+        Err(BackupError::Damaged { .. }) => Ok(None),
+        result => result.map(|facts| Some(facts.items)),
     }
 }
 
@@ -72,12 +77,12 @@ fn recognise(entry: DirEntry) -> Option<(Header, PathBuf)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BackupError, Path, is_intact_with_keys};
+    use super::{BackupError, Path, count_keys};
 
     #[test]
     fn read_error_is_not_taken_for_damage() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
-        assert!(matches!(is_intact_with_keys(directory), Err(BackupError::Io(..))));
-        assert!(matches!(is_intact_with_keys(&directory.join("Cargo.toml")), Ok(false)));
+        assert!(matches!(count_keys(directory), Err(BackupError::Io(..))));
+        assert!(matches!(count_keys(&directory.join("Cargo.toml")), Ok(None)));
     }
 }

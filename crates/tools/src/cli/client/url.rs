@@ -24,8 +24,9 @@ impl Url {
     /// Parses an address. A general URL parser would refuse or misread the unescaped `/`, `#` and
     /// `@` of generated passwords.
     pub(in crate::cli) fn parse(text: &str) -> Result<Url, &'static str> {
-        let (rest, default_port, is_tls) = match text.trim().split_once("://") {
-            None => (text.trim(), None, false),
+        let text = with_local_host(text.trim());
+        let (rest, default_port, is_tls) = match text.split_once("://") {
+            None => (text.as_str(), None, false),
             Some((scheme, rest)) => match scheme.to_ascii_lowercase().as_str() {
                 "redis" | "valkey" => (rest, Some(REDIS_PORT), false),
                 "rediss" | "valkeys" => (rest, Some(REDIS_PORT), true),
@@ -47,6 +48,8 @@ impl Url {
             Some((host, port)) if !authority.ends_with(']') => {
                 (host, Some(port.parse().or(Err(INVALID))?))
             }
+            // The resolver would take a number for an IPv4 address.
+            _ if authority.bytes().all(|byte| byte.is_ascii_digit()) => return Err(INVALID),
             _ => (authority, default_port),
         };
         if host.is_empty() || !host.chars().all(|c| c.is_alphanumeric() || ".-_:[]%".contains(c)) {
@@ -63,8 +66,7 @@ impl Url {
 
     /// Parses the `--address` of a command that selects no database.
     pub(in crate::cli) fn of_option(text: &str) -> Result<Url, String> {
-        let text = with_local_host(text);
-        match Url::parse(&text).map_err(|reason| format!("--address: {reason}"))? {
+        match Url::parse(text).map_err(|reason| format!("--address: {reason}"))? {
             Url { host, port: None, .. } => {
                 Err(format!("{host} has no port: give --address HOST:PORT, such as {host}:7001"))
             }
@@ -92,6 +94,7 @@ mod tests {
     fn addresses_and_urls_are_parsed() {
         for (text, address, user, password, database) in [
             ("cache:6380", "cache:6380", "", "", None),
+            ("6380", "127.0.0.1:6380", "", "", None),
             ("cache", "cache:7001", "", "", None),
             ("[::1]:6380", "[::1]:6380", "", "", None),
             ("redis://[::1]/", "[::1]:6379", "", "", None),
@@ -119,6 +122,8 @@ mod tests {
             "redis://cache?ssl=true",
             "redis://cache:1?password=a@b",
             "a:1,b:2",
+            "99999",
+            "redis://6380",
         ] {
             assert!(Url::parse(text).is_err(), "{text}");
         }

@@ -164,13 +164,13 @@ fn count_by_selecting(
     is_crabcache: bool,
     report: &mut Report,
 ) -> Result<Vec<(u64, u64)>, MigrateError> {
-    let mut counts = Vec::new();
+    let (mut counts, mut gaps) = (Vec::new(), Vec::new());
     for number in 0..if is_crabcache { DATABASES } else { IMPORT_DATABASES_MAX } as u64 {
         let digits = number.to_string();
         let commands: [&[&[u8]]; 2] = [&[b"SELECT", digits.as_bytes()], &[b"DBSIZE"]];
         match server.read(&commands)?.as_slice() {
             // A listener of CrabCache may leave a gap in the numbers.
-            [Reply::Error(text), _] if text.starts_with("ERR") && is_crabcache => {}
+            [Reply::Error(text), _] if text.starts_with("ERR") && is_crabcache => gaps.push(number),
             [Reply::Error(text), _] if text.starts_with("ERR") => break,
             [Reply::Error(text), _] | [_, Reply::Error(text)] if server.is_temporary(text) => {
                 if map.target(number).is_none() {
@@ -188,6 +188,12 @@ fn count_by_selecting(
             [_, Reply::Integer(keys)] => counts.push((number, keys.unsigned_abs())),
             _ => {}
         }
+    }
+    if let [number] = gaps[..] {
+        report.note(format!(
+            "ignored: the source's real database 0, since this port serves database {number} as \
+             0; name the main port to copy both"
+        ));
     }
     Ok(counts)
 }

@@ -93,6 +93,8 @@ struct Timers {
     evictions_ms: Option<u64>,
     written_ms: Option<u64>,
     finishing_ms: Option<u64>,
+    /// The source's offset when the signal was noticed.
+    final_offset: Option<u64>,
     has_hurried: bool,
 }
 
@@ -374,6 +376,7 @@ impl<'a> Follower<'a> {
             // A source that is only busy keeps its link, since a new one may need a full copy.
             let offset = self.offset(&mut source.probe).ok();
             timers.is_responsive = offset.is_some();
+            timers.final_offset = timers.final_offset.or(offset.filter(|_| is_finishing));
             timers.samples.truncate(FOLLOW_SAMPLES_MAX);
             timers.samples.extend(offset.filter(|it| *it > applied).map(|it| (it, now_ms)));
         }
@@ -397,7 +400,8 @@ impl<'a> Follower<'a> {
             phase: if is_primary { Phase::Following } else { Phase::Connecting },
             writes: mirror.writes,
             lag_bytes: timers.samples.back().map_or(0, |(offset, _)| offset - applied),
-            lag_ms: timers.samples.front().map_or(0, |(_, at_ms)| now_ms - at_ms),
+            behind_since_ms: timers.samples.front().map(|(_, at_ms)| *at_ms),
+            has_drained: timers.final_offset.is_some_and(|offset| offset <= applied),
             stale_keys: mirror.ledger.len() as u64,
             is_incomplete: !mirror.loader.report.is_complete() || !self.run.losses.is_empty(),
             is_written: !is_quiet,

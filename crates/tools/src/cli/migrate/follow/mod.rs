@@ -97,14 +97,14 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
             continue;
         }
         let total = Progress::total(&progress);
-        if total.is_written && control.is_finishing.into_inner() {
+        if total.is_written && total.has_drained {
             return Err(MigrateError::Fatal(
                 "writes were still arriving at the source, so the target may lack the last ones. \
                  Stop all writers, and run again with --replace"
                     .into(),
             ));
         }
-        if !total.has_caught_up() || !is_unchanged(&shards, informant) {
+        if total.is_written || !total.has_caught_up() || !is_unchanged(&shards, informant) {
             return Err(MigrateError::Fatal(STOPPED_EARLY.into()));
         }
         if !options.quiet {
@@ -112,7 +112,7 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
             say(if is_complete {
                 "the target has all writes of the source"
             } else {
-                "some keys are missing"
+                "some keys or libraries are missing, or could not be checked: see above"
             });
         }
         return Ok(is_complete);
@@ -232,16 +232,21 @@ impl Run<'_> {
         have_ended: impl Fn() -> bool,
     ) -> Option<Vec<Shard>> {
         let (mut checked_ms, mut until_ms) = (clock::boot_millis(), None);
-        let mut has_followed = false;
+        let (mut has_followed, mut is_impatient) = (false, false);
         while !have_ended() && until_ms.is_none_or(|until| clock::boot_millis() < until) {
             let (is_signalled, now_ms) = (signals.wait_one_tick(), clock::boot_millis());
             let total = Progress::total(progress);
             has_followed |= total.phase == Phase::Following;
+            is_impatient |= is_signalled && until_ms.is_some();
+            let is_draining =
+                total.phase == Phase::Following && !total.has_drained && !is_impatient;
             if is_signalled && (total.phase == Phase::Loading || !has_followed) {
                 break;
             } else if is_signalled && until_ms.is_none() {
                 control.is_finishing.store(true, Ordering::Relaxed);
                 until_ms = Some(now_ms + FOLLOW_FINISH_MS_MAX);
+            } else if is_draining {
+                until_ms = until_ms.and(Some(now_ms + FOLLOW_FINISH_MS_MAX));
             } else if total.is_reading && !total.is_written {
                 until_ms = until_ms.map(|until| until + FOLLOW_TICK_MS);
             }

@@ -1,6 +1,7 @@
 //! The status line of `migrate --follow`, and the events printed above it.
 
 use crate::cli::cluster::wait::Line;
+use crate::clock;
 use crate::limits::IMPORT_REASONS_MAX;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -22,7 +23,8 @@ pub(super) struct Progress {
     pub(super) keys: u64,
     pub(super) writes: u64,
     pub(super) lag_bytes: u64,
-    pub(super) lag_ms: u64,
+    /// Since when the source is known to have a write that the target lacks.
+    pub(super) behind_since_ms: Option<u64>,
     pub(super) stale_keys: u64,
     /// Whether some keys could not be copied.
     pub(super) is_incomplete: bool,
@@ -30,6 +32,8 @@ pub(super) struct Progress {
     pub(super) is_written: bool,
     /// Whether keys are being read from the source, which a signal does not cut short.
     pub(super) is_reading: bool,
+    /// Whether all writes from before the signal are applied.
+    pub(super) has_drained: bool,
 }
 
 impl Progress {
@@ -39,11 +43,12 @@ impl Progress {
             keys: a.keys + b.keys,
             writes: a.writes + b.writes,
             lag_bytes: a.lag_bytes + b.lag_bytes,
-            lag_ms: a.lag_ms.max(b.lag_ms),
+            behind_since_ms: a.behind_since_ms.into_iter().chain(b.behind_since_ms).min(),
             stale_keys: a.stale_keys + b.stale_keys,
             is_incomplete: a.is_incomplete || b.is_incomplete,
             is_written: a.is_written || b.is_written,
             is_reading: a.is_reading || b.is_reading,
+            has_drained: a.has_drained && b.has_drained,
         });
         sum.unwrap_or_default()
     }
@@ -55,7 +60,8 @@ impl Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Progress { keys, writes, lag_bytes, lag_ms, stale_keys, .. } = self;
+        let Progress { keys, writes, lag_bytes, behind_since_ms, stale_keys, .. } = self;
+        let lag_ms = behind_since_ms.map_or(0, |since_ms| clock::boot_millis() - since_ms);
         let state = match self.phase {
             Phase::Connecting => return f.write_str("waiting for the replication stream"),
             Phase::Loading => return write!(f, "loading: {keys} keys"),
