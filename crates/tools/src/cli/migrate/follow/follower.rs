@@ -185,13 +185,13 @@ impl<'a> Follower<'a> {
         let retry =
             |error: MigrateError| MigrateError::Interrupted(Side::Source, error.to_string());
         self.offset(&mut probe).map_err(retry)?;
-        let run_id = source.info(&[b"server"]).map_err(retry)?.text("run_id").map(str::to_owned);
+        source.call(&[b"PING"]).map_err(retry)?;
         self.check_not_resharding(&mut source, &mut Report::default())?;
         let target = Target::connect(self.run.to.clone()).map_err(retry)?;
         let lead_ms = target.clock_shift_ms(source.clock_offset_ms()?).min(0).unsigned_abs();
         self.run.losses.watch(&mut source);
         if self.history.process.as_ref().is_none_or(|process| process.address != address) {
-            let (address, run_id) = (address.clone(), run_id.clone());
+            let (address, run_id) = (address.clone(), None);
             let process = Process { address, run_id, replication_id: String::new() };
             if let Some(former) = self.history.process.replace(process) {
                 self.run.losses.retire(&mut self.run.probe(&former.address));
@@ -205,6 +205,8 @@ impl<'a> Follower<'a> {
         };
         let from = self.copy.as_ref().map(|(_, position)| position);
         let mut link = Link::open(&mut source, from, &obsolete)?;
+        // Read only now, so that a restart just before the link was opened is noticed.
+        let run_id = source.info(&[b"server"])?.0.remove("run_id");
         let is_same =
             self.history.process.as_mut().is_some_and(|it| it.continues(run_id, &link.position));
         if link.is_full && self.history.has_data && !is_same {
