@@ -261,6 +261,8 @@ fn target_that_overlaps_the_source_is_refused() {
         refuse(&cluster[0].address, &cluster[1].address, "the same server");
         refuse(&single.address, &format!("localhost:{}", single.port), "the same server");
     }
+    let mut unsure = Follow::start(&single.address, &cluster[0].address, &["--replace"]);
+    assert!(unsure.exit_code() == Some(2) && unsure.output().contains("may be the source"));
     assert_eq!(single.connect().get::<u8>("GET first"), 1);
 }
 

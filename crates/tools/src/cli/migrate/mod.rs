@@ -173,7 +173,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     let map = options.database_map(from.database, to.database.take())?;
     let mut source = Source::connect(from)?;
     let mut target = Target::connect(to)?;
-    overlap::check(&mut source, &mut target)?;
+    overlap::check(&mut source, &mut target, false)?;
     source.for_each_node(report, |node, _| node.prepare())?;
     let plan = Plan::new(map, &mut source, &mut target, report)?;
     let mut total = 0;

@@ -42,15 +42,30 @@ impl Identity {
     }
 }
 
-/// Compares the named servers and all primaries of both sides.
-pub(super) fn check(source: &mut Source, target: &mut Target) -> Result<(), MigrateError> {
+/// Compares the named servers and all primaries of both sides. If the run `clears` a Redis or
+/// Valkey, different addresses are not enough, since one server can have several.
+pub(super) fn check(
+    source: &mut Source,
+    target: &mut Target,
+    clears: bool,
+) -> Result<(), MigrateError> {
     let mut targets = vec![Identity::of(&mut target.server)];
     let primaries = target.server.router.iter_mut().flat_map(|router| &mut router.primaries);
     targets.extend(primaries.map(Identity::of));
-    for from in source.servers().map(Identity::of) {
+    let sources: Vec<_> = source.servers().map(Identity::of).collect();
+    for from in &sources {
         if let Some((to, reason)) = targets.iter().find_map(|to| Some((to, from.overlap(to)?))) {
             return Err(MigrateError::Usage(format!("{} and {} {reason}", from.name, to.name)));
         }
     }
-    Ok(())
+    match sources.iter().chain(&targets).find(|server| server.run_id.is_none()) {
+        Some(unknown) if clears && !target.server.is_crabcache => {
+            Err(MigrateError::Usage(format!(
+                "--replace would delete the target's keys, and the target may be the source: allow \
+                 INFO on {}, or empty the target yourself",
+                unknown.name
+            )))
+        }
+        _ => Ok(()),
+    }
 }

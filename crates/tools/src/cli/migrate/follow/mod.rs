@@ -136,7 +136,7 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
         let reason = "the source is a CrabCache, which has no PSYNC: run migrate without --follow";
         return Err(MigrateError::Usage(reason.into()));
     }
-    overlap::check(&mut source, &mut target)?;
+    overlap::check(&mut source, &mut target, options.replace)?;
     let (shards, console) = (Shard::all(source.slots.as_ref(), &from), Console::new(options.quiet));
     let mut databases = vec![map.chosen().unwrap_or(0)];
     for shard in &shards {
