@@ -161,7 +161,7 @@ impl Server {
             loading: self.shared.status.flags().is_loading(),
             settled: self.is_settled(),
             saves,
-            cluster_enabled: self.shared.views.is_on(),
+            cluster_enabled: self.is_cluster_node(),
             cluster: self.cluster_figures(),
             records,
             followers,

@@ -261,7 +261,7 @@ impl Server {
         out.integer(if session.version == Version::Resp3 { 3 } else { 2 });
         out.bulk(b"id");
         out.integer(i64::try_from(session.client.id).unwrap_or(i64::MAX));
-        let clustered = self.seen_by(session).is_some();
+        let clustered = self.is_cluster_node() && !session.forwards;
         let mode = if clustered { "cluster" } else { "standalone" };
         text(out, "mode", if session.client.is_sentinel() { "sentinel" } else { mode });
         text(out, "role", "master");

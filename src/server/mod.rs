@@ -66,6 +66,8 @@ pub struct Server {
     identity: Identity,
     statistics: Statistics,
     shard_stats: StatsReader,
+    /// The setting `cluster.enabled`, which cannot change.
+    is_cluster_enabled: bool,
     /// Locked only briefly, since threads that must not block read it.
     config: Mutex<Config>,
     /// Settings changed by CONFIG SET since the start or the last CONFIG REWRITE. The lock also
@@ -129,6 +131,7 @@ impl Server {
         Server {
             statistics: Statistics::new(shard_stats.clone(), shared.metrics.clone()),
             shard_stats,
+            is_cluster_enabled: config.cluster.enabled,
             has_changed_users: AtomicBool::new(false),
             cluster_users: acl::ClusterUsers::new(&config),
             tokens: Tokens::new(&config.server.tokens),

@@ -3,6 +3,7 @@
 use std::process::Command;
 use testkit::eventually;
 use testkit::nodes::{Nodes, check_answered};
+use testkit::replies::Reply;
 
 #[test]
 fn forwarding_port_reports_on_the_whole_cluster() {
@@ -97,4 +98,23 @@ fn waitaof_counts_primaries_and_replicas(nodes: &Nodes) {
         client.send_command(&["EVAL", "return redis.call('WAIT', 2, 0)", "0"]);
         client.line() == ":1"
     });
+}
+
+#[test]
+fn a_node_that_is_loading_its_data_reports_cluster_mode() {
+    let mut nodes = Nodes::start(1, &["wal.policy=async", "cluster.replication_factor=1"]);
+    nodes.kill(1);
+    // Opening this file blocks, so the node never finishes loading.
+    let endless = nodes.folder(1).join("data/wal/00000000000000000099.wal");
+    assert!(Command::new("mkfifo").arg(endless).status().expect("mkfifo runs").success());
+    nodes.start_one(1);
+    let listens = |port| std::net::TcpStream::connect(("127.0.0.1", port)).is_ok();
+    eventually("open ports", || listens(nodes.port(1)) && listens(nodes.forward_port(1)));
+    for (mut client, mode) in [(nodes.client(1), "cluster"), (nodes.plain(1), "standalone")] {
+        assert!(client.run(&["HELLO", "2"]).array().contains(&Reply::bulk(mode)), "{mode}");
+        assert!(client.text(&["INFO", "server"]).contains(&format!("redis_mode:{mode}")));
+    }
+    for words in [["CLUSTER", "SLOTS"], ["CRABCACHE", "STATUS"]] {
+        nodes.client(1).check(&words, "-LOADING ");
+    }
 }

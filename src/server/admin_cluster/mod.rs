@@ -49,7 +49,7 @@ impl Server {
         out: &mut Answer<'_>,
     ) -> Option<Pause> {
         let Some(admin) = self.shared.others.admin.get() else {
-            out.error(NO_CLUSTER);
+            out.error(if self.is_cluster_enabled { super::cluster::STARTING } else { NO_CLUSTER });
             return None;
         };
         let args: Vec<&[u8]> = words.from(2).iter().collect();

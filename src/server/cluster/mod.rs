@@ -21,13 +21,20 @@ use std::sync::Arc;
 
 /// Reply of a node without a cluster.
 const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
+pub(super) const STARTING: &str = "LOADING This node has not joined its cluster yet";
 const INVALID_SLOT: &str = "ERR Invalid slot";
 const INVALID_SLOT_OR_NUMBER: &str = "ERR Invalid slot or number of keys";
 
 impl Server {
+    /// Whether this is a node of a cluster, also while it loads its data and has no view yet.
+    /// Clients choose their mode when they connect, and keep it.
+    pub(super) fn is_cluster_node(&self) -> bool {
+        self.is_cluster_enabled || self.shared.views.is_on()
+    }
+
     /// The cluster as seen by this connection; `None` for one that forwards, which sees a single
     /// cache.
-    pub(super) fn seen_by(&self, session: &Session) -> Option<Arc<ClusterView>> {
+    fn seen_by(&self, session: &Session) -> Option<Arc<ClusterView>> {
         if session.forwards { None } else { self.shared.views.get() }
     }
 
@@ -50,9 +57,10 @@ impl Server {
             match op {
                 ClusterOp::KeySlot => key_slot(args, out),
                 // No client sends these to detect a cluster; operators do, on any port.
-                ClusterOp::Change(change) if self.shared.views.is_on() => {
+                ClusterOp::Change(change) if self.is_cluster_node() => {
                     out.error(refused::instead(change));
                 }
+                _ if self.is_cluster_node() && !session.forwards => out.error(STARTING),
                 _ => out.error(NO_CLUSTER),
             }
             return None;

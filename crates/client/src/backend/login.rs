@@ -35,7 +35,8 @@ pub(super) async fn log_in(node: &Node, router: &Router) -> Result<Connection> {
     let is_cluster = field("mode") == Some("cluster")
         && (url.database == 0 || field("server") == Some("valkey"));
     if node.kind == NodeKind::Data {
-        router.is_cluster.store(is_cluster, Relaxed);
+        // Nodes of older CrabCache releases report `standalone` while they load their data.
+        router.is_cluster.fetch_or(is_cluster, Relaxed);
         router.is_crabcache.store(field("server_name") == Some("crabcache"), Relaxed);
         router.primary.note_role(node, &reply);
     } else if is_cluster {

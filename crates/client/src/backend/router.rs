@@ -210,6 +210,7 @@ impl Router {
     }
 
     pub(super) fn redirect(&self, request: &Request<'_>, slot: usize, address: &str) -> Arc<Node> {
+        self.is_cluster.store(true, Relaxed);
         let node = self.slots.write().node_at(address);
         if !request.is_asking {
             self.change_slots(|slots| slots.assign(slot..=slot, &node));
