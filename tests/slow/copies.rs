@@ -248,13 +248,14 @@ fn metric(nodes: &Nodes, number: u16, name: &str) -> u64 {
 #[test]
 fn a_full_disk_stops_writes_and_nothing_else() {
     const MIB: u64 = 1024 * 1024;
-    let Some(mount) = Mount::new("size=16m") else { return };
+    // Without the ballast, it must hold all the records that the node has missed.
+    let Some(mount) = Mount::new("size=96m") else { return };
     let sets = ["wal.policy=async", "wal.segment_bytes=1MiB", "wal.buffer_bytes=1MiB"];
     let folder = format!("data.dir={}", mount.path().join("data").display());
     let nodes = Nodes::start_with(3, &sets, (3, &folder));
     let ballast = mount.path().join("ballast");
     // Until there is no space.
-    let filled = std::fs::write(&ballast, vec![1; 16 << 20]);
+    let filled = std::fs::write(&ballast, vec![1; 96 << 20]);
     assert!(filled.is_err());
     let (mut client, value) = (nodes.plain(1), "v".repeat(50_000));
     let mut refused = 0;
