@@ -3,7 +3,7 @@
 
 import argparse
 import json
-import shutil
+import os
 import subprocess
 import sys
 import threading
@@ -14,11 +14,12 @@ from dataclasses import dataclass
 from itertools import cycle
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, TypeVar
 
+import compare_paths
 import compare_servers as start
 from compare_report import Table, chart
-from compare_servers import OURS, OURS_PGO, Server, call
+from compare_servers import FORWARD_OFFSET, OURS, OURS_BASELINE, OURS_PGO, Server, call
 
 KEYS, PAYLOAD_BYTES = 1_000_000, 32 + 128
 LARGE_VALUES = "--keys 100000 --key-size 31 --value-size 4096"
@@ -39,11 +40,12 @@ CLUSTER_LOADS = {
     "forwarded GET": ("get", 1, 60_000),
 }
 COLLECTION_REQUESTS = 500_000
-# From a demo node's cluster port to its forwarding port.
-FORWARD_OFFSET = 200
 EVICTION_MIB = 64
 RUN_SECONDS_MAX = 300
 CPU = "µs of CPU per request"
+# Set for the copy of this script that runs in a new network namespace.
+IN_NAMESPACE = "COMPARE_IN_NAMESPACE"
+T = TypeVar("T")
 
 
 @dataclass
@@ -55,10 +57,11 @@ class Comparison:
     memcached: str
     rounds: int
     seconds: float
+    selection: compare_paths.Selection
     # Changes with each round: repeated requests would find their keys cached, and evict nothing.
     seed: int = 1
 
-    def turns(self, servers: list[Server]) -> Iterator[Server]:
+    def turns(self, servers: list[T]) -> Iterator[T]:
         """Each server once per round, in reverse order every other round."""
         for index in range(self.rounds):
             self.seed += 1
@@ -151,6 +154,9 @@ class Comparison:
                 target = f"-p {server.port + FORWARD_OFFSET}" if is_forwarded else f"--cluster -p {server.port}"
                 table.add(name, server.name, self.valkey_benchmark(server, load, f"{target} -d 128"))
         return [table]
+
+    def paths(self, stack: ExitStack) -> list[Table]:
+        return compare_paths.compare(stack, self.builds, self.valkey, self.selection, self.turns, self.seconds)
 
     def log(self, stack: ExitStack) -> list[Table]:
         table = Table("SETs per second at pipeline 16", is_cost=False)
@@ -251,36 +257,54 @@ PARTS = {
     "node": "One node",
     "collections": "Large collections, pipeline 16",
     "cluster": "Cluster with replicas and logs",
+    "paths": "Paths through a cluster, beside Valkey with nutcracker and WAIT",
     "log": "The cost of the log",
     "latency": "Tail latency",
     "move": "Tail latency through a forwarding port",
 }
 
 
-def program(name: str) -> str:
-    path = shutil.which(name)
-    if not path:
-        raise argparse.ArgumentTypeError(f"cannot find the program {name}")
-    return str(Path(path).absolute())
+def restart_in_namespace(mtu: int) -> None:
+    """Replaces this process by one in a new network namespace, whose loopback device has this MTU."""
+    unshare = ["unshare", "--net", *(["--map-current-user", "--keep-caps"] if os.geteuid() else [])]
+    shell = ["sh", "-c", f'ip link set lo up mtu {mtu} && exec "$@"', "sh"]
+    os.execvpe("unshare", [*unshare, *shell, sys.executable, *sys.argv], os.environ | {IN_NAMESPACE: "1"})
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("crabcache", type=program, help="a release build")
-    parser.add_argument("--pgo", type=program, help="also run this build from config/packages/pgo.sh")
+    parser.add_argument("crabcache", type=start.find, help="a release build")
+    parser.add_argument("--pgo", type=start.find, help="also run this build from config/packages/pgo.sh")
+    parser.add_argument("--baseline", type=start.find, help="also run this earlier build")
     beside = "Valkey's server, with valkey-benchmark and valkey-cli in the same directory"
-    parser.add_argument("--valkey", type=program, default="valkey-server", help=beside)
-    parser.add_argument("--redis", type=program, default="redis-server", help="Redis's server")
-    parser.add_argument("--memcached", type=program, default="memcached", help="memcached's server")
+    parser.add_argument("--valkey", type=start.find, default="valkey-server", help=beside)
+    parser.add_argument("--redis", default="redis-server", help="Redis's server")
+    parser.add_argument("--memcached", default="memcached", help="memcached's server")
     parser.add_argument("--only", choices=PARTS, action="append", help="a part to run; can be repeated")
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="1-99", help="samples per figure")
     parser.add_argument("--seconds", type=float, default=1.0, help="the duration of a sample")
     parser.add_argument("--chart", type=Path, default=Path("benchmarks.svg"), help="the chart's file")
+    parser.add_argument("--mtu", type=int, help="run in a network namespace whose loopback device has this MTU")
+    parser.add_argument("--workers", type=int, help="give each CrabCache node this many workers, all active")
+    paths = parser.add_argument_group("the part `paths`")
+    paths.add_argument("--case", choices=compare_paths.CASES, action="append", help="a case to run; can be repeated")
+    paths.add_argument("--connections", type=int, nargs="+", default=compare_paths.CONNECTIONS, help="numbers of clients")
+    paths.add_argument("--no-counts", action="store_true", help="do not count system calls and allocations")
+    paths.add_argument("--threads", action="store_true", help="print each thread's share of its node's CPU")
     options = parser.parse_args()
-    builds = {OURS: options.crabcache} | ({OURS_PGO: options.pgo} if options.pgo else {})
-    programs = builds, options.valkey, options.redis, options.memcached
-    comparison, charted = Comparison(*programs, options.rounds, options.seconds), {}
-    for part in options.only or PARTS:
+    if options.mtu and IN_NAMESPACE not in os.environ:
+        restart_in_namespace(options.mtu)
+    if options.workers:
+        os.environ.update(CRABCACHE_SERVER__WORKERS=str(options.workers), CRABCACHE_SERVER__ELASTIC="false")
+    parts = options.only or (["paths"] if options.case else list(PARTS))
+    if set(parts) - {"paths", "log", "move"}:
+        options.redis, options.memcached = start.find(options.redis), start.find(options.memcached)
+    builds = {OURS: options.crabcache, OURS_PGO: options.pgo, OURS_BASELINE: options.baseline}
+    programs = {name: it for name, it in builds.items() if it}, options.valkey, options.redis, options.memcached
+    cases = options.case or list(compare_paths.CASES)
+    selection = compare_paths.Selection(cases, options.connections, not options.no_counts, options.threads)
+    comparison, charted = Comparison(*programs, options.rounds, options.seconds, selection), {}
+    for part in parts:
         with ExitStack() as stack:
             tables = getattr(comparison, part)(stack)
         print(f"### {PARTS[part]}", *(table.markdown() + "\n" for table in tables), sep="\n", flush=True)

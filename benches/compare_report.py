@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from html import escape
 from statistics import median
 
-from compare_servers import OURS, OURS_PGO
+from compare_servers import OURS, OURS_BASELINE, OURS_PGO
 
 # By a server's name without its version.
 COLOURS = {OURS: "#d9480f", OURS_PGO: "#f59f00", "Valkey": "#4263eb", "Redis": "#868e96", "memcached": "#0ca678"}
@@ -38,7 +38,7 @@ class Table:
         lines = [[self.title, *servers], ["---"] * (len(servers) + 1)]
         for name, row in self.rows.items():
             lines.append([name, *(number(median(row[it])) if it in row else "" for it in servers)])
-        for build, heading in ((OURS, "to the best peer"), (OURS_PGO, "with PGO")):
+        for build, heading in ((OURS, "to the best peer"), (OURS_PGO, "with PGO"), (OURS_BASELINE, "baseline")):
             ratios = [self.ratios(name, build) for name in self.rows if build in servers]
             if not (self.is_cost and any(ratios)):
                 continue

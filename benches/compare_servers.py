@@ -1,6 +1,7 @@
 """Starts CrabCache and its peers for `compare.py`, alone and as clusters. They end with the stack."""
 
 import re
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -12,7 +13,10 @@ from pathlib import Path
 
 from demo_cluster import BASE, Demo, cpu_seconds, demo
 
-OURS, OURS_PGO = "CrabCache", "CrabCache PGO"
+BUILDS = OURS, OURS_PGO, OURS_BASELINE = "CrabCache", "CrabCache PGO", "CrabCache baseline"
+# From a demo node's cluster port to its other ports.
+FORWARD_OFFSET, STANDALONE_OFFSET = 200, 400
+APPEND_ONLY = "--appendonly yes --auto-aof-rewrite-percentage 0 --repl-diskless-sync-delay 0"
 WAIT_SECONDS_MAX = 60
 
 
@@ -70,6 +74,13 @@ def free_port() -> int:
         return listener.getsockname()[1]
 
 
+def find(program: str) -> str:
+    path = shutil.which(program)
+    if not path:
+        raise SystemExit(f"cannot find the program {program}")
+    return str(Path(path).absolute())
+
+
 def name_of(program: str) -> str:
     """For example `Valkey 9.1`."""
     text = subprocess.run([program, "--version"], check=True, capture_output=True, text=True).stdout
@@ -112,7 +123,7 @@ def memcached(stack: ExitStack, program: str, mib: int) -> Server:
 def crabcache_cluster(stack: ExitStack, program: str, name: str = OURS) -> tuple[Server, Demo]:
     """Three nodes with two copies of each key and an asynchronous log."""
     directory = stack.enter_context(tempfile.TemporaryDirectory())
-    base, options = BASE if name == OURS else BASE + 10, f"--memory 1GiB --dir {directory}/demo"
+    base, options = BASE + 10 * BUILDS.index(name), f"--memory 1GiB --dir {directory}/demo"
     cluster = stack.enter_context(demo(program, more_options=options, base=base))
     if "yes" not in call(base + 1, "CONFIG GET appendonly"):
         raise SystemExit("the cluster has no log")
@@ -121,8 +132,7 @@ def crabcache_cluster(stack: ExitStack, program: str, name: str = OURS) -> tuple
 
 def redis_cluster(stack: ExitStack, program: str, cli: str) -> Server:
     """Three primaries and three replicas, with an append-only file that is synced every second."""
-    options = "--appendonly yes --auto-aof-rewrite-percentage 0 --repl-diskless-sync-delay 0"
-    options += " --cluster-enabled yes --cluster-port"
+    options = f"{APPEND_ONLY} --cluster-enabled yes --cluster-port"
     nodes = [redis(stack, program, f"{options} {free_port()}") for _ in range(6)]
     addresses = [f"127.0.0.1:{node.port}" for node in nodes]
     create = [cli, "--cluster", "create", *addresses, "--cluster-replicas", "1", "--cluster-yes"]

@@ -1,0 +1,99 @@
+"""A closed-loop client without a pipeline, which sends chosen keys to each port and checks every reply."""
+
+import select
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+from itertools import cycle, islice
+
+VALUE = "v" * 128
+REPLY_SECONDS_MAX = 15
+FILL_BATCH = 500
+
+# The keys to use at each port.
+Plan = dict[int, list[str]]
+
+
+def encode(*words: str) -> bytes:
+    return (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)).encode()
+
+
+@dataclass(frozen=True)
+class Operation:
+    request: Callable[[str], bytes]
+    reply: bytes
+
+
+GET = Operation(lambda key: encode("GET", key), f"${len(VALUE)}\r\n{VALUE}\r\n".encode())
+SET = Operation(lambda key: encode("SET", key, VALUE), b"+OK\r\n")
+SET_AND_WAIT = Operation(lambda key: SET.request(key) + encode("WAIT", "2", "0"), b"+OK\r\n:2\r\n")
+
+
+def connect(port: int) -> socket.socket:
+    connection = socket.create_connection(("127.0.0.1", port), REPLY_SECONDS_MAX)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection
+
+
+def fill(port: int, keys: list[str]) -> list[str]:
+    """Writes the keys, and returns those that the server accepted. A cluster port redirects the others."""
+    accepted = []
+    with connect(port) as connection, connection.makefile("rb") as replies:
+        for start in range(0, len(keys), FILL_BATCH):
+            batch = keys[start : start + FILL_BATCH]
+            connection.sendall(b"".join(map(SET.request, batch)))
+            accepted += [key for key in batch if replies.readline() == SET.reply]
+    return accepted
+
+
+@dataclass(slots=True)
+class Client:
+    connection: socket.socket
+    requests: Iterator[bytes]
+    sent: float = 0.0
+    received: bytes = b""
+
+
+class Load:
+    """Open connections, spread evenly over the ports of a plan. They close with the stack."""
+
+    def __init__(self, stack: ExitStack, plan: Plan, operation: Operation, connections: int) -> None:
+        self.reply, self.poll = operation.reply, stack.enter_context(select.epoll())
+        self.clients: dict[int, Client] = {}
+        requests = {port: cycle([operation.request(key) for key in keys]) for port, keys in plan.items()}
+        for port in islice(cycle(plan), connections):
+            connection = stack.enter_context(connect(port))
+            connection.setblocking(False)
+            self.poll.register(connection, select.EPOLLIN)
+            self.clients[connection.fileno()] = Client(connection, requests[port])
+
+    def run(self, seconds: float) -> list[float]:
+        """Returns the latency of each request, in seconds."""
+        clock, latencies = time.perf_counter, []
+        end, waiting = clock() + seconds, len(self.clients)
+        for client in self.clients.values():
+            client.sent = clock()
+            client.connection.sendall(next(client.requests))
+        while waiting:
+            events = self.poll.poll(REPLY_SECONDS_MAX, waiting)
+            if not events:
+                raise SystemExit(f"no reply for {REPLY_SECONDS_MAX} s")
+            for descriptor, _ in events:
+                client = self.clients[descriptor]
+                part = client.connection.recv(256)
+                client.received += part
+                if client.received != self.reply:
+                    if part and self.reply.startswith(client.received):
+                        continue
+                    what = f"replied {client.received!r}" if part else "closed a connection"
+                    raise SystemExit(f"the server at port {client.connection.getpeername()[1]} {what}")
+                now = clock()
+                latencies.append(now - client.sent)
+                client.sent, client.received = now, b""
+                if now < end:
+                    client.connection.sendall(next(client.requests))
+                else:
+                    waiting -= 1
+        return latencies
