@@ -51,6 +51,13 @@ pub fn monotonic_nanos() -> u64 {
     boot_nanos().saturating_sub(*START)
 }
 
+/// The time for QUIC, which takes it in this form.
+#[inline]
+#[expect(clippy::disallowed_methods, reason = "this module reads the time")]
+pub fn instant() -> std::time::Instant {
+    std::time::Instant::now()
+}
+
 /// A number that changes at least every 10 ms. Several times faster than reading the time.
 #[inline]
 pub fn tick() -> u64 {

@@ -1,6 +1,7 @@
 //! The limits of the control plane and of connections between nodes.
 //! The limits of the crates below this one are re-exported.
 
+pub mod lanes;
 pub mod scale;
 
 pub use crabcache_common::limits::*;

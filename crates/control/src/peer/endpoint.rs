@@ -6,13 +6,13 @@ use super::link::{Link, State, dial, say};
 use super::receiver::Receiver;
 use super::sender::Sender;
 use super::transport::{self, Address, Farewell, Plane};
-use super::{Handler, PeerError, incoming};
+use super::{Handler, Lanes, PeerError, incoming};
 use crate::limits;
 use crate::security::{Identity, NodeName, any_node};
 use bytes::Bytes;
 use cluster::topology::NodeId;
 use parking_lot::Mutex;
-use quinn::{Connection, SendDatagramError};
+use quinn::{Connection, Runtime, SendDatagramError, TokioRuntime};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -34,12 +34,17 @@ pub struct EndpointOptions {
     pub gso: bool,
     /// Longest message in either direction.
     pub message_bytes_max: usize,
+    /// The number of [`Lanes`] on the same port, for the data plane.
+    pub lanes: usize,
+    /// Whether to let the system deliver packets to their lanes, where it supports that.
+    pub steering: bool,
 }
 
 impl EndpointOptions {
     /// The usual settings of a plane on this address.
     pub fn new(address: SocketAddr, plane: Plane) -> EndpointOptions {
-        EndpointOptions { address, plane, gso: true, message_bytes_max: plane.message_bytes_max() }
+        let message_bytes_max = plane.message_bytes_max();
+        EndpointOptions { address, plane, gso: true, message_bytes_max, lanes: 0, steering: true }
     }
 }
 
@@ -68,6 +73,7 @@ pub(super) struct Core {
     /// Number of incoming connections for single calls.
     pub(super) visits: AtomicUsize,
     pub(super) refusals: Refusals,
+    lanes: Option<Lanes>,
     closing: watch::Sender<bool>,
     runtime: Handle,
 }
@@ -86,6 +92,10 @@ pub struct LinkReport {
 }
 
 impl Core {
+    pub(super) fn link(&self, node: NodeId) -> Result<Arc<Link>, PeerError> {
+        self.links.lock().get(&node).cloned().ok_or(PeerError::Unknown(node))
+    }
+
     /// Waits until the endpoint is closed.
     pub(super) async fn closed(&self) {
         // The sender lives as long as `self`, so this returns only when the endpoint closes.
@@ -104,6 +114,12 @@ impl Endpoint {
         handler: Arc<dyn Handler>,
     ) -> io::Result<Endpoint> {
         let socket = transport::socket(options.address, options.plane)?;
+        let bind_lanes = || Lanes::bind(&socket, options, identity, &handler);
+        let lanes = (options.lanes > 0).then(bind_lanes).transpose()?;
+        let mut socket = TokioRuntime.wrap_udp_socket(socket)?;
+        if let Some(lanes) = &lanes {
+            socket = lanes.wrap(socket);
+        }
         let quic = transport::endpoint(socket, identity, options.plane, options.gso)?;
         let core = Arc::new(Core {
             plane: options.plane,
@@ -118,11 +134,18 @@ impl Endpoint {
             handshakes: AtomicUsize::new(0),
             visits: AtomicUsize::new(0),
             refusals: Refusals::default(),
+            lanes,
             closing: watch::Sender::new(false),
             runtime: Handle::current(),
         });
+        core.lanes.iter().try_for_each(|lanes| lanes.start(&core))?;
         core.runtime.spawn(incoming::accept(core.clone()));
         Ok(Endpoint { core })
+    }
+
+    /// Its lanes, if it has any.
+    pub fn lanes(&self) -> Option<&Lanes> {
+        self.core.lanes.as_ref()
     }
 
     /// Address on which it listens.
@@ -149,6 +172,7 @@ impl Endpoint {
         drop(links);
         for (node, link) in before {
             link.drop_peer();
+            self.lanes().inspect(|lanes| lanes.disconnect(node, true, Farewell::Closing));
             if let Some(connection) = self.core.from.lock().remove(&node) {
                 say(&connection, Farewell::Closing);
             }
@@ -161,17 +185,13 @@ impl Endpoint {
         link
     }
 
-    fn link(&self, node: NodeId) -> Result<Arc<Link>, PeerError> {
-        self.core.links.lock().get(&node).cloned().ok_or(PeerError::Unknown(node))
-    }
-
     /// Sends a datagram, which arrives at most once, in any order, or never. Without a connection
     /// it is dropped, and a connection is started.
     ///
     /// # Errors
     /// When it was dropped here; that it was not says little.
     pub fn send_datagram(&self, node: NodeId, body: Bytes) -> Result<(), PeerError> {
-        let (connection, bytes) = (self.link(node)?.now()?, body.len());
+        let (connection, bytes) = (self.core.link(node)?.now()?, body.len());
         connection.send_datagram(body).map_err(|error| match error {
             SendDatagramError::TooLarge => {
                 PeerError::TooLong { bytes, max: connection.max_datagram_size().unwrap_or(0) }
@@ -187,7 +207,7 @@ impl Endpoint {
     /// # Errors
     /// Why there is none.
     pub fn ready(&self, node: NodeId) -> Result<(), PeerError> {
-        self.link(node)?.now().map(|_| ())
+        self.core.link(node)?.now().map(|_| ())
     }
 
     /// Like [`Endpoint::ready`], but waits briefly for a connection that was only not needed.
@@ -195,7 +215,7 @@ impl Endpoint {
     /// # Errors
     /// Why there is no connection.
     pub async fn connect(&self, node: NodeId) -> Result<(), PeerError> {
-        let link = self.link(node)?;
+        let link = self.core.link(node)?;
         let ready = link.now().map(drop);
         if ready.is_ok() || !matches!(link.state(), State::Down(None)) {
             return ready;
@@ -217,7 +237,7 @@ impl Endpoint {
         body: Bytes,
         time: Duration,
     ) -> Result<Bytes, PeerError> {
-        let link = self.link(node)?;
+        let link = self.core.link(node)?;
         let Ok(_permit) = link.calls.try_acquire() else { return Err(PeerError::Full) };
         let mut asked_on = None;
         let asked = async {
@@ -274,7 +294,7 @@ impl Endpoint {
     /// # Errors
     /// When there is no connection, or the node takes no more streams now.
     pub async fn open(&self, node: NodeId, kind: u8, time: Duration) -> Result<Sender, PeerError> {
-        let link = self.link(node)?;
+        let link = self.core.link(node)?;
         let lost = |why: String| PeerError::Lost(why);
         let opened = async {
             let connection = link.connection().await?;
@@ -295,7 +315,8 @@ impl Endpoint {
     /// Closes the connection to a node that is known to be dead. It is established again when
     /// needed.
     pub fn disconnect(&self, node: NodeId) {
-        if let Some(State::Up(connection)) = self.link(node).ok().map(|link| link.state()) {
+        self.lanes().inspect(|lanes| lanes.disconnect(node, false, Farewell::Silent));
+        if let Some(State::Up(connection)) = self.core.link(node).ok().map(|link| link.state()) {
             say(&connection, Farewell::Silent);
         }
     }
@@ -324,6 +345,7 @@ impl Endpoint {
     pub async fn close(&self) {
         self.core.closing.send_replace(true);
         self.core.quic.close(Farewell::Closing.code(), Farewell::Closing.text());
+        self.lanes().inspect(|lanes| lanes.close());
         let time = Duration::from_millis(limits::PEER_CLOSE_MS_MAX);
         let _ = timeout(time, self.core.quic.wait_idle()).await;
     }

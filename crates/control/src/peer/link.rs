@@ -280,9 +280,15 @@ async fn resolve(core: &Core, address: &str) -> io::Result<SocketAddr> {
 
 /// The verified peer, if the handler admits it.
 pub(super) fn admitted(connection: &Connection, handler: &dyn Handler) -> Result<Peer, String> {
-    let identity = connection
-        .peer_identity()
-        .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+    admit_identity(connection.peer_identity(), handler)
+}
+
+/// Like [`admitted`], given the identity from the handshake.
+pub(super) fn admit_identity(
+    identity: Option<Box<dyn std::any::Any>>,
+    handler: &dyn Handler,
+) -> Result<Peer, String> {
+    let identity = identity.and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     let chain = identity.ok_or("no certificate")?;
     let peer = Peer::of(&chain).map_err(|error| error.to_string())?;
     handler.admit(&peer)?;

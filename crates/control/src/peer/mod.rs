@@ -1,5 +1,5 @@
 //! Communication between nodes: datagrams, calls and ordered streams of messages over QUIC, with
-//! verified certificates. The only room that knows QUIC. Does not interpret messages: their kinds
+//! verified certificates. The only module that knows QUIC. Does not interpret messages: their kinds
 //! are numbers and their bodies bytes.
 //!
 //! Each node dials every node that it wants to send to, and uses this connection for what it starts
@@ -10,6 +10,7 @@ mod endpoint;
 mod error;
 mod frame;
 mod incoming;
+mod lanes;
 mod link;
 mod receiver;
 mod redial;
@@ -19,6 +20,7 @@ mod transport;
 
 pub use endpoint::{Endpoint, EndpointOptions, LinkReport};
 pub use error::PeerError;
+pub use lanes::{Batch, Channel, ChannelHandler, Driver, Hook, Lanes, Listener};
 pub use receiver::Receiver;
 pub use runtime::runtime;
 pub use runtime::runtime_with_origin;
@@ -34,8 +36,8 @@ use std::pin::Pin;
 /// A future reply to a call; `None` refuses the call.
 pub type Answer = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
-/// Handles events of an endpoint. All methods are called on the endpoint's thread and must not
-/// block.
+/// Handles events of an endpoint. The methods must not block. They are called on the endpoint's
+/// thread, and `admit` also by the drivers of its lanes.
 pub trait Handler: Send + Sync + 'static {
     /// Whether to accept a node that has a certificate of this cluster. It may have been removed,
     /// or have a newer certificate. Called for connections in both directions.

@@ -11,7 +11,7 @@ use quinn::{
     ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TokioRuntime,
     TransportConfig, VarInt,
 };
-use quinn_proto::HashedConnectionIdGenerator;
+use quinn_proto::{ConnectionIdGenerator, HashedConnectionIdGenerator};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -63,12 +63,18 @@ impl Plane {
     }
 }
 
-/// Opens a socket with large buffers. Logs if the system grants less than requested.
-pub(super) fn socket(address: SocketAddr, plane: Plane) -> io::Result<UdpSocket> {
+/// Creates a socket with large buffers, for an address like this one.
+pub(super) fn unbound_socket(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_nonblocking(true)?;
     socket.set_recv_buffer_size(limits::PEER_SOCKET_BYTES)?;
     socket.set_send_buffer_size(limits::PEER_SOCKET_BYTES)?;
+    Ok(socket)
+}
+
+/// Opens a socket with large buffers. Logs if the system grants less than requested.
+pub(super) fn socket(address: SocketAddr, plane: Plane) -> io::Result<UdpSocket> {
+    let socket = unbound_socket(address)?;
     // Linux reports twice what it grants.
     let granted = socket.recv_buffer_size()?.min(socket.send_buffer_size()?) / 2;
     if granted < limits::PEER_SOCKET_BYTES {
@@ -87,32 +93,42 @@ pub(super) fn socket(address: SocketAddr, plane: Plane) -> io::Result<UdpSocket>
 /// Creates an endpoint that accepts and dials connections. Call it within the runtime that drives
 /// it.
 pub(super) fn endpoint(
-    socket: UdpSocket,
+    socket: Arc<dyn quinn::AsyncUdpSocket>,
     identity: &Identity,
     plane: Plane,
     gso: bool,
 ) -> io::Result<quinn::Endpoint> {
     let config = endpoint_config(identity, plane)?;
     let server = server(identity, plane, gso)?;
-    quinn::Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime))
+    quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))
 }
 
 /// After a restart, a node recognises packets of its earlier connections and resets them, so that
 /// other nodes need not wait for a timeout.
 fn endpoint_config(identity: &Identity, plane: Plane) -> io::Result<EndpointConfig> {
-    let secret = identity.secret(&format!("stateless reset {}", plane.name()));
-    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &secret);
-    let ids = identity.secret(&format!("connection ids {}", plane.name()));
-    let ids = u64::from_le_bytes(*ids.first_chunk().unwrap_or(&[0; 8]));
-    let mut config = EndpointConfig::new(Arc::new(key));
-    config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
+    let mut config = EndpointConfig::new(reset_key(identity, plane.name()));
+    config.cid_generator(connection_ids(identity, plane));
     if plane == Plane::Data {
         config.max_udp_payload_size(limits::PEER_PACKET_BYTES_MAX).map_err(io::Error::other)?;
     }
     Ok(config)
 }
 
-fn server(identity: &Identity, plane: Plane, gso: bool) -> io::Result<ServerConfig> {
+pub(super) fn reset_key(identity: &Identity, purpose: &str) -> Arc<ring::hmac::Key> {
+    let secret = identity.secret(&format!("stateless reset {purpose}"));
+    Arc::new(ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &secret))
+}
+
+pub(super) fn connection_ids(
+    identity: &Identity,
+    plane: Plane,
+) -> impl Fn() -> Box<dyn ConnectionIdGenerator> + use<> {
+    let key = identity.secret(&format!("connection ids {}", plane.name()));
+    let key = u64::from_le_bytes(*key.first_chunk().unwrap_or(&[0; 8]));
+    move || Box::new(HashedConnectionIdGenerator::from_key(key))
+}
+
+pub(super) fn server(identity: &Identity, plane: Plane, gso: bool) -> io::Result<ServerConfig> {
     let tls = server_config(identity).map_err(io::Error::other)?;
     let tls = QuicServerConfig::try_from(tls).map_err(io::Error::other)?;
     let mut transport = transport(plane, gso);
@@ -142,7 +158,7 @@ pub(super) fn client(identity: &Identity, plane: Plane, gso: bool) -> io::Result
     Ok(config)
 }
 
-fn transport(plane: Plane, gso: bool) -> TransportConfig {
+pub(super) fn transport(plane: Plane, gso: bool) -> TransportConfig {
     let mut config = TransportConfig::default();
     let idle = u32::try_from(limits::PEER_IDLE_MS_MAX).unwrap_or(u32::MAX);
     config

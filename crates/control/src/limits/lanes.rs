@@ -1,0 +1,27 @@
+//! The limits of the lanes, on which workers exchange commands and records with other nodes.
+
+/// Most lanes of a node. Further workers share them.
+pub const LANES_MAX: usize = 64;
+/// Most channels that each side of a connection may have open.
+pub const CHANNELS_MAX: u32 = 64;
+/// Most unread data of a channel.
+pub const CHANNEL_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// Size of the buffers that short packets, or short outgoing messages, share.
+pub const SHARED_BUFFER_BYTES: usize = 4 * 1024;
+/// Datagrams that are received with one system call.
+pub const RECEIVE_BATCH: usize = 8;
+/// Most such calls in one turn of a lane.
+pub const TURN_RECEIVES_MAX: usize = 4;
+/// Most system calls with which one flush sends the packets of a connection.
+pub const FLUSH_SENDS_MAX: usize = 32;
+/// Most packets in one offloaded send.
+pub const SEND_SEGMENTS_MAX: usize = 40;
+/// Most bytes in one offloaded send.
+pub const SEND_BYTES_MAX: usize = 60_000;
+/// Most packets that wait for a lane after arriving at another socket. Further ones are dropped.
+pub const STRAY_PACKETS_MAX: usize = 256;
+/// The standby thread drives a lane whose input has waited for its worker for this long.
+pub const STANDBY_MS: u64 = 20;
+/// A connection is stalled if sent data has had no response for this long plus two round trips.
+/// QUIC may delay an acknowledgement by 25 ms.
+pub const STALLED_MS: u64 = 30;

@@ -1,0 +1,363 @@
+//! QUIC connections that the workers drive themselves, so that a forwarded command or a record
+//! passes between no threads (`docs/internals/decisions/0052-lanes.md`).
+//!
+//! A lane is a UDP socket, a timer and some connections behind a mutex. There is one for each
+//! worker. A connection carries [`Channel`]s. In a turn, the driver of a lane receives packets,
+//! unlocks the lane and calls the handlers of the channels. All that it sends in a [`Batch`] leaves
+//! together at the end.
+
+mod channel;
+mod lane;
+mod link;
+mod links;
+mod setup;
+mod standby;
+mod steering;
+mod stream;
+mod timer;
+
+pub use channel::{Channel, ChannelHandler};
+
+use super::endpoint::Core;
+use super::transport::Farewell;
+use super::{EndpointOptions, Handler, PeerError};
+use crate::clock;
+use crate::limits::lanes::LANES_MAX;
+use crate::security::{Identity, NodeName};
+use arc_swap::ArcSwapOption;
+use cluster::topology::NodeId;
+use futures_util::future::BoxFuture;
+use lane::Lane;
+use link::{ChannelId, Link, Recipient};
+use parking_lot::Mutex;
+use quinn::AsyncUdpSocket;
+use standby::Standby;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::io;
+use std::marker::PhantomData;
+use std::net::UdpSocket;
+use std::os::fd::RawFd;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::Waker;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use steering::{EndpointSocket, Port};
+
+/// Accepts an incoming channel.
+pub type Listener = Box<dyn Fn(&Channel) -> Arc<dyn ChannelHandler> + Send + Sync>;
+
+/// See [`Lanes::set_hook`].
+pub type Hook = Box<dyn Fn(Driver<'_>) + Send + Sync>;
+
+/// The thread that drives a lane.
+#[derive(Clone, Copy)]
+pub enum Driver<'a> {
+    /// The worker with this index, and a function that runs a task on it.
+    Worker(usize, &'a dyn Fn(BoxFuture<'static, ()>)),
+    /// The standby thread. It serves all lanes, so it must not block.
+    Standby,
+}
+
+impl Driver<'_> {
+    /// The index of the worker; `None` on the standby thread.
+    pub fn worker(self) -> Option<usize> {
+        match self {
+            Driver::Worker(index, _) => Some(index),
+            Driver::Standby => None,
+        }
+    }
+}
+
+thread_local! {
+    /// During a batch, a bit for each lane that has to be flushed at its end.
+    static UNFLUSHED: Cell<Option<u64>> = const { Cell::new(None) };
+    /// During a worker's round, its lane.
+    static CURRENT: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
+const _: () = assert!(LANES_MAX <= u64::BITS as usize);
+
+/// The lanes of a node. Clones share them.
+#[derive(Clone)]
+pub struct Lanes(Arc<Inner>);
+
+struct Inner {
+    port: Arc<Port>,
+    endpoint: OnceLock<Weak<Core>>,
+    workers: Box<[WorkerState]>,
+    /// The number of workers that drive lanes.
+    active: AtomicUsize,
+    listeners: Mutex<BTreeMap<u8, Arc<Listener>>>,
+    hook: ArcSwapOption<Hook>,
+    standby: Standby,
+    standby_thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+#[derive(Default)]
+#[repr(align(128))]
+struct WorkerState {
+    rounds: AtomicU64,
+    waker: OnceLock<Waker>,
+}
+
+/// Defers what this thread sends until it is dropped. Do not hold it across an await.
+#[must_use]
+pub struct Batch<'a> {
+    /// `None` within another batch.
+    lanes: Option<&'a Lanes>,
+    _not_send: PhantomData<*const ()>,
+}
+
+impl Drop for Batch<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        let Some(lanes) = self.lanes else { return };
+        CURRENT.set(None);
+        let mut unflushed = UNFLUSHED.take().unwrap_or(0);
+        while unflushed != 0 {
+            lanes.lane(unflushed.trailing_zeros() as usize).flush();
+            unflushed &= unflushed - 1;
+        }
+    }
+}
+
+impl Lanes {
+    /// Opens lanes on the port of the endpoint's socket.
+    pub(super) fn bind(
+        socket: &UdpSocket,
+        options: &EndpointOptions,
+        identity: &Identity,
+        admission: &Arc<dyn Handler>,
+    ) -> io::Result<Lanes> {
+        let port = Arc::new(setup::open(socket, options, identity, admission)?);
+        Ok(Lanes(Arc::new(Inner {
+            workers: port.lanes.iter().map(|_| WorkerState::default()).collect(),
+            port,
+            endpoint: OnceLock::new(),
+            active: AtomicUsize::new(1),
+            listeners: Mutex::default(),
+            hook: ArcSwapOption::empty(),
+            standby: Standby::new()?,
+            standby_thread: Mutex::default(),
+        })))
+    }
+
+    /// Makes the endpoint's socket pass on the packets that belong to the lanes.
+    pub(super) fn wrap(&self, socket: Arc<dyn AsyncUdpSocket>) -> Arc<dyn AsyncUdpSocket> {
+        Arc::new(EndpointSocket { socket, port: self.0.port.clone() })
+    }
+
+    /// Starts the standby thread, which runs until [`Lanes::close`].
+    pub(super) fn start(&self, endpoint: &Arc<Core>) -> io::Result<()> {
+        let _ = self.0.endpoint.set(Arc::downgrade(endpoint));
+        let (lanes, thread) = (self.clone(), thread::Builder::new().name("standby".into()));
+        *self.0.standby_thread.lock() = Some(thread.spawn(move || standby::run(&lanes))?);
+        Ok(())
+    }
+
+    #[inline]
+    fn lane(&self, index: usize) -> &Lane {
+        &self.0.port.lanes[index]
+    }
+
+    /// The number of lanes.
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.0.workers.len()
+    }
+
+    /// The number of workers that drive lanes.
+    #[inline]
+    pub fn active(&self) -> usize {
+        self.0.active.load(Ordering::Relaxed)
+    }
+
+    /// The worker that drives a lane.
+    pub fn worker_of(&self, lane: usize) -> usize {
+        lane % self.active()
+    }
+
+    /// The lane of this thread, if it is a worker within a round.
+    #[inline]
+    pub fn current(&self) -> Option<usize> {
+        CURRENT.get()
+    }
+
+    /// Accepts incoming channels of a kind other than 0. Those without a listener are refused.
+    pub fn listen(&self, kind: u8, listener: Listener) {
+        self.0.listeners.lock().insert(kind, Arc::new(listener));
+    }
+
+    /// Opens a channel to a node, which must have lanes too. Messages wait until it is connected.
+    ///
+    /// # Errors
+    /// When the lane cannot dial now. It takes the address from the endpoint's connection to the
+    /// node. If there is none, one is started for the next attempt.
+    pub fn open(
+        &self,
+        lane: usize,
+        node: NodeId,
+        kind: u8,
+        handler: Arc<dyn ChannelHandler>,
+    ) -> Result<Channel, PeerError> {
+        let dialled = self.lane(lane).links.lock().dialled(node);
+        let link = dialled.map_or_else(|| self.dial(lane, node), Ok)?;
+        let id = ChannelId { node, link, stream: 0 };
+        Channel { lanes: self.clone(), lane, id }.open_sibling(kind, handler)
+    }
+
+    fn dial(&self, lane: usize, node: NodeId) -> Result<u64, PeerError> {
+        let endpoint = self.0.endpoint.get().and_then(Weak::upgrade);
+        let endpoint = endpoint.filter(|_| !self.0.standby.has_stopped());
+        let endpoint = endpoint.ok_or(PeerError::Unknown(node))?;
+        let address = endpoint.link(node)?.now()?.remote_address();
+        let name = NodeName { node, ..endpoint.name };
+        self.lane(lane).links.lock().dial(name, address, clock::instant())
+    }
+
+    /// Sets a function that is called before the flush at the end of every round of a worker, and
+    /// of every turn of the standby thread.
+    pub fn set_hook(&self, hook: Hook) {
+        self.0.hook.store(Some(Arc::new(hook)));
+    }
+
+    /// Requests a turn of a lane, and so a call of the hook, after `delay`. Of several pending
+    /// requests, the earliest and the latest are kept.
+    pub fn schedule(&self, lane: usize, delay: Duration) {
+        let now = clock::instant();
+        self.lane(lane).schedule(now + delay, now);
+        self.0.standby.note_use();
+    }
+
+    /// Begins a batch.
+    #[inline]
+    pub fn batch(&self) -> Batch<'_> {
+        let outer = UNFLUSHED.get();
+        UNFLUSHED.set(outer.or(Some(0)));
+        Batch { lanes: outer.is_none().then_some(self), _not_send: PhantomData }
+    }
+
+    /// Sends what a lane has queued, without waiting for the end of the batch.
+    pub fn flush(&self, lane: usize) {
+        self.lane(lane).flush();
+    }
+
+    fn flush_soon(&self, lane: usize) {
+        self.0.standby.note_use();
+        match UNFLUSHED.get() {
+            Some(unflushed) => UNFLUSHED.set(Some(unflushed | 1 << lane)),
+            None => self.flush(lane),
+        }
+    }
+
+    /// Whether no input waits for a driver.
+    pub fn is_idle(&self) -> bool {
+        standby::readable(self, 0..self.count(), Some(0)).is_empty()
+            && !self.0.port.lanes.iter().any(Lane::is_delivering)
+    }
+
+    /// Closes the connections to a node, and with `incoming` also those from it.
+    pub(super) fn disconnect(&self, node: NodeId, incoming: bool, farewell: Farewell) {
+        let is_selected = |link: &Link| incoming || link.quic.side().is_client();
+        self.close_links(&|link| link.node == Some(node) && is_selected(link), farewell);
+    }
+
+    fn close_links(&self, selects: &dyn Fn(&Link) -> bool, farewell: Farewell) {
+        for lane in &self.0.port.lanes {
+            lane.flush();
+            lane.links.lock().close(selects, farewell, clock::instant());
+            lane.flush();
+        }
+    }
+
+    /// Closes all connections, ends the standby thread and drops all handlers.
+    pub(super) fn close(&self) {
+        self.0.standby.stop();
+        self.0.hook.store(None);
+        let listeners = std::mem::take(&mut *self.0.listeners.lock());
+        drop(listeners);
+        self.close_links(&|_| true, Farewell::Closing);
+        if let Some(thread) = self.0.standby_thread.lock().take() {
+            // A panic has been reported already.
+            let _ = thread.join();
+        }
+        (0..self.count()).for_each(|lane| self.deliver(lane, usize::MAX, Driver::Standby));
+    }
+}
+
+/// What the workers call.
+impl Lanes {
+    /// Registers the waker that makes a worker run a round.
+    pub fn attach(&self, worker: usize, waker: Waker) {
+        self.0.workers.get(worker).map(|state| state.waker.set(waker));
+    }
+
+    /// Distributes the lanes over the first `active` workers, and wakes all workers so that they
+    /// watch the right ones.
+    pub fn set_active(&self, active: usize) {
+        self.0.active.store(active.clamp(1, self.count()), Ordering::Relaxed);
+        self.0.workers.iter().filter_map(|state| state.waker.get()).for_each(Waker::wake_by_ref);
+    }
+
+    /// The descriptors that become readable when a lane needs a turn. Edge triggering is enough.
+    pub fn descriptors(&self, lane: usize) -> impl Iterator<Item = RawFd> {
+        self.lane(lane).descriptors()
+    }
+
+    /// Begins a round of a worker, which is one batch.
+    #[inline]
+    pub fn begin_round(&self, worker: usize) -> Batch<'_> {
+        if let Some(WorkerState { rounds, .. }) = self.0.workers.get(worker) {
+            rounds.store(rounds.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        }
+        CURRENT.set(Some(worker % self.count()));
+        self.batch()
+    }
+
+    /// Receives a lane's packets and calls the handlers of its channels.
+    pub fn turn(&self, lane: usize, driver: Driver<'_>) {
+        let _batch = self.batch();
+        self.lane(lane).delivering.fetch_add(1, Ordering::Relaxed);
+        let events = self.lane(lane).receive(&self.0.port);
+        self.flush_soon(lane);
+        self.deliver(lane, events, driver);
+        self.lane(lane).delivering.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// See [`Lanes::set_hook`].
+    #[inline]
+    pub fn call_hook(&self, driver: Driver<'_>) {
+        if let Some(hook) = &*self.0.hook.load() {
+            hook(driver);
+        }
+    }
+
+    /// Takes events one at a time, so that the rest stays with the lane if a handler blocks.
+    fn deliver(&self, lane: usize, count: usize, driver: Driver<'_>) {
+        for (id, recipient) in std::iter::from_fn(|| self.lane(lane).next_event()).take(count) {
+            let channel = Channel { lanes: self.clone(), lane, id };
+            let handler = match recipient {
+                Recipient::Handler(handler) => Some(handler),
+                Recipient::Listener(kind) => {
+                    let listener = self.0.listeners.lock().get(&kind).cloned();
+                    listener.map(|accept| accept(&channel)).inspect(|it| channel.set_handler(it))
+                }
+            };
+            match handler {
+                Some(handler) => handler.on_event(&channel, driver),
+                None => channel.close(),
+            }
+        }
+    }
+
+    /// The number of rounds that the lane's worker has begun.
+    pub fn rounds(&self, lane: usize) -> u64 {
+        self.0.workers[self.worker_of(lane)].rounds.load(Ordering::Relaxed)
+    }
+
+    fn wake_worker(&self, lane: usize) {
+        self.0.workers[self.worker_of(lane)].waker.get().inspect(|waker| waker.wake_by_ref());
+    }
+}
