@@ -32,16 +32,7 @@ pub use buffers::{
 };
 pub use crabcache_control::limits::*;
 pub use crabcache_tools::limits::*;
-pub use forward::{
-    ANNOUNCED_NODES_MAX, FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALLS_MAX,
-    FORWARD_FLUSH_BYTES, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_QUEUE_BYTES_MAX,
-    FORWARD_QUICK_CALLS_MAX, FORWARD_QUICK_MS, FORWARD_REPLY_BYTES_MAX, FORWARD_REST_MS,
-    FORWARD_SCAN_COUNT_MAX, FORWARD_SCAN_RUNS_MAX, FORWARD_SPACES_MAX, FORWARD_STEP_MS_MAX,
-    FORWARD_STEP_MS_MIN, FORWARD_TURN_NANOS_MAX, FORWARD_VALUES_BYTES, FORWARD_VALUES_KEYS_MAX,
-    FORWARD_VALUES_KEYS_MIN, FORWARD_VALUES_KEYS_TOGETHER, FORWARD_WAIT_MS_MAX,
-    FORWARD_WATCH_MS_MAX, FORWARD_WATCHED_KEYS_MAX, WAIT_ASK_MS_MAX, WAIT_MS_MAX, WAIT_REASK_MS,
-    WAIT_STEP_MS,
-};
+pub use forward::*;
 pub use listeners::{
     SENTINEL_CONFIRM_MS_MAX, SENTINEL_LOOK_MS, SENTINEL_SUBSCRIPTIONS_BYTES_MAX, SHED_GRACE_MS,
     SHED_IDLE_MS, SHED_LOOK_MS, SHED_STAGE_MS_MAX, SHED_STEP_MS,
@@ -109,8 +100,16 @@ pub const ROUND_EVENTS_MAX: usize = 256;
 pub const AHEAD_BYTES_MAX: usize = 512;
 /// Most connections with shorter requests that are read before the first of them is executed.
 pub const AHEAD_CONNECTIONS_MAX: usize = 16;
-/// Rounds of turns before a worker's other tasks run.
+/// Rounds of turns before a worker's other tasks run, if they are likely to have work.
 pub const ROUNDS_MAX: usize = 4;
+/// Time after which they run in any case. Events that are closer together count as frequent.
+pub const ROUNDS_NANOS_MAX: u64 = 1_000_000;
+/// Longest wait for the next of such events. It delays the worker's timers.
+pub const EPOLL_WAIT_MS_MAX: u64 = 10;
+/// The same while clients may depend on those timers.
+pub const EPOLL_WAIT_MS_MIN: u64 = 1;
+/// Rounds of a worker in a cluster that count as load. Keep-alives cause a few even at rest.
+pub const LOAD_REST_ROUNDS: u64 = 32;
 /// Tasks that run before the runtime checks its sockets and timers.
 pub const EVENT_INTERVAL: u32 = 2;
 /// Most commands after MULTI that are decoded together.

@@ -93,6 +93,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "limits",
             "guard",
             "memcached",
+            "peer",
         ],
     ),
     (

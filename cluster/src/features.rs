@@ -31,9 +31,11 @@ pub const SCALE_PROTOCOL: u16 = 9;
 pub const DEPARTURES_PROTOCOL: u16 = 9;
 /// The history of stored data, and recovery from a lost majority.
 pub const RECOVERY_PROTOCOL: u16 = 10;
+/// Forwarded commands and records on lanes, and a size limit for forwarded replies.
+pub const LANES_PROTOCOL: u16 = 11;
 
 /// The versions that this release supports.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: RECOVERY_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: LANES_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -52,6 +54,7 @@ mod tests {
         assert_eq!(super::SCALE_PROTOCOL, 9);
         assert_eq!(super::DEPARTURES_PROTOCOL, 9);
         assert_eq!(super::RECOVERY_PROTOCOL, 10);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 10));
+        assert_eq!(super::LANES_PROTOCOL, 11);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 11));
     }
 }

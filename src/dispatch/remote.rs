@@ -21,14 +21,15 @@ use crate::command::reply::ReplyWriter;
 use crate::command::{Arg, Args, Command, SpaceOp, Time};
 use crate::engine::{Engine, Prefetcher};
 use crate::limits::{
-    BATCH_COMMANDS_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, SHARED_VALUE_BYTES_MIN,
-    VALUE_BYTES_MAX_RELAXED,
+    BATCH_COMMANDS_MAX, FORWARD_REPLY_BYTES_MAX, FORWARD_SCAN_COUNT_MAX, FORWARD_SPARE_BYTES_MAX,
+    SHARED_VALUE_BYTES_MIN, VALUE_BYTES_MAX_RELAXED,
 };
 use crate::resp::{DecodeLimits, Decoder, Output, Step, Version, split_command};
 use bytes::Bytes;
 use cluster::database::Database;
 use cluster::group_set::GroupSet;
 use cluster::message::Undone;
+use std::cell::Cell;
 
 /// Commands on one group each, one command on all keys of some groups, or a transaction.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +40,21 @@ pub(crate) struct RemoteRequest<'a> {
     /// The groups of a command on all keys.
     pub(crate) groups: Option<&'a GroupSet>,
     pub(crate) is_transaction: bool,
+    /// The size of replies at which no further command is executed, except in a transaction.
+    pub(crate) reply_bytes_max: usize,
+}
+
+/// Memory that the requests on a thread reuse.
+#[derive(Default)]
+struct Scratch {
+    tally: Tally,
+    args: Vec<Arg>,
+    ends: Vec<usize>,
+    output: Output,
+}
+
+thread_local! {
+    static SCRATCH: Cell<Option<Box<Scratch>>> = const { Cell::new(None) };
 }
 
 /// The result of a forwarded request.
@@ -69,6 +85,12 @@ impl From<Retry> for Undone {
 }
 
 impl RemoteRequest<'_> {
+    /// A transaction or a script.
+    pub(crate) fn transaction(caller: Caller, commands: &[u8]) -> RemoteRequest<'_> {
+        let reply_bytes_max = FORWARD_REPLY_BYTES_MAX;
+        RemoteRequest { caller, commands, groups: None, is_transaction: true, reply_bytes_max }
+    }
+
     /// Executes the request and returns its replies. At least the first command has a reply; those
     /// without one were not executed.
     ///
@@ -80,16 +102,34 @@ impl RemoteRequest<'_> {
         worker: Option<WorkerParts<'_>>,
         client: &mut dyn ClientSession,
     ) -> Result<RemoteReplies, Undone> {
+        let mut scratch = SCRATCH.take().unwrap_or_default();
+        let executed = self.execute_with(&mut scratch, node, worker, client)?;
+        if self.commands.len().max(executed.replies.len()) <= FORWARD_SPARE_BYTES_MAX {
+            scratch.args.clear();
+            scratch.ends.clear();
+            scratch.output.clear();
+            SCRATCH.set(Some(scratch));
+        }
+        Ok(executed)
+    }
+
+    fn execute_with(
+        &self,
+        Scratch { tally, args, ends, output }: &mut Scratch,
+        node: &NodeContext,
+        worker: Option<WorkerParts<'_>>,
+        client: &mut dyn ClientSession,
+    ) -> Result<RemoteReplies, Undone> {
         // MIGRATE makes such requests on a single node too.
-        let view = node.views.get();
+        let view = node.views.load();
+        let view = view.as_ref().and_then(|view| view.as_deref());
         if view.is_none() && node.views.is_on() {
             return Err(Undone::Refused);
         }
-        let view = view.as_deref();
-        let (mut tally, began) = (Tally::default(), clock::monotonic_nanos());
+        let began = clock::monotonic_nanos();
         let user = node.acl.restricted_user(self.caller.user).map_err(|_| Undone::Refused)?;
         let caller = (self.caller, Rules::current(node), user.as_deref());
-        let mut dispatch = Dispatch::new(node, worker, caller, view, &mut tally, began);
+        let mut dispatch = Dispatch::new(node, worker, caller, view, tally, began);
         if !dispatch.is_leased {
             return Err(Undone::Refused);
         }
@@ -98,19 +138,21 @@ impl RemoteRequest<'_> {
             return Err(Undone::Elsewhere);
         }
         dispatch.scope = self.groups;
-        let words = Words::of(&node.engine, self.commands, dispatch.now).ok_or(Undone::Refused)?;
+        let words = Words::of(&node.engine, self.commands, (args, ends), dispatch.now);
+        let words = words.ok_or(Undone::Refused)?;
         if words.ends.len() > 1 && !self.is_transaction {
             words.prefetch(dispatch.engine);
         }
-        let mut output = Output::new();
-        let out = &mut Answer::uncounted(&mut output, self.caller.version);
+        let out = &mut Answer::uncounted(output, self.caller.version);
         let first = words.commands().next().filter(|_| self.is_transaction);
         let executed = match first.map(|args| (args.get(0), args)) {
             Some((b"WATCH", args)) => dispatch.watch_remotely(args, out),
             Some((b"EXEC" | b"EXECSCRIPTS", args)) => {
                 dispatch.exec_remotely(args.from(1), words.commands().skip(1), client, out)
             }
-            Some(_) | None => dispatch.execute_each(words.commands(), client, out),
+            Some(_) | None => {
+                dispatch.execute_each(words.commands(), self.reply_bytes_max, client, out)
+            }
         };
         let lacks_replicas = dispatch.lacks_replicas.get();
         executed.map_err(|retry| if lacks_replicas { Undone::NoReplicas } else { retry.into() })?;
@@ -150,6 +192,7 @@ impl Dispatch<'_> {
     fn execute_each<'c>(
         &mut self,
         commands: impl Iterator<Item = Args<'c>>,
+        reply_bytes_max: usize,
         client: &mut dyn ClientSession,
         out: &mut Answer<'_>,
     ) -> Result<(), Retry> {
@@ -172,7 +215,7 @@ impl Dispatch<'_> {
                 Err(_) if i > 0 => break,
                 Err(retry) => return Err(retry),
             }
-            if out.output().len() >= FORWARD_REPLY_BYTES_MAX || has_woken_clients() {
+            if out.output().len() >= reply_bytes_max || has_woken_clients() {
                 break;
             }
         }
@@ -240,26 +283,31 @@ impl Dispatch<'_> {
 /// The arguments of several commands.
 struct Words<'a> {
     buffer: &'a [u8],
-    args: Vec<Arg>,
+    args: &'a [Arg],
     /// Index after the last argument of each command.
-    ends: Vec<usize>,
+    ends: &'a [usize],
 }
 
 impl<'a> Words<'a> {
     /// Decodes commands; `None` unless the bytes are complete commands. Large values are copied to
     /// buffers that the engine stores as they are, so that they are not copied under a shard lock.
-    fn of(engine: &Engine, request: &'a [u8], now: Time) -> Option<Words<'a>> {
+    fn of(
+        engine: &Engine,
+        request: &'a [u8],
+        (args, ends): (&'a mut Vec<Arg>, &'a mut Vec<usize>),
+        now: Time,
+    ) -> Option<Words<'a>> {
         let mut decoder = Decoder::new(DecodeLimits::authenticated(VALUE_BYTES_MAX_RELAXED));
-        let (mut args, mut ends, mut at) = (Vec::new(), Vec::new(), 0);
+        let mut at = 0;
         while at < request.len() {
-            let Step::Command { used } = decoder.decode(request, at, &mut args).ok()? else {
+            let Step::Command { used } = decoder.decode(request, at, args).ok()? else {
                 return None;
             };
             at += used;
             ends.push(args.len());
         }
         let mut before = 0;
-        for arg in &mut args {
+        for arg in &mut *args {
             if let Arg::Span { start, end } = *arg
                 && let Some(bytes) = request.get(start as usize..end as usize)
                 && bytes.len() >= SHARED_VALUE_BYTES_MIN
@@ -284,8 +332,8 @@ impl<'a> Words<'a> {
 
     /// The commands in order.
     fn commands(&self) -> impl Iterator<Item = Args<'_>> {
-        let starts = std::iter::once(&0).chain(&self.ends);
-        starts.zip(&self.ends).map(|(from, to)| Args::new(self.buffer, &self.args[*from..*to]))
+        let starts = std::iter::once(&0).chain(self.ends);
+        starts.zip(self.ends).map(|(from, to)| Args::new(self.buffer, &self.args[*from..*to]))
     }
 }
 
@@ -315,11 +363,12 @@ mod tests {
         let mut request = Vec::new();
         write_command([&b"SET"[..], b"a", &long].into_iter(), &mut request);
         write_command([&b"SET"[..], b"b", &short].into_iter(), &mut request);
-        let words = Words::of(&engine, &request, Time(0)).expect("whole commands");
+        let (args, ends) = &mut Default::default();
+        let words = Words::of(&engine, &request, (args, ends), Time(0)).expect("whole commands");
         let values: Vec<Value<'_>> = words.commands().map(|args| args.value(2)).collect();
         assert!(matches!(values[0], Value::Shared(value) if *value == long));
         assert!(matches!(values[1], Value::Slice(value) if value == short));
         assert_eq!(engine.big_bytes(), SHARED_VALUE_BYTES_MIN as u64);
-        assert!(Words::of(&engine, &request[..request.len() - 1], Time(0)).is_none());
+        assert!(Words::of(&engine, &request[..request.len() - 1], (args, ends), Time(0)).is_none());
     }
 }

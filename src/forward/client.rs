@@ -2,37 +2,37 @@
 //! are executed or time out. Commands for one node are batched. Writes are not retried if they may
 //! have been executed.
 
+use super::channels::{ChannelClient, SentRequest};
 use super::keys::{BrokenOff, Values};
 use super::queue::{NodeQueue, Ticket, undone, unsent};
-use super::reports::{put_header, put_trace};
-use super::server::{ForwardServer, put};
+use super::request::Attempt;
+use super::server::ForwardServer;
 use super::space::Names;
 use super::waiters::WaitClient;
 use super::{NO_ANSWER, NotDone, Outcome, Request, error};
-use crate::acl::Deleted;
 use crate::clock;
 use crate::command::error_codes::{LOG_FULL, QUEUE_FULL};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
     Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait, ReplyCondition,
-    Reports, WakeupBudget, needs_worker, primary_wait_ms,
+    WakeupBudget, needs_worker, primary_wait_ms,
 };
 use crate::limits::{
-    FORWARD_CALL_BYTES_MAX, FORWARD_FLUSH_BYTES, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX,
-    FORWARD_REPLY_BYTES_MAX, FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN,
+    FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
+    FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN,
 };
 use crate::peer::Endpoint;
-use crate::resp::{Forwarding, Routed, Scope, Version, value_end};
+use crate::resp::{Forwarding, Routed, Scope, value_end};
 use bytes::Bytes;
-use cluster::features::{CALLER_PROTOCOL, TRACE_PROTOCOL, USERS_PROTOCOL};
 use cluster::group_set::GroupSet;
-use cluster::message::{Forward, ForwardedCaller, Message, Undone};
+use cluster::message::Undone;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -42,13 +42,15 @@ pub struct Exchange {
     pub(super) server: Arc<ForwardServer>,
     endpoint: Endpoint,
     runtime: Handle,
-    queues: Mutex<BTreeMap<(NodeId, Lane), Arc<NodeQueue>>>,
+    queues: Mutex<BTreeMap<(NodeId, CallClass), Arc<NodeQueue>>>,
+    /// `None` if the endpoint has no lanes.
+    pub(super) channels: Option<ChannelClient>,
     waiters: WaitClient,
 }
 
 /// Which requests may share a call, whose replies all wait for the slowest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Lane {
+struct CallClass {
     is_script: bool,
     is_sync: bool,
 }
@@ -63,6 +65,20 @@ pub(super) struct Unit<'a> {
     pub(super) caller: Caller,
     /// Whether the request is one transaction.
     pub(super) is_transaction: bool,
+    /// See [`RemoteRequest::reply_bytes_max`].
+    pub(super) reply_bytes_max: usize,
+}
+
+impl Unit<'_> {
+    fn remote_request(&self) -> RemoteRequest<'_> {
+        RemoteRequest {
+            caller: self.caller,
+            commands: &self.request,
+            groups: self.on_all_keys.then_some(&self.groups),
+            is_transaction: self.is_transaction,
+            reply_bytes_max: self.reply_bytes_max,
+        }
+    }
 }
 
 /// State of a unit in a round.
@@ -77,16 +93,16 @@ enum Sent {
 pub(super) struct RetryDeadline(u64);
 
 const NO_CLUSTER: &str = "CLUSTERDOWN This node has not received the cluster topology yet";
-const USERS_NOT_UPGRADED: &str =
-    "ERR commands of restricted users can be forwarded once all nodes are upgraded";
-const USER_DELETED: &str = "NOPERM The user was deleted";
 pub(super) const NONSENSE: &str = "ERR invalid reply from another node";
 
 impl Exchange {
     /// Creates an exchange that uses `endpoint`. Call it within the endpoint's runtime.
     pub fn new(server: Arc<ForwardServer>, endpoint: Endpoint) -> Exchange {
         let waiters = WaitClient::new(server.clone(), endpoint.clone());
-        Exchange { server, endpoint, runtime: Handle::current(), queues: Mutex::default(), waiters }
+        let channels =
+            endpoint.lanes().map(|it| ChannelClient::new(it.clone(), server.feeds.get()));
+        let (runtime, queues) = (Handle::current(), Mutex::default());
+        Exchange { server, endpoint, runtime, queues, channels, waiters }
     }
 
     /// Registers a blocked client at the primary of its keys; `None` if that is not possible now.
@@ -121,7 +137,7 @@ impl Exchange {
                 course.end();
                 answer
             }
-            _ => self.on_groups(course, FORWARD_REPLY_BYTES_MAX).await,
+            _ => self.on_groups(course, self.reply_space()).await,
         }))
     }
 
@@ -176,66 +192,33 @@ impl Exchange {
         if owner == view.me() {
             return Sent::Here;
         }
-        // Looked up for each attempt, so that a blocked client's changed rules take effect.
-        let user = match self.server.node().acl.restricted_user(unit.caller.user) {
-            Ok(Some(_)) if view.protocol() < USERS_PROTOCOL => {
-                return Sent::Over(Err(NotDone::failed(USERS_NOT_UPGRADED)));
-            }
-            Ok(user) => user,
-            Err(Deleted) => return Sent::Over(Err(NotDone::failed(USER_DELETED))),
+        let attempt = match Attempt::new(&self.server, unit.remote_request(), view) {
+            Ok(attempt) => attempt,
+            Err(not_done) => return Sent::Over(Err(not_done)),
         };
-        // Older nodes refuse a message that describes its caller.
-        let no_touch = unit.caller.no_touch && view.protocol() >= CALLER_PROTOCOL;
-        let forward = Forward {
-            resp3: unit.caller.version == Version::Resp3,
-            readonly: unit.caller.readonly,
-            caller: ForwardedCaller {
-                no_touch,
-                database: unit.caller.database.number(),
-                shown_as_zero: unit.caller.numbering.zero.number(),
-                user: user.as_ref().map_or(&[], |user| user.name().as_bytes()),
-            },
-            groups: unit.on_all_keys.then(|| unit.groups.clone()),
-            transaction: unit.is_transaction,
-            request: &unit.request,
-        };
-        let mut message = Vec::with_capacity(unit.request.len() + 64);
-        let Caller { id, mut reports, .. } = unit.caller;
-        if std::mem::take(&mut reports.spans)
-            && view.protocol() >= TRACE_PROTOCOL
-            && let Some(parent) = self.server.node().tracer.forwarding(id)
-        {
-            put_trace(parent, &mut message);
+        let tag = self.send_on_channel(owner, &attempt, Waker::noop().clone());
+        if let Some((channels, tag)) = self.channels.as_ref().zip(tag) {
+            return Sent::Away(owner, Ticket::Channel(channels.resume(tag)));
         }
-        if reports != Reports::NONE
-            && view.protocol() >= USERS_PROTOCOL
-            && let Some(feeds) = self.server.feeds.get()
-        {
-            put_header(feeds.remote_id(id), reports, &mut message);
-        }
-        put(&Message::Forward(forward), &mut message);
+        let mut message = Vec::new();
+        attempt.encode(&mut message);
         let is_script = needs_worker(&unit.request, unit.is_transaction);
         let is_sync =
             view.synchronous().contains(unit.caller.database) || view.has_sync(&unit.groups);
-        let queue = self.queue(owner, Lane { is_script, is_sync });
-        let ticket = queue.push(message, reports.reads.then_some(id));
-        if unit.on_all_keys || unit.request.len() >= FORWARD_FLUSH_BYTES {
-            // The other nodes work on their parts while this task executes the local one.
-            queue.flush();
-        }
-        match ticket {
+        let queue = self.queue(owner, CallClass { is_script, is_sync });
+        match queue.push(message, attempt.reader()) {
             Some(ticket) => Sent::Away(owner, ticket),
             None => Sent::Over(Err(NotDone::failed(QUEUE_FULL))),
         }
     }
 
-    fn queue(&self, node: NodeId, lane: Lane) -> Arc<NodeQueue> {
+    fn queue(&self, node: NodeId, class: CallClass) -> Arc<NodeQueue> {
         let mut queues = self.queues.lock();
         let new = || {
             let feeds = self.server.feeds.get().cloned();
             Arc::new(NodeQueue::new(node, self.endpoint.clone(), self.runtime.clone(), feeds))
         };
-        queues.entry((node, lane)).or_insert_with(new).clone()
+        queues.entry((node, class)).or_insert_with(new).clone()
     }
 
     /// Executes the units that belong to this node, unless the log does not accept more.
@@ -247,13 +230,7 @@ impl Exchange {
         let mut condition = ReplyCondition::new(clock::monotonic_nanos());
         let (mut executed, mut budget) = (Vec::new(), WakeupBudget::default());
         for (unit, sent) in units.iter().zip(sent).filter(|(_, sent)| is_here(sent)) {
-            let request = RemoteRequest {
-                caller: unit.caller,
-                commands: &unit.request,
-                groups: unit.on_all_keys.then_some(&unit.groups),
-                is_transaction: unit.is_transaction,
-            };
-            match self.server.execute(request, None, &mut budget).await {
+            match self.server.execute(unit.remote_request(), None, &mut budget).await {
                 Ok(RemoteReplies { replies, condition: its_condition, .. }) => {
                     condition.merge(its_condition);
                     *sent = Sent::Over(Ok(replies.into()));
@@ -277,18 +254,20 @@ impl Exchange {
     /// the wait for a primary.
     async fn await_outcome(&self, unit: &Unit<'_>, node: NodeId, mut ticket: Ticket) -> Outcome {
         let step = Duration::from_millis(FORWARD_STEP_MS_MAX);
-        let began = clock::monotonic_nanos();
+        let began_ms = match &ticket {
+            Ticket::Channel(request) => request.sent_ms,
+            Ticket::Call { .. } => clock::boot_millis(),
+        };
         let keeps = || {
             let view = self.look();
             let mut groups = unit.groups.iter();
             view.is_some_and(|s| groups.any(|group| s.topology().owner(group) == Some(node)))
         };
         loop {
-            if let Ok(outcome) = timeout(step, &mut ticket.outcome).await {
-                return outcome
-                    .unwrap_or_else(|_| Err(NotDone::unknown("this node is shutting down")));
+            if let Ok(outcome) = timeout(step, ticket.outcome()).await {
+                return outcome;
             }
-            let passed_ms = clock::monotonic_nanos().saturating_sub(began) / 1_000_000;
+            let passed_ms = clock::boot_millis() - began_ms;
             if passed_ms >= primary_wait_ms() && !self.look().is_some_and(|view| view.is_up(node)) {
                 let down = "the node is down, and no replica has been promoted";
                 return Err(if ticket.withdraw() { unsent(down) } else { NotDone::unknown(down) });
@@ -299,7 +278,7 @@ impl Exchange {
                 }
                 let grace = Duration::from_millis(FORWARD_GRACE_MS);
                 let silent = "the node that owned the slot stopped responding and was failed over";
-                let outcome = timeout(grace, &mut ticket.outcome).await.ok();
+                let outcome = timeout(grace, ticket.outcome()).await.ok();
                 // After a handover the node is only late, and its reply may carry a popped job.
                 let is_up = self.look().is_some_and(|view| view.is_up(node));
                 let is_pinned = unit.caller.database.is_pinned();
@@ -307,7 +286,6 @@ impl Exchange {
                 if outcome.is_none() && is_up && passed_ms < late_ms {
                     continue;
                 }
-                let outcome = outcome.and_then(Result::ok);
                 return outcome.unwrap_or_else(|| Err(NotDone::unknown(silent)));
             }
         }
@@ -348,12 +326,23 @@ pub struct Course {
     told: usize,
     /// The only command, if its reply comes in parts.
     long: Option<Long>,
+    /// The first round, if it was sent with all commands before the course began.
+    pub(super) first: Option<SentRequest>,
 }
 
 /// A command whose reply comes in parts.
 pub(super) enum Long {
     Values(Values),
     Names(Names),
+}
+
+impl Long {
+    pub(super) fn of(commands: &Forwarding) -> Option<Long> {
+        match &commands.commands[..] {
+            [only] if only.spec.name == "keys" => Some(Long::Names(Names::default())),
+            _ => Values::of(commands).map(Long::Values),
+        }
+    }
 }
 
 impl Course {
@@ -364,12 +353,8 @@ impl Course {
 
     pub(super) fn of(commands: Request) -> Course {
         let open = (0..commands.commands.len()).collect();
-        let is_keys = matches!(&commands.commands[..], [only] if only.spec.name == "keys");
-        let long = match is_keys {
-            true => Some(Long::Names(Names::default())),
-            false => Values::of(&commands).map(Long::Values),
-        };
-        Course { commands, states: Vec::new(), open, told: 0, long }
+        let long = Long::of(&commands);
+        Course { commands, states: Vec::new(), open, told: 0, long, first: None }
     }
 
     /// The only command, if its reply comes in parts.
@@ -429,10 +414,21 @@ impl Exchange {
     pub(super) async fn on_groups(&self, course: &mut Course, most: usize) -> Bytes {
         let mut patience = RetryDeadline::new();
         loop {
-            let Course { commands, states, open, .. } = &mut *course;
-            let loads = commands.loads(self.look().as_deref(), open);
-            let units: Vec<Unit<'_>> = loads.iter().map(|load| commands.unit(load)).collect();
-            let mut outcomes = self.round(&units).await;
+            let Course { commands, states, open, first, .. } = &mut *course;
+            // Without a view, all commands form one load, as they did in a round that was sent.
+            let view = self.look().filter(|_| first.is_none());
+            let mut loads = commands.loads(view.as_deref(), open);
+            if states.iter().flatten().map(Bytes::len).sum::<usize>() >= most {
+                // Further replies of other nodes would pile up behind the missing one.
+                loads.truncate(1);
+            }
+            let units: Vec<Unit<'_>> = loads.iter().map(|load| commands.unit(load, most)).collect();
+            let mut outcomes = match first.take() {
+                Some(sent) => {
+                    vec![self.await_outcome(&units[0], sent.node, Ticket::Channel(sent)).await]
+                }
+                None => self.round(&units).await,
+            };
             if states.is_empty() {
                 if let [Ok(reply)] = &mut outcomes[..]
                     && values(reply).take(open.len() + 1).count() == open.len()
@@ -508,13 +504,14 @@ impl Request {
         loads
     }
 
-    fn unit<'a>(&self, load: &'a Load<'_>) -> Unit<'a> {
+    fn unit<'a>(&self, load: &'a Load<'_>, reply_bytes_max: usize) -> Unit<'a> {
         Unit {
             groups: load.places.iter().filter_map(|place| self.group(*place)).collect(),
             on_all_keys: false,
             request: Cow::Borrowed(&load.request),
             caller: self.loopback_caller(),
             is_transaction: self.is_transaction,
+            reply_bytes_max: reply_bytes_max.min(FORWARD_REPLY_BYTES_MAX),
         }
     }
 

@@ -2,14 +2,18 @@
 //! splits commands on several groups. Also receives the commands that other nodes forward, which
 //! `dispatch` executes.
 
+mod channels;
 mod client;
+mod direct;
 mod keys;
 mod queue;
 mod reports;
+mod request;
 mod server;
 mod space;
 mod waiters;
 
+pub use channels::Executor;
 pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
 pub use reports::Feeds;

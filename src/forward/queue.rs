@@ -1,14 +1,14 @@
-//! Sends commands to one node. They wait in a bounded queue and are combined into few calls, so
-//! that more commands share the cost of each. Slow calls do not delay others. Interprets neither
-//! groups nor replies.
+//! Sends requests to one node in calls, where a channel cannot be used. They wait in a bounded
+//! queue while too many calls are unanswered, and then share the next one.
 
+use super::channels::SentRequest;
+use super::reports::receive_reports;
 use super::server::take;
 use super::{Feeds, NotDone, Outcome};
 use crate::command::error_codes::{LOG_FULL, PAUSED};
 use crate::command::reply::errors::{HANDED_OVER, NO_REPLICAS};
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_CALL_MS_MAX, FORWARD_CALLS_MAX, FORWARD_QUEUE_BYTES_MAX,
-    FORWARD_QUICK_CALLS_MAX, FORWARD_QUICK_MS,
 };
 use crate::peer::Endpoint;
 use bytes::{Buf, Bytes};
@@ -17,14 +17,11 @@ use cluster::message::{Forwarded, Message, Undone};
 use cluster::node::NodeId;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::thread::{self, ThreadId};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 /// The queue for one node.
 pub(super) struct NodeQueue {
@@ -42,23 +39,6 @@ struct Queue {
     bytes: usize,
     /// Number of tasks that send messages, each with one call at a time.
     callers: usize,
-    /// Number of those whose call is slow.
-    slow: usize,
-    /// The thread that last scheduled a flush, until that runs. Other threads do not rely on it,
-    /// because a script may block it.
-    flusher: Option<ThreadId>,
-}
-
-impl Queue {
-    /// Whether another task should start, which is then counted.
-    fn hires(&mut self) -> bool {
-        let quick = self.callers - self.slow;
-        let hires = !self.items.is_empty()
-            && quick < FORWARD_QUICK_CALLS_MAX
-            && self.callers < FORWARD_CALLS_MAX;
-        self.callers += usize::from(hires);
-        hires
-    }
 }
 
 struct Item {
@@ -70,10 +50,10 @@ struct Item {
     outcome: oneshot::Sender<Outcome>,
 }
 
-/// A queued message whose outcome is not known yet.
-pub(super) struct Ticket {
-    state: Arc<AtomicU8>,
-    pub(super) outcome: oneshot::Receiver<Outcome>,
+/// A request whose outcome is not known yet.
+pub(super) enum Ticket {
+    Call { state: Arc<AtomicU8>, outcome: oneshot::Receiver<Outcome> },
+    Channel(SentRequest),
 }
 
 const QUEUED: u8 = 0;
@@ -83,7 +63,16 @@ const WITHDRAWN: u8 = 2;
 impl Ticket {
     /// Withdraws the message, and returns whether it had not been sent.
     pub(super) fn withdraw(&self) -> bool {
-        turn(&self.state, WITHDRAWN)
+        matches!(self, Ticket::Call { state, .. } if turn(state, WITHDRAWN))
+    }
+
+    /// Waits for the outcome. The wait may be cancelled and repeated.
+    pub(super) async fn outcome(&mut self) -> Outcome {
+        let stopped = |_| Err(NotDone::unknown("this node is shutting down"));
+        match self {
+            Ticket::Call { outcome, .. } => outcome.await.unwrap_or_else(stopped),
+            Ticket::Channel(request) => request.await,
+        }
     }
 }
 
@@ -102,9 +91,7 @@ impl NodeQueue {
         NodeQueue { node, endpoint, runtime, feeds, queue: Mutex::default() }
     }
 
-    /// Queues a message with its length; `None` if the queue is full. It is sent once the calling
-    /// task yields, together with those of the worker's other connections. If the endpoint's thread
-    /// were woken at once, it would send the first message in a call of its own.
+    /// Queues a message with its length; `None` if the queue is full.
     pub(super) fn push(
         self: &Arc<NodeQueue>,
         message: Vec<u8>,
@@ -119,53 +106,19 @@ impl NodeQueue {
         }
         queue.bytes += message.len();
         queue.items.push_back(Item { message, reader, state: state.clone(), outcome: sender });
-        let this_thread = thread::current().id();
-        let is_scheduled = queue.flusher.replace(this_thread) == Some(this_thread);
-        drop(queue);
-        if !is_scheduled {
-            let queue = self.clone();
-            tokio::spawn(async move { queue.flush() });
+        if queue.callers < FORWARD_CALLS_MAX {
+            queue.callers += 1;
+            drop(queue);
+            self.runtime.spawn(self.clone().send_all());
         }
-        Some(Ticket { state, outcome })
+        Some(Ticket::Call { state, outcome })
     }
 
-    /// Starts to send the queued messages, unless enough calls are in flight.
-    pub(super) fn flush(self: &Arc<NodeQueue>) {
-        let mut queue = self.queue.lock();
-        queue.flusher = None;
-        let hires = queue.hires();
-        drop(queue);
-        if hires {
-            self.runtime.spawn(self.clone().empty());
-        }
-    }
-
-    /// Sends queued messages, one call after another, until the queue is empty. While a call is
-    /// slow, another task runs beside it.
-    async fn empty(self: Arc<NodeQueue>) {
+    /// Sends queued messages, one call after another, until the queue is empty.
+    async fn send_all(self: Arc<NodeQueue>) {
         while let Some(items) = self.next_call() {
-            let mut call = pin!(self.send(items));
-            if timeout(Duration::from_millis(FORWARD_QUICK_MS), &mut call).await.is_ok() {
-                continue;
-            }
-            if self.slows() {
-                self.runtime.spawn(self.clone().begin());
-            }
-            call.await;
-            self.queue.lock().slow -= 1;
+            self.send(items).await;
         }
-    }
-
-    /// Records that a call is slow, and returns whether another task should start.
-    fn slows(&self) -> bool {
-        let mut queue = self.queue.lock();
-        queue.slow += 1;
-        queue.hires()
-    }
-
-    /// Like [`NodeQueue::empty`], for a task that starts another one of its own type.
-    fn begin(self: Arc<NodeQueue>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(self.empty())
     }
 
     /// The messages for the next call; `None` if the task is no longer needed.
@@ -229,9 +182,7 @@ impl NodeQueue {
             let len = answer.try_get_u32_le().map_or(0, |len| len as usize);
             answer.advance(len.min(answer.len()));
         }
-        if answer.is_empty() || !feeds.receive(self.node, answer) {
-            items.iter().filter_map(|item| item.reader).for_each(|it| feeds.invalidate_all(it));
-        }
+        receive_reports(&**feeds, self.node, answer, items.iter().filter_map(|item| item.reader));
     }
 }
 
@@ -250,7 +201,7 @@ pub(super) fn undone(why: Undone) -> NotDone {
     })
 }
 
-fn outcome(message: Option<&Bytes>) -> Outcome {
+pub(super) fn outcome(message: Option<&Bytes>) -> Outcome {
     let nonsense = || Err(NotDone::unknown("the node sent an invalid reply"));
     let Some(bytes) = message else { return nonsense() };
     match Message::decode(bytes) {

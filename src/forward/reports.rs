@@ -5,12 +5,14 @@
 //! that its commands have caused. Only nodes that speak protocol 7 receive either.
 //!
 //! ```text
+//! before a message             0xFFFFFFFD u32 | limit of its replies u32      from protocol 11 on
 //! before a traced message      0xFFFFFFFE u32 | trace u128 | span u64          from protocol 9 on
 //! before a message of a call   0xFFFFFFFF u32 | client u64 | flags u8: 1 writer, 2 reads, 4 calls
 //! after the last of a reply    a segment of the feed
 //! ```
 
 use crate::dispatch::Reports;
+use crate::limits::FORWARD_REPLY_BYTES_MAX;
 use crate::trace::TraceContext;
 use bytes::{Buf, BufMut, Bytes};
 use cluster::node::NodeId;
@@ -18,6 +20,7 @@ use cluster::node::NodeId;
 /// The start of a header: a length that no message has.
 const HEADER: &[u8] = &[0xFF; 4];
 const TRACE_HEADER: &[u8] = &[0xFE, 0xFF, 0xFF, 0xFF];
+const LIMIT_HEADER: &[u8] = &[0xFD, 0xFF, 0xFF, 0xFF];
 
 /// The feeds between this node and the others.
 pub trait Feeds: Send + Sync {
@@ -35,6 +38,32 @@ pub trait Feeds: Send + Sync {
 
     /// Invalidates the whole cache of a client, because it is unknown what its script has read.
     fn invalidate_all(&self, client: u64);
+}
+
+/// Applies the segment behind some replies, before any client receives these. `readers` are the
+/// clients that expect it to report the keys that their scripts have read.
+pub(super) fn receive_reports(
+    feeds: &dyn Feeds,
+    from: NodeId,
+    segment: Bytes,
+    readers: impl IntoIterator<Item = u64>,
+) {
+    if segment.is_empty() || !feeds.receive(from, segment) {
+        readers.into_iter().for_each(|reader| feeds.invalidate_all(reader));
+    }
+}
+
+/// Sets the size of replies at which the next message's remaining commands are not executed.
+pub(super) fn put_reply_limit(bytes: usize, out: &mut Vec<u8>) {
+    out.extend_from_slice(LIMIT_HEADER);
+    out.put_u32_le(bytes.try_into().unwrap_or(u32::MAX));
+}
+
+/// Takes the limit of the next message's replies.
+pub(super) fn take_reply_limit(body: &mut Bytes) -> usize {
+    let limit = body.strip_prefix(LIMIT_HEADER).and_then(|mut rest| rest.try_get_u32_le().ok());
+    let limit = limit.inspect(|limit| body.advance(LIMIT_HEADER.len() + size_of_val(limit)));
+    limit.map_or(usize::MAX, |limit| limit as usize).min(FORWARD_REPLY_BYTES_MAX)
 }
 
 /// Requests reports about the next message of a call.

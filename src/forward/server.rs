@@ -7,9 +7,9 @@
 //!
 //! See `reports` for what may precede and follow these.
 
-use super::ClusterAccess;
-use super::reports::{Feeds, take_header, take_trace};
+use super::reports::{Feeds, take_header, take_reply_limit, take_trace};
 use super::waiters::WaitServer;
+use super::{ClusterAccess, Executor, channels};
 use crate::acl::UserId;
 use crate::dispatch::{
     Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
@@ -68,22 +68,35 @@ impl ForwardServer {
         self.access.node()
     }
 
-    /// Answers a call of `CallKind::Forward` on the data plane's thread, in turns that let other
+    /// Answers a call of `CallKind::Forward` on the current thread, in turns that let other
     /// work run. There is no reply if it is unknown whether the writes are valid.
     pub fn answer(self: &Arc<ForwardServer>, body: Bytes) -> peer::Answer {
-        Box::pin(self.clone().serve(None, body))
+        self.clone().answer_call(None, body)
     }
 
     /// Like [`ForwardServer::answer`], with reports for the node that has called.
     pub fn answer_node(self: &Arc<ForwardServer>, from: NodeId, body: Bytes) -> peer::Answer {
-        Box::pin(self.clone().serve(Some(from), body))
+        self.clone().answer_call(Some(from), body)
     }
 
-    async fn serve(
-        self: Arc<ForwardServer>,
+    /// Serves the requests that other nodes send on lanes.
+    pub fn listen(self: &Arc<ForwardServer>, lanes: &peer::Lanes, executor: Executor) {
+        channels::listen(lanes, self.clone(), executor);
+    }
+
+    fn answer_call(self: Arc<ForwardServer>, from: Option<NodeId>, body: Bytes) -> peer::Answer {
+        Box::pin(async move {
+            self.prefetch(std::iter::once(body.clone()));
+            self.serve(from, body).await.map(Bytes::from)
+        })
+    }
+
+    /// Executes the messages of a call, and returns its reply. It usually finishes at once.
+    pub(super) async fn serve(
+        self: &Arc<ForwardServer>,
         from: Option<NodeId>,
         mut body: Bytes,
-    ) -> Option<Bytes> {
+    ) -> Option<Vec<u8>> {
         let feed = from.zip(self.feeds.get());
         let position = || feed.map(|(node, feeds)| feeds.position(node));
         let (before, mut has_reads) = (position(), false);
@@ -91,10 +104,10 @@ impl ForwardServer {
         let mut turn = clock::monotonic_nanos();
         let (mut out, mut condition) = (Vec::new(), ReplyCondition::new(turn));
         let (mut budget, began) = (WakeupBudget::default(), turn);
-        self.prefetch(body.clone());
         // They end with the reply.
         let mut spans = Vec::new();
         while !body.is_empty() {
+            let reply_bytes_max = take_reply_limit(&mut body);
             if let parent @ Some(_) = take_trace(&mut body)
                 && let Some(mut span) = self.node().tracer.span(SpanKind::Server, parent)
             {
@@ -113,6 +126,7 @@ impl ForwardServer {
                 (Some(user), None) => {
                     let mut request = request(&forward, user)?;
                     (request.caller.id, request.caller.reports) = (id, reports);
+                    request.reply_bytes_max = reply_bytes_max;
                     loop {
                         let executed = self.execute(request, from, &mut budget).await;
                         if !matches!(executed, Err(Undone::Paused))
@@ -129,11 +143,12 @@ impl ForwardServer {
                     if replies.len() > PEER_DATA_MESSAGE_BYTES_MAX - 2 * FORWARD_REPLY_BYTES_MAX {
                         replace_last_reply(&mut replies);
                     }
+                    out.reserve(replies.len() + 16);
                     put(&Message::Forwarded(Forwarded::Reply(&replies)), &mut out);
                 }
                 Err(reason) => put(&Message::Forwarded(Forwarded::Undone(reason)), &mut out),
             }
-            if clock::monotonic_nanos() - turn > FORWARD_TURN_NANOS_MAX {
+            if !body.is_empty() && clock::monotonic_nanos() - turn > FORWARD_TURN_NANOS_MAX {
                 tokio::task::yield_now().await;
                 turn = clock::monotonic_nanos();
             }
@@ -150,15 +165,18 @@ impl ForwardServer {
             }
             Some(_) | None => {}
         }
-        Some(out.into())
+        Some(out)
     }
 
-    /// Prefetches the first key of the first messages of a call.
-    fn prefetch(&self, mut body: Bytes) {
-        let mut messages = std::iter::from_fn(|| {
-            take_trace(&mut body);
-            take_header(&mut body)?;
-            take(&mut body)
+    /// Prefetches the first key of the first messages of some calls.
+    pub(super) fn prefetch(&self, calls: impl Iterator<Item = Bytes>) {
+        let mut messages = calls.flat_map(|mut body| {
+            std::iter::from_fn(move || {
+                take_reply_limit(&mut body);
+                take_trace(&mut body);
+                take_header(&mut body)?;
+                take(&mut body)
+            })
         });
         // A single lookup has nothing to overlap with.
         let (Some(first), Some(second)) = (messages.next(), messages.next()) else { return };
@@ -196,7 +214,7 @@ impl ForwardServer {
         let mut from = 0;
         while let Some(wakeup) = all.wakeup.take() {
             wakeup.served_within(budget).await;
-            if request.is_transaction || all.replies.len() >= FORWARD_REPLY_BYTES_MAX {
+            if request.is_transaction || all.replies.len() >= request.reply_bytes_max {
                 break;
             }
             let answered = outcomes(&all.replies[from..]).count();
@@ -288,6 +306,7 @@ fn request<'a>(forward: &'a Forward<'a>, user: UserId) -> Option<RemoteRequest<'
         commands: forward.request,
         groups: forward.groups.as_ref(),
         is_transaction: forward.transaction,
+        reply_bytes_max: FORWARD_REPLY_BYTES_MAX,
     })
 }
 

@@ -165,6 +165,7 @@ fn unit(command: &Request, groups: GroupSet) -> Unit<'_> {
         request: Cow::Borrowed(&command.requests),
         caller: Caller { readonly: false, ..command.loopback_caller() },
         is_transaction: false,
+        reply_bytes_max: usize::MAX,
     }
 }
 

@@ -30,13 +30,18 @@ pub const FORWARD_CALL_MS_MAX: u64 = 10_000;
 /// Most concurrent calls with forwarded commands to one node. Commands that arrive meanwhile share
 /// the next call.
 pub const FORWARD_CALLS_MAX: usize = 8;
-/// Most such calls younger than [`FORWARD_QUICK_MS`]. With more calls, fewer commands would share
-/// the cost of each.
-pub const FORWARD_QUICK_CALLS_MAX: usize = 2;
-/// A request of this size is sent without waiting for those of other connections.
-pub const FORWARD_FLUSH_BYTES: usize = 4096;
-/// Age at which a call no longer delays the next one.
-pub const FORWARD_QUICK_MS: u64 = 2;
+/// Longest request, or reply, that shares a channel with those of other clients.
+pub const FORWARD_FRAME_BYTES_MAX: usize = 64 * 1024;
+/// Unsent bytes at which a channel takes no further requests.
+pub const FORWARD_CHANNEL_QUEUE_BYTES_MAX: usize = 1024 * 1024;
+/// Most unanswered requests of a lane. Further ones use calls.
+pub const FORWARD_CHANNEL_REQUESTS_MAX: usize = 16 * 1024;
+/// Bytes of replies after which the rest of a pipeline waits until the client has received them.
+pub const FORWARD_BATCH_REPLY_BYTES_MAX: usize = 256 * 1024;
+/// Most request buffers that a worker keeps for reuse.
+pub const FORWARD_SPARES_MAX: usize = 128;
+/// Largest buffer that is kept for reuse.
+pub const FORWARD_SPARE_BYTES_MAX: usize = 8 * 1024;
 /// Most bytes of commands in a call.
 pub const FORWARD_CALL_BYTES_MAX: usize = 256 * 1024;
 /// Most bytes of commands for one node that are waiting or unanswered.
@@ -68,7 +73,7 @@ const _: () = assert!(WAIT_ASK_MS_MAX + WAIT_REASK_MS < FORWARD_CALL_MS_MAX);
 const _: () = assert!(FORWARD_STEP_MS_MIN < FORWARD_STEP_MS_MAX);
 const _: () = assert!(FORWARD_STEP_MS_MAX < FORWARD_GRACE_MS);
 const _: () = assert!(FORWARD_GRACE_MS < FORWARD_WAIT_MS_MAX);
-const _: () = assert!(FORWARD_QUICK_CALLS_MAX < FORWARD_CALLS_MAX);
+const _: () = assert!(FORWARD_FRAME_BYTES_MAX < FORWARD_CALL_BYTES_MAX);
 const _: () = assert!(FORWARD_CALLS_MAX < PEER_CALLS_MAX as usize);
 const _: () = assert!(FORWARD_CALL_BYTES_MAX < FORWARD_QUEUE_BYTES_MAX);
 const _: () = assert!(

@@ -1,7 +1,9 @@
-//! The thread that answers calls of other nodes that need shard locks, such as forwarded commands.
-//! The data plane's own thread cannot: its links break if it waits for a few seconds.
+//! The thread for requests of other nodes that need shard locks and that no worker has received:
+//! calls, and commands on the lane of a blocked worker. The threads that receive them must not
+//! wait, because their connections would break.
 
-use crate::peer::{self, Answer};
+use crate::peer::{self, Answer, Driver};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -38,6 +40,19 @@ impl CallThread {
             let _open = open;
             task.await.ok()?
         })
+    }
+
+    /// Runs a request from a lane, on its worker if that has received it.
+    pub(super) fn run_request(&self, request: BoxFuture<'static, ()>, driver: Driver<'_>) {
+        let open = self.open.clone();
+        let request = async move {
+            request.await;
+            drop(open);
+        };
+        match driver {
+            Driver::Worker(_, spawn) => spawn(Box::pin(request)),
+            Driver::Standby => drop(self.runtime.spawn(request)),
+        }
     }
 
     /// Whether every call so far has been answered.

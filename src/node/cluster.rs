@@ -147,7 +147,7 @@ impl Cluster {
         let call_thread = Arc::new(CallThread::start("forwarded")?);
         let forwarded = (here.clone(), call_thread.clone());
         let replicator = Replicator::start(ReplicatorOptions {
-            endpoint: data_endpoint(config),
+            endpoint: data_endpoint(config, shared.load.workers()),
             identity: membership.identity,
             engine: shared.engine.clone(),
             log: shared.log.clone(),
@@ -161,7 +161,7 @@ impl Cluster {
                 let _ = asked.as_ref().map(|snapshots| snapshots.begin(Purpose::Rewrite));
             }),
             calls: calls(&control, forwarded, shared, told, (post.clone(), &functions), &server),
-            on_endpoint: opening(shared.clone(), here, post),
+            on_endpoint: opening(shared.clone(), (here, call_thread.clone()), post),
             backlog_bytes: backlog_bytes(config),
             damaged,
             followers: followers.clone(),
@@ -271,13 +271,17 @@ fn introduce(known: &Known, server: &Arc<Server>) {
 /// Lets the workers use the data plane once it is there.
 fn opening(
     shared: Arc<Shared>,
-    here: Arc<ForwardServer>,
+    (here, call_thread): (Arc<ForwardServer>, Arc<CallThread>),
     post: Arc<Post>,
 ) -> Box<dyn FnOnce(peer::Endpoint) + Send> {
     Box::new(move |endpoint| {
         post.open(endpoint.clone());
         here.set_feeds(post.feeds.clone());
-        forward::start(&shared, here, endpoint);
+        forward::start(&shared, here.clone(), endpoint.clone());
+        let Some(lanes) = endpoint.lanes() else { return };
+        here.listen(lanes, Box::new(move |task, driver| call_thread.run_request(task, driver)));
+        let _ = shared.others.lanes.set(lanes.clone());
+        tokio::spawn(async move { shared.inboxes.all_have_turned().await });
     })
 }
 
@@ -336,10 +340,11 @@ fn restored(shared: &Shared) -> Vec<(Group, Position)> {
     Group::with_pinned().filter_map(position).collect()
 }
 
-fn data_endpoint(config: &Config) -> peer::EndpointOptions {
+fn data_endpoint(config: &Config, workers: usize) -> peer::EndpointOptions {
     let at = SocketAddr::new(config.cluster.bind, config.cluster.data_port);
     let mut endpoint = peer::EndpointOptions::new(at, Plane::Data);
     endpoint.gso = config.cluster.gso;
+    endpoint.lanes = workers;
     endpoint
 }
 

@@ -2,6 +2,7 @@
 
 use crate::clock;
 use crate::config::Config;
+use crate::limits::LOAD_REST_ROUNDS;
 use crate::server::Server;
 use crate::worker::{DemandMeter, Elastic, Shared};
 
@@ -24,7 +25,9 @@ pub(super) fn meter(
 pub(super) fn weigh(shared: &Shared, meter: &mut DemandMeter, elastic: &mut Elastic) {
     let (active, workers) = (shared.load.active(), shared.load.workers());
     // The kernel takes more time to answer than a node at rest needs for everything else.
-    if active == 1 && meter.is_at_rest(shared.metrics.worker(0).batches.get()) {
+    let rounds = shared.others.lanes.get().map_or(0, |lanes| lanes.rounds(0));
+    let batches = shared.metrics.worker(0).batches.get() + rounds / LOAD_REST_ROUNDS;
+    if active == 1 && meter.is_at_rest(batches) {
         return;
     }
     let demand = meter.look(clock::monotonic_nanos(), active);

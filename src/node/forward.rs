@@ -1,14 +1,15 @@
 //! Connects the workers with forwarding; neither module depends on the other.
 
-use crate::dispatch::{Caller, NodeContext, Registration, RemoteWait};
+use crate::dispatch::{Caller, DirectReplies, NodeContext, Registration, RemoteWait, RequestTag};
 use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer};
 use crate::peer::Endpoint;
 use crate::resp::Forwarding;
-use crate::worker::{Forwarder, Later, Shared};
+use crate::worker::{DirectForwarder, Forwarder, Later, Shared};
 use cluster::node::NodeId;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use std::sync::Arc;
+use std::task::Waker;
 
 /// Creates the part of this node that executes forwarded commands. It answers the calls of
 /// `CallKind::Forward`.
@@ -25,16 +26,41 @@ pub fn here(shared: &Arc<Shared>) -> Arc<ForwardServer> {
 /// Lets the workers forward commands over `endpoint`. Call it within the endpoint's runtime.
 pub fn start(shared: &Shared, server: Arc<ForwardServer>, endpoint: Endpoint) {
     let exchange = Arc::new(Exchange::new(server, endpoint));
-    let _ = shared.others.forwarder.set(Box::new(exchange));
+    let _ = shared.others.forwarder.set(Box::new(exchange.clone()));
+    let _ = shared.others.direct.set(Box::new(exchange));
+}
+
+/// The replies of a course.
+fn replies(exchange: &Arc<Exchange>, course: Course) -> Later {
+    Box::pin(stream::unfold((exchange.clone(), course), |(exchange, mut course)| async move {
+        let part = exchange.go_on(&mut course).await?;
+        Some((part.unwrap_or_default(), (exchange, course)))
+    }))
+}
+
+impl DirectForwarder for Arc<Exchange> {
+    fn send(&self, caller: Caller, commands: &Forwarding, waker: Waker) -> Option<RequestTag> {
+        self.send_direct(caller, commands, waker)
+    }
+
+    fn receive(&self, tag: RequestTag, count: usize) -> DirectReplies {
+        self.receive_direct(tag, count)
+    }
+
+    fn resume(&self, tag: RequestTag, caller: Caller, commands: Forwarding) -> Later {
+        let mut course = Course::new(caller, commands);
+        self.resume_direct(tag, &mut course);
+        replies(self, course)
+    }
+
+    fn cancel(&self, tag: RequestTag) {
+        self.cancel_direct(tag);
+    }
 }
 
 impl Forwarder for Arc<Exchange> {
     fn forward(&self, caller: Caller, forwarding: Forwarding) -> Later {
-        let begun = (self.clone(), Course::new(caller, forwarding));
-        Box::pin(stream::unfold(begun, |(exchange, mut course)| async move {
-            let part = exchange.go_on(&mut course).await?;
-            Some((part.unwrap_or_default(), (exchange, course)))
-        }))
+        replies(self, Course::new(caller, forwarding))
     }
 
     fn register(&self, wait: &RemoteWait) -> Option<Box<dyn Registration>> {

@@ -103,7 +103,7 @@ pub(super) async fn finish_calls(shared: &Shared, endpoint: &Endpoint, calls: &C
     };
     let finished = async {
         ask_all().await;
-        while !calls.is_idle() {
+        while endpoint.lanes().is_some_and(|lanes| !lanes.is_idle()) || !calls.is_idle() {
             sleep(Duration::from_millis(HANDOVER_LOOK_MS)).await;
         }
         // The last replies arrive within this round trip.

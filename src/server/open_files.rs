@@ -2,7 +2,7 @@
 //! snapshots, HTTP and other nodes need is set aside first. Knows no client and no file.
 
 use crate::limits::files::{
-    FILES_OF_CLUSTER, FILES_OF_DATA, FILES_OF_HTTP, FILES_OF_NODE, FILES_OF_WORKER,
+    FILES_OF_CLUSTER, FILES_OF_DATA, FILES_OF_HTTP, FILES_OF_LANE, FILES_OF_NODE, FILES_OF_WORKER,
     FILES_PER_HTTP_CONNECTION, FILES_TO_READ, HTTP_CONNECTIONS_MIN,
 };
 use crate::limits::{CLIENTS_MAX, HTTP_CONNECTIONS_MAX};
@@ -44,7 +44,7 @@ impl FileBudget {
             + files.workers * (FILES_OF_WORKER + files.listeners)
             + only(files.http, FILES_OF_HTTP + http_connections)
             + only(files.data, FILES_OF_DATA)
-            + only(files.clustered, FILES_OF_CLUSTER);
+            + only(files.clustered, FILES_OF_CLUSTER + files.workers * FILES_OF_LANE);
         FileBudget { reserved, http_connections }
     }
 

@@ -34,7 +34,7 @@ pub use pipeline::transaction::Transaction;
 pub use scheduler::demand::DemandMeter;
 pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
-pub use services::{Copies, Forwarder, Later, Messenger, Others};
+pub use services::{Copies, DirectForwarder, Forwarder, Later, Messenger, Others};
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
 pub use slowlog::{SlowEntry, Slowlog};
 pub(crate) use stream_clients::StreamClient;
@@ -52,17 +52,20 @@ use crate::script::{Lateness, Runner};
 use crate::security::Certificates;
 use crate::spare::Spare;
 use connection::accept;
-use connection::gate::{self, Gate};
+use connection::direct::{Direct, SpareRequests};
+use connection::gate::Gate;
 use connection::socket::is_delivered;
 use pipeline::batch::Tools;
-use scheduler::connections::{self, Connections};
-use scheduler::handover::{self, Newcomer};
+use scheduler::connections::Connections;
+use scheduler::event_loop::EventLoop;
+use scheduler::handover::Newcomer;
 use scheduler::relief::Listeners;
-use scheduler::{event_loop, sweep, upkeep};
+use scheduler::{sweep, upkeep};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::TcpListener;
 use std::ops::Deref;
+use std::os::fd::AsRawFd;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,8 +190,12 @@ pub(crate) struct Worker {
     spare: Spare,
     /// Number of clients that were turned away and may still read why.
     parting: Cell<usize>,
-    /// Number of connections that wait for the reply to a forwarded command.
+    /// Number of connections that wait for the reply to a forwarded command, and of unfinished
+    /// requests of other nodes.
     forwarding: Cell<usize>,
+    /// The commands with which the running batch ends, until its connection takes them.
+    staged: Cell<Option<Box<Direct>>>,
+    spare_requests: SpareRequests,
     /// Commands until the next one that [`HotKeys`] counts.
     until_hot: Cell<usize>,
     /// Whether its script has exceeded its time.
@@ -257,15 +264,14 @@ pub fn run(options: WorkerOptions) -> io::Result<()> {
             spare: Spare::new(),
             parting: Cell::new(0),
             forwarding: Cell::new(0),
+            staged: Cell::new(None),
+            spare_requests: SpareRequests::default(),
             until_hot: Cell::new(0),
             is_busy: Cell::new(false),
         });
         worker.metrics().beat(clock::monotonic_nanos());
-        tokio::task::spawn_local(handover::receive(worker.clone()));
-        tokio::task::spawn_local(event_loop::run(worker.clone(), poll));
-        tokio::task::spawn_local(connections::answer_calls(worker.clone()));
-        tokio::task::spawn_local(connections::run_waits(worker.clone()));
-        tokio::task::spawn_local(gate::keep(worker.clone()));
+        let event_loop = EventLoop::new(&worker, poll, listeners.iter().map(AsRawFd::as_raw_fd))?;
+        tokio::task::spawn_local(event_loop.run(worker.clone()));
         tokio::task::spawn_local(upkeep::upkeep(worker.clone()));
         tokio::task::spawn_local(sweep::sweep(worker.clone()));
         tokio::select! {

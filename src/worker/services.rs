@@ -1,8 +1,9 @@
 //! The interfaces through which workers reach other nodes.
 
 use super::admin::{ClusterAdmin, Librarian};
-use crate::dispatch::{Caller, Registration, RemoteWait};
+use crate::dispatch::{Caller, DirectReplies, Registration, RemoteWait, RequestTag};
 use crate::messages::{Kind, Subscribers, Survey};
+use crate::peer::Lanes;
 use crate::resp::Forwarding;
 use bytes::Bytes;
 use cluster::database::Database;
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
+use std::task::Waker;
 use std::time::Duration;
 
 /// A reply that is not available yet, encoded for the client. It comes in parts, and each part is
@@ -36,6 +38,21 @@ pub trait Forwarder: Send + Sync {
         let _ = wait;
         None
     }
+}
+
+/// Makes the first attempt of [`Forwarder::forward`] without a future.
+pub trait DirectForwarder: Send + Sync {
+    /// Sends commands that all belong to one other node. `None` if nothing was sent.
+    fn send(&self, caller: Caller, commands: &Forwarding, waker: Waker) -> Option<RequestTag>;
+
+    /// Checks for the replies to a request of `count` commands.
+    fn receive(&self, tag: RequestTag, count: usize) -> DirectReplies;
+
+    /// Continues as if [`Forwarder::forward`] had sent the request.
+    fn resume(&self, tag: RequestTag, caller: Caller, commands: Forwarding) -> Later;
+
+    /// Discards the replies.
+    fn cancel(&self, tag: RequestTag);
 }
 
 /// Knows the subscribers of other nodes.
@@ -122,6 +139,10 @@ pub trait Copies: Send + Sync {
 pub struct Others {
     /// Forwards commands.
     pub forwarder: OnceLock<Box<dyn Forwarder>>,
+    /// Forwards the usual commands faster. It is set after `forwarder`.
+    pub direct: OnceLock<Box<dyn DirectForwarder>>,
+    /// The connections that the workers drive. A worker notices them in its next round.
+    pub lanes: OnceLock<Lanes>,
     /// Knows their subscribers.
     pub messenger: OnceLock<Box<dyn Messenger>>,
     /// Knows how far replicas are.

@@ -124,7 +124,7 @@ impl Source {
     /// Executes a request on a node without a cluster.
     async fn execute_here(&self, commands: &[u8]) -> Result<Bytes, Failure> {
         let (node, caller) = (&self.shared.node, self.caller);
-        let request = RemoteRequest { caller, commands, groups: None, is_transaction: true };
+        let request = RemoteRequest::transaction(caller, commands);
         let deadline = clock::monotonic_nanos() + MIGRATE_SOURCE_WAIT_MS_MAX * 1_000_000;
         while clock::monotonic_nanos() < deadline {
             if let Some(log) = node.log.as_deref().filter(|log| log.is_full()) {

@@ -4,6 +4,7 @@
 pub(crate) mod accept;
 pub(crate) mod arrival;
 pub(crate) mod backlog;
+pub(crate) mod direct;
 mod early;
 pub(crate) mod gate;
 pub(crate) mod handshakes;
@@ -155,6 +156,7 @@ impl Connection {
             || !self.state.session.authenticated
             || self.big.is_some()
             || self.held.is_some()
+            || self.state.direct.is_some()
             || self.sender.is_behind()
             || shared.load.is_moving(self.worker.index)
             || shared.log.as_ref().is_some_and(|log| log.is_full())
@@ -229,6 +231,9 @@ impl Connection {
             return Break(Pause::Gone);
         }
         let mut desk = worker.desk.borrow_mut();
+        if self.state.direct.is_some() {
+            self.receive_direct(&mut desk, &worker)?;
+        }
         for _ in 0..limits::TURN_READS_MAX {
             if worker.shared.log.is_some() || self.held.is_some() {
                 if let Some(held) = self.held.take_if(|held| held.is_open) {
@@ -357,7 +362,8 @@ impl Connection {
         let is_read =
             self.rest.is_empty() && self.socket.early_bytes() + self.socket.partial_bytes() == 0;
         let is_idle = is_read && !self.ready && self.big.is_none() && self.held.is_none();
-        is_idle && !self.sender.is_behind() && self.state.postponed.is_none()
+        let is_executed = self.state.postponed.is_none() && self.state.direct.is_none();
+        is_idle && is_executed && !self.sender.is_behind()
     }
 
     /// Continues on another worker.
@@ -455,6 +461,7 @@ impl Connection {
                 self.ready = true;
                 Continue(())
             }
+            Next::Pause(Pause::Reply) => Break(self.send_direct()),
             Next::Pause(pause) => Break(pause),
         }
     }

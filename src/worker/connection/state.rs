@@ -20,6 +20,8 @@ pub(crate) struct ConnectionState {
     /// A command that waits for the end of a pause or for a primary, and whose bytes cannot be
     /// decoded again.
     pub(crate) postponed: Option<Box<Postponed>>,
+    /// Commands that are forwarded without a future.
+    pub(crate) direct: Option<Box<super::direct::Direct>>,
     /// How long commands wait for a primary.
     pub(crate) patience: Patience,
     /// The last observed flags of [`NodeStatus`](crate::dispatch::NodeStatus).
@@ -73,6 +75,7 @@ impl ConnectionState {
             is_memcached: session.client.is_memcached(),
             session,
             postponed: None,
+            direct: None,
             patience: Patience::default(),
             node_flags: NodeFlags::default(),
             rare: Box::new(RareState {

@@ -9,10 +9,10 @@ use crate::dispatch::{Answer, encoded};
 use crate::limits;
 use crate::metrics::CommandIndex;
 use crate::resp::ProtocolError;
-use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::session::OnHangUp;
+use crate::worker::{Desk, Worker};
 use futures_util::{StreamExt, stream};
 use std::future::poll_fn;
 use std::io;
@@ -260,6 +260,7 @@ impl Connection {
                 return false;
             }
             let is_written = !pending.is_wanted || self.answer(|out| out.raw(&bytes)).is_ok();
+            drop(bytes);
             // The next part is not requested before the client has received this one.
             if !is_written || self.is_full() && self.flush().await.is_err() {
                 pending.end().await;
@@ -347,7 +348,16 @@ impl Connection {
     /// Appends a reply.
     fn answer(&mut self, write: impl FnOnce(&mut Answer<'_>)) -> io::Result<()> {
         let worker = self.worker.clone();
-        let mut desk = worker.desk.borrow_mut();
+        self.answer_with(&mut worker.desk.borrow_mut(), &worker, write)
+    }
+
+    /// Like [`Connection::answer`], during a turn.
+    pub(super) fn answer_with(
+        &mut self,
+        desk: &mut Desk,
+        worker: &Worker,
+        write: impl FnOnce(&mut Answer<'_>),
+    ) -> io::Result<()> {
         let version = self.state.session.version;
         let out = self.sender.target(&mut desk.out);
         let mut answer = Answer::new(out, version, worker.metrics());
@@ -356,7 +366,7 @@ impl Connection {
         } else {
             write(&mut answer);
         }
-        self.sender.send(&mut self.socket, &mut desk.out, &self.state, &worker)
+        self.sender.send(&mut self.socket, &mut desk.out, &self.state, worker)
     }
 
     /// Sends an error and ends the connection. HTTP gets no reply, because someone may have been
@@ -529,7 +539,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    fn new(connection: &Connection, is_forwarding: bool) -> Waiting {
+    pub(super) fn new(connection: &Connection, is_forwarding: bool) -> Waiting {
         connection.client().set_waiting(true);
         connection.metrics().connections_forwarding.add(is_forwarding.into());
         connection.metrics().connections_blocked.add(1);
@@ -550,10 +560,10 @@ impl Drop for Waiting {
 }
 
 /// Counts a connection as waiting for another node's reply, until this is dropped.
-struct Forwarding(Rc<Worker>);
+pub(crate) struct Forwarding(Rc<Worker>);
 
 impl Forwarding {
-    fn new(worker: &Rc<Worker>) -> Forwarding {
+    pub(crate) fn new(worker: &Rc<Worker>) -> Forwarding {
         worker.forwarding.set(worker.forwarding.get() + 1);
         Forwarding(worker.clone())
     }

@@ -417,6 +417,7 @@ fn put_off(
     (mut executed, mut pause): (usize, Option<Pause>),
     is_full: bool,
 ) -> (usize, Option<Pause>) {
+    state.direct = worker.staged.take();
     let rest = match rest {
         Some(Rest::Waits(waits)) if pause.is_none() => {
             blocked::keep(worker, state, (waits, blocked.take()), commands, executed);

@@ -120,11 +120,11 @@ impl Batch<'_> {
         plans: &[Plan<'_>],
         commands: Commands<'_>,
     ) -> usize {
-        if plans.len() < 2 || forwarded(&plans[0]).is_none() {
+        if forwarded(&plans[0]).is_none() {
             return 0;
         }
-        let mut forwarding = Forwarding::new(session.version, session.readonly);
-        forwarding.commands.reserve(plans.len());
+        let mut request = self.worker.new_request(self.dispatch.caller);
+        let forwarding = &mut request.commands;
         for (i, plan) in plans.iter().enumerate() {
             // The values of many keys are fetched in steps, apart from everything else.
             if commands.args(i).len() > FORWARD_VALUES_KEYS_MIN {
@@ -152,7 +152,22 @@ impl Batch<'_> {
             forwarding.add(spec, Scope::Group(group), commands.args(i).iter());
         }
         let count = forwarding.commands.len();
-        if count > 1 && self.forward(session, forwarding) { count } else { 0 }
+        let shared = &self.worker.shared;
+        let is_plain = session.tracked.is_none() && !shared.tracer.is_on();
+        if count == 0 {
+            self.worker.recycle(request);
+        } else if is_plain && shared.others.direct.get().is_some() {
+            self.count_forwarded(forwarding);
+            self.worker.staged.set(Some(request));
+        } else if !self.forward(session, self.worker.unpack(request)) {
+            return 0;
+        }
+        count
+    }
+
+    fn count_forwarded(&mut self, forwarding: &Forwarding) {
+        forwarding.commands.iter().for_each(|command| self.count(command.spec));
+        self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
     }
 
     /// Forwards the commands, and returns whether the node can.
@@ -174,8 +189,7 @@ impl Batch<'_> {
         if self.worker.shared.others.forwarder.get().is_none() {
             return false;
         }
-        forwarding.commands.iter().for_each(|command| self.count(command.spec));
-        self.worker.metrics().commands_forwarded.add(forwarding.commands.len() as u64);
+        self.count_forwarded(&forwarding);
         let index = |command: &Routed| command_index(command.spec);
         let commands = forwarding.commands.iter().map(index).collect();
         let tracked = self.worker.shared.others.track(session.database, read);

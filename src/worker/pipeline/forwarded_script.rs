@@ -85,7 +85,7 @@ impl ForwardedScript {
         session
             .client
             .set_last_command(spec::lookup(name.trim_ascii_end()).map_or(EXEC, |it| it.id));
-        let request = RemoteRequest { caller, commands, groups: None, is_transaction: true };
+        let request = RemoteRequest::transaction(caller, commands);
         let local = worker.client(&mut session);
         let mut client = ScriptClient { local, script: self, worker, last_error: None };
         let done = request.execute(&worker.shared, Some(worker.parts()), &mut client);

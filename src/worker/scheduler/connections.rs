@@ -8,9 +8,10 @@ use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::Connection;
 use crate::worker::connection::socket::Ready;
+use crate::worker::connection::wait::Forwarding;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::prefetch;
-use futures_util::future::AbortHandle;
+use futures_util::future::{AbortHandle, BoxFuture};
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use parking_lot::Mutex;
@@ -20,7 +21,8 @@ use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Waker};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Wake, Waker};
 use tokio::sync::Notify;
 
 /// The connections of a worker.
@@ -71,10 +73,10 @@ impl std::fmt::Debug for State {
     }
 }
 
-/// Connections of a worker that should end or have messages; any thread can add to it.
+/// Connections of a worker that should end, or have messages or replies; any thread can add to it.
 #[derive(Debug, Default)]
 pub(crate) struct Called {
-    /// Indexes of these connections, each at most once for either reason and for each step of
+    /// Indexes of these connections, each at most once for each reason and for each step of
     /// shedding.
     indexes: Mutex<Vec<usize>>,
     wake: Notify,
@@ -90,8 +92,33 @@ pub(crate) struct Bell {
 impl Bell {
     /// Asks the connection's worker to give it a turn soon, or to end it.
     pub(crate) fn ring(&self) {
-        self.called.indexes.lock().push(self.index);
-        self.called.wake.notify_one();
+        self.called.add(self.index);
+    }
+}
+
+impl Called {
+    fn add(&self, index: usize) {
+        self.indexes.lock().push(index);
+        self.wake.notify_one();
+    }
+}
+
+/// A waker that rings for one connection after another, which saves an allocation for each wait.
+pub(crate) struct MovableBell {
+    called: Arc<Called>,
+    index: AtomicUsize,
+}
+
+impl MovableBell {
+    pub(crate) fn waker_for(self: &Arc<MovableBell>, index: usize) -> Waker {
+        self.index.store(index, Ordering::Relaxed);
+        self.clone().into()
+    }
+}
+
+impl Wake for MovableBell {
+    fn wake(self: Arc<MovableBell>) {
+        self.called.add(self.index.load(Ordering::Relaxed));
     }
 }
 
@@ -168,11 +195,17 @@ impl Connections {
     }
 
     /// Registers the event loop, to be woken when a connection gets a turn without an event.
-    #[inline]
-    pub(crate) fn listen(&self, cx: &Context<'_>) {
-        if !self.waker.borrow().as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
-            *self.waker.borrow_mut() = Some(cx.waker().clone());
-        }
+    pub(crate) fn listen(&self, waker: Waker) {
+        *self.waker.borrow_mut() = Some(waker);
+    }
+
+    /// Whether any connection is away, or a request of another node waits.
+    pub(crate) fn has_waits(&self) -> bool {
+        !self.waiting_tasks.is_empty()
+    }
+
+    pub(crate) fn movable_bell(&self) -> Arc<MovableBell> {
+        Arc::new(MovableBell { called: self.called.clone(), index: AtomicUsize::new(0) })
     }
 
     /// Whether connections get a turn without an event.
@@ -374,10 +407,11 @@ fn note_later(state: &mut State, ready: Ready) {
 
 /// Answers calls of other threads to connections, forever.
 pub(crate) async fn answer_calls(worker: Rc<Worker>) {
+    let mut indexes = Vec::new();
     loop {
         worker.connections.called.wake.notified().await;
-        let indexes = std::mem::take(&mut *worker.connections.called.indexes.lock());
-        for index in indexes {
+        std::mem::swap(&mut indexes, &mut *worker.connections.called.indexes.lock());
+        for index in indexes.drain(..) {
             worker.connections.answer(index);
         }
     }
@@ -386,4 +420,13 @@ pub(crate) async fn answer_calls(worker: Rc<Worker>) {
 /// Runs the waits of connections that are away, forever.
 pub(crate) async fn run_waits(worker: Rc<Worker>) {
     worker.connections.waiting_tasks.attend().await;
+}
+
+/// Runs a request of another node that has to wait. A worker that stops waits for it.
+pub(crate) fn spawn(worker: &Rc<Worker>, request: BoxFuture<'static, ()>) {
+    let counted = Forwarding::new(worker);
+    worker.connections.waiting_tasks.add(async move {
+        request.await;
+        drop(counted);
+    });
 }

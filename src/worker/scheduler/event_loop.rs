@@ -1,18 +1,65 @@
-//! The event loop of a worker. Its connections are registered with an epoll of their own, and a
-//! single task gives a turn to each one that is ready, without a task or waker per connection.
-//! Knows no command.
+//! The event loop of a worker. Its connections and lanes are registered with an epoll of their own,
+//! and a single task gives a turn to each one that is ready, without a task per connection.
+//!
+//! That epoll is nested in the runtime's, so waiting through the runtime costs a second system
+//! call. While events are frequent, the loop therefore waits in its own epoll, and returns to the
+//! runtime once a millisecond. The tasks that clients wait for are polled by the loop itself, which
+//! leaves only timers and maintenance to be delayed.
 
+use super::lanes::{self, WatchedLanes};
 use super::read_ahead::ReadAhead;
+use super::signals::{Activity, Signals};
+use super::{connections, handover};
+use crate::clock;
 use crate::limits;
+use crate::peer::Driver;
 use crate::worker::Worker;
+use crate::worker::connection::gate;
 use crate::worker::connection::socket::Ready;
-use mio::Events;
+use futures_util::future::{FutureExt, LocalBoxFuture};
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Token};
 use std::future::poll_fn;
 use std::io;
+use std::os::fd::RawFd;
 use std::rc::Rc;
-use std::task::Poll;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::unix::AsyncFd;
+
+const SIGNAL_TOKEN: Token = Token(usize::MAX - 1);
+/// The runtime accepts clients. This event only makes the loop return to it.
+const LISTENER_TOKEN: Token = Token(usize::MAX - 2);
+
+// The signals of the loop's tasks, and one that only requests a round.
+const INBOX: u8 = 1;
+const CALLS: u8 = 2;
+const WAITS: u8 = 4;
+const GATE: u8 = 8;
+const ROUND: u8 = 16;
+
+/// A future that the loop polls when its signal is raised.
+struct Task {
+    signal: u8,
+    waker: Waker,
+    future: LocalBoxFuture<'static, ()>,
+}
+
+pub(crate) struct EventLoop {
+    poll: AsyncFd<mio::Poll>,
+    events: Events,
+    signals: Arc<Signals>,
+    round_waker: Waker,
+    tasks: [Task; 4],
+    woken: Vec<usize>,
+    ahead: ReadAhead,
+    lanes: WatchedLanes,
+    /// When the last round with events ended.
+    last_event_nanos: u64,
+    /// Whether the runtime may have something to do.
+    needs_runtime: bool,
+}
 
 /// Gives a turn to each connection with an event.
 #[inline(never)] // `benches/instructions.py` counts within this symbol.
@@ -30,52 +77,157 @@ fn round(worker: &Rc<Worker>, events: &Events, ahead: &mut ReadAhead) {
     ahead.flush(worker);
 }
 
-/// Runs the event loop forever.
-///
-/// # Errors
-/// The system's.
-pub(crate) async fn run(worker: Rc<Worker>, poll: mio::Poll) -> io::Result<()> {
-    // SAFETY: the descriptor belongs to `poll`, which lives as long as this and is never replaced.
-    let poll = unsafe { AsyncFd::register_with_interest(poll, tokio::io::Interest::READABLE) };
-    let mut poll = poll.map_err(|error| error.into_parts().1)?;
-    let mut events = Events::with_capacity(limits::ROUND_EVENTS_MAX);
-    let mut woken = Vec::new();
-    let mut ahead = ReadAhead::new();
-    poll_fn(|cx| {
-        let connections = &worker.connections;
-        connections.listen(cx);
-        for _ in 0..limits::ROUNDS_MAX {
-            let mut come = false;
-            if let Poll::Ready(guard) = poll.poll_read_ready_mut(cx) {
-                let mut guard = guard?;
-                if guard.get_inner_mut().poll(&mut events, Some(Duration::ZERO)).is_ok() {
-                    come = !events.is_empty();
-                    // After a single event, another one is unlikely to be waiting. If there is one,
-                    // the descriptor becomes ready again.
-                    if events.iter().nth(1).is_none() {
-                        guard.clear_ready();
-                    }
-                }
-            } else if !connections.has_woken() {
-                return Poll::Pending;
+impl EventLoop {
+    /// Creates the loop of a worker with these listening sockets.
+    ///
+    /// # Errors
+    /// The system's.
+    pub(crate) fn new(
+        worker: &Rc<Worker>,
+        poll: mio::Poll,
+        listeners: impl Iterator<Item = RawFd>,
+    ) -> io::Result<EventLoop> {
+        for fd in listeners {
+            poll.registry().register(&mut SourceFd(&fd), LISTENER_TOKEN, Interest::READABLE)?;
+        }
+        let signals = Signals::new(mio::Waker::new(poll.registry(), SIGNAL_TOKEN)?);
+        // The loop looks for woken connections itself, so they need no bit.
+        worker.connections.listen(signals.waker(0));
+        let tasks = [
+            (INBOX, handover::receive(worker.clone()).fuse().boxed_local()),
+            (CALLS, connections::answer_calls(worker.clone()).boxed_local()),
+            (WAITS, connections::run_waits(worker.clone()).boxed_local()),
+            (GATE, gate::keep(worker.clone()).boxed_local()),
+        ];
+        let tasks =
+            tasks.map(|(signal, future)| Task { signal, waker: signals.waker(signal), future });
+        tasks.iter().for_each(|task| task.waker.wake_by_ref());
+        // SAFETY: the descriptor belongs to `poll`, which lives as long and is never replaced.
+        let poll = unsafe { AsyncFd::register_with_interest(poll, tokio::io::Interest::READABLE) };
+        Ok(EventLoop {
+            poll: poll.map_err(|error| error.into_parts().1)?,
+            events: Events::with_capacity(limits::ROUND_EVENTS_MAX),
+            round_waker: signals.waker(ROUND),
+            signals,
+            tasks,
+            woken: Vec::new(),
+            ahead: ReadAhead::new(),
+            lanes: WatchedLanes::default(),
+            last_event_nanos: 0,
+            needs_runtime: false,
+        })
+    }
+
+    /// Runs forever.
+    ///
+    /// # Errors
+    /// The system's.
+    pub(crate) async fn run(mut self, worker: Rc<Worker>) -> io::Result<()> {
+        loop {
+            poll_fn(|cx| self.run_rounds(&worker, cx)).await?;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Pending when nothing is left to do, and ready when the runtime should have a turn.
+    fn run_rounds(&mut self, worker: &Rc<Worker>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.signals.register(cx.waker());
+        self.signals.end_wait();
+        self.needs_runtime = false;
+        let (began, mut is_frequent) = (clock::monotonic_nanos(), false);
+        for rounds in 1.. {
+            if is_frequent && !self.needs_runtime {
+                self.wait_in_epoll(worker);
+            } else {
+                ready!(self.wait_in_runtime(worker, cx))?;
             }
-            if come {
-                round(&worker, &events, &mut ahead);
+            self.run_round(worker);
+            let now = clock::monotonic_nanos();
+            let has_events = !self.events.is_empty();
+            is_frequent = now - self.last_event_nanos < limits::ROUNDS_NANOS_MAX;
+            if has_events {
+                self.last_event_nanos = now;
             }
-            connections.swap_woken(&mut woken);
-            for index in woken.drain(..) {
-                if let Some(mut connection) = connections.take_out(index, Ready::default()) {
-                    let pause = connection.turn();
-                    connections.put_back(&worker, index, connection, pause);
-                }
-            }
-            // Whoever goes on with a long reply lets others be heard between its steps.
-            if !come && connections.has_woken() {
+            // A connection that writes a long reply in steps lets others be heard between them.
+            if !has_events && worker.connections.has_woken()
+                || self.needs_runtime && rounds >= limits::ROUNDS_MAX
+                || now - began >= limits::ROUNDS_NANOS_MAX
+            {
                 break;
             }
         }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await
+        Poll::Ready(Ok(()))
+    }
+
+    fn may_wait(&self, worker: &Worker, wait: Activity) -> bool {
+        !worker.connections.has_woken() && self.signals.begin_wait(wait)
+    }
+
+    fn wait_in_epoll(&mut self, worker: &Worker) {
+        let millis = match self.may_wait(worker, Activity::WaitingInEpoll) {
+            false => 0,
+            true if worker.connections.has_waits() => limits::EPOLL_WAIT_MS_MIN,
+            true => limits::EPOLL_WAIT_MS_MAX,
+        };
+        // An interrupted wait has no events.
+        let _ = self.poll.get_mut().poll(&mut self.events, Some(Duration::from_millis(millis)));
+        self.signals.end_wait();
+    }
+
+    fn wait_in_runtime(&mut self, worker: &Worker, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.events.clear();
+        if let Poll::Ready(guard) = self.poll.poll_read_ready_mut(cx) {
+            let mut guard = guard?;
+            // After a single event, another one is unlikely to be waiting. If there is one, the
+            // descriptor becomes ready again.
+            if guard.get_inner_mut().poll(&mut self.events, Some(Duration::ZERO)).is_ok()
+                && self.events.iter().nth(1).is_none()
+            {
+                guard.clear_ready();
+            }
+        } else if self.may_wait(worker, Activity::WaitingInRuntime) {
+            return Poll::Pending;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Handles the events and what follows from them. All messages to other nodes leave at the end.
+    fn run_round(&mut self, worker: &Rc<Worker>) {
+        self.signals.take(ROUND);
+        let lanes = worker.shared.others.lanes.get();
+        let _batch = lanes.map(|lanes| lanes.begin_round(worker.index));
+        let spawn = |task| connections::spawn(worker, task);
+        let driver = Driver::Worker(worker.index, &spawn);
+        round(worker, &self.events, &mut self.ahead);
+        let mut ready_lanes = 0;
+        for event in self.events.iter().filter(|event| event.token().0 >= lanes::FIRST_TOKEN) {
+            ready_lanes |= lanes::bit_of(event.token());
+            self.needs_runtime |= event.token() == LISTENER_TOKEN;
+        }
+        while let (Some(lanes), 1..) = (lanes, ready_lanes) {
+            lanes.turn(ready_lanes.trailing_zeros() as usize, driver);
+            ready_lanes &= ready_lanes - 1;
+        }
+        self.poll_tasks();
+        worker.connections.swap_woken(&mut self.woken);
+        for index in self.woken.drain(..) {
+            if let Some(mut connection) = worker.connections.take_out(index, Ready::default()) {
+                let pause = connection.turn();
+                worker.connections.put_back(worker, index, connection, pause);
+            }
+        }
+        self.poll_tasks();
+        lanes.inspect(|lanes| lanes.call_hook(driver));
+        self.lanes.update(worker, self.poll.get_ref().registry(), &self.round_waker);
+    }
+
+    #[inline]
+    fn poll_tasks(&mut self) {
+        let raised = self.signals.take(!ROUND);
+        // These may set timers, spawn tasks or yield.
+        self.needs_runtime |= raised & (INBOX | WAITS) != 0;
+        for task in self.tasks.iter_mut().filter(|task| raised & task.signal != 0) {
+            let _ = task.future.poll_unpin(&mut Context::from_waker(&task.waker));
+        }
+    }
 }

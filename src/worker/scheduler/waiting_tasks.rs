@@ -4,7 +4,7 @@
 
 use futures_util::future::{AbortHandle, FutureExt, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -17,6 +17,7 @@ type Wait = Pin<Box<dyn Future<Output = ()>>>;
 pub(crate) struct WaitingTasks {
     /// Waits that have not started yet.
     new: RefCell<Vec<Wait>>,
+    running: Cell<usize>,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -30,6 +31,10 @@ impl WaitingTasks {
             waker.wake_by_ref();
         }
         handle
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.running.get() == 0
     }
 
     /// Drops the waits that have not started. The others are dropped with the future of
@@ -48,6 +53,7 @@ impl WaitingTasks {
             loop {
                 waits.extend(self.new.take());
                 if !matches!(waits.poll_next_unpin(cx), Poll::Ready(Some(()))) {
+                    self.running.set(waits.len());
                     return Poll::Pending;
                 }
             }

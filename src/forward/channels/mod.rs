@@ -1,0 +1,22 @@
+//! Forwarded requests on the long-lived channels of the lanes.
+//!
+//! ```text
+//! request   tag u64 | a call with one message, as in `server`
+//! reply     tag u64 | the reply to that call, or nothing if the outcome is unknown
+//! ```
+//!
+//! Replies come in any order. Long ones take a second channel, so that they delay no short one.
+
+mod client;
+mod server;
+
+pub(super) use client::{ChannelClient, SentRequest};
+pub use server::Executor;
+pub(super) use server::listen;
+
+/// The kinds of the two channels.
+const REQUESTS: u8 = 1;
+const LONG_REPLIES: u8 = 2;
+
+/// Requests and short replies go before bulk data.
+const PRIORITY: i32 = 1;
