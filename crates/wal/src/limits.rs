@@ -48,6 +48,16 @@ pub const IMPORT_DATABASES_MAX: usize = 256;
 pub const IMPORT_UPKEEP_COMMANDS: u64 = 1024;
 /// Bytes of keys that an import sorts in memory before it uses a temporary file.
 pub const IMPORT_SORT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Size from which a table or journal of an import or a migration moves to a temporary file.
+pub const IMPORT_SPILL_BYTES: u64 = 1024 * 1024;
+/// Keys of a database that stay in memory after a replayed command on several keys.
+pub const IMPORT_RESIDENT_KEYS_MAX: usize = 8192;
+/// The size of these keys.
+pub const IMPORT_RESIDENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Both limits are suspended while the replay has loaded this multiple of its input into memory.
+pub const IMPORT_RELOADS_MAX: u64 = 4;
+/// Size of a replayed value from which its memory is freed at once.
+pub const IMPORT_UPKEEP_BYTES: u64 = 4096;
 /// Most unused segments that are kept for reuse; others are deleted.
 pub const WAL_SPARE_SEGMENTS_MAX: usize = 2;
 

@@ -18,8 +18,8 @@ pub use appendix::Appendix;
 pub use assemble::BackupWriter;
 pub use database_map::{DatabaseMap, MapError, Renumbering, describe_size, describe_sources};
 pub use import::{
-    Contents, DirectoryWriter, Evaluator, KeyFile, StoredKey, library_name, unnamed_file,
-    without_unused_options,
+    Contents, DirectoryWriter, Evaluator, KeyFile, SpillMap, StoredKey, key_positions,
+    library_name, unnamed_file, without_unused_options,
 };
 pub use omissions::{Omissions, quoted};
 pub use read::{BackupFacts, verify};

@@ -1,4 +1,4 @@
-//! One database of the source while it is imported: an engine, and what could not be put into it.
+//! An engine that serves no clients, in which an import converts values and runs commands.
 
 use crate::clock;
 use crate::command::parse::{Action, parse};
@@ -7,7 +7,7 @@ use crate::command::types::{RestoreOp, SerialisedOp, TypedOp};
 use crate::command::{Arg, Args, Command, KeyOp, Metadata, Time};
 use crate::engine::{Engine, EngineOptions, Policy};
 use crate::limits::{IMPORT_UPKEEP_COMMANDS, KEY_BYTES_MAX, VALUE_BYTES_MAX_RELAXED};
-use crate::wal::backup::{Omissions, StoredKey};
+use crate::wal::backup::StoredKey;
 use bytes::Bytes;
 use std::cell::Cell;
 
@@ -60,23 +60,16 @@ impl Evaluator {
 
 pub(super) struct Database {
     pub(super) engine: Engine,
-    pub(super) omissions: Omissions,
     commands: Cell<u64>,
 }
 
 impl Database {
     pub(super) fn new() -> Database {
         let (hash_seed, policy) = (clock::random_u64(), Policy::NoEviction);
-        let engine = Engine::new(&EngineOptions { hash_seed, policy, ..EngineOptions::default() });
+        let options = EngineOptions { shards: 1, hash_seed, policy, ..EngineOptions::default() };
+        let engine = Engine::new(&options);
         engine.set_value_bytes_max(VALUE_BYTES_MAX_RELAXED);
-        Database { engine, omissions: Omissions::default(), commands: Cell::new(0) }
-    }
-
-    /// Stores a DUMP payload, or notes why that failed.
-    pub(super) fn restore(&mut self, key: &[u8], payload: &[u8], deadline: Option<Time>, at: Time) {
-        if let Err(reason) = self.try_restore(key, payload, deadline, at) {
-            self.omissions.add(key, &rdb::kind_of(payload), &reason);
-        }
+        Database { engine, commands: Cell::new(0) }
     }
 
     /// Stores a DUMP payload. The error says why that failed.
@@ -101,6 +94,7 @@ impl Database {
 
     /// The key with this name, if it exists, as a key of the database `number`.
     pub(super) fn read(&self, number: u64, name: &[u8], clocks: Clocks) -> Option<StoredKey> {
+        check_key(name).ok()?;
         let key = Bytes::copy_from_slice(name);
         let [dump, deadline] =
             ["DUMP", "PEXPIRETIME"].map(|command| self.run(&[command.into(), key.clone()], clocks));
@@ -120,15 +114,6 @@ impl Database {
             payload,
             metadata: Metadata::NONE,
         })
-    }
-
-    /// The names of all keys.
-    pub(super) fn names(&self, clocks: Clocks) -> Result<Vec<Bytes>, String> {
-        let name = |reply| if let Reply::Bulk(name) = reply { Some(name) } else { None };
-        match self.run(&["KEYS".into(), "*".into()], clocks)? {
-            Reply::Array(names) => Ok(names.into_iter().filter_map(name).collect()),
-            _ => Err("the keys cannot be listed".to_owned()),
-        }
     }
 
     /// Parses and executes a command. The error says why that failed.
@@ -169,9 +154,10 @@ impl Database {
         }
     }
 
-    /// Number of keys, including expired ones that were not cleaned up.
-    pub(super) fn len(&self) -> u64 {
-        (0..self.engine.shard_count()).map(|shard| self.engine.lock(shard).store().len()).sum()
+    /// The size of all keys and values.
+    pub(super) fn live_bytes(&self) -> u64 {
+        let of_shard = |shard| self.engine.lock(shard).store().stats().live_bytes;
+        (0..self.engine.shard_count()).map(of_shard).sum()
     }
 }
 

@@ -1,7 +1,9 @@
 //! All data of the source while it is imported: applies the keys of RDB files and the commands of
 //! append-only files to its databases.
 
-use super::database::{Clocks, Database};
+use super::database::Clocks;
+use super::journal::Change;
+use super::keyspace::Keyspace;
 use crate::command::Time;
 use crate::limits::{IMPORT_DATABASES_MAX, RESTORE_MEMORY_MIN};
 use crate::wal::backup::quoted;
@@ -9,14 +11,18 @@ use bytes::Bytes;
 use rdb::Item;
 use std::collections::BTreeMap;
 
-/// The source has more databases than can be loaded.
+/// Why a replay cannot continue.
 #[derive(Debug, thiserror::Error)]
-#[error("uses more than {IMPORT_DATABASES_MAX} databases")]
-pub(super) struct TooManyDatabases;
+pub(super) enum ReplayError {
+    #[error("uses more than {IMPORT_DATABASES_MAX} databases")]
+    TooManyDatabases,
+    #[error("cannot read a temporary file in TMPDIR: {0}")]
+    Journal(#[from] std::io::Error),
+}
 
 pub(super) struct Dataset {
     pub(super) clocks: Clocks,
-    pub(super) databases: BTreeMap<u64, Database>,
+    pub(super) databases: BTreeMap<u64, Keyspace>,
     /// The code of the function libraries, by their quoted names.
     pub(super) libraries: BTreeMap<String, Vec<u8>>,
     /// The database that commands apply to.
@@ -29,19 +35,21 @@ impl Dataset {
         Dataset { clocks, databases: BTreeMap::new(), libraries: BTreeMap::new(), selected: 0 }
     }
 
-    fn database(&mut self, number: u64) -> Result<&mut Database, TooManyDatabases> {
+    fn database(&mut self, number: u64) -> Result<&mut Keyspace, ReplayError> {
         if self.databases.len() >= IMPORT_DATABASES_MAX && !self.databases.contains_key(&number) {
-            return Err(TooManyDatabases);
+            return Err(ReplayError::TooManyDatabases);
         }
-        Ok(self.databases.entry(number).or_insert_with(Database::new))
+        Ok(self.databases.entry(number).or_insert_with(Keyspace::new))
     }
 
     /// Adds a key of an RDB file.
-    pub(super) fn add_item(&mut self, item: Item<Vec<u8>>) -> Result<(), TooManyDatabases> {
-        let (deadline, replay) = (item.deadline_ms.map(Time), self.clocks.replay);
+    pub(super) fn add_item(&mut self, item: Item<Vec<u8>>) -> Result<(), ReplayError> {
+        let (deadline, clocks) = (item.deadline_ms.map(Time), self.clocks);
         let database = self.database(item.database)?;
         match item.value {
-            Ok(payload) => database.restore(&item.key, &payload, deadline, replay),
+            Ok(payload) => {
+                database.add(&item.key.into(), &Change::Value(payload.into(), deadline), clocks)?
+            }
             Err(error) => database.omissions.add(&item.key, "key", &error.to_string()),
         }
         Ok(())
@@ -52,7 +60,7 @@ impl Dataset {
     }
 
     /// Replays a command of an append-only file, or notes why that failed.
-    pub(super) fn replay(&mut self, words: &[Bytes]) -> Result<(), TooManyDatabases> {
+    pub(super) fn replay(&mut self, words: &[Bytes]) -> Result<(), ReplayError> {
         let Some((name, args)) = words.split_first() else { return Ok(()) };
         let name = name.to_ascii_uppercase();
         let numbers = || [0, 1].map(|at| args.get(at).and_then(number));
@@ -87,27 +95,21 @@ impl Dataset {
         Ok(())
     }
 
-    fn run(&mut self, words: &[Bytes]) -> Result<(), TooManyDatabases> {
+    fn run(&mut self, words: &[Bytes]) -> Result<(), ReplayError> {
         let clocks = self.clocks;
-        let database = self.database(self.selected)?;
-        if let Err(reason) = database.run(words, clocks) {
-            let name = quoted(&words[0].to_ascii_uppercase());
-            let kind = format!("command {}", name.trim_matches('\''));
-            database.omissions.add(words.get(1).unwrap_or(&words[0]), &kind, &reason);
-        }
-        Ok(())
+        Ok(self.database(self.selected)?.run(words, clocks)?)
     }
 
     /// Copies a key of the selected database. Redis logs MOVE and COPY only if they succeeded.
-    fn copy(&mut self, key: &Bytes, database: u64, name: &[u8]) -> Result<(), TooManyDatabases> {
+    fn copy(&mut self, key: &Bytes, database: u64, name: &Bytes) -> Result<(), ReplayError> {
         let clocks = self.clocks;
-        let original = self.database(self.selected)?.read(database, key, clocks);
+        let original = self.database(self.selected)?.get(key, clocks)?;
         let target = self.database(database)?;
-        match original.map(|key| (key.payload, key.deadline_ms)) {
-            Some((Ok(payload), deadline)) => {
-                target.restore(name, &payload, deadline.map(Time), clocks.replay);
+        match original {
+            Some(value) => target.add(name, &value, clocks)?,
+            None => {
+                target.omissions.add(name, "key", "it is a copy of a key that was not restored")
             }
-            _ => target.omissions.add(name, "key", "it is a copy of a key that was not restored"),
         }
         Ok(())
     }

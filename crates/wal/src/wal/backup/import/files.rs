@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// Enough of a file to recognise its format; a tar archive has its mark at byte 257.
 const HEAD_BYTES: u64 = 262;
 
-const UNPACK: &str = "is a compressed file or an archive, and only gzip is read: unpack it first";
+const UNPACK: &str = "is a compressed file or an archive: unpack it first";
 
 /// Text and kind of the error for a gzip file that ends too early.
 pub(super) const GZIP_TRUNCATED: &str = "the gzip file is truncated: copy or compress it again";
@@ -129,7 +129,10 @@ pub(super) fn open<'a>(
     } else if starts(&[b"REDIS", b"VALKEY"]) {
         return Ok((Format::Rdb, file));
     } else if is_gzipped && starts(&[b"CRABBAK", b"CRABSNP"]) {
-        "is a compressed CrabCache backup or snapshot: unpack it first"
+        "is a gzipped CrabCache backup or snapshot: unpack it first, or pipe `gunzip -c FILE` into \
+         this command with - as the file"
+    } else if starts(&[b"CRABSNP"]) {
+        "is a snapshot of a data directory: name it as a regular file to `import`"
     } else if starts(&[b"CRABBAK"]) {
         "is a CrabCache backup: name it as a regular file to `import` or `restore --from`"
     } else if starts(&[b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh", b"PK\x03", b"\x04\x22\x4d\x18"])
@@ -140,6 +143,24 @@ pub(super) fn open<'a>(
         return Ok((Format::Other, file));
     };
     Err(BackupError::Place(path.to_owned(), reason.to_owned()))
+}
+
+/// The error for a path that was given as a backup, with what it is instead.
+pub(super) fn not_a_backup(path: &Path) -> BackupError {
+    const ADVICE: &str = "`restore --rdb` and `import` read the files of Redis and Valkey";
+    let reason = if path.is_dir() {
+        format!("not a CrabCache backup, but a directory: name one file. {ADVICE}")
+    } else if !path.is_file() {
+        "not a regular file: use - to read a backup from standard input".to_owned()
+    } else {
+        match open(path, &mut Progress::new(&mut |_| {})).map(|(format, _)| format) {
+            Ok(Format::Empty) => "not a CrabCache backup: the file is empty".to_owned(),
+            Ok(Format::Rdb) => format!("not a CrabCache backup, but an RDB file. {ADVICE}"),
+            Ok(Format::Other) => format!("not a CrabCache backup. {ADVICE}"),
+            Err(error) => return error,
+        }
+    };
+    BackupError::Place(path.to_owned(), reason)
 }
 
 /// Distinguishes the end of a truncated gzip file from the end of the data in it.

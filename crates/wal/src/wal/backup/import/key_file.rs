@@ -1,8 +1,8 @@
 //! Reads a backup, a snapshot, an RDB file or an append-only file key by key, as payloads for
-//! RESTORE. Only the commands of an append-only file need all data in memory.
+//! RESTORE.
 
 use super::database::{Clocks, Database};
-use super::dataset::Dataset;
+use super::dataset::{Dataset, ReplayError};
 use super::files::{self, Files, Format, Progress};
 use super::load::{load, read_rdb};
 use super::sorter::Sorter;
@@ -100,7 +100,7 @@ impl KeyFile {
     /// # Errors
     /// As for [`KeyFile::verify`].
     pub fn verify_own(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<KeyFile, BackupError> {
-        let kind = own_kind(path)?.ok_or_else(|| unusable(path, "not a CrabCache backup"))?;
+        let kind = own_kind(path)?.ok_or_else(|| files::not_a_backup(path))?;
         let mut contents = Contents::default();
         let facts = scan::<BackupError>(path, kind, seen, &mut |record, _| {
             if record.header.kind.meaning() == Meaning::Data {
@@ -138,6 +138,17 @@ impl KeyFile {
         Ok(KeyFile { path: path.to_owned(), form, contents })
     }
 
+    /// Checks that a file begins like a backup.
+    ///
+    /// # Errors
+    /// What it is instead, and which command reads that.
+    pub fn check_backup(path: &Path) -> Result<(), BackupError> {
+        match own_kind(path)? {
+            Some(FileKind::Backup) => Ok(()),
+            _ => Err(files::not_a_backup(path)),
+        }
+    }
+
     /// Whether Redis or Valkey wrote it.
     pub fn is_rdb(&self) -> bool {
         !matches!(self.form, Form::Own(_))
@@ -165,9 +176,12 @@ impl KeyFile {
                 read_rdb(path, file, |item| visit(item.into())).map(drop)
             }
             Form::Loaded(dataset) => dataset.databases.iter().try_for_each(|(number, database)| {
-                let names = database.names(dataset.clocks).map_err(|text| unusable(path, text))?;
-                let read = |name: Bytes| database.read(*number, &name, dataset.clocks);
-                names.into_iter().filter_map(read).try_for_each(&mut *visit)
+                let mut cursor = 0;
+                let mut next = || database.next_key(*number, &mut cursor, dataset.clocks);
+                while let Some(key) = next().map_err(|e| unusable(path, ReplayError::from(e)))? {
+                    visit(key)?;
+                }
+                Ok(())
             }),
         }
     }
@@ -212,7 +226,7 @@ fn replay(
     seen: &mut dyn FnMut(u64),
 ) -> Result<(Form, Contents), BackupError> {
     let (mut progress, now) = (Progress::new(seen), clock::now());
-    let (dataset, loss) = load(files, now, &mut progress)?;
+    let (mut dataset, loss) = load(files, now, &mut progress)?;
     if let Some(loss) = loss.as_ref().filter(|_| !allow_truncated) {
         let advice =
             "`crabcache restore --rdb --allow-truncated` restores what precedes the damage";
@@ -220,10 +234,11 @@ fn replay(
     }
     let libraries = dataset.libraries.values().cloned().collect();
     let mut contents = Contents { libraries, checksum: progress.checksum(), ..Contents::default() };
-    for (&number, database) in &dataset.databases {
-        contents.keys += database.len();
-        database.clean_up(now);
-        if let keys @ 1.. = database.len() + database.omissions.count() {
+    for (&number, database) in &mut dataset.databases {
+        let counts = database.finish(dataset.clocks);
+        let (keys, live_keys) = counts.map_err(|error| unusable(path, ReplayError::from(error)))?;
+        contents.keys += keys;
+        if let keys @ 1.. = live_keys + database.omissions.count() {
             contents.databases.insert(number);
             contents.live_keys.insert(number, keys);
         }

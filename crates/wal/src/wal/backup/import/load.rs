@@ -1,6 +1,6 @@
 //! Reads RDB files and append-only files into a dataset.
 
-use super::dataset::{Dataset, TooManyDatabases};
+use super::dataset::Dataset;
 use super::files::{self, Files, Format, GZIP_TRUNCATED, Progress, TRUNCATED_KIND};
 use crate::command::Time;
 use crate::limits::RESTORE_MEMORY_MAX;
@@ -141,7 +141,7 @@ fn replay(
         if !in_transaction {
             *replayed += queued.len() as u64;
             let done = queued.drain(..).try_for_each(|words| dataset.replay(&words));
-            done.map_err(|error: TooManyDatabases| failed(path, error))?;
+            done.map_err(|error| failed(path, error))?;
         }
     }
 }

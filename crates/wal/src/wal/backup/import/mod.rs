@@ -5,12 +5,17 @@ mod database;
 mod dataset;
 mod directory;
 mod files;
+mod journal;
 mod key_file;
+mod keyspace;
 mod load;
 mod sorter;
+mod spill;
 
 pub use database::Evaluator;
 pub use dataset::{library_name, without_unused_options};
 pub use directory::DirectoryWriter;
 pub use key_file::{Contents, KeyFile, StoredKey};
+pub use keyspace::key_positions;
 pub use sorter::unnamed_file;
+pub use spill::SpillMap;
