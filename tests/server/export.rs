@@ -1,6 +1,7 @@
 //! `crabcache export`: Redis and Valkey load its files, and it names what they cannot hold.
 
 use crate::backup_files::{mode, run, shell};
+use crate::import::restore::gzip;
 use std::fs;
 use std::path::Path;
 use testkit::import::{Connection, noise, start_node};
@@ -45,9 +46,7 @@ fn redis_and_valkey_load_equal_data() {
         }
         assert_eq!(target.get::<u8>("FCALL dataset_answer 0"), 42);
     };
-    export("")
-        .expect(0, &["249 keys", "function libraries: 1", "--databases 17", "no users"])
-        .expect(0, &["libraries 'dataset'", "Luau's own syntax"]);
+    export("").expect(0, &["249 keys", "function libraries: 1", "--databases 17", "no users"]);
     assert_eq!((mode(&file), fs::read_dir(&dir).expect("a directory").count()), (0o600, 1));
     [&redis, &valkey].into_iter().for_each(|program| compare(program));
 
@@ -88,6 +87,7 @@ fn losses_are_named() {
     let losses = ["2 keys", "(memcached flags), such as 'flagged'", "'stale'", "function|dump"];
     run(&export).expect(1, &losses);
     run(&format!("{export} --match p*")).expect(0, &["1 keys"]);
+    run(&format!("{export} --match p")).expect(0, &["--match 'p' selects no keys"]);
     for command in ["SYNC", "psync ? -1", "REPLCONF rdb-only 1"] {
         let mut client = node.connect();
         client.send(format!("{command}\r\n"));
@@ -118,13 +118,52 @@ fn bad_input_leaves_the_output_alone() {
         (&whole[..9000], "truncated"),
         (&newer, "newer version"),
         (b"name,value\n", "not a CrabCache backup"),
+        (b"REDIS0012", "but an RDB file. `restore --rdb`"),
+        (&gzip(whole), "gunzip -c"),
         (b"", "not a CrabCache backup"),
     ] {
         fs::write(&bad, bytes).expect("space");
         export(&out, "--replace").expect(1, &["/bad", reason]);
+        run(&format!("restore --verify-only --from {}", bad.display())).expect(1, &[reason]);
         export("-".as_ref(), "").expect(1, &[]).expect_no("REDIS0");
         assert_eq!(fs::read(&out).expect("a file"), b"earlier");
         assert_eq!(fs::read_dir(&dir).expect("a directory").count(), 2);
     }
     run("export --from - --rdb -").expect(1, &["standard input"]);
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn exactly_the_libraries_that_redis_cannot_compile_are_left_out() {
+    const BODIES: &str = "a += 1|a ..= 'x'|return a // 2|while a do continue end|\
+        local b: number = 1|return `{a}`|return if a then 1 else 2|type T = number|return 1_000|\
+        return 0b1|return a :: any|local function f<T>() end|local function f(): () end|\
+        return [[ [[ ]]|return {a :: any}|for i: number = 1, 2 do end|\
+        return '+= \\\\x', \"\\\"`\"|--[==[ += ]] ]==] return [=[ [[ ]=]|-- a += 1|\
+        local continue, type = 1e-3, .5; continue = 0xB - -type ^ 2|a.b[1], a = a:f'x'{}(...), #a|\
+        repeat local b until b|function a.b:c(d, ...) return; end|do (a)() end|\
+        if a then elseif not a then if a then end else end if a ~= 1 then end|\
+        for k, v in a do break end|return {1; b = 2, [a] = {}, a == 1, function() end,}";
+    let Some(program) = Redis::reference() else { return };
+    let (redis, (_node, address, mut source)) =
+        (Redis::start_program(&program, ""), start_node(&[]));
+    let upvalues = [60, 61].map(|count| {
+        let names = (0..count).map(|n| format!("v{n}")).collect::<Vec<_>>().join(",");
+        format!("local {names} return function() return {{a = 1, {names}}} end")
+    });
+    let library = |n: usize, body: &str| {
+        format!("#!lua name=l{n}\nredis.register_function('f{n}', function(a, ...)\n{body}\nend)")
+    };
+    for (n, body) in BODIES.split('|').chain(upvalues.iter().map(String::as_str)).enumerate() {
+        source.get_with::<()>("FUNCTION LOAD", &[library(n, body).as_bytes()]);
+        redis.client().run(&["FUNCTION", "LOAD", &library(n, body)]);
+    }
+    // Redis compiles this one, but as another string.
+    source.get_with::<()>("FUNCTION LOAD", &[library(99, "return '\\x41'").as_bytes()]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("dump.rdb");
+    run(&format!("export --rdb {} -a {address}", file.display()))
+        .expect(1, &["not exported: function library 'l0': line 3", "'l99'", "libraries: 13"]);
+    assert_eq!(redis.connect().info("number_of_libraries"), 13);
+    assert_eq!(load(&program, &file, "").1.info("number_of_libraries"), 13);
 }

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use testkit::import::{Run, noise};
+use testkit::import::{Run, migrate, noise};
 use testkit::nodes::Nodes;
 use testkit::replies::Reply;
 use testkit::{Node, Running, binary, crabcache, dataset};
@@ -63,8 +63,11 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
 
     let export = ["export", "--replace", "--rdb", &rdb.to_string_lossy(), "--from", &partial];
     Run::of(&export).expect(1, &["only part of a cluster's data"]);
-    Run::of(&["import", &partial, "-a", &node.address().to_string()])
-        .expect(0, &["only part of a cluster's data"]);
+    let to = node.address().to_string();
+    let import = |option| Run::of(&["import", &partial, "-a", &to, option]);
+    import("--quiet").expect(1, &["only part of a cluster's data", "--allow-partial"]);
+    import("--allow-partial").expect(0, &["only part of a cluster's data"]);
+    import("--db=16").expect(0, &[]).expect_no("only part");
 
     // Backups of another history do not count for --keep.
     let dir = nodes.folder(1).join("kept").display().to_string();
@@ -72,4 +75,32 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
         |port: u16| Run::of(&["backup", "--keep", "1", "--to", &dir, "-a", &port.to_string()]);
     keep(nodes.forward_port(1)).expect(0, &["301 items", "cluster settings"]);
     keep(node.address().port()).expect(0, &["kept 1 backups of another"]).expect_no("deleted");
+}
+
+#[test]
+fn commands_recognise_the_ports_of_a_cluster() {
+    let nodes = Nodes::steady();
+    let (mut client, to) = (nodes.plain(1), nodes.port(2).to_string());
+    client.run_all(&[["SET", "key", "1"]]);
+    let [main, standalone] = [nodes.port(1), nodes.standalone_port(1)].map(|it| it.to_string());
+    for options in [&["--replace"][..], &["--prefix=k", "--match=ke*"]] {
+        migrate(&main, &to, options).expect(2, &["are in the same cluster"]);
+    }
+    migrate(&main, &to, &["--db=0", "--map=0=16"]).expect(0, &["copied: 1 keys"]);
+    migrate(&main, &to, &["--db=0", "--prefix=p:", "--match=k*"]).expect(0, &["copied: 1 keys"]);
+    migrate(&standalone, &to, &["--map=0=16"]).expect(2, &["same cluster, whose database 16"]);
+    let other = Nodes::start(1, &[]);
+    let to = other.port(1).to_string();
+    migrate(&main, &to, &["--match=ke"]).expect(0, &["--match 'ke' selects no keys"]);
+    migrate(&standalone, &to, &[]).expect(1, &["copied: 1 keys", "real database 0"]);
+
+    let file = nodes.folder(1).join("all.crab").display().to_string();
+    let backup = |port: u16| Run::of(&["backup", "--to", &file, "-a", &port.to_string()]);
+    for port in [nodes.http_port(1), nodes.sentinel_port(1)] {
+        backup(port).expect(1, &["--address must be a client port"]);
+    }
+    backup(nodes.port(1)).expect(0, &[]);
+    Run::of(&["import", &file, "--no-keys", "--users", "-a", &to])
+        .expect(0, &["users restored"])
+        .expect_no("ACL SAVE");
 }

@@ -317,6 +317,63 @@ fn resharding_costs_one_full_copy_and_keeps_earlier_evictions() {
     assert!(!is_success && output.contains("evicted 1 keys") && output.contains("are missing"));
 }
 
+#[test]
+fn evictions_of_a_replica_count_from_before_its_promotion() {
+    let Some(program) = Redis::installed() else { return };
+    let [redis, replica] = [(); 2].map(|()| Redis::start_program(&program, DISKLESS));
+    let (mut old, mut new, (_node, to, _)) = (redis.connect(), replica.connect(), start_node(&[]));
+    new.run(["MSET before 1 the-run 2"]);
+    evict_all_keys(&mut new);
+    new.run([format!("REPLICAOF 127.0.0.1 {}", redis.port)]);
+    old.run(["SET lost 1"]);
+    eventually("the replica", || new.get::<String>("INFO").contains("link_status:up"));
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    follow.signal("STOP");
+    old.run(["SET lost 2", "FAILOVER"]);
+    eventually("the failover", || new.get::<String>("INFO").contains("role:master"));
+    evict_all_keys(&mut new);
+    follow.signal("CONT");
+    follow.until(&["resumed", "writes, lag"]);
+    let (is_success, output) = follow.load_and_stop();
+    assert!(!is_success && output.contains("evicted 1 keys"));
+}
+
+#[test]
+fn starting_over_deletes_only_what_the_source_no_longer_has() {
+    let (Some(redis), Some(copy)) = (Redis::start(DISKLESS), Redis::start("")) else { return };
+    let (mut source, mut target) = (redis.connect(), copy.connect());
+    source.run(["MSET a 1 b 2", "SELECT 1", "SET swapped 3"]);
+    let follow = Follow::start(&redis.address, &copy.address, &[]);
+    follow.until(&["in sync"]);
+    source.run(["SWAPDB 1 2", "SELECT 0", "INCR a"]);
+    follow.until(&["starting over", "in sync"]);
+    follow.finish();
+    assert!(target.get::<String>("INFO commandstats").contains("cmdstat_unlink:calls=1,"));
+    assert_equal(&contents(&mut target, &[0, 1, 2]), &contents(&mut source, &[0, 1, 2]));
+}
+
+#[test]
+fn write_just_before_the_expiry_time_is_not_read_again() {
+    let Some(redis) = Redis::start(DISKLESS) else { return };
+    let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+    let follow = Follow::start(&redis.address, &to, &[]);
+    follow.until(&["in sync"]);
+    let mut was_late = false;
+    for n in 1..=3 {
+        let sent_ms = crabcache::clock::boot_millis();
+        source.run(["MULTI", "RPUSH l a", "PEXPIRE l 240", "RPUSH l b", "PERSIST l", "EXEC"]);
+        eventually("the write", || {
+            target.get::<u64>("LLEN l") == 2 * n && target.get::<i64>("TTL l") == -1
+        });
+        // On a busy machine, the key can really expire on the target.
+        was_late |= crabcache::clock::boot_millis() - sent_ms >= 200;
+    }
+    follow.finish();
+    assert!(was_late || !has_run(&mut source, "dump"));
+    source.assert_same(&mut target);
+}
+
 fn slot_queries(server: &mut Connection) -> Option<String> {
     server.get::<redis::InfoDict>("INFO commandstats").get("cmdstat_cluster|slots")
 }

@@ -141,6 +141,7 @@ pub(super) fn json(
     let expected: BTreeSet<u64> = unused.filter_map(|token| Some(token.node?.number())).collect();
     json!({
         "cluster": state.is_formed().then(|| state.cluster.to_string()),
+        "history": state.history().map(|history| format!("{:016x}", history.id.number())),
         "version": state.version,
         "revision": state.revision,
         "protocol": state.protocol,

@@ -67,7 +67,10 @@ fn port_without_database_16_serves_it_as_0() {
         assert_eq!(take(&mut target), [(0, 0), (1, 1)]);
     }
     migrate(&from, &to, &["--map", "1=16"]).expect(2, &["would both become database 16"]);
-    migrate(&to, &from, &[]).expect(0, &["ignored: the source's real database 0"]);
+    migrate(&to, &from, &[]).expect(1, &["the source's real database 0", "--allow-partial"]);
+    for option in ["--allow-partial", "--db=0"] {
+        migrate(&to, &from, &[option]).expect(0, &["the source's real database 0"]);
+    }
 }
 
 #[test]

@@ -7,4 +7,4 @@ mod migrate;
 mod migrate_command;
 pub(crate) mod proxy;
 mod rate_limits;
-mod restore;
+pub(crate) mod restore;

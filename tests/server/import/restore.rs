@@ -64,7 +64,7 @@ fn commands(lines: &[&str]) -> Vec<u8> {
     lines.iter().flat_map(|line| resp(&line.split(' ').collect::<Vec<_>>())).collect()
 }
 
-fn gzip(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("memory")
 }

@@ -69,7 +69,16 @@ pub(super) enum BackupFailure {
 }
 
 fn explain(error: &ClientError) -> String {
+    const ADVICE: &str = "--address must be a client port of a CrabCache node, such as 7001";
     match error {
+        ClientError::Protocol => format!("{error}, as an HTTP or memcached port does: {ADVICE}"),
+        ClientError::Refused(text) if text.ends_with("on the Sentinel port") => {
+            format!("this is a Sentinel port: {ADVICE}")
+        }
+        ClientError::Refused(text) if text.starts_with("ERR unknown command") => format!(
+            "this server is not a CrabCache: {ADVICE}. `crabcache migrate` copies from Redis or \
+             Valkey"
+        ),
         ClientError::Refused(text) => {
             ClientError::Refused(OptionNames::USUAL.explain(text)).to_string()
         }

@@ -1,6 +1,7 @@
 //! `crabcache export`: converts a backup to an RDB file. A running node or cluster is first backed
 //! up to a temporary file.
 
+mod lua_syntax;
 mod rdb_file;
 
 use super::backup::download::{Download, Source};
@@ -10,10 +11,9 @@ use super::client::ServerOptions;
 use super::files::{Output, Temporary, is_standard, report_on, with_input};
 use super::migrate::{FileSource, MigrateError, Report, exit_code};
 use super::restore::partial_backup_warning;
-use crate::wal::backup::{Appendix, DatabaseMap, KeyFile, Renumbering, library_name};
+use crate::wal::backup::{Appendix, DatabaseMap, KeyFile, Renumbering};
 use clap::Args;
 use cluster::database::Database;
-use cluster::group_set::GroupSet;
 use rdb_file::{Flavor, RdbFile};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,6 +42,9 @@ pub(super) struct ExportOptions {
     /// Give a database another number, such as 16=0 for the standalone port. May be repeated.
     #[arg(long, value_name = "FROM=TO")]
     map: Vec<Renumbering>,
+    /// Exit with 0 although the backup has only one node's part of a cluster's data.
+    #[arg(long, requires = "from")]
+    allow_partial: bool,
     /// Overwrite the file if it exists.
     #[arg(long)]
     replace: bool,
@@ -114,28 +117,20 @@ fn convert(
     report: &mut Report,
 ) -> Result<(), MigrateError> {
     let routes = routes(options.db, map, file, report)?;
-    let absent = match options.db.and_then(|number| Database::new(number.try_into().ok()?)) {
-        Some(chosen) => file.contents.absent.intersection(&GroupSet::of(chosen)),
-        None => file.contents.absent.clone(),
-    };
-    partial_backup_warning(&absent).into_iter().for_each(|line| report.problem(line));
+    if let Some(line) = partial_backup_warning(&file.contents.absent, options.db) {
+        report.partial_source(line, options.allow_partial);
+    }
     if file.contents.appendix.functions.is_none() {
         report.note("the backup was made without function libraries".into());
-    }
-    let names: Vec<_> = file.contents.libraries.iter().map(|code| library_name(code)).collect();
-    if options.pattern.is_none() && !names.is_empty() {
-        report.note(format!(
-            "not checked: the syntax of the function libraries {}. Redis and Valkey refuse the \
-             whole file if one uses Luau's own syntax, such as `+=`; --match '*' leaves them out",
-            names.join(", ")
-        ));
     }
     report.note("an RDB file holds no users or settings; ACL LIST shows the users".into());
 
     let (pattern, quiet) = (options.pattern.as_deref(), options.quiet);
     let mut target = RdbFile::new(output, options.flavor, report)?;
     FileSource { file, routes, pattern, rate: 0, quiet }.send(&mut target)?;
-    target.finish()
+    target.finish()?;
+    report.note_pattern(pattern);
+    Ok(())
 }
 
 /// For each database of the backup that is exported, its number in the RDB file.

@@ -65,6 +65,7 @@ pub(super) fn run(options: &RestoreOptions, check_library: &mut LibraryCheck) ->
 
 /// A backup already has the form of a snapshot, so it is copied as a whole.
 fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<bool, MigrateError> {
+    KeyFile::check_backup(from)?;
     let mut progress = Progress::new(options.quiet, "verified");
     let mut seen = |bytes| progress.report(bytes);
     let users =
@@ -88,7 +89,7 @@ fn from_backup(options: &RestoreOptions, name: &Path, from: &Path) -> Result<boo
     if options.data_dir.is_some() && facts.appendix.settings.is_some() {
         report.note(format!("`{import} --settings` restores the cluster settings"));
     }
-    if let Some(warning) = partial_backup_warning(&facts.absent) {
+    if let Some(warning) = partial_backup_warning(&facts.absent, None) {
         eprintln!("crabcache: {warning}");
     }
     Ok(report.conclude(&format!("{outcome}: {}", describe(&facts)), options.quiet))
@@ -109,9 +110,11 @@ fn write_users(from: &Path, to: &Path, seen: &mut dyn FnMut(u64)) -> Result<Outp
     Ok(output)
 }
 
-/// Warns that the backup holds only part of a cluster, if it does.
-pub(super) fn partial_backup_warning(absent: &GroupSet) -> Option<String> {
-    let (pinned, spread): (Vec<Group>, _) = absent.iter().partition(|one| one.is_pinned());
+/// Warns that the backup holds only part of a cluster, or of the `chosen` database, if it does.
+pub(super) fn partial_backup_warning(absent: &GroupSet, chosen: Option<u64>) -> Option<String> {
+    let is_chosen = |it: &Group| chosen.is_none_or(|n| n == u64::from(it.database().number()));
+    let (pinned, spread): (Vec<Group>, _) =
+        absent.iter().filter(is_chosen).partition(|one| one.is_pinned());
     let pinned: Vec<Database> = pinned.into_iter().map(Group::database).collect();
     let mut missing = Vec::new();
     if !spread.is_empty() {

@@ -114,8 +114,8 @@ pub const FOLLOW_SAMPLES_MAX: usize = 36_000;
 pub const FOLLOW_STALE_KEYS_MAX: usize = 1_000_000;
 /// Keys repaired at once on a target with a rate limit. The stream is not read meanwhile.
 pub const FOLLOW_THROTTLED_REPAIR_KEYS: usize = 32;
-/// Most expiry times that it remembers per primary, at about 20 bytes each.
-pub const FOLLOW_DEADLINES_MAX: usize = 50_000_000;
+/// After a write to a key that expires this soon, it asks the target whether the key was in time.
+pub const FOLLOW_EXPIRY_PROBE_MS: u64 = 2000;
 /// Most whole values that it reads from the target at once, for commands across slots.
 pub const FOLLOW_BATCH_READS_MAX: usize = 16;
 /// Pause before it reads a large key again. It doubles each time.

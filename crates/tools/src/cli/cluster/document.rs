@@ -13,6 +13,8 @@ use std::ops::RangeInclusive;
 pub(in crate::cli) struct Status {
     /// The cluster's ID; `None` before the cluster is formed.
     pub(in crate::cli) cluster: Option<String>,
+    /// Tells apart clusters with one certificate authority; `None` from earlier versions.
+    history: Option<String>,
     pub(in crate::cli) version: u64,
     pub(in crate::cli) asked: Option<u64>,
     pub(in crate::cli) leader: Option<u64>,
@@ -157,6 +159,14 @@ pub(in crate::cli) struct Wished {
 }
 
 impl Status {
+    /// Whether both describe one cluster. Clusters that an earlier version has formed with one
+    /// certificate authority differ only in their addresses.
+    pub(in crate::cli) fn is_same_cluster(&self, other: &Status) -> bool {
+        self.cluster == other.cluster
+            && self.history.as_ref().zip(other.history.as_ref()).is_none_or(|(a, b)| a == b)
+            && self.nodes.iter().any(|own| other.nodes.iter().any(|it| it.control == own.control))
+    }
+
     /// Requests the status from a node.
     pub(in crate::cli) fn of(target: &Target) -> Result<Status, CallError> {
         read(&target.ask(&["STATUS"])?)

@@ -1,9 +1,10 @@
 //! An RDB file as a target. It reports whatever the format cannot hold.
 
+use super::lua_syntax;
 use crate::cli::files::Output;
 use crate::cli::migrate::{MigrateError, Outcome, Report, Sink};
 use crate::clock;
-use crate::wal::backup::{BackupError, StoredKey};
+use crate::wal::backup::{BackupError, StoredKey, library_name};
 use clap::ValueEnum;
 use rdb::Value;
 use std::fs::File;
@@ -97,6 +98,12 @@ impl Sink for RdbFile<'_> {
     }
 
     fn add_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
+        // A server refuses the whole file if it cannot compile one library.
+        if let Err(reason) = lua_syntax::check(code) {
+            let name = library_name(code);
+            self.report.omit(&format!("function library {name}: {reason}; rewrite it in Lua 5.1"));
+            return Ok(());
+        }
         self.report.libraries += 1;
         self.writer.library(code).map_err(failed(self.output))
     }

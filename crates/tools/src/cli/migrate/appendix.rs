@@ -79,6 +79,11 @@ impl<'a> Changes<'a> {
     ) -> Result<(), MigrateError> {
         self.settings.map_or(Ok(()), |settings| apply_settings(settings, target, report))?;
         let Some(users) = self.users else { return Ok(()) };
+        // Asked first, since the caller may lose its rights. A cluster stores its users by itself.
+        let advice = match target.cluster_status()? {
+            Some(_) => "",
+            None => " (a single node stores them with ACL SAVE or CONFIG REWRITE)",
+        };
         let mut restored = 0;
         for (name, rules) in users {
             let words = ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules.split(' '));
@@ -87,8 +92,7 @@ impl<'a> Changes<'a> {
                 _ => restored += 1,
             }
         }
-        let advice = "a single node stores them with ACL SAVE or CONFIG REWRITE";
-        report.note(format!("users restored: {restored} ({advice})"));
+        report.note(format!("users restored: {restored}{advice}"));
         Ok(())
     }
 }

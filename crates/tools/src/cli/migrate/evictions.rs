@@ -30,6 +30,16 @@ impl Evictions {
         Evictions(nodes.into_iter().map(|(node, count)| (node, count.parse().ok())).collect())
     }
 
+    /// The `earlier` counters, with 0 for those that were unknown or have been reset since.
+    pub(super) fn since(earlier: Option<Evictions>, server: &mut Server) -> Evictions {
+        let Evictions(mut counters) = Evictions::of(server);
+        for (node, count) in &mut counters {
+            let before = earlier.as_ref().and_then(|it| *it.0.get(node)?);
+            *count = before.filter(|before| count.is_none_or(|now| now >= *before)).or(Some(0));
+        }
+        Evictions(counters)
+    }
+
     /// Reports the evictions since they were read. Returns whether it knows those of all nodes.
     pub(super) fn check(&self, server: &mut Server, report: &mut Report) -> bool {
         let (Evictions(before), Evictions(now)) = (self, Evictions::of(server));

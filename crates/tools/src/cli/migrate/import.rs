@@ -45,6 +45,9 @@ pub(in crate::cli) struct ImportOptions {
     /// Import no keys and no function libraries, but only --users or --settings.
     #[arg(long, requires = "appendix", conflicts_with_all = ["pattern", "db", "map"])]
     no_keys: bool,
+    /// Exit with 0 although the file has only one node's part of a cluster's data.
+    #[arg(long)]
+    allow_partial: bool,
     /// Verify the file and count what would be imported, without writing.
     #[arg(long)]
     dry_run: bool,
@@ -78,6 +81,9 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     if !options.no_keys {
         let (routes, pattern) = (routes(options, &file, &mut loader)?, options.pattern.as_deref());
         written = send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader);
+        if let Some(line) = partial_backup_warning(&file.contents.absent, options.db) {
+            loader.report.partial_source(line, options.allow_partial);
+        }
     }
     let report = &mut loader.report;
     if is_dry_run {
@@ -85,14 +91,8 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     } else if written.is_ok() {
         written = changes.apply(&mut loader.writer.target.server, report);
     }
-    if written.is_ok() && report.skipped > 0 && report.keys() == 0 {
-        eprintln!("crabcache: --match selects none of the file's keys");
-    }
     let verb = if is_dry_run { "would import" } else { "imported" };
     let is_complete = report.conclude(&format!("{verb}: {} keys", report.copied), quiet);
-    if let Some(warning) = partial_backup_warning(&file.contents.absent) {
-        eprintln!("crabcache: {warning}");
-    }
     written.map(|()| is_complete)
 }
 
@@ -131,6 +131,7 @@ fn send(source: &FileSource<'_>, loader: &mut Loader) -> Result<(), MigrateError
     source.send(loader)?;
     loader.flush()?;
     let Loader { writer, report, .. } = loader;
+    report.note_pattern(source.pattern);
     if writer.options.is_dry_run {
         return Ok(());
     }

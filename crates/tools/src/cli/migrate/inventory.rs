@@ -6,7 +6,7 @@ use super::report::Report;
 use super::server::Server;
 use super::source::Source;
 use super::target::{RENUMBER, Target};
-use super::{MigrateError, MigrateOptions};
+use super::{MigrateError, MigrateOptions, overlap};
 use crate::cli::client::Reply;
 use crate::limits::IMPORT_DATABASES_MAX;
 use crate::wal::backup::{DatabaseMap, describe_size, describe_sources, library_name};
@@ -30,6 +30,7 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(
+        options: &MigrateOptions,
         mut map: DatabaseMap,
         source: &mut Source,
         target: &mut Target,
@@ -42,6 +43,15 @@ impl Plan {
         let offer = target.databases()?;
         let zero = offer.numbering.zero;
         let mut sources = map.sources(with_keys.keys().copied(), zero)?;
+        overlap::check_databases(options, &sources, source, target)?;
+        if source.zero != 0 {
+            let line = format!(
+                "not copied: any keys in the source's real database 0, since this port serves \
+                 database {} as 0; name the main port to copy both",
+                source.zero
+            );
+            report.partial_source(line, options.allow_partial || map.chosen().is_some());
+        }
         let mut refused = BTreeMap::new();
         sources.retain(|database, from| {
             let refusal = offer.refusals.get(database);
@@ -137,7 +147,7 @@ fn key_counts(
     source: &mut Source,
     report: &mut Report,
 ) -> Result<BTreeMap<u64, u64>, MigrateError> {
-    let (mut counts, is_crabcache) = (BTreeMap::new(), source.is_crabcache());
+    let (mut counts, mut zero, is_crabcache) = (BTreeMap::new(), 0, source.is_crabcache());
     source.for_each_node(report, |node, report| {
         let info = node.server.info(&[])?;
         let count = |(name, value): (&String, &String)| {
@@ -145,25 +155,28 @@ fn key_counts(
             Some((name.strip_prefix("db")?.parse().ok()?, keys.parse().ok()?))
         };
         // A CrabCache node's INFO lacks the databases that only other nodes store.
-        let found = match info.0.is_empty() || is_crabcache {
+        let found;
+        (found, zero) = match info.0.is_empty() || is_crabcache {
             true => count_by_selecting(map, &mut node.server, is_crabcache, report)?,
-            false => info.0.iter().filter_map(count).collect(),
+            false => (info.0.iter().filter_map(count).collect(), 0),
         };
         for (number, keys) in found.into_iter().filter(|(_, keys)| *keys > 0) {
             *counts.entry(number).or_default() += keys;
         }
         Ok(())
     })?;
+    source.zero = zero;
     Ok(counts)
 }
 
-/// Counts with SELECT and DBSIZE, which leaves another database selected.
+/// Counts with SELECT and DBSIZE, which leaves another database selected. Also returns the
+/// database that the port serves as 0.
 fn count_by_selecting(
     map: &DatabaseMap,
     server: &mut Server,
     is_crabcache: bool,
     report: &mut Report,
-) -> Result<Vec<(u64, u64)>, MigrateError> {
+) -> Result<(Vec<(u64, u64)>, u64), MigrateError> {
     let (mut counts, mut gaps) = (Vec::new(), Vec::new());
     for number in 0..if is_crabcache { DATABASES } else { IMPORT_DATABASES_MAX } as u64 {
         let digits = number.to_string();
@@ -189,11 +202,5 @@ fn count_by_selecting(
             _ => {}
         }
     }
-    if let [number] = gaps[..] {
-        report.note(format!(
-            "ignored: the source's real database 0, since this port serves database {number} as \
-             0; name the main port to copy both"
-        ));
-    }
-    Ok(counts)
+    Ok((counts, if let [number] = gaps[..] { number } else { 0 }))
 }

@@ -7,7 +7,7 @@ use super::outcome::{KeyError, Outcome};
 use super::report::Report;
 use super::server::Side;
 use super::target::Target;
-use super::{MigrateError, metadata};
+use super::{MigrateError, key_hash, metadata};
 use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::cluster::wait::pause;
 use crate::command::Metadata;
@@ -15,7 +15,7 @@ use crate::command::memcached::Status;
 use crate::limits::operators::{
     LOAD_BATCH_BYTES_MAX, LOAD_BATCH_COMMANDS_MAX, MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX,
 };
-use crate::wal::backup::{StoredKey, library_name};
+use crate::wal::backup::{SpillMap, StoredKey, library_name};
 use std::borrow::Cow;
 
 const NO_METADATA: &str = "the target has its value, but cannot store its memcached flags";
@@ -52,9 +52,26 @@ pub(super) struct Writer {
 pub(super) struct Loader {
     pub(super) writer: Writer,
     pub(super) report: Report,
+    /// Set if the caller needs to know afterwards which keys were written.
+    pub(super) written: Option<WrittenKeys>,
     /// Keys for the selected database that were not sent yet, and their size.
     batch: Vec<StoredKey>,
     batch_bytes: usize,
+}
+
+/// A set of keys, by their databases and names on the source.
+#[derive(Default)]
+pub(super) struct WrittenKeys(SpillMap);
+
+impl WrittenKeys {
+    fn insert(&mut self, database: u64, name: &[u8]) -> Result<(), MigrateError> {
+        self.0.set(key_hash(database, name), Some(0)).map_err(MigrateError::Temporary)
+    }
+
+    pub(super) fn contains(&self, database: u64, name: &[u8]) -> Result<bool, MigrateError> {
+        let found = self.0.get(key_hash(database, name));
+        Ok(found.map_err(MigrateError::Temporary)?.is_some())
+    }
 }
 
 impl Sink for Loader {
@@ -80,7 +97,7 @@ impl Sink for Loader {
 impl Loader {
     pub(super) fn new(target: Target, options: WriteOptions) -> Loader {
         let (report, batch) = Default::default();
-        Loader { writer: Writer { target, options }, report, batch, batch_bytes: 0 }
+        Loader { writer: Writer { target, options }, report, written: None, batch, batch_bytes: 0 }
     }
 
     /// Selects a database of the target, after writing the keys for the previous one.
@@ -103,7 +120,11 @@ impl Loader {
     pub(super) fn write(&mut self, keys: &[StoredKey]) -> Result<Vec<Vec<u8>>, MigrateError> {
         let (mut unwritten, mut stopped) = (Vec::new(), Ok(()));
         for (key, outcome) in keys.iter().zip(self.writer.write(keys)?) {
-            unwritten.extend((outcome != Outcome::Copied).then(|| key.name.clone()));
+            if outcome != Outcome::Copied {
+                unwritten.push(key.name.clone());
+            } else if let Some(written) = &mut self.written {
+                written.insert(key.database, &key.name)?;
+            }
             stopped = stopped.and(self.report.record_key(key, outcome));
         }
         stopped.map(|()| unwritten)

@@ -44,6 +44,7 @@ use source::Source;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use target::Target;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Options of `migrate`.
 #[derive(Args, Debug)]
@@ -80,6 +81,9 @@ pub(super) struct MigrateOptions {
     /// databases that it writes to, within --match and --prefix.
     #[arg(long)]
     replace: bool,
+    /// Exit with 0 although --from is a standalone port, which does not serve database 0.
+    #[arg(long, conflicts_with = "follow")]
+    allow_partial: bool,
     /// Maximum read rate in MiB per second; 0 means no limit.
     #[arg(long, value_name = "MIB", default_value_t = 64)]
     rate: u64,
@@ -130,6 +134,8 @@ pub(super) enum MigrateError {
     /// The target has no memory left for the current database, and sent this reply.
     #[error("the target is full: {0}")]
     Full(String),
+    #[error("cannot read a temporary file in TMPDIR: {0}")]
+    Temporary(io::Error),
 }
 
 impl From<MapError> for MigrateError {
@@ -142,6 +148,11 @@ impl From<BackupError> for MigrateError {
     fn from(error: BackupError) -> MigrateError {
         MigrateError::Fatal(error.to_string())
     }
+}
+
+/// Identifies a key. The number is hashed first, because short names collide under similar seeds.
+fn key_hash(database: u64, name: &[u8]) -> u64 {
+    xxh3_64_with_seed(name, xxh3_64(&database.to_le_bytes()))
 }
 
 /// Migrates. The exit code is 0 if the target then has everything and the source lost nothing.
@@ -175,7 +186,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
     let mut target = Target::connect(to)?;
     overlap::check(&mut source, &mut target, false)?;
     source.for_each_node(report, |node, _| node.prepare())?;
-    let plan = Plan::new(map, &mut source, &mut target, report)?;
+    let plan = Plan::new(options, map, &mut source, &mut target, report)?;
     let mut total = 0;
     source.for_each_node(report, |node, _| {
         total += node.note_key_count(&plan.routes)?;
@@ -195,6 +206,7 @@ fn migrate(options: &MigrateOptions, report: &mut Report) -> Result<(), MigrateE
         node.check_not_resharding(report)?;
         node.check_unharmed(&plan.routes, report)
     })?;
+    report.note_pattern(options.pattern.as_deref());
     plan.check_databases(&mut source, report)?;
     inventory::copy_libraries(options, &mut source, &mut writer, report)?;
     source.check_slots_unchanged(report)?;

@@ -1,9 +1,11 @@
 //! Refuses a migration that would write to its own source.
 
-use super::MigrateError;
 use super::server::Server;
 use super::source::Source;
 use super::target::Target;
+use super::{MigrateError, MigrateOptions};
+use cluster::database::Database;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// What a server can be recognised by.
@@ -68,4 +70,35 @@ pub(super) fn check(
         }
         _ => Ok(()),
     }
+}
+
+/// Refuses to write to a database that is also read, if both sides are one CrabCache cluster.
+/// `sources` has the source's number for each database of the target.
+pub(super) fn check_databases(
+    options: &MigrateOptions,
+    sources: &BTreeMap<Database, u64>,
+    source: &mut Source,
+    target: &mut Target,
+) -> Result<(), MigrateError> {
+    let read: Vec<u64> =
+        sources.values().map(|it| if *it == 0 { source.zero } else { *it }).collect();
+    let shared = sources.keys().find(|to| read.contains(&to.number().into()));
+    let Some(database) = shared.filter(|_| may_select_copies(options)) else { return Ok(()) };
+    if let Some(from) = source.seed.cluster_status()?
+        && target.server.cluster_status()?.is_some_and(|to| to.is_same_cluster(&from))
+    {
+        return Err(MigrateError::Usage(format!(
+            "{} and {} are in the same cluster, whose database {database} would be both read and \
+             written. To copy one database to another, use --db FROM --map FROM=TO",
+            source.seed, target.server
+        )));
+    }
+    Ok(())
+}
+
+/// Whether `--match` can select a name that begins with `--prefix`.
+fn may_select_copies(options: &MigrateOptions) -> bool {
+    let pattern = options.pattern.as_deref().unwrap_or_default();
+    let literal = pattern.bytes().take_while(|byte| !b"*?[\\".contains(byte));
+    literal.zip(options.prefix.bytes()).all(|(wanted, found)| wanted == found)
 }

@@ -1,16 +1,15 @@
 //! The verdict of every command that moves data: counts what became of each key, collects what else
 //! is missing, and decides the exit code.
 
-use super::MigrateError;
 use super::outcome::Outcome;
+use super::{MigrateError, key_hash};
 use crate::cli::WRONG_USE;
 use crate::cli::backup::say;
 use crate::limits::operators::{MIGRATE_FAILED_KEYS_MAX, MIGRATE_FULL_MAX};
-use crate::wal::backup::{Omissions, StoredKey};
+use crate::wal::backup::{Omissions, StoredKey, quoted};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::process::ExitCode;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const FULL: &str = "the target is full: raise its memory.max_memory (maxmemory in Redis) or add \
     nodes, and run the same command again";
@@ -118,6 +117,24 @@ impl Report {
         self.problem(self.omission(&what.replace(char::is_control, " ")));
     }
 
+    /// Names data that the source does not offer, which is missing unless the user allows that.
+    pub(in crate::cli) fn partial_source(&mut self, line: String, is_allowed: bool) {
+        match is_allowed {
+            true => self.note(line),
+            false => self.problem(format!("{line}. If that is intended, add --allow-partial")),
+        }
+    }
+
+    /// Points out a `--match` that has selected nothing, after all keys were counted.
+    pub(in crate::cli) fn note_pattern(&mut self, pattern: Option<&str>) {
+        if let Some(pattern) = pattern.filter(|_| self.keys() == 0) {
+            self.note(format!(
+                "--match {} selects no keys; a pattern must match the whole name, as in 'user:*'",
+                quoted(pattern.as_bytes())
+            ));
+        }
+    }
+
     fn omission(&self, what: &str) -> String {
         format!("not {}: {what}", self.verb.unwrap_or("copied"))
     }
@@ -159,13 +176,12 @@ impl Report {
         }
         self.failed.0.entry(self.database).or_default().add(key, kind, reason);
         if self.failed_hashes.len() < MIGRATE_FAILED_KEYS_MAX {
-            self.failed_hashes.insert(xxh3_64_with_seed(key, self.database));
+            self.failed_hashes.insert(key_hash(self.database, key));
         }
     }
 
     pub(in crate::cli) fn has_failed(&self, database: u64, key: &[u8]) -> bool {
-        !self.failed_hashes.is_empty()
-            && self.failed_hashes.contains(&xxh3_64_with_seed(key, database))
+        !self.failed_hashes.is_empty() && self.failed_hashes.contains(&key_hash(database, key))
     }
 
     /// Counts a key of this type whose value differs on the target.
@@ -212,7 +228,7 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.keys() == 0 && self.is_complete() {
-            writeln!(f, "The source has no keys to copy.")?;
+            writeln!(f, "There are no keys to copy.")?;
         } else {
             writeln!(f, "copied: {} keys, {} MiB", self.copied, self.bytes >> 20)?;
         }

@@ -8,6 +8,7 @@ use crate::cli::client::{
     Client, ClientError, ClientLimits, Endpoint, Explained, OptionNames, Reply, call_within_rate,
     ends_connection, throttled_ms,
 };
+use crate::cli::cluster::document::{self, Status};
 use crate::cli::cluster::wait::pause;
 use crate::clock;
 use crate::limits::operators::{MIGRATE_PAUSE_MS, MIGRATE_TRIES_MAX};
@@ -212,6 +213,15 @@ impl Server {
         let info = Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
         self.is_crabcache |= info.text("crabcache_version").is_some();
         Ok(info)
+    }
+
+    /// The status of its cluster, if it is in a CrabCache cluster and the user may see that.
+    pub(super) fn cluster_status(&mut self) -> Result<Option<Status>, MigrateError> {
+        if !self.is_crabcache {
+            return Ok(None);
+        }
+        let text = self.call(&[b"CRABCACHE", b"STATUS"])?.into_text();
+        Ok(text.ok().and_then(|text| document::read(&text).ok()))
     }
 
     /// Number of keys in the database, if the server allows DBSIZE.

@@ -14,9 +14,11 @@ pub(super) type SlotMap = BTreeSet<(i64, i64, String)>;
 
 pub(super) struct Source {
     /// The server that the user named.
-    seed: Server,
+    pub(super) seed: Server,
     /// `None` unless the source is a Redis cluster.
     pub(super) slots: Option<SlotMap>,
+    /// The database that its port serves as 0, which is known once the keys were counted.
+    pub(super) zero: u64,
     nodes: Vec<Node>,
 }
 
@@ -54,7 +56,7 @@ impl Source {
         };
         let nodes = addresses.into_iter().map(node).collect();
         seed.disconnect();
-        Ok(Source { seed, slots, nodes })
+        Ok(Source { seed, slots, zero: 0, nodes })
     }
 
     pub(super) fn is_crabcache(&self) -> bool {

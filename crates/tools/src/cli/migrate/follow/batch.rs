@@ -6,12 +6,15 @@
 use super::command::Write;
 use super::ledger::{Key, hash_of};
 use crate::limits::operators::{FOLLOW_BATCH_READS_MAX, LOAD_BATCH_COMMANDS_MAX};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 /// What is done on the target for a command of the stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Replay(Write),
+    /// Reads the expiry time of the previous step's key. If that is unchanged, the step has found
+    /// the key, since a write to an expired key creates one without a TTL.
+    Probe(Key),
     /// Removes an element from a list.
     Pop(Write),
     /// Adds that element to another list.
@@ -60,9 +63,31 @@ impl Batch {
     }
 }
 
+/// The positions of the refused commands of a pipeline that can be repeated in order, because no
+/// later command on their keys has run. Each is given as its keys and whether it was refused.
+pub(super) fn repeatable(commands: &[(&[Key], bool)]) -> Vec<usize> {
+    let (mut overtaken, mut positions) = (HashSet::new(), Vec::new());
+    for (at, (keys, is_refused)) in commands.iter().enumerate().rev() {
+        if *is_refused && !keys.iter().any(|key| overtaken.contains(key)) {
+            positions.push(at);
+        } else {
+            overtaken.extend(*keys);
+        }
+    }
+    positions.reverse();
+    positions
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Batch, Step, Write};
+    use super::{Batch, Step, Write, repeatable};
+
+    #[test]
+    fn refused_command_is_repeated_unless_a_later_one_on_its_key_has_run() {
+        let [a, b] = [b"a", b"b"].map(|name| vec![(0, name.to_vec())]);
+        let commands = [(&a[..], true), (&b, true), (&a, false), (&a, true), (&b, true)];
+        assert_eq!(repeatable(&commands), [1, 3, 4]);
+    }
 
     #[test]
     fn moves_between_two_lists_share_two_pipelines() {

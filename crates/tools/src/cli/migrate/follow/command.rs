@@ -1,8 +1,7 @@
 //! Interprets a command of the replication stream: its keys, and its effect on their TTLs. Pure.
 
 use crate::command::parse::number;
-use crate::command::{Arg, Args, spec};
-use crate::wal::backup::without_unused_options;
+use crate::wal::backup::{self, without_unused_options};
 use bytes::Bytes;
 
 /// What a command of the stream means for the target.
@@ -252,13 +251,7 @@ fn option(words: &[Bytes], name: &str) -> Option<u64> {
 
 /// The first argument of an unknown command, such as a module's, counts as its key.
 fn key_positions(words: &[Bytes]) -> Vec<usize> {
-    let list: Vec<_> = words.iter().cloned().map(Arg::Shared).collect();
-    let args = Args::new(&[], &list);
-    let found = spec::lookup(&words[0]).and_then(|spec| match spec.subcommands() {
-        [] => Some(spec),
-        _ => spec::subcommand(spec, args.get(1)),
-    });
-    let mut keys: Vec<_> = found.map_or(vec![1], |spec| spec.key_positions(args).collect());
+    let mut keys = backup::key_positions(words).unwrap_or_else(|| vec![1]);
     if words[0].eq_ignore_ascii_case(b"SORT") {
         let store = words.windows(2).rposition(|pair| pair[0].eq_ignore_ascii_case(b"STORE"));
         keys = store.map(|at| at + 1).into_iter().collect();

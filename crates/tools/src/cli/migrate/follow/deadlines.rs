@@ -1,12 +1,13 @@
-//! Remembers when keys and hash fields expire. Pure.
+//! Remembers when keys and hash fields expire, in a temporary file if they are many.
 //!
 //! The target expires them by its own clock, so a command that arrives late may not find what it
 //! found on the source. These times show which commands that can be.
 
 use super::ledger::{Key, hash_of};
 use crate::limits::RESTORE_MEMORY_MAX;
-use crate::limits::operators::FOLLOW_DEADLINES_MAX;
-use std::collections::HashMap;
+use crate::wal::backup::SpillMap;
+use std::cell::OnceCell;
+use std::io;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Marks a hash of which any field may expire at any time.
@@ -16,16 +17,16 @@ const UNKNOWN: u64 = u64::MAX;
 pub(super) struct Deadlines {
     /// By the hash of a key or field. The complement of a key's hash has the latest time of its
     /// fields. The source's DEL or HDEL removes the entry of what has expired.
-    times: HashMap<u64, u64>,
+    times: SpillMap,
     /// Their number after they were last pruned.
-    pruned_len: usize,
-    /// Whether there were too many to remember.
-    pub(super) has_overflowed: bool,
+    pruned_len: u64,
+    /// The first error of the file, after which times may be missing.
+    pub(super) failure: OnceCell<io::Error>,
 }
 
 impl Deadlines {
     pub(super) fn of_key(&self, key: &Key) -> Option<u64> {
-        self.times.get(&hash_of(key)).copied()
+        self.get(hash_of(key))
     }
 
     pub(super) fn key_expires_by(&self, key: &Key, time_ms: u64) -> bool {
@@ -33,13 +34,13 @@ impl Deadlines {
     }
 
     pub(super) fn has_fields(&self, key: &Key) -> bool {
-        self.times.contains_key(&!hash_of(key))
+        self.get(!hash_of(key)).is_some()
     }
 
     pub(super) fn field_expires_by(&self, key: &Key, field: &[u8], time_ms: u64) -> bool {
-        self.times.get(&!hash_of(key)).is_some_and(|latest| {
-            let deadline = self.times.get(&xxh3_64_with_seed(field, hash_of(key)));
-            *latest == UNKNOWN || deadline.is_some_and(|deadline| *deadline <= time_ms)
+        self.get(!hash_of(key)).is_some_and(|latest| {
+            let deadline = self.get(xxh3_64_with_seed(field, hash_of(key)));
+            latest == UNKNOWN || deadline.is_some_and(|deadline| deadline <= time_ms)
         })
     }
 
@@ -50,7 +51,7 @@ impl Deadlines {
     pub(super) fn set_field(&mut self, key: &Key, field: &[u8], deadline_ms: Option<u64>) {
         let hash = hash_of(key);
         self.set(xxh3_64_with_seed(field, hash), deadline_ms);
-        self.set(!hash, deadline_ms.max(self.times.get(&!hash).copied()));
+        self.set(!hash, deadline_ms.max(self.get(!hash)));
     }
 
     /// Notes a new value of a key whose fields, if it has any with TTLs, are not known one by one.
@@ -76,18 +77,24 @@ impl Deadlines {
     /// Drops earlier times, in amortised constant time. No DEL follows for a key that was flushed
     /// or emptied.
     pub(super) fn prune(&mut self, before_ms: u64) {
-        if self.times.len() > 2 * self.pruned_len {
-            self.times.retain(|_, deadline| *deadline >= before_ms);
-            self.pruned_len = self.times.len();
+        if self.times.entries() > 2 * self.pruned_len {
+            let result = self.times.remove_below(before_ms);
+            self.check(result);
+            self.pruned_len = self.times.entries();
         }
     }
 
+    fn get(&self, hash: u64) -> Option<u64> {
+        self.check(self.times.get(hash))?
+    }
+
     fn set(&mut self, hash: u64, deadline_ms: Option<u64>) {
-        match deadline_ms {
-            Some(_) if self.times.len() >= FOLLOW_DEADLINES_MAX => self.has_overflowed = true,
-            Some(deadline) => drop(self.times.insert(hash, deadline)),
-            None => drop(self.times.remove(&hash)),
-        }
+        let result = self.times.set(hash, deadline_ms);
+        self.check(result);
+    }
+
+    fn check<T>(&self, result: io::Result<T>) -> Option<T> {
+        result.map_err(|error| self.failure.set(error)).ok()
     }
 }
 

@@ -9,7 +9,7 @@ use super::topology::{Role, Shard};
 use super::{Control, Run, repair};
 use crate::cli::client::Endpoint;
 use crate::cli::cluster::wait::pause;
-use crate::cli::migrate::loader::Loader;
+use crate::cli::migrate::loader::{Loader, WrittenKeys};
 use crate::cli::migrate::progress::Meter;
 use crate::cli::migrate::server::{Server, Side};
 use crate::cli::migrate::source::is_resharding;
@@ -238,6 +238,7 @@ impl<'a> Follower<'a> {
         link: &mut Link<'_>,
         target: Target,
     ) -> Result<Mirror<'a>, MigrateError> {
+        let starts_over = self.has_begun || self.control.have_slots_moved;
         if std::mem::replace(&mut self.has_begun, true) {
             self.run
                 .console
@@ -248,6 +249,7 @@ impl<'a> Follower<'a> {
         let (loader, mut meter) =
             (Loader::new(target, options.write_options()), Meter::new(true, options.rate, 0));
         let mut mirror = Mirror::new(loader, Scope::new(selection, self.shard));
+        mirror.loader.written = starts_over.then(WrittenKeys::default);
         *self.progress.lock() = Progress { phase: Phase::Loading, ..Progress::default() };
         let mut is_empty = true;
         let libraries = link.read_keys(|key| {
@@ -270,11 +272,15 @@ impl<'a> Follower<'a> {
             mirror.scope.clear(None, &mut mirror.loader)?;
         }
         (self.history.has_data, self.has_copied) = (!is_empty, true);
-        mirror.loader.flush()?;
+        // The keys that the source no longer has may have been evicted while the link was down.
+        mirror.has_deleted = mirror.scope.end_full_copy(&mut mirror.loader)?;
         for code in libraries.iter().filter(|_| options.pattern.is_none()) {
             mirror.load_library(code, options.replace)?;
         }
         self.progress.lock().keys = mirror.loader.report.copied;
+        if !self.shard.is_in_cluster() {
+            mirror.loader.report.note_pattern(options.pattern.as_deref());
+        }
         Ok(mirror)
     }
 
@@ -282,6 +288,7 @@ impl<'a> Follower<'a> {
     fn offset(&mut self, probe: &mut Server) -> Result<u64, MigrateError> {
         let (successor, error) = match Role::of(probe) {
             Ok(Role::Primary { offset, replicas }) => {
+                replicas.iter().for_each(|it| self.run.losses.prepare(&mut self.run.probe(it)));
                 self.candidates.extend(replicas.iter().cloned());
                 self.candidates.remove(&probe.endpoint.address);
                 *self.shard.replicas.lock() = replicas;
@@ -465,10 +472,8 @@ impl<'a> Follower<'a> {
         if let Some(event) = target.lost_writes(wait_ms)? {
             return Err(start_over(format!("{} {event}, and may have lost writes", target.server)));
         }
-        if mirror.ledger.deadlines.has_overflowed {
-            report.problem(
-                "too many TTLs to track: keys that were about to expire may differ".into(),
-            );
+        if let Some(error) = mirror.ledger.deadlines.failure.take() {
+            return Err(MigrateError::Temporary(error));
         }
         let losses = self.run.losses.report.lock();
         for report in [&*report, &*losses] {

@@ -1,5 +1,4 @@
 //! Tracks the keys and hash fields whose value on the target does not match the stream's position.
-//! Pure.
 //!
 //! A key is *stale* if a command on it could not be replayed, or arrived after it had expired on
 //! the target. It is read from the source together with the source's offset. It is then *ahead*
@@ -11,16 +10,16 @@
 use super::command::{Expiry, Write};
 use super::deadlines::Deadlines;
 use crate::cli::client::Reply;
+use crate::cli::migrate::key_hash;
 use crate::limits::operators::{FOLLOW_REREAD_PAUSE_MS_MAX, FOLLOW_REREAD_PAUSE_MS_MIN};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::RangeInclusive;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The source's database and name of a key.
 pub(super) type Key = (u64, Vec<u8>);
 
 pub(super) fn hash_of((database, name): &Key) -> u64 {
-    xxh3_64_with_seed(name, *database)
+    key_hash(*database, name)
 }
 
 /// A field of a hash as the source had it at an offset.

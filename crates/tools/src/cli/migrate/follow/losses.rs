@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 pub(super) struct Losses {
     /// The primaries by their addresses. The lock is not held while one of them is asked.
     watched: Mutex<BTreeMap<String, Watched>>,
+    /// The counters of the servers that may be watched later.
+    prepared: Mutex<BTreeMap<String, Evictions>>,
     pub(super) report: Mutex<Report>,
 }
 
@@ -22,10 +24,22 @@ struct Watched {
 }
 
 impl Losses {
-    /// Counts the evictions of a primary from now on, unless they are counted already.
+    /// Reads the counter of a server once, before it is followed. A replica can evict as soon as it
+    /// is promoted, which may be long before the follower reaches it.
+    pub(super) fn prepare(&self, server: &mut Server) {
+        let address = server.endpoint.address.clone();
+        if self.get(server).is_none() && !self.prepared.lock().contains_key(&address) {
+            let evictions = Evictions::of(server);
+            self.prepared.lock().insert(address, evictions);
+        }
+    }
+
+    /// Counts the evictions of a primary since [`Losses::prepare`], or else since it has started.
     pub(super) fn watch(&self, primary: &mut Server) {
         if self.get(primary).is_none() {
-            let watched = Watched { evictions: Evictions::of(primary), has_deleted: false };
+            let earlier = self.prepared.lock().remove(&primary.endpoint.address);
+            let watched =
+                Watched { evictions: Evictions::since(earlier, primary), has_deleted: false };
             self.watched.lock().insert(primary.endpoint.address.clone(), watched);
         }
     }

@@ -61,6 +61,8 @@ struct Control {
     is_finishing: AtomicBool,
     /// End now.
     is_cancelled: AtomicBool,
+    /// Keep the keys that earlier followers have copied, until the new copy is complete.
+    have_slots_moved: bool,
 }
 
 /// Follows until a signal arrives. Returns whether the target then equals the source.
@@ -68,9 +70,10 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
     let (run, mut shards) = prepare(options)?;
     let mut signals = Signals::new().map_err(|error| MigrateError::Fatal(error.to_string()))?;
     let informant = &mut Server::probe(Side::Source, run.from.clone());
+    let mut have_slots_moved = false;
     loop {
         let progress: Vec<Mutex<Progress>> = shards.iter().map(|_| Mutex::default()).collect();
-        let control = Control::default();
+        let control = Control { have_slots_moved, ..Control::default() };
         let (moved, results) = thread::scope(|threads| {
             let (run, control) = (&run, &control);
             let start = |(shard, progress)| {
@@ -94,6 +97,7 @@ pub(super) fn run(options: &MigrateOptions) -> Result<bool, MigrateError> {
             run.console.event("the source's slots have moved: waiting until they are stable");
             shards = run.await_stable_slots(moved, &mut signals, informant)?;
             run.console.event("starting over with a full copy");
+            have_slots_moved = true;
             continue;
         }
         let total = Progress::total(&progress);
@@ -138,11 +142,12 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
     }
     overlap::check(&mut source, &mut target, options.replace)?;
     let (shards, console) = (Shard::all(source.slots.as_ref(), &from), Console::new(options.quiet));
-    let mut databases = vec![map.chosen().unwrap_or(0)];
+    let (mut databases, losses) = (vec![map.chosen().unwrap_or(0)], Losses::default());
     for shard in &shards {
         let address = shard.address.lock().clone();
         let mut server = Server::new(Side::Source, Endpoint { address, ..from.clone() });
         source_offset(&mut server)?;
+        losses.prepare(&mut server);
         let (info, shift_ms) =
             (server.info(&[])?, target.clock_shift_ms(server.clock_offset_ms()?));
         let major = info.text("redis_version").and_then(|it| it.split('.').next()?.parse().ok());
@@ -162,7 +167,7 @@ fn prepare(options: &MigrateOptions) -> Result<(Run<'_>, Vec<Shard>), MigrateErr
         // The default database is claimed only for a source that reports no others.
         databases.remove(0);
     }
-    let (claimed, libraries, losses, histories) = Default::default();
+    let (claimed, libraries, histories) = Default::default();
     let selection = Selection { options, map, offer: target.databases()?, claimed, libraries };
     let mut loader = Loader::new(target, options.write_options());
     databases.into_iter().try_for_each(|number| selection.claim(number, &mut loader).map(drop))?;

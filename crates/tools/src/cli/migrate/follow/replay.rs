@@ -1,14 +1,14 @@
 //! Sends a batch to the target, and notes in the ledger where the result may differ from the
 //! source's.
 
-use super::batch::{Batch, Pipeline, Step};
-use super::command::Write;
+use super::batch::{Batch, Pipeline, Step, repeatable};
+use super::command::{Expiry, Write};
 use super::ledger::Key;
 use super::mirror::Mirror;
 use super::repair::{deadline_in, stored_key};
-use crate::cli::client::Reply;
+use crate::cli::client::{Reply, throttled_ms};
 use crate::cli::migrate::MigrateError;
-use crate::limits::operators::MIGRATE_CLOCK_TOLERANCE_MS;
+use crate::limits::operators::{FOLLOW_EXPIRY_PROBE_MS, MIGRATE_CLOCK_TOLERANCE_MS};
 use crate::wal::backup::StoredKey;
 use bytes::Bytes;
 use std::collections::{BTreeSet, HashMap};
@@ -24,31 +24,80 @@ struct Inputs {
 pub(super) fn send(mirror: &mut Mirror<'_>, batch: Batch) -> Result<(), MigrateError> {
     let mut inputs = Inputs::default();
     for pipeline in batch.pipelines {
-        let steps = complete_second_steps(mirror, pipeline, &mut inputs)?;
-        let mut commands = Vec::new();
-        for (step, _) in &steps {
-            match step {
-                Step::Replay(write) | Step::Pop(write) => commands.push(mirror.renamed(write)),
-                Step::Read(keys) => commands.extend(keys.iter().flat_map(|(_, name)| {
-                    let name = Bytes::from(mirror.loader.writer.name(name));
-                    ["DUMP", "PEXPIRETIME"].map(|command| vec![command.into(), name.clone()])
-                })),
-                Step::Push(_) | Step::Store(..) => {}
-            }
+        let mut steps = complete_second_steps(mirror, pipeline, &mut inputs)?;
+        // A probe could overtake a throttled write that is repeated.
+        if !batch.is_repeatable {
+            steps = with_probes(mirror, steps);
         }
-        mirror.select(mirror.selected)?;
-        let commands =
-            commands.iter().map(|words| words.iter().map(|it| &it[..]).collect::<Vec<_>>());
-        let server = &mut mirror.loader.writer.target.server;
-        // A throttled write cannot be repeated after a later one on its key, which is then stale.
-        let replies = if batch.is_repeatable {
-            server.pipeline(commands)
-        } else {
-            server.send_once(commands)
-        };
-        judge(mirror, steps, replies?, &mut inputs)?;
+        let replies = execute(mirror, &steps, batch.is_repeatable)?;
+        judge(mirror, steps, replies, &mut inputs)?;
     }
     Ok(())
+}
+
+/// Adds a probe after each write to a key that is about to expire.
+fn with_probes(mirror: &Mirror<'_>, pipeline: Pipeline) -> Pipeline {
+    let soon_ms = mirror.loader.writer.target.now_ms() + FOLLOW_EXPIRY_PROBE_MS;
+    let (mut steps, mut expiring) = (Vec::new(), BTreeSet::new());
+    for (step, offset) in pipeline {
+        let mut probe = None;
+        if let Step::Replay(write) | Step::Pop(write) = &step
+            && let Ok([key]) = <[Key; 1]>::try_from(mirror.keys(write, &write.keys))
+        {
+            let is_expiring = |key| {
+                expiring.contains(key) || mirror.ledger.deadlines.key_expires_by(key, soon_ms)
+            };
+            match write.expiry() {
+                Expiry::Kept if is_expiring(&key) => probe = Some((Step::Probe(key), offset)),
+                Expiry::Set(Some(at)) if at <= soon_ms => drop(expiring.insert(key)),
+                _ => {}
+            }
+        }
+        steps.push((step, offset));
+        steps.extend(probe);
+    }
+    steps
+}
+
+/// Sends a pipeline, and repeats what a rate limit has refused as far as the order allows.
+fn execute(
+    mirror: &mut Mirror<'_>,
+    steps: &Pipeline,
+    is_repeatable: bool,
+) -> Result<Vec<Reply>, MigrateError> {
+    let read = |command: &'static str, key: &Key| {
+        (vec![command.into(), mirror.loader.writer.name(&key.1).into()], vec![key.clone()])
+    };
+    let mut commands: Vec<(Vec<Bytes>, Vec<Key>)> = Vec::new();
+    for (step, _) in steps {
+        match step {
+            Step::Replay(write) | Step::Pop(write) => {
+                commands.push((mirror.renamed(write), mirror.keys(write, &write.keys)));
+            }
+            Step::Probe(key) => commands.push(read("PEXPIRETIME", key)),
+            Step::Read(keys) => {
+                commands
+                    .extend(keys.iter().flat_map(|it| [read("DUMP", it), read("PEXPIRETIME", it)]));
+            }
+            Step::Push(_) | Step::Store(..) => {}
+        }
+    }
+    mirror.select(mirror.selected)?;
+    let server = &mut mirror.loader.writer.target.server;
+    let words: Vec<Vec<&[u8]>> =
+        commands.iter().map(|(words, _)| words.iter().map(|it| &it[..]).collect()).collect();
+    if is_repeatable {
+        return server.pipeline(words);
+    }
+    let mut replies = server.send_once(&words)?;
+    if server.has_throttled {
+        let refusals = replies.iter().map(|reply| throttled_ms(reply).is_some());
+        let results: Vec<_> = commands.iter().map(|(_, keys)| &keys[..]).zip(refusals).collect();
+        for at in repeatable(&results) {
+            replies[at] = server.call(&words[at])?;
+        }
+    }
+    Ok(replies)
 }
 
 /// Executes the stores of a pipeline, and gives its pushes their elements.
@@ -101,15 +150,28 @@ fn judge(
     let now_ms = mirror.loader.writer.target.now_ms() + MIGRATE_CLOCK_TOLERANCE_MS;
     let (mut replies, mut hashes) = (replies.into_iter(), BTreeSet::new());
     let mut next = || replies.next().unwrap_or(Reply::Null);
-    for (step, offset) in steps {
+    let mut steps = steps.into_iter().peekable();
+    while let Some((step, offset)) = steps.next() {
+        // The reply to a write, and a time that the target had not passed when it ran.
+        let mut result = || {
+            let reply = next();
+            let Some((Step::Probe(key), _)) = steps.next_if(|it| matches!(it.0, Step::Probe(_)))
+            else {
+                return (reply, now_ms);
+            };
+            let found = deadline_in(next()).ok().flatten();
+            let unchanged = found.filter(|_| found == mirror.ledger.deadlines.of_key(&key));
+            (reply, unchanged.map_or(now_ms, |at| now_ms.min(at.saturating_sub(1))))
+        };
         match step {
             Step::Replay(write) => {
-                mirror.judge(&write, offset, &next(), now_ms);
+                let (reply, ran_ms) = result();
+                mirror.judge(&write, offset, &reply, ran_ms);
                 hashes.extend(expiring_hashes(mirror, &write));
             }
             Step::Pop(write) => {
-                let reply = next();
-                match (mirror.judge(&write, offset, &reply, now_ms), reply) {
+                let (reply, ran_ms) = result();
+                match (mirror.judge(&write, offset, &reply, ran_ms), reply) {
                     (true, Reply::Bulk(element)) => {
                         drop(inputs.elements.insert(offset, element.into()))
                     }
@@ -130,7 +192,7 @@ fn judge(
                 let has_fields = keys.iter().any(|key| ledger.deadlines.has_fields(key));
                 inputs.values.extend(is_valid.then_some((offset, (values, has_fields))));
             }
-            Step::Push(_) | Step::Store(..) => {}
+            Step::Probe(_) | Step::Push(_) | Step::Store(..) => {}
         }
     }
     check_hash_ttls(mirror, hashes)

@@ -2,7 +2,7 @@
 
 use super::topology::Shard;
 use crate::cli::client::{ClientError, Reply};
-use crate::cli::migrate::loader::Loader;
+use crate::cli::migrate::loader::{Loader, WrittenKeys};
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::Side;
 use crate::cli::migrate::source::Scan;
@@ -27,7 +27,7 @@ pub(super) struct Selection<'a> {
 pub(super) struct Scope<'a> {
     pub(super) selection: &'a Selection<'a>,
     shard: &'a Shard,
-    /// The target's number of each database that has been emptied for this copy.
+    /// The target's number of each database that this copy has used.
     routes: BTreeMap<u64, u64>,
 }
 
@@ -91,7 +91,8 @@ impl<'a> Scope<'a> {
             && self.shard.owns(name)
     }
 
-    /// The target's number of a database. The first call removes what an earlier copy left there.
+    /// The target's number of a database. The first call empties it, unless the loader records
+    /// its keys for [`Scope::end_full_copy`].
     pub(super) fn route(
         &mut self,
         database: u64,
@@ -101,15 +102,46 @@ impl<'a> Scope<'a> {
             return Ok(*to);
         }
         let to = self.selection.claim(database, loader)?;
-        self.selection.scan(to, loader, |loader, mut names| {
-            names.retain(|name| self.shard.owns(name));
-            delete(loader, database, &names)
-        })?;
+        if loader.written.is_none() {
+            self.delete_except(&WrittenKeys::default(), database, loader)?;
+        }
         self.routes.insert(database, to);
         Ok(to)
     }
 
-    /// Deletes the keys of one database, or of all.
+    /// Deletes the keys of earlier copies that this one has not overwritten. Returns whether there
+    /// were any.
+    pub(super) fn end_full_copy(&mut self, loader: &mut Loader) -> Result<bool, MigrateError> {
+        loader.flush()?;
+        let Some(written) = loader.written.take() else { return Ok(false) };
+        let mut has_deleted = false;
+        for database in self.routes.keys() {
+            has_deleted |= self.delete_except(&written, *database, loader)?;
+        }
+        Ok(has_deleted)
+    }
+
+    fn delete_except(
+        &self,
+        kept: &WrittenKeys,
+        database: u64,
+        loader: &mut Loader,
+    ) -> Result<bool, MigrateError> {
+        let (to, mut has_deleted) = (self.selection.claim(database, loader)?, false);
+        self.selection.scan(to, loader, |loader, names| {
+            let mut obsolete = Vec::new();
+            for name in names {
+                if self.shard.owns(&name) && !kept.contains(database, &name)? {
+                    obsolete.push(name);
+                }
+            }
+            has_deleted |= !obsolete.is_empty();
+            delete(loader, database, &obsolete)
+        })?;
+        Ok(has_deleted)
+    }
+
+    /// Deletes the keys of one database, or of all, at the time that [`Scope::route`] describes.
     pub(super) fn clear(
         &mut self,
         only: Option<u64>,
