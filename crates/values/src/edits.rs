@@ -4,7 +4,8 @@
 use crate::element::{Field, put_field, score_bytes};
 use crate::limits::SPARE_BYTES;
 use crate::run::{put_bytes, put_number, take_bytes, take_number};
-use crate::{Kind, element, stream};
+use crate::sequence::Position;
+use crate::{Kind, Large, View, element, stream};
 
 const PUT: u8 = 1;
 const DROP: u8 = 2;
@@ -65,10 +66,23 @@ impl<'a> Elements<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EditsError;
 
+/// Where the element of an edit is in a large collection, if that is known from a search.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Hint(pub(crate) Option<Position>);
+
 /// Changes of one collection, in order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct Edits {
     bytes: Vec<u8>,
+    /// For the first change only, since it moves the elements of the others.
+    hint: Hint,
+}
+
+impl PartialEq for Edits {
+    fn eq(&self, other: &Edits) -> bool {
+        self.bytes == other.bytes
+    }
 }
 
 impl Edits {
@@ -90,6 +104,25 @@ impl Edits {
     /// Removes all changes, but keeps the memory.
     pub fn clear(&mut self) {
         self.bytes.clear();
+        self.hint = Hint::default();
+    }
+
+    /// Like [`View::find`], and saves the first change a second search. That change must be for the
+    /// name that was searched last, and the collection must not change before it is applied.
+    #[doc(hidden)]
+    #[inline]
+    pub fn find<'a>(&mut self, view: View<'a>, name: &[u8]) -> Option<&'a [u8]> {
+        let named = view.as_large().and_then(Large::named).filter(|_| self.is_empty());
+        let Some(named) = named else { return view.find(name) };
+        let (element, position) = named.search(name);
+        self.hint = Hint(position);
+        element
+    }
+
+    /// The hint for the first change.
+    #[doc(hidden)]
+    pub fn hint(&self) -> &Hint {
+        &self.hint
     }
 
     /// Adds a member to a set, or a value to the end of a list.
@@ -145,7 +178,10 @@ impl Edits {
 
     #[inline]
     fn begin(&mut self, edit: u8) {
-        self.bytes.reserve(SPARE_BYTES);
+        // Allocating directly is faster than growing an empty vector.
+        if self.bytes.capacity() == 0 {
+            self.bytes = Vec::with_capacity(SPARE_BYTES);
+        }
         self.bytes.push(edit);
     }
 }
@@ -154,6 +190,7 @@ impl Edits {
 ///
 /// # Errors
 /// When the bytes are no changes of such a collection.
+#[inline(always)]
 pub fn decode<'a>(kind: Kind, bytes: &mut &'a [u8]) -> Result<Option<Edit<'a>>, EditsError> {
     let Some((&op, rest)) = bytes.split_first() else { return Ok(None) };
     *bytes = rest;
@@ -170,6 +207,7 @@ pub fn decode<'a>(kind: Kind, bytes: &mut &'a [u8]) -> Result<Option<Edit<'a>>, 
     edit.map(Some).ok_or(EditsError)
 }
 
+#[inline]
 fn take_splice<'a>(kind: Kind, bytes: &mut &'a [u8]) -> Option<Edit<'a>> {
     let (at, remove, len) = (take_number(bytes)?, take_number(bytes)?, take_number(bytes)?);
     if len > 0 && kind != Kind::List {

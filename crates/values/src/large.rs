@@ -2,8 +2,8 @@
 
 mod deadlines;
 
-use crate::edits::{Edit, Edits};
-use crate::element::{field, member};
+use crate::edits::{Edit, Edits, Hint};
+use crate::element::{self, field, member};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
 use crate::run::Packed;
 use crate::sequence::{Names, Order, Sequence};
@@ -102,6 +102,7 @@ impl Large {
     }
 
     /// Memory that it uses, with what the allocator adds. What clones share counts for each.
+    #[inline]
     pub fn bytes(&self) -> usize {
         size_of::<Large>()
             + self.deadlines.bytes()
@@ -124,39 +125,28 @@ impl Large {
 
     /// Applies one change.
     pub fn apply(&mut self, edit: &Edit<'_>) {
-        if self.kind == Kind::Hash {
-            self.note_deadline(edit);
-        }
+        self.apply_with(edit, Hint::default());
+    }
+
+    /// Applies one change, without a search if the hint has the position of its element.
+    #[doc(hidden)]
+    pub fn apply_with(&mut self, edit: &Edit<'_>, hint: Hint) {
         match (&mut self.form, *edit) {
-            (Form::Plain(elements), Edit::Put(element)) => match self.kind {
-                Kind::List => elements.push(element),
-                Kind::Set | Kind::Sorted | Kind::Hash | Kind::Stream => elements.put(element),
-            },
-            (Form::Plain(elements), Edit::Drop(name)) => elements.remove(name),
+            (Form::Plain(list), Edit::Put(element)) if self.kind == Kind::List => {
+                list.push(element)
+            }
+            (_, Edit::Put(new)) => self.replace(element::name(self.kind, new), Some(new), hint),
+            (_, Edit::Drop(name)) => self.replace(name, None, hint),
             (Form::Plain(list), Edit::Splice { at, remove, elements }) => {
                 if self.kind == Kind::List {
                     list.splice(place(at), place(remove), elements);
-                }
-            }
-            (Form::Sorted { ordered, named }, Edit::Put(element)) => {
-                let old = named.find(member(element).name);
-                if old != Some(element) {
-                    old.iter().for_each(|old| ordered.remove_sorted(old));
-                    ordered.insert_sorted(element);
-                    named.put(element);
-                }
-            }
-            (Form::Sorted { ordered, named }, Edit::Drop(name)) => {
-                if let Some(old) = named.find(name) {
-                    ordered.remove_sorted(old);
-                    named.remove(name);
                 }
             }
             (Form::Sorted { ordered, named }, Edit::Splice { at, remove, .. }) => {
                 let (at, remove) = (place(at), place(remove));
                 let (leaves, skipped) = ordered.leaves_from(at);
                 for element in leaves.flatten().skip(skipped).take(remove) {
-                    named.remove(member(element).name);
+                    named.remove_at(named.search(member(element).name).1);
                 }
                 ordered.cut(at, remove);
             }
@@ -165,21 +155,37 @@ impl Large {
         }
     }
 
-    /// Notes the deadline that a field of a hash gets or loses. The change itself follows.
-    fn note_deadline(&mut self, edit: &Edit<'_>) {
-        let (name, new) = match *edit {
-            Edit::Put(element) => (field(element).name, Some(field(element))),
-            Edit::Drop(name) => (name, None),
-            Edit::Splice { .. } | Edit::Stream(_) => return,
+    /// Adds, replaces or removes the element with this name.
+    fn replace(&mut self, name: &[u8], new: Option<&[u8]>, hint: Hint) {
+        let (named, ordered) = match &mut self.form {
+            Form::Plain(named) => (named, None),
+            Form::Sorted { ordered, named } => (named, Some(ordered)),
+            Form::Stream(_) => return,
         };
-        if self.deadlines.is_empty() && new.is_none_or(|new| new.deadline.is_none()) {
-            return;
+        debug_assert!(hint.0.is_none() || hint.0 == named.search(name).1, "an outdated hint");
+        let at = hint.0.or_else(|| named.search(name).1);
+        let old = || named.element_at(at?);
+        if let Some(ordered) = ordered {
+            let old = old();
+            if old == new {
+                return;
+            }
+            old.into_iter().for_each(|old| ordered.remove_sorted(old));
+            new.into_iter().for_each(|new| ordered.insert_sorted(new));
+        } else if self.kind == Kind::Hash {
+            let new = new.map(field);
+            if !self.deadlines.is_empty() || new.is_some_and(|new| new.deadline.is_some()) {
+                self.deadlines.change(old().map(field), new);
+            }
         }
-        let Form::Plain(fields) = &self.form else { return };
-        self.deadlines.change(fields.find(name).map(field), new);
+        match new {
+            Some(new) => named.put_at(at, new),
+            None => named.remove_at(at),
+        }
     }
 
     /// The packed form, if it is small enough again.
+    #[inline]
     pub fn shrunk(&self) -> Option<Packed> {
         let elements = self.elements()?;
         if elements.len() > PACKED_ELEMENTS_MAX / 2 {

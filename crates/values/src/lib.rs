@@ -13,7 +13,7 @@ pub mod stream;
 mod view;
 
 pub use collection::Collection;
-pub use edits::{Edit, Edits, EditsError, decode};
+pub use edits::{Edit, Edits, EditsError, Hint, decode};
 pub use element::{Field, Member, field, member, score_bytes};
 pub use large::Large;
 pub use limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};

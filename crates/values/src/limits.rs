@@ -27,10 +27,10 @@ pub(crate) const CHUNK_ENTRIES_MAX: usize = if cfg!(test) { 4 } else { 128 };
 pub(crate) const SHARED_PART_BYTES: usize = 16 * 1024;
 /// Most levels of chunks. Neighbours that are small are joined, so a chunk has a third of its
 /// entries on average.
-pub(crate) const HEIGHT_MAX: usize = 32;
+pub(crate) const HEIGHT_MAX: usize = if cfg!(test) { 32 } else { 18 };
 
 const _: () = assert!(PACKED_ELEMENTS_MAX <= PACKED_BYTES_MAX);
 const _: () = assert!(LEAF_BYTES_MAX <= PACKED_BYTES_MAX, "a packed run becomes at least one leaf");
 const _: () = assert!(LONG_LEAF_BYTES_MAX / 4 <= u16::MAX as usize, "spare bytes have 16 bits");
 const _: () = assert!(CHUNK_ENTRIES_MAX >= 4, "halves of a chunk have at least two entries");
-const _: () = assert!(CHUNK_ENTRIES_MAX <= u8::MAX as usize, "steps of a path are bytes");
+const _: () = assert!(CHUNK_ENTRIES_MAX.is_power_of_two(), "steps of a path are whole bits");

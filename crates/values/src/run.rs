@@ -38,7 +38,7 @@ impl Deref for Number {
 }
 
 /// Appends a number.
-#[inline]
+#[inline(always)]
 pub(crate) fn put_number(out: &mut Vec<u8>, n: u64) {
     if n < 0x80 { out.push(n as u8) } else { out.extend_from_slice(&Number::new(n)) }
 }
@@ -81,6 +81,7 @@ pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Appends bytes behind their length.
+#[inline]
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

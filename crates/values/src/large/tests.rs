@@ -18,7 +18,15 @@ fn empty(kind: Kind) -> Large {
 fn apply(large: &mut Large, edits: &Edits) {
     let mut bytes = edits.bytes();
     while let Some(edit) = decode(large.kind(), &mut bytes).expect("valid edits") {
-        large.apply(&edit);
+        // About half of the edits get a hint.
+        let mut searched = Edits::new();
+        match edit {
+            _ if large.view().len().is_multiple_of(2) => None,
+            Edit::Put(element) => searched.find(large.view(), &name(large.kind(), element)),
+            Edit::Drop(name) => searched.find(large.view(), name),
+            Edit::Splice { .. } | Edit::Stream(_) => None,
+        };
+        large.apply_with(&edit, *searched.hint());
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::leaf::Leaf;
 use super::pack::{Growth, divide, insert, into_leaves, new_size, trim};
-use super::read::Spot;
+use super::read::{Position, Spot};
 use super::{Below, Chunk, Entry, Order, Path, Sequence, chunk_size};
 use crate::edits::Elements;
 use crate::limits::{CHUNK_ENTRIES_MAX, SHARED_PART_BYTES};
@@ -18,6 +18,7 @@ struct Patch<'p> {
     path: Path,
     from: usize,
     to: usize,
+    leaf_bytes: usize,
     removed: u64,
     /// Packed elements in two pieces.
     new: [&'p [u8]; 2],
@@ -27,34 +28,41 @@ struct Patch<'p> {
 impl<'p> Patch<'p> {
     /// Removes the element that was found, if there is one.
     fn remove(spot: &Spot<'_>) -> Patch<'p> {
-        let removed = u64::from(spot.element.is_some());
-        Patch { path: spot.path, from: spot.from, to: spot.to, removed, new: [&[]; 2], added: 0 }
+        Patch::remove_at(spot.at)
+    }
+
+    fn remove_at(Position { path, from, to, leaf_bytes }: Position) -> Patch<'p> {
+        Patch { path, from, to, leaf_bytes, removed: u64::from(from < to), new: [&[]; 2], added: 0 }
     }
 
     /// Inserts an element before what was found.
     fn insert(spot: &Spot<'_>) -> Patch<'p> {
-        Patch { removed: 0, to: spot.from, ..Patch::remove(spot) }
+        Patch { removed: 0, to: spot.at.from, ..Patch::remove(spot) }
+    }
+
+    /// The size of the leaf's elements afterwards.
+    fn bytes_after(&self) -> usize {
+        self.leaf_bytes - (self.to - self.from) + self.new[0].len() + self.new[1].len()
     }
 
     fn shrinks(&self) -> bool {
-        self.to - self.from > self.new[0].len() + self.new[1].len()
+        self.bytes_after() < self.leaf_bytes
     }
 }
 
 impl Sequence {
-    /// Adds an element, or replaces the one with its name. Only for the order of hashes.
-    pub(crate) fn put(&mut self, element: &[u8]) {
-        self.plant();
-        let Order::Hash(names) = &self.order else { return };
-        let patch = self.spot_of(names.name(element)).as_ref().map(Patch::remove);
-        self.put_by(patch, element);
+    /// Puts an element where [`Sequence::search`] has ended for its name.
+    pub(crate) fn put_at(&mut self, at: Option<Position>, element: &[u8]) {
+        match at {
+            Some(at) => self.put_by(Some(Patch::remove_at(at)), element),
+            None => self.push(element),
+        }
     }
 
-    /// Removes the element with this name. Only for the order of hashes.
-    pub(crate) fn remove(&mut self, name: &[u8]) {
-        let spot = self.spot_of(name).filter(|spot| spot.element.is_some());
-        if let Some(patch) = spot.as_ref().map(Patch::remove) {
-            self.change(&patch);
+    /// Removes the element that [`Sequence::search`] has found, if there is one.
+    pub(crate) fn remove_at(&mut self, at: Option<Position>) {
+        if let Some(at) = at.filter(|at| at.from < at.to) {
+            self.change(&Patch::remove_at(at));
         }
     }
 
@@ -73,7 +81,7 @@ impl Sequence {
         }
     }
 
-    /// Appends an element. Only for the order of places.
+    /// Appends an element. Only for the order of places, or for the first element.
     pub(crate) fn push(&mut self, element: &[u8]) {
         self.plant();
         let patch = self.spot_at(self.len()).as_ref().map(Patch::insert);
@@ -85,15 +93,15 @@ impl Sequence {
         let at = at.min(self.len());
         let remove = remove.min(self.len() - at);
         let replaces_one = remove == 1 && !new.is_empty();
-        if !replaces_one {
+        if remove > 0 && !replaces_one {
             self.cut(at, remove);
         }
         if new.is_empty() {
             return;
         }
         self.plant();
-        let as_patch = if replaces_one { Patch::remove } else { Patch::insert };
-        if let Some(patch) = self.spot_at(at).as_ref().map(as_patch) {
+        if let Some(spot) = self.spot_at(at) {
+            let patch = if replaces_one { Patch::remove(&spot) } else { Patch::insert(&spot) };
             self.change(&Patch { new: [new.bytes(), &[]], added: new.len() as u64, ..patch });
         }
     }
@@ -143,10 +151,38 @@ impl Sequence {
     }
 
     fn change(&mut self, patch: &Patch<'_>) {
+        self.len = self.len + patch.added - patch.removed;
+        let (bytes, max) = (patch.bytes_after(), self.order.leaf_bytes_max());
+        if bytes > max || patch.shrinks() && is_small(bytes, max) {
+            return self.reshape(patch);
+        }
+        // The usual case: no leaf is divided or joined, so nothing happens on the way back up.
+        let (mut chunk, mut path) = (&mut self.root, patch.path);
+        while let Some(step) = path.take_step() {
+            if Arc::strong_count(chunk) > 1 {
+                self.bytes -= chunk_size(chunk);
+                self.bytes += chunk_size(Arc::make_mut(chunk));
+            }
+            let entry = &mut Arc::make_mut(chunk)[step];
+            entry.len = entry.len + patch.added - patch.removed;
+            match &mut entry.below {
+                Below::Chunk(below) => chunk = below,
+                Below::Leaf(leaf) => {
+                    self.bytes -= leaf.size();
+                    leaf.splice(patch.from, patch.to, patch.new);
+                    self.bytes += leaf.size();
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Applies a patch after which its leaf may be too large or too small.
+    #[inline(never)]
+    fn reshape(&mut self, patch: &Patch<'_>) {
         let mut gardener = Gardener { order: &self.order, bytes: &mut self.bytes };
         let ends = Ends { first: true, last: true };
-        let more = gardener.change(&mut self.root, patch.path.steps(), ends, patch);
-        self.len = self.len + patch.added - patch.removed;
+        let more = gardener.change(&mut self.root, patch.path, ends, patch);
         if more.is_empty() { self.lower() } else { self.raise(more) }
     }
 
@@ -201,12 +237,11 @@ impl Gardener<'_> {
     fn change(
         &mut self,
         chunk: &mut Arc<Chunk>,
-        steps: &[u8],
+        mut path: Path,
         ends: Ends,
         patch: &Patch<'_>,
     ) -> Vec<Entry> {
-        let Some((step, steps)) = steps.split_first() else { return Vec::new() };
-        let at = usize::from(*step);
+        let Some(at) = path.take_step() else { return Vec::new() };
         *self.bytes -= chunk_size(chunk);
         let chunk = Arc::make_mut(chunk);
         let ends = Ends { first: ends.first && at == 0, last: ends.last && at + 1 == chunk.len() };
@@ -214,7 +249,7 @@ impl Gardener<'_> {
         let len = entry.len + patch.added - patch.removed;
         let more = match &mut entry.below {
             Below::Leaf(leaf) => self.change_leaf(leaf, len, ends, patch),
-            Below::Chunk(below) => self.change(below, steps, ends, patch),
+            Below::Chunk(below) => self.change(below, path, ends, patch),
         };
         entry.len = len - more.iter().map(|entry| entry.len).sum::<u64>();
         let mut neighbours = Vec::new();
@@ -241,9 +276,8 @@ impl Gardener<'_> {
     ) -> Vec<Entry> {
         *self.bytes -= leaf.size();
         let old = leaf.elements();
-        let added = patch.new[0].len() + patch.new[1].len();
         let mut more = Vec::new();
-        if self.order.fits_leaf(old.len() - (patch.to - patch.from) + added, len as usize) {
+        if self.order.fits_leaf(patch.bytes_after(), len as usize) {
             leaf.splice(patch.from, patch.to, patch.new);
         } else {
             let growth = match ends {
@@ -316,7 +350,7 @@ impl Gardener<'_> {
             return;
         }
         let (size, max) = fill(self.order, &entry.below);
-        if size >= max / 4 {
+        if !is_small(size, max) {
             return;
         }
         let has_room = |other: Option<&Entry>| {
@@ -381,6 +415,11 @@ impl Gardener<'_> {
         }
         freed
     }
+}
+
+/// Whether a leaf or chunk of this size is joined with a neighbour that has room.
+fn is_small(size: usize, max: usize) -> bool {
+    size < max / 4
 }
 
 /// How much a subtree's uppermost part has of what it may have.

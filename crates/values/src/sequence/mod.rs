@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use leaf::Leaf;
 
-use crate::limits::HEIGHT_MAX;
+use crate::limits::{CHUNK_ENTRIES_MAX, HEIGHT_MAX};
 use crate::run::take_bytes;
 
 pub(crate) use leaf::allocated;
 pub(crate) use order::{Names, Order};
-pub(crate) use read::{LeafElements, Leaves};
+pub(crate) use read::{LeafElements, Leaves, Position};
 
 /// Elements in order.
 #[derive(Clone, Debug)]
@@ -53,21 +53,32 @@ enum Below {
     Chunk(Arc<Chunk>),
 }
 
-/// The steps from the root to a leaf: an index in each chunk.
-#[derive(Clone, Copy, Debug, Default)]
+/// The steps from the root to a leaf: an index in each chunk. They are the digits of one number,
+/// which stays in registers: copying an array whose bytes were just written stalls the CPU.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Path {
-    steps: [u8; HEIGHT_MAX],
-    height: usize,
+    steps: u128,
+    bits: u32,
 }
 
+const STEP_BITS: u32 = CHUNK_ENTRIES_MAX.ilog2();
+const _: () = assert!(HEIGHT_MAX as u32 * STEP_BITS <= u128::BITS);
+
 impl Path {
+    #[inline]
     fn push(&mut self, step: usize) {
-        self.steps[self.height] = step as u8;
-        self.height += 1;
+        assert!(self.bits < HEIGHT_MAX as u32 * STEP_BITS, "the tree is too high");
+        self.steps |= (step as u128) << self.bits;
+        self.bits += STEP_BITS;
     }
 
-    fn steps(&self) -> &[u8] {
-        &self.steps[..self.height]
+    /// Removes the step that is nearest to the root.
+    #[inline]
+    fn take_step(&mut self) -> Option<usize> {
+        self.bits = self.bits.checked_sub(STEP_BITS)?;
+        let step = self.steps as usize % CHUNK_ENTRIES_MAX;
+        self.steps >>= STEP_BITS;
+        Some(step)
     }
 }
 

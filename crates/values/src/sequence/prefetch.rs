@@ -61,7 +61,7 @@ mod tests {
         let mut set = Sequence::new(Order::Hash(Names::new(Kind::Set, 7)));
         set.prefetch(&names, |_| panic!("an empty set has nothing to fetch"));
         for count in 1..=names.len() {
-            set.put(names[count - 1]);
+            set.put_at(set.search(names[count - 1]).1, names[count - 1]);
             let (wanted, fetched) = (&names[..count.min(20)], RefCell::new(Vec::new()));
             set.prefetch(wanted, |address| fetched.borrow_mut().push(address.addr()));
             for name in wanted {

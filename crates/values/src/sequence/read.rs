@@ -5,22 +5,32 @@ use std::slice;
 use super::leaf::Leaf;
 use super::{Below, Chunk, Entry, Order, Path, Sequence};
 use crate::element::is_below;
+use crate::limits::CHUNK_ENTRIES_MAX;
 use crate::run::{Span, find, spans, take_bytes};
 
 /// An element, or the place in a leaf where it would be inserted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spot<'a> {
-    pub(super) path: Path,
+    pub(super) at: Position,
     /// Its index in the leaf.
-    pub(super) index: usize,
-    /// Its bytes in the leaf; none when it is not there.
+    index: usize,
+    pub(super) element: Option<&'a [u8]>,
+}
+
+/// Where a search has ended. It is valid until the sequence changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(super) path: Path,
+    /// The element's bytes in the leaf; none when it is not there.
     pub(super) from: usize,
     pub(super) to: usize,
-    pub(super) element: Option<&'a [u8]>,
+    /// The size of all elements in the leaf.
+    pub(super) leaf_bytes: usize,
 }
 
 impl Sequence {
     /// Goes down to a leaf; `choose` decides for an entry of each chunk.
+    #[inline(always)]
     fn descend<'a>(
         &'a self,
         mut choose: impl FnMut(&'a [Entry]) -> usize,
@@ -38,10 +48,10 @@ impl Sequence {
     }
 
     /// Number of elements before the leaf at the end of this path.
-    fn count_before(&self, path: &Path) -> usize {
+    fn count_before(&self, mut path: Path) -> usize {
         let (mut chunk, mut count): (&Chunk, _) = (&self.root, 0);
-        for step in path.steps() {
-            let (before, from) = chunk.split_at(usize::from(*step));
+        while let Some(step) = path.take_step() {
+            let (before, from) = chunk.split_at(step);
             count += before.iter().map(|entry| entry.len).sum::<u64>();
             match from.first().map(|entry| &entry.below) {
                 Some(Below::Chunk(next)) => chunk = next,
@@ -52,6 +62,7 @@ impl Sequence {
     }
 
     /// The element at a place, or the end of the last leaf.
+    #[inline(always)]
     pub(super) fn spot_at(&self, place: usize) -> Option<Spot<'_>> {
         let (mut left, mut len) = (place as u64, self.len);
         let (path, leaf) = self.descend(|chunk| {
@@ -64,22 +75,24 @@ impl Sequence {
             return Some(Spot::behind(path, left as usize, bytes));
         }
         Some(match spans(bytes).nth(left as usize) {
-            Some(span) => Spot::of(path, left as usize, &span),
+            Some(span) => Spot::of(path, left as usize, &span, bytes),
             None => Spot::behind(path, left as usize, bytes),
         })
     }
 
     /// The element with this name in a sequence that is ordered by hash, or where to insert it.
+    #[inline(always)]
     pub(super) fn spot_of(&self, name: &[u8]) -> Option<Spot<'_>> {
         let Order::Hash(names) = &self.order else { return None };
         let (path, leaf) = self.descend_to_mark(names.hash(name))?;
         let bytes = leaf.fetched_elements();
         Some(match find(names.kind, bytes, name) {
-            Some((index, span)) => Spot::of(path, index, &span),
+            Some((index, span)) => Spot::of(path, index, &span, bytes),
             None => Spot::behind(path, 0, bytes),
         })
     }
 
+    #[inline(always)]
     fn descend_to_mark(&self, mark: u64) -> Option<(Path, &Leaf)> {
         self.descend(|chunk| {
             let others = chunk.get(1..).unwrap_or_default();
@@ -94,7 +107,7 @@ impl Sequence {
         let (path, leaf) = self.descend(|chunk| {
             let others = chunk.get(1..).unwrap_or_default();
             // The marks alone need no branch. Elements are only read where scores are equal.
-            let up_to = &others[..others.partition_point(|entry| entry.mark <= mark)];
+            let up_to = &others[..count_marks(others, mark)];
             match up_to.last().is_some_and(|last| last.mark == mark) {
                 true => up_to.partition_point(|entry| entry.mark < mark || entry.first() <= bound),
                 false => up_to.len(),
@@ -104,7 +117,7 @@ impl Sequence {
         let mut index = 0;
         for span in spans(bytes) {
             if !is_below(span.element, bound) {
-                return Some(Spot::of(path, index, &span));
+                return Some(Spot::of(path, index, &span, bytes));
             }
             index += 1;
         }
@@ -116,15 +129,27 @@ impl Sequence {
         self.spot_of(name)?.element
     }
 
+    /// Like [`Sequence::find`], and returns where to change it. An empty sequence has no position.
+    pub(crate) fn search(&self, name: &[u8]) -> (Option<&[u8]>, Option<Position>) {
+        self.spot_of(name).map_or((None, None), |spot| (spot.element, Some(spot.at)))
+    }
+
+    /// The element that a search has found.
+    pub(crate) fn element_at(&self, at: Position) -> Option<&[u8]> {
+        let mut path = at.path;
+        let (_, leaf) = self.descend(|_| path.take_step().unwrap_or_default())?;
+        take_bytes(&mut &leaf.elements()[at.from..at.to])
+    }
+
     /// The place of the element with this name, in a sequence that is ordered by hash.
     pub(crate) fn place_of(&self, name: &[u8]) -> Option<usize> {
         let spot = self.spot_of(name).filter(|spot| spot.element.is_some())?;
-        Some(self.count_before(&spot.path) + spot.index)
+        Some(self.count_before(spot.at.path) + spot.index)
     }
 
     /// Number of elements below `bound`, in a sequence that is ordered by bytes.
     pub(crate) fn count_below(&self, bound: &[u8]) -> usize {
-        self.spot_from(bound).map_or(0, |spot| self.count_before(&spot.path) + spot.index)
+        self.spot_from(bound).map_or(0, |spot| self.count_before(spot.at.path) + spot.index)
     }
 
     /// Number of elements at the beginning for which `is_before` is true.
@@ -135,7 +160,7 @@ impl Sequence {
         });
         let Some((path, leaf)) = leaf else { return 0 };
         let in_leaf = spans(leaf.elements()).take_while(|span| is_before(span.element)).count();
-        self.count_before(&path) + in_leaf
+        self.count_before(path) + in_leaf
     }
 
     /// The leaves from the one with this place on, and the place's index in the first of them.
@@ -169,7 +194,7 @@ impl Sequence {
         visit: &mut dyn FnMut(&'a [u8]),
     ) -> u64 {
         let Some((path, _)) = self.descend_to_mark(cursor) else { return 0 };
-        let (leaves, _) = self.leaves_from(self.count_before(&path));
+        let (leaves, _) = self.leaves_from(self.count_before(path));
         let (mut left, mut last) = (count.max(1), None);
         for leaf in leaves {
             for (mark, element) in self.by_mark(leaf) {
@@ -195,6 +220,15 @@ impl Sequence {
         }
         elements
     }
+}
+
+/// Number of entries whose mark is at most this one. The reads of each of the two passes are
+/// independent, so it waits for memory twice, where a binary search would wait at every step.
+fn count_marks(entries: &[Entry], mark: u64) -> usize {
+    const STRIDE: usize = CHUNK_ENTRIES_MAX.isqrt();
+    let strides = entries.chunks_exact(STRIDE).filter(|stride| stride[STRIDE - 1].mark <= mark);
+    let before = strides.count() * STRIDE;
+    before + entries[before..].iter().take(STRIDE - 1).filter(|entry| entry.mark <= mark).count()
 }
 
 /// Number of entries whose mark is at most this hash. Hashes are spread evenly, so a guess is a few
@@ -251,12 +285,14 @@ fn partition<'a>(entries: &'a [Entry], is_before: &mut dyn FnMut(&'a Entry) -> b
 }
 
 impl<'a> Spot<'a> {
-    fn of(path: Path, index: usize, span: &Span<'a>) -> Spot<'a> {
-        Spot { path, index, from: span.from, to: span.to, element: Some(span.element) }
+    fn of(path: Path, index: usize, span: &Span<'a>, leaf: &[u8]) -> Spot<'a> {
+        let at = Position { path, from: span.from, to: span.to, leaf_bytes: leaf.len() };
+        Spot { at, index, element: Some(span.element) }
     }
 
     fn behind(path: Path, index: usize, leaf: &[u8]) -> Spot<'a> {
-        Spot { path, index, from: leaf.len(), to: leaf.len(), element: None }
+        let at = Position { path, from: leaf.len(), to: leaf.len(), leaf_bytes: leaf.len() };
+        Spot { at, index, element: None }
     }
 }
 

@@ -10,7 +10,7 @@ use crate::engine::Change;
 use crate::engine::export::{Export, export_small};
 use crate::engine::journal::Scope;
 use crate::limits::LARGE_AT_ONCE_BYTES_MAX;
-use values::{Collection, Edit, Edits, Kind, Large, Packed, decode, stream};
+use values::{Collection, Edit, Edits, Hint, Kind, Large, Packed, decode, stream};
 
 /// What is known of a key before its collection is changed.
 struct Found {
@@ -53,29 +53,29 @@ impl Store {
         edits: &Edits,
         now: Time,
     ) -> Result<(), Full> {
-        self.change_with(key, kind, edits.bytes(), now)
+        self.change_with(key, kind, (edits.bytes(), edits.hint()), now)
     }
 
-    /// Like [`Store::change`], with encoded edits, which were checked.
-    pub(in crate::engine) fn change_with(
+    /// Like [`Store::change`], with encoded edits, which were checked, and a hint for the first.
+    fn change_with(
         &mut self,
         key: &Key<'_>,
         kind: Kind,
-        edits: &[u8],
+        (edits, hint): (&[u8], &Hint),
         now: Time,
     ) -> Result<(), Full> {
         if edits.is_empty() {
             return Ok(());
         }
         // The command relies on what it has read, of this key and others, so nothing is evicted.
-        self.editing(|store| store.apply_edits(key, kind, edits, now))
+        self.editing(|store| store.apply_edits(key, kind, (edits, hint), now))
     }
 
     fn apply_edits(
         &mut self,
         key: &Key<'_>,
         kind: Kind,
-        edits: &[u8],
+        (edits, hint): (&[u8], &Hint),
         now: Time,
     ) -> Result<(), Full> {
         let Some(found) = self.found(key, now) else {
@@ -88,7 +88,7 @@ impl Store {
         };
         match found.large {
             None => self.change_small(key, kind, edits, &found, now),
-            Some(id) => self.change_large(key, kind, edits, (&found, id), now),
+            Some(id) => self.change_large(key, kind, (edits, hint), (&found, id), now),
         }
     }
 
@@ -96,7 +96,7 @@ impl Store {
         &mut self,
         key: &Key<'_>,
         kind: Kind,
-        edits: &[u8],
+        (edits, hint): (&[u8], &Hint),
         (found, id): (&Found, u32),
         now: Time,
     ) -> Result<(), Full> {
@@ -104,13 +104,14 @@ impl Store {
         if grown > 0 {
             self.account.pool.note_replayed(self.larges.get(id).bytes() as u64);
             self.make_room_to_grow(key, grown, now)?;
-            if self.find(key).is_none() {
+            if !self.larges.contains(id) {
                 // A log is replayed, and making room has removed the item, which had expired.
                 return Ok(());
             }
         }
         let shrunk = self.larges.change(id, |large| {
-            each_edit(kind, edits, |edit| large.apply(edit));
+            let mut hint = *hint;
+            each_edit(kind, edits, |edit| large.apply_with(edit, std::mem::take(&mut hint)));
             (large.is_empty(), large.shrunk())
         });
         if shrunk.0 {
@@ -239,7 +240,9 @@ impl Store {
     ) -> Result<(), Full> {
         let Some((_, word)) = self.find_live(key, now) else { return Ok(()) };
         match self.segments.item(word.offset()).kind() {
-            Some(found) if found == kind => self.change_with(key, kind, edits, now),
+            Some(found) if found == kind => {
+                self.change_with(key, kind, (edits, &Hint::default()), now)
+            }
             Some(_) | None => Ok(()),
         }
     }

@@ -96,6 +96,11 @@ impl Larges {
         }
     }
 
+    /// Whether a collection has this ID.
+    pub(super) fn contains(&self, id: u32) -> bool {
+        self.list.get(id as usize).is_some_and(Option::is_some)
+    }
+
     /// The collection with this ID.
     pub(super) fn get(&self, id: u32) -> &Large {
         match &self.list[id as usize] {

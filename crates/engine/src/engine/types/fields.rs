@@ -1,7 +1,7 @@
 //! Deadlines of a hash's fields.
 
 use super::Done;
-use super::hashes::{live, write_values};
+use super::hashes::{live, live_for, write_values};
 use crate::command::Time;
 use crate::command::reply::ReplyWriter;
 use crate::command::types::FieldExpiry;
@@ -174,7 +174,9 @@ pub(super) fn set_expire(
     for i in (0..pairs.len()).step_by(2) {
         let (name, value) = (pairs.get(i), pairs.get(i + 1));
         let deadline = match expiry {
-            FieldExpiry::Keep => live(view, name, now).and_then(|field| field.deadline),
+            FieldExpiry::Keep => {
+                live_for(&mut edits, view, name, now).and_then(|field| field.deadline)
+            }
             FieldExpiry::Clear => None,
             FieldExpiry::At(deadline) => Some(deadline),
         };

@@ -78,7 +78,7 @@ fn add(
     for i in (0..places.len()).step_by(3) {
         let degrees = |i| float(places.get(i)).unwrap_or(0.0);
         let name = places.get(i + 2);
-        let old = known.get(name).copied().or_else(|| view.score(name));
+        let old = known.get(name).copied().or_else(|| Some(member(edits.find(view, name)?).score));
         if nx && old.is_some() || xx && old.is_none() {
             continue;
         }

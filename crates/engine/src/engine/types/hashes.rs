@@ -10,7 +10,7 @@ use crate::command::types::HashOp;
 use crate::command::{Args, LongDouble, Time};
 use crate::engine::execute::{Target, parse_integer};
 use crate::engine::repeats::Repeats;
-use values::{Edits, Field, Kind, View};
+use values::{Edits, Field, Kind, View, field};
 
 /// Executes `op` and writes its reply.
 pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyWriter) -> Done {
@@ -23,9 +23,10 @@ pub(super) fn execute(at: &mut Target<'_>, op: &HashOp<'_>, out: &mut dyn ReplyW
         HashOp::Set { pairs, is_old } => set(at, pairs, is_old, out)?,
         HashOp::SetNew(pair) => {
             let (name, value) = (pair.get(0), pair.get(1));
-            let is_new = live(at.look(kind)?, name, now).is_none();
+            let mut edits = Edits::new();
+            let is_new = live_for(&mut edits, at.look(kind)?, name, now).is_none();
             if is_new {
-                put(at, &Field { name, value, deadline: None })?;
+                put(at, edits, &Field { name, value, deadline: None })?;
             }
             out.integer(is_new.into());
         }
@@ -109,14 +110,16 @@ fn get_delete(at: &mut Target<'_>, names: Args<'_>, out: &mut dyn ReplyWriter) -
 /// HSET, HMSET. Setting a field removes its deadline.
 fn set(at: &mut Target<'_>, pairs: Args<'_>, is_old: bool, out: &mut dyn ReplyWriter) -> Done {
     let (view, mut edits, mut new) = (at.look(Kind::Hash)?, Edits::new(), 0);
-    // Unless fields can have expired, the growth of a large hash counts the new ones without a
-    // second search.
-    let has_exact_len = view.as_large().is_some() && view.first_deadline().is_none();
+    // Only the first edit is applied without a second search. For several, the growth of a large
+    // hash counts the new fields instead, unless some can have expired.
+    let has_exact_len =
+        pairs.len() > 2 && view.as_large().is_some() && view.first_deadline().is_none();
     let (len_before, mut given) = (view.len(), Given::default());
     for i in (0..pairs.len()).step_by(2) {
         let (name, value) = (pairs.get(i), pairs.get(i + 1));
         if !has_exact_len {
-            new += i64::from(live(view, name, at.now).is_none() && given.is_new(name));
+            new +=
+                i64::from(live_for(&mut edits, view, name, at.now).is_none() && given.is_new(name));
         }
         edits.field(&Field { name, value, deadline: None });
     }
@@ -132,8 +135,7 @@ fn set(at: &mut Target<'_>, pairs: Args<'_>, is_old: bool, out: &mut dyn ReplyWr
     Ok(())
 }
 
-fn put(at: &mut Target<'_>, field: &Field<'_>) -> Done {
-    let mut edits = Edits::new();
+fn put(at: &mut Target<'_>, mut edits: Edits, field: &Field<'_>) -> Done {
     edits.field(field);
     at.change(Kind::Hash, &edits)
 }
@@ -143,7 +145,7 @@ fn delete(at: &mut Target<'_>, names: Args<'_>) -> Result<i64, Refusal> {
     let (view, mut edits, mut gone) = (at.look(Kind::Hash)?, Edits::new(), 0);
     let mut given = Given::default();
     for name in names.iter() {
-        if live(view, name, at.now).is_some() && given.is_new(name) {
+        if live_for(&mut edits, view, name, at.now).is_some() && given.is_new(name) {
             edits.remove(name);
             gone += 1;
         }
@@ -172,12 +174,13 @@ fn get_all(at: &mut Target<'_>, (names, values): (bool, bool), out: &mut dyn Rep
 
 /// HINCRBY. The deadline stays.
 fn incr_by(at: &mut Target<'_>, name: &[u8], by: i64, out: &mut dyn ReplyWriter) -> Done {
-    let old = live(at.look(Kind::Hash)?, name, at.now);
+    let mut edits = Edits::new();
+    let old = live_for(&mut edits, at.look(Kind::Hash)?, name, at.now);
     let number = old.map_or(Some(0), |field| parse_integer(field.value));
     let number = number.ok_or(Refusal::Other("ERR hash value is not an integer"))?;
     let new = number.checked_add(by).ok_or(Refusal::Other(errors::OVERFLOW))?;
     let deadline = old.and_then(|field| field.deadline);
-    put(at, &Field { name, value: itoa::Buffer::new().format(new).as_bytes(), deadline })?;
+    put(at, edits, &Field { name, value: itoa::Buffer::new().format(new).as_bytes(), deadline })?;
     out.integer(new);
     Ok(())
 }
@@ -189,14 +192,15 @@ fn incr_by_float(
     by: LongDouble,
     out: &mut dyn ReplyWriter,
 ) -> Done {
-    let old = live(at.look(Kind::Hash)?, name, at.now);
+    let mut edits = Edits::new();
+    let old = live_for(&mut edits, at.look(Kind::Hash)?, name, at.now);
     let number = old.map_or(Some(LongDouble::ZERO), |field| LongDouble::parse(field.value));
     let number = number.ok_or(Refusal::Other("ERR hash value is not a float"))?;
     let sum = number.plus(by).ok_or(Refusal::Other(errors::NAN))?;
     let mut value = Vec::new();
     sum.write(&mut value);
     let deadline = old.and_then(|field| field.deadline);
-    put(at, &Field { name, value: &value, deadline })?;
+    put(at, edits, &Field { name, value: &value, deadline })?;
     out.bulk(&value);
     Ok(())
 }
@@ -210,6 +214,16 @@ fn live_places(view: View<'_>, now: Time) -> Vec<usize> {
 /// A field that has not expired.
 pub(super) fn live<'a>(view: View<'a>, name: &[u8], now: Time) -> Option<Field<'a>> {
     view.field(name).filter(|field| !field.is_expired(now.0))
+}
+
+/// Like [`live`], for a field that `edits` may change next; see [`Edits::find`].
+pub(super) fn live_for<'a>(
+    edits: &mut Edits,
+    view: View<'a>,
+    name: &[u8],
+    now: Time,
+) -> Option<Field<'a>> {
+    edits.find(view, name).map(field).filter(|field| !field.is_expired(now.0))
 }
 
 /// Writes the values of fields that a command has named, perhaps many times each.

@@ -89,6 +89,7 @@ struct Backwards<'a>(crate::command::Args<'a>, usize);
 impl<'a> Iterator for Backwards<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         self.1 = self.1.checked_sub(1)?;
         Some(self.0.get(self.1))

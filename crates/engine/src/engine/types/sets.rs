@@ -20,7 +20,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SetsOp<'_>, out: &mut dyn ReplyW
             let (view, mut edits, mut new) = (at.look(Kind::Set)?, Edits::new(), 0);
             let mut given = Given::default();
             for member in members.iter() {
-                if view.find(member).is_none() && given.is_new(member) {
+                if edits.find(view, member).is_none() && given.is_new(member) {
                     edits.add(member);
                     new += 1;
                 }
@@ -32,7 +32,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SetsOp<'_>, out: &mut dyn ReplyW
             let (view, mut edits, mut gone) = (at.look(Kind::Set)?, Edits::new(), 0);
             let mut given = Given::default();
             for member in members.iter() {
-                if view.find(member).is_some() && given.is_new(member) {
+                if edits.find(view, member).is_some() && given.is_new(member) {
                     edits.remove(member);
                     gone += 1;
                 }
@@ -98,13 +98,13 @@ pub(super) fn execute_several(
                 return Ok(());
             }
             let views = locked.look_all(0, Kind::Set)?;
-            let (is_there, is_known) = (views[0].find(member), views[1].find(member).is_some());
-            if is_there.is_none() {
+            let (mut gone, mut new) = (Edits::new(), Edits::new());
+            let is_known = new.find(views[1], member).is_some();
+            if gone.find(views[0], member).is_none() {
                 out.integer(0);
                 return Ok(());
             }
             if !locked.are_same(0, 1) {
-                let (mut gone, mut new) = (Edits::new(), Edits::new());
                 gone.remove(member);
                 if !is_known {
                     new.add(member);

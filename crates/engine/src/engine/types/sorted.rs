@@ -21,8 +21,8 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
     match *op {
         SortedOp::Add { pairs, how } => add(at, pairs, how, out)?,
         SortedOp::IncrBy(by, name) => {
-            let new = incremented(at.look(kind)?, name, by)?;
             let mut edits = Edits::new();
+            let new = incremented(edits.find(at.look(kind)?, name), by)?;
             edits.score(name, new);
             at.change_as(&["zincr"], kind, &edits)?;
             out.double(new);
@@ -31,7 +31,7 @@ pub(super) fn execute(at: &mut Target<'_>, op: &SortedOp<'_>, out: &mut dyn Repl
             let (view, mut edits, mut gone) = (at.look(kind)?, Edits::new(), 0);
             let mut given = Given::default();
             for name in names.iter() {
-                if view.find(name).is_some() && given.is_new(name) {
+                if edits.find(view, name).is_some() && given.is_new(name) {
                     edits.remove(name);
                     gone += 1;
                 }
@@ -87,8 +87,8 @@ fn write_score(score: Option<f64>, out: &mut dyn ReplyWriter) {
     }
 }
 
-fn incremented(view: View<'_>, name: &[u8], by: f64) -> Result<f64, Refusal> {
-    let new = view.score(name).map_or(by, |old| old + by);
+fn incremented(old: Option<&[u8]>, by: f64) -> Result<f64, Refusal> {
+    let new = old.map_or(by, |old| member(old).score + by);
     if new.is_nan() { Err(Refusal::Other(NAN_SCORE)) } else { Ok(new) }
 }
 
@@ -100,7 +100,7 @@ fn add(at: &mut Target<'_>, pairs: Args<'_>, how: AddHow, out: &mut dyn ReplyWri
     let (mut known, mut added, mut changed, mut result) = (HashMap::new(), 0, 0, None);
     for i in (0..pairs.len()).step_by(2) {
         let name = pairs.get(i + 1);
-        let old = known.get(name).copied().or_else(|| view.score(name));
+        let old = known.get(name).copied().or_else(|| Some(member(edits.find(view, name)?).score));
         if how.nx && old.is_some() || how.xx && old.is_none() {
             continue;
         }
