@@ -72,7 +72,11 @@ pub const WAL_TICK_MS: u64 = 5;
 /// Interval between two rounds while there is nothing to write.
 pub const WAL_IDLE_MS: u64 = 50;
 /// Unsynced bytes under `async` that trigger an early sync.
-pub const WAL_UNSYNCED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+pub const WAL_UNSYNCED_BYTES_MAX: u64 = 2 * 1024 * 1024;
+/// Capacity of the empty log buffers that are kept for reuse. Buffers pass between shards and grow
+/// to what the busiest one needs, so this is several times the bytes between two syncs. With less,
+/// workers keep allocating and growing new ones.
+pub const WAL_SPARE_BYTES_MAX: u64 = 8 * WAL_UNSYNCED_BYTES_MAX;
 /// Interval of checking whether the log is long or old enough for a snapshot.
 pub const WAL_WEIGH_MS: u64 = 1000;
 /// Interval between attempts to write to a disk that failed.

@@ -34,8 +34,8 @@ pub(in crate::engine) struct Journal {
     replaying: bool,
     piece: LogPiece,
     open: Option<OpenFrame>,
-    /// Groups with records in the current piece, by their index in the shard.
-    touched: Vec<u16>,
+    /// Groups with records in the current piece, by their index in the shard, and the first record.
+    touched: Vec<(u16, Seq)>,
     time: GroupTime,
     /// Records of a command that locks several shards; they go into one frame when it is complete.
     deferred: Option<Vec<Deferred>>,
@@ -54,16 +54,15 @@ pub(in crate::engine) struct Journal {
     shared: Arc<LogShared>,
 }
 
-/// Position of a group's log.
+/// Position of a group's log. It lies within one cache line, which a write prefetches.
 #[derive(Clone, Copy, Debug)]
+#[repr(align(32))]
 struct GroupLog {
     epoch: Epoch,
     seq: Seq,
     /// Latest time in its records; other primaries may have different clocks.
     time: GroupTime,
     touched: bool,
-    /// The group's first record in the current piece.
-    first: Seq,
     walked: bool,
     expired: bool,
     /// Whether its records come from another node's primary.
@@ -72,6 +71,8 @@ struct GroupLog {
     /// position have more.
     is_incomplete: bool,
 }
+
+const _: () = assert!(size_of::<GroupLog>() == align_of::<GroupLog>());
 
 /// A record that waits for the others of its command.
 #[derive(Clone, Debug)]
@@ -116,7 +117,6 @@ impl Journal {
             seq: Seq(0),
             time: GroupTime(0),
             touched: false,
-            first: Seq(0),
             walked: false,
             expired: false,
             followed: false,
@@ -293,8 +293,7 @@ impl Journal {
         let log = &mut self.groups[local];
         if !log.touched {
             log.touched = true;
-            log.first = log.seq;
-            self.touched.push(local as u16);
+            self.touched.push((local as u16, log.seq));
         }
     }
 
@@ -381,12 +380,11 @@ impl Journal {
     /// Returns everything recorded since the last call, in exchange for an empty piece.
     pub(super) fn take(&mut self, piece: &mut LogPiece) {
         self.close();
-        for local in self.touched.drain(..) {
+        for (local, first) in self.touched.drain(..) {
             let log = &mut self.groups[usize::from(local)];
             log.touched = false;
             let group = self.layout.group(usize::from(local));
-            let (first, last) = (log.first, log.seq);
-            self.piece.marks.push(Mark { group, first, last });
+            self.piece.marks.push(Mark { group, first, last: log.seq });
         }
         piece.clear();
         std::mem::swap(&mut self.piece, piece);

@@ -27,7 +27,7 @@ impl Store {
     #[inline]
     pub(in crate::engine) fn prefetch_log_position(&self, group: Group) {
         if let Some(journal) = &self.journal {
-            prefetch(journal.position_address(group));
+            super::prefetch_to_write(journal.position_address(group));
         }
     }
 

@@ -209,9 +209,7 @@ impl Writer {
         let took = clock::monotonic_nanos().saturating_sub(began);
         self.log.figures.synced(took);
         self.gather.synced(took, self.served, self.log.bell.asked());
-        // Enough for what is written between two syncs.
-        let spare_bytes_max =
-            (2 * limits::WAL_UNSYNCED_BYTES_MAX).min(self.log.options.buffer_bytes / 2);
+        let spare_bytes_max = limits::WAL_SPARE_BYTES_MAX.min(self.log.options.buffer_bytes / 2);
         for piece in &self.unsynced {
             for &Mark { group, last: seq, .. } in piece.marks() {
                 let durable = &self.log.durable[usize::from(group.number())];
