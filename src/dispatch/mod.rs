@@ -30,6 +30,7 @@ mod monitor;
 mod node_status;
 mod permissions;
 mod pressure;
+mod primary_waits;
 mod queue;
 mod remote;
 mod remote_waiters;

@@ -1,6 +1,7 @@
 //! The cluster as seen by connections: an immutable value that the control plane replaces. Knows
 //! neither Raft nor other nodes, and no command.
 
+use super::primary_waits::PrimaryWaits;
 use crate::clock;
 use crate::config::{is_proxy_listener, is_tls_listener, listener_name};
 use crate::limits::ANNOUNCED_NODES_MAX;
@@ -112,6 +113,7 @@ pub struct Views {
     is_on: AtomicBool,
     view: ArcSwapOption<ClusterView>,
     changes: Notify,
+    pub(crate) primary_waits: PrimaryWaits,
 }
 
 impl Lease {

@@ -19,7 +19,7 @@ use crate::dispatch::{
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
-    FORWARD_STEP_MS_MAX, FORWARD_STEP_MS_MIN,
+    FORWARD_STEP_MS_MAX,
 };
 use crate::peer::Endpoint;
 use crate::resp::{Forwarding, Routed, Scope, value_end};
@@ -63,6 +63,8 @@ pub(super) struct Unit<'a> {
     pub(super) on_all_keys: bool,
     pub(super) request: Cow<'a, [u8]>,
     pub(super) caller: Caller,
+    /// The ID of the client on this node.
+    pub(super) client: u64,
     /// Whether the request is one transaction.
     pub(super) is_transaction: bool,
     /// See [`RemoteRequest::reply_bytes_max`].
@@ -90,9 +92,13 @@ enum Sent {
 }
 
 /// How long something is retried.
-pub(super) struct RetryDeadline(u64);
+pub(super) struct RetryDeadline {
+    client: u64,
+    since_nanos: u64,
+}
 
 const NO_CLUSTER: &str = "CLUSTERDOWN This node has not received the cluster topology yet";
+const DOWN: &str = "the node is down, and no replica has been promoted";
 pub(super) const NONSENSE: &str = "ERR invalid reply from another node";
 
 impl Exchange {
@@ -143,7 +149,7 @@ impl Exchange {
 
     /// Sends commands that may be executed twice, until they are done or the time is over.
     pub(super) async fn forward_until_done(&self, unit: Unit<'_>) -> Bytes {
-        let mut patience = RetryDeadline::new();
+        let mut patience = RetryDeadline::new(unit.client);
         loop {
             let outcome = self.round(std::slice::from_ref(&unit)).await.pop();
             match outcome.unwrap_or_else(|| Err(NotDone::failed(NONSENSE))).or_else(harmless) {
@@ -157,7 +163,7 @@ impl Exchange {
     /// Waits for a change of the cluster for a while, and returns whether there is time for another
     /// round.
     pub(super) async fn pause(&self, patience: &mut RetryDeadline) -> bool {
-        let Some(step) = patience.step() else { return false };
+        let Some(step) = patience.step(&self.server) else { return false };
         let _ = timeout(step, self.server.node().views.changed()).await;
         true
     }
@@ -191,6 +197,9 @@ impl Exchange {
         };
         if owner == view.me() {
             return Sent::Here;
+        }
+        if !view.is_up(owner) && RetryDeadline::new(unit.client).step(&self.server).is_none() {
+            return Sent::Over(Err(unsent(DOWN)));
         }
         let attempt = match Attempt::new(&self.server, unit.remote_request(), view) {
             Ok(attempt) => attempt,
@@ -268,9 +277,12 @@ impl Exchange {
                 return outcome;
             }
             let passed_ms = clock::boot_millis() - began_ms;
-            if passed_ms >= primary_wait_ms() && !self.look().is_some_and(|view| view.is_up(node)) {
-                let down = "the node is down, and no replica has been promoted";
-                return Err(if ticket.withdraw() { unsent(down) } else { NotDone::unknown(down) });
+            let since_nanos = clock::nanos_at_boot_millis(began_ms);
+            let deadline = RetryDeadline { client: unit.client, since_nanos };
+            if !self.look().is_some_and(|view| view.is_up(node))
+                && deadline.step(&self.server).is_none()
+            {
+                return Err(if ticket.withdraw() { unsent(DOWN) } else { NotDone::unknown(DOWN) });
             }
             if !keeps() {
                 if ticket.withdraw() {
@@ -293,16 +305,14 @@ impl Exchange {
 }
 
 impl RetryDeadline {
-    pub(super) fn new() -> RetryDeadline {
-        RetryDeadline(clock::monotonic_nanos())
+    pub(super) fn new(client: u64) -> RetryDeadline {
+        RetryDeadline { client, since_nanos: clock::monotonic_nanos() }
     }
 
-    /// Time to wait before the next round; `None` if the time is over. Short at first, because
-    /// waits usually are.
-    fn step(&self) -> Option<Duration> {
-        let passed_ms = clock::monotonic_nanos().saturating_sub(self.0) / 1_000_000;
-        let step_ms = (passed_ms / 2).clamp(FORWARD_STEP_MS_MIN, FORWARD_STEP_MS_MAX);
-        (passed_ms < primary_wait_ms()).then(|| Duration::from_millis(step_ms))
+    /// Time to wait before the next round; `None` if the time is over.
+    fn step(&self, server: &ForwardServer) -> Option<Duration> {
+        let waits = &server.node().views.primary_waits;
+        waits.step(self.client, self.since_nanos, clock::monotonic_nanos())
     }
 }
 
@@ -412,7 +422,7 @@ impl Exchange {
     /// Executes commands with one group each, until all are answered or the next replies reach
     /// `most` bytes. Returns these replies.
     pub(super) async fn on_groups(&self, course: &mut Course, most: usize) -> Bytes {
-        let mut patience = RetryDeadline::new();
+        let mut patience = RetryDeadline::new(course.commands.caller.id);
         loop {
             let Course { commands, states, open, first, .. } = &mut *course;
             // Without a view, all commands form one load, as they did in a round that was sent.
@@ -449,7 +459,7 @@ impl Exchange {
                 return course.take_ready();
             }
             if more {
-                patience = RetryDeadline::new();
+                patience = RetryDeadline::new(course.commands.caller.id);
             } else if !self.pause(&mut patience).await || course.commands.is_abandoned() {
                 return course.give_up();
             }
@@ -510,6 +520,7 @@ impl Request {
             on_all_keys: false,
             request: Cow::Borrowed(&load.request),
             caller: self.loopback_caller(),
+            client: self.caller.id,
             is_transaction: self.is_transaction,
             reply_bytes_max: reply_bytes_max.min(FORWARD_REPLY_BYTES_MAX),
         }

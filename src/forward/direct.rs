@@ -25,7 +25,7 @@ impl Exchange {
             Scope::Keys | Scope::Everywhere => None,
         };
         let mut owners = commands.commands.iter().map(owner);
-        let node = owners.next()?.filter(|node| *node != view.me())?;
+        let node = owners.next()?.filter(|node| *node != view.me() && view.is_up(*node))?;
         if owners.any(|other| other != Some(node)) || Long::of(commands).is_some() {
             return None;
         }

@@ -58,7 +58,7 @@ impl Exchange {
         // Repeating a flush could erase writes that were acknowledged after the first one.
         let is_sync_write = spec.is_write() && self.look().is_some_and(|view| view.has_sync(&left));
         let mut replies = Vec::new();
-        let mut patience = RetryDeadline::new();
+        let mut patience = RetryDeadline::new(command.caller.id);
         loop {
             let owned = self.look().map(|view| by_owner(&view, &left)).unwrap_or_default();
             let units: Vec<Unit<'_>> = owned.into_iter().map(|(_, g)| unit(command, g)).collect();
@@ -121,7 +121,7 @@ impl Exchange {
     /// One step of SCAN on the primary of a group. Also returns the last of the following groups
     /// with the same primary.
     async fn scan_run(&self, command: &Request, request: Vec<u8>, group: Group) -> (Bytes, Group) {
-        let mut patience = RetryDeadline::new();
+        let mut patience = RetryDeadline::new(command.caller.id);
         loop {
             let groups = self.look().map(|view| run_from(&view, group)).unwrap_or_default();
             let last = groups.iter().last().unwrap_or(group);
@@ -164,6 +164,7 @@ fn unit(command: &Request, groups: GroupSet) -> Unit<'_> {
         on_all_keys: true,
         request: Cow::Borrowed(&command.requests),
         caller: Caller { readonly: false, ..command.loopback_caller() },
+        client: command.caller.id,
         is_transaction: false,
         reply_bytes_max: usize::MAX,
     }

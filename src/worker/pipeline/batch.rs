@@ -351,7 +351,7 @@ fn run_batch(
     let room = worker.shared.buffers_left().for_answers();
     let output_max = state.output_max.min(room);
     let answer = Answer::new(out, state.session.version, worker.metrics()).pausing_at(room);
-    let patient = view.is_none() || state.patience.may_last(began);
+    let patient = state.patience.may_last();
     // The slow log names the command that ends a batch, and its time must not get old.
     let nanos_max = state.slow_nanos.min(limits::TURN_NANOS_MAX);
     let mut batch =
@@ -385,8 +385,8 @@ fn run_batch(
         {
             pause = Some(Pause::Replicas);
         }
-        state.patience.judge(patient, executed, pause, ended_nanos);
     }
+    state.patience.judge(executed, pause);
     let (is_full, left) = (out.len() >= output_max, (rest, blocked));
     if left.0.is_some() || left.1.is_some() || pause.is_some() || is_full {
         state.holds_taker = planned.get(executed).is_some_and(takes);

@@ -57,10 +57,7 @@ pub(crate) fn go_on(
             state.patience.renew();
             more.then_some(Pause::Yield)
         }
-        None if state.patience.may_last(began) => {
-            state.patience.begin(began);
-            Some(Pause::Primary)
-        }
+        None if state.patience.may_last() => Some(Pause::Primary),
         // A reply that has begun cannot become an error.
         None => return Some(Pause::Close),
     };
