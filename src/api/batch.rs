@@ -3,13 +3,13 @@
 use super::json::{self, Integer, List, Object, Ttl, Word};
 use super::operation::{Operation, Outcome, digest};
 use super::problem::Problem;
+use super::render::{Array, Output, Source};
 use super::reply::Commands;
 use super::request::Request;
-use super::response::{JSON, Response};
+use super::response::Response;
 use crate::limits::api::JSON_BYTES_MAX;
 use serde::Deserialize;
 use serde_json::json;
-use std::io::Write;
 
 /// An element of the body. A tagged enum would make serde buffer any JSON before checking it.
 #[derive(Deserialize)]
@@ -66,34 +66,34 @@ pub(super) async fn batch(request: &mut Request) -> Result<Response, Problem> {
         |(key, operation): &(Vec<u8>, Operation)| operation.encode(key, Some(&user), &mut commands);
     let counts: Vec<usize> = operations.iter().map(encode).collect();
     let mut replies = request.execute(&commands).await?;
-    let mut out = vec![b'['];
+    let mut outcomes = Vec::with_capacity(operations.len());
     for ((_, operation), count) in operations.iter().zip(counts) {
         let outcome = operation.outcome(replies.split(count));
         if outcome.is_err() && operation.has_transaction() {
             request.disconnect();
         }
-        write_outcome(outcome, &mut out);
-        out.push(b',');
+        outcomes.push(outcome);
     }
-    out.pop_if(|last| *last == b',');
-    out.push(b']');
-    Ok(request.respond_text(JSON, out.into()))
+    Ok(request.respond_json(Array::new(outcomes.into_iter())).await)
 }
 
-fn write_outcome(outcome: Result<Outcome, Problem>, out: &mut Vec<u8>) {
-    let etag = |digest: &[u8]| json!(format!("\"{}\"", digest.escape_ascii()));
-    // Writing to memory cannot fail.
-    let _ = match outcome {
-        Ok(Outcome::Value { value, ttl_ms }) => {
-            out.extend_from_slice(br#"{"status":200,"value":"#);
-            json::write_bytes(&value, out);
-            write!(out, r#","etag":{},"ttl_ms":{}}}"#, etag(&digest(&value)), json!(ttl_ms))
-        }
-        Ok(Outcome::Stored(digest)) => write!(out, r#"{{"status":204,"etag":{}}}"#, etag(&digest)),
-        Ok(Outcome::Done) => write!(out, r#"{{"status":204}}"#),
-        Ok(Outcome::Counter(value)) => write!(out, r#"{{"status":200,"value":{value}}}"#),
-        Err(problem) => {
-            write!(out, r#"{{"status":{},"problem":{}}}"#, problem.status.as_u16(), problem.json())
-        }
-    };
+impl Source for Result<Outcome, Problem> {
+    fn step(&mut self, out: &mut Output) -> bool {
+        let etag = |digest: &[u8]| json!(format!("\"{}\"", digest.escape_ascii()));
+        let rest = match &*self {
+            Ok(Outcome::Value { value, ttl_ms }) => {
+                out.raw(r#"{"status":200,"value":"#);
+                out.bytes(value.clone());
+                format!(r#","etag":{},"ttl_ms":{}}}"#, etag(&digest(value)), json!(ttl_ms))
+            }
+            Ok(Outcome::Stored(digest)) => format!(r#"{{"status":204,"etag":{}}}"#, etag(digest)),
+            Ok(Outcome::Done) => r#"{"status":204}"#.into(),
+            Ok(Outcome::Counter(value)) => format!(r#"{{"status":200,"value":{value}}}"#),
+            Err(problem) => {
+                format!(r#"{{"status":{},"problem":{}}}"#, problem.status.as_u16(), problem.json())
+            }
+        };
+        out.raw(rest);
+        false
+    }
 }

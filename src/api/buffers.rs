@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The bytes that connections have reserved. Only the API's thread uses it.
-#[derive(Debug)]
+/// The bytes that connections have reserved.
 pub(super) struct BufferPool {
-    bytes_max: usize,
+    /// Returns the current limit, which follows `max_memory`.
+    bytes_max: Box<dyn Fn() -> usize + Send + Sync>,
     /// A reservation counts only beyond this size.
     bytes_free: usize,
     holders: Mutex<Holders>,
@@ -35,7 +35,6 @@ struct Holder {
 }
 
 /// The bytes of one request or piece of a stream, which are released on drop.
-#[derive(Debug)]
 pub(super) struct Reservation {
     pool: Arc<BufferPool>,
     connection: Arc<OpenConnection>,
@@ -45,29 +44,33 @@ pub(super) struct Reservation {
 }
 
 impl BufferPool {
-    pub(super) fn new(bytes_max: usize, bytes_free: usize) -> Arc<BufferPool> {
+    pub(super) fn new(
+        bytes_max: impl Fn() -> usize + Send + Sync + 'static,
+        bytes_free: usize,
+    ) -> Arc<BufferPool> {
+        let bytes_max = Box::new(bytes_max);
         Arc::new(BufferPool { bytes_max, bytes_free, holders: Mutex::default() })
-    }
-
-    /// Closes slow connections until the holder `own` can have more bytes, and returns whether it
-    /// can. A single holder always can, so that the largest value can be served.
-    fn make_room(&self, own: Option<u64>, bytes: usize) -> bool {
-        let mut holders = self.holders.lock();
-        while holders.bytes + bytes > self.bytes_max {
-            let Some((&id, oldest)) = holders.by_id.iter().find(|(id, _)| Some(**id) != own) else {
-                break;
-            };
-            if clock::monotonic_nanos() < oldest.since_nanos + BUFFER_PROTECTED_MS * 1_000_000 {
-                return false;
-            }
-            oldest.connection.ask_to_leave();
-            holders.remove(id);
-        }
-        true
     }
 }
 
 impl Holders {
+    /// Closes slow connections until the holder `own` can have more bytes, and returns whether it
+    /// can. The oldest holder always can, so that the largest value can be served, and so that
+    /// requests that have each got a part of their memory do not wait for each other.
+    fn make_room(&mut self, own: Option<u64>, bytes: usize, bytes_max: usize) -> bool {
+        while self.bytes + bytes > bytes_max
+            && let Some((&id, oldest)) = self.by_id.first_key_value()
+            && Some(id) != own
+        {
+            if clock::monotonic_nanos() < oldest.since_nanos + BUFFER_PROTECTED_MS * 1_000_000 {
+                return false;
+            }
+            oldest.connection.ask_to_leave();
+            self.remove(id);
+        }
+        true
+    }
+
     fn remove(&mut self, id: u64) {
         self.bytes -= self.by_id.remove(&id).map_or(0, |holder| holder.bytes);
     }
@@ -85,17 +88,17 @@ impl Reservation {
 
     /// Reserves more bytes; false if they do not fit in time.
     pub(super) async fn grow(&mut self, bytes: usize) -> bool {
-        let fits = self.bytes + bytes <= self.pool.bytes_free || self.wait_for_room(bytes).await;
-        if fits {
-            self.set(self.bytes + bytes);
+        if self.bytes + bytes <= self.pool.bytes_free {
+            self.bytes += bytes;
+            return true;
         }
-        fits
+        self.wait_for_room(bytes).await
     }
 
-    /// Waits for a limited time until so many more bytes fit, and returns whether they do.
-    pub(super) async fn wait_for_room(&self, bytes: usize) -> bool {
+    /// Like [`Reservation::grow`], but also waits if this reservation is too small to count.
+    pub(super) async fn wait_for_room(&mut self, bytes: usize) -> bool {
         for _ in 0..BUFFER_WAIT_MS_MAX / BUFFER_RETRY_MS {
-            if self.pool.make_room(self.id, bytes) {
+            if self.try_grow(bytes) {
                 return true;
             }
             tokio::time::sleep(Duration::from_millis(BUFFER_RETRY_MS)).await;
@@ -103,12 +106,21 @@ impl Reservation {
         false
     }
 
-    fn set(&mut self, bytes: usize) {
+    fn try_grow(&mut self, bytes: usize) -> bool {
+        let pool = self.pool.clone();
+        let mut holders = pool.holders.lock();
+        let fits = holders.make_room(self.id, bytes, (pool.bytes_max)());
+        if fits {
+            self.set(&mut holders, self.bytes + bytes);
+        }
+        fits
+    }
+
+    fn set(&mut self, holders: &mut Holders, bytes: usize) {
         self.bytes = bytes;
         if bytes <= self.pool.bytes_free {
             return;
         }
-        let holders = &mut *self.pool.holders.lock();
         holders.last_id += 1;
         let holder =
             holders.by_id.entry(*self.id.get_or_insert(holders.last_id)).or_insert_with(|| {
@@ -128,9 +140,26 @@ impl Reservation {
         if body.len() <= self.pool.bytes_free {
             return body;
         }
-        self.set(self.bytes.max(body.len()));
-        let _reservation = std::mem::replace(self, self.in_pool(&self.pool));
+        let _reservation = self.take(self.bytes.max(body.len()));
         Bytes::from_owner(Reserved { body, _reservation })
+    }
+
+    /// Like [`Reservation::attach`], for a body that is made from the reserved bytes while it is
+    /// sent. The pieces that exist at one time take at most `piece_bytes`.
+    pub(super) fn attach_pieces<I: Iterator<Item = Bytes>>(
+        &mut self,
+        pieces: I,
+        piece_bytes: usize,
+    ) -> impl Iterator<Item = Bytes> + use<I> {
+        let shared = self.take(self.bytes + piece_bytes);
+        pieces.map(move |body| Bytes::from_owner(Reserved { body, _reservation: shared.clone() }))
+    }
+
+    /// Raises the reservation to `bytes` whatever the limit, and leaves an empty one in its place.
+    fn take(&mut self, bytes: usize) -> Arc<Reservation> {
+        let mut taken = std::mem::replace(self, self.in_pool(&self.pool));
+        taken.set(&mut self.pool.holders.lock(), bytes);
+        Arc::new(taken)
     }
 }
 
@@ -144,7 +173,7 @@ impl Drop for Reservation {
 
 struct Reserved {
     body: Bytes,
-    _reservation: Reservation,
+    _reservation: Arc<Reservation>,
 }
 
 impl AsRef<[u8]> for Reserved {
@@ -159,9 +188,19 @@ mod tests {
     use crate::http::OpenConnections;
     use futures_util::FutureExt;
 
+    #[test]
+    fn holders_do_not_wait_for_each_other() {
+        let (pool, open) = (BufferPool::new(|| 1000, 0), Arc::new(OpenConnections::default()));
+        let [mut old, mut young] =
+            [(); 2].map(|()| Reservation::new(pool.clone(), open.take().0.clone()));
+        assert!(old.try_grow(500) && young.try_grow(500));
+        assert!(old.try_grow(500));
+        assert!(young.connection.left().now_or_never().is_none());
+    }
+
     #[tokio::test]
     async fn the_oldest_holder_makes_way() {
-        let (pool, open) = (BufferPool::new(1000, 10), Arc::new(OpenConnections::default()));
+        let (pool, open) = (BufferPool::new(|| 1000, 10), Arc::new(OpenConnections::default()));
         let [mut old, mut young, mut new] =
             [(); 3].map(|()| Reservation::new(pool.clone(), open.take().0.clone()));
         let is_closed = |it: &Reservation| it.connection.left().now_or_never().is_some();

@@ -2,13 +2,15 @@
 
 use super::json::{self, List, Word};
 use super::problem::Problem;
-use super::reply::{Commands, Head, Replies, Reply};
+use super::render::{Array, CommandResult};
+use super::reply::{Commands, Replies, Reply};
 use super::request::Request;
-use super::response::{JSON, Response};
+use super::response::Response;
 use crate::command::session::{BackupOp, ClientOp, ClusterOp, ConnectionOp, MessageOp, SessionOp};
 use crate::command::spec::{self, Flag, Spec};
-use crate::limits::api::{BLOCK_MS_MAX, JSON_BYTES_MAX};
-use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
+use crate::limits::api::{ARGUMENT_BYTES, BLOCK_MS_MAX, JSON_BYTES_MAX, memory_share};
+use axum::http::StatusCode;
+use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use std::fmt;
 
 /// The words of a command, stored together since there may be millions.
@@ -151,6 +153,23 @@ pub fn pipeline_commands(body: &[u8]) -> Option<(Vec<u8>, usize)> {
     Some((commands.bytes, commands.count))
 }
 
+/// Reads and parses the body. Short arguments need many times the size of their JSON, so their
+/// memory is reserved first.
+async fn parse_body<T: DeserializeOwned>(request: &mut Request) -> Result<T, Problem> {
+    let body = request.body(JSON_BYTES_MAX).await?;
+    let count = json::count_values(&body);
+    let count_max = memory_share(request.api.shared.engine.max_memory()) / ARGUMENT_BYTES;
+    if count > count_max {
+        let detail = format!(
+            "the commands have more than {count_max} arguments: send fewer at a time, or raise \
+             memory.max_memory"
+        );
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "ERR", detail));
+    }
+    request.reserve(count * ARGUMENT_BYTES).await?;
+    json::parse(&body)
+}
+
 /// Executes commands outside a transaction.
 async fn execute(request: &mut Request, list: Vec<Command>) -> Result<Replies, Problem> {
     let is_script = |spec: &Spec| matches!(spec.session_op(), Some(SessionOp::Run(_)));
@@ -166,23 +185,23 @@ async fn execute(request: &mut Request, list: Vec<Command>) -> Result<Replies, P
 
 /// Executes one command. An error reply becomes a problem.
 pub(super) async fn single(request: &mut Request) -> Result<Response, Problem> {
-    let list = vec![json::parse(&request.body(JSON_BYTES_MAX).await?)?];
-    let (replies, mut out) = (execute(request, list).await?, Vec::new());
+    let list = vec![parse_body(request).await?];
+    let replies = execute(request, list).await?;
     replies.clone().next_ok()?;
-    write_result(&replies.0, wants_base64(request), &mut out);
-    Ok(request.respond_text(JSON, out.into()))
+    let result = CommandResult::new(replies.0, wants_base64(request));
+    Ok(request.respond_json(result).await)
 }
 
 /// Executes commands, each with its own result or error.
 pub(super) async fn pipeline(request: &mut Request) -> Result<Response, Problem> {
-    let List(list) = json::parse(&request.body(JSON_BYTES_MAX).await?)?;
+    let List(list) = parse_body(request).await?;
     let replies = execute(request, list).await?;
-    Ok(results(request, replies))
+    Ok(results(request, replies).await)
 }
 
 /// Executes commands as a transaction. If it is refused, the first error becomes a problem.
 pub(super) async fn transaction(request: &mut Request) -> Result<Response, Problem> {
-    let List(list) = json::parse(&request.body(JSON_BYTES_MAX).await?)?;
+    let List(list) = parse_body(request).await?;
     let mut commands = Commands::default();
     encode(list, &mut commands)?;
     commands.push(&[b"EXEC"]);
@@ -196,32 +215,18 @@ pub(super) async fn transaction(request: &mut Request) -> Result<Response, Probl
         }
     });
     let executed = executed.inspect_err(|_| request.disconnect())?;
-    Ok(results(request, executed))
+    Ok(results(request, executed).await)
 }
 
 fn wants_base64(request: &Request) -> bool {
     request.head.headers.get("upstash-encoding").is_some_and(|encoding| encoding == "base64")
 }
 
-fn results(request: &mut Request, mut replies: Replies) -> Response {
-    let (as_base64, mut out) = (wants_base64(request), vec![b'[']);
-    while !replies.0.is_empty() {
-        write_result(&replies.split(1).0, as_base64, &mut out);
-        out.push(b',');
-    }
-    out.pop_if(|last| *last == b',');
-    out.push(b']');
-    request.respond_text(JSON, out.into())
-}
-
-/// Appends `{"result": …}` or `{"error": "…"}`.
-fn write_result(reply: &[u8], as_base64: bool, out: &mut Vec<u8>) {
-    if Head::at(reply, 0).is_some_and(|head| head.kind == b'-') {
-        return json::write_reply(reply, as_base64, out);
-    }
-    out.extend_from_slice(br#"{"result":"#);
-    json::write_reply(reply, as_base64, out);
-    out.push(b'}');
+async fn results(request: &mut Request, mut replies: Replies) -> Response {
+    let as_base64 = wants_base64(request);
+    let next =
+        move || (!replies.0.is_empty()).then(|| CommandResult::new(replies.split(1).0, as_base64));
+    request.respond_json(Array::new(std::iter::from_fn(next))).await
 }
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
-//! Converts between JSON and the bytes of commands and replies.
+//! Parses the JSON of requests.
 
 use super::decode;
 use super::problem::Problem;
-use super::reply::Head;
 use crate::limits::api::OPERATIONS_MAX;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -157,63 +156,24 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
     }
 }
 
-/// Appends a value as JSON.
-pub(super) fn write(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
-    // Neither the buffer nor the values that are passed can fail.
-    let _ = serde_json::to_writer(out, value);
-}
-
-/// Appends bytes as a string, or as `{"base64": "…"}` if they are not UTF-8.
-pub(super) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    match str::from_utf8(bytes) {
-        Ok(text) => write(text, out),
-        Err(_) => write(&serde_json::json!({ "base64": STANDARD.encode(bytes) }), out),
-    }
-}
-
-/// Appends a complete RESP2 reply as JSON. With `as_base64`, all strings but the status `OK` are
-/// encoded, as Upstash's clients expect. It does not recurse, since scripts choose the nesting.
-pub(super) fn write_reply(reply: &[u8], as_base64: bool, out: &mut Vec<u8>) {
-    let string = |bytes: &[u8], out: &mut Vec<u8>| match as_base64 {
-        true => write(&STANDARD.encode(bytes), out),
-        false => write_bytes(bytes, out),
-    };
-    // The number of elements that each open array lacks.
-    let (mut at, mut missing) = (0, Vec::new());
-    while let Some(head) = Head::at(reply, at) {
-        at = head.end;
-        match (head.kind, head.length()) {
-            (b'*', Some(0)) => out.extend_from_slice(b"[]"),
-            (b'*', Some(len)) => {
-                out.push(b'[');
-                missing.push(len);
-                continue;
-            }
-            (b'$', Some(len)) => {
-                string(reply.get(at..at + len).unwrap_or_default(), out);
-                at += len + 2;
-            }
-            (b'+', _) if head.text == b"OK" => write("OK", out),
-            (b'+', _) => string(head.text, out),
-            (b':', _) => out.extend_from_slice(head.text),
-            (b'-', _) => {
-                write(&serde_json::json!({ "error": String::from_utf8_lossy(head.text) }), out);
-            }
-            _ => out.extend_from_slice(b"null"),
-        }
-        while missing.pop_if(|count| *count == 1).is_some() {
-            out.push(b']');
-        }
-        if let Some(count) = missing.last_mut() {
-            *count -= 1;
-            out.push(b',');
+/// The number of strings, numbers and other plain values in valid JSON, without member names. It
+/// needs no memory, so that a body can be weighed before it is parsed.
+pub(super) fn count_values(body: &[u8]) -> usize {
+    let (mut count, mut is_in_string, mut bytes) = (1, false, body.iter());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b',' if !is_in_string => count += 1,
+            _ => {}
         }
     }
+    count
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{List, Word, parse, write_reply};
+    use super::{List, Word, count_values, parse};
 
     #[test]
     fn words_are_strings_numbers_or_base64() {
@@ -226,13 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_become_json() {
-        let reply = b"*5\r\n*2\r\n+OK\r\n*1\r\n:1\r\n*0\r\n$-1\r\n$1\r\n\xff\r\n*1\r\n-ERR x\r\n";
-        for (as_base64, binary) in [(false, r#"{"base64":"/w=="}"#), (true, r#""/w==""#)] {
-            let mut out = Vec::new();
-            write_reply(reply, as_base64, &mut out);
-            let expected = format!(r#"[["OK",[1]],[],null,{binary},[{{"error":"ERR x"}}]]"#);
-            assert_eq!(String::from_utf8(out).unwrap(), expected);
-        }
+    fn commas_in_strings_are_not_counted() {
+        assert_eq!(count_values(br#"[["a,\",","\\",1],[{"base64":""}]]"#), 4);
     }
 }

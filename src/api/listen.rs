@@ -1,18 +1,19 @@
-//! The API's thread: accepts a limited number of connections, and speaks TLS and HTTP/1.1 on them.
+//! Accepts a limited number of connections, and speaks TLS and HTTP/1.1 on them.
 
 use super::buffers::BufferPool;
 use super::endpoints::ENDPOINTS;
 use super::serve::Connection;
 use super::socket::Socket;
+use super::threads::Threads;
 use super::{Api, ApiOptions, response};
 use crate::http::{HttpServer, OpenConnection, OpenConnections, TLS_HANDSHAKE};
 use crate::limits::api::{
     BUFFER_BYTES_FREE, BUFFER_BYTES_MAX, CONNECTIONS_PER_SPARE, HEAD_BYTES_MAX, HEAD_MS_MAX,
-    LINKS_MAX, STREAM_BUFFER_BYTES_FREE, STREAM_BUFFER_BYTES_MAX,
+    LINKS_MAX, STREAM_BUFFER_BYTES_FREE, STREAM_BUFFER_BYTES_MAX, memory_share, threads_max,
 };
 use crate::limits::connections::HANDSHAKE_MS_MAX;
 use crate::limits::{ACCEPT_RETRY_MS, HTTP_STOP_MS_MAX, SWEEP_MS};
-use crate::spare::{Accepted, Spare};
+use crate::spare::Spare;
 use crate::worker::RemoteClient;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -20,7 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +32,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-/// Serves the API on `listener` from a thread of its own.
+/// Serves the API on `listener` from threads of its own.
 ///
 /// # Errors
 /// When the listener or the thread cannot be set up.
@@ -42,14 +43,18 @@ pub fn serve(listener: TcpListener, options: ApiOptions) -> io::Result<HttpServe
         usual.iter().for_each(|(status, _)| shared.metrics.requests.add(endpoint.name, *status, 0));
     }
     let connections = settings.max_connections;
+    let pool = |bytes_max: usize, bytes_free| {
+        let shared = shared.clone();
+        BufferPool::new(move || memory_share(shared.engine.max_memory()).min(bytes_max), bytes_free)
+    };
     let api = Arc::new(Api {
-        shared,
+        shared: shared.clone(),
         entrance,
         settings,
         is_protected,
         tls,
-        buffers: BufferPool::new(BUFFER_BYTES_MAX, BUFFER_BYTES_FREE),
-        stream_buffers: BufferPool::new(STREAM_BUFFER_BYTES_MAX, STREAM_BUFFER_BYTES_FREE),
+        buffers: pool(BUFFER_BYTES_MAX, BUFFER_BYTES_FREE),
+        stream_buffers: pool(STREAM_BUFFER_BYTES_MAX, STREAM_BUFFER_BYTES_FREE),
         streams: Arc::new(Semaphore::new(
             connections - connections.div_ceil(CONNECTIONS_PER_SPARE),
         )),
@@ -69,9 +74,10 @@ async fn run(
     let listener = tokio::net::TcpListener::from_std(listener)?;
     // Tells connections that the address lists have changed, or with `true` that the node stops.
     let (notice, notices) = watch::channel(false);
+    let threads = Mutex::new(Threads::new(threads_max(api.shared.load.workers())));
     tokio::select! {
-        () = accept(&api, listener, spare, notices) => {}
-        () = watch_address_lists(&api, &notice) => {}
+        () = accept(&api, listener, spare, &threads, notices) => {}
+        () = sweep(&api, &threads, &notice) => {}
         _ = stopped.changed() => {}
     }
     notice.send_replace(true);
@@ -79,11 +85,13 @@ async fn run(
     Ok(())
 }
 
-async fn watch_address_lists(api: &Api, notice: &watch::Sender<bool>) {
+/// Regularly ends unused threads, and tells connections if the address lists have changed.
+async fn sweep(api: &Api, threads: &Mutex<Threads>, notice: &watch::Sender<bool>) {
     let addresses = &api.shared.guard.addresses;
     let mut known = addresses.rules();
     loop {
         sleep(Duration::from_millis(SWEEP_MS)).await;
+        threads.lock().end_unused();
         let before = std::mem::replace(&mut known, addresses.rules());
         if !Arc::ptr_eq(&before, &known) {
             notice.send_replace(false);
@@ -97,6 +105,7 @@ async fn accept(
     api: &Arc<Api>,
     listener: tokio::net::TcpListener,
     spare: Spare,
+    threads: &Mutex<Threads>,
     notices: watch::Receiver<bool>,
 ) {
     let places = Arc::new(Semaphore::new(api.settings.max_connections));
@@ -124,10 +133,13 @@ async fn accept(
             }
         };
         let (api, notices, taken) = (api.clone(), notices.clone(), open.take());
-        tokio::spawn(async move {
+        // The thread that serves the socket registers it with its own runtime.
+        let Ok(stream) = accepted.stream.into_std() else { continue };
+        let peer = accepted.peer;
+        threads.lock().spawn(async move {
             tokio::select! {
                 biased;
-                _ = open_connection(api, accepted, taken.0.clone(), notices) => {}
+                _ = open_connection(api, stream, peer, taken.0.clone(), notices) => {}
                 () = taken.0.left() => {}
             }
             drop(place);
@@ -138,10 +150,12 @@ async fn accept(
 /// Performs the TLS handshake if the port has one, and serves the connection.
 async fn open_connection(
     api: Arc<Api>,
-    Accepted { stream, peer, .. }: Accepted,
+    stream: std::net::TcpStream,
+    peer: SocketAddr,
     activity: Arc<OpenConnection>,
     notices: watch::Receiver<bool>,
 ) -> Option<()> {
+    let stream = TcpStream::from_std(stream).ok()?;
     let local = stream.local_addr().ok()?;
     let client = RemoteClient {
         peer,

@@ -1,4 +1,4 @@
-//! The REST API on `api.port`. It has a thread of its own, translates requests into commands, and
+//! The REST API on `api.port`. It has threads of its own, translates requests into commands, and
 //! sends them to a worker as a client would, so that every rule of `dispatch` applies to them.
 //!
 //! A request passes `listen`, `serve`, and the handler that its row in `endpoints` names. Handlers
@@ -20,11 +20,13 @@ mod openapi;
 mod operation;
 mod operators;
 mod problem;
+mod render;
 mod reply;
 mod request;
 mod response;
 mod serve;
 mod socket;
+mod threads;
 
 pub use listen::serve;
 pub use openapi::document as openapi;

@@ -42,7 +42,7 @@ pub(super) enum Condition {
 }
 
 /// The result of an operation.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Outcome {
     Value {
         value: Bytes,

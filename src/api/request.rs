@@ -4,12 +4,15 @@ use super::auth::{Login, login_required};
 use super::buffers::Reservation;
 use super::link::Link;
 use super::problem::Problem;
+use super::render::{Pieces, Source};
 use super::reply::{Commands, Replies};
-use super::response::{self, Response};
+use super::response::{self, JSON, Response};
 use super::{Api, decode, headers};
 use crate::acl::{User, UserId};
 use crate::http::headers::has_local_host;
-use crate::limits::api::{BODY_MS_MAX, GZIP_BYTES_MAX, GZIP_BYTES_MIN, JSON_REPLY_BYTES_MAX};
+use crate::limits::api::{
+    BODY_MS_MAX, GZIP_BYTES_MAX, GZIP_BYTES_MIN, JSON_PIECE_BYTES_MAX, JSON_REPLY_BYTES_MAX,
+};
 use crate::limits::{SCRIPT_REPLY_BYTES_MAX, with_forecast_margin};
 use crate::worker::RemoteClient;
 use axum::http::request::Parts;
@@ -17,7 +20,9 @@ use axum::http::{HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use cluster::database::Database;
 use flate2::{Compression, write::GzEncoder};
+use futures_util::stream;
 use hyper::body::{Body, Incoming};
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::Write;
 use std::pin::Pin;
@@ -180,9 +185,8 @@ impl Request {
                 if bytes.len() + data.len() > bytes_max {
                     return Err(too_large());
                 }
-                if !self.reservation.grow(data.len()).await {
-                    return Err(Problem::unavailable("too many large requests are in progress"));
-                }
+                // The commands will hold a second copy.
+                self.reserve(2 * data.len()).await?;
                 bytes.extend_from_slice(data);
             }
             Ok(bytes)
@@ -190,6 +194,40 @@ impl Request {
         timeout(Duration::from_millis(BODY_MS_MAX), read).await.unwrap_or_else(|_| {
             Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "ERR", "the body did not arrive in time"))
         })
+    }
+
+    /// Reserves memory before any command is executed.
+    pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
+        match self.reservation.grow(bytes).await {
+            true => Ok(()),
+            false => Err(Problem::unavailable("too many large requests are in progress")),
+        }
+    }
+
+    /// A response with status 200 and JSON of any size. Long JSON is written twice: to find its
+    /// length, and then as fast as the client reads it.
+    pub(super) async fn respond_json(&mut self, source: impl Source) -> Response {
+        let mut rest = Pieces::new(source);
+        let first = rest.next().unwrap_or_default();
+        let mut len = first.len();
+        for piece_bytes in rest.clone().map(|piece| piece.len()) {
+            len += piece_bytes;
+            tokio::task::yield_now().await;
+        }
+        if len == first.len() {
+            return self.respond_text(JSON, first);
+        }
+        let pieces = std::iter::once(first).chain(rest);
+        if self.compresses(len) {
+            return self.respond_text(JSON, pieces.collect::<Vec<_>>().concat().into());
+        }
+        // The connection asks for the next piece before it has sent all of the previous one.
+        let pieces = self.reservation.attach_pieces(pieces, 2 * JSON_PIECE_BYTES_MAX);
+        let body = axum::body::Body::from_stream(stream::iter(pieces.map(Ok::<_, Infallible>)));
+        let mut response = response::with_body(StatusCode::OK, JSON, body);
+        response.headers_mut().insert(header::CONTENT_LENGTH, len.into());
+        response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        response
     }
 
     /// A response with status 200 and a binary body of any size.

@@ -43,8 +43,7 @@ impl HttpServer {
         listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (stop, stopped) = watch::channel(false);
-        let thread = thread::Builder::new().name(name.into()).spawn(move || {
-            let _nonblocking = NonBlocking::enter();
+        let thread = spawn_thread(name.into(), move || {
             if let Err(error) = runtime.block_on(serve(listener, stopped)) {
                 tracing::error!(%error, name, "the HTTP listener stopped");
             }
@@ -79,6 +78,17 @@ impl Drop for HttpServer {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+/// Starts a thread for HTTP connections, which must never wait for a shard.
+pub(crate) fn spawn_thread(
+    name: String,
+    run: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    thread::Builder::new().name(name).spawn(move || {
+        let _nonblocking = NonBlocking::enter();
+        run();
+    })
 }
 
 /// Serves HTTP on `listener` from a thread of its own.

@@ -15,6 +15,7 @@ mod listen;
 pub use access::HttpAccess;
 pub(crate) use access::TLS_HANDSHAKE;
 pub(crate) use connections::{OpenConnection, OpenConnections};
+pub(crate) use listen::spawn_thread;
 pub use listen::{HttpServer, serve, serve_at_most};
 
 use crate::engine::StatsReader;

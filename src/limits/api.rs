@@ -6,6 +6,11 @@ pub use crabcache_common::limits::api::*;
 pub const FILES_PER_CONNECTION: u64 = 3;
 /// Open files of the API's listener and runtime.
 pub const FILES_OF_API: u64 = 7;
+/// Open files of each further thread.
+pub const FILES_PER_THREAD: u64 = 4;
+/// Another thread starts when each has this many connections. A connection has one request in
+/// progress, so it takes several to keep a thread busy.
+pub const CONNECTIONS_PER_THREAD: usize = 8;
 /// Most connections to workers. A request that needs another one gets 503.
 pub const LINKS_MAX: usize = 2048;
 /// While more connections to workers are open, each is closed after its request.
@@ -38,12 +43,26 @@ pub const SMALL_JSON_BYTES_MAX: usize = 4096;
 pub const JSON_REPLY_BYTES_MAX: usize = 16 << 20;
 /// Most operations of a batch, and most commands of a pipeline.
 pub const OPERATIONS_MAX: usize = 1000;
-/// Bytes of the bodies and replies of all requests together. Beyond that a request waits, unless
-/// it is the only large one.
+/// Size from which a piece of a JSON response is sent.
+pub const JSON_PIECE_BYTES: usize = 64 * 1024;
+/// Bytes of a string that are encoded at once. Base64 needs a multiple of three.
+pub const JSON_STRING_STEP_BYTES: usize = 6 * 1024;
+/// Largest piece: escaping makes a string up to six times as long, and punctuation follows it.
+pub const JSON_PIECE_BYTES_MAX: usize = JSON_PIECE_BYTES + 7 * JSON_STRING_STEP_BYTES;
+/// What an argument of a command counts beside its bytes: its RESP framing and its place in the
+/// lists of arguments, here and in the worker.
+pub const ARGUMENT_BYTES: usize = 64;
+/// The bodies and replies of all requests together get one in so many bytes of `max_memory`.
+/// Beyond that a request waits, unless it is the oldest large one.
+pub const BUFFER_MEMORY_PART: u64 = 8;
+/// The least that they get.
+pub const BUFFER_BYTES_MIN: usize = 32 << 20;
+/// The most that they get.
 pub const BUFFER_BYTES_MAX: usize = 128 << 20;
 /// Bytes of each request that do not count towards [`BUFFER_BYTES_MAX`].
 pub const BUFFER_BYTES_FREE: usize = 16 * 1024;
-/// Unsent bytes of all event streams together. Beyond that streams wait.
+/// Unsent bytes of all event streams together, unless [`BUFFER_MEMORY_PART`] allows less. Beyond
+/// that streams wait.
 pub const STREAM_BUFFER_BYTES_MAX: usize = 64 << 20;
 /// Bytes of each piece of a stream that do not count towards [`STREAM_BUFFER_BYTES_MAX`].
 pub const STREAM_BUFFER_BYTES_FREE: usize = 512;
@@ -72,4 +91,16 @@ pub const DETAIL_BYTES_MAX: usize = 512;
 /// How long browsers may cache the result of a preflight request, in seconds.
 pub const PREFLIGHT_SECONDS: u16 = 600;
 
+/// Most threads of the API on a node with this many workers. One core is left for the commands.
+pub fn threads_max(workers: usize) -> usize {
+    workers.saturating_sub(1).max(1)
+}
+
+/// The API's share of a memory limit.
+pub fn memory_share(max_memory: Option<u64>) -> usize {
+    let share = max_memory.and_then(|bytes| usize::try_from(bytes / BUFFER_MEMORY_PART).ok());
+    share.unwrap_or(usize::MAX).max(BUFFER_BYTES_MIN)
+}
+
+const _: () = assert!(JSON_STRING_STEP_BYTES.is_multiple_of(3));
 const _: () = assert!(BLOCK_MS_MAX < REPLY_MS_MAX && LINKS_KEPT_MAX < LINKS_MAX);

@@ -3,7 +3,9 @@
 
 use super::NodeError;
 use crate::config::Config;
-use crate::limits::api::{FILES_OF_API, FILES_PER_CONNECTION, LINKS_MAX};
+use crate::limits::api::{
+    FILES_OF_API, FILES_PER_CONNECTION, FILES_PER_THREAD, LINKS_MAX, threads_max,
+};
 use crate::limits::connections::FILES_OF_HANDSHAKES;
 use crate::metrics::Process;
 use crate::server::{FileBudget, FileUse, raise_open_files};
@@ -29,9 +31,9 @@ pub(super) fn divide(
     };
     let wanted = config.server.max_clients;
     let others = FileBudget::new(&files, u64::MAX).files(wanted);
-    let allowed = raise_open_files(others + api_files(config));
-    fit_api(config, allowed, others);
-    files.open += api_files(config);
+    let allowed = raise_open_files(others + api_files(config, workers));
+    fit_api(config, workers, allowed, others);
+    files.open += api_files(config, workers);
     let budget = FileBudget::new(&files, allowed);
     let clients = budget.clients(allowed);
     if clients == 0 {
@@ -48,18 +50,19 @@ pub(super) fn divide(
     Ok(budget)
 }
 
-/// The open files of the REST API: its connections, and its ends of those to workers.
-fn api_files(config: &Config) -> u64 {
+/// The open files of the REST API: its threads and connections, and its ends of those to workers.
+fn api_files(config: &Config, workers: usize) -> u64 {
     let connections = config.api.max_connections;
-    let files = FILES_OF_API + (connections + connections.min(LINKS_MAX)) as u64;
+    let of_threads = FILES_PER_THREAD * (threads_max(workers) as u64 - 1);
+    let files = FILES_OF_API + of_threads + (connections + connections.min(LINKS_MAX)) as u64;
     if config.api.port == 0 { 0 } else { files }
 }
 
 /// Limits the API to its share if `allowed` files are too few for it and the `others`.
-fn fit_api(config: &mut Config, allowed: u64, others: u64) {
+fn fit_api(config: &mut Config, workers: usize, allowed: u64, others: u64) {
     let share = usize::try_from(allowed / FILES_PER_CONNECTION).unwrap_or(usize::MAX).max(1);
     let wanted = config.api.max_connections;
-    if config.api.port != 0 && allowed < others + api_files(config) && share < wanted {
+    if config.api.port != 0 && allowed < others + api_files(config, workers) && share < wanted {
         tracing::warn!(
             "the open file limit of {allowed} lowers api.max_connections from {wanted} to {share}; \
              for more, raise the limit (ulimit -n, systemd's LimitNOFILE)"

@@ -178,7 +178,7 @@ fn audit_entries_have_the_request_id() {
 
 #[test]
 fn clients_that_do_not_read_lock_nobody_out() {
-    let (_node, port) = start(&["memory.max_memory=256MiB"]);
+    let (_node, port) = start(&["memory.max_memory=1GiB"]);
     let (mut http, value) = (Http::connect(port), vec![7; 60 << 20]);
     assert_eq!(http.call("PUT /v1/keys/huge", &[], &value).status, 204);
     let _stalled = [(); 2].map(|()| {

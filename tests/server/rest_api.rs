@@ -179,3 +179,52 @@ fn a_json_number_keeps_its_value() {
     let echo = Http::connect(port).call("POST /v1/commands", &[], r#"["ECHO",939.4679247504273]"#);
     assert_eq!(echo.json()["result"], "939.4679247504273");
 }
+
+#[test]
+fn long_json_is_written_as_the_client_reads_it() {
+    let (node, port) = start(&["memory.max_memory=64MiB"]);
+    let (mut http, value) = (Http::connect(port), "\0".repeat(1 << 20));
+    assert_eq!(http.call("PUT /v1/keys/a", &[], &value).status, 204);
+    let batch = |count| json!(vec![json!({ "op": "get", "key": "a" }); count]).to_string();
+    assert!(http.call("POST /v1/batch", &[], batch(1)).json()[0]["value"] == value);
+    let before = node.resident_bytes_max();
+    http.send("POST /v1/batch", &[], batch(7));
+    assert_eq!(http.receive(false).status, 200);
+    let grown = node.resident_bytes_max().saturating_sub(before);
+    assert!(grown < 32 << 20, "{grown} bytes for 42 MiB of JSON");
+}
+
+#[test]
+fn the_number_of_arguments_follows_the_memory_limit() {
+    let (node, port) = start(&["memory.max_memory=64MiB"]);
+    let (mut http, body) = (Http::connect(port), format!(r#"["PING"{}]"#, ",1".repeat(530_000)));
+    assert_eq!(http.status("POST /v1/commands", &[], &body), 413);
+    node.connect().check(&["CONFIG", "SET", "maxmemory", "512mb"], "+OK\r\n");
+    let problem = http.call("POST /v1/commands", &[], &body).json();
+    assert_eq!(problem["detail"], "wrong number of arguments for 'ping' command");
+}
+
+#[test]
+fn threads_start_and_end_with_the_connections() {
+    let (mut node, port) = start(&["server.workers=4"]);
+    let tasks = format!("/proc/{}/task", node.process());
+    let threads = || {
+        let tasks = std::fs::read_dir(&tasks).unwrap().flatten();
+        let names = tasks.flat_map(|task| std::fs::read_to_string(task.path().join("comm")));
+        names.filter(|name| name.starts_with("api")).count()
+    };
+    let connect = |()| {
+        let mut http = Http::connect(port);
+        assert_eq!(http.command(&[], &["INCR", "a"]).status, 200);
+        http
+    };
+    let _few = [(); 8].map(connect);
+    assert_eq!(threads(), 1);
+    let many = [(); 30].map(connect);
+    assert_eq!(threads(), 3);
+    drop(many);
+    eventually("a single thread", || threads() == 1);
+    let _more = [(); 8].map(connect);
+    node.signal("TERM");
+    assert!(node.ended().success());
+}
