@@ -54,6 +54,12 @@ impl GroupSet {
         GroupSet(std::array::from_fn(|i| self.0[i] & other.0[i]))
     }
 
+    /// The groups of this set that are not in `other`.
+    #[must_use]
+    pub fn difference(&self, other: &GroupSet) -> GroupSet {
+        GroupSet(std::array::from_fn(|i| self.0[i] & !other.0[i]))
+    }
+
     /// Whether `other` contains all groups of this set.
     pub fn is_subset(&self, other: &GroupSet) -> bool {
         self.intersection(other) == *self

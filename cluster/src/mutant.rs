@@ -26,6 +26,8 @@ pub(crate) enum Mutant {
     SwitchKeepsProposals,
     DiscardWhileInSync,
     DiscardWhileExpanding,
+    ReassignWhileApplying,
+    AckWhileApplying,
 }
 
 #[cfg(test)]

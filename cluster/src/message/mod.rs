@@ -99,6 +99,14 @@ pub enum Message<'a> {
         /// Whether the replica may drop its data. If not, the resync is cancelled.
         is_granted: bool,
     },
+    /// The first message on every replication channel of a lane. The receiver repeats it once, as
+    /// the last message on its stream, and sends all later ones on the channel for messages.
+    Attach {
+        /// A random number that is the same for all channels of one connection between two nodes.
+        token: u64,
+    },
+    /// Follows records that a client or a handover waits for, so that their `Ack` is not delayed.
+    AckRequest,
 }
 
 /// Why bytes are not a message that this version reads.
@@ -132,6 +140,8 @@ const LEASE_REQUEST: u8 = 17;
 const LEASE_GRANT: u8 = 18;
 const DISCARD_REQUEST: u8 = 19;
 const DISCARD_REPLY: u8 = 20;
+const ATTACH: u8 = 21;
+const ACK_REQUEST: u8 = 22;
 
 /// The bytes that precede the frame of a [`Message::Append`], so that selected records can be
 /// written directly after them.
@@ -172,6 +182,8 @@ impl<'a> Message<'a> {
                 to.u64(*id);
                 to.flag(*is_granted);
             }
+            Message::Attach { token } => to.u64(*token),
+            Message::AckRequest => {}
         }
     }
 
@@ -214,6 +226,8 @@ impl<'a> Message<'a> {
                 id: from.u64()?,
                 is_granted: from.flag()?,
             },
+            ATTACH => Message::Attach { token: from.u64()? },
+            ACK_REQUEST => Message::AckRequest,
             unknown => return Err(MessageError::Kind(unknown)),
         };
         from.end()?;
@@ -240,6 +254,8 @@ impl<'a> Message<'a> {
             Message::LeaseGrant { .. } => LEASE_GRANT,
             Message::DiscardRequest { .. } => DISCARD_REQUEST,
             Message::DiscardReply { .. } => DISCARD_REPLY,
+            Message::Attach { .. } => ATTACH,
+            Message::AckRequest => ACK_REQUEST,
         }
     }
 }

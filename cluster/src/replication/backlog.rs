@@ -5,6 +5,7 @@
 //! The *window* holds the newest pieces without gaps. A piece that leaves it is *retained* until
 //! each of its groups has released it, so one lagging group does not hold the records of others.
 
+use super::Flows;
 use crate::group_set::GroupSet;
 use crate::record::Seq;
 use crate::record::select::FrameParts;
@@ -63,6 +64,7 @@ pub struct Backlog<P> {
 struct Kept<P> {
     piece: P,
     bytes_before: u64,
+    flows: Flows,
 }
 
 /// Where records of a group are.
@@ -119,7 +121,8 @@ impl<P: Piece> Backlog<P> {
         }
         let bytes_before = self.bytes_pushed;
         self.bytes_pushed += piece.bytes() as u64;
-        self.pieces.push_back(Kept { piece, bytes_before });
+        let flows = piece.marks().iter().map(|mark| mark.group).collect();
+        self.pieces.push_back(Kept { piece, bytes_before, flows });
     }
 
     /// Retains the oldest pieces of the window until it is within its limit.
@@ -208,6 +211,19 @@ impl<P: Piece> Backlog<P> {
         let retained = self.retained.range(number..).next().map(|(at, (piece, _))| (*at, piece));
         let number = number.max(self.start);
         retained.or_else(|| Some((number, self.get(number)?)))
+    }
+
+    /// Like [`Backlog::next_from`], but skips pieces without records of these flows.
+    pub fn next_of(&self, flows: Flows, number: u64) -> Option<(u64, &P)> {
+        let mut retained = self.retained.range(number..).map(|(at, (piece, _))| (*at, piece));
+        let has_records = |piece: &P| piece.marks().iter().any(|mark| flows.contains(mark.group));
+        retained.find(|(_, piece)| has_records(piece)).or_else(|| {
+            let first = number.clamp(self.start, self.end());
+            let mut window = (first..).zip(self.pieces.range((first - self.start) as usize..));
+            window
+                .find(|(_, kept)| kept.flows.intersects(flows))
+                .map(|(at, kept)| (at, &kept.piece))
+        })
     }
 
     /// The number of the window's oldest piece; [`Backlog::end`] without one.

@@ -80,8 +80,8 @@ impl Leases {
 }
 
 impl<P: Piece> Replication<P> {
-    /// Requests grants once per heartbeat.
-    pub(super) fn request_leases(&mut self, now: Millis) {
+    /// Requests grants once per heartbeat. Every tick does this too.
+    pub fn request_leases(&mut self, now: Millis) {
         let leases = &mut self.leases;
         let is_due = now.since(leases.requested) >= leases.heartbeat_ms;
         if self.led_sync.is_empty() || !(is_due || leases.is_urgent) {

@@ -56,6 +56,8 @@ pub(super) struct Link {
     /// When the replica was last fully caught up or made progress.
     pub(super) well: Millis,
     pub(super) failures: u32,
+    /// The last record that was sent on an earlier stream, and may still be acknowledged.
+    pub(super) rewound_from: Seq,
     /// The last record of this epoch that the replica has reported as stored.
     pub(super) stored: Seq,
     /// Whether the replica must drop its data to receive a resync, and was not yet allowed to.
@@ -121,6 +123,12 @@ impl Link {
 }
 
 impl LinkState {
+    /// The first record that was sent but not acknowledged.
+    pub(super) fn first_in_flight(&self) -> Option<Seq> {
+        let LinkState::Streaming { sent, acked, .. } = *self else { return None };
+        (acked < sent).then(|| acked.next())
+    }
+
     /// The last record that the replica has acknowledged, if it is streaming.
     pub(super) fn acked(&self) -> Option<Seq> {
         match self {

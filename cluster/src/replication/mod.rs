@@ -3,7 +3,8 @@
 //!
 //! Call [`Replication::handle`], then [`Replication::poll`] until it returns `None`. Records have
 //! their own methods, so that they are never copied into a queue: [`Replication::logged`] and
-//! [`Replication::next_append`] on the sender, [`Replication::append`] on the receiver.
+//! [`Replication::select`] on the sender, [`Replication::claim`] on the receiver. Messages must
+//! arrive in order. Records need no order relative to them, or to the records of other [`Flows`].
 //!
 //! The replica takes the initiative. It reports its position ([`crate::message::Have`]) when it
 //! applies a new epoch, a connection opens or records are out of sequence. The primary answers with
@@ -18,21 +19,27 @@
 //! before polling.
 
 mod backlog;
+mod claim;
 mod commit;
 mod digest;
+mod flow;
 mod intake;
 mod leases;
 mod led;
 mod planned;
+mod poll;
 mod pressure;
 mod primary;
 mod rebuild;
 mod replica;
 mod retention;
+mod send;
 
 pub use backlog::{Backlog, Mark, Piece};
+pub use claim::Claim;
 pub use commit::{Commit, ReplyState};
 pub use digest::{Digest, Digester};
+pub use flow::{Flows, SPREAD_FLOWS};
 pub use intake::{Capacity, Intake, REFUSAL_MS, RESTORE_OVERDRAFT_PART, Shortage};
 pub use pressure::Pressure;
 pub use rebuild::REBUILD_WAIT_MS_MAX;
@@ -43,11 +50,12 @@ use crate::database::DatabaseSet;
 use crate::discard::{Grounds, may_discard};
 use crate::features::RECOVERY_PROTOCOL;
 use crate::group_set::GroupSet;
-use crate::message::{Acked, Have, Message, ResyncDone, ResyncEnd};
+use crate::message::{Have, Message, ResyncDone, ResyncEnd};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::record::{Epoch, Seq};
 use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
+use flow::Cursors;
 use leases::Leases;
 use led::{Leads, Link, LinkState};
 use replica::ReplicaState;
@@ -230,6 +238,8 @@ pub struct Replication<P> {
     final_commits: Vec<(Group, Commit)>,
     /// Groups whose records were skipped because they could not be applied at the time.
     deferred: GroupSet,
+    /// Groups to which records are being applied.
+    claimed: GroupSet,
 }
 
 /// How far one node's replicas lag behind the groups that another node leads.
@@ -258,8 +268,7 @@ struct PeerState {
     links: Vec<Link>,
     /// Groups queued for a resync to the peer. May include others.
     queued: GroupSet,
-    /// The piece of the backlog that is sent next.
-    cursor: u64,
+    cursors: Cursors,
     /// Positions that the peer reported for groups that this node does not lead yet.
     early: BTreeMap<Group, Have>,
     /// Groups for which the peer is owed an acknowledgement.
@@ -325,6 +334,7 @@ impl<P: Piece> Replication<P> {
             leases: Leases::default(),
             advancing: GroupSet::default(),
             final_commits: Vec::new(),
+            claimed: GroupSet::default(),
             deferred: GroupSet::default(),
         }
     }
@@ -367,12 +377,6 @@ impl<P: Piece> Replication<P> {
                 }
             }
         }
-    }
-
-    /// The next thing to do.
-    pub fn poll(&mut self) -> Option<Output> {
-        let next = self.outputs.pop_front().or_else(|| self.poll_proposals());
-        next.or_else(|| self.poll_messages())
     }
 
     /// The position of the local replica if it is complete, which the leader requests before a
@@ -470,6 +474,8 @@ impl<P: Piece> Replication<P> {
             | Message::HeartbeatAck(_)
             | Message::WallClock(_)
             | Message::Append(_)
+            | Message::Attach { .. }
+            | Message::AckRequest
             | Message::ResyncChunk(_)
             | Message::Forward(_)
             | Message::Forwarded(_) => {}
@@ -477,39 +483,13 @@ impl<P: Piece> Replication<P> {
     }
 
     fn peer_up(&mut self, member: Member, now: Millis) {
-        let end = self.backlog.end();
         let peer = self.peers.entry(member.node).or_default();
         peer.up = Some(member.incarnation);
-        peer.cursor = end;
         // The peer has yet to report its positions.
         let waiting = peer.links.iter_mut().filter(|link| matches!(link.state, LinkState::Waiting));
         waiting.for_each(|link| link.well = now);
         let of_peer = |group: &Group| self.groups[usize::from(group.number())].follows(member.node);
         peer.asks = Group::with_pinned().filter(of_peer).collect();
-    }
-
-    /// The next pending positions or acknowledgements for a peer, all groups in one message.
-    fn poll_messages(&mut self) -> Option<Output> {
-        for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
-            // A leaving node stops following, so that no group is handed back to it. Synchronous
-            // groups would stall without it.
-            if self.leaving {
-                peer.asks = peer.asks.intersection(&self.sync_groups);
-            }
-            if !peer.asks.is_empty() {
-                let asks = std::mem::take(&mut peer.asks);
-                let have = |group: Group| self.groups[usize::from(group.number())].report(group);
-                let list: Vec<Have> = asks.iter().filter_map(have).collect();
-                return Some(Output::Send(node, Message::Have(list)));
-            }
-            if !peer.acks.is_empty() {
-                let acks = std::mem::take(&mut peer.acks);
-                let acked = |group: Group| self.groups[usize::from(group.number())].acked(group);
-                let list: Vec<Acked> = acks.iter().filter_map(acked).collect();
-                return Some(Output::Send(node, Message::Ack(list)));
-            }
-        }
-        None
     }
 
     fn applied(&mut self, state: &ControlState, now: Millis) {

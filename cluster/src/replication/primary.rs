@@ -3,22 +3,18 @@
 
 use super::led::{Led, Link, LinkState};
 use super::{
-    APPEND_BYTES, Commit, Output, Piece, RESYNC_DONE_MS_MAX, RESYNCS_MAX, Replication,
-    SILENCE_MS_MAX, TICK_MS,
+    Commit, Output, Piece, RESYNC_DONE_MS_MAX, RESYNCS_MAX, Replication, SILENCE_MS_MAX, TICK_MS,
 };
 use crate::control::{GroupConfig, Position};
-use crate::message::{APPEND_HEAD, Acked, Have, STREAM_SALT};
+use crate::message::{Acked, Have};
 use crate::mutant::Mutant;
 use crate::node::NodeId;
-use crate::record::select::Selection;
-use crate::record::{Header, Seq};
+use crate::record::Seq;
 use crate::slot::{GROUPS_WITH_PINNED, Group};
 use crate::time::Millis;
 
 /// Backpressure is updated whenever `1 / LOOK_PART` of the backlog's capacity has been logged.
 const LOOK_PART: u64 = 16;
-/// A message ends within a piece once it has this size, since a piece may hold many large values.
-const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl<P: Piece> Replication<P> {
     /// Adds a new piece of the log. None of its records may have been passed in before.
@@ -31,10 +27,13 @@ impl<P: Piece> Replication<P> {
         for mark in piece.marks() {
             let Some(led) = self.led.get_mut(mark.group) else { continue };
             for node in led.holders() {
-                let link = self.peers.get_mut(&node).and_then(|p| p.link(mark.group));
-                if let Some(link) = link.filter(|link| link.state.acked() == Some(led.last)) {
+                let Some(peer) = self.peers.get_mut(&node) else { continue };
+                let Some(link) = peer.link(mark.group) else { continue };
+                let Some(acked) = link.state.acked() else { continue };
+                if acked == led.last {
                     link.well = now;
                 }
+                peer.cursors.include(mark.group, self.backlog.end());
             }
             led.last = led.last.max(mark.last);
             self.restless.insert(mark.group);
@@ -96,65 +95,6 @@ impl<P: Piece> Replication<P> {
         }
     }
 
-    /// Appends the node's next records to `out` as an encoded [`crate::message::Message::Append`],
-    /// and returns whether there were any. Large values are shared with the piece; everything else
-    /// is copied once.
-    pub fn next_append(&mut self, to: NodeId, out: &mut Selection<P::Value>) -> bool {
-        let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.up.is_some()) else {
-            return false;
-        };
-        if peer.links.is_empty() {
-            peer.cursor = self.backlog.end();
-        }
-        let (begin, begin_len, led) = (out.bytes.len(), out.len(), &self.led);
-        let mut frame = None;
-        let mut records = 0;
-        while let Some((number, piece)) = self.backlog.next_from(peer.cursor) {
-            if out.len() - begin_len >= APPEND_BYTES {
-                break;
-            }
-            peer.cursor = number + 1;
-            let links = &mut peer.links;
-            let wants = |group: Group, seq: Seq| match links[index(group)].state {
-                LinkState::Streaming { sent, .. } => sent < seq,
-                LinkState::Waiting | LinkState::Queued(_) | LinkState::Resyncing { .. } => false,
-            };
-            if !piece.marks().iter().any(|mark| wants(mark.group, mark.last)) {
-                continue;
-            }
-            let open = frame.get_or_insert_with(|| {
-                out.bytes.extend_from_slice(&APPEND_HEAD);
-                out.begin()
-            });
-            let mut wanted = |header: &Header| {
-                let link = &mut links[index(header.group)];
-                let LinkState::Streaming { sent, .. } = &mut link.state else { return false };
-                let is_ours = led.get(header.group).is_some_and(|led| led.has_record(header));
-                let is_new = is_ours && header.seq > *sent;
-                if is_new {
-                    *sent = header.seq;
-                }
-                is_new
-            };
-            for parts in piece.frames() {
-                if out.len() - begin_len >= APPEND_BYTES_MAX {
-                    peer.cursor = number;
-                    break;
-                }
-                // If records do not fit, the replica notices the gap and requests them.
-                records += out.take(open, &parts, &mut wanted).unwrap_or(0);
-            }
-        }
-        if let Some(open) = frame {
-            out.finish(open, STREAM_SALT);
-        }
-        if records == 0 {
-            out.bytes.truncate(begin);
-        }
-        peer.sent_bytes += (out.len() - begin_len) as u64;
-        records > 0
-    }
-
     /// Applies a configuration in which this node is the group's primary.
     pub(super) fn lead(&mut self, group: Group, config: &GroupConfig, now: Millis) {
         let mut before = match self.led.remove(group) {
@@ -181,7 +121,7 @@ impl<P: Piece> Replication<P> {
         let kept = |node| holders.contains(&node);
         for (&node, peer) in &mut self.peers {
             if led.keeps(node) {
-                peer.open_links(self.backlog.end(), now);
+                peer.open_links(now);
             }
         }
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -262,7 +202,7 @@ impl<P: Piece> Replication<P> {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.up = None;
             peer.early.clear();
-            (peer.acks, peer.asks, peer.unstored) = Default::default();
+            (peer.acks, peer.asks, peer.unstored, peer.cursors) = Default::default();
             (peer.ignored_until, peer.state_version) = (Millis(0), 0);
         }
         self.press(now);
@@ -305,10 +245,10 @@ impl<P: Piece> Replication<P> {
         let (Some(led), Some(peer)) = (self.led.get(group), self.peers.get_mut(&to)) else {
             return false;
         };
-        peer.open_links(self.backlog.end(), now);
+        peer.open_links(now);
         if seq < led.last {
             let Some(piece) = self.backlog.find(group, seq.next()) else { return false };
-            peer.cursor = peer.cursor.min(piece);
+            peer.cursors.include(group, piece);
         }
         let link = &mut peer.links[index(group)];
         link.state = LinkState::Streaming { sent: seq, acked: seq, goal: led.last };
@@ -318,7 +258,7 @@ impl<P: Piece> Replication<P> {
 
     fn queue_resync(&mut self, to: NodeId, group: Group, now: Millis) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
-        peer.open_links(self.backlog.end(), now);
+        peer.open_links(now);
         peer.links[index(group)].state = LinkState::Queued(now);
         peer.queued.insert(group);
         self.start_resyncs(now);
@@ -427,9 +367,9 @@ impl<P: Piece> Replication<P> {
         let Some(link) = peer.links.get_mut(index(ack.group)) else { return };
         if let LinkState::Streaming { acked, sent, .. } = &mut link.state
             && ack.seq > *acked
-            && ack.seq <= last.min(*sent)
+            && ack.seq <= last.min(link.rewound_from.max(*sent))
         {
-            *acked = ack.seq;
+            (*acked, *sent) = (ack.seq, ack.seq.max(*sent));
             (link.well, peer.progressed) = (now, now);
         }
         self.handover_acked(ack.group, now);
@@ -476,12 +416,11 @@ impl<P: Piece> Replication<P> {
 }
 
 impl super::PeerState {
-    /// Creates a link for each group, if there are none yet, and starts reading at piece `end`.
-    fn open_links(&mut self, end: u64, now: Millis) {
+    /// Creates a link for each group, if there are none yet.
+    fn open_links(&mut self, now: Millis) {
         if self.links.is_empty() {
             self.links =
                 vec![Link { well: now, ..Link::default() }; usize::from(GROUPS_WITH_PINNED)];
-            self.cursor = end;
         }
     }
 

@@ -2,13 +2,12 @@
 //! receives a resync. Knows nothing of other replicas.
 
 use super::leases::Promise;
-use super::{ASK_RETRY_MS, Output, Piece, Replication};
+use super::{Output, Piece, Replication};
 use crate::control::Position;
-use crate::message::{Acked, Have, Message, ResyncBegin, ResyncDone, ResyncEnd, STREAM_SALT};
+use crate::message::{Acked, Have, Message, ResyncBegin, ResyncDone, ResyncEnd};
 use crate::mutant::Mutant;
 use crate::node::NodeId;
-use crate::record::frame::{Frame, FrameError};
-use crate::record::{Epoch, Header, Kind, Meaning, Record, Seq};
+use crate::record::{Epoch, Header, Kind, Meaning, Seq};
 use crate::slot::Group;
 use crate::time::Millis;
 
@@ -20,14 +19,16 @@ pub(super) struct ReplicaState {
     /// Whether this node should have a replica.
     pub(super) keeps: bool,
     /// The epoch in which records are expected from `primary`, if there is one.
-    epoch: Epoch,
+    pub(super) epoch: Epoch,
     primary: Option<NodeId>,
     /// The replica's position; `None` if it is incomplete, or while the end of this node's own log
     /// is not known yet.
     pub(super) position: Option<Position>,
+    /// While the group is claimed, its position once all claimed records are applied.
+    pub(super) claimed_to: Position,
     transfer: Transfer,
     /// When the primary was last asked for what is missing.
-    asked: Option<Millis>,
+    pub(super) asked: Option<Millis>,
     /// Whether this replica lacks items that others at the same position have.
     pub(super) is_incomplete: bool,
     /// Whether the replica counts in a failover, but cannot continue with records.
@@ -56,7 +57,7 @@ enum Transfer {
 }
 
 /// How a record relates to a replica's position.
-enum Fit {
+pub(super) enum Fit {
     Next,
     Known,
     Gap,
@@ -114,9 +115,15 @@ impl ReplicaState {
     /// Classifies a record. It fits if it follows one of its own epoch, or begins an epoch at the
     /// position that this replica reported. Its sender has then either abandoned any resync that it
     /// began, or sent the record before that resync.
-    fn fit(&self, from: NodeId, header: &Header, is_sync: bool) -> Fit {
+    pub(super) fn fit(
+        &self,
+        at: Option<Position>,
+        from: NodeId,
+        header: &Header,
+        is_sync: bool,
+    ) -> Fit {
         let is_of_log = header.kind.meaning() == Meaning::Data;
-        let Some(at) = self.position else {
+        let Some(at) = at else {
             // A resync has emptied this replica, although its primary had cancelled it.
             let is_streamed = is_sync && self.follows(from) && header.epoch == self.epoch;
             return if is_streamed { Fit::Gap } else { Fit::Foreign };
@@ -137,77 +144,13 @@ impl ReplicaState {
 }
 
 impl<P: Piece> Replication<P> {
-    /// Handles the frame of a [`Message::Append`]. Records in sequence are passed to `apply`, which
-    /// returns whether it succeeded. Missing records are requested again.
-    ///
-    /// # Errors
-    /// When the frame is invalid. The connection is then unusable.
-    pub fn append(
-        &mut self,
-        from: NodeId,
-        frame: &[u8],
-        now: Millis,
-        mut apply: impl FnMut(&Record<'_>) -> bool,
-    ) -> Result<(), FrameError> {
-        let records = Frame::read(frame, STREAM_SALT)?.records();
-        self.append_or_defer(from, records, now, |record| Some(apply(record)));
-        Ok(())
-    }
-
-    /// Like [`Replication::append`], for the records of a valid frame. `apply` may return `None` to
-    /// skip the group's records until [`Replication::resume`].
-    pub fn append_or_defer<'r>(
-        &mut self,
-        from: NodeId,
-        records: impl Iterator<Item = Record<'r>>,
-        now: Millis,
-        mut apply: impl FnMut(&Record<'_>) -> Option<bool>,
-    ) {
-        let Some(peer) = self.peers.get_mut(&from) else { return };
-        for record in records {
-            let header = &record.header;
-            let held = &mut self.groups[usize::from(header.group.number())];
-            let fit = held.fit(from, header, self.synchronous.contains(header.group.database()));
-            let is_applied = if matches!(fit, Fit::Next) { apply(&record) } else { None };
-            match fit {
-                Fit::Next if is_applied.is_none() => self.deferred.insert(header.group),
-                Fit::Gap if self.deferred.contains(header.group) => {}
-                Fit::Next if is_applied == Some(true) => {
-                    held.position = Some(Position { epoch: header.epoch, seq: header.seq });
-                    // Any incoming resync is older than this record.
-                    held.asked = None;
-                    held.stop_receiving();
-                    peer.acks.insert(header.group);
-                }
-                // Part of it may have been applied.
-                Fit::Next => {
-                    held.position = None;
-                    peer.asks.insert(header.group);
-                }
-                Fit::Known => {
-                    peer.acks.insert(header.group);
-                }
-                Fit::Gap if held.asked.is_none_or(|at| now.since(at) >= ASK_RETRY_MS) => {
-                    held.asked = Some(now);
-                    peer.asks.insert(header.group);
-                }
-                Fit::Gap | Fit::Foreign => {}
-            }
-        }
-    }
-
-    /// Requests the skipped records of the groups that can take them now.
-    pub fn resume(&mut self, mut is_ready: impl FnMut(Group) -> bool) {
-        for group in self.deferred.clone().iter().filter(|group| is_ready(*group)) {
-            self.deferred.remove(group);
-            self.ask(group);
-        }
-    }
-
     /// Acknowledges synchronous groups as far as they are `durable`. Returns whether some records
     /// are not yet; then call it again after the log has synced.
     pub fn report_stored(&mut self, durable: impl Fn(Group) -> Seq) -> bool {
         let mut waits = false;
+        if self.synchronous.is_empty() {
+            return false;
+        }
         for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.up.is_some()) {
             let (mut list, owed) = (Vec::new(), peer.acks.intersection(&self.sync_groups));
             for group in std::mem::take(&mut peer.unstored).union(&owed).iter() {

@@ -10,6 +10,10 @@ impl World {
         let [any, other] = [(); 2].map(|()| self.random.below(NODES as u64) as usize);
         let index = primary.filter(|_| self.random.one_in(2)).unwrap_or(any);
         let until = self.now + 20 + self.random.below(900);
+        if self.random.one_in(10) {
+            let breaks = self.random.one_in(2);
+            self.move_flow(index, other, breaks);
+        }
         match self.scenario {
             Scenario::Planned if self.random.one_in(60) => match self.random.one_in(3) {
                 true => self.begin_shutdown(index),
@@ -25,7 +29,7 @@ impl World {
 
     fn inject(&mut self, index: usize, other: usize, until: u64) {
         // Each seed has its own mix, because some faults hide others.
-        let kind = self.random.below(15);
+        let kind = self.random.below(17);
         match kind {
             _ if self.fault_kinds >> kind & 1 == 0 => {}
             0 => self.crash(index, until),
@@ -43,6 +47,8 @@ impl World {
             11 => self.nodes[index].replies_stall_until = until,
             12 => self.proposals_stall_until = until,
             13 => self.nodes[index].store.overruns = true,
+            14 => self.routes[index][other].stall(!self.random.one_in(3), until),
+            15 => self.nodes[other].applier_stalls_until = until,
             // Deposed without learning of it, while its replicas still hear it.
             _ => (self.nodes[index].lags_until, self.nodes[index].suspected_until) = (until, until),
         }

@@ -7,6 +7,7 @@
 
 mod checks;
 mod faults;
+mod flows;
 mod node;
 mod world;
 
@@ -96,6 +97,8 @@ mod tests {
             Mutant::SwitchKeepsProposals,
             Mutant::DiscardWhileInSync,
             Mutant::DiscardWhileExpanding,
+            Mutant::ReassignWhileApplying,
+            Mutant::AckWhileApplying,
         ];
         let survives = |bug: &Bug| {
             ACTIVE.set(if let Bug::Core(mutant) = *bug { Some(mutant) } else { None });

@@ -3,12 +3,12 @@
 use super::checks::HeldReply;
 use super::world::group;
 use crate::control::{GroupChange, Position};
-use crate::message::{Message, ResyncBegin, ResyncEnd};
+use crate::message::{HEAD_BYTES, Message, ResyncBegin, ResyncEnd, STREAM_SALT};
 use crate::node::{Member, NodeId};
-use crate::record::frame::OpenFrame;
+use crate::record::frame::{Frame, OpenFrame};
 use crate::record::select::{FrameParts, Selection};
 use crate::record::{Epoch, GroupTime, Header, Kind, Seq};
-use crate::replication::{Commit, Input, Mark, Output, Piece, Replication};
+use crate::replication::{Claim, Commit, Input, Mark, Output, Piece, Replication};
 use crate::time::Millis;
 
 /// Small, so that it is overrun now and then.
@@ -16,6 +16,8 @@ const BACKLOG_BYTES: u64 = 4096;
 
 /// Each record's epoch, and a hash of the log up to that record.
 pub(super) type Log = Vec<(Epoch, u64)>;
+
+type Records = Vec<(Header, Vec<u8>)>;
 
 /// One record, and the size of the large value that it stands for.
 pub(super) struct LogPiece(Vec<u8>, [Mark; 1], usize);
@@ -39,6 +41,7 @@ impl Piece for LogPiece {
 /// What travels between nodes.
 pub(super) enum Packet {
     Message(Vec<u8>),
+    Records(Vec<u8>),
     ResyncBegin(ResyncBegin),
     ResyncEnd(ResyncEnd, Log),
 }
@@ -111,6 +114,8 @@ pub(super) struct Process {
     /// The resync that the next sync of the disk saves.
     pub(super) saving: Option<u64>,
     staged: Log,
+    /// The records that another thread is applying.
+    applying: Option<(Claim, Records)>,
 }
 
 impl Process {
@@ -131,26 +136,53 @@ impl Process {
             proposals,
             saving,
             staged,
+            applying: None,
         }
     }
 
     pub(super) fn handle(&mut self, input: Input<'_>, store: &mut Store, now: Millis) {
+        if matches!(input, Input::Applied(it) if self.core.is_claimed(&self.core.reassigned_by(it)))
+        {
+            self.finish_applying(store, now);
+        }
         self.core.handle(input, now);
+        self.drive(store, now);
+    }
+
+    /// Whether the packet can be received now. Otherwise its stream waits.
+    pub(super) fn takes(&self, packet: &Packet) -> bool {
+        match packet {
+            Packet::Message(_) => true,
+            Packet::Records(_) | Packet::ResyncBegin(_) => self.applying.is_none(),
+            Packet::ResyncEnd(..) => self.applying.is_none() && !self.core.awaits_discard(group()),
+        }
+    }
+
+    pub(super) fn finish_applying(&mut self, store: &mut Store, now: Millis) {
+        let Some((claim, records)) = self.applying.take() else { return };
+        records
+            .iter()
+            .for_each(|(header, payload)| store.append(header.kind, header.epoch, payload));
+        self.core.end_claim(claim, records.into_iter().map(|(header, _)| header));
         self.drive(store, now);
     }
 
     pub(super) fn receive(&mut self, from: NodeId, packet: Packet, store: &mut Store, now: Millis) {
         match packet {
-            Packet::Message(bytes) => match Message::decode(&bytes).expect("valid") {
-                Message::Append(frame) => {
-                    let appended = self.core.append(from, frame, now, |record| {
-                        store.append(record.header.kind, record.header.epoch, record.payload);
-                        true
-                    });
-                    appended.expect("valid");
+            Packet::Message(bytes) => {
+                let message = Message::decode(&bytes).expect("valid");
+                if let Message::DiscardReply { .. } = message {
+                    self.finish_applying(store, now);
                 }
-                message => self.core.handle(Input::Message(from, message), now),
-            },
+                self.core.handle(Input::Message(from, message), now);
+            }
+            Packet::Records(bytes) => {
+                let frame = Frame::read(&bytes[HEAD_BYTES..], STREAM_SALT).expect("valid");
+                let mut records = frame.records().collect();
+                let claim = self.core.claim(from, &mut records, now, |_| true);
+                let records = records.iter().map(|it| (it.header, it.payload.to_vec())).collect();
+                self.applying = Some((claim, records));
+            }
             Packet::ResyncBegin(begin) => {
                 self.core.handle(Input::Message(from, Message::ResyncBegin(begin)), now);
                 if store.is_large && self.core.position(group()).is_some() {
@@ -185,7 +217,7 @@ impl Process {
     pub(super) fn send_records(&mut self, to: NodeId) {
         let mut records = Selection::default();
         while self.core.next_append(to, &mut records) {
-            self.outbox.push((to, Packet::Message(std::mem::take(&mut records.bytes))));
+            self.outbox.push((to, Packet::Records(std::mem::take(&mut records.bytes))));
         }
     }
 

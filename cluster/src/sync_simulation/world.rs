@@ -1,6 +1,7 @@
 //! Time, the network, the control log and its leader.
 
 use super::checks::{Checked, History, check};
+use super::flows::Route;
 use super::node::{Packet, Process, Store};
 use super::{Bug, Random};
 use crate::control::{
@@ -13,7 +14,6 @@ use crate::node::{ClusterId, NodeId, Protocols, Registration};
 use crate::replication::{Input, TICK_MS};
 use crate::slot::Group;
 use crate::time::Millis;
-use std::collections::VecDeque;
 use std::rc::Rc;
 
 pub(super) const NODES: usize = 4;
@@ -54,6 +54,7 @@ pub(super) struct Node {
     pub(super) lags_until: u64,
     pub(super) suspected_until: u64,
     pub(super) disk_stalls_until: u64,
+    pub(super) applier_stalls_until: u64,
     pub(super) replies_stall_until: u64,
 }
 
@@ -61,14 +62,6 @@ impl Node {
     pub(super) fn clock(&self, now: u64) -> Millis {
         Millis((now + 100_000) * self.rate / 1000)
     }
-}
-
-/// One direction of a connection. Resyncs have a stream of their own.
-#[derive(Default)]
-pub(super) struct Route {
-    is_open: bool,
-    streams: [VecDeque<(u64, Packet)>; 2],
-    pub(super) blocked_until: u64,
 }
 
 #[derive(Default)]
@@ -329,14 +322,23 @@ impl World {
         let node = &mut self.nodes[index];
         let now = node.clock(self.now);
         let Some(process) = &mut node.process else { return };
+        let applies = self.now >= node.applier_stalls_until;
+        if applies {
+            process.finish_applying(&mut node.store, now);
+        }
         for (from, routes) in self.routes.iter_mut().enumerate() {
             let Route { streams, blocked_until, .. } = &mut routes[index];
-            for stream in streams.iter_mut().filter(|_| *blocked_until <= self.now) {
-                while let Some((_, packet)) = stream.pop_front_if(|(at, packet)| {
-                    let is_end = matches!(packet, Packet::ResyncEnd(..));
-                    *at <= self.now && !(is_end && process.core.awaits_discard(group()))
-                }) {
+            for stream in
+                streams.iter_mut().filter(|it| it.stalls_until.max(*blocked_until) <= self.now)
+            {
+                while let Some((_, packet)) = stream
+                    .packets
+                    .pop_front_if(|(at, packet)| *at <= self.now && process.takes(packet))
+                {
                     process.receive(id(from), packet, &mut node.store, now);
+                    if applies && !self.random.one_in(4) {
+                        process.finish_applying(&mut node.store, now);
+                    }
                 }
             }
         }
@@ -359,16 +361,17 @@ impl World {
 
     fn send(&mut self, index: usize) -> Checked {
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
-        (0..NODES).for_each(|to| process.send_records(id(to)));
+        (0..NODES)
+            .filter(|to| self.routes[index][*to].takes_records())
+            .for_each(|to| process.send_records(id(to)));
         let proposals = std::mem::take(&mut process.proposals);
         for (to, packet) in std::mem::take(&mut process.outbox) {
-            let is_resync = !matches!(packet, Packet::Message(_));
+            let is_resync = !matches!(packet, Packet::Message(_) | Packet::Records(_));
             let is_survivor = || self.config().in_sync(to).is_some_and(|it| it.incarnation.0 == 1);
             let is_needless = is_resync && self.scenario == Scenario::OneCrash && is_survivor();
             check(!is_needless, "a survivor needed a resync")?;
             let at = self.now + self.random.below(if is_resync { 100 } else { 25 });
-            let route = &mut self.routes[index][to.number() as usize - 1];
-            route.streams[usize::from(is_resync)].extend(route.is_open.then_some((at, packet)));
+            self.routes[index][to.number() as usize - 1].push(at, packet);
         }
         for proposal in proposals {
             self.disturb_proposal(index, &proposal.change);

@@ -145,6 +145,8 @@ impl<'a> Deal<'a> {
             Message::ResyncBegin(ResyncBegin { group, epoch, id }),
             Message::ResyncChunk(ResyncChunk { group, id, payload: self.bytes }),
             Message::ResyncEnd(self.resync_end()),
+            Message::Attach { token: id },
+            Message::AckRequest,
             Message::DiscardRequest { group, id },
             Message::DiscardReply { group, id, is_granted: self.flag() },
             Message::ResyncDone(ResyncDone { group, id, complete: self.flag() }),
@@ -196,7 +198,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_message_or_an_error(kind in 0..20u8, bytes in vec(any::<u8>(), 0..80)) {
+    fn any_bytes_are_a_message_or_an_error(kind in 0..24u8, bytes in vec(any::<u8>(), 0..80)) {
         one_spelling(&[&[1, kind], bytes.as_slice()].concat())?;
     }
 }

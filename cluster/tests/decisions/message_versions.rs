@@ -14,6 +14,18 @@ fn acknowledgements_of_pinned_groups_keep_their_encoding() {
 }
 
 #[test]
+fn messages_of_replication_channels_keep_their_encoding() {
+    let samples: [(&[u8], _); 2] = [
+        (include_bytes!("../data/attach-11.bin"), Message::Attach { token: 263 }),
+        (include_bytes!("../data/ack-request-11.bin"), Message::AckRequest),
+    ];
+    for (bytes, message) in samples {
+        assert_eq!(message.to_bytes(), bytes);
+        assert_eq!(Message::decode(bytes), Ok(message));
+    }
+}
+
+#[test]
 fn forwarded_requests_keep_their_encoding() {
     let caller = ForwardedCaller { no_touch: true, database: 2, shown_as_zero: 0, user: b"bob" };
     let standalone = ForwardedCaller { database: 16, shown_as_zero: 16, ..Default::default() };
