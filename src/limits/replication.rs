@@ -4,10 +4,6 @@ use super::PEER_QUEUE_BYTES_MAX;
 
 /// Most events from the data plane's endpoint that wait for the replication thread.
 pub const REPLICATION_EVENTS_MAX: usize = 4096;
-/// Time for which records are collected before they are sent, in microseconds.
-pub const REPLICATION_PAUSE_US: u64 = 500;
-/// Microseconds for which records are collected with an asynchronous log.
-pub const REPLICATION_LOGGED_PAUSE_US: u64 = 2000;
 /// Unused, and kept for programs that name it.
 pub const REPLICATION_FLUSH_TRIES: u32 = 50;
 /// Unused, and kept for programs that name it.
@@ -87,11 +83,6 @@ pub const RESYNC_BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const DISCARD_WAIT_MS_MAX: u64 = 10_000;
 /// … which is checked at this interval.
 pub const DISCARD_POLL_MS: u64 = 2;
-/// While nothing waits for the data thread, whether something does is looked at this often, in
-/// milliseconds.
-pub const FEED_REST_MS: u64 = 128;
-/// That records were dropped there is logged at most this often, in milliseconds.
-pub const FEED_WARNING_MS: u64 = 10_000;
 /// A group's full sync is logged once it has failed this many times in a row.
 pub const RESYNC_FAILURES_LOGGED_MIN: u32 = 3;
 /// Shortest time between two such log lines.

@@ -1,9 +1,8 @@
 //! Keeps a long command on one shard from blocking the data thread. While a shard is busy, the
-//! thread leaves it alone: incoming records are requested again later, full syncs pause, and role
-//! changes wait here in order.
+//! thread leaves it alone: full syncs pause, and role changes wait here in order.
 
 use super::inner::Inner;
-use crate::engine::Engine;
+use crate::engine::{Collect, Engine};
 use crate::limits::{REPLICATION_SHARD_WAIT_MS_MAX, WAL_HELD_SHARD_WAIT_MS};
 use cluster::replication::Output;
 use cluster::slot::Group;
@@ -12,6 +11,13 @@ use std::time::Duration;
 
 /// A shard that stays locked for this long is busy.
 pub(super) const SHARD_WAIT: Duration = Duration::from_millis(REPLICATION_SHARD_WAIT_MS_MAX);
+
+/// The held shard of a group. A script may hold all shards of its database, so the others that are
+/// locked now are included, instead of waiting for each.
+pub(super) fn held_with(engine: &Engine, group: Group) -> impl Iterator<Item = usize> {
+    let locked = engine.shards_of(group.database()).filter(|it| engine.peek(*it).is_none());
+    locked.chain([engine.shard_of_group(group)])
+}
 
 /// The shards that a long command holds.
 #[derive(Default)]
@@ -29,24 +35,17 @@ impl BusyShards {
     }
 
     /// Whether the group's shard is known to be busy.
-    pub(super) fn contains(&self, engine: &Engine, group: Group) -> bool {
+    fn contains(&self, engine: &Engine, group: Group) -> bool {
         self.shards.contains_key(&engine.shard_of_group(group))
-    }
-
-    /// Marks the group's shard as busy. A script may hold all shards of its database, so the others
-    /// that are locked now are marked too, instead of waiting for each.
-    pub(super) fn insert(&mut self, engine: &Engine, group: Group) {
-        let locked = engine.shards_of(group.database()).filter(|it| engine.peek(*it).is_none());
-        for shard in locked.chain([engine.shard_of_group(group)]) {
-            self.shards.entry(shard).or_default();
-        }
     }
 
     /// Whether the group's shard is known to be busy, or stays locked for too long.
     pub(super) fn blocks(&mut self, engine: &Engine, group: Group) -> bool {
         let shard = engine.shard_of_group(group);
         if !self.contains(engine, group) && engine.lock_soon(shard, SHARD_WAIT).is_none() {
-            self.insert(engine, group);
+            for shard in held_with(engine, group) {
+                self.shards.entry(shard).or_default();
+            }
         }
         self.contains(engine, group)
     }
@@ -95,12 +94,18 @@ impl BusyShards {
 impl Inner {
     /// The next action of the state machine that does not have to wait for a shard.
     pub(super) fn next_action(&mut self) -> Option<Output> {
-        self.busy.next_action(&self.engine, || self.core.as_mut()?.poll())
+        self.busy.next_action(&self.engine, || self.shared.poll())
     }
 
     /// A shard for which work or uncollected records are waiting.
     pub(super) fn awaited_shard(&self) -> Option<usize> {
-        self.busy.first().or_else(|| self.source.skipped.keys().next().copied())
+        let state = self.shared.lock();
+        self.busy.first().or(state
+            .held_shards
+            .iter()
+            .chain(state.uncollected.keys())
+            .next()
+            .copied())
     }
 
     /// Tries the awaited shards again, and returns whether busy ones were released.
@@ -110,15 +115,16 @@ impl Inner {
             drop(self.engine.lock_soon(shard, Duration::from_millis(WAL_HELD_SHARD_WAIT_MS)));
         }
         let has_released = self.busy.release(&self.engine);
-        self.take_log();
+        self.shared.lock().held_shards.retain(|shard| self.engine.peek(*shard).is_none());
+        self.shared.collect(Collect::Waiting);
         has_released
     }
 
     /// Requests skipped records again, as far as their shards and the log can take them.
     pub(super) fn resume_skipped(&mut self) {
-        if let Some(core) = self.core.as_mut().filter(|_| self.source.has_space()) {
-            core.resume(|group| !self.busy.contains(&self.engine, group));
-        }
+        let mut state = self.shared.lock();
+        let ready = self.shared.ready_groups(&state);
+        state.core.iter_mut().for_each(|core| core.resume(|group| ready.contains(group)));
     }
 }
 

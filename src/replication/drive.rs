@@ -1,20 +1,21 @@
 //! Carries out the decisions of `cluster::replication` on the data thread. Its tasks share one
 //! state for all groups and nodes. Decides nothing.
 
+use super::apply::{Applier, Origin};
 use super::busy::BusyShards;
 use super::incoming::Next;
-use super::inner::{Inner, now};
+use super::inner::Inner;
 use super::outgoing::Outgoing;
 use super::pace::Pace;
 use super::resync;
-use super::source::Source;
+use super::shared::{Shared, now};
 use super::staging::Staging;
-use super::streams::{AllStreams, RECORDS, RESYNC};
-use super::{Event, ReplicatorOptions, Watched, World, unsent_bytes_max};
+use super::streams::{RECORDS, RESYNC, records_of};
+use super::{Event, ReplicatorOptions, World, unsent_bytes_max};
 use crate::clock;
 use crate::command::Time;
 use crate::config::machine;
-use crate::engine::{Engine, Role};
+use crate::engine::Engine;
 use crate::limits;
 use crate::peer::{Endpoint, Receiver};
 use bytes::Bytes;
@@ -24,16 +25,15 @@ use cluster::group_set::GroupSet;
 use cluster::message::{Message, ResyncEnd};
 use cluster::node::NodeId;
 use cluster::record::Seq;
-use cluster::record::select::Selection;
 use cluster::replication::{Digester, Input, Intake, Output, Replication, TICK_MS};
 use cluster::slot::Group;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 /// State of the data thread; clones share it.
 #[derive(Clone)]
@@ -50,40 +50,23 @@ impl Drive {
     pub(super) fn new(
         options: ReplicatorOptions,
         endpoint: Endpoint,
-        watched: Watched,
-        grown: &Arc<Notify>,
-        woken: &Rc<Notify>,
+        shared: Arc<Shared>,
     ) -> Drive {
-        let Watched { feed, delay } = watched;
         let engine = options.engine;
-        let mut roles: Box<[Role]> = Group::with_pinned().map(|_| Role::Absent).collect();
-        for &(group, _) in &options.restored {
-            roles[usize::from(group.number())] = Role::Replica;
-        }
+        shared.lock().replicas = options.restored.iter().map(|(group, _)| *group).collect();
         engine.keep_groups_apart();
         engine.follow_all();
         Drive(Rc::new(RefCell::new(Inner {
-            core: None,
+            shared,
             world: None,
             restored: options.restored,
             backlog_bytes: options.backlog_bytes,
-            source: Source::new(
-                engine.clone(),
-                options.log,
-                feed,
-                options.followers.clone(),
-                grown,
-            ),
             engine,
             endpoint,
-            streams: AllStreams::default(),
             resyncs: BTreeMap::new(),
             pace: Pace::new(machine::cores()),
             traffic: options.traffic,
             unsent: GroupSet::default(),
-            failures: Default::default(),
-            selection: Selection::default(),
-            roles,
             copied: None,
             propose: options.propose,
             on_roles: options.on_roles,
@@ -96,24 +79,18 @@ impl Drive {
             measured: None,
             damaged: options.damaged,
             followers: options.followers,
-            commits: options.commits,
             synchronous: DatabaseSet::default(),
             on_modes: options.on_modes,
             busy: BusyShards::default(),
-            awaits_log: false,
-            delay,
-            delay_ms: 0,
             looked: None,
             leaving: false,
-            stirred: now(),
-            woken: woken.clone(),
-            warned: None,
         })))
     }
 
     /// The control state has changed.
     pub(super) fn applied(&self, world: World) {
         let mut inner = self.0.borrow_mut();
+        let shared = inner.shared.clone();
         let known = inner.world.as_ref().map(|world| world.me);
         if known != Some(world.me) {
             let restored = std::mem::take(&mut inner.restored);
@@ -126,7 +103,8 @@ impl Drive {
                 core.keep_acked((max / limits::BACKLOG_PART).max(limits::BACKLOG_ACKED_BYTES_MIN));
             }
             incomplete.into_iter().for_each(|group| core.set_incomplete(group));
-            inner.core = Some(core);
+            let _exclusion = shared.exclude(&Group::with_pinned().collect());
+            shared.lock().core = Some(core);
         }
         let others = world.state.nodes.iter().filter(|(id, _)| **id != world.me.node);
         // Ignore nodes that were removed.
@@ -136,7 +114,8 @@ impl Drive {
         let state = world.state.clone();
         inner.finish_placing(&state, world.me.node);
         inner.intake.applied(&state, world.me);
-        inner.streams.set_partners(&state.partners(world.me.node));
+        let partners = state.partners(world.me.node);
+        shared.lock().streams.set_partners(&partners);
         inner.apply_modes(state.settings.synchronous());
         let before = inner.world.replace(world).map(|world| world.state);
         for node in inner.followers.ending() {
@@ -144,11 +123,15 @@ impl Drive {
                 inner.followers.set_ends(node, false);
             }
         }
+        let reassigned = shared.with_core(|core| core.reassigned_by(&state));
+        let exclusion = shared.exclude(&reassigned.unwrap_or_default());
+        inner.handle_rejected();
         inner.handle(Input::Applied(&state));
         inner.apply_roles();
+        drop(exclusion);
         match before {
-            Some(before) => state.changed_since(&before).for_each(|group| inner.note_acked(group)),
-            None => Group::with_pinned().for_each(|group| inner.note_acked(group)),
+            Some(before) => shared.note_acked(state.changed_since(&before)),
+            None => shared.note_acked(Group::with_pinned()),
         }
         drop(inner);
         self.open_streams();
@@ -167,14 +150,20 @@ impl Drive {
             }
             // A stream of a later version.
             Event::Stream(..) => {}
+            Event::Discard { from, number, group, id, is_granted } => {
+                let reply = Input::Message(from, Message::DiscardReply { group, id, is_granted });
+                if self.is_current(from, number) {
+                    self.change_replica(group, |inner| inner.handle(reply));
+                }
+            }
         }
     }
 
-    /// Sends new log records. If any were ready, returns how long to collect the next ones.
-    pub(super) fn grown(&self) -> Option<Duration> {
-        let has_records = self.0.borrow_mut().take_log();
+    /// Does the work that other threads have left.
+    pub(super) fn work(&self) {
+        self.0.borrow().use_lanes();
+        self.shared().send_batch();
         self.pump();
-        has_records.then(|| self.0.borrow().source.pause())
     }
 
     /// Whether anything waits for a shard that a long command holds.
@@ -186,10 +175,9 @@ impl Drive {
     pub(super) fn retry_shards(&self) {
         if self.0.borrow_mut().retry_shards() {
             self.flow();
-            let mut inner = self.0.borrow_mut();
-            inner.apply_roles();
-            inner.resume_skipped();
+            self.0.borrow_mut().apply_roles();
         }
+        self.0.borrow_mut().resume_skipped();
         self.pump();
     }
 
@@ -204,12 +192,16 @@ impl Drive {
     /// Handles the passing of time.
     pub(super) fn tick(&self) {
         let mut inner = self.0.borrow_mut();
-        inner.take_log();
+        let shared = inner.shared.clone();
+        inner.use_lanes();
+        shared.send_batch();
         let ending = inner.followers.ending();
-        inner.core.as_mut().into_iter().for_each(|core| core.set_ending(ending.clone()));
+        shared.with_core(|core| core.set_ending(ending));
         inner.handle(Input::Tick);
         inner.resume_skipped();
-        inner.tick_commits();
+        shared.with_core(|core| shared.commits.set_lag_ms(core.commit_lag_ms(now())));
+        // Lets held replies time out.
+        shared.commits.end_round();
         inner.look_at_lags();
         inner.check_memory();
         inner.fail_resyncs(|_, resync| resync.is_stalled());
@@ -218,7 +210,7 @@ impl Drive {
             inner.copied = None;
             (inner.on_copied)();
         }
-        let unused = inner.streams.unused(now);
+        let unused = shared.lock().streams.unused(now);
         drop(inner);
         unused.into_iter().for_each(|node| self.reset(node));
         self.open_streams();
@@ -228,8 +220,9 @@ impl Drive {
     /// When to look at the time again: seldom while nothing comes and goes.
     pub(super) fn pause(&self) -> Duration {
         let inner = self.0.borrow();
-        let is_quiet = now().since(inner.stirred) >= limits::REPLICATION_QUIET_MS
-            && inner.synchronous.is_empty();
+        let active_ms = inner.shared.active_ms.load(Ordering::Relaxed);
+        let is_quiet =
+            now().0 >= active_ms + limits::REPLICATION_QUIET_MS && inner.synchronous.is_empty();
         let pause_ms = if is_quiet { limits::REPLICATION_REST_MS } else { TICK_MS };
         Duration::from_millis(pause_ms)
     }
@@ -238,30 +231,22 @@ impl Drive {
     pub(super) fn end(&self) {
         let mut inner = self.0.borrow_mut();
         std::mem::take(&mut inner.resyncs).into_values().for_each(|task| task.abort());
+        let _exclusion = inner.shared.exclude(&Group::with_pinned().collect());
+        let mut state = inner.shared.lock();
+        (state.core, state.streams) = Default::default();
     }
 
     /// Something has happened: does what follows.
     fn pump(&self) {
-        {
-            let mut inner = self.0.borrow_mut();
-            inner.stirred = now();
-            inner.woken.notify_one();
-        }
+        self.shared().note_activity(now());
         self.flow();
     }
 
     /// Does all that is wanted, and sends the records that there are.
     fn flow(&self) {
         let mut inner = self.0.borrow_mut();
-        if inner.report_stored()
-            && !inner.awaits_log
-            && let Some(round) = inner.source.next_round()
-        {
-            inner.awaits_log = true;
-            tokio::task::spawn_local(self.clone().flow_after(round));
-        }
-        inner.publish_commits();
-        let (mut broken, mut stopping) = (Vec::new(), Vec::new());
+        inner.handle_rejected();
+        let mut stopping = Vec::new();
         loop {
             let Some(output) = inner.next_action() else {
                 if stopping.is_empty() {
@@ -281,11 +266,6 @@ impl Drive {
                     let saved = (inner.save_copy)(group);
                     tokio::task::spawn_local(self.clone().save(group, id, saved));
                 }
-                Output::Send(to, message) => {
-                    if inner.send(to, &message).is_err() {
-                        broken.push(to);
-                    }
-                }
                 Output::StartResync { to, group, epoch, id } => {
                     tracing::debug!(
                         to = to.number(),
@@ -304,16 +284,16 @@ impl Drive {
                 other => inner.carry_out(other),
             }
         }
-        broken.extend(inner.send_records());
         inner.tell_delay();
+        let mut state = inner.shared.lock();
+        inner.shared.send_records(&mut state, false);
+        let (has_opened, broken) = (std::mem::take(&mut state.has_opened), state.streams.broken());
+        drop(state);
+        if has_opened {
+            (inner.on_roles)();
+        }
         drop(inner);
         broken.into_iter().for_each(|node| self.reset(node));
-    }
-
-    async fn flow_after(self, round: impl Future<Output = ()>) {
-        round.await;
-        self.0.borrow_mut().awaits_log = false;
-        self.flow();
     }
 
     /// Applies the staged parts of a resync, and compares the result with the primary's digest.
@@ -324,8 +304,7 @@ impl Drive {
         }
         let whole = self.engine().is_whole(end.group);
         let matches = whole && (end.items == resync::NOT_COUNTED || self.is_same(&end).await);
-        self.0.borrow_mut().verified(end, matches);
-        self.pump();
+        self.change_replica(end.group, |inner| inner.verified(end, matches));
     }
 
     async fn is_same(&self, end: &ResyncEnd) -> bool {
@@ -359,16 +338,15 @@ impl Drive {
     /// Whether this node still leads groups that others could take over, or have yet to replicate.
     pub(super) fn has_heirs(&self) -> bool {
         let inner = self.0.borrow();
-        let Some(core) = &inner.core else { return false };
-        core.has_heirs(now()) || core.unshared() > 0 || core.is_required()
+        inner.core_is(|core| core.has_heirs(now()) || core.unshared() > 0 || core.is_required())
     }
 
     /// Drops the streams to and from a node, so that they are opened again.
     fn reset(&self, node: NodeId) {
-        let was_up = self.0.borrow_mut().streams.reset(node);
+        let was_up = self.shared().lock().streams.reset(node);
         self.gone(node, was_up);
         // The streams of former partners end normally, while forwarded commands use the connection.
-        let is_partner = self.0.borrow_mut().streams.of(node).is_partner;
+        let is_partner = self.shared().lock().streams.of(node).is_partner;
         if is_partner {
             self.0.borrow().endpoint.disconnect(node);
         }
@@ -378,7 +356,7 @@ impl Drive {
     /// The connection to a node is lost, and with it this node's stream. The other node's stream
     /// may already be a new one, so it stays; otherwise it ends by itself.
     fn lost_ours(&self, node: NodeId) {
-        let was_up = self.0.borrow_mut().streams.lose_ours(node);
+        let was_up = self.shared().lock().streams.lose_ours(node);
         self.gone(node, was_up);
         self.pump();
     }
@@ -400,13 +378,13 @@ impl Drive {
 
     /// Opens missing streams.
     fn open_streams(&self) {
-        let mut inner = self.0.borrow_mut();
-        let Some(world) = inner.world.clone() else { return };
+        let inner = self.0.borrow();
+        let (Some(world), mut state) = (&inner.world, inner.shared.lock()) else { return };
         for (&node, config) in &world.state.nodes {
             if node == world.me.node || !config.is_member() || config.addresses.data.is_empty() {
                 continue;
             }
-            let streams = inner.streams.of(node);
+            let streams = state.streams.of(node);
             if !streams.is_partner || streams.ours.is_some() || streams.opening {
                 continue;
             }
@@ -423,16 +401,16 @@ impl Drive {
         if opened.is_err() {
             tokio::time::sleep(Duration::from_millis(limits::REPLICATION_REOPEN_MS)).await;
         }
-        let mut inner = self.0.borrow_mut();
-        if !inner.streams.is_current(node, number) {
+        if !self.is_current(node, number) {
             return;
         }
-        inner.streams.of(node).opening = false;
+        let mut inner = self.0.borrow_mut();
+        inner.shared.lock().streams.of(node).opening = false;
         let (Ok(sender), Some(hello)) = (opened, inner.hello()) else { return };
         if sender.try_send(&[hello]).is_err() {
             return;
         }
-        inner.streams.of(node).ours = Some(sender);
+        inner.shared.lock().streams.of(node).ours = Some(Arc::new(sender));
         inner.greet(node);
         drop(inner);
         self.pump();
@@ -451,23 +429,28 @@ impl Drive {
                 );
                 return;
             }
-            if inner.streams.of(from).theirs.is_some() {
+            let is_second = inner.shared.lock().streams.of(from).theirs.is_some();
+            if is_second {
                 // The previous stream is dead, even if this was not noticed yet, and so is this
                 // node's own.
                 drop(inner);
                 self.reset(from);
                 inner = self.0.borrow_mut();
             }
-            inner.streams.of(from).theirs = Some(hello.from);
-            let number = inner.streams.of(from).number;
+            inner.shared.lock().streams.of(from).theirs = Some(hello.from);
+            let number = inner.shared.lock().streams.of(from).number;
             inner.greet(from);
             number
         };
         self.open_streams();
         self.pump();
-        let is_current = || self.0.borrow().streams.is_current(from, number);
-        let take = |body: Bytes| self.0.borrow_mut().message(from, &body);
-        let awaits_log = || self.0.borrow_mut().source.expects_space();
+        let (shared, is_current) = (self.shared(), || self.is_current(from, number));
+        let origin = Origin { node: from, token: None };
+        let take = |body: Bytes| match records_of(&body) {
+            Some(frame) => shared.apply(origin, &frame, Applier::Background).map(drop),
+            None => shared.receive(&mut shared.lock(), from, &body),
+        };
+        let awaits_log = || shared.source.expects_space();
         while let Ok(Some(body)) = receiver.next().await {
             while awaits_log() {
                 tokio::time::sleep(RETRY).await;
@@ -492,15 +475,20 @@ impl Drive {
         }
     }
 
-    /// Handles a message of an incoming resync. The first message identifies the resync.
-    pub(super) fn resync_message(
+    fn is_current(&self, node: NodeId, number: u64) -> bool {
+        self.shared().lock().streams.is_current(node, number)
+    }
+
+    /// Makes a change and performs the resulting actions, while no records reach the group.
+    pub(super) fn change_replica<T>(
         &self,
-        from: NodeId,
-        body: &Bytes,
-    ) -> Result<Option<(Group, u64)>, ()> {
-        let done = self.0.borrow_mut().resync_message(from, body);
+        group: Group,
+        change: impl FnOnce(&mut Inner) -> T,
+    ) -> T {
+        let _exclusion = self.0.borrow().exclude(group);
+        let result = change(&mut self.0.borrow_mut());
         self.pump();
-        done
+        result
     }
 
     /// Applies one buffered part of an incoming resync, if it can.
@@ -512,7 +500,7 @@ impl Drive {
     pub(super) fn resync_walked(&self, (to, group, id): ResyncId, seq: Seq) {
         let mut inner = self.0.borrow_mut();
         inner.resyncs.entry((to, group, id)).and_modify(|resync| resync.is_walked = true);
-        inner.core.iter_mut().for_each(|core| core.resync_walked(to, group, id, seq, now()));
+        inner.shared.with_core(|core| core.resync_walked(to, group, id, seq, now()));
     }
 
     /// Ends a resync and drops its received parts. If this node `refused` it, the sender is
@@ -527,24 +515,29 @@ impl Drive {
         }
     }
 
+    /// Notes that only the last message of an outgoing resync remains to be sent.
+    pub(super) fn resync_sent(&self, (to, group, id): ResyncId, position: Position) {
+        self.0.borrow_mut().handle(Input::ResyncSent(to, group, id, position));
+    }
+
     /// Handles the end of an outgoing resync.
-    pub(super) fn resync_ended(&self, (to, group, id): ResyncId, at: Option<Position>) {
+    pub(super) fn resync_ended(&self, (to, group, id): ResyncId, is_sent: bool) {
         let mut inner = self.0.borrow_mut();
         if inner.resyncs.remove(&(to, group, id)).is_none() {
             return;
         }
-        match at {
-            Some(position) => {
-                inner.unsent.remove(group);
-                inner.handle(Input::ResyncSent(to, group, id, position));
-            }
-            None => {
-                inner.unsent.insert(group);
-                inner.handle(Input::ResyncFailed(to, group, id));
-            }
+        if is_sent {
+            inner.unsent.remove(group);
+        } else {
+            inner.unsent.insert(group);
+            inner.handle(Input::ResyncFailed(to, group, id));
         }
         drop(inner);
         self.pump();
+    }
+
+    fn shared(&self) -> Arc<Shared> {
+        self.0.borrow().shared.clone()
     }
 
     pub(super) fn endpoint(&self) -> Endpoint {

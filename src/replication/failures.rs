@@ -1,7 +1,8 @@
 //! Logs why the full sync of a group fails repeatedly. A single failure is normal, for example
 //! while the primary changes.
 
-use super::inner::{Inner, now};
+use super::inner::Inner;
+use super::shared::now;
 use crate::limits::{RESYNC_FAILURES_LOGGED_MIN, RESYNC_WARNING_MS};
 use cluster::message::{Message, ResyncDone};
 use cluster::node::NodeId;
@@ -31,6 +32,12 @@ impl ResyncFailures {
         }
     }
 
+    /// Notes the result of an outgoing sync.
+    pub(super) fn note_result(&mut self, from: NodeId, done: &ResyncDone) {
+        let reason = "the replica refused it, and logs why";
+        self.note(from, done.group, (!done.complete).then_some(reason));
+    }
+
     fn note(&mut self, node: NodeId, group: Group, reason: Option<&str>) {
         if let Some(failures) = self.count((node, group), reason.is_some(), now()) {
             let (node, group) = (node.number(), group.number());
@@ -58,15 +65,11 @@ impl ResyncFailures {
 impl Inner {
     /// Notes an event that may end a full sync, before replication handles it.
     pub(super) fn note_resync_event(&mut self, input: &Input<'_>) {
-        let awaits = |group, id| self.core.as_ref().is_some_and(|core| core.awaits(group, id));
+        let awaits = |group, id| self.core_is(|core| core.awaits(group, id));
         let (group, reason) = match *input {
             Input::ResyncFailed(to, group, _) => {
                 let reason = "the replica or the link ended the stream, or writes outpaced it";
-                return self.failures.note(to, group, Some(reason));
-            }
-            Input::Message(from, Message::ResyncDone(ResyncDone { group, complete, .. })) => {
-                let reason = "the replica refused it, and logs why";
-                return self.failures.note(from, group, (!complete).then_some(reason));
+                return self.shared.lock().failures.note(to, group, Some(reason));
             }
             Input::Message(_, Message::ResyncEnd(ref end)) => match awaits(end.group, end.id) {
                 true => (end.group, "this node has later records than the primary's copy"),
@@ -75,7 +78,7 @@ impl Inner {
             Input::ResyncRefused(_, group, _) if self.intake.has_refused(group) => {
                 (group, NO_MEMORY)
             }
-            Input::ResyncRefused(_, group, _) if self.source.is_stuck() => {
+            Input::ResyncRefused(_, group, _) if self.shared.source.is_stuck() => {
                 (group, "this node's WAL cannot be written")
             }
             Input::ResyncRefused(_, group, id) => match awaits(group, id) {
@@ -89,7 +92,7 @@ impl Inner {
             Input::Saved(group, _, false) => (group, "the copy cannot be written to data.dir"),
             _ => return,
         };
-        self.failures.reasons.insert(group, reason);
+        self.shared.lock().failures.reasons.insert(group, reason);
     }
 }
 

@@ -1,5 +1,5 @@
 //! Tracks how far the replicas of this node's groups are, and whether this node can take more
-//! replicas itself. The data thread writes it; anyone can read it. Decides nothing.
+//! replicas itself. Replication writes it; anyone can read it. Decides nothing.
 
 use crate::clock;
 use crate::limits::LAG_LOOK_MS;
@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub struct Followers {
     nodes: RwLock<BTreeMap<NodeId, Acknowledged>>,
     lags: Mutex<Lags>,
-    /// When the oldest record was executed that the data thread has not tried to collect, or 0.
+    /// When the oldest record was executed that no thread has tried to collect, or 0.
     oldest_record_ms: AtomicU64,
     /// Groups that were taken over, as far as this node has seen it happen, and when it did.
     taken: Mutex<BTreeMap<Group, u64>>,
@@ -85,7 +85,7 @@ impl Followers {
         let mut lags = self.lags.lock().clone();
         let since = self.oldest_record_ms.load(Ordering::Relaxed);
         let waited_ms = clock::boot_millis().saturating_sub(since);
-        // A data thread that is held up cannot report that itself.
+        // A collector that is held up cannot report that itself.
         if since > 0 && waited_ms >= LAG_LOOK_MS {
             let streaming = lags.nodes.iter_mut().filter(|(_, lag)| lag.groups > 0);
             streaming.for_each(|(_, lag)| lag.add_uncollected(waited_ms));

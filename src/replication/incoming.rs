@@ -1,7 +1,8 @@
 //! Takes an incoming resync from its first message into the engine. It is staged beside the old
 //! data while memory permits; otherwise the primary decides when the old data may be dropped.
 
-use super::inner::{Inner, now};
+use super::inner::Inner;
+use super::shared::now;
 use crate::clock;
 use crate::command::effect::Effect;
 use crate::engine::StatsReader;
@@ -11,6 +12,7 @@ use cluster::control::{ControlState, Position};
 use cluster::discard::{Grounds, may_discard};
 use cluster::message::{Message, ResyncBegin, ResyncEnd};
 use cluster::node::NodeId;
+use cluster::replication::Input;
 use cluster::slot::Group;
 use std::collections::VecDeque;
 
@@ -32,46 +34,46 @@ pub(super) enum Next {
 }
 
 impl Inner {
-    /// Handles a message of an incoming resync. The first message identifies the resync.
+    /// Handles a message of an incoming resync. Its group must be excluded from appliers.
     pub(super) fn resync_message(
         &mut self,
         from: NodeId,
+        message: Message<'_>,
         body: &Bytes,
-    ) -> Result<Option<(Group, u64)>, ()> {
-        match Message::decode(body).map_err(|_| ())? {
-            Message::ResyncBegin(begin) => {
-                self.begin_resync(from, begin);
-                return Ok(Some((begin.group, begin.id)));
-            }
+    ) -> Result<(), ()> {
+        match message {
+            Message::ResyncBegin(begin) => self.begin_resync(from, begin),
             Message::ResyncChunk(chunk) => {
                 self.stage(from, chunk.group, chunk.id, body.slice_ref(chunk.payload))?;
             }
-            Message::ResyncEnd(end) if !self.staging.has(end.group, from, end.id) => return Err(()),
-            message => self.said(from, message),
+            Message::ResyncEnd(end) if self.staging.has(end.group, from, end.id) => {
+                self.handle(Input::Message(from, message));
+            }
+            _ => return Err(()),
         }
-        Ok(None)
+        Ok(())
     }
 
     fn begin_resync(&mut self, from: NodeId, begin: ResyncBegin) {
         let ResyncBegin { group, id, .. } = begin;
         while self.place_part(group) {}
-        self.said(from, Message::ResyncBegin(begin));
-        let Some(core) = self.core.as_ref().filter(|it| it.takes_chunk(from, group, id)) else {
+        self.handle(Input::Message(from, Message::ResyncBegin(begin)));
+        if !self.core_is(|core| core.takes_chunk(from, group, id)) {
             return;
-        };
+        }
         self.staging.begin(group, from, id);
-        if may_discard(Grounds::Damaged { is_complete: core.position(group).is_some() }) {
+        let is_complete = self.core_is(|core| core.position(group).is_some());
+        if may_discard(Grounds::Damaged { is_complete }) {
             self.discard(group);
         }
     }
 
     fn receives(&self, from: NodeId, group: Group, id: u64) -> bool {
-        self.staging.has(group, from, id)
-            && self.core.as_ref().is_some_and(|core| core.takes_chunk(from, group, id))
+        self.staging.has(group, from, id) && self.core_is(|core| core.takes_chunk(from, group, id))
     }
 
     fn stage(&mut self, from: NodeId, group: Group, id: u64, part: Bytes) -> Result<(), ()> {
-        if self.source.is_stuck() || !self.receives(from, group, id) {
+        if self.shared.source.is_stuck() || !self.receives(from, group, id) {
             return Err(());
         }
         let Some(own_bytes) = self.staging.put(group, part.clone()) else { return Ok(()) };
@@ -86,12 +88,11 @@ impl Inner {
             return Ok(());
         }
         let fits_alone = self.can_stage(group, own_bytes);
-        let core = self.core.as_mut().ok_or(())?;
-        if fits_alone && core.is_in_sync(group) {
+        if fits_alone && self.core_is(|core| core.is_in_sync(group)) {
             // A later attempt is better than leaving the in-sync set.
             return Err(());
         }
-        core.request_discard(from, group, id);
+        self.shared.with_core(|core| core.request_discard(from, group, id));
         Ok(())
     }
 
@@ -119,10 +120,11 @@ impl Inner {
         group: Group,
         id: u64,
     ) -> Result<Next, ()> {
+        let _exclusion = self.exclude(group);
         if !self.receives(from, group, id) {
             return Ok(Next::Message);
         }
-        if self.core.as_ref().is_some_and(|core| core.awaits_discard(group)) {
+        if self.core_is(|core| core.awaits_discard(group)) {
             return Ok(Next::Decision);
         }
         let Some(part) = self.staging.next_direct(group) else { return Ok(Next::Message) };
@@ -144,15 +146,23 @@ impl Inner {
         self.staging.set_direct(group);
     }
 
-    /// Handles a record that could not be applied. The data stays unless the record changed it.
-    pub(super) fn reject_record(&mut self, group: Group) {
-        let Some(core) = &mut self.core else { return };
+    /// Handles the records that could not be applied.
+    pub(super) fn handle_rejected(&mut self) {
+        let groups = self.shared.lock().rejected.clone();
+        for group in groups.iter() {
+            self.reject_record(group);
+            self.shared.lock().rejected.remove(group);
+        }
+    }
+
+    /// Requests a resync. The data stays unless the record has changed it.
+    fn reject_record(&mut self, group: Group) {
         let (epoch, seq, _) = self.engine.log_position(group);
-        let is_complete =
-            self.engine.is_whole(group) && core.position(group) == Some(Position { epoch, seq });
-        core.request_resync(group);
+        let is_complete = self.engine.is_whole(group)
+            && self.core_is(|core| core.position(group) == Some(Position { epoch, seq }));
+        self.shared.with_core(|core| core.request_resync(group));
         if !self.placing.contains_key(&group) && may_discard(Grounds::Damaged { is_complete }) {
-            core.void(group);
+            self.shared.with_core(|core| core.void(group));
             self.staging.forget(group);
             self.begin_copy(group);
         }
@@ -162,17 +172,18 @@ impl Inner {
     pub(super) fn begin_placing(&mut self, end: ResyncEnd) {
         self.followers.set_placing(end.group, Some(end.position));
         let parts = self.staging.take(end.group).inspect(|_| self.begin_copy(end.group));
-        self.core.as_mut().into_iter().for_each(|core| core.placed(&end));
+        self.shared.with_core(|core| core.placed(&end));
         self.placing.insert(end.group, Placing { end, parts: parts.unwrap_or_default() });
     }
 
     /// Continues to replace a group, and returns whether there is more to do.
     pub(super) fn place_part(&mut self, group: Group) -> bool {
+        let _exclusion = self.exclude(group);
         let Some(Placing { end, parts }) = self.placing.get_mut(&group) else { return false };
         let ResyncEnd { position, time, .. } = *end;
         match parts.pop_front().map(|part| self.apply_part(group, &part)) {
             Some(true) => return true,
-            Some(false) => self.core.as_mut().into_iter().for_each(|core| core.void(group)),
+            Some(false) => self.shared.with_core(|core| core.void(group)).unwrap_or(()),
             None => {
                 self.intake.complete(group);
                 self.engine.end_copy(group, position.epoch, position.seq, time);

@@ -1,59 +1,46 @@
-//! The state of the data thread: what `cluster::replication` decided, carried out at the engine and
-//! at the streams to the peers. Decides nothing, and knows no task.
+//! The state of the data thread, which gives the engine the roles that `cluster::replication` has
+//! decided. Decides nothing, and knows no task.
 
+use super::apply::Exclusion;
 use super::busy::{BusyShards, SHARD_WAIT};
 use super::drive::ResyncId;
-use super::failures::ResyncFailures;
-use super::feed::{Cause, Delay, Fed};
 use super::incoming::Placing;
 use super::outgoing::Outgoing;
+use super::outlets::Outlets;
 use super::pace::{Conditions, Pace, Traffic};
-use super::prefetch::prefetched;
-use super::source::Source;
+use super::shared::{Core, Shared, State, now};
 use super::staging::Staging;
-use super::streams::{AllStreams, records_of};
 use super::{Followers, Lags, SaveCopy, World};
 use crate::clock;
-use crate::engine::{Engine, Followed, LogPiece, Role};
+use crate::engine::{Collect, Engine, Role};
 use crate::limits;
-use crate::peer::{Endpoint, PeerError};
-use crate::wal::commits::Commits;
+use crate::peer::Endpoint;
 use bytes::Bytes;
 use cluster::control::{GroupChange, Position};
 use cluster::database::DatabaseSet;
+use cluster::features::LANES_PROTOCOL;
 use cluster::group_set::GroupSet;
-use cluster::message::{Hello, Message, Plane, ResyncEnd, STREAM_SALT};
+use cluster::message::{Hello, Message, Plane, ResyncEnd};
 use cluster::node::{ClusterId, NodeId};
-use cluster::record::frame::Frame;
-use cluster::record::select::Selection;
-use cluster::replication::{Digester, Input, Intake, Output, Replication};
+use cluster::replication::{Digester, Input, Intake, Output};
 use cluster::slot::Group;
 use cluster::time::Millis;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::Notify;
 
 /// The state shared by the tasks of the data thread.
 pub(super) struct Inner {
-    /// `None` before this node is registered.
-    pub(super) core: Option<Replication<LogPiece>>,
+    pub(super) shared: Arc<Shared>,
     pub(super) world: Option<World>,
     pub(super) restored: Vec<(Group, Position)>,
     pub(super) backlog_bytes: u64,
     pub(super) engine: Arc<Engine>,
-    pub(super) source: Source,
     pub(super) endpoint: Endpoint,
-    pub(super) streams: AllStreams,
     pub(super) resyncs: BTreeMap<ResyncId, Outgoing>,
     pub(super) pace: Pace,
     pub(super) traffic: Box<dyn Fn() -> Traffic + Send>,
     /// Groups whose last resync could not be sent completely.
     pub(super) unsent: GroupSet,
-    pub(super) failures: ResyncFailures,
-    pub(super) selection: Selection<Bytes>,
-    /// The role that the engine has for each group.
-    pub(super) roles: Box<[Role]>,
     /// When the last copy was received that is not in the log on disk.
     pub(super) copied: Option<Millis>,
     pub(super) propose: Box<dyn Fn(Vec<GroupChange>) + Send>,
@@ -73,36 +60,51 @@ pub(super) struct Inner {
     /// Groups that were damaged on disk and have not been resynced yet.
     pub(super) damaged: GroupSet,
     pub(super) followers: Arc<Followers>,
-    pub(super) commits: Arc<Commits>,
     pub(super) synchronous: DatabaseSet,
     pub(super) on_modes: Box<dyn Fn(DatabaseSet) + Send>,
     pub(super) busy: BusyShards,
-    /// Whether a task waits for the log in order to acknowledge records.
-    pub(super) awaits_log: bool,
-    pub(super) delay: Arc<Delay>,
-    /// The value last passed to `delay`.
-    pub(super) delay_ms: u64,
     /// When the lag of the replicas was last computed.
     pub(super) looked: Option<Millis>,
     /// Whether this node ends soon.
     pub(super) leaving: bool,
-    /// When anything was last sent or received.
-    pub(super) stirred: Millis,
-    /// Wakes the timer task on activity, so that it ticks more often.
-    pub(super) woken: Rc<Notify>,
-    /// When it was last logged that records were dropped.
-    pub(super) warned: Option<Millis>,
-}
-
-pub(super) fn now() -> Millis {
-    Millis(clock::boot_millis())
 }
 
 impl Inner {
     pub(super) fn handle(&mut self, input: Input<'_>) {
         self.note_resync_event(&input);
-        if let Some(core) = &mut self.core {
-            core.handle(input, now());
+        self.shared.with_core(|core| core.handle(input, now()));
+    }
+
+    /// Whether there is a state machine, and it meets the condition.
+    pub(super) fn core_is(&self, condition: impl FnOnce(&Core) -> bool) -> bool {
+        self.shared.with_core(|core| condition(core)).unwrap_or(false)
+    }
+
+    /// See [`Shared::exclude`].
+    pub(super) fn exclude(&self, group: Group) -> Exclusion {
+        self.shared.exclude(&[group].into_iter().collect())
+    }
+
+    pub(super) fn apply_modes(&mut self, synchronous: DatabaseSet) {
+        if self.world.is_none() || self.synchronous != synchronous {
+            self.synchronous = synchronous;
+            self.shared.lock().sync_flows = synchronous.iter().flat_map(|it| it.groups()).collect();
+            // The mode must reach every shard before anything else happens, but records keep
+            // leaving meanwhile.
+            for shard in self.engine.all_shards() {
+                while self.engine.lock_soon(shard, SHARD_WAIT).is_none() {
+                    self.shared.send_batch();
+                }
+            }
+            self.engine.log_commands_whole(synchronous);
+            (self.on_modes)(synchronous);
+        }
+    }
+
+    /// Moves replication to the lanes once all nodes have them.
+    pub(super) fn use_lanes(&self) {
+        if self.world.as_ref().is_some_and(|world| world.state.protocol >= LANES_PROTOCOL) {
+            self.shared.use_lanes();
         }
     }
 
@@ -126,109 +128,36 @@ impl Inner {
 
     /// Reports a node to replication when both of its streams exist.
     pub(super) fn greet(&mut self, node: NodeId) {
-        let streams = self.streams.of(node);
-        let (Some(member), false, true) = (streams.theirs, streams.up, streams.ours.is_some())
-        else {
+        let mut state = self.shared.lock();
+        let State { core: Some(core), streams, .. } = &mut *state else { return };
+        let streams = streams.of(node);
+        let (Some(member), false, Some(ours)) = (streams.theirs, streams.up, &streams.ours) else {
             return;
         };
-        streams.up = true;
+        (streams.up, streams.session.outlets) = (true, Outlets::on_stream(ours.clone()));
+        core.handle(Input::PeerUp(member), now());
+        drop(state);
         // In a large cluster, a node that is shutting down can still become a partner.
         if self.world.as_ref().is_none_or(|world| !world.state.is_large()) {
             self.followers.set_ends(node, false);
         }
         tracing::debug!(node = node.number(), "replication stream established");
-        self.handle(Input::PeerUp(member));
-    }
-
-    /// Handles a message on the stream of records.
-    pub(super) fn message(&mut self, from: NodeId, body: &Bytes) -> Result<(), ()> {
-        let Some(frame) = records_of(body) else {
-            let message = Message::decode(body).map_err(|error| {
-                tracing::warn!(node = from.number(), ?error, "invalid replication message");
-            })?;
-            if let Message::Append(_) | Message::ResyncChunk(_) = message {
-                return Err(());
-            }
-            self.said(from, message);
-            return Ok(());
-        };
-        let has_space = self.source.has_space();
-        let (Some(core), engine) = (&mut self.core, &self.engine) else { return Ok(()) };
-        let (mut rejected, time) = (Vec::new(), clock::now());
-        let checked = Frame::read(&frame, STREAM_SALT).map_err(|error| {
-            tracing::warn!(node = from.number(), ?error, "invalid replication records");
-        })?;
-        core.append_or_defer(from, prefetched(engine, checked.records()), now(), |record| {
-            let payload = frame.slice_ref(record.payload);
-            if !has_space || self.busy.contains(engine, record.header.group) {
-                return None;
-            }
-            match engine.follow_soon(&record.header, &payload, time, SHARD_WAIT) {
-                Ok(Some(Followed::Applied | Followed::Known)) => Some(true),
-                Ok(None) => {
-                    self.busy.insert(engine, record.header.group);
-                    None
-                }
-                other => {
-                    let group = record.header.group;
-                    let (number, seq) = (group.number(), record.header.seq.0);
-                    tracing::warn!(
-                        group = number,
-                        seq,
-                        ?other,
-                        "cannot apply a record: the replica needs a full sync"
-                    );
-                    rejected.push(group);
-                    None
-                }
-            }
-        });
-        rejected.into_iter().for_each(|group| self.reject_record(group));
-        Ok(())
-    }
-
-    /// Handles a message about records or copies, and records acknowledgements.
-    pub(super) fn said(&mut self, from: NodeId, message: Message<'_>) {
-        let groups: Vec<Group> = match &message {
-            Message::Ack(list) | Message::Stored(list) => {
-                list.iter().map(|acked| acked.group).collect()
-            }
-            Message::Have(list) => list.iter().map(|have| have.group).collect(),
-            Message::ResyncDone(done) => vec![done.group],
-            _ => Vec::new(),
-        };
-        // Otherwise the first of two replicas would wake every held reply in vain.
-        let is_stored = matches!(message, Message::Stored(_));
-        self.handle(Input::Message(from, message));
-        for group in groups {
-            let seq = self.core.as_ref().and_then(|core| core.acked_by(from, group));
-            self.followers.set(from, group, seq);
-        }
-        if !is_stored {
-            self.commits.end_round();
-        }
-    }
-
-    /// Updates how far all replicas of a group are.
-    pub(super) fn note_acked(&self, group: Group) {
-        for node in self.followers.nodes() {
-            let seq = self.core.as_ref().and_then(|core| core.acked_by(node, group));
-            self.followers.set(node, group, seq);
-        }
+        self.use_lanes();
     }
 
     /// Computes now and then how far replicas are behind.
     pub(super) fn look_at_lags(&mut self) {
         let now = now();
-        let Some(core) = &self.core else { return };
         if self.looked.is_some_and(|at| now.since(at) < limits::LAG_LOOK_MS) {
             return;
         }
         self.looked = Some(now);
-        let up = self.streams.0.iter().filter(|(_, streams)| streams.up);
+        let state = self.shared.lock();
+        let Some(core) = &state.core else { return };
+        let up = state.streams.0.iter().filter(|(_, streams)| streams.up);
         let lag_of = |node| {
             let mut lag = core.lag_of(node, now);
-            for (shard, since) in &self.source.skipped {
+            for (shard, since) in &state.uncollected {
                 let mut groups =
                     Group::with_pinned().filter(|it| self.engine.shard_of_group(*it) == *shard);
                 if groups.any(|group| core.acked_by(node, group).is_some()) {
@@ -266,7 +195,7 @@ impl Inner {
     /// synchronous group that cannot serve meanwhile.
     fn is_urgent(&self, (to, group, _): ResyncId) -> bool {
         let Some(world) = &self.world else { return false };
-        if world.state.is_sync(group) && self.commits.get(group).lease <= now() {
+        if world.state.is_sync(group) && self.shared.commits.get(group).lease <= now() {
             return true;
         }
         if !group.is_pinned() {
@@ -288,12 +217,11 @@ impl Inner {
 
     /// Publishes the write delay caused by lagging replicas, if it has changed.
     pub(super) fn tell_delay(&mut self) {
-        let of_backlog = self.core.as_ref().map_or(0, Replication::delay_ms);
+        let mut state = self.shared.lock();
+        let of_backlog = state.core.as_ref().map_or(0, Core::delay_ms);
         let of_resync = |it: &mut Outgoing| it.delay_ms(self.backlog_bytes, of_backlog, now());
-        let delay_ms = self.resyncs.values_mut().map(of_resync).fold(of_backlog, u64::max);
-        if std::mem::replace(&mut self.delay_ms, delay_ms) != delay_ms {
-            self.delay.set(Cause::Copies, delay_ms);
-        }
+        state.resync_delay_ms = self.resyncs.values_mut().map(of_resync).max().unwrap_or(0);
+        state.publish_delay();
     }
 
     /// Empties a group to receive a copy of it.
@@ -302,57 +230,6 @@ impl Inner {
         self.set_role(group, Role::Replica);
         self.measure();
         self.intake.begin(group);
-    }
-
-    pub(super) fn send(&mut self, to: NodeId, message: &Message<'_>) -> Result<(), PeerError> {
-        let Some(sender) = &self.streams.of(to).ours else { return Ok(()) };
-        self.failures.note_reply(to, message);
-        // Otherwise an acknowledgement would break the stream while a large value is being sent.
-        sender.try_send_beside(message.to_bytes().into())
-    }
-
-    /// Takes new log records, and returns whether there were any.
-    pub(super) fn take_log(&mut self) -> bool {
-        let (fed, executed) = self.source.take();
-        let has_records = !fed.pieces.is_empty();
-        self.logged(fed, executed);
-        has_records
-    }
-
-    fn logged(&mut self, fed: Fed, executed: Millis) {
-        let warned = self.warned.is_some_and(|at| now().since(at) < limits::FEED_WARNING_MS);
-        if !fed.missed.is_empty() && !warned {
-            self.warned = Some(now());
-            let groups = fed.missed.len();
-            tracing::warn!(groups, "writes outpaced replication: replicas need a full sync");
-        }
-        if let Some(core) = &mut self.core {
-            fed.missed.into_iter().for_each(|(group, last)| core.missed(group, last, now()));
-            fed.pieces.into_iter().for_each(|piece| core.logged_since(piece, executed, now()));
-        }
-    }
-
-    /// Sends records to all nodes as far as they accept them. Returns nodes whose stream has ended.
-    pub(super) fn send_records(&mut self) -> Vec<NodeId> {
-        let Some(core) = &mut self.core else { return Vec::new() };
-        let mut broken = Vec::new();
-        for (&node, streams) in self.streams.0.iter_mut().filter(|(_, streams)| streams.up) {
-            let Some(sender) = &streams.ours else { continue };
-            if streams.queued_bytes > sender.queued_bytes().max(limits::REPLICATION_AHEAD_BYTES) {
-                core.transmitted(node, now());
-            }
-            while sender.queued_bytes() < limits::REPLICATION_AHEAD_BYTES
-                && core.next_append(node, &mut self.selection)
-            {
-                let sent = sender.try_send(&parts(&mut self.selection));
-                if sent.is_err() {
-                    broken.push(node);
-                    break;
-                }
-            }
-            streams.queued_bytes = sender.queued_bytes();
-        }
-        broken
     }
 
     pub(super) fn carry_out(&mut self, output: Output) {
@@ -369,7 +246,7 @@ impl Inner {
                 if position.is_none() {
                     self.begin_empty(group);
                 }
-                self.note_acked(group);
+                self.shared.note_acked([group].into_iter());
                 self.engine.become_primary(group, epoch, clock::now());
                 self.set_role(group, Role::Primary);
             }
@@ -409,10 +286,9 @@ impl Inner {
             (group, self.engine.try_log_position(group))
         };
         let ends: Vec<_> = groups.iter().map(end).collect();
-        self.take_log();
+        let held = self.shared.collect(Collect::Waiting).unwrap_or_default();
         for (group, end) in ends {
-            let is_collected =
-                !self.source.skipped.contains_key(&self.engine.shard_of_group(group));
+            let is_collected = !held.contains(&self.engine.shard_of_group(group));
             let Some((epoch, seq)) = end.filter(|_| is_collected) else {
                 self.busy.postpone(&self.engine, group, Output::Stop(group));
                 continue;
@@ -420,6 +296,7 @@ impl Inner {
             self.handle(Input::Stopped(group, Position { epoch, seq }));
             self.apply_role(group);
         }
+        self.shared.send_records(&mut self.shared.lock(), true);
         (self.on_roles)();
     }
 
@@ -438,7 +315,7 @@ impl Inner {
     /// Handles the comparison of a copy with its original.
     pub(super) fn verified(&mut self, end: ResyncEnd, matches: bool) {
         // The group may have another role by now.
-        if !self.core.as_ref().is_some_and(|core| core.awaits(end.group, end.id)) {
+        if !self.core_is(|core| core.awaits(end.group, end.id)) {
             return;
         }
         if !matches && !self.intake.has_refused(end.group) {
@@ -458,7 +335,10 @@ impl Inner {
     }
 
     pub(super) fn set_role(&mut self, group: Group, role: Role) {
-        self.roles[usize::from(group.number())] = role;
+        match role {
+            Role::Replica => self.shared.lock().replicas.insert(group),
+            Role::Primary | Role::Absent => self.shared.lock().replicas.remove(group),
+        }
         (self.on_roles)();
     }
 
@@ -468,12 +348,12 @@ impl Inner {
     }
 
     pub(super) fn apply_role(&mut self, group: Group) {
-        let (Some(core), Some(world)) = (&self.core, &self.world) else { return };
-        let role = self.roles[usize::from(group.number())];
+        let Some(world) = &self.world else { return };
         let config = world.state.group(group);
         let leads = config.primary == Some(world.me);
         let keeps = config.is_holder(world.me.node);
-        if leads || !keeps || role == Role::Replica || core.position(group).is_none() {
+        let is_replica = self.shared.lock().replicas.contains(group);
+        if leads || !keeps || is_replica || !self.core_is(|core| core.position(group).is_some()) {
             return;
         }
         if !self.busy.blocks(&self.engine, group) {
@@ -481,17 +361,4 @@ impl Inner {
             self.set_role(group, Role::Replica);
         }
     }
-}
-
-/// The selected records as parts of one message. Clears the selection.
-fn parts(selection: &mut Selection<Bytes>) -> Vec<Bytes> {
-    let bytes = Bytes::from(std::mem::take(&mut selection.bytes));
-    let (mut parts, mut from) = (Vec::with_capacity(2 * selection.values.len() + 1), 0);
-    for (at, value) in selection.values.drain(..) {
-        parts.push(bytes.slice(from..at));
-        parts.push(value);
-        from = at;
-    }
-    parts.push(bytes.slice(from..));
-    parts
 }

@@ -1,7 +1,8 @@
 //! Measures this node's memory for the admission of full syncs, and publishes the result.
 //! `cluster::replication::Intake` decides.
 
-use super::inner::{Inner, now};
+use super::inner::Inner;
+use super::shared::now;
 use crate::limits;
 use cluster::replication::Capacity;
 use cluster::slot::Group;

@@ -1,21 +1,30 @@
-//! Carries out the decisions of `cluster::replication`. One thread sends and applies records, walks
-//! groups for resyncs, and gives the engine its roles. Another drives the data plane's endpoint and
-//! answers calls, so that applying a large value does not delay them. Decides nothing itself; knows
-//! neither Raft nor clients.
+//! Carries out the decisions of `cluster::replication`. Decides nothing itself; knows neither Raft
+//! nor clients. See `docs/internals/decisions/0053-replication-flows.md`.
+//!
+//! Workers collect, send, apply and acknowledge records: follow `batching`, `source`, `outlets`,
+//! `inlet`, `apply`, `commits` and `messages`. The thread `data` (`drive`) connects nodes, ticks,
+//! copies groups and gives the engine its roles. The thread `data-wire` drives the data plane's
+//! endpoint and answers calls.
 
+mod apply;
+mod batching;
 mod busy;
+mod channels;
 mod commits;
 mod drive;
 mod failures;
-mod feed;
 mod followers;
 mod incoming;
+mod inlet;
 mod inner;
 mod memory;
+mod messages;
 mod outgoing;
+mod outlets;
 mod pace;
 mod prefetch;
 mod resync;
+mod shared;
 mod source;
 mod staging;
 mod streams;
@@ -34,14 +43,13 @@ use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::node::{Member, NodeId};
 use cluster::slot::Group;
-use cluster::time::Millis;
 use drive::Drive;
-use feed::{Cause, Delay, Feed};
 pub use followers::{Followers, Lags};
 pub use pace::Traffic;
 use parking_lot::Mutex;
+use shared::{Shared, State};
+use source::Source;
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
 use std::thread::{self, JoinHandle};
@@ -91,8 +99,7 @@ pub struct ReplicatorOptions {
     pub calls: Calls,
     /// Told of the endpoint, within the runtime that drives it.
     pub on_endpoint: Box<dyn FnOnce(Endpoint) + Send>,
-    /// Most memory for records that replicas may still ask for, and as much again for records that
-    /// the thread has not taken yet.
+    /// Most memory for records that replicas may still ask for.
     pub backlog_bytes: u64,
     /// Groups of which the disk held damaged data that was given up.
     pub damaged: GroupSet,
@@ -165,12 +172,14 @@ pub struct Replicator {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Events from the endpoint for the thread.
+/// Events for the data thread.
 enum Event {
     /// The connection to a node was lost.
     Down(NodeId),
     /// A node has opened a stream of this kind.
     Stream(NodeId, u8, Receiver),
+    /// A `DiscardReply` has arrived while the streams with the node had this `number`.
+    Discard { from: NodeId, number: u64, group: Group, id: u64, is_granted: bool },
 }
 
 struct Incoming {
@@ -222,7 +231,7 @@ impl Replicator {
     pub fn start(mut options: ReplicatorOptions) -> io::Result<Replicator> {
         let (events, inbox) = mpsc::channel(limits::REPLICATION_EVENTS_MAX);
         let (calls, worlds) = (options.calls.clone(), options.worlds.clone());
-        let handler = Arc::new(Incoming { events, calls, worlds });
+        let handler = Arc::new(Incoming { events: events.clone(), calls, worlds });
         let (wire, wire_origin) = peer::runtime_with_origin()?;
         let endpoint = {
             let _driven_by = wire.enter();
@@ -236,21 +245,27 @@ impl Replicator {
         let (started, begun) = std_mpsc::sync_channel(1);
         let (ends, ended) = oneshot::channel::<()>();
         let (data, of_thread) = (runtime()?, endpoint.clone());
-        let on_delay = std::mem::replace(&mut options.on_delay, Box::new(drop));
-        let watched = Watched {
-            feed: Arc::new(
-                Feed::new(options.backlog_bytes).with_overflow(unsent_bytes_max(&options.engine)),
-            ),
-            delay: Arc::new(Delay::new(on_delay)),
-        };
-        // Without a log on disk the engine keeps what nobody takes.
-        let engine = options.log.is_none().then(|| options.engine.clone());
-        let held_back = hold_writers_back(watched.clone(), engine);
+        let on_delay = Some(std::mem::replace(&mut options.on_delay, Box::new(drop)));
+        let shared = Arc::new_cyclic(|shared| Shared {
+            state: Mutex::new(State { on_delay, ..State::default() }),
+            released: Default::default(),
+            engine: options.engine.clone(),
+            source: Source::new(options.log.clone(), shared.clone()),
+            batching: Default::default(),
+            lanes: endpoint.lanes().cloned(),
+            followers: options.followers.clone(),
+            commits: options.commits.clone(),
+            pool: data.handle().clone(),
+            events,
+            has_work: Notify::new(),
+            is_active: Notify::new(),
+            active_ms: clock::boot_millis().into(),
+        });
         let run = move || {
             // Dropped last: until then the endpoint is driven.
             let _ends = ends;
             let inputs = Inputs { inbox, stopped, leaving, hands_over };
-            LocalSet::new().block_on(&data, run(options, of_thread, watched, inputs, &started));
+            LocalSet::new().block_on(&data, run(options, of_thread, shared, inputs, &started));
         };
         let data = thread::Builder::new().name("data".into()).spawn(run)?;
         // Handle no incoming traffic until the engine knows which groups it serves.
@@ -258,12 +273,7 @@ impl Replicator {
         let drive = move || {
             let _nonblocking = NonBlocking::enter();
             wire_origin.align_ticks();
-            wire.block_on(async {
-                tokio::select! {
-                    _ = ended => {}
-                    () = held_back => {}
-                }
-            });
+            let _ = wire.block_on(ended);
         };
         let wire = thread::Builder::new().name("data-wire".into()).spawn(drive)?;
         let threads = Mutex::new(vec![data, wire]);
@@ -298,37 +308,17 @@ impl Drop for Replicator {
     }
 }
 
-/// The state from which other threads can see that the data thread is falling behind.
-#[derive(Clone)]
-struct Watched {
-    feed: Arc<Feed>,
-    delay: Arc<Delay>,
-}
-
-/// Holds writers back while the data thread does not take what they write, for ever.
-async fn hold_writers_back(Watched { feed, delay }: Watched, engine: Option<Arc<Engine>>) {
-    loop {
-        if let Some(engine) = engine.clone().filter(|engine| feed.needs_fill(engine)) {
-            let feed = feed.clone();
-            // An error means that the runtime is shutting down.
-            let _ = tokio::task::spawn_blocking(move || feed.fill(&engine)).await;
-        }
-        let waits = feed.look(engine.as_deref(), Millis(clock::boot_millis()));
-        delay.set(Cause::Feed, waits.delay_ms);
-        match waits.bytes {
-            0 => clock::ticks::next(limits::FEED_REST_MS).await,
-            _ => tokio::time::sleep(Duration::from_millis(cluster::replication::TICK_MS)).await,
-        }
-    }
-}
-
 /// Most memory that one queue of unsent changes may take before it drops them.
 fn unsent_bytes_max(engine: &Engine) -> u64 {
     engine.max_memory().unwrap_or(limits::UNSENT_BYTES_UNLIMITED).max(limits::UNSENT_BYTES_MIN)
 }
 
 fn runtime() -> io::Result<Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()
+    tokio::runtime::Builder::new_current_thread()
+        .thread_name("data-pool")
+        .max_blocking_threads(limits::flows::POOL_THREADS_MAX)
+        .enable_all()
+        .build()
 }
 
 /// The inputs of the thread.
@@ -343,14 +333,15 @@ struct Inputs {
 async fn run(
     options: ReplicatorOptions,
     endpoint: Endpoint,
-    watched: Watched,
+    shared: Arc<Shared>,
     Inputs { mut inbox, mut stopped, mut leaving, hands_over }: Inputs,
     started: &std_mpsc::SyncSender<()>,
 ) {
-    let grown = Arc::new(Notify::new());
-    let (mut worlds, commits) = (options.worlds.clone(), options.commits.clone());
-    let woken = Rc::new(Notify::new());
-    let drive = Drive::new(options, endpoint.clone(), watched, &grown, &woken);
+    let mut worlds = options.worlds.clone();
+    let drive = Drive::new(options, endpoint.clone(), shared.clone());
+    shared.start_batching();
+    shared.listen();
+    clock::give_way();
     if started.send(()).is_err() {
         return;
     }
@@ -392,15 +383,12 @@ async fn run(
                 drive.retry_shards();
                 retry_at = tokio::time::Instant::now() + drive::RETRY;
             }
-            () = woken.notified(), if rests => {
+            () = shared.is_active.notified(), if rests => {
                 rests = false;
                 ticks.reset_after(tick);
             }
-            () = grown.notified() => {
-                // Records that arrive now are sent with the next message.
-                if let Some(pause) = drive.grown().filter(|_| !commits.is_hurried()) {
-                    let _ = tokio::time::timeout(pause, commits.hurried()).await;
-                }
+            () = shared.has_work.notified() => {
+                drive.work();
                 tokio::task::yield_now().await;
             }
         }

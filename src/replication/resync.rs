@@ -50,10 +50,8 @@ pub(super) async fn send(drive: Drive, resync: ResyncId, epoch: Epoch, waiting: 
     if let Err(error) = &sent {
         tracing::debug!(node = to.number(), group = group.number(), ?error, "a full sync failed");
     }
-    let (at, sender) = sent.ok().unzip();
-    // Do this before the other side can answer.
-    drive.resync_ended(resync, at);
-    if let Some(sender) = sender {
+    drive.resync_ended(resync, sent.is_ok());
+    if let Ok(sender) = sent {
         // The other side reports the result, or the copy times out.
         let _ = sender.finish().await;
     }
@@ -78,7 +76,7 @@ async fn walk(
     resync: ResyncId,
     epoch: Epoch,
     waiting: Arc<AtomicUsize>,
-) -> Result<(Position, Sender), Failed> {
+) -> Result<Sender, Failed> {
     let (to, group, id) = resync;
     let (endpoint, engine) = (drive.endpoint(), drive.engine());
     let time = Duration::from_millis(limits::REPLICATION_OPEN_MS_MAX);
@@ -125,8 +123,10 @@ async fn walk(
             let (items, digest) = count(drive, &engine, position, group, counted).await;
             let counted = GroupTime(counted.0);
             let end = ResyncEnd { group, id, position, time, counted, items, digest };
+            // Do this first, because a worker may receive the reply at any time.
+            drive.resync_sent(resync, position);
             say(&sender, &Message::ResyncEnd(end)).await?;
-            return Ok((position, sender));
+            return Ok(sender);
         }
         tokio::task::yield_now().await;
     }
@@ -206,28 +206,33 @@ fn message(of: &Message<'_>) -> Bytes {
 pub(super) async fn receive(drive: Drive, from: NodeId, mut receiver: Receiver) {
     let (mut begun, mut refused) = (None, false);
     while let Ok(Some(body)) = receiver.next().await {
-        if let Some((group, _)) = begun {
-            drive.shard_turn(group).await;
-        } else if let Ok(Message::ResyncBegin(begin)) = Message::decode(&body) {
-            drive.shard_turn(begin.group).await;
-        }
-        match drive.resync_message(from, &body) {
-            Ok(begins) => begun = begins.or(begun),
-            Err(()) => {
-                refused = true;
-                break;
-            }
-        }
-        if let Some((group, id)) = begun
-            && apply_buffered(&drive, (from, group, id)).await.is_err()
-        {
-            refused = true;
+        refused = take_message(&drive, from, &body, &mut begun).await.is_err();
+        if refused {
             break;
         }
     }
     if let Some((group, id)) = begun {
         drive.resync_over(from, group, id, refused);
     }
+}
+
+/// Handles a message of an incoming resync. The first one sets `begun`.
+async fn take_message(
+    drive: &Drive,
+    from: NodeId,
+    body: &Bytes,
+    begun: &mut Option<(Group, u64)>,
+) -> Result<(), ()> {
+    let message = Message::decode(body).map_err(drop)?;
+    let (group, id) = match message {
+        Message::ResyncBegin(ResyncBegin { group, id, .. }) => *begun.insert((group, id)),
+        Message::ResyncChunk(ResyncChunk { group, id, .. })
+        | Message::ResyncEnd(ResyncEnd { group, id, .. }) => (group, id),
+        _ => return Err(()),
+    };
+    drive.shard_turn(group).await;
+    drive.change_replica(group, |inner| inner.resync_message(from, message, body))?;
+    apply_buffered(drive, (from, group, id)).await
 }
 
 /// Returns when an incoming resync can take its next message.

@@ -1,55 +1,40 @@
-//! Collects the records of the shards for replication, through the log's queue if there is a log on
-//! disk. Waits neither for the disk nor for a shard that a long command holds.
+//! Collects the records of the shards into the backlog, through the log's queue if there is a log
+//! on disk. Waits neither for the disk nor for a shard that a long command holds.
 
-use super::Followers;
-use super::feed::{Fed, Feed};
-use super::inner::now;
-use crate::config::WalPolicy;
-use crate::engine::Engine;
+use super::commits::AfterSync;
+use super::shared::{Shared, now};
+use crate::engine::{Collect, LogPiece};
 use crate::limits;
+use crate::wal::bell::Listener;
 use crate::wal::log::Log;
 use cluster::record::Seq;
 use cluster::slot::Group;
 use cluster::time::Millis;
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Notify;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
-/// Provides every piece of the log once, in order.
+/// The log as replication sees it.
 pub(super) struct Source {
-    engine: Arc<Engine>,
     log: Option<Arc<Log>>,
-    feed: Arc<Feed>,
-    followers: Arc<Followers>,
-    /// The shards whose records the last [`Source::take`] left out, and since when.
-    pub(super) skipped: BTreeMap<usize, Millis>,
-    /// Since when the log has had no space for records of other nodes.
-    full_since: Option<Millis>,
+    rounds: Option<Arc<Listener>>,
+    /// Keeps the pieces of several collectors in order if there is no log to do that.
+    collecting: Mutex<()>,
+    /// Since when the log has had no space for records of other nodes, or 0.
+    full_since_ms: AtomicU64,
 }
 
 impl Source {
-    /// Creates the source for an engine and its log on disk. `grown` is notified when records are
-    /// available.
-    pub(super) fn new(
-        engine: Arc<Engine>,
-        log: Option<Arc<Log>>,
-        feed: Arc<Feed>,
-        followers: Arc<Followers>,
-        grown: &Arc<Notify>,
-    ) -> Source {
-        if let Some(log) = &log {
-            let feed = feed.clone();
-            log.set_tap(Box::new(move |pieces| {
-                pieces.iter().for_each(|piece| feed.push(piece.clone()));
+    pub(super) fn new(log: Option<Arc<Log>>, shared: Weak<Shared>) -> Source {
+        let rounds = log.as_ref().map(|log| {
+            let rounds = log.listen();
+            rounds.register(&Arc::new(AfterSync(shared.clone())).into());
+            log.set_tap(Box::new(move |pieces, held| {
+                shared.upgrade().inspect(|shared| shared.collected(pieces.to_vec(), held));
             }));
-        }
-        let (grown, lags) = (grown.clone(), followers.clone());
-        engine.on_log(move || {
-            lags.note_record();
-            grown.notify_one();
+            rounds
         });
-        Source { engine, log, feed, followers, skipped: BTreeMap::new(), full_since: None }
+        Source { log, rounds, collecting: Mutex::new(()), full_since_ms: AtomicU64::new(0) }
     }
 
     /// See [`Log::is_stuck`].
@@ -64,9 +49,16 @@ impl Source {
 
     /// Whether the log has only just run out of space. A short wait is then cheaper than skipping
     /// records and requesting them again.
-    pub(super) fn expects_space(&mut self) -> bool {
-        self.full_since = (!self.has_space()).then(|| self.full_since.unwrap_or_else(now));
-        self.full_since.is_some_and(|at| now().since(at) < limits::REPLICATION_LOG_WAIT_MS_MAX)
+    pub(super) fn expects_space(&self) -> bool {
+        let since_ms = self.full_since_ms.load(Ordering::Relaxed);
+        match (self.has_space(), since_ms) {
+            (true, 0) => false,
+            (false, 1..) => now().since(Millis(since_ms)) < limits::REPLICATION_LOG_WAIT_MS_MAX,
+            (has_space, _) => {
+                self.full_since_ms.store(if has_space { 0 } else { now().0 }, Ordering::Relaxed);
+                !has_space
+            }
+        }
     }
 
     /// How far a group's records count as stored: all of them, unless `wal.policy` is `sync`.
@@ -75,34 +67,40 @@ impl Source {
         log.map_or(Seq(u64::MAX), |log| log.last_durable(group))
     }
 
-    /// Starts a round of the log. The result completes with the next one that ends.
-    pub(super) fn next_round(&self) -> Option<impl Future<Output = ()> + use<>> {
-        let log = self.log.clone()?;
-        let round = log.rounds();
-        log.ring();
-        Some(async move { log.round_behind(round).await })
-    }
-
-    /// Takes the records logged since the last call. Also returns when the oldest was executed.
-    pub(super) fn take(&mut self) -> (Fed, Millis) {
-        let since = self.followers.take_oldest_record().unwrap_or_else(now);
-        let skipped = match &self.log {
-            Some(log) => log.collect(),
-            None => self.feed.fill(&self.engine),
-        };
-        let collected = self.skipped.extract_if(.., |shard, _| !skipped.contains(shard));
-        let executed = collected.map(|(_, since)| since).fold(since, Millis::min);
-        for shard in skipped {
-            self.skipped.entry(shard).or_insert(since);
+    /// Starts a round of the log. [`AfterSync`] runs after the next one that ends.
+    pub(super) fn request_round(&self) {
+        if let (Some(log), Some(rounds)) = (&self.log, &self.rounds) {
+            rounds.wait();
+            log.ring();
         }
-        (self.feed.take(), executed)
+    }
+}
+
+impl Shared {
+    /// Collects new records, and returns the shards that were left out. `None`: another thread is
+    /// collecting, and `mode` does not allow waiting for it.
+    pub(super) fn collect(&self, mode: Collect) -> Option<Vec<usize>> {
+        if let Some(log) = &self.source.log {
+            return log.collect(mode);
+        }
+        let (_collecting, mut pieces) = (mode.lock(&self.source.collecting)?, Vec::new());
+        let held = self.engine.collect_log(mode, &mut Vec::new(), &mut pieces);
+        self.collected(pieces, &held);
+        Some(held)
     }
 
-    /// How long to collect further records after some were taken.
-    pub(super) fn pause(&self) -> Duration {
-        Duration::from_micros(match self.log.as_ref().map(|log| log.policy()) {
-            Some(WalPolicy::Async) => limits::REPLICATION_LOGGED_PAUSE_US,
-            Some(WalPolicy::Sync | WalPolicy::None) | None => limits::REPLICATION_PAUSE_US,
-        })
+    fn collected(&self, pieces: Vec<LogPiece>, held: &[usize]) {
+        let mut state = self.state.lock();
+        let now = now();
+        let since = self.followers.take_oldest_record().unwrap_or(now);
+        let late = state.uncollected.extract_if(.., |shard, _| !held.contains(shard));
+        let executed = late.map(|(_, since)| since).fold(since, Millis::min);
+        for shard in held {
+            state.uncollected.entry(*shard).or_insert(since);
+        }
+        if let Some(core) = &mut state.core {
+            pieces.into_iter().for_each(|piece| core.logged_since(piece, executed, now));
+        }
+        state.publish_delay();
     }
 }

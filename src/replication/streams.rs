@@ -1,6 +1,11 @@
 //! The ordered streams between this node and others, one in each direction. A node counts as
-//! connected while both exist. Interprets only the first message.
+//! connected while both exist. Its messages and records then move to `channels`, if all nodes
+//! have lanes.
 
+use super::channels::Attached;
+use super::outlets::Outlets;
+use super::shared::now;
+use crate::limits::PEER_QUEUE_BYTES_MAX;
 use crate::limits::scale::UNUSED_LINK_MS;
 use crate::peer::Sender;
 use bytes::Bytes;
@@ -8,6 +13,7 @@ use cluster::message::{HEAD_BYTES, Message};
 use cluster::node::{Member, NodeId};
 use cluster::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Kind of a stream with records and messages about them.
 pub(super) const RECORDS: u8 = 1;
@@ -20,9 +26,8 @@ pub(super) struct Streams {
     /// Number of resets. Anything that belongs to an earlier number is invalid.
     pub(super) number: u64,
     /// This node's stream, once it is open and contains its Hello.
-    pub(super) ours: Option<Sender>,
-    /// Bytes that were waiting in this node's stream after records were last sent.
-    pub(super) queued_bytes: usize,
+    pub(super) ours: Option<Arc<Sender>>,
+    pub(super) session: Session,
     /// Whether this node's stream is being opened.
     pub(super) opening: bool,
     /// Content of the other node's Hello.
@@ -35,6 +40,49 @@ pub(super) struct Streams {
     unused_since: Option<Millis>,
 }
 
+/// The state that ends with either stream.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    /// Whether a message was lost, so that the data thread must reset the streams.
+    pub(super) is_broken: bool,
+    /// The channel for the other node's messages.
+    pub(super) dialled: Option<Attached>,
+    /// Whether the last of them on the stream has been handled.
+    pub(super) is_confirmed: bool,
+    pub(super) redial_at: Millis,
+    /// The channel for this node's messages.
+    pub(super) accepted: Option<Attached>,
+    pub(super) outlets: Outlets,
+    /// When this node last acknowledged all records, and the size of those received since.
+    pub(super) acked_at: Millis,
+    pub(super) unacked_bytes: usize,
+}
+
+impl Session {
+    pub(super) fn note_ack(&mut self) {
+        (self.acked_at, self.unacked_bytes) = (now(), 0);
+    }
+}
+
+impl Streams {
+    /// Sends a message other than records.
+    pub(super) fn send(&mut self, message: &Message<'_>) {
+        let session = &mut self.session;
+        let Some(sender) = self.ours.as_ref().filter(|_| !session.is_broken) else { return };
+        session.is_broken = match &session.accepted {
+            Some(Attached { channel, .. }) => {
+                channel.queued_bytes() > PEER_QUEUE_BYTES_MAX
+                    || channel.send(&[&message.to_bytes()]).is_err()
+            }
+            // An acknowledgement must not break the stream while a large value is being sent.
+            None => sender.try_send_beside(message.to_bytes().into()).is_err(),
+        };
+        if let Message::Ack(_) = message {
+            session.note_ack();
+        }
+    }
+}
+
 /// The streams with all nodes.
 #[derive(Debug, Default)]
 pub(super) struct AllStreams(pub(super) BTreeMap<NodeId, Streams>);
@@ -43,6 +91,11 @@ impl AllStreams {
     /// The streams with one node.
     pub(super) fn of(&mut self, node: NodeId) -> &mut Streams {
         self.0.entry(node).or_default()
+    }
+
+    /// A node whose streams must be reset.
+    pub(super) fn broken(&self) -> Option<NodeId> {
+        self.0.iter().find(|(_, streams)| streams.session.is_broken).map(|(node, _)| *node)
     }
 
     pub(super) fn set_partners(&mut self, partners: &BTreeSet<NodeId>) {
@@ -64,6 +117,7 @@ impl AllStreams {
     pub(super) fn reset(&mut self, node: NodeId) -> bool {
         let streams = self.of(node);
         streams.number += 1;
+        streams.session = Session::default();
         (streams.ours, streams.theirs, streams.opening) = (None, None, false);
         std::mem::take(&mut streams.up)
     }
@@ -72,6 +126,7 @@ impl AllStreams {
     /// connected.
     pub(super) fn lose_ours(&mut self, node: NodeId) -> bool {
         let streams = self.of(node);
+        streams.session = Session::default();
         streams.ours.take().is_some() && std::mem::take(&mut streams.up)
     }
 

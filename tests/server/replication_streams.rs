@@ -139,7 +139,7 @@ fn a_replica_that_gets_an_invalid_record_keeps_its_data_and_requests_a_full_sync
 }
 
 #[test]
-fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
+fn records_are_collected_while_the_data_thread_stands_still() {
     const BACKLOG: u64 = 1 << 20;
     let authority = Authority::new().expect("an authority");
     let engine = Arc::new(Engine::new(&EngineOptions { shards: 2, ..Default::default() }));
@@ -153,7 +153,6 @@ fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
     let group = Group::all().find(leads).expect("a group");
     // It stops when it has begun to lead a group, until the sender is dropped.
     let (release, stopped) = std::sync::mpsc::channel::<()>();
-    let (delay, delays) = watch::channel(0);
     let followers = Arc::new(Followers::default());
     let of_thread = followers.clone();
     let is_there = |name: &String| Slot::of(name.as_bytes()).group() == group;
@@ -166,9 +165,7 @@ fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
                 let _ = stopped.recv();
             }
         });
-        options.on_delay = Box::new(move |ms| {
-            delay.send_replace(ms);
-        });
+        options.endpoint.lanes = 1;
         options.followers = of_thread;
         options.backlog_bytes = BACKLOG;
     });
@@ -180,9 +177,7 @@ fn a_data_thread_that_stands_still_delays_writers_and_lets_little_pile_up() {
         assert!((0..40).all(|_| write()));
         eventually("what was written is taken", || engine.log_bytes() <= BACKLOG / 2);
     }
-    eventually("writers are delayed", || *delays.borrow() > 0);
     drop(gate);
-    eventually("it goes on", || *delays.borrow() == 0);
     eventually("no record is forgotten", || followers.lags().records > 800);
     drop(replicator);
 }

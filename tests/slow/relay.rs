@@ -1,5 +1,6 @@
 //! A way between nodes that holds packets back and loses some. Knows no message.
 
+use crabcache::clock::monotonic_nanos;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,6 +16,9 @@ pub(crate) const HOST: &str = "127.0.0.2";
 /// Longest packet.
 const BYTES_MAX: usize = 65_536;
 
+/// The burst that a link with a limited capacity lets through.
+const BURST_NANOS: u64 = 50_000_000;
+
 /// What happens to each packet, in each direction.
 #[derive(Debug)]
 pub(crate) struct Way {
@@ -26,6 +30,8 @@ pub(crate) struct Way {
     pub(crate) lost_percent: AtomicU64,
     /// Longer ones are lost.
     pub(crate) bytes_max: AtomicUsize,
+    /// The capacity of the link into each port; 0 for no limit.
+    pub(crate) bytes_per_ms: AtomicU64,
     chance: AtomicU64,
 }
 
@@ -44,6 +50,7 @@ impl Relay {
             jitter_ms: AtomicU64::new(0),
             lost_percent: AtomicU64::new(0),
             bytes_max: AtomicUsize::new(BYTES_MAX),
+            bytes_per_ms: AtomicU64::new(0),
             chance: AtomicU64::new(0x9E37_79B9_7F4A_7C15),
         });
         let (keep, ended) = oneshot::channel();
@@ -68,9 +75,15 @@ impl Relay {
 /// Each node that sends gets a socket of its own, by which answers find back to it.
 async fn pass(way: Arc<Way>, front: Arc<UdpSocket>, port: u16) {
     let mut backs: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
-    let mut buffer = vec![0; BYTES_MAX];
+    let (mut buffer, mut busy_until) = (vec![0; BYTES_MAX], 0);
     loop {
         let Ok((len, from)) = front.recv_from(&mut buffer).await else { continue };
+        let now = monotonic_nanos();
+        if busy_until > now + BURST_NANOS {
+            continue;
+        }
+        let nanos = (len as u64 * 1_000_000).checked_div(way.bytes_per_ms.load(Ordering::Relaxed));
+        busy_until = busy_until.max(now) + nanos.unwrap_or(0);
         let back = match backs.get(&from) {
             Some(back) => back.clone(),
             None => {

@@ -85,6 +85,7 @@ mod quiet {
     use super::{
         Ordering, Relay, check_answered, eventually, fail_over, far_apart, lists_of_node_2,
     };
+    use crate::synchronous::select;
 
     #[test]
     fn nodes_form_a_cluster_and_fail_over_at_any_distance() {
@@ -139,6 +140,32 @@ mod quiet {
         owner.expect("+OK\r\n:1\r\n");
         assert!(gone.rest().starts_with(b"-"));
         owner.check(&["LLEN", &key], ":1\r\n");
+    }
+
+    #[test]
+    fn a_flood_in_one_database_does_not_hold_up_the_records_of_others() {
+        let (nodes, relay, _) = far_apart(1, |_| {});
+        nodes.hurry();
+        let words = ["config", "set", "sync_databases=16"];
+        eventually("synchronous mode", || nodes.try_operate(1, &words).status.success());
+        nodes.until_well();
+        nodes.operate(1, &["move", "--db", "16", "--to", "1"]);
+        nodes.until_well();
+        let [mut flooded, mut cache, mut queue] = ["1", "2", "16"].map(|it| select(&nodes, 1, it));
+        check_answered(&mut queue, &["SET", "a", "0"], "+OK\r\n");
+        relay.way.bytes_per_ms.store(500, Ordering::Relaxed);
+        // The link needs 14 s for these.
+        let value = "v".repeat(10_000);
+        (0..700).for_each(|_| flooded.check(&["SET", "a", &value], "+OK\r\n"));
+        for _ in 0..10 {
+            queue.check(&["SET", "a", "1"], "+OK\r\n");
+            cache.check(&["SET", "a", "1"], "+OK\r\n");
+            assert!(cache.number(&["WAIT", "1", "0"]) > 0);
+            // Together, these waits last longer than a lease.
+            flooded.check(&["WAIT", "1", "100"], ":0\r\n");
+        }
+        relay.way.bytes_per_ms.store(0, Ordering::Relaxed);
+        assert!(flooded.number(&["WAIT", "1", "0"]) > 0);
     }
 
     #[test]

@@ -336,7 +336,8 @@ impl World {
                     .pop_front_if(|(at, packet)| *at <= self.now && process.takes(packet))
                 {
                     process.receive(id(from), packet, &mut node.store, now);
-                    if applies && !self.random.one_in(4) {
+                    // That scenario fails over at once, and expects the positions to be final.
+                    if self.scenario == Scenario::OneCrash || applies && !self.random.one_in(4) {
                         process.finish_applying(&mut node.store, now);
                     }
                 }

@@ -154,23 +154,12 @@ const GIVE_WAY_NICE: i32 = 5;
 /// and gets a third of their time when both are busy. For threads whose work can be delayed by a
 /// few milliseconds. If the system refuses, all threads are equal.
 pub fn give_way() {
-    set_priority(libc::SCHED_BATCH, GIVE_WAY_NICE);
-}
-
-/// Undoes [`give_way`]. Without `CAP_SYS_NICE` or a suitable `RLIMIT_NICE`, the nice value remains.
-pub fn restore_priority() {
-    // SAFETY: this involves no memory. The process ID names the main thread.
-    let nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, std::process::id()) };
-    set_priority(libc::SCHED_OTHER, nice);
-}
-
-fn set_priority(policy: i32, nice: i32) {
     let parameters = libc::sched_param { sched_priority: 0 };
     // SAFETY: the structure outlives the call, which only reads it. 0 means this thread in both
     // calls. This avoids the C library, because musl's version does not support threads here.
     unsafe {
-        libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const parameters);
-        libc::setpriority(libc::PRIO_PROCESS, 0, nice);
+        libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &raw const parameters);
+        libc::setpriority(libc::PRIO_PROCESS, 0, GIVE_WAY_NICE);
     }
 }
 

@@ -84,6 +84,8 @@ const _: () = assert!(KEY_BYTES_MAX + SHARED_VALUE_BYTES_MIN <= STEP_BYTES_MAX /
 
 /// Longest wait for a shard by a thread that must not block, once per long command.
 pub const SHARD_TRY_LOCK_MS_MAX: u64 = 5;
+/// How often a worker tries the lock of a shard whose records it collects.
+pub const SHARD_SPINS_MAX: u32 = 256;
 
 // Recording of the log in the engine.
 

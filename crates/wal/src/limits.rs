@@ -125,8 +125,3 @@ pub const WAL_NUMBER_MS_MAX: u64 = 1000;
 pub const RECOVERY_MISSING_FILES_MAX: usize = 1024;
 
 const _: () = assert!(LOG_FRAMES_MAX * 8 <= RECOVERY_WAITING_FRAMES_MAX as u64);
-
-// Bounds of replication and of a node's role in a cluster.
-
-/// For how long after a client has begun to wait for replicas records are sent without a pause.
-pub const REPLICATION_URGENT_MS: u64 = 5;

@@ -120,8 +120,9 @@ impl Service {
 impl Requester {
     /// Whether the other node takes its replies. If not, its requests stay unread.
     fn has_space(&self) -> bool {
-        let has_space =
-            |channel: &Channel| channel.queued_bytes() < FORWARD_CHANNEL_QUEUE_BYTES_MAX;
+        let has_space = |channel: &Channel| {
+            channel.watch_queue(FORWARD_CHANNEL_QUEUE_BYTES_MAX) < FORWARD_CHANNEL_QUEUE_BYTES_MAX
+        };
         if self.long_queued.load(Relaxed) > 0 && self.long_replies.lock().iter().all(has_space) {
             self.long_queued.store(0, Relaxed);
         }

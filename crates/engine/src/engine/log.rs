@@ -3,6 +3,8 @@
 
 mod take;
 
+pub use take::Collect;
+
 use super::Engine;
 use super::journal::{Deferred, Journal, Mode};
 use crate::limits::{LOG_PIECE_KEPT_BYTES_MAX, LOG_POSTPONED_BYTES};

@@ -55,6 +55,8 @@ pub use glob::glob_match;
 pub use key::{HashSeed, Key};
 pub use keys::When;
 pub use listen::{Change, Listener};
+#[doc(hidden)]
+pub use log::Collect;
 pub use log::LogPiece;
 pub use long::Rest;
 pub use names::Found;

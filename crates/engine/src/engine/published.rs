@@ -104,6 +104,20 @@ impl Engine {
         guard
     }
 
+    /// Locks a shard if it becomes free within some microseconds. Never sleeps or yields.
+    pub(super) fn spin_for_lock(&self, shard: usize) -> Option<ShardGuard<'_>> {
+        let is_held = &self.published[shard].is_held;
+        let was_held = is_held.load(Ordering::Relaxed);
+        for _ in 0..if was_held { 1 } else { crate::limits::SHARD_SPINS_MAX } {
+            if let Some(locked) = self.shards[shard].0.try_lock() {
+                is_held.store(false, Ordering::Relaxed);
+                return Some(ShardGuard { shard: Some(locked), engine: self });
+            }
+            std::hint::spin_loop();
+        }
+        None
+    }
+
     /// Like [`Engine::serves`]; `None` while a long command holds the shard.
     pub fn try_serves(&self, group: Group) -> Option<bool> {
         Some(self.try_lock(self.shard_of_group(group))?.serves(group))

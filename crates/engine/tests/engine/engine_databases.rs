@@ -263,10 +263,25 @@ fn a_locked_shard_holds_up_only_the_records_that_share_a_frame_with_it() {
             commands.iter().for_each(|command| fill(&engine, 0, command, (1, 1)));
             fill(&engine, 1, "set k *", (1, 1));
             let (guard, mut pieces) = (engine.lock(held), Vec::new());
-            assert_eq!(engine.collect_log(&mut Vec::new(), &mut pieces), [held]);
+            assert_eq!(
+                engine.collect_log(
+                    crabcache_engine::engine::Collect::Waiting,
+                    &mut Vec::new(),
+                    &mut pieces
+                ),
+                [held]
+            );
             assert_eq!(pieces.len(), ready);
             drop(guard);
-            assert!(engine.collect_log(&mut Vec::new(), &mut pieces).is_empty());
+            assert!(
+                engine
+                    .collect_log(
+                        crabcache_engine::engine::Collect::Waiting,
+                        &mut Vec::new(),
+                        &mut pieces
+                    )
+                    .is_empty()
+            );
             assert!(!engine.log_waits());
         }
     }

@@ -3,24 +3,20 @@
 
 use super::bell::{Listener, Rounds};
 use crate::clock;
-use crate::limits::REPLICATION_URGENT_MS;
 use cluster::record::{Epoch, Seq};
 use cluster::replication::Commit;
 use cluster::slot::Group;
 use cluster::time::Millis;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use tokio::sync::Notify;
+use std::sync::{Arc, OnceLock};
 
 /// The commit positions of a node. A round ends whenever replicas have made progress, and at every
 /// tick of replication.
 pub struct Commits {
     groups: Box<[Entry]>,
     rounds: Rounds,
-    /// When a client last began to wait for replicas.
-    asked_ms: AtomicU64,
-    hurried: Notify,
+    on_hurry: OnceLock<Box<dyn Fn() + Send + Sync>>,
     lag_ms: AtomicU64,
 }
 
@@ -35,9 +31,9 @@ struct Entry {
 
 impl Default for Commits {
     fn default() -> Commits {
-        let (rounds, asked_ms, hurried, lag_ms) = Default::default();
+        let (rounds, on_hurry, lag_ms) = Default::default();
         let groups = Group::with_pinned().map(|_| Entry::default()).collect();
-        Commits { groups, rounds, asked_ms, hurried, lag_ms }
+        Commits { groups, rounds, on_hurry, lag_ms }
     }
 }
 
@@ -54,7 +50,7 @@ impl Commits {
         }
     }
 
-    /// Publishes a group's progress. Only one thread may call this.
+    /// Publishes a group's progress. Only one thread at a time may call this.
     pub fn set(&self, group: Group, commit: Commit) {
         let entry = &self.groups[usize::from(group.number())];
         if entry.epoch.load(Relaxed) != commit.epoch.0 {
@@ -66,20 +62,14 @@ impl Commits {
         entry.epoch.store(commit.epoch.0, Release);
     }
 
-    /// Has the waiting records sent at once, instead of with the next batch.
+    /// Has the waiting records sent and acknowledged at once, instead of with the next batch.
     pub fn hurry(&self) {
-        self.asked_ms.store(clock::boot_millis(), Relaxed);
-        self.hurried.notify_one();
+        self.on_hurry.get().inspect(|hurry| hurry());
     }
 
-    /// Whether a client has recently begun to wait for replicas.
-    pub fn is_hurried(&self) -> bool {
-        clock::boot_millis() <= self.asked_ms.load(Relaxed) + REPLICATION_URGENT_MS
-    }
-
-    /// Returns after [`Commits::hurry`].
-    pub async fn hurried(&self) {
-        self.hurried.notified().await;
+    /// Sets what [`Commits::hurry`] calls. Only the first function counts.
+    pub fn on_hurry(&self, hurry: Box<dyn Fn() + Send + Sync>) {
+        let _ = self.on_hurry.set(hurry);
     }
 
     /// Wakes everyone who waits for replicas.

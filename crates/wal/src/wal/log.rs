@@ -18,7 +18,7 @@ use super::files::CallCounter;
 use super::lane::Lane;
 use crate::clock;
 use crate::config::{OnError, Wal, WalPolicy};
-use crate::engine::Engine;
+use crate::engine::{Collect, Engine};
 use crate::limits;
 use crate::logging;
 use cluster::record::Epoch;
@@ -131,9 +131,10 @@ impl Log {
     }
 
     /// Passes new records to the tap and queues them for the disk, without waiting for it. Returns
-    /// the shards that were left out because a long command holds them.
-    pub fn collect(&self) -> Vec<usize> {
-        let held = self.queue.collect(&self.engine);
+    /// the shards that were left out because they are locked, or `None` if another thread is
+    /// collecting and `mode` does not allow waiting for it.
+    pub fn collect(&self, mode: Collect) -> Option<Vec<usize>> {
+        let held = self.queue.collect(&self.engine, mode);
         // Under `sync`, the clients that wait for the disk request a round themselves.
         let is_due = self.queue.bytes() > 0 && !self.is_gating();
         if is_due && self.idle.swap(false, Ordering::Relaxed) || self.is_full() {

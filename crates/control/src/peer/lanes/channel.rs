@@ -5,7 +5,6 @@ use super::links::earliest;
 use super::stream::{Stream, closed};
 use super::{Driver, Lanes};
 use crate::clock;
-use crate::limits::lanes::SHARED_BUFFER_BYTES;
 use crate::peer::PeerError;
 use bytes::Bytes;
 use cluster::topology::NodeId;
@@ -125,12 +124,17 @@ impl Channel {
         queued.unwrap_or_else(|| Err(closed()))
     }
 
-    /// The bytes that wait for a flush or for flow control. If the queue is longer than
-    /// [`SHARED_BUFFER_BYTES`], an event follows when it has shrunk.
+    /// The bytes that wait for a flush or for flow control.
     pub fn queued_bytes(&self) -> usize {
+        self.watch_queue(usize::MAX)
+    }
+
+    /// Like [`Channel::queued_bytes`]. If the queue has reached `limit`, an event follows when it
+    /// has shrunk.
+    pub fn watch_queue(&self, limit: usize) -> usize {
         let queued = self.with_link(|link| {
             let stream = link.streams.get_mut(&self.id.stream)?;
-            stream.is_watched |= stream.queued_bytes > SHARED_BUFFER_BYTES;
+            stream.is_watched |= stream.queued_bytes >= limit;
             Some(stream.queued_bytes)
         });
         queued.unwrap_or(0)

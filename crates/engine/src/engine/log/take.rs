@@ -3,7 +3,28 @@
 
 use super::LogPiece;
 use crate::engine::{Engine, ShardGuard};
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::Ordering;
+
+/// Whether a thread that collects records may wait for locks.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Collect {
+    /// It waits for other collectors, and for a few milliseconds for a shard.
+    Waiting,
+    /// It never sleeps, because it also serves clients.
+    Immediate,
+}
+
+impl Collect {
+    /// Takes the lock that admits one collector at a time.
+    pub fn lock<T>(self, mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
+        match self {
+            Collect::Waiting => Some(mutex.lock()),
+            Collect::Immediate => mutex.try_lock(),
+        }
+    }
+}
 
 impl Engine {
     /// Appends everything that the shards have recorded since the last call to `pieces`. Only one
@@ -17,13 +38,22 @@ impl Engine {
     /// busy script does not delay the log and the replicas of the others. Its records stay, and
     /// [`Engine::log_waits`] reports them.
     pub fn take_ready_log(&self, spare: &mut Vec<LogPiece>, pieces: &mut Vec<LogPiece>) {
-        self.collect_log(spare, pieces);
+        self.collect_log(Collect::Waiting, spare, pieces);
     }
 
     /// Like [`Engine::take_ready_log`], and returns the held shards that it had to leave out.
     #[doc(hidden)]
-    pub fn collect_log(&self, spare: &mut Vec<LogPiece>, pieces: &mut Vec<LogPiece>) -> Vec<usize> {
-        self.take_log_with(|shard| self.try_lock_in_turn(shard), spare, pieces)
+    pub fn collect_log(
+        &self,
+        mode: Collect,
+        spare: &mut Vec<LogPiece>,
+        pieces: &mut Vec<LogPiece>,
+    ) -> Vec<usize> {
+        let lock = |shard| match mode {
+            Collect::Waiting => self.try_lock_in_turn(shard),
+            Collect::Immediate => self.spin_for_lock(shard),
+        };
+        self.take_log_with(lock, spare, pieces)
     }
 
     fn take_log_with<'e>(

@@ -1,15 +1,16 @@
 //! The records between the shards and the disk. Any thread may collect them, and nothing here waits
 //! for the disk or for a shard that a long command holds.
 
-use crate::engine::{Engine, LogPiece};
+use crate::engine::{Collect, Engine, LogPiece};
 use crate::limits::{WAL_PIECE_OVERHEAD_BYTES, WAL_PIECES_KEPT_MAX};
 use cluster::replication::Piece;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Receives newly collected pieces, in order, on the thread that has collected them.
-pub type Tap = Box<dyn Fn(&[LogPiece]) + Send + Sync>;
+/// Receives newly collected pieces, in order, and the shards that were left out. It runs on the
+/// thread that has collected them.
+pub type Tap = Box<dyn Fn(&[LogPiece], &[usize]) + Send + Sync>;
 
 /// Collected pieces that the log's thread has not taken yet.
 #[derive(Default)]
@@ -30,21 +31,21 @@ struct Pieces {
 
 impl Queue {
     /// Collects what the shards have recorded, and returns the shards that it had to leave out.
-    pub(super) fn collect(&self, engine: &Engine) -> Vec<usize> {
-        let Pieces { waiting, spare, is_closed } = &mut *self.pieces.lock();
+    pub(super) fn collect(&self, engine: &Engine, mode: Collect) -> Option<Vec<usize>> {
+        let Pieces { waiting, spare, is_closed } = &mut *mode.lock(&self.pieces)?;
         let known = waiting.len();
-        let held = engine.collect_log(spare, waiting);
+        let held = engine.collect_log(mode, spare, waiting);
         let new = &waiting[known..];
         if !*is_closed {
             self.bytes.fetch_add(new.iter().map(weight).sum(), Ordering::Relaxed);
         }
-        if let Some(tap) = self.tap.get().filter(|_| !new.is_empty()) {
-            tap(new);
+        if let Some(tap) = self.tap.get() {
+            tap(new, &held);
         }
         if *is_closed {
             waiting.clear();
         }
-        held
+        Some(held)
     }
 
     /// Moves all waiting pieces to the end of `out`.

@@ -3,7 +3,7 @@
 use super::put::put;
 use super::{Log, LogState, WantSnapshot};
 use crate::config::{OnError, Wal, WalPolicy};
-use crate::engine::LogPiece;
+use crate::engine::{Collect, LogPiece};
 use crate::wal::collect::{Ages, Collector, Marks, wants_snapshot};
 use crate::wal::gather::Gather;
 use crate::wal::lane::{Lane, LaneError};
@@ -141,7 +141,8 @@ impl Writer {
             // Only a waiting thread gets a turn between two long commands.
             drop(engine.lock_soon(shard, Duration::from_millis(limits::WAL_HELD_SHARD_WAIT_MS)));
         }
-        self.held_shard = queue.collect(engine).first().copied();
+        self.held_shard =
+            queue.collect(engine, Collect::Waiting).and_then(|held| held.first().copied());
     }
 
     /// Collects recorded data and passes it to the lane.
