@@ -16,6 +16,7 @@ use crate::script::Scripting;
 use crate::trace::Tracer;
 use crate::wal::commits::Commits;
 use crate::wal::log::{Log, LogState};
+use cluster::database::DatabaseSet;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -74,7 +75,8 @@ impl NodeContext {
     }
 
     /// Delays writers because replicas lag, or stops them before their next write.
-    pub(crate) fn set_write_delay(&self, delay_ms: u64) {
+    pub(crate) fn set_write_delay(&self, delay_ms: u64, databases: DatabaseSet) {
+        self.pressure.limit_to(databases);
         self.pressure.set(delay_ms);
         self.status.set_backlogged(delay_ms >= cluster::replication::DELAY_MS_STOPPED);
     }
@@ -90,7 +92,10 @@ impl NodeContext {
             is_loading: flags.is_loading(),
             is_busy: flags.is_busy(),
             is_full: flags.is_full(),
-            is_backlogged: flags.is_backlogged(),
+            backlogged: match flags.is_backlogged() {
+                true => self.pressure.databases(),
+                false => DatabaseSet::default(),
+            },
             ..NodeState::default()
         };
         if flags.is_paused() {
