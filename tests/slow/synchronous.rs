@@ -76,6 +76,23 @@ fn replies_wait_for_replicas_at_every_entry_point() {
 }
 
 #[test]
+fn writes_on_several_lanes_survive_a_failover() {
+    let mut nodes = start("0", &["server.workers=3", "server.elastic=false"]);
+    let keys: Vec<String> = (0..100).map(|number| format!("counter:{number}")).collect();
+    std::thread::scope(|scope| {
+        for node in [1, 1, 2, 2, 3, 3] {
+            let (mut client, keys) = (nodes.plain(node), &keys);
+            scope.spawn(move || {
+                keys.iter().for_each(|key| until_reply(&mut client, &["INCR", key], ":"))
+            });
+        }
+    });
+    let mut client = nodes.plain(1);
+    nodes.kill(3);
+    keys.iter().for_each(|key| until_reply(&mut client, &["INCRBY", key, "0"], ":6"));
+}
+
+#[test]
 fn below_min_isr_nothing_is_executed_and_wrong_settings_are_explained() {
     let mut nodes = start("0,1", &[]);
     for (setting, reason) in [
