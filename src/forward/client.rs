@@ -399,13 +399,14 @@ impl Course {
         together(ready)
     }
 
-    /// Returns all remaining replies. Commands that were not executed fail.
-    fn give_up(&mut self) -> Bytes {
-        for state in &mut self.states {
-            if let Err(why) = state {
-                *state = Ok(error(why));
+    /// Fails these commands, and returns the next replies.
+    fn give_up(&mut self, places: &[usize]) -> Bytes {
+        for place in places {
+            if let Err(why) = &self.states[*place] {
+                self.states[*place] = Ok(error(why));
             }
         }
+        self.open.retain(|place| self.states[*place].is_err());
         self.take_ready()
     }
 }
@@ -452,6 +453,7 @@ impl Exchange {
             for (load, outcome) in loads.iter().zip(outcomes) {
                 commands.note(load, outcome, states);
             }
+            let tried: Vec<usize> = loads.into_iter().flat_map(|load| load.places).collect();
             let before = open.len();
             open.retain(|place| states[*place].is_err());
             let (left, more) = (open.len(), open.len() < before);
@@ -461,7 +463,7 @@ impl Exchange {
             if more {
                 patience = RetryDeadline::new(course.commands.caller.id);
             } else if !self.pause(&mut patience).await || course.commands.is_abandoned() {
-                return course.give_up();
+                return course.give_up(&tried);
             }
         }
     }

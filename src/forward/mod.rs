@@ -5,6 +5,7 @@
 mod channels;
 mod client;
 mod direct;
+mod held;
 mod keys;
 mod queue;
 mod reports;
@@ -13,7 +14,6 @@ mod server;
 mod space;
 mod waiters;
 
-pub use channels::Executor;
 pub use client::{Course, Exchange};
 pub use keys::BrokenOff;
 pub use reports::Feeds;

@@ -7,9 +7,10 @@
 //!
 //! See `reports` for what may precede and follow these.
 
+use super::held::HeldBytes;
 use super::reports::{Feeds, take_header, take_reply_limit, take_trace};
 use super::waiters::WaitServer;
-use super::{ClusterAccess, Executor, channels};
+use super::{ClusterAccess, channels};
 use crate::acl::UserId;
 use crate::dispatch::{
     Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
@@ -30,6 +31,7 @@ use cluster::message::{Forward, Forwarded, Message, Undone};
 use cluster::node::NodeId;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 const REPLY_TOO_LONG: &[u8] = b"-ERR the reply is too long to be forwarded\r\n";
@@ -43,6 +45,7 @@ pub struct ForwardServer {
     /// Limits the commands on all keys that run at the same time.
     all_keys: Semaphore,
     waiters: Arc<WaitServer>,
+    pub(super) held: HeldBytes,
     pub(super) feeds: OnceLock<Arc<dyn Feeds>>,
 }
 
@@ -51,7 +54,13 @@ impl ForwardServer {
     pub fn new(access: Arc<dyn ClusterAccess>) -> ForwardServer {
         let waiters = Arc::new(WaitServer::new(access.clone()));
         let all_keys = Semaphore::new(FORWARD_SPACES_MAX);
-        ForwardServer { access, all_keys, waiters, feeds: OnceLock::new() }
+        ForwardServer {
+            access,
+            all_keys,
+            waiters,
+            held: HeldBytes::default(),
+            feeds: OnceLock::new(),
+        }
     }
 
     /// Lets requests and replies carry reports. Call it before commands are forwarded.
@@ -79,9 +88,15 @@ impl ForwardServer {
         self.clone().answer_call(Some(from), body)
     }
 
-    /// Serves the requests that other nodes send on lanes.
-    pub fn listen(self: &Arc<ForwardServer>, lanes: &peer::Lanes, executor: Executor) {
-        channels::listen(lanes, self.clone(), executor);
+    /// Serves the requests that other nodes send on lanes. The runtime `background` executes them
+    /// while a lane's worker is blocked, and must outlive the workers.
+    pub fn listen(self: &Arc<ForwardServer>, lanes: &peer::Lanes, background: Handle) {
+        channels::listen(lanes, self.clone(), background);
+    }
+
+    /// Whether no request from a lane waits, and all long replies have been delivered.
+    pub fn is_idle(&self) -> bool {
+        self.held.is_empty()
     }
 
     fn answer_call(self: Arc<ForwardServer>, from: Option<NodeId>, body: Bytes) -> peer::Answer {
@@ -153,6 +168,7 @@ impl ForwardServer {
                 turn = clock::monotonic_nanos();
             }
         }
+        let _held = condition.must_wait().then(|| self.held.add(out.len()));
         if !condition.wait(self.node()).await {
             return None;
         }

@@ -38,6 +38,8 @@ pub const FORWARD_CHANNEL_QUEUE_BYTES_MAX: usize = 1024 * 1024;
 pub const FORWARD_CHANNEL_REQUESTS_MAX: usize = 16 * 1024;
 /// Bytes of replies after which the rest of a pipeline waits until the client has received them.
 pub const FORWARD_BATCH_REPLY_BYTES_MAX: usize = 256 * 1024;
+/// Memory of waiting requests and undelivered replies at which a node refuses those on its lanes.
+pub const FORWARD_HELD_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Most request buffers that a worker keeps for reuse.
 pub const FORWARD_SPARES_MAX: usize = 128;
 /// Largest buffer that is kept for reuse.

@@ -2,8 +2,8 @@
 //! calls, and commands on the lane of a blocked worker. The threads that receive them must not
 //! wait, because their connections would break.
 
-use crate::peer::{self, Answer, Driver};
-use futures_util::future::BoxFuture;
+use crate::forward::ForwardServer;
+use crate::peer::{self, Answer};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 
 /// The running thread. The transport limits how many calls a node may have open, and so the queue.
 pub(super) struct CallThread {
-    runtime: Handle,
+    pub(super) runtime: Handle,
+    server: Arc<ForwardServer>,
     /// Each unanswered call holds a clone.
     open: Arc<()>,
     /// The thread ends when the sender is dropped.
@@ -21,13 +22,14 @@ pub(super) struct CallThread {
 }
 
 impl CallThread {
-    pub(super) fn start(name: &str) -> io::Result<CallThread> {
+    pub(super) fn start(name: &str, server: Arc<ForwardServer>) -> io::Result<CallThread> {
         let runtime = peer::runtime()?;
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
         let run = move || drop(runtime.block_on(stopped));
         let thread = thread::Builder::new().name(name.into()).spawn(run)?;
         Ok(CallThread {
             runtime: handle,
+            server,
             open: Arc::default(),
             running: Mutex::new(Some((stop, thread))),
         })
@@ -42,22 +44,9 @@ impl CallThread {
         })
     }
 
-    /// Runs a request from a lane, on its worker if that has received it.
-    pub(super) fn run_request(&self, request: BoxFuture<'static, ()>, driver: Driver<'_>) {
-        let open = self.open.clone();
-        let request = async move {
-            request.await;
-            drop(open);
-        };
-        match driver {
-            Driver::Worker(_, spawn) => spawn(Box::pin(request)),
-            Driver::Standby => drop(self.runtime.spawn(request)),
-        }
-    }
-
-    /// Whether every call so far has been answered.
+    /// Whether every request so far has been answered.
     pub(super) fn is_idle(&self) -> bool {
-        Arc::strong_count(&self.open) == 1
+        Arc::strong_count(&self.open) == 1 && self.server.is_idle()
     }
 
     /// Ends the thread. Calls that are unfinished or arrive later get no reply.

@@ -144,7 +144,7 @@ impl Cluster {
         let (asked, here) = (snapshots.cloned(), forward::server(shared));
         let (notified, pressed, post) = (shared.clone(), shared.clone(), Post::new(shared));
         let told = (followers.clone(), heard.clone());
-        let call_thread = Arc::new(CallThread::start("forwarded")?);
+        let call_thread = Arc::new(CallThread::start("forwarded", here.clone())?);
         let forwarded = (here.clone(), call_thread.clone());
         let replicator = Replicator::start(ReplicatorOptions {
             endpoint: data_endpoint(config, shared.load.workers()),
@@ -279,7 +279,7 @@ fn opening(
         here.set_feeds(post.feeds.clone());
         forward::start(&shared, here.clone(), endpoint.clone());
         let Some(lanes) = endpoint.lanes() else { return };
-        here.listen(lanes, Box::new(move |task, driver| call_thread.run_request(task, driver)));
+        here.listen(lanes, call_thread.runtime.clone());
         let _ = shared.others.lanes.set(lanes.clone());
         tokio::spawn(async move { shared.inboxes.all_have_turned().await });
     })

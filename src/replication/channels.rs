@@ -86,7 +86,7 @@ impl Shared {
 struct Acceptor(Arc<Shared>);
 
 impl ChannelHandler for Acceptor {
-    fn on_event(&self, channel: &Channel, _: Driver<'_>) {
+    fn on_event(&self, channel: &Channel, _: Driver) {
         while let Some(body) = channel.next().transpose() {
             let mut state = self.0.lock();
             let streams = state.streams.of(channel.node());
@@ -115,7 +115,7 @@ struct Reader {
 }
 
 impl ChannelHandler for Reader {
-    fn on_event(&self, channel: &Channel, _: Driver<'_>) {
+    fn on_event(&self, channel: &Channel, _: Driver) {
         let (shared, node, mut early) = (&self.shared, channel.node(), self.early.lock());
         for _ in 0..MESSAGES_PER_TURN_MAX {
             let Some(body) = early.take().map(Ok).or_else(|| channel.next().transpose()) else {

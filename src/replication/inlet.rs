@@ -58,7 +58,7 @@ impl Inlet {
 }
 
 impl ChannelHandler for Inlet {
-    fn on_event(&self, channel: &Channel, _: Driver<'_>) {
+    fn on_event(&self, channel: &Channel, _: Driver) {
         if self.events.fetch_add(1, Ordering::AcqRel) > 0 {
             return;
         }

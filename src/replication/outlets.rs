@@ -256,7 +256,7 @@ fn fill(
 struct Refill(Arc<Shared>);
 
 impl ChannelHandler for Refill {
-    fn on_event(&self, channel: &Channel, _: Driver<'_>) {
+    fn on_event(&self, channel: &Channel, _: Driver) {
         let is_open = matches!(channel.next(), Ok(None));
         let mut state = self.0.lock();
         if !is_open {

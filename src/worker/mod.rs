@@ -190,8 +190,7 @@ pub(crate) struct Worker {
     spare: Spare,
     /// Number of clients that were turned away and may still read why.
     parting: Cell<usize>,
-    /// Number of connections that wait for the reply to a forwarded command, and of unfinished
-    /// requests of other nodes.
+    /// Number of connections that wait for the reply to a forwarded command.
     forwarding: Cell<usize>,
     /// The commands with which the running batch ends, until its connection takes them.
     staged: Cell<Option<Box<Direct>>>,

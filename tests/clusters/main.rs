@@ -15,6 +15,7 @@ mod databases;
 mod demo;
 mod demo_tls;
 mod forward;
+mod forward_lanes;
 mod forward_outages;
 mod forward_replies;
 mod forward_scripts;

@@ -168,7 +168,7 @@ impl ChannelClient {
 }
 
 impl ChannelHandler for Table {
-    fn on_event(&self, channel: &Channel, _: Driver<'_>) {
+    fn on_event(&self, channel: &Channel, _: Driver) {
         loop {
             match channel.next() {
                 Ok(Some(reply)) => drop(self.deliver(channel.node(), reply)),

@@ -11,7 +11,6 @@ mod client;
 mod server;
 
 pub(super) use client::{ChannelClient, SentRequest};
-pub use server::Executor;
 pub(super) use server::listen;
 
 /// The kinds of the two channels.

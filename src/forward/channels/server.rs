@@ -1,55 +1,71 @@
 //! Executes the requests of a channel on the worker that drives it. Only a request that has to wait
-//! becomes a task.
+//! becomes a task. Unexecuted requests and woken tasks stay with the channel, so another thread
+//! continues with them if the worker blocks.
 
 use super::{LONG_REPLIES, PRIORITY, REQUESTS};
 use crate::clock;
 use crate::forward::ForwardServer;
+use crate::forward::held::Held;
 use crate::forward::server::put;
 use crate::limits::{
     AHEAD_CONNECTIONS_MAX, FORWARD_CALLS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX,
-    FORWARD_FRAME_BYTES_MAX, FORWARD_QUEUE_BYTES_MAX, FORWARD_TURN_NANOS_MAX,
+    FORWARD_FRAME_BYTES_MAX, FORWARD_TURN_NANOS_MAX,
 };
 use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
 use bytes::Bytes;
 use cluster::message::{Forwarded, Message, Undone};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::task::{Context, Waker};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 const TAG_BYTES: usize = size_of::<u64>();
 
-/// Runs a request as a task: on the driver if that is a worker, or else on a thread that may block.
-pub type Executor = Box<dyn Fn(BoxFuture<'static, ()>, Driver<'_>) + Send + Sync>;
-
-/// What all channels of a node share.
-struct Service {
-    server: Arc<ForwardServer>,
-    executor: Executor,
-    /// The memory of the requests that have become tasks.
-    task_bytes: AtomicUsize,
-}
-
 /// The channels from one lane of another node.
 struct Requester {
-    service: Arc<Service>,
+    server: Arc<ForwardServer>,
+    lanes: Lanes,
+    /// The thread that executes requests while the worker is blocked. It also runs their timers.
+    background: Handle,
+    /// Whether that thread has been asked for a turn.
+    is_delegated: AtomicBool,
     channel: Channel,
+    /// Requests whose keys were prefetched together.
+    prefetched: Mutex<VecDeque<Bytes>>,
+    woken: Mutex<VecDeque<Arc<Task>>>,
     long_replies: Mutex<Option<Channel>>,
     /// The number of long replies since their queue was last short.
     long_queued: AtomicUsize,
 }
 
+/// A request that waits, for example for replicas. Its wakers own it.
+struct Task {
+    requester: Arc<Requester>,
+    /// `None` once it has finished.
+    request: Mutex<Option<(BoxFuture<'static, ()>, Held)>>,
+}
+
 /// Accepts the channels of other nodes.
-pub(in crate::forward) fn listen(lanes: &Lanes, server: Arc<ForwardServer>, executor: Executor) {
-    let service = Arc::new(Service { server, executor, task_bytes: 0.into() });
+pub(in crate::forward) fn listen(lanes: &Lanes, server: Arc<ForwardServer>, background: Handle) {
+    let all = lanes.clone();
     let accept = move |channel: &Channel| -> Arc<dyn ChannelHandler> {
         channel.set_priority(PRIORITY);
-        let (service, channel) = (service.clone(), channel.clone());
-        let (long_replies, long_queued) = Default::default();
-        Arc::new(Handler(Arc::new(Requester { service, channel, long_replies, long_queued })))
+        Arc::new(Handler(Arc::new(Requester {
+            server: server.clone(),
+            lanes: all.clone(),
+            background: background.clone(),
+            is_delegated: false.into(),
+            channel: channel.clone(),
+            prefetched: Mutex::default(),
+            woken: Mutex::default(),
+            long_replies: Mutex::default(),
+            long_queued: 0.into(),
+        })))
     };
     lanes.listen(REQUESTS, Box::new(accept));
 }
@@ -58,103 +74,134 @@ pub(in crate::forward) fn listen(lanes: &Lanes, server: Arc<ForwardServer>, exec
 struct Handler(Arc<Requester>);
 
 impl ChannelHandler for Handler {
-    fn on_event(&self, _: &Channel, driver: Driver<'_>) {
-        let (requester, began) = (&self.0, clock::monotonic_nanos());
-        let mut frames = [const { Bytes::new() }; AHEAD_CONNECTIONS_MAX];
-        let mut spare = None;
-        while requester.has_space() {
-            let count = requester.read(&mut frames);
-            if count > 1 && driver.worker().is_some() {
-                let calls = frames[..count].iter().map(|frame| frame.slice(TAG_BYTES..));
-                requester.service.server.prefetch(calls);
+    fn on_event(&self, _: &Channel, driver: Driver) {
+        match driver {
+            Driver::Worker(_) => {
+                let _timers = self.0.background.enter();
+                self.0.turn();
             }
-            for frame in frames[..count].iter_mut().map(std::mem::take) {
-                if requester.service.task_bytes.load(Relaxed) >= FORWARD_QUEUE_BYTES_MAX {
-                    requester.refuse(&frame);
-                } else {
-                    let (bytes, request) = (frame.len(), requester.clone().serve(frame));
-                    requester.service.run((request, bytes), &mut spare, driver);
-                }
-            }
-            if count < frames.len() {
-                return;
-            }
-            if clock::monotonic_nanos() - began > FORWARD_TURN_NANOS_MAX {
-                return requester.channel.wake_after(Duration::ZERO);
-            }
+            Driver::Standby => self.0.delegate(),
         }
     }
 }
 
-impl Service {
-    /// Runs a request of this size. One that finishes at once leaves its allocation in `spare`.
-    #[inline]
-    fn run<F: Future<Output = ()> + Send + 'static>(
-        self: &Arc<Service>,
-        (request, bytes): (F, usize),
-        spare: &mut Option<Pin<Box<F>>>,
-        driver: Driver<'_>,
-    ) {
-        let mut task = match spare.take() {
-            Some(mut task) => {
-                task.set(request);
-                task
-            }
-            None => Box::pin(request),
-        };
-        let cx = &mut Context::from_waker(Waker::noop());
-        if driver.worker().is_some() && task.as_mut().poll(cx).is_ready() {
-            *spare = Some(task);
-            return;
+impl Task {
+    fn poll(self: Arc<Task>) {
+        let waker = Waker::from(self.clone());
+        let cx = &mut Context::from_waker(&waker);
+        self.request.lock().take_if(|(request, _)| request.as_mut().poll(cx).is_ready());
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Task>) {
+        let requester = self.requester.clone();
+        requester.woken.lock().push_back(self);
+        if !requester.channel.wake() {
+            requester.delegate();
         }
-        let (service, bytes) = (self.clone(), bytes + size_of::<F>());
-        service.task_bytes.fetch_add(bytes, Relaxed);
-        let counted = async move {
-            task.await;
-            service.task_bytes.fetch_sub(bytes, Relaxed);
-        };
-        (self.executor)(Box::pin(counted), driver);
     }
 }
 
 impl Requester {
-    /// Whether the other node takes its replies. If not, its requests stay unread.
-    fn has_space(&self) -> bool {
-        let has_space = |channel: &Channel| {
-            channel.watch_queue(FORWARD_CHANNEL_QUEUE_BYTES_MAX) < FORWARD_CHANNEL_QUEUE_BYTES_MAX
-        };
-        if self.long_queued.load(Relaxed) > 0 && self.long_replies.lock().iter().all(has_space) {
-            self.long_queued.store(0, Relaxed);
+    /// Requests a turn on the background thread.
+    fn delegate(self: &Arc<Requester>) {
+        if self.is_delegated.swap(true, Ordering::SeqCst) {
+            return;
         }
-        self.long_queued.load(Relaxed) < FORWARD_CALLS_MAX && has_space(&self.channel)
+        let (requester, held) = (self.clone(), self.server.held.add(size_of::<Requester>()));
+        self.background.spawn(async move {
+            requester.is_delegated.store(false, Ordering::SeqCst);
+            let _counted_until_flushed = (requester.lanes.batch(), held);
+            requester.turn();
+        });
     }
 
-    /// Fills `frames` with the next requests, and returns their number.
-    fn read(&self, frames: &mut [Bytes]) -> usize {
-        for (count, place) in frames.iter_mut().enumerate() {
+    fn turn(self: &Arc<Requester>) {
+        let (began, woken) = (clock::monotonic_nanos(), self.woken.lock().len());
+        std::iter::from_fn(|| self.woken.lock().pop_front()).take(woken).for_each(Task::poll);
+        let (mut spare, mut may_have_more) = (None, true);
+        while self.has_space_for_long_replies() {
+            let mut prefetched = self.prefetched.lock();
+            if prefetched.is_empty() && may_have_more {
+                if clock::monotonic_nanos() - began > FORWARD_TURN_NANOS_MAX {
+                    return self.channel.wake_after(Duration::ZERO);
+                }
+                may_have_more = self.read(&mut prefetched);
+            }
+            let Some(frame) = prefetched.pop_front() else { return };
+            drop(prefetched);
+            if self.server.held.is_full() {
+                self.refuse(&frame);
+            } else {
+                self.run(frame.len(), self.clone().serve(frame), &mut spare);
+            }
+        }
+    }
+
+    /// Runs a request of this size. One that finishes at once leaves its allocation in `spare`.
+    #[inline]
+    fn run<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Requester>,
+        bytes: usize,
+        request: F,
+        spare: &mut Option<Pin<Box<F>>>,
+    ) {
+        let mut request = match spare.take() {
+            Some(mut memory) => {
+                memory.set(request);
+                memory
+            }
+            None => Box::pin(request),
+        };
+        if request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
+            *spare = Some(request);
+            return;
+        }
+        let held = self.server.held.add(bytes + size_of::<F>());
+        Arc::new(Task { requester: self.clone(), request: Mutex::new(Some((request, held))) })
+            .poll();
+    }
+
+    fn has_space_for_long_replies(&self) -> bool {
+        let queued = &self.long_queued;
+        if queued.load(Ordering::Relaxed) > 0 && self.long_replies.lock().iter().all(has_space) {
+            queued.store(0, Ordering::Relaxed);
+        }
+        queued.load(Ordering::Relaxed) < FORWARD_CALLS_MAX
+    }
+
+    /// Reads the next requests, unless the other node does not take its replies. Returns whether
+    /// there may be more.
+    fn read(&self, frames: &mut VecDeque<Bytes>) -> bool {
+        let wanted = if has_space(&self.channel) { AHEAD_CONNECTIONS_MAX } else { 0 };
+        while frames.len() < wanted {
             match self.channel.next() {
-                Ok(Some(frame)) if frame.len() > TAG_BYTES => *place = frame,
-                Ok(None) => return count,
+                Ok(Some(frame)) if frame.len() > TAG_BYTES => frames.push_back(frame),
+                Ok(None) => break,
                 Ok(Some(_)) | Err(_) => {
                     self.channel.close();
                     self.long_replies.lock().iter().for_each(Channel::close);
                     // The sender has given up on these requests.
-                    return 0;
+                    frames.clear();
+                    break;
                 }
             }
         }
-        frames.len()
+        if frames.len() > 1 {
+            self.server.prefetch(frames.iter().map(|frame| frame.slice(TAG_BYTES..)));
+        }
+        frames.len() == AHEAD_CONNECTIONS_MAX
     }
 
     async fn serve(self: Arc<Requester>, mut frame: Bytes) {
         let tag = frame.split_to(TAG_BYTES);
-        let reply = self.service.server.serve(Some(self.channel.node()), frame).await;
-        let reply = reply.unwrap_or_default();
+        let reply = self.server.serve(Some(self.channel.node()), frame).await.unwrap_or_default();
         // If a channel is closed, the other node reports that the outcome is unknown.
         if reply.len() <= FORWARD_FRAME_BYTES_MAX {
             let _ = self.channel.send(&[&tag, &reply]);
         } else {
-            self.send_long(&[tag, reply.into()]);
+            self.send_long(&[tag, self.server.held.until_dropped(reply)]);
         }
     }
 
@@ -162,11 +209,11 @@ impl Requester {
     fn send_long(self: &Arc<Requester>, parts: &[Bytes]) {
         let mut channel = self.long_replies.lock();
         if channel.is_none() && self.channel.is_connected() {
-            *channel =
-                self.channel.open_sibling(LONG_REPLIES, Arc::new(Handler(self.clone()))).ok();
+            let handler = Arc::new(Handler(self.clone()));
+            *channel = self.channel.open_sibling(LONG_REPLIES, handler).ok();
         }
         if channel.as_ref().is_some_and(|channel| channel.send_shared(parts).is_ok()) {
-            self.long_queued.fetch_add(1, Relaxed);
+            self.long_queued.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -174,7 +221,11 @@ impl Requester {
     #[cold]
     fn refuse(&self, frame: &[u8]) {
         let mut reply = frame[..TAG_BYTES].to_vec();
-        put(&Message::Forwarded(Forwarded::Undone(Undone::Refused)), &mut reply);
+        put(&Message::Forwarded(Forwarded::Undone(Undone::Paused)), &mut reply);
         let _ = self.channel.send(&[&reply]);
     }
+}
+
+fn has_space(channel: &Channel) -> bool {
+    channel.watch_queue(FORWARD_CHANNEL_QUEUE_BYTES_MAX) < FORWARD_CHANNEL_QUEUE_BYTES_MAX
 }

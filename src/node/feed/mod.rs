@@ -46,6 +46,8 @@ pub(super) struct NodeFeeds {
     /// The random ID of this process. Other nodes know a client by its ID xor this.
     id: u64,
     outgoing: Mutex<BTreeMap<NodeId, Arc<Feed>>>,
+    /// Whether there is any. Every forwarded request asks for its position, on any worker.
+    has_outgoing: AtomicBool,
     /// For each sender, the ID of its process and the position after the last entry applied.
     incoming: Mutex<BTreeMap<NodeId, (u64, u64)>>,
 }
@@ -65,7 +67,13 @@ pub(super) struct Feed {
 impl NodeFeeds {
     pub(super) fn new(shared: &Arc<Shared>) -> Arc<NodeFeeds> {
         let (id, (outgoing, incoming)) = (clock::random_u64() | REMOTE_CLIENT, Default::default());
-        Arc::new(NodeFeeds { shared: shared.clone(), id, outgoing, incoming })
+        Arc::new(NodeFeeds {
+            shared: shared.clone(),
+            id,
+            outgoing,
+            has_outgoing: false.into(),
+            incoming,
+        })
     }
 
     /// The feed to a node.
@@ -79,6 +87,7 @@ impl NodeFeeds {
             is_requested: AtomicBool::new(false),
             backlog: Mutex::default(),
         };
+        self.has_outgoing.store(true, Ordering::SeqCst);
         self.outgoing.lock().entry(node).or_insert_with(|| Arc::new(new())).clone()
     }
 
@@ -144,6 +153,9 @@ impl Feeds for NodeFeeds {
     }
 
     fn position(&self, to: NodeId) -> u64 {
+        if !self.has_outgoing.load(Ordering::SeqCst) {
+            return 0;
+        }
         self.outgoing.lock().get(&to).map_or(0, |feed| feed.backlog.lock().end())
     }
 

@@ -123,7 +123,9 @@ impl Connection {
             DirectReplies::Ready(replies) => {
                 direct.sent.iter_mut().for_each(|sent| sent.tag = None);
                 worker.recycle(direct);
-                self.ready |= !self.rest.is_empty() || self.state.is_memcached;
+                // The latter two update their state also when there is no further command.
+                self.ready |=
+                    !self.rest.is_empty() || self.state.is_memcached || self.state.is_limited;
                 match self.answer_with(desk, worker, |out| out.raw(&replies)) {
                     Ok(()) => Continue(()),
                     Err(_) => Break(Pause::Gone),

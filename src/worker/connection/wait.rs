@@ -560,10 +560,10 @@ impl Drop for Waiting {
 }
 
 /// Counts a connection as waiting for another node's reply, until this is dropped.
-pub(crate) struct Forwarding(Rc<Worker>);
+pub(super) struct Forwarding(Rc<Worker>);
 
 impl Forwarding {
-    pub(crate) fn new(worker: &Rc<Worker>) -> Forwarding {
+    pub(super) fn new(worker: &Rc<Worker>) -> Forwarding {
         worker.forwarding.set(worker.forwarding.get() + 1);
         Forwarding(worker.clone())
     }

@@ -8,10 +8,9 @@ use crate::worker::Worker;
 use crate::worker::clients::Client;
 use crate::worker::connection::Connection;
 use crate::worker::connection::socket::Ready;
-use crate::worker::connection::wait::Forwarding;
 use crate::worker::pipeline::pause::Pause;
 use crate::worker::pipeline::prefetch;
-use futures_util::future::{AbortHandle, BoxFuture};
+use futures_util::future::AbortHandle;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use parking_lot::Mutex;
@@ -199,7 +198,7 @@ impl Connections {
         *self.waker.borrow_mut() = Some(waker);
     }
 
-    /// Whether any connection is away, or a request of another node waits.
+    /// Whether any connection is away.
     pub(crate) fn has_waits(&self) -> bool {
         !self.waiting_tasks.is_empty()
     }
@@ -420,13 +419,4 @@ pub(crate) async fn answer_calls(worker: Rc<Worker>) {
 /// Runs the waits of connections that are away, forever.
 pub(crate) async fn run_waits(worker: Rc<Worker>) {
     worker.connections.waiting_tasks.attend().await;
-}
-
-/// Runs a request of another node that has to wait. A worker that stops waits for it.
-pub(crate) fn spawn(worker: &Rc<Worker>, request: BoxFuture<'static, ()>) {
-    let counted = Forwarding::new(worker);
-    worker.connections.waiting_tasks.add(async move {
-        request.await;
-        drop(counted);
-    });
 }

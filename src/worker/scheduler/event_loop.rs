@@ -196,8 +196,7 @@ impl EventLoop {
         self.signals.take(ROUND);
         let lanes = worker.shared.others.lanes.get();
         let _batch = lanes.map(|lanes| lanes.begin_round(worker.index));
-        let spawn = |task| connections::spawn(worker, task);
-        let driver = Driver::Worker(worker.index, &spawn);
+        let driver = Driver::Worker(worker.index);
         round(worker, &self.events, &mut self.ahead);
         let mut ready_lanes = 0;
         for event in self.events.iter().filter(|event| event.token().0 >= lanes::FIRST_TOKEN) {
@@ -217,7 +216,7 @@ impl EventLoop {
             }
         }
         self.poll_tasks();
-        lanes.inspect(|lanes| lanes.call_hook(driver));
+        lanes.inspect(|lanes| lanes.end_round(worker.index));
         self.lanes.update(worker, self.poll.get_ref().registry(), &self.round_waker);
     }
 

@@ -16,7 +16,7 @@ const KIND: u8 = 9;
 struct Events(Notify);
 
 impl ChannelHandler for Events {
-    fn on_event(&self, _: &Channel, _: Driver<'_>) {
+    fn on_event(&self, _: &Channel, _: Driver) {
         self.0.notify_one();
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 pub trait ChannelHandler: Send + Sync {
     /// The channel has connected, has new input, has sent a part of a long queue, has closed, or
     /// its alarm is due. The call may be spurious, and two threads may make it at once.
-    fn on_event(&self, channel: &Channel, driver: Driver<'_>);
+    fn on_event(&self, channel: &Channel, driver: Driver);
 }
 
 /// An ordered stream of messages in both directions, with its own flow control. It stays open until
@@ -138,6 +138,14 @@ impl Channel {
             Some(stream.queued_bytes)
         });
         queued.unwrap_or(0)
+    }
+
+    /// Requests an event, and returns false if the channel is closed. On the lane's own worker, the
+    /// event comes at the end of the round, without a system call.
+    pub fn wake(&self) -> bool {
+        let is_open = self.lanes.lane(self.lane).links.lock().notify(self.id);
+        self.lanes.flush_soon(self.lane);
+        is_open
     }
 
     /// Requests an event after `delay`, unless an earlier alarm is set.

@@ -114,10 +114,8 @@ impl Link {
                 let kind = first.ok().and_then(|first| first.first().copied()).unwrap_or(0);
                 stream.awaits_kind = false;
                 events.push_back((id, Recipient::Listener(kind)));
-            } else if let Some(handler) = &stream.handler
-                && !std::mem::replace(&mut stream.is_notified, true)
-            {
-                events.push_back((id, Recipient::Handler(handler.clone())));
+            } else {
+                stream.notify(id, events);
             }
         }
     }

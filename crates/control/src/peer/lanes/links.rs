@@ -1,6 +1,6 @@
 //! The QUIC connections of one lane. Takes packets and the time, and returns packets; does no I/O.
 
-use super::link::{Events, Link, Phase};
+use super::link::{ChannelId, Events, Link, Phase};
 use crate::limits::lanes::{FLUSH_SENDS_MAX, SEND_BYTES_MAX};
 use crate::limits::{PEER_HANDSHAKES_MAX, PEER_HANDSHAKES_RETRY, PEER_REDIAL_MS_MIN};
 use crate::peer::transport::Farewell;
@@ -217,6 +217,13 @@ impl Links {
                 self.dirty.push(number);
             }
         }
+    }
+
+    /// Queues an event for a channel, and returns whether it has a handler.
+    pub(super) fn notify(&mut self, id: ChannelId) -> bool {
+        let link = self.by_number.get_mut(&id.link);
+        let stream = link.and_then(|link| link.streams.get_mut(&id.stream));
+        stream.is_some_and(|stream| stream.notify(id, &mut self.events))
     }
 
     /// Queues an event for every channel.

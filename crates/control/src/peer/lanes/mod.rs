@@ -26,7 +26,6 @@ use crate::limits::lanes::LANES_MAX;
 use crate::security::{Identity, NodeName};
 use arc_swap::ArcSwapOption;
 use cluster::topology::NodeId;
-use futures_util::future::BoxFuture;
 use lane::Lane;
 use link::{ChannelId, Link, Recipient};
 use parking_lot::Mutex;
@@ -49,22 +48,22 @@ use steering::{EndpointSocket, Port};
 pub type Listener = Box<dyn Fn(&Channel) -> Arc<dyn ChannelHandler> + Send + Sync>;
 
 /// See [`Lanes::set_hook`].
-pub type Hook = Box<dyn Fn(Driver<'_>) + Send + Sync>;
+pub type Hook = Box<dyn Fn(Driver) + Send + Sync>;
 
 /// The thread that drives a lane.
 #[derive(Clone, Copy)]
-pub enum Driver<'a> {
-    /// The worker with this index, and a function that runs a task on it.
-    Worker(usize, &'a dyn Fn(BoxFuture<'static, ()>)),
+pub enum Driver {
+    /// The worker with this index.
+    Worker(usize),
     /// The standby thread. It serves all lanes, so it must not block.
     Standby,
 }
 
-impl Driver<'_> {
+impl Driver {
     /// The index of the worker; `None` on the standby thread.
     pub fn worker(self) -> Option<usize> {
         match self {
-            Driver::Worker(index, _) => Some(index),
+            Driver::Worker(index) => Some(index),
             Driver::Standby => None,
         }
     }
@@ -115,12 +114,18 @@ impl Drop for Batch<'_> {
     fn drop(&mut self) {
         let Some(lanes) = self.lanes else { return };
         CURRENT.set(None);
-        let mut unflushed = UNFLUSHED.take().unwrap_or(0);
-        while unflushed != 0 {
-            lanes.lane(unflushed.trailing_zeros() as usize).flush();
-            unflushed &= unflushed - 1;
-        }
+        indexes(UNFLUSHED.take().unwrap_or(0)).for_each(|lane| lanes.flush(lane));
     }
+}
+
+/// The positions of the bits that are set.
+#[inline]
+fn indexes(mut bits: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let index = bits.trailing_zeros() as usize;
+        bits &= bits.checked_sub(1)?;
+        Some(index)
+    })
 }
 
 impl Lanes {
@@ -317,25 +322,34 @@ impl Lanes {
     }
 
     /// Receives a lane's packets and calls the handlers of its channels.
-    pub fn turn(&self, lane: usize, driver: Driver<'_>) {
+    pub fn turn(&self, lane: usize, driver: Driver) {
         let _batch = self.batch();
-        self.lane(lane).delivering.fetch_add(1, Ordering::Relaxed);
         let events = self.lane(lane).receive(&self.0.port);
         self.flush_soon(lane);
         self.deliver(lane, events, driver);
-        self.lane(lane).delivering.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// See [`Lanes::set_hook`].
+    /// Delivers the events that a worker has caused on its own lanes, and calls the hook.
     #[inline]
-    pub fn call_hook(&self, driver: Driver<'_>) {
+    pub fn end_round(&self, worker: usize) {
+        let used = indexes(UNFLUSHED.get().unwrap_or(0));
+        for lane in used.filter(|lane| self.worker_of(*lane) == worker) {
+            let events = self.lane(lane).links.lock().events.len();
+            self.deliver(lane, events, Driver::Worker(worker));
+        }
+        self.call_hook(Driver::Worker(worker));
+    }
+
+    #[inline]
+    fn call_hook(&self, driver: Driver) {
         if let Some(hook) = &*self.0.hook.load() {
             hook(driver);
         }
     }
 
     /// Takes events one at a time, so that the rest stays with the lane if a handler blocks.
-    fn deliver(&self, lane: usize, count: usize, driver: Driver<'_>) {
+    fn deliver(&self, lane: usize, count: usize, driver: Driver) {
+        self.lane(lane).delivering.fetch_add(1, Ordering::Relaxed);
         for (id, recipient) in std::iter::from_fn(|| self.lane(lane).next_event()).take(count) {
             let channel = Channel { lanes: self.clone(), lane, id };
             let handler = match recipient {
@@ -350,6 +364,7 @@ impl Lanes {
                 None => channel.close(),
             }
         }
+        self.lane(lane).delivering.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// The number of rounds that the lane's worker has begun.

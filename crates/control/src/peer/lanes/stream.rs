@@ -1,6 +1,7 @@
 //! The buffers of one channel, between its users and its QUIC stream.
 
 use super::ChannelHandler;
+use super::link::{ChannelId, Events, Recipient};
 use crate::limits::lanes::SHARED_BUFFER_BYTES;
 use crate::limits::{PEER_CHUNKS_PER_READ, PEER_COPY_BYTES_MAX, PEER_DATA_MESSAGE_BYTES_MAX};
 use crate::peer::PeerError;
@@ -65,6 +66,15 @@ impl Stream {
             queued_bytes: 0,
             is_watched: false,
         }
+    }
+
+    /// Queues an event unless one is queued, and returns whether there is a handler.
+    pub(super) fn notify(&mut self, id: ChannelId, events: &mut Events) -> bool {
+        let Some(handler) = &self.handler else { return false };
+        if !std::mem::replace(&mut self.is_notified, true) {
+            events.push_back((id, Recipient::Handler(handler.clone())));
+        }
+        true
     }
 
     /// Opens the QUIC stream if that has become possible, and returns whether it did.

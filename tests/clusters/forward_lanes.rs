@@ -1,0 +1,94 @@
+//! Forwarding between real nodes, whose workers send and execute the commands themselves.
+
+use std::thread;
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, eventually};
+
+/// A cluster without replicas. Node 1 has another number of workers than the others.
+fn start(sets: &[&str]) -> Nodes {
+    let common = ["cluster.replication_factor=1", "server.workers=1"];
+    Nodes::start_with(3, &[&common, sets].concat(), (1, "server.workers=3"))
+}
+
+/// Keys of which a node is the primary.
+fn keys_of(nodes: &Nodes, node: u16) -> impl Iterator<Item = String> + use<> {
+    let mut client = nodes.client(node);
+    let keys = (0..10_000).map(|i| format!("key:{i}"));
+    keys.filter(move |key| answered(&mut client, &["EXISTS", key]).starts_with(':'))
+}
+
+fn bulk(value: &str) -> String {
+    format!("${}\r\n{value}\r\n", value.len())
+}
+
+/// Sends requests and gets replies on both sides of the size at which they take another way.
+fn check_own_replies(mut client: Client, key: &str) {
+    let counter = format!("{{{key}}}:count");
+    for (count, len) in (1..=60).zip([1, 3000, 65_400, 65_600, 20, 300_000].into_iter().cycle()) {
+        let value = format!("{key}:{count}:{}", "v".repeat(len));
+        client.check(&["SET", key, &value], "+OK\r\n");
+        client.check(&["GET", key], &bulk(&value));
+        client.send_all(&[["GET", key], ["INCR", &counter], ["INCR", key], ["GET", key]]);
+        client.expect(format!("{}:{count}\r\n", bulk(&value)));
+        assert!(client.line().starts_with("-ERR value is not an integer"));
+        client.expect(bulk(&value));
+    }
+}
+
+#[test]
+fn each_client_gets_its_own_replies_while_workers_are_parked_and_woken() {
+    let nodes = start(&[]);
+    let ways = [(1, 2), (2, 1), (1, 3)]
+        .into_iter()
+        .flat_map(|(entry, owner)| keys_of(&nodes, owner).take(3).map(move |key| (entry, key)));
+    let clients: Vec<_> = ways
+        .map(|(entry, key)| (nodes.plain(entry), key))
+        .map(|(client, key)| thread::spawn(move || check_own_replies(client, &key)))
+        .collect();
+    let (mut admin, mut counts) = (nodes.client(1), ["3", "1", "2"].into_iter().cycle());
+    eventually("the clients finish", || {
+        admin.check(&["DEBUG", "WORKERS", counts.next().unwrap()], "+OK\r\n");
+        clients.iter().all(thread::JoinHandle::is_finished)
+    });
+    clients.into_iter().for_each(|client| client.join().unwrap());
+}
+
+#[test]
+fn a_node_whose_only_worker_is_blocked_still_serves_other_nodes() {
+    let nodes = start(&["memory.shards=2", "server.script_time=1h"]);
+    let in_shard = |shard| {
+        let shard_of = |key: &str| cluster::slot::Slot::of(key.as_bytes()).group().number() % 2;
+        keys_of(&nodes, 2).find(|key| shard_of(key) == shard).unwrap()
+    };
+    let (held, free, mut client) = (in_shard(0), in_shard(1), nodes.plain(1));
+    (1..=200).for_each(|count| assert_eq!(client.number(&["INCR", &free]), count));
+    let script = "redis.log(redis.LOG_WARNING, 'blocking') while true do end";
+    let mut blocker = nodes.client(2);
+    blocker.send_command(&["EVAL", script, "1", &held]);
+    eventually("the script runs", || nodes.said(2).contains("blocking"));
+    (201..=400).for_each(|count| assert_eq!(client.number(&["INCR", &free]), count));
+    // This node has no channel yet.
+    let mut other = nodes.plain(3);
+    (401..=600).for_each(|count| assert_eq!(other.number(&["INCR", &free]), count));
+}
+
+#[test]
+fn a_rate_limit_only_slows_a_forwarded_client() {
+    let nodes = start(&["guard.wait=200ms"]);
+    let (key, mut client) = (keys_of(&nodes, 2).next().unwrap(), nodes.plain(1));
+    client.check(&["CONFIG", "SET", "guard.rate_per_address", "50"], "+OK\r\n");
+    (1..=100).for_each(|count| assert_eq!(client.number(&["INCR", &key]), count));
+}
+
+#[test]
+fn a_dead_node_does_not_fail_the_commands_behind_a_long_reply() {
+    let mut nodes = start(&[]);
+    let [lost, kept] = [2, 3].map(|node| keys_of(&nodes, node).next().unwrap());
+    let (mut client, value) = (nodes.plain(1), "v".repeat(300_000));
+    // The batches of a connection grow with its first commands.
+    (0..8).for_each(|_| client.check(&["SET", &kept, &value], "+OK\r\n"));
+    nodes.kill(2);
+    client.send_all(&[["GET", &lost], ["GET", &kept], ["DEL", &kept]]);
+    assert!(client.line().starts_with("-CLUSTERDOWN"));
+    client.expect(bulk(&value) + ":1\r\n");
+}
