@@ -122,8 +122,8 @@ impl KeySpec {
             let is_word = |i: &usize| args.get(*i).eq_ignore_ascii_case(word.as_bytes());
             // An option that is repeated counts as it was given last.
             let found = match self.last {
-                KeySpec::FIRST_HALF => (first..len).find(is_word),
-                _ => (first..len).rfind(is_word),
+                KeySpec::FIRST_HALF => options(args, 1).find(is_word),
+                _ => options(args, first).filter(is_word).last(),
             };
             first = found.map_or(len, |at| at + 1);
         }
@@ -142,4 +142,17 @@ impl KeySpec {
         };
         (first..end.min(len)).step_by(usize::from(self.step))
     }
+}
+
+/// The positions of the options from `first` on. It skips their values, because a key, pattern or
+/// consumer may have the name of an option.
+fn options(args: Args<'_>, first: usize) -> impl Iterator<Item = usize> {
+    const VALUES: [(&str, usize); 5] =
+        [("by", 1), ("get", 1), ("group", 2), ("store", 1), ("storedist", 1)];
+    let next = move |&at: &usize| {
+        let is_at = |name: &str| args.get(at).eq_ignore_ascii_case(name.as_bytes());
+        let values = VALUES.iter().find(|(name, _)| is_at(name)).map_or(0, |(_, count)| *count);
+        Some(at + 1 + values).filter(|next| *next < args.len())
+    };
+    std::iter::successors(Some(first).filter(|first| *first < args.len()), next)
 }

@@ -120,6 +120,17 @@ fn key_positions_follow_the_arguments() {
     assert_eq!(positions_in("zunionstore", &["zunionstore", "a", "2", "b", "c", "d"]), [1, 3, 4]);
     assert_eq!(positions_in("zunion", &["zunion", "9", "b", "c"]), [2, 3]);
     assert_eq!(positions_in("sort", &["sort", "a", "Store", "b", "desc"]), [1, 3]);
+    for (line, keys) in [
+        ("sort a STORE store", &[1, 3][..]),
+        ("sort a STORE b BY store", &[1, 3]),
+        ("sort a GET store DESC", &[1]),
+        ("georadiusbymember a m 1 km STORE storedist ASC", &[1, 6]),
+        ("georadius a 0 0 1 km STOREDIST storedist", &[1, 7]),
+        ("xreadgroup COUNT 1 GROUP streams streams STREAMS a >", &[7]),
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        assert_eq!(positions_in(words[0], &words), keys, "{line}");
+    }
     let range = |name: &str| {
         let spec: &Spec = lookup_full(name.as_bytes()).expect(name);
         (spec.first_key(), spec.last_key(), spec.key_step())
