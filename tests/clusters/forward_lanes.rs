@@ -92,3 +92,22 @@ fn a_dead_node_does_not_fail_the_commands_behind_a_long_reply() {
     assert!(client.line().starts_with("-CLUSTERDOWN"));
     client.expect(bulk(&value) + ":1\r\n");
 }
+
+#[test]
+fn clients_that_do_not_read_get_no_more_than_the_buffers_hold() {
+    let nodes = start(&["memory.max_memory=64MiB"]);
+    let (key, value) = (keys_of(&nodes, 3).next().unwrap(), "v".repeat(1 << 20));
+    let mut reader = nodes.plain(2);
+    reader.check(&["SET", &key, &value], "+OK\r\n");
+    let mut clients: Vec<_> = (0..60).map(|_| nodes.plain(2)).collect();
+    clients.iter_mut().for_each(|client| client.send_all(&[["GET", &key]; 12]));
+    // The others have a turn between any two of these requests.
+    for _ in 0..12 {
+        reader.check(&["GET", &key], &bulk(&value));
+        let list = reader.text(&["CLIENT", "LIST"]);
+        let sizes = list.split(' ').filter_map(|it| it.strip_prefix("omem=")?.parse::<u64>().ok());
+        let unsent = sizes.reduce(|sum, size| sum + size).unwrap();
+        assert!(unsent <= 16 << 20, "{unsent} bytes");
+    }
+    (0..12).for_each(|_| clients[0].expect(bulk(&value)));
+}

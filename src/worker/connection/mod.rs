@@ -14,6 +14,7 @@ pub(crate) mod local;
 pub(crate) mod mail;
 mod memcached;
 pub(crate) mod outage;
+mod reply_space;
 pub(crate) mod send;
 pub(crate) mod socket;
 pub(crate) mod state;

@@ -260,9 +260,10 @@ impl Connection {
                 return false;
             }
             let is_written = !pending.is_wanted || self.answer(|out| out.raw(&bytes)).is_ok();
+            let len = bytes.len();
             drop(bytes);
             // The next part is not requested before the client has received this one.
-            if !is_written || self.is_full() && self.flush().await.is_err() {
+            if !is_written || self.make_space_for_reply(len).await.is_err() {
                 pending.end().await;
                 return false;
             }
@@ -508,7 +509,7 @@ impl Connection {
     }
 
     /// Reads commands without executing them, and asks to be polled again if there may be more.
-    fn poll_early(&mut self, cx: &Context<'_>) -> io::Result<()> {
+    pub(super) fn poll_early(&mut self, cx: &Context<'_>) -> io::Result<()> {
         let worker = self.worker.clone();
         if self.read_early(&mut worker.desk.borrow_mut().read)? {
             cx.waker().wake_by_ref();
