@@ -214,12 +214,7 @@ fn apply(values: &Database, name: &[u8], change: &Change, clocks: Clocks, failed
 }
 
 fn keys_of(words: &[Bytes]) -> Vec<&Bytes> {
-    let mut positions = key_positions(words).unwrap_or_default();
-    let is = |at: usize, start: &[u8]| words[at].to_ascii_uppercase().starts_with(start);
-    if is(0, b"SORT") || is(0, b"GEORADIUS") {
-        // The command table takes a destination that is named "store" for the option.
-        positions.extend((3..words.len()).filter(|at| is(at - 1, b"STORE")));
-    }
+    let positions = key_positions(words).unwrap_or_default();
     positions.into_iter().filter_map(|at| words.get(at)).collect()
 }
 
