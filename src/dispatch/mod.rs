@@ -61,6 +61,7 @@ pub(crate) use execute::{Retry, is_slow};
 pub use load::GroupLoads;
 pub use node_status::{NodeFlags, NodeStatus, PausedCommands, Settings, Shedding};
 pub use pressure::WriteDelay;
+pub(crate) use primary_waits::Awaited;
 pub(crate) use queue::Queue;
 pub use remote::RemoteReplies;
 pub(crate) use remote::{RemoteRequest, needs_worker};

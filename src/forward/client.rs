@@ -14,8 +14,8 @@ use crate::clock;
 use crate::command::error_codes::{LOG_FULL, QUEUE_FULL};
 use crate::command::reply::errors::{HANDED_OVER, NO_LEASE, NOT_SERVED};
 use crate::dispatch::{
-    Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait, ReplyCondition,
-    WakeupBudget, needs_worker, primary_wait_ms,
+    Awaited, Caller, ClusterView, Registration, RemoteReplies, RemoteRequest, RemoteWait,
+    ReplyCondition, WakeupBudget, needs_worker, primary_wait_ms,
 };
 use crate::limits::{
     FORWARD_CALL_BYTES_MAX, FORWARD_GRACE_MS, FORWARD_LATE_MS_MAX, FORWARD_REPLY_BYTES_MAX,
@@ -163,7 +163,11 @@ impl Exchange {
     /// Waits for a change of the cluster for a while, and returns whether there is time for another
     /// round.
     pub(super) async fn pause(&self, patience: &mut RetryDeadline) -> bool {
-        let Some(step) = patience.step(&self.server) else { return false };
+        self.pause_for(patience, &[Awaited::AllPrimaries]).await
+    }
+
+    async fn pause_for(&self, patience: &RetryDeadline, awaited: &[Awaited]) -> bool {
+        let Some(step) = patience.step(&self.server, awaited) else { return false };
         let _ = timeout(step, self.server.node().views.changed()).await;
         true
     }
@@ -198,7 +202,10 @@ impl Exchange {
         if owner == view.me() {
             return Sent::Here;
         }
-        if !view.is_up(owner) && RetryDeadline::new(unit.client).step(&self.server).is_none() {
+        let awaited = [Awaited::Primary(Some(owner))];
+        if !view.is_up(owner)
+            && RetryDeadline::new(unit.client).step(&self.server, &awaited).is_none()
+        {
             return Sent::Over(Err(unsent(DOWN)));
         }
         let attempt = match Attempt::new(&self.server, unit.remote_request(), view) {
@@ -280,7 +287,7 @@ impl Exchange {
             let since_nanos = clock::nanos_at_boot_millis(began_ms);
             let deadline = RetryDeadline { client: unit.client, since_nanos };
             if !self.look().is_some_and(|view| view.is_up(node))
-                && deadline.step(&self.server).is_none()
+                && deadline.step(&self.server, &[Awaited::Primary(Some(node))]).is_none()
             {
                 return Err(if ticket.withdraw() { unsent(DOWN) } else { NotDone::unknown(DOWN) });
             }
@@ -310,9 +317,9 @@ impl RetryDeadline {
     }
 
     /// Time to wait before the next round; `None` if the time is over.
-    fn step(&self, server: &ForwardServer) -> Option<Duration> {
+    fn step(&self, server: &ForwardServer, awaited: &[Awaited]) -> Option<Duration> {
         let waits = &server.node().views.primary_waits;
-        waits.step(self.client, self.since_nanos, clock::monotonic_nanos())
+        waits.step(self.client, awaited, self.since_nanos, clock::monotonic_nanos())
     }
 }
 
@@ -462,7 +469,10 @@ impl Exchange {
             }
             if more {
                 patience = RetryDeadline::new(course.commands.caller.id);
-            } else if !self.pause(&mut patience).await || course.commands.is_abandoned() {
+                continue;
+            }
+            let awaited = course.commands.awaited(self.look().as_deref(), &tried);
+            if !self.pause_for(&patience, &awaited).await || course.commands.is_abandoned() {
                 return course.give_up(&tried);
             }
         }
@@ -482,6 +492,12 @@ impl Request {
             Scope::Group(group) => Some(group),
             Scope::Keys | Scope::Everywhere => None,
         }
+    }
+
+    /// The primaries of the commands in `open`.
+    fn awaited(&self, view: Option<&ClusterView>, open: &[usize]) -> Vec<Awaited> {
+        let owner = |place: &usize| view?.topology().owner(self.group(*place)?);
+        open.iter().map(owner).map(Awaited::Primary).collect()
     }
 
     /// Distributes the commands in `open` to nodes. Those on the same group stay together, in

@@ -14,7 +14,7 @@ pub const WAIT_ASK_MS_MAX: u64 = 1000;
 pub const WAIT_REASK_MS: u64 = 20;
 /// Longest wait of a command for a primary of its group.
 pub const FORWARD_WAIT_MS_MAX: u64 = 2000;
-/// After such a wait, a connection's commands wait again only when none has failed for this long.
+/// After such a wait, a connection's outage ends when no command has waited or failed this long.
 pub const FORWARD_REST_MS: u64 = 1000;
 /// Shortest interval between checks for a primary; a new topology ends the wait earlier.
 pub const FORWARD_STEP_MS_MIN: u64 = 1;

@@ -2,6 +2,7 @@
 
 use super::pause::Pause;
 use crate::clock;
+use crate::dispatch::Awaited;
 use crate::worker::connection::Connection;
 
 /// The state of a connection's wait for a primary.
@@ -41,9 +42,12 @@ impl Connection {
     /// Waits until the next command may have a primary.
     pub(crate) async fn wait_for_primary(&mut self) {
         let shared = self.worker.shared.clone();
-        let (client, now) = (self.state.session.client.id, clock::monotonic_nanos());
+        // A reply that has begun cannot fail without closing the connection, so it always waits.
+        let client = if self.state.postponed.is_some() { 0 } else { self.state.session.client.id };
+        let now = clock::monotonic_nanos();
         let since = if let Patience::Waiting(since) = self.state.patience { since } else { now };
-        let Some(step) = shared.views.primary_waits.step(client, since, now) else {
+        let Some(step) = shared.views.primary_waits.step(client, &[Awaited::Unrouted], since, now)
+        else {
             self.state.patience = Patience::Exhausted;
             return;
         };
