@@ -3,7 +3,9 @@
 
 use crate::clock;
 use crate::http::OpenConnection;
-use crate::limits::api::{BUFFER_PROTECTED_MS, BUFFER_RETRY_MS, BUFFER_WAIT_MS_MAX};
+use crate::limits::api::{
+    BUFFER_GRACE_MS, BUFFER_PROTECTED_MS, BUFFER_RETRY_MS, BUFFER_WAIT_MS_MAX,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -29,7 +31,8 @@ struct Holders {
 
 #[derive(Debug)]
 struct Holder {
-    since_nanos: u64,
+    /// Until when its connection is not closed for others.
+    protected_nanos: u64,
     bytes: usize,
     connection: Arc<OpenConnection>,
 }
@@ -58,11 +61,12 @@ impl Holders {
     /// can. The oldest holder always can, so that the largest value can be served, and so that
     /// requests that have each got a part of their memory do not wait for each other.
     fn make_room(&mut self, own: Option<u64>, bytes: usize, bytes_max: usize) -> bool {
-        while self.bytes + bytes > bytes_max
-            && let Some((&id, oldest)) = self.by_id.first_key_value()
+        // The oldest counts with at most half of the limit, which leaves room for others.
+        while let Some((&id, oldest)) = self.by_id.first_key_value()
+            && self.bytes - oldest.bytes.saturating_sub(bytes_max / 2) + bytes > bytes_max
             && Some(id) != own
         {
-            if clock::monotonic_nanos() < oldest.since_nanos + BUFFER_PROTECTED_MS * 1_000_000 {
+            if clock::monotonic_nanos() < oldest.protected_nanos {
                 return false;
             }
             oldest.connection.ask_to_leave();
@@ -112,6 +116,10 @@ impl Reservation {
         let fits = holders.make_room(self.id, bytes, (pool.bytes_max)());
         if fits {
             self.set(&mut holders, self.bytes + bytes);
+        } else if let Some(own) = self.id.and_then(|id| holders.by_id.get_mut(&id)) {
+            // Waiting for other requests does not make a client slow.
+            let grace_nanos = clock::monotonic_nanos() + BUFFER_GRACE_MS * 1_000_000;
+            own.protected_nanos = own.protected_nanos.max(grace_nanos);
         }
         fits
     }
@@ -125,7 +133,7 @@ impl Reservation {
         let holder =
             holders.by_id.entry(*self.id.get_or_insert(holders.last_id)).or_insert_with(|| {
                 Holder {
-                    since_nanos: clock::monotonic_nanos(),
+                    protected_nanos: clock::monotonic_nanos() + BUFFER_PROTECTED_MS * 1_000_000,
                     bytes: 0,
                     connection: self.connection.clone(),
                 }
@@ -193,9 +201,12 @@ mod tests {
         let (pool, open) = (BufferPool::new(|| 1000, 0), Arc::new(OpenConnections::default()));
         let [mut old, mut young] =
             [(); 2].map(|()| Reservation::new(pool.clone(), open.take().0.clone()));
-        assert!(old.try_grow(500) && young.try_grow(500));
-        assert!(old.try_grow(500));
-        assert!(young.connection.left().now_or_never().is_none());
+        assert!(old.try_grow(500) && young.try_grow(400));
+        assert!(old.try_grow(5000) && young.try_grow(100));
+        let id = young.id.unwrap();
+        pool.holders.lock().by_id.get_mut(&id).unwrap().protected_nanos = 0;
+        assert!(!young.try_grow(1));
+        assert!(pool.holders.lock().by_id[&id].protected_nanos > 0);
     }
 
     #[tokio::test]

@@ -8,8 +8,7 @@ use super::request::Request;
 use super::response::Response;
 use crate::command::session::{BackupOp, ClientOp, ClusterOp, ConnectionOp, MessageOp, SessionOp};
 use crate::command::spec::{self, Flag, Spec};
-use crate::limits::api::{ARGUMENT_BYTES, BLOCK_MS_MAX, JSON_BYTES_MAX, memory_share};
-use axum::http::StatusCode;
+use crate::limits::api::{ARGUMENT_BYTES, BLOCK_MS_MAX, JSON_BYTES_MAX};
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use std::fmt;
 
@@ -157,16 +156,7 @@ pub fn pipeline_commands(body: &[u8]) -> Option<(Vec<u8>, usize)> {
 /// memory is reserved first.
 async fn parse_body<T: DeserializeOwned>(request: &mut Request) -> Result<T, Problem> {
     let body = request.body(JSON_BYTES_MAX).await?;
-    let count = json::count_values(&body);
-    let count_max = memory_share(request.api.shared.engine.max_memory()) / ARGUMENT_BYTES;
-    if count > count_max {
-        let detail = format!(
-            "the commands have more than {count_max} arguments: send fewer at a time, or raise \
-             memory.max_memory"
-        );
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "ERR", detail));
-    }
-    request.reserve(count * ARGUMENT_BYTES).await?;
+    request.reserve(json::count_values(&body) * ARGUMENT_BYTES).await?;
     json::parse(&body)
 }
 

@@ -7,7 +7,7 @@ use super::problem::Problem;
 use super::reply::{Commands, Replies, Scanner};
 use crate::command::error_codes::ends_connection;
 use crate::limits::api::{
-    LINK_MS_MAX, LINK_RETRY_MS, READ_BYTES_MAX, READ_BYTES_MIN, REPLY_MS_MAX,
+    BUFFER_BYTES_FREE, LINK_MS_MAX, LINK_RETRY_MS, READ_BYTES_MAX, READ_BYTES_MIN, REPLY_MS_MAX,
 };
 use crate::worker::RemoteClient;
 use axum::http::StatusCode;
@@ -118,7 +118,8 @@ async fn receive(
             let more = announced + buffer.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             // The buffer at least doubles.
             let more = more.max(buffer.len());
-            if !reservation.grow(more).await {
+            // The commands have run, so short replies never wait for memory.
+            if buffer.len() + more > BUFFER_BYTES_FREE && !reservation.grow(more).await {
                 return Err(Problem::uncertain("too many large responses are in progress"));
             }
             buffer.reserve(more);

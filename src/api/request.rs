@@ -185,10 +185,11 @@ impl Request {
                 if bytes.len() + data.len() > bytes_max {
                     return Err(too_large());
                 }
-                // The commands will hold a second copy.
-                self.reserve(2 * data.len()).await?;
+                self.reserve(data.len()).await?;
                 bytes.extend_from_slice(data);
             }
+            // The commands will hold a second copy.
+            self.reserve(bytes.len()).await?;
             Ok(bytes)
         };
         timeout(Duration::from_millis(BODY_MS_MAX), read).await.unwrap_or_else(|_| {

@@ -68,6 +68,8 @@ pub const STREAM_BUFFER_BYTES_MAX: usize = 64 << 20;
 pub const STREAM_BUFFER_BYTES_FREE: usize = 512;
 /// A connection that has held buffer memory for this long is closed if another waits for it.
 pub const BUFFER_PROTECTED_MS: u64 = 3_000;
+/// One that had to wait for more memory itself has at least this long afterwards.
+pub const BUFFER_GRACE_MS: u64 = 1_500;
 /// Longest wait of a request for buffer memory.
 pub const BUFFER_WAIT_MS_MAX: u64 = 10_000;
 /// Pause between its attempts.

@@ -195,13 +195,11 @@ fn long_json_is_written_as_the_client_reads_it() {
 }
 
 #[test]
-fn the_number_of_arguments_follows_the_memory_limit() {
-    let (node, port) = start(&["memory.max_memory=64MiB"]);
-    let (mut http, body) = (Http::connect(port), format!(r#"["PING"{}]"#, ",1".repeat(530_000)));
-    assert_eq!(http.status("POST /v1/commands", &[], &body), 413);
-    node.connect().check(&["CONFIG", "SET", "maxmemory", "512mb"], "+OK\r\n");
-    let problem = http.call("POST /v1/commands", &[], &body).json();
-    assert_eq!(problem["detail"], "wrong number of arguments for 'ping' command");
+fn a_single_request_may_exceed_the_memory_bound() {
+    let (_node, port) = start(&["memory.max_memory=64MiB"]);
+    let commands = vec![format!(r#"["PING"{}]"#, ",1".repeat(600)); 1000];
+    let body = format!("[{}]", commands.join(","));
+    assert_eq!(Http::connect(port).status("POST /v1/commands/pipeline", &[], &body), 200);
 }
 
 #[test]
