@@ -50,10 +50,12 @@ pub const IMPORT_UPKEEP_COMMANDS: u64 = 1024;
 pub const IMPORT_SORT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Size from which a table or journal of an import or a migration moves to a temporary file.
 pub const IMPORT_SPILL_BYTES: u64 = 1024 * 1024;
-/// Keys of a database that stay in memory after a replayed command on several keys.
+/// Largest temporary file that returns to memory if its disk is full. A larger one is an error.
+pub const IMPORT_UNSPILL_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Keys of a database that stay in memory after a replayed command.
 pub const IMPORT_RESIDENT_KEYS_MAX: usize = 8192;
 /// The size of these keys.
-pub const IMPORT_RESIDENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
+pub const IMPORT_RESIDENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Both limits are suspended while the replay has loaded this multiple of its input into memory.
 pub const IMPORT_RELOADS_MAX: u64 = 4;
 /// Size of a replayed value from which its memory is freed at once.

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub(super) enum ReplayError {
     #[error("uses more than {IMPORT_DATABASES_MAX} databases")]
     TooManyDatabases,
-    #[error("cannot read a temporary file in TMPDIR: {0}")]
+    #[error("cannot use a temporary file in TMPDIR: {0}")]
     Journal(#[from] std::io::Error),
 }
 
@@ -132,11 +132,16 @@ impl Dataset {
     }
 }
 
-/// The name of a function library in quotes, from the first line of its code.
+/// The name of a function library in quotes, for messages.
 pub fn library_name(code: &[u8]) -> String {
+    quoted(raw_library_name(code))
+}
+
+/// The name of a function library, from the first line of its code.
+pub fn raw_library_name(code: &[u8]) -> &[u8] {
     let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let mut words = first_line.split(u8::is_ascii_whitespace);
-    quoted(words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or(first_line))
+    words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or(first_line)
 }
 
 /// An XADD or XTRIM without `IDMP producer message`, `IDMPAUTO producer` and `LIMIT count`. Redis

@@ -3,6 +3,9 @@
 //! A command on one key is only added to that key's journal, and runs when the value is needed. A
 //! command on several keys needs their values. They are then *resident* in an engine, where further
 //! commands on them run at once, until they are written back to the journal.
+//!
+//! The keys of the first commands become resident too, so a long file that keeps overwriting a few
+//! keys needs almost no journal.
 
 use super::database::{Clocks, Database};
 use super::journal::{Change, Entry, Journal};
@@ -21,6 +24,8 @@ pub(super) struct Keyspace {
     values: Database,
     /// The keys whose state is in `values`, even if they do not exist.
     resident: HashMap<Bytes, Entry>,
+    /// Whether a command on one key still makes it resident.
+    is_admitting: bool,
     /// The size of all changes so far, and of those that were read from the journal.
     added_bytes: u64,
     loaded_bytes: u64,
@@ -31,12 +36,23 @@ impl Keyspace {
     pub(super) fn new() -> Keyspace {
         let (journal, resident, omissions) = Default::default();
         let values = Database::new();
-        Keyspace { journal, values, resident, added_bytes: 0, loaded_bytes: 0, omissions }
+        Keyspace {
+            journal,
+            values,
+            resident,
+            is_admitting: true,
+            added_bytes: 0,
+            loaded_bytes: 0,
+            omissions,
+        }
     }
 
     /// Adds a change of one key.
     pub(super) fn add(&mut self, name: &Bytes, change: &Change, clocks: Clocks) -> io::Result<()> {
         self.added_bytes += change.size();
+        if self.is_admitting && matches!(change, Change::Command(..)) {
+            self.make_resident(name, clocks)?;
+        }
         if self.resident.contains_key(name) {
             apply(&self.values, name, change, clocks, &mut self.omissions);
             return self.limit_memory(clocks);
@@ -148,9 +164,12 @@ impl Keyspace {
     /// Writes the resident keys back if they are too many. They stay if the same keys were loaded
     /// again and again, as for LMOVE between two large lists, which would take quadratic time.
     fn limit_memory(&mut self, clocks: Clocks) -> io::Result<()> {
+        let (keys, bytes) = (self.resident.len(), self.values.live_bytes());
+        // The other half is left for growth, so that the admitted keys can stay.
+        self.is_admitting &=
+            keys < IMPORT_RESIDENT_KEYS_MAX / 2 && bytes < IMPORT_RESIDENT_BYTES_MAX / 2;
         if self.loaded_bytes <= IMPORT_RELOADS_MAX * self.added_bytes
-            && (self.resident.len() > IMPORT_RESIDENT_KEYS_MAX
-                || self.values.live_bytes() > IMPORT_RESIDENT_BYTES_MAX)
+            && (keys > IMPORT_RESIDENT_KEYS_MAX || bytes > IMPORT_RESIDENT_BYTES_MAX)
         {
             self.unload_all(clocks)?;
         }
@@ -259,6 +278,7 @@ mod tests {
                 keyspace.run(&command, clocks).unwrap();
             }
             if i % 5 == 0 {
+                keyspace.is_admitting = false;
                 keyspace.unload_all(clocks).unwrap();
             }
         }
@@ -269,6 +289,19 @@ mod tests {
         while let Some(key) = keyspace.next_key(0, &mut cursor, clocks).unwrap() {
             assert_eq!(content(model.read(0, &key.name, clocks).unwrap()), content(key));
         }
+    }
+
+    #[test]
+    fn overwrites_of_the_first_keys_need_no_journal() {
+        let (mut keyspace, count) = (Keyspace::new(), IMPORT_RESIDENT_KEYS_MAX + 1);
+        for i in (0..count).chain(0..1000) {
+            keyspace.run(&words(&format!("SET {i} 1")), Clocks::EARLY).unwrap();
+        }
+        for (i, changes) in [(0, 0), (999, 0), (count - 1, 1)] {
+            let entry = keyspace.journal.entry(&i.to_string().into()).unwrap();
+            assert_eq!(keyspace.journal.changes(&entry).count(), changes);
+        }
+        assert_eq!(keyspace.finish(Clocks::EARLY).unwrap().0, count as u64);
     }
 
     #[test]

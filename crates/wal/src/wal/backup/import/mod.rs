@@ -13,7 +13,7 @@ mod sorter;
 mod spill;
 
 pub use database::Evaluator;
-pub use dataset::{library_name, without_unused_options};
+pub use dataset::{library_name, raw_library_name, without_unused_options};
 pub use directory::DirectoryWriter;
 pub use key_file::{Contents, KeyFile, StoredKey};
 pub use keyspace::key_positions;

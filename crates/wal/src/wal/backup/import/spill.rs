@@ -1,14 +1,14 @@
 //! A buffer and a hash table that move to a temporary file once they exceed a fixed size.
 
 use super::sorter::unnamed_file;
-use crate::limits::IMPORT_SPILL_BYTES;
+use crate::limits::{IMPORT_SPILL_BYTES, IMPORT_UNSPILL_BYTES_MAX};
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::os::unix::fs::FileExt;
 
 /// Bytes that are read and written at any offset. They stay in memory if `TMPDIR` is read-only, as
-/// it may be in a container, and return there if it becomes full.
+/// it may be in a container, and return there if it becomes full while they are few.
 #[derive(Default)]
 pub(super) struct SpillBuffer {
     /// Empty while there is a file.
@@ -39,9 +39,19 @@ impl SpillBuffer {
         {
             (self.file, self.memory) = (Some(file), Vec::new());
         }
-        if let Some(file) = self.file.take_if(|file| file.write_all_at(bytes, offset).is_err()) {
+        if let Some(file) = &self.file
+            && let Err(error) = file.write_all_at(bytes, offset)
+        {
+            if self.len > IMPORT_UNSPILL_BYTES_MAX {
+                return Err(io::Error::other(format!(
+                    "TMPDIR is full or not writable ({error}): set it to a directory with more \
+                     free space than {}",
+                    std::env::temp_dir().display()
+                )));
+            }
             self.memory = vec![0; self.len as usize];
             file.read_exact_at(&mut self.memory, 0)?;
+            self.file = None;
         }
         if self.file.is_none() {
             self.memory.resize(len as usize, 0);
@@ -54,7 +64,7 @@ impl SpillBuffer {
 
 /// A hash table of numbers, in which a lookup reads one page. It doubles when a page is full.
 ///
-/// All methods fail if the temporary file cannot be read.
+/// All methods fail if the temporary file cannot be read, or is large and cannot be written.
 #[derive(Default)]
 pub struct SpillMap {
     pages: SpillBuffer,
@@ -196,7 +206,7 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
-    use super::{File, IMPORT_SPILL_BYTES, SpillBuffer, SpillMap};
+    use super::{File, IMPORT_SPILL_BYTES, IMPORT_UNSPILL_BYTES_MAX, SpillBuffer, SpillMap};
 
     #[test]
     fn large_map_keeps_its_entries_outside_memory() {
@@ -218,5 +228,13 @@ mod tests {
         let mut buffer = SpillBuffer { memory: Vec::new(), file: File::open(&path).ok(), len: 3 };
         buffer.write(3, b"new").unwrap();
         assert_eq!(buffer.memory, b"oldnew");
+    }
+
+    #[test]
+    fn large_file_that_cannot_be_written_is_not_loaded() {
+        let (path, len) = (tempfile::NamedTempFile::new().unwrap(), IMPORT_UNSPILL_BYTES_MAX + 1);
+        let mut buffer = SpillBuffer { memory: Vec::new(), file: File::open(&path).ok(), len };
+        assert!(buffer.write(len, b"new").unwrap_err().to_string().contains("TMPDIR is full"));
+        assert!(buffer.memory.is_empty());
     }
 }
