@@ -65,8 +65,7 @@ fn piped_backup_continues_after_its_node_freezes_within_a_group() {
     Run::of(&export).expect(1, &["only part of a cluster's data"]);
     let to = node.address().to_string();
     let import = |option| Run::of(&["import", &partial, "-a", &to, option]);
-    import("--quiet").expect(1, &["only part of a cluster's data", "--allow-partial"]);
-    import("--allow-partial").expect(0, &["only part of a cluster's data"]);
+    import("--quiet").expect(0, &["only part of a cluster's data"]);
     import("--db=16").expect(0, &[]).expect_no("only part");
 
     // Backups of another history do not count for --keep.
@@ -84,7 +83,7 @@ fn commands_recognise_the_ports_of_a_cluster() {
     client.run_all(&[["SET", "key", "1"]]);
     let [main, standalone] = [nodes.port(1), nodes.standalone_port(1)].map(|it| it.to_string());
     for options in [&["--replace"][..], &["--prefix=k", "--match=ke*"]] {
-        migrate(&main, &to, options).expect(2, &["are in the same cluster"]);
+        migrate(&main, &to, options).expect(2, &["are in the same cluster", "first wildcard"]);
     }
     migrate(&main, &to, &["--db=0", "--map=0=16"]).expect(0, &["copied: 1 keys"]);
     migrate(&main, &to, &["--db=0", "--prefix=p:", "--match=k*"]).expect(0, &["copied: 1 keys"]);

@@ -354,6 +354,78 @@ fn starting_over_deletes_only_what_the_source_no_longer_has() {
 }
 
 #[test]
+fn deletions_from_a_primary_whose_counter_is_lost_count_as_evictions() {
+    let Some(program) = Redis::installed() else { return };
+    for (evicts, resumes) in [(true, true), (true, false), (false, true)] {
+        let (redis, (_node, to, _)) = (Redis::start_program(&program, DISKLESS), start_node(&[]));
+        let replica = replica_of(&program, &redis);
+        let (mut old, mut new) = (redis.connect(), replica.connect());
+        let follow = Follow::start(&redis.address, &to, &[]);
+        follow.until(&["in sync"]);
+        follow.signal("STOP");
+        old.run(["CLIENT KILL TYPE replica", "SET missed 1"]);
+        eventually("the replica", || old.get::<u8>("WAIT 1 100") == 1);
+        if !resumes {
+            old.run(["SWAPDB 1 2"]);
+        }
+        if evicts {
+            evict_all_keys(&mut old);
+        }
+        old.run(["ACL SETUSER default -info", "FAILOVER"]);
+        eventually("the failover", || new.get::<String>("INFO").contains("role:master"));
+        new.run(["MSET kept 1 deleted 2", "DEL deleted"]);
+        follow.signal("CONT");
+        follow.until(&[if resumes { "resumed" } else { "starting over" }, "writes, lag"]);
+        let (is_success, output) = follow.load_and_stop();
+        assert_eq!((is_success, output.contains("may have evicted")), (!evicts, evicts));
+    }
+}
+
+#[test]
+fn starting_over_fits_a_nearly_full_target_and_spares_temporary_keys() {
+    let (Some(redis), Some(copy)) = (Redis::start(DISKLESS), Redis::start("")) else { return };
+    let (mut source, mut target, value) = (redis.connect(), copy.connect(), noise(10_000));
+    (0..1000).for_each(|_| source.get_with::<()>("RPUSH jobs", &[&value]));
+    let follow = Follow::start(&redis.address, &copy.address, &[]);
+    follow.until(&["in sync"]);
+    let limit = target.info("used_memory") + (5 << 20);
+    let staged = format!("crabcache-migrate:{{1}}:{:032x}", 0);
+    target.run([format!("CONFIG SET maxmemory {limit}"), format!("RPUSH {staged} 1")]);
+    source.run(["SWAPDB 1 2", "RPUSH jobs last"]);
+    follow.until(&["starting over", "writes, lag"]);
+    follow.finish();
+    assert_eq!(target.get::<u64>("LLEN jobs"), 1001);
+    assert_eq!(target.get::<u64>(&format!("LLEN {staged}")), 1);
+}
+
+#[test]
+fn starting_over_updates_and_deletes_only_copied_libraries() {
+    let (Some(redis), Some(copy)) = (Redis::start(DISKLESS), Redis::start("")) else { return };
+    let (mut source, mut target) = (redis.connect(), copy.connect());
+    let load = |server: &mut Connection, name: &str, result: u8| {
+        let code = format!(
+            "#!lua name={name}\nredis.register_function('{name}', function() return {result} end)"
+        );
+        server.get_with::<()>("FUNCTION LOAD REPLACE", &[code.as_bytes()]);
+    };
+    source.run(["SET a 1"]);
+    load(&mut source, "changed", 1);
+    load(&mut source, "deleted", 1);
+    load(&mut target, "own", 3);
+    let follow = Follow::start(&redis.address, &copy.address, &[]);
+    follow.until(&["in sync"]);
+    follow.signal("STOP");
+    load(&mut source, "streamed", 1);
+    source.run(["SWAPDB 1 2", "FUNCTION FLUSH"]);
+    load(&mut source, "changed", 2);
+    follow.signal("CONT");
+    follow.until(&["starting over", "writes, lag"]);
+    follow.finish();
+    assert_eq!(target.info("number_of_libraries"), 2);
+    assert_eq!(["FCALL changed 0", "FCALL own 0"].map(|call| target.get::<u8>(call)), [2, 3]);
+}
+
+#[test]
 fn write_just_before_the_expiry_time_is_not_read_again() {
     let Some(redis) = Redis::start(DISKLESS) else { return };
     let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));

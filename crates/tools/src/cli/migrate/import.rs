@@ -45,9 +45,6 @@ pub(in crate::cli) struct ImportOptions {
     /// Import no keys and no function libraries, but only --users or --settings.
     #[arg(long, requires = "appendix", conflicts_with_all = ["pattern", "db", "map"])]
     no_keys: bool,
-    /// Exit with 0 although the file has only one node's part of a cluster's data.
-    #[arg(long)]
-    allow_partial: bool,
     /// Verify the file and count what would be imported, without writing.
     #[arg(long)]
     dry_run: bool,
@@ -81,9 +78,6 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     if !options.no_keys {
         let (routes, pattern) = (routes(options, &file, &mut loader)?, options.pattern.as_deref());
         written = send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader);
-        if let Some(line) = partial_backup_warning(&file.contents.absent, options.db) {
-            loader.report.partial_source(line, options.allow_partial);
-        }
     }
     let report = &mut loader.report;
     if is_dry_run {
@@ -93,6 +87,10 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     }
     let verb = if is_dry_run { "would import" } else { "imported" };
     let is_complete = report.conclude(&format!("{verb}: {} keys", report.copied), quiet);
+    let warning = partial_backup_warning(&file.contents.absent, options.db);
+    if let Some(warning) = warning.filter(|_| !options.no_keys) {
+        eprintln!("crabcache: {warning}");
+    }
     written.map(|()| is_complete)
 }
 

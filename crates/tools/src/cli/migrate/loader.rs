@@ -52,7 +52,7 @@ pub(super) struct Writer {
 pub(super) struct Loader {
     pub(super) writer: Writer,
     pub(super) report: Report,
-    /// Set if the caller needs to know afterwards which keys were written.
+    /// Set while an earlier copy is replaced, whose other keys the caller deletes afterwards.
     pub(super) written: Option<WrittenKeys>,
     /// Keys for the selected database that were not sent yet, and their size.
     batch: Vec<StoredKey>,
@@ -119,7 +119,11 @@ impl Loader {
     /// Writes keys at once, and returns the names of those that it did not write.
     pub(super) fn write(&mut self, keys: &[StoredKey]) -> Result<Vec<Vec<u8>>, MigrateError> {
         let (mut unwritten, mut stopped) = (Vec::new(), Ok(()));
-        for (key, outcome) in keys.iter().zip(self.writer.write(keys)?) {
+        let mut outcomes = self.writer.write(keys)?;
+        if self.written.is_some() {
+            self.writer.retry_without_old_values(keys, &mut outcomes)?;
+        }
+        for (key, outcome) in keys.iter().zip(outcomes) {
             if outcome != Outcome::Copied {
                 unwritten.push(key.name.clone());
             } else if let Some(written) = &mut self.written {
@@ -152,6 +156,28 @@ impl Writer {
             places.into_iter().zip(self.write_once(&keys)?).for_each(|(old, new)| *old = new);
         }
         Ok(outcomes)
+    }
+
+    /// Deletes the keys for which the target had no memory, and writes them once more. A value that
+    /// does not fit beside its old one may still fit in its place.
+    fn retry_without_old_values(
+        &mut self,
+        keys: &[StoredKey],
+        outcomes: &mut [Outcome],
+    ) -> Result<(), MigrateError> {
+        let refused: Vec<usize> =
+            (0..keys.len()).filter(|at| matches!(outcomes[*at], Outcome::Full(_))).collect();
+        let names: Vec<_> = refused.iter().map(|at| self.name(&keys[*at].name)).collect();
+        let commands: Vec<_> = names.iter().map(|name| [b"UNLINK".as_slice(), name]).collect();
+        if refused.is_empty() || !self.target.server.read(&commands)?.contains(&Reply::Integer(1)) {
+            return Ok(());
+        }
+        // The target frees large values in the background.
+        pause(MIGRATE_PAUSE_MS);
+        for at in refused {
+            outcomes[at] = self.write(&keys[at..=at])?.remove(0);
+        }
+        Ok(())
     }
 
     /// Sends one pipeline. A key that a rate limit refuses is then sent alone, with a fresh TTL.

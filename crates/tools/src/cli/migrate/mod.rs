@@ -134,7 +134,7 @@ pub(super) enum MigrateError {
     /// The target has no memory left for the current database, and sent this reply.
     #[error("the target is full: {0}")]
     Full(String),
-    #[error("cannot read a temporary file in TMPDIR: {0}")]
+    #[error("cannot use a temporary file in TMPDIR: {0}")]
     Temporary(io::Error),
 }
 

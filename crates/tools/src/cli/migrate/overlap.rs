@@ -89,7 +89,9 @@ pub(super) fn check_databases(
     {
         return Err(MigrateError::Usage(format!(
             "{} and {} are in the same cluster, whose database {database} would be both read and \
-             written. To copy one database to another, use --db FROM --map FROM=TO",
+             written. To copy one database to another, use --db FROM --map FROM=TO. To copy within \
+             one, use --prefix and a --match pattern that differs from the prefix before its \
+             first wildcard, such as --prefix copy: --match 'user:*'",
             source.seed, target.server
         )));
     }

@@ -56,6 +56,8 @@ pub(super) struct History {
     full_copies: u32,
     /// The server that was last followed.
     process: Option<Process>,
+    /// The names of the function libraries in its last full copy and in its stream since.
+    libraries: BTreeSet<Vec<u8>>,
 }
 
 struct Process {
@@ -184,7 +186,7 @@ impl<'a> Follower<'a> {
         // The source forks for each full copy, so request one only if both servers reply.
         let retry =
             |error: MigrateError| MigrateError::Interrupted(Side::Source, error.to_string());
-        self.offset(&mut probe).map_err(retry)?;
+        let offset = self.offset(&mut probe).map_err(retry)?;
         source.call(&[b"PING"]).map_err(retry)?;
         self.check_not_resharding(&mut source, &mut Report::default())?;
         let target = Target::connect(self.run.to.clone()).map_err(retry)?;
@@ -194,7 +196,10 @@ impl<'a> Follower<'a> {
             let (address, run_id) = (address.clone(), None);
             let process = Process { address, run_id, replication_id: String::new() };
             if let Some(former) = self.history.process.replace(process) {
-                self.run.losses.retire(&mut self.run.probe(&former.address));
+                let last_offset = promotion_offset(&mut source).unwrap_or(offset);
+                let successors = std::slice::from_ref(&source.endpoint.address);
+                let mut former = self.run.probe(&former.address);
+                self.run.losses.retire(&mut former, successors, last_offset);
             }
             self.sentinels.has_switched = false;
         }
@@ -228,6 +233,7 @@ impl<'a> Follower<'a> {
         let result = self.stream(&mut primary, &mut link, &mut mirror);
         self.note_deletions(&primary, &mut mirror);
         self.history.has_data |= mirror.writes > 0;
+        self.history.libraries.append(&mut mirror.new_libraries);
         self.copy = Some((mirror, link.position));
         result
     }
@@ -273,9 +279,11 @@ impl<'a> Follower<'a> {
         }
         (self.history.has_data, self.has_copied) = (!is_empty, true);
         // The keys that the source no longer has may have been evicted while the link was down.
-        mirror.has_deleted = mirror.scope.end_full_copy(&mut mirror.loader)?;
-        for code in libraries.iter().filter(|_| options.pattern.is_none()) {
-            mirror.load_library(code, options.replace)?;
+        if mirror.scope.end_full_copy(&mut mirror.loader)? {
+            self.run.losses.note_deletion(source, 0);
+        }
+        if options.pattern.is_none() {
+            mirror.copy_libraries(&libraries, &mut self.history.libraries, starts_over)?;
         }
         self.progress.lock().keys = mirror.loader.report.copied;
         if !self.shard.is_in_cluster() {
@@ -344,6 +352,7 @@ impl<'a> Follower<'a> {
             if has_passed(FOLLOW_TICK_MS, ticked_ms) {
                 link.acknowledge()?;
                 self.note_deletions(source, mirror);
+                self.run.losses.reached(&source.probe, link.position.offset);
                 if self.tick(source, mirror, &mut timers, link.position.offset)? {
                     return self.finish(&mut source.reader, mirror);
                 }
@@ -432,8 +441,8 @@ impl<'a> Follower<'a> {
     }
 
     fn note_deletions(&self, source: &Primary, mirror: &mut Mirror<'_>) {
-        if std::mem::take(&mut mirror.has_deleted) {
-            self.run.losses.note_deletion(&source.probe);
+        if let Some(offset) = mirror.first_deletion.take() {
+            self.run.losses.note_deletion(&source.probe, offset);
         }
     }
 
@@ -493,6 +502,11 @@ impl<'a> Follower<'a> {
             false => Ok(()),
         }
     }
+}
+
+/// The offset that a former replica had when it became a primary.
+fn promotion_offset(primary: &mut Server) -> Option<u64> {
+    primary.info(&[b"replication"]).ok()?.number("second_repl_offset")?.checked_sub(1)
 }
 
 fn repair_for_a_tick(source: &mut Server, mirror: &mut Mirror<'_>) -> Result<(), MigrateError> {

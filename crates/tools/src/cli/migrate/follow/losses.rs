@@ -21,6 +21,23 @@ struct Watched {
     evictions: Evictions,
     /// Whether its stream has deleted a key, as an eviction does, since its counter was last read.
     has_deleted: bool,
+    /// Set until the target has all changes that this primary took over from that one.
+    predecessor: Option<Predecessor>,
+}
+
+/// A former primary whose last evictions are unknown. Its replicas received them as deletions.
+#[derive(Clone)]
+struct Predecessor {
+    name: String,
+    /// The offset at which its commands end in its successor's stream.
+    last_offset: u64,
+}
+
+fn unknown_deletions(server: &str) -> String {
+    format!(
+        "{server} may have evicted keys: some were deleted around the time it was replaced, and \
+         INFO cannot show whether it evicted them"
+    )
 }
 
 impl Losses {
@@ -38,8 +55,8 @@ impl Losses {
     pub(super) fn watch(&self, primary: &mut Server) {
         if self.get(primary).is_none() {
             let earlier = self.prepared.lock().remove(&primary.endpoint.address);
-            let watched =
-                Watched { evictions: Evictions::since(earlier, primary), has_deleted: false };
+            let evictions = Evictions::since(earlier, primary);
+            let watched = Watched { evictions, has_deleted: false, predecessor: None };
             self.watched.lock().insert(primary.endpoint.address.clone(), watched);
         }
     }
@@ -52,8 +69,20 @@ impl Losses {
         self.report.lock().is_complete()
     }
 
-    pub(super) fn note_deletion(&self, primary: &Server) {
+    /// Notes that the command ending at `offset` has deleted a key. A full copy has offset 0.
+    pub(super) fn note_deletion(&self, primary: &Server, offset: u64) {
         self.set_deleted(primary, true);
+        let predecessor = self.get(primary).and_then(|watched| watched.predecessor);
+        if let Some(former) = predecessor.filter(|it| offset <= it.last_offset) {
+            self.report.lock().problem(unknown_deletions(&former.name));
+        }
+    }
+
+    /// Notes that all deletions up to `offset` are known.
+    pub(super) fn reached(&self, primary: &Server, offset: u64) {
+        if let Some(watched) = self.watched.lock().get_mut(&primary.endpoint.address) {
+            watched.predecessor.take_if(|it| it.last_offset <= offset);
+        }
     }
 
     /// Reports the first evictions early. The last check of each primary has its total.
@@ -74,17 +103,25 @@ impl Losses {
         self.add(&found);
     }
 
-    /// Checks a server that is no longer a primary, and stops watching it.
-    pub(super) fn retire(&self, server: &mut Server) {
+    /// Checks a server that is no longer a primary, and stops watching it. The watched primaries at
+    /// `successors` have its changes in their full copies, and in their streams to `last_offset`.
+    pub(super) fn retire(&self, server: &mut Server, successors: &[String], last_offset: u64) {
         let Some(watched) = self.watched.lock().remove(&server.endpoint.address) else { return };
         let mut found = Report::default();
-        if !watched.evictions.check(server, &mut found) && watched.has_deleted {
-            found.problem(format!(
-                "{server} deleted keys before it was replaced, and INFO cannot show whether it \
-                 evicted them"
-            ));
+        let mut unchecked = watched.predecessor.map(|it| it.name);
+        if !watched.evictions.check(server, &mut found) {
+            let name = unchecked.insert(server.to_string());
+            if watched.has_deleted {
+                found.problem(unknown_deletions(name));
+            }
         }
         self.add(&found);
+        let Some(name) = unchecked else { return };
+        for address in successors {
+            if let Some(successor) = self.watched.lock().get_mut(address) {
+                successor.predecessor = Some(Predecessor { name: name.clone(), last_offset });
+            }
+        }
     }
 
     fn get(&self, primary: &Server) -> Option<Watched> {

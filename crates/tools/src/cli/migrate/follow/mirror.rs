@@ -14,10 +14,10 @@ use crate::cli::migrate::server::Side;
 use crate::cli::migrate::{MigrateError, Sink};
 use crate::limits::IMPORT_REASONS_MAX;
 use crate::limits::operators::{FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS};
-use crate::wal::backup::{Evaluator, StoredKey, library_name, quoted};
+use crate::wal::backup::{Evaluator, StoredKey, library_name, quoted, raw_library_name};
 use bytes::Bytes;
 use cluster::slot::Slot;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const CROSSES_SLOTS: &str = "its keys are in different slots; see --map 0=16";
 
@@ -29,8 +29,10 @@ pub(super) struct Mirror<'a> {
     pub(super) writes: u64,
     /// The number of changes to selected data, apart from expiry.
     pub(super) changes: u64,
-    /// Whether one of those has deleted a key, as an eviction does. The follower resets it.
-    pub(super) has_deleted: bool,
+    /// The offset of the first one that deleted a key, as an eviction does. The follower takes it.
+    pub(super) first_deletion: Option<u64>,
+    /// The names of the libraries that the stream has loaded. The follower takes them.
+    pub(super) new_libraries: BTreeSet<Vec<u8>>,
     /// How far the source's clock is ahead of the target's.
     pub(super) source_lead_ms: u64,
     pub(super) target_evictions: Evictions,
@@ -57,7 +59,8 @@ impl<'a> Mirror<'a> {
             ledger: Ledger::default(),
             writes: 0,
             changes: 0,
-            has_deleted: false,
+            first_deletion: None,
+            new_libraries: BTreeSet::new(),
             source_lead_ms: 0,
             evaluator: Evaluator::default(),
             selected: 0,
@@ -83,8 +86,30 @@ impl<'a> Mirror<'a> {
         self.loader.add(to, key)
     }
 
+    /// Loads the libraries of a full copy. `known` has the names of the primary's earlier ones, and
+    /// receives the new names. Obsolete ones are deleted first, since their functions may conflict.
+    pub(super) fn copy_libraries(
+        &mut self,
+        codes: &[Vec<u8>],
+        known: &mut BTreeSet<Vec<u8>>,
+        starts_over: bool,
+    ) -> Result<(), MigrateError> {
+        let names: BTreeSet<_> = codes.iter().map(|code| raw_library_name(code).to_vec()).collect();
+        for name in known.difference(&names) {
+            self.change_libraries(&["FUNCTION".into(), "DELETE".into(), name.clone().into()])?;
+        }
+        *known = names;
+        for code in codes {
+            // A first copy reports primaries that have different code under one name.
+            let replace = self.scope.selection.options.replace
+                || starts_over && self.may_change_library(&library_name(code));
+            self.load_library(code, replace)?;
+        }
+        Ok(())
+    }
+
     /// Loads a library, and remembers if the target then has the source's code.
-    pub(super) fn load_library(&mut self, code: &[u8], replace: bool) -> Result<(), MigrateError> {
+    fn load_library(&mut self, code: &[u8], replace: bool) -> Result<(), MigrateError> {
         let Loader { writer, report, .. } = &mut self.loader;
         if writer.load_library(code, replace, report)? {
             self.scope.selection.libraries.lock().insert(library_name(code));
@@ -153,7 +178,7 @@ impl<'a> Mirror<'a> {
             }
             Replicated::Write(write) => {
                 for write in write.split() {
-                    self.count(&write);
+                    self.count(&write, offset);
                     self.queue(write, offset)?;
                 }
             }
@@ -164,7 +189,7 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    fn count(&mut self, write: &Write) {
+    fn count(&mut self, write: &Write, offset: u64) {
         let (keys, deadlines) = (self.keys(write, write.written()), &self.ledger.deadlines);
         let now_ms =
             self.loader.writer.target.now_ms() + self.source_lead_ms + MIGRATE_CLOCK_TOLERANCE_MS;
@@ -177,7 +202,9 @@ impl<'a> Mirror<'a> {
         };
         if !is_expiry && keys.iter().any(|key| self.scope.contains(key.0, &key.1)) {
             self.changes += 1;
-            self.has_deleted |= write.name == "UNLINK";
+            if write.name == "UNLINK" {
+                self.first_deletion.get_or_insert(offset);
+            }
         }
     }
 
@@ -337,6 +364,7 @@ impl<'a> Mirror<'a> {
         match words[1..] {
             _ if self.scope.selection.options.pattern.is_some() => {}
             [action, .., code] if action.eq_ignore_ascii_case(b"LOAD") => {
+                self.new_libraries.insert(raw_library_name(code).to_vec());
                 self.load_library(code, self.may_change_library(&library_name(code)))?;
             }
             [action, name]

@@ -218,12 +218,12 @@ impl Run<'_> {
     /// Watches these primaries for evictions, retires all others, and returns connections to them.
     fn track_primaries(&self, shards: &[Shard]) -> Vec<Server> {
         let addresses: Vec<_> = shards.iter().map(|shard| shard.address.lock().clone()).collect();
-        for former in self.losses.addresses().iter().filter(|it| !addresses.contains(it)) {
-            self.losses.retire(&mut self.probe(former));
-            self.histories.lock().remove(former);
-        }
         let mut primaries: Vec<_> = addresses.iter().map(|address| self.probe(address)).collect();
         primaries.iter_mut().for_each(|primary| self.losses.watch(primary));
+        for former in self.losses.addresses().iter().filter(|it| !addresses.contains(it)) {
+            self.losses.retire(&mut self.probe(former), &addresses, 0);
+            self.histories.lock().remove(former);
+        }
         primaries
     }
 

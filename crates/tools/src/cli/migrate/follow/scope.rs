@@ -2,6 +2,7 @@
 
 use super::topology::Shard;
 use crate::cli::client::{ClientError, Reply};
+use crate::cli::migrate::large::is_staging_name;
 use crate::cli::migrate::loader::{Loader, WrittenKeys};
 use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::Side;
@@ -71,7 +72,9 @@ impl Selection<'_> {
             while let Some(names) =
                 scan.next_page(&mut loader.writer.target.server.primaries()[primary])?
             {
-                let names = names.iter().filter_map(|name| name.strip_prefix(prefix));
+                // Another follower may be building a key. One that was abandoned expires.
+                let names = names.iter().filter(|name| !is_staging_name(name));
+                let names = names.filter_map(|name| name.strip_prefix(prefix));
                 visit(loader, names.filter(|name| self.matches(name)).map(Vec::from).collect())?;
             }
         }

@@ -17,6 +17,7 @@ use super::{MigrateError, metadata};
 use crate::cli::client::Reply;
 pub(super) use payload::write_in_pieces;
 use staging::Staging;
+pub(super) use staging::is_staging_name;
 
 pub(super) const UNSUPPORTED_TYPE: &str = "CrabCache does not support this type";
 pub(super) const CHANGED: &str =

@@ -9,6 +9,8 @@ use crate::limits::operators::MIGRATE_STAGING_TTL_MS;
 use cluster::slot::Slot;
 use xxhash_rust::xxh3::xxh3_128;
 
+/// Part of the name of every temporary key, up to the start of its hash tag.
+const MARKER: &str = "crabcache-migrate:{";
 const FORBIDDEN: &str =
     "it needs a temporary key: the target's user needs access to it and to ~crabcache-migrate:*";
 const LOST: KeyError = KeyError::Inconsistent("the target evicted or lost it while it was copied");
@@ -134,13 +136,18 @@ impl Staging {
     }
 }
 
+/// Whether a key of the target is a temporary one.
+pub(in crate::cli::migrate) fn is_staging_name(name: &[u8]) -> bool {
+    name.windows(MARKER.len()).any(|part| part == MARKER.as_bytes())
+}
+
 /// Names in the same slot as `name`, as RENAME needs in a cluster, and the same in every run. The
 /// later ones are for a user who may access only keys with a certain prefix or suffix.
 fn staging_names(name: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let (slot, mut digits) = (Slot::of(name), itoa::Buffer::new());
     let tag = (0..u32::MAX).find(|tag| Slot::of(digits.format(*tag).as_bytes()) == slot);
     let Some(tag) = tag else { unreachable!("every slot has a number below 200,000") };
-    let own = format!("crabcache-migrate:{{{tag}}}:{:032x}", xxh3_128(name)).into_bytes();
+    let own = format!("{MARKER}{tag}}}:{:032x}", xxh3_128(name)).into_bytes();
     let names = [own.clone(), [name, b":", &own].concat(), [&own[..], b":", name].concat()];
     names.into_iter().filter(move |name| Slot::of(name) == slot)
 }
