@@ -42,8 +42,8 @@ struct Pair {
 }
 
 fn identities() -> [Identity; 2] {
-    let authority = Authority::new().unwrap();
-    [1, 2].map(|number| authority.identity(id(number)).unwrap())
+    let authority = Authority::new().expect("an authority");
+    [1, 2].map(|number| authority.identity(id(number)).expect("an identity"))
 }
 
 impl Pair {
@@ -54,12 +54,12 @@ impl Pair {
         });
         client.knows(&[&server]);
         server.knows(&[&client]);
-        client.call(&server, ECHO, b"").await.unwrap();
+        client.call(&server, ECHO, b"").await.expect("a connection");
         Pair { client, accepted: listen(&server), server }
     }
 
     async fn connect(&mut self, lane: usize) -> (End, End) {
-        (open(&self.client, lane, KIND), self.accepted.recv().await.unwrap())
+        (open(&self.client, lane, KIND), self.accepted.recv().await.expect("a channel"))
     }
 }
 
@@ -70,13 +70,20 @@ fn listen(node: &Node) -> mpsc::UnboundedReceiver<End> {
         let _ = accept.send(End(channel.clone(), events.clone()));
         events
     };
-    node.endpoint.lanes().unwrap().listen(KIND, Box::new(listener));
+    node.endpoint.lanes().expect("lanes").listen(KIND, Box::new(listener));
     accepted
 }
 
 fn open(node: &Node, lane: usize, kind: u8) -> End {
     let events = Arc::<Events>::default();
-    End(node.endpoint.lanes().unwrap().open(lane, id(2), kind, events.clone()).unwrap(), events)
+    End(
+        node.endpoint
+            .lanes()
+            .expect("lanes")
+            .open(lane, id(2), kind, events.clone())
+            .expect("a channel"),
+        events,
+    )
 }
 
 #[test]
