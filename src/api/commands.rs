@@ -9,6 +9,7 @@ use super::response::Response;
 use crate::command::session::{BackupOp, ClientOp, ClusterOp, ConnectionOp, MessageOp, SessionOp};
 use crate::command::spec::{self, Flag, Spec};
 use crate::limits::api::{ARGUMENT_BYTES, BLOCK_MS_MAX, JSON_BYTES_MAX};
+use axum::http::StatusCode;
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use std::fmt;
 
@@ -156,7 +157,15 @@ pub fn pipeline_commands(body: &[u8]) -> Option<(Vec<u8>, usize)> {
 /// memory is reserved first.
 async fn parse_body<T: DeserializeOwned>(request: &mut Request) -> Result<T, Problem> {
     let body = request.body(JSON_BYTES_MAX).await?;
-    request.reserve(json::count_values(&body) * ARGUMENT_BYTES).await?;
+    let ((count, longest), most) = (json::count_values(&body), request.api.shared.arguments_max());
+    if longest > most {
+        let detail = format!(
+            "a command has more than {most} arguments: send fewer at a time, or raise \
+             memory.max_memory"
+        );
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "ERR", detail));
+    }
+    request.reserve(count * ARGUMENT_BYTES).await?;
     json::parse(&body)
 }
 

@@ -156,19 +156,23 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
     }
 }
 
-/// The number of strings, numbers and other plain values in valid JSON, without member names. It
-/// needs no memory, so that a body can be weighed before it is parsed.
-pub(super) fn count_values(body: &[u8]) -> usize {
+/// The number of strings, numbers and other plain values in valid JSON, without member names, and
+/// the most of them in one innermost array. It needs no memory, so that a body can be weighed
+/// before it is parsed.
+pub(super) fn count_values(body: &[u8]) -> (usize, usize) {
     let (mut count, mut is_in_string, mut bytes) = (1, false, body.iter());
+    let (mut before_array, mut longest) = (0, 0);
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),
             b'"' => is_in_string = !is_in_string,
-            b',' if !is_in_string => count += 1,
+            _ if is_in_string => {}
+            b',' => (count, longest) = (count + 1, longest.max(count - before_array)),
+            b'[' => before_array = count - 1,
             _ => {}
         }
     }
-    count
+    (count, longest.max(count - before_array))
 }
 
 #[cfg(test)]
@@ -187,6 +191,6 @@ mod tests {
 
     #[test]
     fn commas_in_strings_are_not_counted() {
-        assert_eq!(count_values(br#"[["a,\",","\\",1],[{"base64":""}]]"#), 4);
+        assert_eq!(count_values(br#"[["a,\",","\\",1],[{"base64":""}]]"#), (4, 3));
     }
 }

@@ -3,6 +3,8 @@
 //! left, so that the memory never runs out and the last connection still gets some. Knows no
 //! connection.
 
+use super::NodeContext;
+use crate::command::Arg;
 use crate::limits::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
     BUFFERS_COMMAND_BYTES_MIN, BUFFERS_COMMAND_PART, BUFFERS_COMMAND_TIMES, BUFFERS_PART,
@@ -79,6 +81,13 @@ impl Left {
     /// Most bytes of an incomplete command.
     pub(crate) fn for_command(self) -> usize {
         bytes(self.bytes.saturating_mul(BUFFERS_COMMAND_TIMES)).max(BUFFERS_COMMAND_BYTES_MIN)
+    }
+}
+
+impl NodeContext {
+    /// A command with more arguments than this does not fit even while the buffers are empty.
+    pub(crate) fn arguments_max(&self) -> usize {
+        Buffers::default().left(self.engine.max_memory()).for_command() / size_of::<Arg>()
     }
 }
 

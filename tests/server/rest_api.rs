@@ -195,6 +195,16 @@ fn long_json_is_written_as_the_client_reads_it() {
 }
 
 #[test]
+fn a_command_that_no_worker_could_hold_is_refused_before_it_is_parsed() {
+    let (node, port) = start(&["memory.max_memory=64MiB"]);
+    let (before, body) =
+        (node.resident_bytes_max(), format!(r#"["MGET"{}]"#, ",1".repeat(6 << 20)));
+    assert_eq!(Http::connect(port).status("POST /v1/commands", &[], &body), 413);
+    let grown = node.resident_bytes_max().saturating_sub(before);
+    assert!(grown < 64 << 20, "{grown} bytes for 12 MiB of JSON");
+}
+
+#[test]
 fn a_single_request_may_exceed_the_memory_bound() {
     let (_node, port) = start(&["memory.max_memory=64MiB"]);
     let commands = vec![format!(r#"["PING"{}]"#, ",1".repeat(600)); 1000];
