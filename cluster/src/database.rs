@@ -172,13 +172,6 @@ impl DatabaseSet {
         DatabaseSet(self.0 & !other.0)
     }
 
-    /// The databases of both sets.
-    #[inline]
-    #[must_use]
-    pub fn union(self, other: DatabaseSet) -> DatabaseSet {
-        DatabaseSet(self.0 | other.0)
-    }
-
     /// The databases in ascending order.
     pub fn iter(self) -> impl Iterator<Item = Database> + Clone {
         Database::all().filter(move |database| self.contains(*database))

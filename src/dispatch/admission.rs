@@ -5,7 +5,6 @@ use super::{Caller, Origin, PausedCommands};
 use crate::command::reply::errors;
 use crate::command::session::{ClientOp, ConnectionOp, MessageOp, NodeOp, SessionOp};
 use crate::command::spec::{Flag, Spec};
-use cluster::database::DatabaseSet;
 use std::borrow::Cow;
 
 /// Whether a command may be executed now.
@@ -43,8 +42,8 @@ pub(super) struct NodeState {
     pub(super) paused: PausedCommands,
     /// Whether the node delays writes, because it saves its data before it ends.
     pub(super) is_held: bool,
-    /// The databases whose writes are delayed, because too many changes wait for replicas.
-    pub(super) backlogged: DatabaseSet,
+    /// Whether the node delays writes, because too many changes wait for replicas.
+    pub(super) is_backlogged: bool,
     /// Why the log cannot be written, if writes are refused because of it.
     pub(super) log_failure: Option<String>,
 }
@@ -106,7 +105,7 @@ pub(super) fn admission(
             if let Some(text) = node.refuses(spec, caller.origin) {
                 return Admission::Refuse(text);
             }
-            let delays_writes = node.is_held || node.backlogged.contains(caller.database);
+            let delays_writes = node.is_held || node.is_backlogged;
             is_paused(node.paused, spec) || delays_writes && is_paused(PausedCommands::Writes, spec)
         }
     };
@@ -246,10 +245,7 @@ mod tests {
 
     #[test]
     fn only_local_writes_wait_for_a_full_backlog() {
-        let node = NodeState {
-            backlogged: [Default::default()].into_iter().collect(),
-            ..NodeState::default()
-        };
+        let node = NodeState { is_backlogged: true, ..NodeState::default() };
         for asker in [CLIENT, PEER] {
             assert_eq!(decide(&node, "set", asker), "wait");
             assert_eq!(decide(&node, "eval", asker), "wait");

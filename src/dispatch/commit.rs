@@ -6,7 +6,6 @@ use crate::clock;
 use crate::limits::{COMMIT_WAIT_MS_MAX, FORWARD_CALL_MS_MAX};
 use crate::wal::log::Log;
 use cluster::control::Position;
-use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::record::Seq;
 use cluster::slot::Group;
@@ -19,8 +18,8 @@ use std::time::Duration;
 pub struct ReplyCondition {
     /// What the replies have had to wait for, if anything.
     waits: Option<Box<Waits>>,
-    /// The databases to which commands wrote, on a node of a cluster.
-    wrote: DatabaseSet,
+    /// Whether a command wrote on a node of a cluster.
+    wrote: bool,
     /// When the first batch began, in monotonic nanoseconds.
     began_nanos: u64,
 }
@@ -118,8 +117,7 @@ impl Dispatch<'_> {
         client: &mut (impl ClientSession + ?Sized),
     ) {
         if self.view.is_some() && writes {
-            self.condition.wrote =
-                self.condition.wrote.union(DatabaseSet::from_iter([group.database()]));
+            self.condition.wrote = true;
             client.note_write(group);
         }
         if self.is_sampled {
@@ -178,12 +176,12 @@ impl ReplyCondition {
     /// The condition of a batch that begins at this monotonic time and has done nothing yet.
     #[inline]
     pub(crate) fn new(began_nanos: u64) -> ReplyCondition {
-        ReplyCondition { waits: None, wrote: DatabaseSet::default(), began_nanos }
+        ReplyCondition { waits: None, wrote: false, began_nanos }
     }
 
     /// Adds the condition of a later batch.
     pub(crate) fn merge(&mut self, later: ReplyCondition) {
-        self.wrote = self.wrote.union(later.wrote);
+        self.wrote |= later.wrote;
         let Some(mut later) = later.waits else { return };
         let waits = self.waits.get_or_insert_default();
         waits.records.append(&mut later.records);
@@ -209,13 +207,13 @@ impl ReplyCondition {
     /// Whether the lease lapsed after a write, so that another node may have been primary.
     #[inline]
     pub(crate) fn wrote_without_lease(&self, view: &ClusterView, now_nanos: u64) -> bool {
-        !self.wrote.is_empty() && !view.was_leased(self.began_nanos, now_nanos)
+        self.wrote && !view.was_leased(self.began_nanos, now_nanos)
     }
 
     /// Whether the caller has to slow down, because it wrote while replicas lag.
     #[inline]
     pub(crate) fn is_throttled(&self, node: &NodeContext) -> bool {
-        node.pressure.is_on() && node.pressure.applies_to(self.wrote)
+        self.wrote && node.pressure.is_on()
     }
 
     /// Whether the replies may be sent now.
@@ -226,7 +224,7 @@ impl ReplyCondition {
         }
         let view = node.views.load();
         let view = view.as_ref().and_then(|view| view.as_deref());
-        let needs_lease = !self.wrote.is_empty() || self.must_wait();
+        let needs_lease = self.wrote || self.must_wait();
         match view.filter(|_| needs_lease) {
             Some(view) if !view.was_leased_since(self.began_nanos) => ReplyState::Lost,
             Some(_) | None => ReplyState::Ready,

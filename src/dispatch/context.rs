@@ -16,7 +16,6 @@ use crate::script::Scripting;
 use crate::trace::Tracer;
 use crate::wal::commits::Commits;
 use crate::wal::log::{Log, LogState};
-use cluster::database::DatabaseSet;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -75,8 +74,7 @@ impl NodeContext {
     }
 
     /// Delays writers because replicas lag, or stops them before their next write.
-    pub(crate) fn set_write_delay(&self, delay_ms: u64, databases: DatabaseSet) {
-        self.pressure.limit_to(databases);
+    pub(crate) fn set_write_delay(&self, delay_ms: u64) {
         self.pressure.set(delay_ms);
         self.status.set_backlogged(delay_ms >= cluster::replication::DELAY_MS_STOPPED);
     }
@@ -92,10 +90,7 @@ impl NodeContext {
             is_loading: flags.is_loading(),
             is_busy: flags.is_busy(),
             is_full: flags.is_full(),
-            backlogged: match flags.is_backlogged() {
-                true => self.pressure.databases(),
-                false => DatabaseSet::default(),
-            },
+            is_backlogged: flags.is_backlogged(),
             ..NodeState::default()
         };
         if flags.is_paused() {

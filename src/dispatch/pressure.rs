@@ -2,7 +2,6 @@
 //! sets the delay.
 
 use crate::limits::WRITE_HOLD_MS_MAX;
-use cluster::database::DatabaseSet;
 use cluster::replication::DELAY_MS_MAX;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,30 +10,12 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub struct WriteDelay {
     delay_ms: AtomicU64,
-    /// A bit for each database whose writers are delayed.
-    databases: AtomicU64,
 }
 
 impl WriteDelay {
     /// Sets the delay in milliseconds.
     pub fn set(&self, delay_ms: u64) {
         self.delay_ms.store(delay_ms, Ordering::Relaxed);
-    }
-
-    /// Delays only the writers of these databases.
-    pub(crate) fn limit_to(&self, databases: DatabaseSet) {
-        self.databases.store(u64::from(databases), Ordering::Relaxed);
-    }
-
-    /// The databases whose writers are delayed.
-    pub(crate) fn databases(&self) -> DatabaseSet {
-        DatabaseSet::try_from(self.databases.load(Ordering::Relaxed)).unwrap_or_default()
-    }
-
-    /// Whether a delay would apply to any of these databases.
-    #[inline]
-    pub(crate) fn applies_to(&self, databases: DatabaseSet) -> bool {
-        u64::from(databases) & self.databases.load(Ordering::Relaxed) != 0
     }
 
     /// Delay of writers in milliseconds; 0: none.

@@ -167,7 +167,7 @@ impl Cluster {
             followers: followers.clone(),
             commits: shared.commits.clone(),
             on_modes: super::modes::follow(&server, &config.data.dir),
-            on_delay: Box::new(move |ms, databases| pressed.set_write_delay(ms, databases)),
+            on_delay: Box::new(move |ms| pressed.set_write_delay(ms)),
             traffic: traffic(shared.clone()),
         })
         .map_err(NodeError::System)?;

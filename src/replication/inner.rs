@@ -219,14 +219,8 @@ impl Inner {
     pub(super) fn tell_delay(&mut self) {
         let mut state = self.shared.lock();
         let of_backlog = state.core.as_ref().map_or(0, Core::delay_ms);
-        let mut longest_ms = 0;
-        let delayed = self.resyncs.iter_mut().filter_map(|((_, group, _), resync)| {
-            let delay_ms = resync.delay_ms(self.backlog_bytes, of_backlog, now());
-            longest_ms = longest_ms.max(delay_ms);
-            (delay_ms > 0).then(|| group.database())
-        });
-        let databases = delayed.collect();
-        state.resync_delay = (longest_ms, databases);
+        let of_resync = |it: &mut Outgoing| it.delay_ms(self.backlog_bytes, of_backlog, now());
+        state.resync_delay_ms = self.resyncs.values_mut().map(of_resync).max().unwrap_or(0);
         state.publish_delay();
     }
 

@@ -73,9 +73,6 @@ pub type Calls = Arc<dyn Fn(NodeId, u8, Bytes) -> Answer + Send + Sync>;
 /// Saves a received copy; see [`ReplicatorOptions::save_copy`].
 pub type SaveCopy = Box<dyn Fn(Group) -> Option<oneshot::Receiver<bool>> + Send>;
 
-/// Receives the delay for each write in milliseconds, and the databases to which it applies.
-pub type OnDelay = Box<dyn Fn(u64, DatabaseSet) + Send>;
-
 /// Settings of replication.
 pub struct ReplicatorOptions {
     /// Settings of the data plane's endpoint.
@@ -112,8 +109,8 @@ pub struct ReplicatorOptions {
     pub commits: Arc<Commits>,
     /// Receives the synchronous databases when they change, before any of them is served.
     pub on_modes: Box<dyn Fn(DatabaseSet) + Send>,
-    /// Called whenever the delay of writers changes.
-    pub on_delay: OnDelay,
+    /// Receives the delay for each write in milliseconds, whenever it changes.
+    pub on_delay: Box<dyn Fn(u64) + Send>,
     /// Returns the node's recent client traffic. Full syncs slow down while it is high.
     pub traffic: Box<dyn Fn() -> Traffic + Send>,
 }
@@ -248,7 +245,7 @@ impl Replicator {
         let (started, begun) = std_mpsc::sync_channel(1);
         let (ends, ended) = oneshot::channel::<()>();
         let (data, of_thread) = (runtime()?, endpoint.clone());
-        let on_delay = Some(std::mem::replace(&mut options.on_delay, Box::new(|_, _| ())));
+        let on_delay = Some(std::mem::replace(&mut options.on_delay, Box::new(drop)));
         let shared = Arc::new_cyclic(|shared| Shared {
             state: Mutex::new(State { on_delay, ..State::default() }),
             released: Default::default(),

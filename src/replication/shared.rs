@@ -13,7 +13,6 @@ use crate::clock;
 use crate::engine::{Engine, LogPiece};
 use crate::peer::{Batch, Lanes};
 use crate::wal::commits::Commits;
-use cluster::database::DatabaseSet;
 use cluster::group_set::GroupSet;
 use cluster::replication::{Flows, Output, Replication};
 use cluster::time::Millis;
@@ -73,11 +72,11 @@ pub(super) struct State {
     pub(super) awaits_log: bool,
     /// Whether a synchronous group has begun to serve, which the data thread has yet to announce.
     pub(super) has_opened: bool,
-    /// The delay of writers that outgoing resyncs need, and their databases.
-    pub(super) resync_delay: (u64, DatabaseSet),
+    /// The delay of writers that outgoing resyncs need.
+    pub(super) resync_delay_ms: u64,
     /// The value last passed to `on_delay`.
-    pub(super) delay: (u64, DatabaseSet),
-    pub(super) on_delay: Option<super::OnDelay>,
+    pub(super) delay_ms: u64,
+    pub(super) on_delay: Option<Box<dyn Fn(u64) + Send>>,
 }
 
 /// The locked state. Waiting clients are woken and packets leave only after it is unlocked.
@@ -172,10 +171,9 @@ impl Shared {
 impl State {
     /// Publishes the delay of writers, if it has changed.
     pub(super) fn publish_delay(&mut self) {
-        let (Some(core), (resync_ms, resyncing)) = (&self.core, self.resync_delay) else { return };
-        let delay = (core.delay_ms().max(resync_ms), core.lagging().union(resyncing));
-        if std::mem::replace(&mut self.delay, delay) != delay {
-            self.on_delay.iter().for_each(|on_delay| on_delay(delay.0, delay.1));
+        let delay_ms = self.core.as_ref().map_or(0, Core::delay_ms).max(self.resync_delay_ms);
+        if std::mem::replace(&mut self.delay_ms, delay_ms) != delay_ms {
+            self.on_delay.iter().for_each(|on_delay| on_delay(delay_ms));
         }
     }
 }

@@ -76,7 +76,7 @@ fn replicator_with(
         followers: Arc::default(),
         commits: Arc::default(),
         on_modes: Box::new(drop),
-        on_delay: Box::new(|_, _| ()),
+        on_delay: Box::new(drop),
         traffic: Box::new(Default::default),
     };
     change(&mut options);

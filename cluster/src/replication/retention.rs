@@ -7,7 +7,6 @@
 use super::led::{Led, Link, LinkState};
 use super::pressure::delay_ms;
 use super::{DELAY_MS_MAX, PRESSED_MS_MAX, Piece, RECEIVER_BYTES_PER_MS_MIN, Replication};
-use crate::database::DatabaseSet;
 use crate::node::NodeId;
 use crate::record::Seq;
 use crate::slot::Group;
@@ -30,8 +29,6 @@ const STALL_MS_MIN: u64 = 300;
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     pub(super) delay_ms: u64,
-    /// The databases that cause the delay.
-    lagging: DatabaseSet,
     /// Retained memory beyond which records are dropped, whichever replica needs them.
     bytes_max: u64,
     /// When the current period of maximum delay began. Replicas are judged at its end.
@@ -57,11 +54,6 @@ impl<P: Piece> Replication<P> {
     /// long before, so it is reached only by writes that were already under way.
     pub fn retain_at_most(&mut self, bytes: u64) {
         self.retention.bytes_max = bytes;
-    }
-
-    /// The databases whose writers get [`Replication::delay_ms`].
-    pub fn lagging(&self) -> DatabaseSet {
-        self.retention.lagging
     }
 
     /// Reports that the node has received another part of a long message.
@@ -96,28 +88,12 @@ impl<P: Piece> Replication<P> {
         let bytes = self.backlog.retained_bytes() + self.lag_bytes(now);
         let largest = self.backlog.largest_retained();
         self.retention.delay_ms = delay_ms(bytes, self.backlog.bytes_max(), largest);
-        self.retention.lagging = match self.retention.delay_ms {
-            0 => DatabaseSet::default(),
-            _ => self.find_lagging(now),
-        };
         if self.retention.delay_ms < DELAY_MS_MAX {
             self.retention.pressed_since = None;
         } else if self.retention.pressed_since.is_none() {
             self.retention.pressed_since = Some(now);
             self.peers.values_mut().for_each(|peer| peer.sent_bytes = 0);
         }
-    }
-
-    fn find_lagging(&self, now: Millis) -> DatabaseSet {
-        let behind = self.needed(Led::is_member, now).filter(|(_, piece)| self.is_old(*piece));
-        let groups = self.backlog.retained_groups().iter().chain(behind.map(|(group, _)| group));
-        groups.map(Group::database).collect()
-    }
-
-    /// Whether a replica that still needs this piece counts as behind.
-    fn is_old(&self, piece: u64) -> bool {
-        piece < self.backlog.start()
-            || self.backlog.bytes_from(piece) > self.backlog.bytes_max() / 4
     }
 
     /// Stops waiting for replicas that have held writers back for a whole period, and taken little.
@@ -128,7 +104,10 @@ impl<P: Piece> Replication<P> {
             return;
         }
         let is_behind = |node: NodeId| {
-            self.needed(|_, other| other == node, now).any(|(_, piece)| self.is_old(piece))
+            self.oldest_needed(|_, other| other == node, now).is_some_and(|piece| {
+                piece < self.backlog.start()
+                    || self.backlog.bytes_from(piece) > self.backlog.bytes_max() / 4
+            })
         };
         let behind: Vec<NodeId> = self.peers.keys().copied().filter(|it| is_behind(*it)).collect();
         for (_, peer) in self.peers.iter_mut().filter(|(node, _)| behind.contains(node)) {
@@ -198,24 +177,20 @@ impl<P: Piece> Replication<P> {
         if self.backlog.bytes() + self.backlog.retained_bytes() <= self.backlog.bytes_max() / 2 {
             return 0;
         }
-        let oldest = self.needed(Led::is_member, now).map(|(_, piece)| piece).min();
-        oldest.map_or(0, |piece| self.backlog.bytes_from(piece))
+        self.oldest_needed(Led::is_member, now).map_or(0, |piece| self.backlog.bytes_from(piece))
     }
 
-    /// Each group's oldest piece that a selected replica needs, if it is streaming and responds.
-    fn needed(
-        &self,
-        selects: impl Fn(&Led, NodeId) -> bool,
-        now: Millis,
-    ) -> impl Iterator<Item = (Group, u64)> {
+    /// The oldest piece that one of the selected replicas needs, if it is streaming and responds.
+    fn oldest_needed(&self, selects: impl Fn(&Led, NodeId) -> bool, now: Millis) -> Option<u64> {
         // Groups outside `restless` are fully acknowledged.
-        self.restless.iter().filter_map(move |group| {
+        let pieces = self.restless.iter().filter_map(|group| {
             let led = self.led.get(group)?;
             let lags = |node| self.acked_by(node, group).is_some_and(|acked| acked < led.last);
             let nodes = led.holders().filter(|node| selects(led, *node) && lags(*node));
             let needs =
                 nodes.filter_map(|it| self.needed_after(it, group, Receivers::Responsive, now));
-            Some((group, self.backlog.find(group, needs.min()?.next())?))
-        })
+            self.backlog.find(group, needs.min()?.next())
+        });
+        pieces.min()
     }
 }

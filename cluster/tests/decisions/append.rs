@@ -68,7 +68,7 @@ fn streaming() -> (Replication<Large>, [Group; 2]) {
     let mut led = Group::all().filter(|group| state.group(*group).primary == Some(member(1)));
     let first = led.next().expect("its share");
     let groups = [first, led.find(|it| !Flows::of(first).contains(*it)).expect("another flow")];
-    let mut primary = Replication::new(member(1), [], 16 << 20);
+    let mut primary = Replication::new(member(1), [], 1 << 30);
     primary.handle(Input::Applied(&state), NOW);
     primary.handle(Input::PeerUp(member(2)), NOW);
     let have = |group| Have { group, epoch: Epoch(1), position: Some(Position::default()) };
@@ -108,13 +108,6 @@ fn a_rewound_flow_repeats_only_what_the_old_stream_has_not_delivered() {
     let late = Message::Ack(vec![Acked { group, epoch: Epoch(1), seq: Seq(1) }]);
     primary.handle(Input::Message(member(2).node, late), NOW);
     assert_eq!(select(&mut primary, Flows::ALL), [(group, 2), (group, 3)]);
-}
-
-#[test]
-fn only_the_lagging_database_is_delayed() {
-    let (mut primary, [group, _]) = streaming();
-    (1..=12).for_each(|seq| primary.logged(Large::new(group, seq, 1 << 20), NOW));
-    assert!(primary.delay_ms() > 0 && primary.lagging().iter().eq([group.database()]));
 }
 
 #[test]
