@@ -12,6 +12,8 @@ pub const COLLECT_RETRY: Duration = Duration::from_micros(100);
 pub const INLINE_BYTES_MAX: usize = 1024 * 1024;
 /// How long a worker waits for a shard in order to apply a record.
 pub const INLINE_SHARD_WAIT: Duration = Duration::from_millis(1);
+/// How long a worker applies one message, including those waits, by the coarse clock.
+pub const INLINE_APPLY_NANOS_MAX: u64 = 10_000_000;
 /// Most threads that collect and apply what is beyond these bounds. Further work waits for them.
 pub const POOL_THREADS_MAX: usize = 32;
 /// Records are queued on a channel while less than this waits there.

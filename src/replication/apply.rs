@@ -7,7 +7,9 @@ use super::prefetch::prefetched;
 use super::shared::{Locked, Shared, State, now};
 use crate::clock;
 use crate::engine::Followed;
-use crate::limits::flows::{ACK_BYTES, ACK_DELAY_MS_MAX, INLINE_SHARD_WAIT};
+use crate::limits::flows::{
+    ACK_BYTES, ACK_DELAY_MS_MAX, INLINE_APPLY_NANOS_MAX, INLINE_SHARD_WAIT,
+};
 use bytes::Bytes;
 use cluster::group_set::GroupSet;
 use cluster::message::STREAM_SALT;
@@ -170,7 +172,12 @@ impl Shared {
         let wait = if applier == Applier::Driver { INLINE_SHARD_WAIT } else { SHARD_WAIT };
         let mut outcome =
             Outcome { applied: Vec::with_capacity(records.len()), ..Outcome::default() };
+        let deadline = clock::tick() + INLINE_APPLY_NANOS_MAX;
         for Record { header, payload } in prefetched(engine, records.into_iter()) {
+            if applier == Applier::Driver && clock::tick() > deadline {
+                outcome.progress = Progress::Blocked;
+                break;
+            }
             let group = header.group;
             if outcome.skipped.contains(group)
                 || outcome.held_shards.contains(&engine.shard_of_group(group))

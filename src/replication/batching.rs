@@ -93,11 +93,18 @@ impl Shared {
 
     /// Collects and sends the new records without blocking.
     pub(super) fn send_batch(self: &Arc<Shared>) {
-        let reasons = self.batching.pending.swap(0, AcqRel);
         // Collecting encodes large collections, which can take a second.
-        if self.engine.log_bytes() <= INLINE_BYTES_MAX as u64 {
-            self.send_collected(reasons, self.collect(Collect::Immediate));
-        } else if self.batching.is_in_pool.swap(true, AcqRel) {
+        if self.engine.log_bytes() > INLINE_BYTES_MAX as u64 {
+            return self.send_batch_from_pool();
+        }
+        let reasons = self.batching.pending.swap(0, AcqRel);
+        self.send_collected(reasons, self.collect(Collect::Immediate));
+    }
+
+    /// Has the new records collected and sent by a thread that may wait.
+    pub(super) fn send_batch_from_pool(self: &Arc<Shared>) {
+        let reasons = self.batching.pending.swap(0, AcqRel);
+        if self.batching.is_in_pool.swap(true, AcqRel) {
             self.send_collected(reasons, None);
         } else {
             let shared = self.clone();

@@ -2,7 +2,7 @@
 //! thread leaves it alone: full syncs pause, and role changes wait here in order.
 
 use super::inner::Inner;
-use crate::engine::{Collect, Engine};
+use crate::engine::Engine;
 use crate::limits::{REPLICATION_SHARD_WAIT_MS_MAX, WAL_HELD_SHARD_WAIT_MS};
 use cluster::replication::Output;
 use cluster::slot::Group;
@@ -116,7 +116,7 @@ impl Inner {
         }
         let has_released = self.busy.release(&self.engine);
         self.shared.lock().held_shards.retain(|shard| self.engine.peek(*shard).is_none());
-        self.shared.collect(Collect::Waiting);
+        self.shared.send_batch_from_pool();
         has_released
     }
 

@@ -486,6 +486,8 @@ impl Drive {
         change: impl FnOnce(&mut Inner) -> T,
     ) -> T {
         let _exclusion = self.0.borrow().exclude(group);
+        // A failed record cancels a staged resync, which must happen before its end is accepted.
+        self.0.borrow_mut().handle_rejected();
         let result = change(&mut self.0.borrow_mut());
         self.pump();
         result

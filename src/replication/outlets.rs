@@ -3,13 +3,15 @@
 
 use super::channels::RECORDS;
 use super::shared::{Core, Locked, Shared, State, now};
-use crate::limits::flows::{CHANNEL_AHEAD_BYTES, COPIED_BYTES_MAX, REASSIGN_MS_MIN};
+use crate::limits::flows::{
+    CHANNEL_AHEAD_BYTES, COPIED_BYTES_MAX, INLINE_BYTES_MAX, REASSIGN_MS_MIN,
+};
 use crate::limits::{REPLICATION_AHEAD_BYTES, REPLICATION_REOPEN_MS};
 use crate::peer::{Channel, ChannelHandler, Driver, PeerError, Sender};
 use bytes::Bytes;
 use cluster::message::{Message, STREAM_SALT};
 use cluster::node::NodeId;
-use cluster::record::select::Selection;
+use cluster::record::select::{OpenSelection, Selection};
 use cluster::replication::Flows;
 use cluster::time::Millis;
 use std::cell::RefCell;
@@ -71,6 +73,23 @@ impl Sink {
             Sink::Stream(sender) => sender.queued_bytes(),
             Sink::Channel(channel) => channel.watch_queue(CHANNEL_AHEAD_BYTES),
         }
+    }
+
+    /// Finishes and sends a frame, if there is one, and returns the length of the queue.
+    fn transmit(
+        &self,
+        selection: &mut Selection<Bytes>,
+        frame: Option<OpenSelection>,
+        requests_ack: bool,
+    ) -> Result<usize, PeerError> {
+        if let Some(frame) = frame {
+            selection.finish(frame, STREAM_SALT);
+            self.send(selection)?;
+        }
+        if let (Sink::Channel(channel), true) = (self, requests_ack) {
+            channel.send(&[&Message::AckRequest.to_bytes()])?;
+        }
+        Ok(self.queued_bytes())
     }
 
     /// Sends the selected records, and clears the selection.
@@ -135,6 +154,14 @@ impl Outlets {
 }
 
 impl State {
+    fn lose_sink(&mut self, node: NodeId, sink: &Arc<Sink>) {
+        if let Sink::Channel(channel) = &**sink {
+            return self.lose_outlet(channel);
+        }
+        let session = &mut self.streams.of(node).session;
+        session.is_broken |= session.outlets.list.iter().any(|outlet| outlet.uses(sink));
+    }
+
     /// Handles the end of a channel. Its flows continue on a new one, and no others are affected.
     fn lose_outlet(&mut self, channel: &Channel) {
         let mut outlets = self.streams.of(channel.node()).session.outlets.list.iter_mut();
@@ -157,7 +184,8 @@ impl Shared {
             after = Excluded(node);
             let mut index = 0;
             while let Some(sink) = self.next_outlet(state, node, &mut index, awaited) {
-                has_sent |= SELECTION.with_borrow_mut(|it| fill(state, node, &sink, it));
+                has_sent |=
+                    SELECTION.with_borrow_mut(|it| fill(self, state, (node, &sink), None, it));
             }
         }
         has_sent
@@ -202,14 +230,20 @@ impl Shared {
 }
 
 /// Sends on a busy outlet until it is full or has no more records, and returns whether it had any.
+/// `sent` is the result of a [`Sink::transmit`] from which it continues.
 fn fill(
+    shared: &Arc<Shared>,
     locked: &mut Locked<'_>,
-    node: NodeId,
-    sink: &Arc<Sink>,
+    (node, sink): (NodeId, &Arc<Sink>),
+    mut sent: Option<Result<usize, PeerError>>,
     selection: &mut Selection<Bytes>,
 ) -> bool {
-    let (mut has_sent, mut measured) = (false, None);
+    let mut has_sent = false;
     loop {
+        let Ok(measured) = sent.take().transpose() else {
+            locked.lose_sink(node, sink);
+            return has_sent;
+        };
         let State { core: Some(core), streams, .. } = &mut **locked else { return has_sent };
         let mut outlets = streams.of(node).session.outlets.list.iter_mut();
         let Some(outlet) = outlets.find(|outlet| outlet.uses(sink)) else { return has_sent };
@@ -230,25 +264,16 @@ fn fill(
         }
         has_sent |= frame.is_some();
         outlet.has_sent = (outlet.has_sent || frame.is_some()) && !requests_ack;
-        let sent = locked.unlocked(|| {
-            if let Some(frame) = frame {
-                selection.finish(frame, STREAM_SALT);
-                sink.send(selection)?;
-            }
-            if let (Sink::Channel(channel), true) = (&**sink, requests_ack) {
-                channel.send(&[&Message::AckRequest.to_bytes()])?;
-            }
-            Ok::<_, PeerError>(sink.queued_bytes())
-        });
-        match (sent, &**sink) {
-            (Ok(queued_bytes), _) => measured = Some(queued_bytes),
-            (Err(_), Sink::Channel(channel)) => locked.lose_outlet(channel),
-            (Err(_), Sink::Stream(_)) => {
-                let session = &mut locked.streams.of(node).session;
-                session.is_broken |= session.outlets.list.iter().any(|outlet| outlet.uses(sink));
-                return has_sent;
-            }
+        if selection.len() > INLINE_BYTES_MAX {
+            // Its checksum takes long. The outlet stays busy meanwhile.
+            let (own, sink, mut large) = (shared.clone(), sink.clone(), std::mem::take(selection));
+            shared.pool.spawn_blocking(move || {
+                let sent = sink.transmit(&mut large, frame, requests_ack);
+                fill(&own, &mut own.lock(), (node, &sink), Some(sent), &mut large);
+            });
+            return true;
         }
+        sent = Some(locked.unlocked(|| sink.transmit(selection, frame, requests_ack)));
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::LogPiece;
 use crate::engine::{Engine, ShardGuard};
+use crate::limits::LOG_POSTPONED_BYTES;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::Ordering;
 
@@ -51,7 +52,10 @@ impl Engine {
     ) -> Vec<usize> {
         let lock = |shard| match mode {
             Collect::Waiting => self.try_lock_in_turn(shard),
-            Collect::Immediate => self.spin_for_lock(shard),
+            // A command may just have left a large collection to encode.
+            Collect::Immediate => {
+                self.spin_for_lock(shard).filter(|_| self.log_bytes() < LOG_POSTPONED_BYTES)
+            }
         };
         self.take_log_with(lock, spare, pieces)
     }
