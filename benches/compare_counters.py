@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -13,6 +14,7 @@ from pathlib import Path
 SYSTEM_CALLS = "raw_syscalls:sys_enter"
 # The functions through which Rust allocates from mimalloc, which is linked statically.
 ALLOCATOR_FUNCTIONS = ("mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned")
+IDLE_SECONDS = 0.5
 PERF_SECONDS_MAX = 60
 probe_groups = (f"crabcache_{os.getpid()}_{number}" for number in count())
 
@@ -73,7 +75,21 @@ def allocation_event(stack: ExitStack, program: str) -> str | None:
 
 
 def events_per_request(event: str, pids: list[int], load: Callable[[], int]) -> float:
-    """Counts an event in these processes during `load`, which returns its number of requests."""
+    """Counts the events that `load` adds to those of the idle processes. It returns its number of requests."""
+
+    def rest() -> int:
+        time.sleep(IDLE_SECONDS)
+        return 0
+
+    # Work that an earlier load has left must not count as idle work.
+    rest()
+    idle, _ = rates(event, pids, rest)
+    loaded, requests = rates(event, pids, load)
+    return max(loaded - idle, 0) / requests
+
+
+def rates(event: str, pids: list[int], load: Callable[[], int]) -> tuple[float, float]:
+    """Events and requests per second during `load`."""
     # perf counts while its command runs. Once `cat` echoes a line, counting has begun.
     words = ["perf", "stat", "-x,", "-e", event, "-p", ",".join(map(str, pids)), "--", "cat"]
     pipe = subprocess.PIPE
@@ -81,9 +97,10 @@ def events_per_request(event: str, pids: list[int], load: Callable[[], int]) -> 
         assert process.stdin and process.stdout
         print(file=process.stdin, flush=True)
         process.stdout.readline()
-        requests = load()
+        began, requests = time.monotonic(), load()
+        seconds = time.monotonic() - began
         report = process.communicate(timeout=PERF_SECONDS_MAX)[1]
     totals = [int(first) for line in report.splitlines() if (first := line.split(",")[0]).isdigit()]
     if not totals:
         raise SystemExit(f"perf did not count {event}: {report}")
-    return sum(totals) / requests
+    return sum(totals) / seconds, requests / seconds
