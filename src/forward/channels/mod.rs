@@ -17,5 +17,5 @@ pub(super) use server::listen;
 const REQUESTS: u8 = 1;
 const LONG_REPLIES: u8 = 2;
 
-/// Requests and short replies go before bulk data.
+/// The same as that of records, so that a flood of one kind cannot starve the other.
 const PRIORITY: i32 = 1;

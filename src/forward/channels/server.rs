@@ -211,6 +211,7 @@ impl Requester {
         if channel.is_none() && self.channel.is_connected() {
             let handler = Arc::new(Handler(self.clone()));
             *channel = self.channel.open_sibling(LONG_REPLIES, handler).ok();
+            channel.iter().for_each(|channel| channel.set_priority(PRIORITY));
         }
         if channel.as_ref().is_some_and(|channel| channel.send_shared(parts).is_ok()) {
             self.long_queued.fetch_add(1, Ordering::Relaxed);
