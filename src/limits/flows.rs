@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Records that nobody waits for leave this long after the previous batch, …
-pub const BATCH_DELAY: Duration = Duration::from_millis(1);
+pub const BATCH_DELAY: Duration = Duration::from_millis(2);
 /// … or once their complete frames have this size.
 pub const BATCH_BYTES: u64 = 48 * 1024;
 /// The interval at which a locked shard is tried again while a client waits for its records.
