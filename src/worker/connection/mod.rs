@@ -62,8 +62,6 @@ pub(crate) struct Connection {
     entry: Entry,
     /// Its index in the list of its worker.
     index: u32,
-    /// Round of the log in which it last requested a wake-up.
-    gate_round: u64,
 }
 
 /// A connection's place on its worker, which is released when it ends or moves. It has none while
@@ -88,7 +86,6 @@ impl Connection {
         Connection {
             socket,
             index: worker.connections.reserve() as u32,
-            gate_round: 0,
             place: Registration::new(&worker),
             entry,
             worker,
@@ -332,7 +329,7 @@ impl Connection {
             if let Some(log) = &worker.shared.log
                 && worker.gate.is_full(log, &worker.shared)
             {
-                worker.gate.wait(self.index as usize, &mut self.gate_round);
+                worker.gate.wait(self.index as usize, &mut self.state.rare.gate_round);
                 log.ring();
                 return Break(Pause::Event);
             }
@@ -340,7 +337,7 @@ impl Connection {
         };
         match worker.gate.look(held, &worker.shared) {
             ReplyState::Waiting => {
-                worker.gate.wait(self.index as usize, &mut self.gate_round);
+                worker.gate.wait(self.index as usize, &mut self.state.rare.gate_round);
                 return Break(Pause::Event);
             }
             ReplyState::Lost => return Break(Pause::Gone),

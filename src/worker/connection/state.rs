@@ -55,6 +55,10 @@ pub(crate) struct ConnectionState {
 /// The part of a connection's state that the hot path does not read.
 pub(crate) struct RareState {
     pub(crate) settings: Settings,
+    /// Round of the log in which it last requested a wake-up.
+    pub(crate) gate_round: u64,
+    /// When its current wait for a primary began, in monotonic nanoseconds.
+    pub(crate) primary_wait_nanos: u64,
     /// Its user, unless that is unrestricted. Each batch clones the `Rc`, which unlike the shared
     /// `Arc` causes no traffic between cores.
     #[expect(clippy::redundant_allocation, reason = "the count of the `Rc` is not shared")]
@@ -80,6 +84,8 @@ impl ConnectionState {
             node_flags: NodeFlags::default(),
             rare: Box::new(RareState {
                 settings,
+                gate_round: 0,
+                primary_wait_nanos: 0,
                 user: None,
                 rate_limits: None,
                 has_silent_request: true,

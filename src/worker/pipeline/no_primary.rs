@@ -10,8 +10,7 @@ use crate::worker::connection::Connection;
 pub(crate) enum Patience {
     #[default]
     NotWaiting,
-    /// Since this time, in monotonic nanoseconds.
-    Waiting(u64),
+    Waiting,
     /// The commands of the next batch fail if they have no primary.
     Exhausted,
 }
@@ -45,13 +44,16 @@ impl Connection {
         // A reply that has begun cannot fail without closing the connection, so it always waits.
         let client = if self.state.postponed.is_some() { 0 } else { self.state.session.client.id };
         let now = clock::monotonic_nanos();
-        let since = if let Patience::Waiting(since) = self.state.patience { since } else { now };
+        if self.state.patience != Patience::Waiting {
+            self.state.rare.primary_wait_nanos = now;
+        }
+        let since = self.state.rare.primary_wait_nanos;
         let Some(step) = shared.views.primary_waits.step(client, &[Awaited::Unrouted], since, now)
         else {
             self.state.patience = Patience::Exhausted;
             return;
         };
-        self.state.patience = Patience::Waiting(since);
+        self.state.patience = Patience::Waiting;
         let waiting = self.waiting();
         let changed = tokio::time::timeout(step, shared.views.changed());
         tokio::pin!(changed);
