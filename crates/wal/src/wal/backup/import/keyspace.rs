@@ -283,7 +283,9 @@ mod tests {
             }
         }
         let Ok(Reply::Array(names)) = model.run(&words("KEYS *"), clocks) else { panic!("a list") };
-        assert_eq!(keyspace.finish(clocks).unwrap().0, names.len() as u64);
+        // Values that were unloaded before their TTL ended are left out by the present time.
+        clocks.now = clocks.replay;
+        assert_eq!(keyspace.finish(clocks).unwrap().1, names.len() as u64);
         let content = |key: StoredKey| (rdb::load(&key.payload.unwrap()).unwrap(), key.deadline_ms);
         let mut cursor = 0;
         while let Some(key) = keyspace.next_key(0, &mut cursor, clocks).unwrap() {
