@@ -1,7 +1,7 @@
 //! Copies on other nodes as clients and operators meet them: WAIT, a copy that answers nothing, a
 //! disk that is damaged. Real nodes as processes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use testkit::mount::Mount;
 use testkit::nodes::{Nodes, answered, check_answered};
 use testkit::{Client, eventually};
@@ -245,31 +245,50 @@ fn metric(nodes: &Nodes, number: u16, name: &str) -> u64 {
     line.expect("a metric").parse().expect("a number")
 }
 
-#[test]
-fn a_full_disk_stops_writes_and_nothing_else() {
-    const MIB: u64 = 1024 * 1024;
+/// Starts three nodes, of which node 3 has a file system of its own.
+fn start_with_small_disk() -> Option<(Mount, Nodes)> {
     // Without the ballast, it must hold all the records that the node has missed.
-    let Some(mount) = Mount::new("size=96m") else { return };
+    let mount = Mount::new("size=96m")?;
     let sets = ["wal.policy=async", "wal.segment_bytes=1MiB", "wal.buffer_bytes=1MiB"];
     let folder = format!("data.dir={}", mount.path().join("data").display());
     let nodes = Nodes::start_with(3, &sets, (3, &folder));
+    Some((mount, nodes))
+}
+
+/// Fills the small disk with a ballast file, and returns its path.
+fn fill(mount: &Mount) -> PathBuf {
     let ballast = mount.path().join("ballast");
-    // Until there is no space.
-    let filled = std::fs::write(&ballast, vec![1; 96 << 20]);
-    assert!(filled.is_err());
+    assert!(std::fs::write(&ballast, vec![1; 96 << 20]).is_err());
+    ballast
+}
+
+/// How often node 3 has left the Raft group because it could not write its store.
+fn raft_store_failures(nodes: &Nodes) -> usize {
+    nodes.said(3).matches("the control store cannot be written").count()
+}
+
+#[test]
+fn a_full_disk_stops_writes_and_nothing_else() {
+    const MIB: u64 = 1024 * 1024;
+    let Some((mount, nodes)) = start_with_small_disk() else { return };
+    let ballast = fill(&mount);
     let (mut client, value) = (nodes.plain(1), "v".repeat(50_000));
     let mut refused = 0;
     for i in 0..1000 {
         client.send_command(&["SET", &key(i % 300), &value]);
         let line = client.line();
-        // Until the first write has failed, some wait for the disk.
-        let known = ["+OK", "-MISCONF ", "-TRYAGAIN "];
-        assert!(known.iter().any(|start| line.starts_with(start)), "{line}");
+        let is_any_of = |starts: &[&str]| starts.iter().any(|start| line.starts_with(start));
+        if is_any_of(&["-CLUSTERDOWN ", "-UNCERTAIN "]) {
+            // With the long lease of this cluster, a failover takes longer than a command waits.
+            assert!(raft_store_failures(&nodes) > 0, "{line}");
+        } else {
+            // Until the first write has failed, some wait for the disk.
+            assert!(is_any_of(&["+OK", "-MISCONF ", "-TRYAGAIN "]), "{line}");
+        }
         refused += u32::from(line != "+OK");
     }
     // Others take over its groups as soon as its Raft log cannot be written either.
-    let is_served = nodes.said(3).contains("the control store cannot be written");
-    assert!(refused > 100 || is_served, "{refused} writes were refused");
+    assert!(refused > 100 || raft_store_failures(&nodes) > 0, "{refused} writes were refused");
     let mut there = nodes.client(3);
     there.check(&["PING"], "+PONG\r\n");
     // Others go on to send it records of 30 MB and more.
@@ -284,6 +303,32 @@ fn a_full_disk_stops_writes_and_nothing_else() {
             client.line() == "+OK"
         })
     });
+}
+
+#[test]
+fn a_node_that_cannot_write_its_raft_log_is_failed_over_until_it_has_space() {
+    let Some((mount, nodes)) = start_with_small_disk() else { return };
+    let mut client = nodes.plain(1);
+    write_copied(&mut client, 100, "before", 1);
+    let ballast = fill(&mount);
+    // Libraries are stored in the Raft log, and this one exceeds the free pages of its file.
+    let function = "redis.register_function('f', function() return 1 end)";
+    let library = format!("#!lua name=large\n{function}\n-- {}", "x".repeat(100_000));
+    eventually("the Raft store fails", || {
+        client.send_command(&["FUNCTION", "LOAD", "REPLACE", &library]);
+        if client.line() == "$5" {
+            client.expect("large\r\n");
+        }
+        raft_store_failures(&nodes) > 0
+    });
+
+    read(&mut client, 100, "before");
+    write(&mut client, 100, "during");
+    assert_eq!(raft_store_failures(&nodes), 1, "the node rejoined while its disk was full");
+
+    std::fs::remove_file(&ballast).expect("removed");
+    nodes.until_well();
+    read(&mut nodes.plain(3), 100, "during");
 }
 
 mod quiet {

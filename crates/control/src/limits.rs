@@ -107,6 +107,8 @@ pub const CONTROL_CONFLICT_LINGER_MS: u64 = 2000;
 pub const VOTER_LAG_ENTRIES_MAX: u64 = 64;
 /// Wait before the control store is opened again after it failed.
 pub const CONTROL_REOPEN_MS: u64 = 1000;
+/// Free disk space that the control store needs before it is opened again.
+pub const CONTROL_REOPEN_FREE_BYTES: usize = 1024 * 1024;
 /// Time between two messages that show other nodes this one's wall clock.
 pub const CLOCK_SENT_MS: u64 = 5000;
 /// Pause between two censuses for each member, since asking one costs a TLS handshake.

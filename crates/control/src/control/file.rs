@@ -5,12 +5,12 @@ use super::full::Fillable;
 use super::inspect::{inspect, is_unfinished};
 use super::{BadDisk, DiskError};
 use crate::folder;
-use crate::limits::CONTROL_DISK_CACHE_BYTES;
+use crate::limits::{CONTROL_DISK_CACHE_BYTES, CONTROL_REOPEN_FREE_BYTES};
 use crate::logging;
 use redb::Database;
 use redb::backends::FileBackend;
 use std::fs::{self, File, TryLockError};
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -20,6 +20,8 @@ const NAME: &str = "raft.redb";
 const NAME_NEW: &str = "raft.redb.new";
 /// The name of one that was damaged, for people: nothing reads it.
 const NAME_DAMAGED: &str = "raft.redb.damaged";
+/// The name of the temporary file that tests for free space.
+const NAME_PROBE: &str = "raft.redb.probe";
 
 /// Where a store's file is.
 pub(super) struct Location {
@@ -70,6 +72,19 @@ impl Location {
             logging::warn!(%error, "cannot keep a backup of the damaged control store");
         }
         self.make(&fill)
+    }
+
+    /// Checks that the file can grow. Writing a probe also detects quotas and read-only mounts.
+    ///
+    /// # Errors
+    /// If the probe cannot be written.
+    pub(super) fn check_space(&self) -> io::Result<()> {
+        fs::create_dir_all(&self.folder)?;
+        let path = self.folder.join(NAME_PROBE);
+        let probe = folder::private_file().open(&path)?;
+        fs::remove_file(&path)?;
+        probe.write_all_at(&vec![0xff; CONTROL_REOPEN_FREE_BYTES], 0)?;
+        probe.sync_data()
     }
 
     /// Makes the file under another name first: a start that is cut short leaves nothing that the

@@ -99,7 +99,7 @@ pub(super) fn run(
             End::Failed(reason) => {
                 logging::error!(reason, "the control plane stopped; restarting it");
                 around.shared.trouble(Some(reason.clone()));
-                if around.wait(&reason) {
+                if around.wait_for_space(&reason) {
                     return;
                 }
             }
@@ -109,6 +109,13 @@ pub(super) fn run(
 
 fn system(error: &dyn std::fmt::Display) -> StartError {
     StartError::System(error.to_string())
+}
+
+fn unwritable(error: &dyn std::fmt::Display) -> String {
+    format!(
+        "cannot write the control store: {error}; until this is fixed, the node neither votes nor \
+         serves clients"
+    )
 }
 
 fn config() -> Config {
@@ -201,10 +208,7 @@ impl Surviving {
         let Opened { core, disk, thread } = opened;
         let end = runtime.block_on(async {
             let end = match (self.serve(&core).await, disk.failure()) {
-                (End::Failed(_), Some(reason)) => End::Failed(format!(
-                    "cannot write the control store: {reason}; until this is fixed, the node \
-                     neither votes nor serves clients"
-                )),
+                (End::Failed(_), Some(reason)) => End::Failed(unwritable(&reason)),
                 (end, _) => end,
             };
             if let Some(raft) = core.raft() {
@@ -257,8 +261,22 @@ impl Surviving {
         }
     }
 
-    /// Waits before the next run, and returns whether to stop instead. Requests are refused
-    /// meanwhile with the reason.
+    /// Waits until the store can grow, and returns whether to stop instead. A store opens even on a
+    /// full disk, by reusing its free pages. The node would then look alive for a moment and could
+    /// depose the leader. Both can delay the failover of its groups.
+    fn wait_for_space(&mut self, reason: &str) -> bool {
+        let place = StoreLocation::of(&self.options.store);
+        let mut reason = reason.to_owned();
+        while !self.wait(&reason) {
+            let StoreLocation::File(location) = &place else { return false };
+            let Err(error) = location.check_space() else { return false };
+            reason = unwritable(&error);
+            self.shared.trouble(Some(reason.clone()));
+        }
+        true
+    }
+
+    /// Pauses, and returns whether to stop. Requests are refused meanwhile with the reason.
     fn wait(&mut self, reason: &str) -> bool {
         let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return true };
         let pause = Duration::from_millis(CONTROL_REOPEN_MS);
