@@ -2,6 +2,8 @@
 //! no sockets, clocks, threads or randomness.
 
 #[doc(hidden)]
+pub mod bits;
+#[doc(hidden)]
 pub mod call;
 pub mod control;
 pub mod database;

@@ -149,12 +149,12 @@ impl Exchange {
 
     /// Sends commands that may be executed twice, until they are done or the time is over.
     pub(super) async fn forward_until_done(&self, unit: Unit<'_>) -> Bytes {
-        let mut patience = RetryDeadline::new(unit.client);
+        let patience = RetryDeadline::new(unit.client);
         loop {
             let outcome = self.round(std::slice::from_ref(&unit)).await.pop();
             match outcome.unwrap_or_else(|| Err(NotDone::failed(NONSENSE))).or_else(harmless) {
                 Ok(reply) => return reply,
-                Err(text) if !self.pause(&mut patience).await => return error(&text),
+                Err(text) if !self.pause(&patience).await => return error(&text),
                 Err(_) => {}
             }
         }
@@ -162,7 +162,7 @@ impl Exchange {
 
     /// Waits for a change of the cluster for a while, and returns whether there is time for another
     /// round.
-    pub(super) async fn pause(&self, patience: &mut RetryDeadline) -> bool {
+    pub(super) async fn pause(&self, patience: &RetryDeadline) -> bool {
         self.pause_for(patience, &[Awaited::AllPrimaries]).await
     }
 
@@ -494,16 +494,19 @@ impl Request {
         }
     }
 
+    fn owner(&self, view: Option<&ClusterView>, place: usize) -> Option<NodeId> {
+        view?.topology().owner(self.group(place)?)
+    }
+
     /// The primaries of the commands in `open`.
     fn awaited(&self, view: Option<&ClusterView>, open: &[usize]) -> Vec<Awaited> {
-        let owner = |place: &usize| view?.topology().owner(self.group(*place)?);
-        open.iter().map(owner).map(Awaited::Primary).collect()
+        open.iter().map(|place| Awaited::Primary(self.owner(view, *place))).collect()
     }
 
     /// Distributes the commands in `open` to nodes. Those on the same group stay together, in
     /// order.
     fn loads(&self, view: Option<&ClusterView>, open: &[usize]) -> Vec<Load<'_>> {
-        let owner = |place: usize| view?.topology().owner(self.group(place)?);
+        let owner = |place| self.owner(view, place);
         let first = open.first().and_then(|place| owner(*place));
         if self.requests.len() < FORWARD_CALL_BYTES_MAX
             && open.len() == self.commands.len()

@@ -58,7 +58,7 @@ impl Exchange {
         // Repeating a flush could erase writes that were acknowledged after the first one.
         let is_sync_write = spec.is_write() && self.look().is_some_and(|view| view.has_sync(&left));
         let mut replies = Vec::new();
-        let mut patience = RetryDeadline::new(command.caller.id);
+        let patience = RetryDeadline::new(command.caller.id);
         loop {
             let owned = self.look().map(|view| by_owner(&view, &left)).unwrap_or_default();
             let units: Vec<Unit<'_>> = owned.into_iter().map(|(_, g)| unit(command, g)).collect();
@@ -77,7 +77,7 @@ impl Exchange {
             if left.is_empty() {
                 return Ok(replies);
             }
-            if !self.pause(&mut patience).await {
+            if !self.pause(&patience).await {
                 return Err(error(if is_sync_write && !replies.is_empty() {
                     PARTLY_DONE
                 } else {
@@ -121,7 +121,7 @@ impl Exchange {
     /// One step of SCAN on the primary of a group. Also returns the last of the following groups
     /// with the same primary.
     async fn scan_run(&self, command: &Request, request: Vec<u8>, group: Group) -> (Bytes, Group) {
-        let mut patience = RetryDeadline::new(command.caller.id);
+        let patience = RetryDeadline::new(command.caller.id);
         loop {
             let groups = self.look().map(|view| run_from(&view, group)).unwrap_or_default();
             let last = groups.iter().last().unwrap_or(group);
@@ -129,7 +129,7 @@ impl Exchange {
             let Some(outcome) = self.round(&[unit]).await.pop() else { continue };
             let reply = match outcome.or_else(harmless) {
                 Ok(reply) => moved_on(&reply, last).unwrap_or_else(|| error(NONSENSE)),
-                Err(text) if !self.pause(&mut patience).await => error(&text),
+                Err(text) if !self.pause(&patience).await => error(&text),
                 Err(_) => continue,
             };
             return (reply, last);

@@ -48,7 +48,7 @@ impl Shared {
         }));
         if let Some(lanes) = &self.lanes {
             let shared = self.clone();
-            lanes.set_hook(Box::new(move |_| shared.send_batch_if_due()));
+            lanes.set_hook(Box::new(move || shared.send_batch_if_due()));
         }
     }
 

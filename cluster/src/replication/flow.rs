@@ -4,6 +4,7 @@
 //! about flows: a replica accepts the next record of a group from any stream, and ignores records
 //! that it already has.
 
+use crate::bits::set_bits;
 use crate::slot::{GROUPS, GROUPS_WITH_PINNED, Group};
 
 /// Number of flows of database 0.
@@ -48,12 +49,8 @@ impl Flows {
         self.0 & other.0 != 0
     }
 
-    fn indexes(mut self) -> impl Iterator<Item = usize> {
-        std::iter::from_fn(move || {
-            let index = self.0.trailing_zeros() as usize;
-            self.0 &= self.0.checked_sub(1)?;
-            Some(index)
-        })
+    fn indexes(self) -> impl Iterator<Item = usize> {
+        set_bits(self.0.into())
     }
 }
 

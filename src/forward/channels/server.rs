@@ -76,7 +76,7 @@ struct Handler(Arc<Requester>);
 impl ChannelHandler for Handler {
     fn on_event(&self, _: &Channel, driver: Driver) {
         match driver {
-            Driver::Worker(_) => {
+            Driver::Worker => {
                 let _timers = self.0.background.enter();
                 self.0.turn();
             }

@@ -16,6 +16,7 @@ use crate::peer::Driver;
 use crate::worker::Worker;
 use crate::worker::connection::gate;
 use crate::worker::connection::socket::Ready;
+use cluster::bits::set_bits;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Token};
@@ -196,16 +197,14 @@ impl EventLoop {
         self.signals.take(ROUND);
         let lanes = worker.shared.others.lanes.get();
         let _batch = lanes.map(|lanes| lanes.begin_round(worker.index));
-        let driver = Driver::Worker(worker.index);
         round(worker, &self.events, &mut self.ahead);
         let mut ready_lanes = 0;
         for event in self.events.iter().filter(|event| event.token().0 >= lanes::FIRST_TOKEN) {
             ready_lanes |= lanes::bit_of(event.token());
             self.needs_runtime |= event.token() == LISTENER_TOKEN;
         }
-        while let (Some(lanes), 1..) = (lanes, ready_lanes) {
-            lanes.turn(ready_lanes.trailing_zeros() as usize, driver);
-            ready_lanes &= ready_lanes - 1;
+        if let Some(lanes) = lanes {
+            set_bits(ready_lanes).for_each(|lane| lanes.turn(lane, Driver::Worker));
         }
         self.poll_tasks();
         worker.connections.swap_woken(&mut self.woken);

@@ -9,6 +9,7 @@
 
 use super::{Engine, Key, Store, prefetch};
 use crate::limits::BATCH_COMMANDS_MAX;
+use cluster::bits::set_bits;
 use cluster::slot::Group;
 use smallvec::SmallVec;
 use std::ptr;
@@ -132,12 +133,12 @@ impl<'e> Prefetcher<'e> {
     #[inline(always)]
     fn stage(&mut self, bins: &Bins, locate: impl Fn(&Store, &mut Hint) -> u16) {
         let hints = &mut self.hints[..];
-        for bin in bits(bins.used.into()) {
+        for bin in set_bits(bins.used.into()) {
             let mut left = bins.hints[bin];
-            while let Some(shard) = bits(left).next().map(|first| hints[first].shard) {
+            while let Some(shard) = set_bits(left).next().map(|first| hints[first].shard) {
                 let Some(peek) = self.engine.peek(shard as usize) else { break };
                 let mut log_bytes = 0;
-                for index in bits(left) {
+                for index in set_bits(left) {
                     if hints[index].shard == shard {
                         log_bytes += usize::from(locate(&peek.0.store, &mut hints[index]));
                         left ^= 1 << index;
@@ -155,16 +156,6 @@ impl<'e> Prefetcher<'e> {
     fn addresses(&self) -> impl Iterator<Item = *const u8> {
         self.hints.iter().map(|hint| hint.address).filter(|address| !address.is_null())
     }
-}
-
-/// The positions of the set bits.
-#[inline]
-fn bits(mut mask: u64) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
-        let position = mask.trailing_zeros() as usize;
-        mask &= mask.checked_sub(1)?;
-        Some(position)
-    })
 }
 
 #[cfg(test)]

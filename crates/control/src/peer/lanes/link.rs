@@ -23,7 +23,7 @@ pub(super) struct ChannelId {
     pub(super) stream: u64,
 }
 
-/// Who is told about a channel once the lane is unlocked.
+/// The receiver of a channel's event, which is called once the lane is unlocked.
 pub(super) enum Recipient {
     /// The listener for this kind of channel.
     Listener(u8),
@@ -75,6 +75,13 @@ impl Link {
             deadline: Some(now + Duration::from_millis(PEER_DIAL_MS_MAX)),
             unanswered_since: None,
             is_dirty: false,
+        }
+    }
+
+    /// Adds it to the lane's list of connections to flush, unless it is there already.
+    pub(super) fn mark_dirty(&mut self, dirty: &mut Vec<u64>) {
+        if !std::mem::replace(&mut self.is_dirty, true) {
+            dirty.push(self.number);
         }
     }
 

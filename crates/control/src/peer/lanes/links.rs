@@ -65,9 +65,7 @@ impl Links {
     /// Returns a link, which the next flush will include.
     pub(super) fn touch(&mut self, number: u64) -> Option<&mut Link> {
         let link = self.by_number.get_mut(&number)?;
-        if !std::mem::replace(&mut link.is_dirty, true) {
-            self.dirty.push(number);
-        }
+        link.mark_dirty(&mut self.dirty);
         Some(link)
     }
 
@@ -168,9 +166,7 @@ impl Links {
                 return true;
             }
             let is_needed = link.expire(&mut self.events, now);
-            if !std::mem::replace(&mut link.is_dirty, true) {
-                self.dirty.push(number);
-            }
+            link.mark_dirty(&mut self.dirty);
             if !is_needed && self.numbers.get(&link.handle) == Some(&number) {
                 self.numbers.remove(&link.handle);
                 self.endpoint.handle_event(link.handle, EndpointEvent::drained());
@@ -211,11 +207,9 @@ impl Links {
 
     /// Closes the selected links.
     pub(super) fn close(&mut self, selects: impl Fn(&Link) -> bool, why: Farewell, now: Instant) {
-        for (&number, link) in self.by_number.iter_mut().filter(|(_, link)| selects(link)) {
+        for link in self.by_number.values_mut().filter(|link| selects(link)) {
             link.close(why, &mut self.events, now);
-            if !std::mem::replace(&mut link.is_dirty, true) {
-                self.dirty.push(number);
-            }
+            link.mark_dirty(&mut self.dirty);
         }
     }
 

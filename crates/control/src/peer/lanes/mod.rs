@@ -25,6 +25,7 @@ use crate::clock;
 use crate::limits::lanes::LANES_MAX;
 use crate::security::{Identity, NodeName};
 use arc_swap::ArcSwapOption;
+use cluster::bits::set_bits;
 use cluster::topology::NodeId;
 use lane::Lane;
 use link::{ChannelId, Link, Recipient};
@@ -48,25 +49,15 @@ use steering::{EndpointSocket, Port};
 pub type Listener = Box<dyn Fn(&Channel) -> Arc<dyn ChannelHandler> + Send + Sync>;
 
 /// See [`Lanes::set_hook`].
-pub type Hook = Box<dyn Fn(Driver) + Send + Sync>;
+pub type Hook = Box<dyn Fn() + Send + Sync>;
 
 /// The thread that drives a lane.
 #[derive(Clone, Copy)]
 pub enum Driver {
-    /// The worker with this index.
-    Worker(usize),
+    /// The worker to which the lane is assigned.
+    Worker,
     /// The standby thread. It serves all lanes, so it must not block.
     Standby,
-}
-
-impl Driver {
-    /// The index of the worker; `None` on the standby thread.
-    pub fn worker(self) -> Option<usize> {
-        match self {
-            Driver::Worker(index) => Some(index),
-            Driver::Standby => None,
-        }
-    }
 }
 
 thread_local! {
@@ -114,18 +105,8 @@ impl Drop for Batch<'_> {
     fn drop(&mut self) {
         let Some(lanes) = self.lanes else { return };
         CURRENT.set(None);
-        indexes(UNFLUSHED.take().unwrap_or(0)).for_each(|lane| lanes.flush(lane));
+        set_bits(UNFLUSHED.take().unwrap_or(0)).for_each(|lane| lanes.flush(lane));
     }
-}
-
-/// The positions of the bits that are set.
-#[inline]
-fn indexes(mut bits: u64) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
-        let index = bits.trailing_zeros() as usize;
-        bits &= bits.checked_sub(1)?;
-        Some(index)
-    })
 }
 
 impl Lanes {
@@ -245,7 +226,7 @@ impl Lanes {
     }
 
     /// Sends what a lane has queued, without waiting for the end of the batch.
-    pub fn flush(&self, lane: usize) {
+    fn flush(&self, lane: usize) {
         self.lane(lane).flush();
     }
 
@@ -332,18 +313,18 @@ impl Lanes {
     /// Delivers the events that a worker has caused on its own lanes, and calls the hook.
     #[inline]
     pub fn end_round(&self, worker: usize) {
-        let used = indexes(UNFLUSHED.get().unwrap_or(0));
+        let used = set_bits(UNFLUSHED.get().unwrap_or(0));
         for lane in used.filter(|lane| self.worker_of(*lane) == worker) {
             let events = self.lane(lane).links.lock().events.len();
-            self.deliver(lane, events, Driver::Worker(worker));
+            self.deliver(lane, events, Driver::Worker);
         }
-        self.call_hook(Driver::Worker(worker));
+        self.call_hook();
     }
 
     #[inline]
-    fn call_hook(&self, driver: Driver) {
+    fn call_hook(&self) {
         if let Some(hook) = &*self.0.hook.load() {
-            hook(driver);
+            hook();
         }
     }
 

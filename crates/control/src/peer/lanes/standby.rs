@@ -102,7 +102,7 @@ pub(super) fn run(lanes: &Lanes) {
 fn check(lanes: &Lanes, watches: &mut [Watch]) {
     let ready = readable(lanes, 0..lanes.count(), Some(0));
     // A worker may have been blocked between a scheduled turn and the hook.
-    lanes.call_hook(Driver::Standby);
+    lanes.call_hook();
     for (index, watch) in watches.iter_mut().enumerate() {
         let lane = lanes.lane(index);
         // A worker may have queued messages just before a long command.
@@ -121,7 +121,7 @@ fn check(lanes: &Lanes, watches: &mut [Watch]) {
 fn drive(lanes: &Lanes, lane: usize) {
     let _batch = lanes.batch();
     lanes.turn(lane, Driver::Standby);
-    lanes.call_hook(Driver::Standby);
+    lanes.call_hook();
 }
 
 /// Waits until some of the lanes need a turn or the bell rings, and returns those lanes.
