@@ -10,7 +10,7 @@ use crate::engine::Collect;
 use crate::limits::REPLICATION_RETRY_MS;
 use crate::limits::flows::{BATCH_BYTES, BATCH_DELAY, COLLECT_RETRY, INLINE_BYTES_MAX};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{AcqRel, Relaxed};
+use std::sync::atomic::Ordering::{AcqRel, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) struct Batching {
     timer_nanos: AtomicU64,
     /// The size of the records that the last batch had to leave in their shards.
     left_bytes: AtomicU64,
-    /// Whether a thread of the pool is collecting.
+    /// Whether a thread of the pool is collecting. It schedules the next batch when it is done.
     is_in_pool: AtomicBool,
 }
 
@@ -53,7 +53,7 @@ impl Shared {
     }
 
     fn request_batch(&self, reason: u8) {
-        if self.batching.pending.fetch_or(reason, AcqRel) & reason != 0 {
+        if self.batching.pending.fetch_or(reason, SeqCst) & reason != 0 {
             return;
         }
         // The data thread's tick steps in if this worker's round ends late.
@@ -71,9 +71,9 @@ impl Shared {
 
     #[inline]
     fn send_batch_if_due(self: &Arc<Shared>) {
-        let Batching { pending, due_nanos, timer_nanos, .. } = &self.batching;
+        let Batching { pending, due_nanos, timer_nanos, is_in_pool, .. } = &self.batching;
         let reasons = pending.load(Relaxed);
-        if reasons == 0 {
+        if reasons == 0 || is_in_pool.load(SeqCst) {
             return;
         }
         let due = due_nanos.load(Relaxed);
@@ -108,9 +108,12 @@ impl Shared {
             self.send_collected(reasons, None);
         } else {
             let shared = self.clone();
-            self.pool.spawn_blocking(move || {
+            self.run_in_pool(move || {
                 let held = shared.collect(Collect::Waiting);
-                shared.batching.is_in_pool.store(false, Relaxed);
+                shared.batching.is_in_pool.store(false, SeqCst);
+                if shared.batching.pending.load(SeqCst) != 0 {
+                    shared.schedule(Duration::ZERO);
+                }
                 shared.send_collected(reasons, held);
             });
         }

@@ -68,7 +68,7 @@ impl ChannelHandler for Inlet {
             Ok(Some((origin, frame))) => {
                 let (shared, events, channel) =
                     (self.shared.clone(), self.events.clone(), channel.clone());
-                self.shared.pool.spawn_blocking(move || {
+                self.shared.run_in_pool(move || {
                     if shared.apply(origin, &frame, Applier::Background).is_err() {
                         return channel.close();
                     }

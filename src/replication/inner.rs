@@ -1,5 +1,5 @@
 //! The state of the data thread, which gives the engine the roles that `cluster::replication` has
-//! decided. Decides nothing, and knows no task.
+//! decided. This file makes no decisions and starts no tasks.
 
 use super::apply::Exclusion;
 use super::busy::{BusyShards, SHARD_WAIT};

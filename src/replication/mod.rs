@@ -256,6 +256,7 @@ impl Replicator {
             followers: options.followers.clone(),
             commits: options.commits.clone(),
             pool: data.handle().clone(),
+            wire: wire.handle().clone(),
             events,
             has_work: Notify::new(),
             is_active: Notify::new(),

@@ -267,7 +267,7 @@ fn fill(
         if selection.len() > INLINE_BYTES_MAX {
             // Its checksum takes long. The outlet stays busy meanwhile.
             let (own, sink, mut large) = (shared.clone(), sink.clone(), std::mem::take(selection));
-            shared.pool.spawn_blocking(move || {
+            shared.run_in_pool(move || {
                 let sent = sink.transmit(&mut large, frame, requests_ack);
                 fill(&own, &mut own.lock(), (node, &sink), Some(sent), &mut large);
             });

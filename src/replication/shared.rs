@@ -40,8 +40,10 @@ pub(super) struct Shared {
     pub(super) lanes: Option<Lanes>,
     pub(super) followers: Arc<Followers>,
     pub(super) commits: Arc<Commits>,
-    /// The data thread's runtime. Its blocking pool does what would hold up a worker.
+    /// The data thread's runtime, whose blocking pool serves [`Shared::run_in_pool`].
     pub(super) pool: Handle,
+    /// The runtime of the thread `data-wire`.
+    pub(super) wire: Handle,
     pub(super) events: mpsc::Sender<super::Event>,
     /// Notified when the state has work for the data thread.
     pub(super) has_work: Notify,
@@ -157,6 +159,17 @@ impl Shared {
                 Output::Send(to, message) => state.send(to, &message),
                 action => return Some(action),
             }
+        }
+    }
+
+    /// Runs a job that would hold up a worker.
+    pub(super) fn run_in_pool(&self, job: impl FnOnce() + Send + 'static) {
+        if self.lanes.as_ref().is_some_and(|lanes| lanes.current().is_some()) {
+            self.pool.spawn_blocking(job);
+        } else {
+            // A new thread inherits its creator's priority, and the data thread has a low one.
+            let pool = self.pool.clone();
+            self.wire.spawn(async move { drop(pool.spawn_blocking(job)) });
         }
     }
 
