@@ -168,7 +168,8 @@ impl ForwardServer {
                 turn = clock::monotonic_nanos();
             }
         }
-        let _held = condition.must_wait().then(|| self.held.add(out.len()));
+        let is_delayed = condition.must_wait() || condition.is_throttled(self.node());
+        let _held = is_delayed.then(|| self.held.add(out.len()));
         if !condition.wait(self.node()).await {
             return None;
         }

@@ -30,6 +30,9 @@ pub const FORWARD_CALL_MS_MAX: u64 = 10_000;
 /// Most concurrent calls with forwarded commands to one node. Commands that arrive meanwhile share
 /// the next call.
 pub const FORWARD_CALLS_MAX: usize = 8;
+
+/// Most long replies that wait for space on one channel. Further requests stay unread meanwhile.
+pub(crate) const FORWARD_LONG_REPLIES_MAX: usize = 8;
 /// Longest request, or reply, that shares a channel with those of other clients.
 pub const FORWARD_FRAME_BYTES_MAX: usize = 64 * 1024;
 /// Unsent bytes at which a channel takes no further requests.

@@ -180,7 +180,7 @@ impl ChannelHandler for Table {
 }
 
 impl Table {
-    /// Passes a reply to its request; `None` if nobody waits for it any more.
+    /// Passes a reply to its request; `None` if the request was abandoned.
     fn deliver(&self, node: NodeId, mut frame: Bytes) -> Option<()> {
         let tag = frame.try_get_u64_le().ok()?;
         let outcome = match frame.is_empty() {

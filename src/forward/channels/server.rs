@@ -8,8 +8,8 @@ use crate::forward::ForwardServer;
 use crate::forward::held::Held;
 use crate::forward::server::put;
 use crate::limits::{
-    AHEAD_CONNECTIONS_MAX, FORWARD_CALLS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX,
-    FORWARD_FRAME_BYTES_MAX, FORWARD_TURN_NANOS_MAX,
+    AHEAD_CONNECTIONS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_FRAME_BYTES_MAX,
+    FORWARD_LONG_REPLIES_MAX, FORWARD_TURN_NANOS_MAX,
 };
 use crate::peer::{Channel, ChannelHandler, Driver, Lanes};
 use bytes::Bytes;
@@ -168,7 +168,7 @@ impl Requester {
         if queued.load(Ordering::Relaxed) > 0 && self.long_replies.lock().iter().all(has_space) {
             queued.store(0, Ordering::Relaxed);
         }
-        queued.load(Ordering::Relaxed) < FORWARD_CALLS_MAX
+        queued.load(Ordering::Relaxed) < FORWARD_LONG_REPLIES_MAX
     }
 
     /// Reads the next requests, unless the other node does not take its replies. Returns whether

@@ -19,9 +19,15 @@ impl Connection {
         if !self.must_drain(len) {
             return Ok(());
         }
-        let (_waiting, began_ms) = (self.waiting(), clock::boot_millis());
+        let _waiting = self.waiting();
+        let (mut undelivered, mut progress_ms) = (usize::MAX, 0);
         while self.must_drain(len) {
-            let waited_ms = clock::boot_millis() - began_ms;
+            // The write timeout applies to a client that stops reading, not to a slow one.
+            let (left, now_ms) = (self.socket.undelivered_bytes(), clock::boot_millis());
+            if left < undelivered {
+                (undelivered, progress_ms) = (left, now_ms);
+            }
+            let waited_ms = now_ms - progress_ms;
             let limit = self.state.rare.settings.write;
             if !limit.is_zero() && Duration::from_millis(waited_ms) > limit {
                 self.metrics().connections_timed_out.add(1);

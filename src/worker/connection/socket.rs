@@ -28,10 +28,14 @@ struct Layers {
 
 /// Whether the peer's system has acknowledged everything that was written to a socket.
 pub(crate) fn is_delivered(socket: RawFd) -> bool {
+    undelivered_bytes(socket) == 0
+}
+
+fn undelivered_bytes(socket: RawFd) -> usize {
     let mut unacknowledged: libc::c_int = 0;
     // SAFETY: this request changes nothing, and writes at most one `c_int`.
     let result = unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut unacknowledged) };
-    result != 0 || unacknowledged == 0
+    if result == 0 { unacknowledged as usize } else { 0 }
 }
 
 impl Socket {
@@ -129,6 +133,11 @@ impl Socket {
     /// Whether the client's system has acknowledged everything that was written.
     pub(crate) fn is_delivered(&self) -> bool {
         is_delivered(self.tcp.stream.as_raw_fd())
+    }
+
+    /// The number of written bytes that the client's system has not acknowledged.
+    pub(super) fn undelivered_bytes(&self) -> usize {
+        undelivered_bytes(self.tcp.stream.as_raw_fd())
     }
 
     /// Whether reading is worth a try; if not, an event will come.
