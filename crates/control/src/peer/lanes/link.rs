@@ -117,7 +117,7 @@ impl Link {
                 let Some(first) = stream.next(&mut self.quic, &mut false).transpose() else {
                     continue;
                 };
-                // Nobody listens for kind 0, so an invalid channel is refused.
+                // Kind 0 has no listener, so an invalid channel is refused.
                 let kind = first.ok().and_then(|first| first.first().copied()).unwrap_or(0);
                 stream.awaits_kind = false;
                 events.push_back((id, Recipient::Listener(kind)));

@@ -8,7 +8,7 @@ use crate::peer::PeerError;
 use crate::peer::frame::{Splitter, length};
 use crate::peer::transport::Farewell;
 use bytes::{Bytes, BytesMut};
-use quinn_proto::{Connection, Dir, ReadError, StreamId};
+use quinn_proto::{Connection, Dir, ReadError, StreamId, WriteError, Written};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
@@ -137,9 +137,13 @@ impl Stream {
     pub(super) fn write(&mut self, quic: &mut Connection) -> bool {
         let Some(id) = self.id.filter(|_| self.queued_bytes > 0) else { return false };
         self.seal();
-        // A stream that the other node has closed is noticed when it is read.
-        let written = quic.send_stream(id).write_chunks(self.pieces.make_contiguous());
-        let written = written.unwrap_or_default();
+        let written = match quic.send_stream(id).write_chunks(self.pieces.make_contiguous()) {
+            Ok(written) => written,
+            Err(WriteError::Blocked) => return false,
+            // A handler that waits for space reads only once the queue has shrunk, and reading
+            // reports that the other node has closed the stream.
+            Err(_) => Written { bytes: self.queued_bytes, chunks: self.pieces.len() },
+        };
         self.pieces.drain(..written.chunks);
         self.queued_bytes -= written.bytes;
         written.bytes > 0
