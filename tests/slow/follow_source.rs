@@ -382,6 +382,35 @@ fn deletions_from_a_primary_whose_counter_is_lost_count_as_evictions() {
 }
 
 #[test]
+fn restart_of_the_source_does_not_hide_its_evictions() {
+    for evicts in [true, false] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = format!(
+            "{DISKLESS} --repl-ping-replica-period 3600 --dir {}",
+            directory.path().display()
+        );
+        let Some(redis) = Redis::start(&options) else { return };
+        let (mut source, (_node, to, mut target)) = (redis.connect(), start_node(&[]));
+        source.run(["SET first 1"]);
+        let follow = Follow::start(&redis.address, &to, &[]);
+        follow.until(&["in sync"]);
+        follow.signal("STOP");
+        if evicts {
+            evict_all_keys(&mut source);
+        }
+        eventually("the end of the fork", || source.info("rdb_bgsave_in_progress") == 0);
+        source.run(["SET second 2", "SAVE"]);
+        let redis = redis.restart(&options);
+        redis.connect().run(["DEL second", "SET third 3"]);
+        follow.signal("CONT");
+        follow.until(&["resumed"]);
+        eventually("the write", || target.get("EXISTS third"));
+        let (is_success, output) = follow.load_and_stop();
+        assert_eq!((is_success, output.contains("may have evicted")), (!evicts, evicts));
+    }
+}
+
+#[test]
 fn starting_over_fits_a_nearly_full_target_and_spares_temporary_keys() {
     let (Some(redis), Some(copy)) = (Redis::start(DISKLESS), Redis::start("")) else { return };
     let (mut source, mut target, value) = (redis.connect(), copy.connect(), noise(10_000));
@@ -398,22 +427,27 @@ fn starting_over_fits_a_nearly_full_target_and_spares_temporary_keys() {
     assert_eq!(target.get::<u64>(&format!("LLEN {staged}")), 1);
 }
 
+fn load(server: &mut Connection, name: &str, result: u8) {
+    let code = format!(
+        "#!lua name={name}\nredis.register_function('{name}', function() return {result} end)"
+    );
+    server.get_with::<()>("FUNCTION LOAD REPLACE", &[code.as_bytes()]);
+}
+
 #[test]
 fn starting_over_updates_and_deletes_only_copied_libraries() {
     let (Some(redis), Some(copy)) = (Redis::start(DISKLESS), Redis::start("")) else { return };
     let (mut source, mut target) = (redis.connect(), copy.connect());
-    let load = |server: &mut Connection, name: &str, result: u8| {
-        let code = format!(
-            "#!lua name={name}\nredis.register_function('{name}', function() return {result} end)"
-        );
-        server.get_with::<()>("FUNCTION LOAD REPLACE", &[code.as_bytes()]);
-    };
-    source.run(["SET a 1"]);
+    load(&mut source, "restored", 4);
+    let dump: Vec<u8> = source.get("FUNCTION DUMP");
+    source.run(["SET a 1", "FUNCTION FLUSH"]);
     load(&mut source, "changed", 1);
     load(&mut source, "deleted", 1);
     load(&mut target, "own", 3);
     let follow = Follow::start(&redis.address, &copy.address, &[]);
     follow.until(&["in sync"]);
+    source.get_with::<()>("FUNCTION RESTORE", &[&dump]);
+    eventually("the restored library", || target.info("number_of_libraries") == 4);
     follow.signal("STOP");
     load(&mut source, "streamed", 1);
     source.run(["SWAPDB 1 2", "FUNCTION FLUSH"]);
@@ -423,6 +457,26 @@ fn starting_over_updates_and_deletes_only_copied_libraries() {
     follow.finish();
     assert_eq!(target.info("number_of_libraries"), 2);
     assert_eq!(["FCALL changed 0", "FCALL own 0"].map(|call| target.get::<u8>(call)), [2, 3]);
+}
+
+#[test]
+fn function_restore_follows_its_policy() {
+    let (Some(redis), Some(copy)) = (Redis::start(DISKLESS), Redis::start("")) else { return };
+    let (mut source, mut target) = (redis.connect(), copy.connect());
+    load(&mut source, "restored", 1);
+    let dump: Vec<u8> = source.get("FUNCTION DUMP");
+    let follow = Follow::start(&redis.address, &copy.address, &["--replace"]);
+    follow.until(&["in sync"]);
+    for (policy, libraries) in [("REPLACE", 2), ("FLUSH", 1)] {
+        load(&mut source, "restored", 2);
+        load(&mut source, "other", 3);
+        source.get_with::<()>("FUNCTION RESTORE", &[&dump, policy.as_bytes()]);
+        source.run([format!("SET {policy} 1")]);
+        eventually("the write", || target.get(&format!("EXISTS {policy}")));
+        assert_eq!(target.info("number_of_libraries"), libraries);
+        assert_eq!(target.get::<u8>("FCALL restored 0"), 1);
+    }
+    follow.finish();
 }
 
 #[test]

@@ -5,17 +5,40 @@ use super::server::{Server, Side};
 use crate::cli::client::Endpoint;
 use std::collections::BTreeMap;
 
-/// The evicted keys of each node, where they are known.
+/// The counter of each node, where it is known.
 #[derive(Clone)]
-pub(super) struct Evictions(BTreeMap<String, Option<u64>>);
+pub(super) struct Evictions(BTreeMap<String, Option<Counter>>);
+
+#[derive(Clone, Default)]
+struct Counter {
+    evicted_keys: u64,
+    /// Identifies the process that counts, if the server reports that.
+    run_id: Option<String>,
+}
+
+impl Counter {
+    fn new(evicted_keys: u64) -> Counter {
+        Counter { evicted_keys, run_id: None }
+    }
+
+    /// The keys evicted since `before`; `None` if a restart or a reset has lost the count.
+    fn evicted_since(&self, before: &Counter) -> Option<u64> {
+        let is_same_process = before.run_id.is_none() || before.run_id == self.run_id;
+        self.evicted_keys.checked_sub(before.evicted_keys).filter(|_| is_same_process)
+    }
+}
 
 impl Evictions {
     /// Reads the counters of all nodes whose keys a server serves.
     pub(super) fn of(server: &mut Server) -> Evictions {
         if !server.is_crabcache {
             let count = |node: &mut Server| {
-                let info = node.info(&[b"stats"]).unwrap_or_default();
-                (node.endpoint.address.clone(), info.number("evicted_keys"))
+                let count = node.info(&[b"stats"]).unwrap_or_default().number("evicted_keys");
+                let counter = count.map(|evicted_keys| {
+                    let run_id = node.info(&[b"server"]).unwrap_or_default().0.remove("run_id");
+                    Counter { evicted_keys, run_id }
+                });
+                (node.endpoint.address.clone(), counter)
             };
             return Evictions(server.primaries().iter_mut().map(count).collect());
         }
@@ -25,17 +48,21 @@ impl Evictions {
             let mut node =
                 Server::new(server.side, Endpoint { database: None, ..server.endpoint.clone() });
             let own = node.info(&[b"stats"]).unwrap_or_default().number("evicted_keys");
-            return Evictions([(String::new(), own)].into());
+            return Evictions([(String::new(), own.map(Counter::new))].into());
         }
-        Evictions(nodes.into_iter().map(|(node, count)| (node, count.parse().ok())).collect())
+        let parse = |(node, count): (String, String)| (node, count.parse().ok().map(Counter::new));
+        Evictions(nodes.into_iter().map(parse).collect())
     }
 
     /// The `earlier` counters, with 0 for those that were unknown or have been reset since.
     pub(super) fn since(earlier: Option<Evictions>, server: &mut Server) -> Evictions {
         let Evictions(mut counters) = Evictions::of(server);
-        for (node, count) in &mut counters {
-            let before = earlier.as_ref().and_then(|it| *it.0.get(node)?);
-            *count = before.filter(|before| count.is_none_or(|now| now >= *before)).or(Some(0));
+        for (node, counter) in &mut counters {
+            let before = earlier.as_ref().and_then(|it| it.0.get(node)?.clone());
+            let before = before
+                .filter(|it| counter.as_ref().is_none_or(|now| now.evicted_since(it).is_some()));
+            let zero = Counter { evicted_keys: 0, ..counter.take().unwrap_or_default() };
+            *counter = Some(before.unwrap_or(zero));
         }
         Evictions(counters)
     }
@@ -46,8 +73,9 @@ impl Evictions {
         if before.is_empty() {
             return false;
         }
-        let growth = |(node, count): (&String, &Option<u64>)| {
-            (*count)?.checked_sub(before.get(node).copied().unwrap_or(Some(0))?)
+        let growth = |(node, counter): (&String, &Option<Counter>)| {
+            let earlier = before.get(node).cloned().unwrap_or(Some(Counter::new(0)))?;
+            counter.as_ref()?.evicted_since(&earlier)
         };
         let evicted: Vec<_> = now.iter().map(growth).collect();
         if let count @ 1.. = evicted.iter().flatten().sum::<u64>() {
@@ -75,9 +103,11 @@ impl Evictions {
             true => {}
             false if has_lost_keys => report.problem(format!(
                 "{source} lost keys during the copy: allow INFO, which shows whether they were \
-                 evicted"
+                 evicted, and do not restart the server"
             )),
-            false => report.note("not checked: evictions on the source, which needs INFO".into()),
+            false => report.note(
+                "not checked: evictions on the source, which needs INFO and no restart".into(),
+            ),
         }
     }
 }

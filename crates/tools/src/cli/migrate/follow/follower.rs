@@ -212,6 +212,11 @@ impl<'a> Follower<'a> {
         let mut link = Link::open(&mut source, from, &obsolete)?;
         // Read only now, so that a restart just before the link was opened is noticed.
         let run_id = source.info(&[b"server"])?.0.remove("run_id");
+        let earlier_id = self.history.process.as_ref().and_then(|it| it.run_id.as_ref());
+        if earlier_id.zip(run_id.as_ref()).is_some_and(|(earlier, id)| earlier != id) {
+            let last_offset = promotion_offset(&mut source).unwrap_or(offset);
+            self.run.losses.retire(&mut source, std::slice::from_ref(&address), last_offset);
+        }
         let is_same =
             self.history.process.as_mut().is_some_and(|it| it.continues(run_id, &link.position));
         if link.is_full && self.history.has_data && !is_same {

@@ -35,8 +35,8 @@ struct Predecessor {
 
 fn unknown_deletions(server: &str) -> String {
     format!(
-        "{server} may have evicted keys: some were deleted around the time it was replaced, and \
-         INFO cannot show whether it evicted them"
+        "{server} may have evicted keys: some were deleted around the time it was replaced or \
+         restarted, and INFO cannot show whether it evicted them"
     )
 }
 
@@ -105,6 +105,7 @@ impl Losses {
 
     /// Checks a server that is no longer a primary, and stops watching it. The watched primaries at
     /// `successors` have its changes in their full copies, and in their streams to `last_offset`.
+    /// A primary that has restarted is its own successor.
     pub(super) fn retire(&self, server: &mut Server, successors: &[String], last_offset: u64) {
         let Some(watched) = self.watched.lock().remove(&server.endpoint.address) else { return };
         let mut found = Report::default();
@@ -116,6 +117,9 @@ impl Losses {
             }
         }
         self.add(&found);
+        if successors.contains(&server.endpoint.address) {
+            self.watch(server);
+        }
         let Some(name) = unchecked else { return };
         for address in successors {
             if let Some(successor) = self.watched.lock().get_mut(address) {

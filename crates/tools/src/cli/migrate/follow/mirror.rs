@@ -13,7 +13,9 @@ use crate::cli::migrate::outcome::Outcome;
 use crate::cli::migrate::server::Side;
 use crate::cli::migrate::{MigrateError, Sink};
 use crate::limits::IMPORT_REASONS_MAX;
-use crate::limits::operators::{FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS};
+use crate::limits::operators::{
+    FOLLOW_COMMAND_BYTES_MAX, FOLLOW_STALE_KEYS_MAX, MIGRATE_CLOCK_TOLERANCE_MS,
+};
 use crate::wal::backup::{Evaluator, StoredKey, library_name, quoted, raw_library_name};
 use bytes::Bytes;
 use cluster::slot::Slot;
@@ -359,13 +361,28 @@ impl<'a> Mirror<'a> {
         }
     }
 
+    fn load_streamed_library(&mut self, code: &[u8]) -> Result<(), MigrateError> {
+        self.new_libraries.insert(raw_library_name(code).to_vec());
+        self.load_library(code, self.may_change_library(&library_name(code)))
+    }
+
     fn change_libraries(&mut self, words: &[Bytes]) -> Result<(), MigrateError> {
         let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
         match words[1..] {
             _ if self.scope.selection.options.pattern.is_some() => {}
             [action, .., code] if action.eq_ignore_ascii_case(b"LOAD") => {
-                self.new_libraries.insert(raw_library_name(code).to_vec());
-                self.load_library(code, self.may_change_library(&library_name(code)))?;
+                self.load_streamed_library(code)?;
+            }
+            [action, payload, ref policy @ ..] if action.eq_ignore_ascii_case(b"RESTORE") => {
+                let Ok(codes) = rdb::load_functions(payload, FOLLOW_COMMAND_BYTES_MAX as u64)
+                else {
+                    self.loader.report.omit("FUNCTION RESTORE with an unknown format");
+                    return Ok(());
+                };
+                if policy.iter().any(|word| word.eq_ignore_ascii_case(b"FLUSH")) {
+                    self.change_libraries(&["FUNCTION".into(), "FLUSH".into()])?;
+                }
+                codes.iter().try_for_each(|code| self.load_streamed_library(code))?;
             }
             [action, name]
                 if action.eq_ignore_ascii_case(b"DELETE")
