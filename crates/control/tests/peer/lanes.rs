@@ -129,6 +129,21 @@ fn an_unread_channel_stops_only_its_own_sender() {
 }
 
 #[test]
+fn a_sender_stops_waiting_for_space_when_the_receiver_closes() {
+    run(async {
+        let mut pair = Pair::new([1, 1], true).await;
+        let (sender, receiver) = pair.connect(0).await;
+        sender.0.send_shared(&[vec![7; 3 * CHANNEL_WINDOW_BYTES as usize].into()]).unwrap();
+        assert!(sender.0.queued_bytes() > 0);
+        receiver.0.close();
+        while sender.0.queued_bytes() > 0 {
+            sender.1.0.notified().await;
+        }
+        assert!(sender.next().await.is_err());
+    });
+}
+
+#[test]
 fn closed_and_refused_channels_free_their_streams() {
     run(async {
         let mut pair = Pair::new([1, 1], true).await;
