@@ -16,6 +16,12 @@ const READS: [(&str, &str, &str); 9] = [
     ("/v1/audit", "get_audit", "List the latest entries of the audit log"),
 ];
 
+/// The methods of `/v1/insight`, with their operation IDs, summaries and parameters.
+const INSIGHT: [(&str, &str, &str, &[&str]); 2] = [
+    ("get", "get_insight", "Read memory and hit ratios by key prefix", &["only_db"]),
+    ("post", "refresh_insight", "Start a new scan of all keys", &["only_db", "Crab-Request"]),
+];
+
 /// Actions on a node, with their summaries.
 const CHANGES: [(&str, &str); 4] = [
     ("drain", "Move a node's data to other nodes"),
@@ -28,6 +34,13 @@ const CHANGES: [(&str, &str); 4] = [
 pub(super) fn describe(paths: &mut Value) {
     for (path, name, summary) in READS {
         paths[path]["get"] = operation(path, name, summary, "200");
+    }
+    paths["/v1/databases"]["get"]["parameters"] = json!([reference("parameters", "all")]);
+    for (method, name, summary, parameters) in INSIGHT {
+        let mut insight = operation("/v1/insight", name, summary, "200");
+        insight["parameters"] = parameters.iter().map(|it| reference("parameters", it)).collect();
+        insight["responses"]["200"] = reference("responses", "Insight");
+        paths["/v1/insight"][method] = insight;
     }
     for (action, summary) in CHANGES {
         let path = format!("/v1/nodes/{{node}}/{action}");

@@ -14,4 +14,20 @@ pub const TRANSACTION_FORWARDED_REPLIES_BYTES_MAX: u64 = VALUE_BYTES_MAX_RELAXED
 /// Longest reply that a transaction never drops.
 pub const TRANSACTION_SHORT_REPLY_BYTES_MAX: usize = 128;
 
+/// How long CRABCACHE INSIGHT waits for another node before it reports that node as missing.
+pub const INSIGHT_REPLY_MS_MAX: u64 = 2000;
+/// Requests for CRABCACHE INSIGHT that query the other nodes at once. Further ones wait.
+pub const INSIGHT_REQUESTS_MAX: usize = 4;
+/// The largest COUNT of HOTKEYS START, as in Redis.
+pub const HOTKEYS_COUNT_MAX: usize = 64;
+/// The longest DURATION of HOTKEYS START, as in Redis.
+pub const HOTKEYS_SECONDS_MAX: usize = 1_000_000;
+/// Keys for which HOTKEYS keeps a sum, per metric and part. A full table drops the smaller half.
+/// Further keys of a single command are ignored.
+pub const HOTKEYS_TABLE_KEYS_MAX: usize = 512;
+/// Parts of a recording of HOTKEYS, each with its own lock. Further workers share them.
+pub const HOTKEYS_PARTS: usize = 8;
+/// Bytes of a key that HOTKEYS keeps. Longer keys with the same beginning count as one.
+pub const HOTKEYS_KEY_BYTES_MAX: usize = 256;
+
 const _: () = assert!(REPEATED_BYTES_MIN <= REPEATED_BYTES_FORWARDED);

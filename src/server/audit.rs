@@ -6,8 +6,8 @@ use crate::acl::Context;
 use crate::audit::{Entry, Event, Kind, OK, Via, command_text};
 use crate::command::secrets::{REDACTED, redacted};
 use crate::command::session::{
-    AclOp, BackupOp, ClientOp, ConfigOp, CrabcacheOp, FunctionOp, LatencyOp, MemoryOp, MessageOp,
-    SaveOp, ScriptOp, SessionOp, SlowlogOp,
+    AclOp, BackupOp, ClientOp, ConfigOp, CrabcacheOp, FunctionOp, HotKeysOp, LatencyOp, MemoryOp,
+    MessageOp, SaveOp, ScriptOp, SessionOp, SlowlogOp,
 };
 use crate::command::spec::{self, Flag};
 use crate::config::Config;
@@ -42,6 +42,7 @@ pub(super) fn kind_of(call: &Call<'_>) -> Option<Kind> {
             | FunctionOp::Restore
             | FunctionOp::Kill,
         )
+        | SessionOp::HotKeys(HotKeysOp::Start | HotKeysOp::Stop | HotKeysOp::Reset)
         | SessionOp::Latency(LatencyOp::Reset)
         | SessionOp::Memory(MemoryOp::Purge)
         | SessionOp::Save(SaveOp::Save | SaveOp::BgSave | SaveOp::BgRewriteAof)

@@ -16,7 +16,9 @@ mod evictions;
 mod facts;
 mod functions;
 mod handshake;
+mod hotkeys;
 pub mod info;
+mod insight;
 mod keyspace;
 mod migrate;
 mod noisy;
@@ -46,6 +48,7 @@ use crate::command::spec::Spec;
 use crate::config::{Config, Key};
 use crate::dispatch::Answer;
 use crate::engine::{StatsReader, glob_match};
+use crate::limits::commands::INSIGHT_REQUESTS_MAX;
 use crate::limits::migrate::MIGRATE_CONNECTIONS_MAX;
 use crate::metrics::RecoveryFacts;
 use crate::security::Tokens;
@@ -89,8 +92,12 @@ pub struct Server {
     config_turn: Arc<tokio::sync::Mutex<()>>,
     /// Limits the connections of MIGRATE.
     migrate_connections: Arc<Semaphore>,
+    /// Limits the queries of CRABCACHE INSIGHT, which share a queue with the dashboard's.
+    insight_requests: Arc<Semaphore>,
     recovery: Mutex<Option<RecoveryFacts>>,
     board: board::Notes,
+    /// The lock also serialises the subcommands of HOTKEYS.
+    hotkeys_run: Arc<Mutex<Option<hotkeys::Run>>>,
     queries: queries::QueryChannel,
     balance: Mutex<balance::BalanceState>,
     noisy_clients: Mutex<NoisyClients>,
@@ -147,8 +154,10 @@ impl Server {
             slot_stats_turn: Arc::default(),
             config_turn: Arc::default(),
             migrate_connections: Arc::new(Semaphore::new(MIGRATE_CONNECTIONS_MAX)),
+            insight_requests: Arc::new(Semaphore::new(INSIGHT_REQUESTS_MAX)),
             recovery: Mutex::new(None),
             board: board::Notes::default(),
+            hotkeys_run: Arc::default(),
             queries: queries::QueryChannel::default(),
             balance: Mutex::default(),
             noisy_clients: Mutex::default(),
@@ -207,6 +216,8 @@ impl Server {
             SessionOp::Migrate => return self.migrate(call, session, out),
             SessionOp::Sentinel => return self.sentinel(args, session, out),
             SessionOp::Crabcache(op) => return self.admin_cluster(op, args, session, out),
+            SessionOp::Insight => return self.insight_command(args.from(2), session, out),
+            SessionOp::HotKeys(op) => self.hotkeys(op, args.from(2), session, out),
             SessionOp::Node(op) => return self.node(op, call, session, out),
             SessionOp::Save(op) => return self.saving(op, args.from(1), session, out),
             SessionOp::Shutdown => return self.shutdown(args.from(1), session, out),

@@ -8,7 +8,7 @@ use super::admin_cluster::synchronous::NodeCommits;
 use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
 use super::queries::QueryChannel;
-use super::{Server, keyspace};
+use super::{Server, insight, keyspace};
 use crate::worker::{Shared, Source};
 use bytes::Bytes;
 use cluster::node::NodeId;
@@ -64,6 +64,8 @@ pub(super) enum PeerQuery {
     ScriptCalls,
     /// The entries of scripts in its ACL LOG, unless it is to delete them.
     ScriptDenials { reset: bool },
+    /// Its prefixes, largest keys and miss-ratio curves.
+    Insight(insight::Request),
 }
 
 /// Sends queries to the other nodes.
@@ -109,6 +111,7 @@ impl Server {
             PeerQuery::ScriptDenials { reset } => {
                 serde_json::to_vec(&self.shared.acl.log.of_scripts(*reset))
             }
+            PeerQuery::Insight(request) => serde_json::to_vec(&request.report(&self.shared)),
             PeerQuery::Refusing => {
                 self.refusal_notice.renew();
                 serde_json::to_vec(&())

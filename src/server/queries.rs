@@ -44,7 +44,7 @@ pub(crate) enum QueryQueue {
     Kill,
     /// The queries of other commands, such as WAITAOF and ACL SETUSER, and of the balancer.
     Commands,
-    /// The dashboard's queries, which can be slow, and unknown ones.
+    /// The queries of the dashboard and of CRABCACHE INSIGHT, which can be slow, and unknown ones.
     Dashboard,
 }
 
@@ -53,6 +53,7 @@ impl QueryQueue {
     pub(crate) fn of(query: &[u8]) -> QueryQueue {
         match serde_json::from_slice(&query[..query.len().min(QUERY_PREFIX_BYTES)]) {
             Ok(PeerQuery::Command(command)) if command.is_kill() => QueryQueue::Kill,
+            Ok(PeerQuery::Insight(_)) => QueryQueue::Dashboard,
             Ok(_) => QueryQueue::Commands,
             // The name comes first, so any other query fails before the end of the prefix.
             Err(error) if error.is_eof() => QueryQueue::Commands,

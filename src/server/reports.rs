@@ -204,7 +204,9 @@ impl Server {
     pub(super) fn memory(&self, op: MemoryOp, out: &mut Answer<'_>) {
         match op {
             MemoryOp::Doctor => out.verbatim(
-                "Eviction keeps memory within memory.max_memory; STATS shows how it is used.\n",
+                "Eviction keeps memory within memory.max_memory; STATS shows how it is used.\n\
+                 `crabcache insight` or CRABCACHE INSIGHT shows which prefixes and keys fill it, \
+                 and whether more memory would raise the hit ratio.\n",
             ),
             MemoryOp::MallocStats => {
                 out.verbatim(&allocator_report(&self.statistics.reading(self.facts())));

@@ -1,6 +1,8 @@
 //! Finds the keys and groups that are used most, by looking at some of the commands: all the time
 //! while somebody asks for them, otherwise now and then. Reads no clock.
 
+pub(crate) mod recording;
+
 use crate::command::Args;
 use crate::dispatch::{Elsewhere, Plan};
 use crate::limits::board::{
@@ -18,6 +20,8 @@ pub struct HotKeys {
     /// Monotonic time until which commands are counted.
     until_nanos: AtomicU64,
     counts: Mutex<Counts>,
+    /// Measures time and bytes by key, only while HOTKEYS requests it.
+    pub(crate) recorder: recording::Recorder,
 }
 
 /// Counts of the latest samples. Older ones count half.

@@ -27,7 +27,7 @@ fn it_says_what_it_is_and_what_it_can_do() {
     assert!(!is_checkout || text.ends_with(")\n"), "no commit in {text}");
     let help = crabcache(&["--help"], &[]);
     let text = String::from_utf8_lossy(&help.stdout).into_owned();
-    for word in ["server", "bench", "healthcheck", "--config", "--set"] {
+    for word in ["server", "bench", "healthcheck", "insight", "--config", "--set"] {
         assert!(text.contains(word), "{word} is missing in:\n{text}");
     }
 }

@@ -27,6 +27,7 @@ pub mod event_streams;
 pub mod folders;
 #[cfg(feature = "clients")]
 pub mod import;
+pub mod insight;
 pub mod memcached;
 pub mod mount;
 mod node;

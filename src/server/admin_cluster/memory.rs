@@ -6,6 +6,7 @@ use super::asked::{Asked, Verb};
 use super::growth::{self, Usage};
 use super::settings;
 use crate::engine::StoreStats;
+use crate::insight::Curve;
 use crate::server::Server;
 use crate::server::peers::PeerQuery;
 use cluster::control::{ControlState, Settings};
@@ -31,12 +32,16 @@ pub(in crate::server) struct NodeMemory {
     /// Details by database; older versions do not report them.
     #[serde(default)]
     usage: Option<Usage>,
+    /// The miss-ratio curve of database 0; older versions do not report it.
+    #[serde(default)]
+    pub(super) curve: Option<Curve>,
 }
 
 impl NodeMemory {
     pub(in crate::server) fn of(server: &Server) -> NodeMemory {
         let (capacity, databases) =
             (server.shared.engine.capacity(), server.shard_stats.databases());
+        let curve = server.shared.insight.curve(Database::SPREAD);
         let config = server.config.lock();
         let kept_bytes = |(database, (shards, _)): (Database, &(Vec<StoreStats>, u64))| {
             let sum = |number: fn(&StoreStats) -> u64| shards.iter().map(number).sum::<u64>();
@@ -62,6 +67,7 @@ impl NodeMemory {
             spread_bytes: live_bytes(false),
             pinned_bytes: live_bytes(true),
             usage: Some(Usage::new(&config, &databases)),
+            curve,
         }
     }
 }

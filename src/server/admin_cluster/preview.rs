@@ -6,7 +6,7 @@ use super::changes::{self, Change};
 use super::memory::{self, NodeMemory};
 use super::plan::placed;
 use super::status::Seen;
-use super::{Completed, NO_CLUSTER, Order, outcome_of};
+use super::{Completed, NO_CLUSTER, Order, forecast, outcome_of};
 use crate::command::session::CrabcacheOp;
 use crate::server::Server;
 use cluster::control::{ControlCommand, ControlState, GroupConfig};
@@ -116,6 +116,7 @@ impl Checked {
         };
         let mut summary = format!("node {} {effect}", node.number());
         summary.extend(result.find("; ").map(|at| &result[at..]));
+        summary.extend(forecast::hit_ratio(&self.asked, &self.seen.published.state, &self.sizes));
         let unforced = Asked::Node { node, verb, force: false };
         if force
             && let Err(objection) =

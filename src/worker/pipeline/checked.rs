@@ -23,7 +23,11 @@ pub(crate) fn execute(
 ) -> (usize, Option<Pause>) {
     prefetch::batch(&batch.worker.shared.engine, plans);
     for (i, plan) in plans.iter().enumerate() {
+        let before = batch.meter();
         let pause = execute_one(batch, state, plan, commands.args(i));
+        if !pause.is_some_and(Pause::retries) {
+            batch.record_cost(before, &plans[i..=i], commands.from(i));
+        }
         if pause.is_some() || !state.session.is_queueing() {
             if state.session.client.is_traced()
                 && !pause.is_some_and(Pause::retries)

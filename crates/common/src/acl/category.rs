@@ -4,13 +4,15 @@
 use crate::command::session::SessionOp;
 use crate::command::spec::{self, Category, Spec};
 
-/// What a monitoring tool or a read-only dashboard needs. None of these reveals a key.
+/// What a monitoring tool or a read-only dashboard needs. None of these reveals a key that the user
+/// may not read.
 const OBSERVE: &[&str] = &[
     "client|list",
     "cluster|info",
     "cluster|nodes",
     "cluster|shards",
     "cluster|slots",
+    "crabcache|insight",
     "crabcache|plan",
     "crabcache|status",
     "info",

@@ -25,7 +25,7 @@ pub enum SessionOp {
     Migrate,
     /// SENTINEL, whose first argument selects what it does.
     Sentinel,
-    /// CRABCACHE.
+    /// CRABCACHE, except CRABCACHE INSIGHT.
     Crabcache(CrabcacheOp),
     /// INFO, TIME and others that report on the node.
     Node(NodeOp),
@@ -55,6 +55,10 @@ pub enum SessionOp {
     Script(ScriptOp),
     /// FUNCTION.
     Function(FunctionOp),
+    /// CRABCACHE INSIGHT, which also works without a cluster.
+    Insight,
+    /// HOTKEYS.
+    HotKeys(HotKeysOp),
 }
 
 impl MessageOp {
@@ -212,6 +216,14 @@ operations! {
         Get: "SLOWLOG GET.",
         Len: "SLOWLOG LEN.",
         Reset: "SLOWLOG RESET.",
+    }
+
+    /// Subcommands of HOTKEYS.
+    HotKeysOp {
+        Start: "HOTKEYS START.",
+        Stop: "HOTKEYS STOP.",
+        Get: "HOTKEYS GET.",
+        Reset: "HOTKEYS RESET.",
     }
 
     /// Subcommands of LATENCY.

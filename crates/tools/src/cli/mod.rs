@@ -8,6 +8,7 @@ mod demo;
 mod export;
 mod files;
 mod healthcheck;
+mod insight;
 mod migrate;
 mod restore;
 mod wal;
@@ -32,6 +33,8 @@ pub enum Tool {
     Bench(Box<bench::BenchOptions>),
     /// Check the health of a node on this machine; the exit code is the result.
     Healthcheck(healthcheck::HealthOptions),
+    /// Show which prefixes and keys fill the memory, and whether more memory would help.
+    Insight(insight::InsightOptions),
     /// Back up the keys, functions, users and settings of a running node or cluster.
     Backup(backup::BackupOptions),
     /// Create a data directory from a backup, or from the files of Redis or Valkey.
@@ -62,6 +65,7 @@ impl Tool {
             }
             Tool::Demo(options) => demo::run(&options),
             Tool::Bench(options) => bench::run(*options),
+            Tool::Insight(options) => insight::run(&options),
             Tool::Backup(options) => backup::backup(&options),
             Tool::Restore(options) => restore::run(&options, check_library),
             Tool::Migrate(options) => migrate::run(&options),

@@ -4,6 +4,10 @@
 pub const ADMIN_CALL_MS_MAX: u64 = 8000;
 /// Longest reply that the command line accepts.
 pub const ADMIN_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Time between the requests of `crabcache insight` while nodes scan their keys.
+pub const INSIGHT_POLL_MS: u64 = 500;
+/// How long it waits for a running scan without `--refresh`, before it shows the previous result.
+pub const INSIGHT_WAIT_MS_MAX: u64 = 3000;
 /// Interval at which a waiting command queries the cluster's progress.
 pub const ADMIN_PROGRESS_MS: u64 = 100;
 /// Pause before a command repeats a failed request, or forgets a node whose clients have left.

@@ -136,6 +136,16 @@ pub(super) const ROWS: &[Spec] = &[
         &Docs::new("Forms the cluster without waiting for the given seeds.", SINCE, "server")
             .arguments(&[Argument::string("seed").multiple()]),
     ),
+    Spec::session("crabcache|insight", -2, Family::Server, SessionOp::Insight)
+        .flags(&[Admin, NoScript, Stale])
+        .tips(&["nondeterministic_output"])
+        .docs(
+            &Docs::new("Returns memory and hit ratios by key prefix, as JSON.", SINCE, "server")
+                .arguments(&[
+                    Argument::integer("database").token("DB").optional(),
+                    Argument::flag("refresh", "REFRESH").optional(),
+                ]),
+        ),
     Spec::session("crabcache|help", 2, Family::Server, SessionOp::Help)
         .flags(&[Loading, Stale])
         .docs(

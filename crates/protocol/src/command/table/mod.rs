@@ -16,6 +16,7 @@ mod crabcache;
 mod geo;
 mod groups;
 mod hashes;
+mod hotkeys;
 mod keys;
 mod lists;
 mod migrate;
@@ -69,6 +70,7 @@ const ROWS: &[&[Spec]] = &[
     probes::ROWS,
     scripting::ROWS,
     migrate::ROWS,
+    hotkeys::ROWS,
 ];
 
 /// Size of the hash table of names: several times the number of commands.

@@ -8,7 +8,8 @@ mod change;
 pub(super) mod document;
 pub(super) mod node_file;
 mod ports;
-mod show;
+pub(super) mod show;
+mod usage;
 pub(super) mod wait;
 
 use super::client::{CallError, Target};
