@@ -57,6 +57,8 @@ fn filter(level: Level) -> Targets {
         .with_target("openraft::replication", LevelFilter::OFF)
         .with_target("openraft::raft::raft_inner", LevelFilter::OFF)
         .with_target("openraft::storage::callback", LevelFilter::OFF)
+        // Its only warnings are about late replies, which every election has.
+        .with_target("openraft::core::raft_core", LevelFilter::ERROR)
         .with_target("openraft::engine::handler::replication_handler", LevelFilter::ERROR)
 }
 
