@@ -4,7 +4,7 @@ use crate::command::error_codes::ErrorClass;
 use crate::command::reply::{Buffering, ReplyWriter};
 use crate::limits::commands::{REPEATED_BYTES_FORWARDED, REPEATED_BYTES_MIN};
 use crate::messages::Message;
-use crate::metrics::WorkerMetrics;
+use crate::metrics::{Failure, WorkerMetrics};
 use crate::resp::{Encoder, Mark, Output, Version};
 use bytes::Bytes;
 
@@ -21,6 +21,8 @@ pub struct Answer<'a> {
     /// Counts errors by code; `None` if the receiver of the replies counts them.
     metrics: Option<&'a WorkerMetrics>,
     failed: bool,
+    /// The reason of the last error, if that was the server's fault.
+    failure: Option<Failure>,
     /// Where the first error that reports an outage begins.
     outage: Option<Mark>,
     buffering: Buffering,
@@ -43,7 +45,16 @@ impl<'a> Answer<'a> {
     #[inline]
     pub(super) fn uncounted(out: &'a mut Output, version: Version) -> Answer<'a> {
         let (buffering, copied_max) = (Buffering::Copied, usize::MAX);
-        Answer { out, version, metrics: None, failed: false, outage: None, buffering, copied_max }
+        Answer {
+            out,
+            version,
+            metrics: None,
+            failed: false,
+            failure: None,
+            outage: None,
+            buffering,
+            copied_max,
+        }
     }
 
     /// Returns what `write` writes, without counting errors.
@@ -89,7 +100,9 @@ impl<'a> Answer<'a> {
         let mut answer =
             Answer { metrics: self.metrics, ..Answer::uncounted(&mut output, self.version) };
         write(&mut answer);
-        self.failed |= answer.failed;
+        if answer.failed {
+            (self.failed, self.failure) = (true, answer.failure);
+        }
         output.move_to(&mut bytes);
         bytes.into()
     }
@@ -111,6 +124,11 @@ impl<'a> Answer<'a> {
     #[inline]
     pub(crate) fn outage(&self) -> Option<Mark> {
         self.outage
+    }
+
+    /// The reason of the last error, if that was the server's fault.
+    pub(super) fn failure(&self) -> Option<Failure> {
+        self.failure
     }
 
     /// Whether an error was written since the last call.
@@ -139,7 +157,7 @@ impl ReplyWriter for Answer<'_> {
     }
     #[cold]
     fn repeated_error(&mut self, text: &str) {
-        self.failed = true;
+        (self.failed, self.failure) = (true, Failure::of(text));
         if self.outage.is_none() && is_outage(text) {
             self.outage = Some(self.out.mark());
         }

@@ -68,7 +68,7 @@ pub(crate) use remote::{RemoteRequest, needs_worker};
 pub(crate) use remote_waiters::RemoteWaiters;
 pub use remote_waiters::{Notice, Registration, RemoteWait};
 pub(crate) use route::{Elsewhere, NOT_IN_CLUSTER};
-pub(crate) use stats::{Tally, command_index};
+pub(crate) use stats::{Tally, command_index, uses_database};
 pub(crate) use transaction::{EXEC, NotExecuted, WOULD_WAIT, exec_aborted};
 pub use view::{ClusterView, Entrance, Lease, Reached, TopologyAnswer, ViewParts, Views};
 pub use waiters::Waiters;

@@ -5,6 +5,7 @@ use super::load::Sample;
 use super::{Answer, Dispatch, Origin};
 use crate::clock;
 use crate::command::reply::ReplyWriter;
+use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::metrics::{CommandIndex, WorkerMetrics};
 
@@ -53,13 +54,20 @@ pub(crate) fn command_index(spec: &Spec) -> CommandIndex {
     CommandIndex(spec.id.index() as u16)
 }
 
+/// Whether a command counts in the outcomes of its database. Commands about the connection or the
+/// node do not, so that probes and operators neither raise nor hide a problem.
+#[inline]
+pub(crate) fn uses_database(spec: &Spec) -> bool {
+    matches!(spec.session_op(), None | Some(SessionOp::Run(_) | SessionOp::Transaction(_)))
+}
+
 impl Dispatch<'_> {
     /// Counts a command whose reply was just written. It is timed on its own if it began at
     /// `since`.
     #[inline]
     pub(crate) fn count(&mut self, spec: &Spec, since: Option<u64>, out: &mut Answer<'_>) {
         if out.take_failed() {
-            self.count_failure(spec);
+            self.count_error(spec, out);
         }
         match since {
             // A blocking command is one call, however often it looks at its keys.
@@ -77,7 +85,7 @@ impl Dispatch<'_> {
         }
         self.tally.add(command_index(spec));
         if out.take_failed() {
-            self.count_failure(spec);
+            self.count_error(spec, out);
         }
     }
 
@@ -87,6 +95,7 @@ impl Dispatch<'_> {
         out.error(text);
         out.take_failed();
         self.with_counters(|counters| counters.rejected(spec.map(command_index)));
+        self.count_failure(spec, out);
     }
 
     /// The number of commands so far that share the duration of the batch.
@@ -110,8 +119,18 @@ impl Dispatch<'_> {
     }
 
     #[cold]
-    fn count_failure(&self, spec: &Spec) {
+    fn count_error(&self, spec: &Spec, out: &Answer<'_>) {
         self.with_counters(|counters| counters.failed(command_index(spec)));
+        self.count_failure(Some(spec), out);
+    }
+
+    /// Counts the last error for the client's database, if it was the server's fault.
+    fn count_failure(&self, spec: Option<&Spec>, out: &Answer<'_>) {
+        if let (Origin::Client, Some(worker)) = (self.caller.origin, self.worker)
+            && let Some(failure) = out.failure().filter(|_| spec.is_none_or(uses_database))
+        {
+            worker.metrics.outcomes(self.caller.database).fail(failure, 1);
+        }
     }
 
     /// Adds the counts of a batch that ends at this time to the metrics.

@@ -99,7 +99,7 @@ fn commands(out: &mut Families, reading: &Reading) {
     });
     let help = "Commands rejected before execution.";
     each("crabcache_commands_rejected_total", help, |c| c.rejected as f64);
-    let help = "Command latency, by family.";
+    let help = "Execution time of commands, by family.";
     let mut family = out.begin("crabcache_command_duration_seconds", help, MetricType::HISTOGRAM);
     for (name, latency) in &reading.counted.latency_by_family() {
         family.latency(&[("family", name)], latency);

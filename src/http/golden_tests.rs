@@ -3,10 +3,13 @@
 
 use super::collector::families;
 use crate::engine::StoreStats;
+use crate::insight::{Counts, Totals};
 use crate::metrics::{
-    AccessFacts, CommandIndex, Commands, FollowerFacts, Groups, LoadFacts, LogFacts, LogHealth,
-    Metrics, NodeFacts, Process, Rates, Reading, RecoveryFacts, SaveFacts, SeenCluster,
+    AccessFacts, CommandIndex, Commands, Failure, FollowerFacts, Groups, LoadFacts, LogFacts,
+    LogHealth, Metrics, NodeFacts, Process, Rates, Reading, RecoveryFacts, SaveFacts, SeenCluster,
+    SyncFacts, WriteAges,
 };
+use cluster::database::Database;
 use prometheus::TextEncoder;
 use std::collections::BTreeSet;
 
@@ -44,6 +47,12 @@ fn counters() -> Metrics {
     worker.failed(CommandIndex(1));
     worker.error("WRONGPASS invalid");
     worker.shard_run(1, 2, 100, Some(800));
+    let outcomes = worker.outcomes(Database::SPREAD);
+    outcomes.fail(Failure::OutOfMemory, 8001);
+    outcomes.finish(4, 250_000_000);
+    outcomes.delayed.set(8002);
+    outcomes.waiting.set(8003);
+    outcomes.oldest_wait_ms.set(8500);
     let all = [
         &worker.connections_accepted,
         &worker.connections_moved,
@@ -103,6 +112,30 @@ fn log() -> LogFacts {
     }
 }
 
+fn seen() -> SeenCluster {
+    SeenCluster {
+        leased: true,
+        groups: Groups {
+            total: 1024,
+            without_primary: 6001,
+            under_replicated: 6002,
+            one_copy: 6003,
+            moving: 6004,
+            lost: 6005,
+        },
+        nodes_up: 6006,
+        nodes_down: 6007,
+        behind_ms: 1500,
+        sync: Some(SyncFacts {
+            groups: 6008,
+            in_sync_min: 2,
+            below_min_isr: 6009,
+            commit_lag_ms: 750,
+            ..SyncFacts::default()
+        }),
+    }
+}
+
 fn facts() -> NodeFacts {
     NodeFacts {
         version: "0.1.0",
@@ -135,21 +168,7 @@ fn facts() -> NodeFacts {
             lag_records: 8,
             lag_ms: 2500,
         }],
-        seen: Some(SeenCluster {
-            leased: true,
-            groups: Groups {
-                total: 1024,
-                without_primary: 6001,
-                under_replicated: 6002,
-                one_copy: 6003,
-                moving: 6004,
-                lost: 6005,
-            },
-            nodes_up: 6006,
-            nodes_down: 6007,
-            behind_ms: 1500,
-            sync: None,
-        }),
+        seen: Some(seen()),
         findings: vec![("node_down".into(), "bad")],
         access: AccessFacts {
             denied: 7001,
@@ -161,6 +180,14 @@ fn facts() -> NodeFacts {
             certificate_error: None,
             ignores_password: false,
         },
+        quotas: [(Database::STANDALONE, 8004)].into(),
+        write_ages: WriteAges { unlogged_ms: 125, unreplicated_ms: 250, uncommitted_ms: 750 },
+        insight: vec![Totals {
+            database: 0,
+            estimated_misses: Some([9004, 9003, 9002, 9001]),
+            dropped_events: 9005,
+            prefixes: vec![("a\"b:".into(), Counts { keys: 9006, ..Counts::default() })],
+        }],
         write_delay_ms: 50,
         slowlog_len: 4004,
         slowlog_last_id: 4005,

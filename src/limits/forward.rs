@@ -18,6 +18,8 @@ pub const FORWARD_WAIT_MS_MAX: u64 = 2000;
 pub const FORWARD_REST_MS: u64 = 1000;
 /// Shortest interval between checks for a primary; a new topology ends the wait earlier.
 pub const FORWARD_STEP_MS_MIN: u64 = 1;
+/// A command that waits this long for another node, the disk or replicas counts as delayed.
+pub const LONG_WAIT_MS: u64 = 1000;
 /// Longest interval between checks for a primary.
 pub const FORWARD_STEP_MS_MAX: u64 = 50;
 /// Time for a former primary to answer commands that it received before.

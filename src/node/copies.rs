@@ -138,6 +138,10 @@ impl Copies for Known {
         (lags.records, lags.nodes)
     }
 
+    fn unreplicated_ms(&self) -> u64 {
+        self.followers.unreplicated_ms()
+    }
+
     fn all_behind(&self) -> BTreeMap<NodeId, Lag> {
         let heard = self.heard.0.lock();
         let mut all: BTreeMap<NodeId, Lag> = BTreeMap::new();

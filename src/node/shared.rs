@@ -10,6 +10,7 @@ use crate::dispatch::{
 };
 use crate::engine::{self, Engine, EngineOptions};
 use crate::guard::Guard;
+use crate::insight::Insight;
 use crate::limits;
 use crate::messages::{Channels, Events, Tracking};
 use crate::metrics::{CommandIndex, Commands, Metrics};
@@ -74,6 +75,7 @@ pub(super) fn share(
     Shared {
         node,
         clients: Arc::new(Clients::new(workers)),
+        insight: Insight::new(config.insight.enabled, &config.insight.prefixes),
         slowlog: Slowlog::new(config.slowlog.max_len),
         latency: Latency::new(config.slowlog.latency),
         hot: HotKeys::default(),

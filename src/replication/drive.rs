@@ -197,6 +197,8 @@ impl Drive {
         shared.send_batch();
         let ending = inner.followers.ending();
         shared.with_core(|core| core.set_ending(ending));
+        let impairments = inner.followers.impairments();
+        shared.with_core(|core| core.set_impairments(impairments));
         inner.handle(Input::Tick);
         inner.resume_skipped();
         shared.with_core(|core| shared.commits.set_lag_ms(core.commit_lag_ms(now())));

@@ -1,10 +1,12 @@
 //! Tracks how far the replicas of this node's groups are, and whether this node can take more
 //! replicas itself. Replication writes it; anyone can read it. Decides nothing.
 
+use super::unsent::UnsentRecords;
 use crate::clock;
 use crate::limits::LAG_LOOK_MS;
 use cluster::control::{ControlState, Position};
 use cluster::group_set::GroupSet;
+use cluster::liveness::Impairments;
 use cluster::node::NodeId;
 use cluster::record::Seq;
 use cluster::replication::{Lag, Shortage};
@@ -19,6 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub struct Followers {
     nodes: RwLock<BTreeMap<NodeId, Acknowledged>>,
     lags: Mutex<Lags>,
+    pub(super) unsent: Mutex<UnsentRecords>,
     /// When the oldest record was executed that no thread has tried to collect, or 0.
     oldest_record_ms: AtomicU64,
     /// Groups that were taken over, as far as this node has seen it happen, and when it did.
@@ -27,6 +30,7 @@ pub struct Followers {
     ending: Mutex<BTreeSet<NodeId>>,
     /// The positions of complete resyncs that are still being applied.
     placing: Mutex<BTreeMap<Group, Position>>,
+    impairments: Mutex<Impairments>,
     is_full: AtomicBool,
     shortage: Mutex<Option<Shortage>>,
 }
@@ -80,6 +84,15 @@ impl Followers {
         };
     }
 
+    /// Sets the nodes that must not be given groups because of a fault.
+    pub fn set_impairments(&self, impairments: Impairments) {
+        *self.impairments.lock() = impairments;
+    }
+
+    pub(super) fn impairments(&self) -> Impairments {
+        self.impairments.lock().clone()
+    }
+
     /// How far they are behind, as of a moment ago.
     pub fn lags(&self) -> Lags {
         let mut lags = self.lags.lock().clone();
@@ -91,6 +104,12 @@ impl Followers {
             streaming.for_each(|(_, lag)| lag.add_uncollected(waited_ms));
         }
         lags
+    }
+
+    /// The age of the oldest record that some replica has not acknowledged, or 0.
+    pub fn unreplicated_ms(&self) -> u64 {
+        let unsent_ms = self.unsent.lock().age_ms(Millis(clock::boot_millis()));
+        self.lags().nodes.iter().map(|(_, lag)| lag.ms).fold(unsent_ms, u64::max)
     }
 
     /// Notes that a command has left a record to collect.

@@ -168,6 +168,15 @@ impl Inner {
         };
         let nodes = up.map(|(node, _)| (*node, lag_of(*node))).collect();
         self.followers.set_lags(Lags { records: core.records(), nodes });
+        let Some(world) = &self.world else { return };
+        let cut_off = Group::with_pinned().filter(|group| {
+            let config = world.state.group(*group);
+            let mut replicas = config.in_sync.iter().filter(|it| it.node != world.me.node);
+            config.primary == Some(world.me)
+                && replicas.any(|replica| core.acked_by(replica.node, *group).is_none())
+        });
+        let last_records = cut_off.filter_map(|group| Some((group, core.position(group)?.seq)));
+        self.followers.unsent.lock().observe(last_records, now);
     }
 
     /// What determines the pace of a resync now. A node that is shutting down has no limit, since

@@ -28,6 +28,7 @@ mod shared;
 mod source;
 mod staging;
 mod streams;
+mod unsent;
 
 use crate::clock;
 use crate::engine::Engine;

@@ -7,7 +7,7 @@ use crate::dispatch::NodeContext;
 use crate::messages::Kind;
 use crate::metrics::{
     AccessFacts, FollowerFacts, LogFacts, LogHealth, MessageFacts, NodeFacts, RecoveryFacts,
-    ScriptFacts, system_memory_bytes, system_name,
+    ScriptFacts, WriteAges, system_memory_bytes, system_name,
 };
 use crate::wal::log::LogState;
 use cluster::database::Numbering;
@@ -83,6 +83,15 @@ impl Server {
         };
         let nodes = nodes.into_iter().filter(|(_, lag)| lag.groups > 0);
         (records, nodes.map(facts).collect())
+    }
+
+    fn write_ages(&self) -> WriteAges {
+        let shared = &self.shared;
+        WriteAges {
+            unlogged_ms: shared.log.as_ref().map_or(0, |log| log.unlogged_ms()),
+            unreplicated_ms: shared.others.copies.get().map_or(0, |it| it.unreplicated_ms()),
+            uncommitted_ms: shared.commits.lag_ms(),
+        }
     }
 
     /// Whether the node has its data, and in a cluster its copies.
@@ -168,6 +177,8 @@ impl Server {
             log: self.log_facts(&config),
             seen,
             findings,
+            insight: self.shared.insight.totals(),
+            write_ages: self.write_ages(),
             write_delay_ms: self.shared.pressure.delay_ms(),
             backup_in_progress: self.backups.is_busy(),
             backup_last_unix: self.backups.last_unix(),

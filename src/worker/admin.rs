@@ -5,6 +5,7 @@ use crate::script::Edit;
 use cluster::control::majority::{Census, Summary};
 use cluster::control::{ControlCommand, Outcome};
 use cluster::group_set::GroupSet;
+use cluster::liveness::Impairments;
 use cluster::node::NodeId;
 use cluster::published::Published;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,11 @@ pub trait Librarian: Send + Sync {
 pub trait ClusterAdmin: Send + Sync {
     /// The cluster as seen by this node; its state is empty before there is one.
     fn published(&self) -> Arc<Published>;
+
+    /// The nodes that report a fault or a broken data link.
+    fn impairments(&self) -> Impairments {
+        Impairments::new()
+    }
 
     /// By how many milliseconds the clocks of other nodes are ahead of this one's, where known.
     fn clocks(&self) -> BTreeMap<NodeId, i64>;

@@ -9,6 +9,7 @@ use super::pipeline::memcached::Translation;
 use super::pipeline::transaction::Transaction;
 use super::scheduler::connections::Bell;
 use super::session::Pending;
+use super::timing::RequestTimer;
 use crate::clock;
 use crate::command::spec::CommandId;
 use crate::dispatch::Wakeup;
@@ -44,6 +45,7 @@ pub struct Client {
     /// Names that the client has set.
     pub names: Mutex<Names>,
     pulse: Pulse,
+    pub(super) timer: RequestTimer,
     pub(super) login: Login,
     authenticated: AtomicBool,
     changes_users: AtomicBool,
@@ -113,6 +115,7 @@ pub struct Pulse {
     /// Whether the connection must end, whatever it is doing.
     ended: AtomicBool,
     held: AtomicBool,
+    timed: AtomicBool,
     /// Whether messages wait.
     mail: AtomicBool,
     /// Whether it queues commands or watches keys.
@@ -188,6 +191,7 @@ impl Client {
             opened_nanos: opening.nanos,
             names: Mutex::default(),
             pulse: Pulse::default(),
+            timer: RequestTimer::default(),
             authenticated: AtomicBool::new(opening.authenticated),
             login: Login::default(),
             changes_users: AtomicBool::new(false),
@@ -247,6 +251,7 @@ impl Client {
     flag!(changes_users, set_changes_users, changes_users, "it awaits its own change of users");
     flag!(is_waiting, set_waiting, waiting, "it waits for a pause or a sleep to end");
     flag!(is_held, set_held, held, "its answers wait for the disk, not for it");
+    flag!(is_timed, set_timed, timed, "it waits for the server, and its timer is running");
     flag!(is_subscriber, set_subscriber, subscribed, "it has subscribed to anything");
     flag!(is_no_evict, set_no_evict, no_evict, "CLIENT NO-EVICT is on");
     flag!(closes_in_outage, set_closes_in_outage, closes_in_outage, "an outage closes it");
@@ -492,6 +497,11 @@ impl Clients {
         all.extend(self.streams.lock().values().cloned());
         all.sort_unstable_by_key(|client| client.id);
         all
+    }
+
+    /// The connection with this ID. One that is moving to another worker may be missed.
+    pub(super) fn find(&self, id: u64) -> Option<Arc<Client>> {
+        self.by_worker.iter().find_map(|clients| clients.lock().get(&id).cloned())
     }
 
     /// Number of clients that watch keys.

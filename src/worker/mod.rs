@@ -16,6 +16,7 @@ mod session;
 mod shedding;
 mod slowlog;
 mod stream_clients;
+mod timing;
 mod traced;
 
 pub use admin::{ClusterAdmin, Librarian, LibraryChange, Ordered, Recovery};
@@ -27,6 +28,7 @@ pub use connection::handshakes::Handshakes;
 pub use connection::local::RemoteClient;
 pub use connection::mail::Mail;
 pub use hot::HotKeys;
+pub(crate) use hot::recording;
 pub use latency::{Latency, Source, Spikes};
 pub use login::LoginError;
 pub use pipeline::pause::Pause;
@@ -36,13 +38,14 @@ pub use scheduler::handover::Inboxes;
 pub use scheduler::load::{Elastic, Load};
 pub use services::{Copies, DirectForwarder, Forwarder, Later, Messenger, Others};
 pub use session::{Call, Denied, LaterRefusal, Replies, Session, Sessions};
-pub use slowlog::{SlowEntry, Slowlog};
+pub use slowlog::{SlowEntry, SlowRoute, Slowlog};
 pub(crate) use stream_clients::StreamClient;
 
 use crate::clock;
 use crate::command::Value;
 use crate::dispatch::{Entrance, NodeContext, WorkerParts};
 use crate::guard::{Guard, LogLimiter};
+use crate::insight::Insight;
 use crate::limits;
 use crate::messages::Kind;
 use crate::messages::streams::Streams;
@@ -80,6 +83,8 @@ pub struct Shared {
     pub clients: Arc<Clients>,
     /// Slow commands.
     pub slowlog: Slowlog,
+    /// Statistics by key prefix, and the miss-ratio curves.
+    pub insight: Insight,
     /// Events that took long.
     pub latency: Latency,
     /// The keys that are used most.

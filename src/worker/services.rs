@@ -99,6 +99,11 @@ pub trait Copies: Send + Sync {
     /// records.
     fn behind(&self) -> (u64, Vec<(NodeId, Lag)>);
 
+    /// The age of this node's oldest record that some replica has not acknowledged, or 0.
+    fn unreplicated_ms(&self) -> u64 {
+        0
+    }
+
     /// How far each node is behind with its replicas, as far as known.
     fn all_behind(&self) -> BTreeMap<NodeId, Lag>;
 

@@ -11,7 +11,9 @@ use crate::clock;
 use crate::command::session::SessionOp;
 use crate::command::spec::Spec;
 use crate::command::{Args, Time};
-use crate::dispatch::{Answer, Caller, ClientSession, Origin, Reports, SessionCommand};
+use crate::dispatch::{
+    Answer, Caller, ClientSession, Origin, Reports, SessionCommand, command_index, uses_database,
+};
 use crate::limits::UNHEARD_MS_MAX;
 use crate::messages::Tracked;
 use crate::metrics::{CommandIndex, WorkerMetrics};
@@ -93,13 +95,24 @@ impl Pending {
     }
 
     /// Counts the errors in the next part of the reply, which contains complete values.
-    pub(super) fn count_errors(&mut self, part: &[u8], last: CommandIndex, to: &WorkerMetrics) {
+    pub(super) fn count_errors(
+        &mut self,
+        part: &[u8],
+        last: Option<&Spec>,
+        to: &WorkerMetrics,
+        database: Database,
+    ) {
+        let is_on_data = last.is_some_and(uses_database);
+        let last = last.map_or(CommandIndex(0), command_index);
         for outcome in outcomes(part) {
             let command = self.commands.get(self.answered).copied().unwrap_or(last);
             self.answered += 1;
             if let Some(text) = outcome {
                 to.error(text);
                 to.failed(command);
+                if is_on_data {
+                    to.outcomes(database).error(text);
+                }
             }
         }
     }

@@ -6,6 +6,7 @@
 
 use crate::cluster_world::{Value, World, ask, reply};
 use crate::forward::{Link, PLAIN, link};
+use crabcache::metrics::{Failure, Outcomes};
 use crabcache::wal::files::{Files, StuckFiles, SystemFiles};
 use serde_json::json;
 use std::sync::Arc;
@@ -58,6 +59,11 @@ fn entries() -> Vec<Entry> {
 }
 
 impl Entry {
+    /// The node that the client is connected to.
+    fn node(self) -> usize {
+        if self.1 == Port::OtherForwarding { OTHER } else { OWNER }
+    }
+
     fn connect(self, world: &World) -> Client {
         match self.1 {
             Port::Direct => world.nodes[OWNER].connect(0),
@@ -127,6 +133,11 @@ fn cluster_with_log() -> (TempDir, StuckFiles, World, Vec<Link>) {
     let mut admin = world.nodes[OWNER].connect(1);
     eventually("loaded nodes", || ask(&mut admin, &["DBSIZE"]) == Value::Integer(0));
     (directory, disk, world, links)
+}
+
+/// A number from the outcomes of database 0, for each node.
+fn outcomes(world: &World, number: fn(&Outcomes) -> u64) -> [u64; 2] {
+    [0, 1].map(|node| number(&world.nodes[node].shared.metrics.pulse().databases[0]))
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -276,6 +287,7 @@ fn the_rest_api_has_the_same_rules_replies_and_side_effects() {
             assert!(text.contains(error) || text.starts_with("EXECABORT"), "{endpoint}: {text}");
         }
     }
+    assert_eq!(outcomes(&world, Outcomes::failed_total), [3, 3]);
 }
 
 #[test]
@@ -305,6 +317,92 @@ fn a_full_node_refuses_writes_that_need_memory_but_not_deletions() {
         assert!(text.contains("OOM") || text.starts_with("EXECABORT"), "{entry:?}: {text}");
         assert_eq!(entry.run(client, &["DEL", KEY]), Value::Integer(0), "{entry:?}");
     }
+}
+
+#[test]
+fn a_failure_counts_once_on_the_node_of_its_client() {
+    let (world, _links) = cluster(&[]);
+    world.connect(OWNER).check(&["SET", KEY, "1"], "+OK\r\n");
+    world.nodes[OWNER].shared.status.set_full(true);
+    let redirect = ask(&mut world.connect(OTHER), &["GET", KEY]);
+    assert!(matches!(redirect, Value::Error(_)));
+    let mut expected = [0, 0];
+    for entry in entries() {
+        let client = &mut entry.connect(&world);
+        for command in [&["LLEN", KEY][..], &["SET", KEY, "2"]] {
+            assert!(matches!(entry.run(client, command), Value::Error(_)), "{entry:?}");
+        }
+        expected[entry.node()] += 1;
+        assert_eq!(outcomes(&world, |it| it.failed(Failure::OutOfMemory)), expected, "{entry:?}");
+        assert_eq!(outcomes(&world, Outcomes::failed_total), expected, "{entry:?}");
+    }
+}
+
+#[test]
+fn a_busy_or_loading_node_fails_commands_but_probes_do_not_count() {
+    let (world, _links) = cluster(&[]);
+    let (mut client, status) = (world.connect(OWNER), &world.nodes[OWNER].shared.status);
+    for is_busy in [true, false] {
+        status.set_busy(is_busy);
+        status.set_loading(!is_busy);
+        ask(&mut client, &["PING"]);
+        ask(&mut client, &["GET", KEY]);
+    }
+    status.set_loading(false);
+    assert_eq!(outcomes(&world, |it| it.failed(Failure::Busy))[OWNER], 1);
+    assert_eq!(outcomes(&world, |it| it.failed(Failure::Loading))[OWNER], 1);
+}
+
+#[test]
+fn a_wait_for_the_disk_is_reported_before_it_ends() {
+    let (_directory, disk, world, _links) = cluster_with_log();
+    let log = world.nodes[OWNER].shared.log.as_ref().expect("a log");
+    let (stuck, mut expected) = (disk.stick(), [0, 0]);
+    let mut clients = Vec::new();
+    for entry in entries() {
+        let mut client = entry.connect(&world);
+        entry.send(&mut client, &["INCR", KEY]);
+        expected[entry.node()] += 1;
+        clients.push((entry, client));
+    }
+    eventually("waiting clients", || outcomes(&world, |it| it.waiting) == expected);
+    assert!(outcomes(&world, |it| it.oldest_wait_ms).iter().all(|ms| *ms >= 1000));
+    eventually("an old write", || log.unlogged_ms() >= 1000);
+    drop(stuck);
+    for (entry, client) in &mut clients {
+        entry.receive(client);
+    }
+    eventually("no waiting client", || outcomes(&world, |it| it.waiting) == [0, 0]);
+    eventually("no old write", || log.unlogged_ms() == 0);
+    let delayed = outcomes(&world, |it| it.delayed);
+    assert!(delayed[0] >= expected[0] && delayed[1] >= expected[1], "{delayed:?}");
+}
+
+#[test]
+fn requested_waits_are_not_reported() {
+    let (_directory, disk, world, _links) = cluster_with_log();
+    let failed_while_loading = outcomes(&world, Outcomes::failed_total);
+    let mut clients = Vec::new();
+    let mut send = |command: &str| {
+        for port in [Port::Direct, Port::OtherForwarding] {
+            let mut client = Entry(Form::Alone, port).connect(&world);
+            client.send_command(&words(command));
+            clients.push(client);
+        }
+    };
+    send("BLPOP {foo}list 0");
+    send("WAIT 9 0");
+    world.connect(OWNER).check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
+    send("SET {foo}a 1");
+    // A later wait for the disk shows when the earlier waits would have been reported.
+    let _stuck = disk.stick();
+    let mut last = world.connect(OTHER);
+    last.send_command(&["SET", "bar", "1"]);
+    let log = world.nodes[OTHER].shared.log.as_ref().expect("a log");
+    eventually("an old write", || log.unlogged_ms() >= 2500);
+    assert_eq!(outcomes(&world, |it| it.waiting)[OWNER], 0);
+    eventually("no further waiting client", || outcomes(&world, |it| it.waiting)[OTHER] <= 1);
+    assert_eq!(outcomes(&world, Outcomes::failed_total), failed_while_loading);
 }
 
 #[test]

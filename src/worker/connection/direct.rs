@@ -123,6 +123,7 @@ impl Connection {
             DirectReplies::Ready(replies) => {
                 direct.sent.iter_mut().for_each(|sent| sent.tag = None);
                 worker.recycle(direct);
+                self.stop_timer();
                 // The latter two update their state also when there is no further command.
                 self.ready |=
                     !self.rest.is_empty() || self.state.is_memcached || self.state.is_limited;

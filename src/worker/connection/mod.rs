@@ -32,11 +32,12 @@ use super::pipeline::batch::{Processed, process};
 use super::pipeline::pause::{Next, Pause};
 use super::scheduler::handover;
 use super::session::Session;
+use super::timing::{Batches, awaits_server};
 use super::{Desk, Worker};
 use crate::clock;
 use crate::dispatch::{ReplyCondition, ReplyState};
 use crate::limits;
-use crate::metrics::WorkerMetrics;
+use crate::metrics::{OutcomeCounters, WorkerMetrics};
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -127,6 +128,11 @@ impl Connection {
         self.worker.metrics()
     }
 
+    /// The counters of the selected database.
+    fn outcomes(&self) -> &OutcomeCounters {
+        self.metrics().outcomes(self.state.session.database)
+    }
+
     /// Examines the received bytes again, as if they had just arrived.
     pub(crate) fn wake(&mut self) {
         self.ready = true;
@@ -159,6 +165,7 @@ impl Connection {
             || shared.load.is_moving(self.worker.index)
             || shared.log.as_ref().is_some_and(|log| log.is_full())
             || self.client().is_ended()
+            || self.client().is_timed()
             || self.client().has_mail();
         if busy {
             return None;
@@ -201,6 +208,9 @@ impl Connection {
     /// Reads, executes and sends until the connection must pause, or others are to have a turn.
     pub(crate) fn turn(&mut self) -> Pause {
         let pause = self.work().break_value().unwrap_or(Pause::Yield);
+        if self.client().is_timed() && !self.waits_for_server(pause) {
+            self.stop_timer();
+        }
         if self.socket.partial_bytes() > 0 {
             self.note_partial_record();
         } else if self.place.holds() {
@@ -212,6 +222,27 @@ impl Connection {
             self.socket.send_at_once();
         }
         pause
+    }
+
+    /// Whether the server still owes the client a reply after a turn that ends with this pause.
+    fn waits_for_server(&self, pause: Pause) -> bool {
+        let is_log_full = || self.worker.shared.log.as_ref().is_some_and(|log| log.is_full());
+        match pause {
+            Pause::Event | Pause::Yield | Pause::Woken => {
+                self.held.is_some() || self.state.direct.is_some() || is_log_full()
+            }
+            pause => awaits_server(Next::Pause(pause)),
+        }
+    }
+
+    /// Begins to time a wait during which the client's next command is not read.
+    fn start_timer(&self) {
+        let now = clock::monotonic_nanos();
+        self.client().start_timer(Batches::new(self.state.session.database, now));
+    }
+
+    fn stop_timer(&self) {
+        self.worker.stop_timer(self.client(), clock::monotonic_nanos());
     }
 
     /// Gives the start of a TLS record the time limit of an incomplete command.
@@ -331,6 +362,9 @@ impl Connection {
             {
                 worker.gate.wait(self.index as usize, &mut self.state.rare.gate_round);
                 log.ring();
+                if self.socket.is_readable() || !self.rest.is_empty() {
+                    self.start_timer();
+                }
                 return Break(Pause::Event);
             }
             return Continue(());
@@ -340,12 +374,18 @@ impl Connection {
                 worker.gate.wait(self.index as usize, &mut self.state.rare.gate_round);
                 return Break(Pause::Event);
             }
-            ReplyState::Lost => return Break(Pause::Gone),
+            ReplyState::Lost => {
+                worker.fail_unanswered(self.client());
+                return Break(Pause::Gone);
+            }
             ReplyState::Ready => {}
         }
         let next = held.next;
         self.held = None;
         Sender::release(&self.state);
+        if !awaits_server(next) {
+            worker.stop_timer(self.client(), self.client().sent_nanos.get());
+        }
         self.go_on(next)
     }
 

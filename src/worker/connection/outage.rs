@@ -35,6 +35,7 @@ impl LeaseWatch {
                 let (id, peer) = (client.id, client.peer);
                 tracing::warn!(id, %peer, more, "closing a connection: {reason}");
             }
+            worker.fail_unanswered(&client);
             client.abort();
         }
     }

@@ -14,6 +14,8 @@ impl Connection {
     /// until the socket's buffer is empty and can take it.
     pub(super) async fn make_space_for_reply(&mut self, len: usize) -> io::Result<()> {
         if self.is_full() || self.must_drain(len) {
+            // From here on, the time depends on how fast the client reads.
+            self.stop_timer();
             self.flush().await?;
         }
         if !self.must_drain(len) {

@@ -5,9 +5,10 @@ use super::arrival::TLS_HANDSHAKE;
 use super::outage::replies_before_outage;
 use crate::clock;
 use crate::command::reply::{ReplyWriter, errors};
-use crate::dispatch::{Answer, encoded};
+use crate::command::spec;
+use crate::dispatch::{Answer, PausedCommands, encoded};
 use crate::limits;
-use crate::metrics::CommandIndex;
+use crate::metrics::Failure;
 use crate::resp::ProtocolError;
 use crate::worker::clients::Client;
 use crate::worker::pipeline::pause::Pause;
@@ -75,7 +76,7 @@ impl Connection {
                 }
             }
             Pause::Event | Pause::Yield => {}
-            Pause::Reply | Pause::Answer => return self.wait_for_reply().await,
+            Pause::Reply | Pause::Answer => return self.wait_for_reply(pause).await,
             Pause::Gone => {
                 self.end_pending().await;
                 return false;
@@ -93,6 +94,7 @@ impl Connection {
                 return false;
             }
             Pause::NoMemory => {
+                self.outcomes().fail(Failure::OutOfMemory, 1);
                 self.refuse("not enough memory for a large value", errors::OUT_OF_MEMORY).await;
                 return false;
             }
@@ -150,6 +152,9 @@ impl Connection {
         let worker = self.worker.clone();
         let status = &worker.shared.status;
         let now = clock::monotonic_nanos();
+        if status.asked_pause_at(now).0 != PausedCommands::None {
+            self.stop_timer();
+        }
         let (_, until) = status.pause_at(now);
         let mut longest = Duration::from_nanos(until.saturating_sub(now));
         if status.has_long_script() {
@@ -172,6 +177,7 @@ impl Connection {
     async fn wait_for_replicas(&mut self) {
         let shared = self.worker.shared.clone();
         let waiting = self.waiting();
+        self.start_timer();
         let passes = shared.pressure.pass();
         tokio::pin!(passes);
         tokio::select! {
@@ -207,12 +213,14 @@ impl Connection {
     }
 
     /// Waits for a reply that is not available yet. Returns whether the connection continues.
-    async fn wait_for_reply(&mut self) -> bool {
+    async fn wait_for_reply(&mut self, pause: Pause) -> bool {
         let Some(mut pending) = self.state.session.take_later() else { return true };
-        let last = self.client().last_command().map_or(0, |command| command.index() as u16);
-        let (last, mut is_first) = (CommandIndex(last), true);
+        let (last, mut is_first) = (self.client().last_command().map(spec::by_id), true);
         let is_forwarded = !pending.commands.is_empty()
             || self.state.session.transaction.as_ref().is_some_and(|it| it.has_asked());
+        if !is_forwarded || !matches!(pending.on_hang_up, OnHangUp::Continue) {
+            self.stop_timer();
+        }
         let _forwarding = is_forwarded.then(|| Forwarding::new(&self.worker));
         loop {
             let waiting = Waiting::new(self, matches!(pending.on_hang_up, OnHangUp::Continue));
@@ -244,10 +252,11 @@ impl Connection {
             }
             let Some(bytes) = part else { break };
             if bytes.is_empty() {
+                self.outcomes().fail(Failure::ClusterDown, 1);
                 self.log_close("cannot fetch the rest of a reply from another node");
                 return false;
             }
-            pending.count_errors(&bytes, last, self.metrics());
+            pending.count_errors(&bytes, last, self.metrics(), self.state.session.database);
             if pending.is_wanted
                 && self.client().closes_in_outage()
                 && let Some(before) = replies_before_outage(&bytes)
@@ -264,9 +273,13 @@ impl Connection {
             drop(bytes);
             // The next part is not requested before the client has received this one.
             if !is_written || self.make_space_for_reply(len).await.is_err() {
+                self.stop_timer();
                 pending.end().await;
                 return false;
             }
+        }
+        if !pause.retries() {
+            self.stop_timer();
         }
         if self.worker.shared.status.flags().is_ending() {
             // The worker stops as soon as no connection waits any more.
@@ -433,6 +446,7 @@ impl Connection {
     /// Sends the remaining replies, then reads and discards input for a while. If a socket closes
     /// with unread input, the client loses its last replies, and it may still be writing.
     async fn goodbye(&mut self, linger: Linger) {
+        self.stop_timer();
         self.drop_input();
         let mut left = match self.state.session.authenticated {
             true => limits::GOODBYE_BYTES_MAX,

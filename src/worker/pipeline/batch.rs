@@ -15,12 +15,14 @@ use super::transaction::Piece;
 use crate::clock;
 use crate::command::spec::Flag;
 use crate::command::{Arg, Args};
-use crate::dispatch::{Answer, Dispatch, Plan, ReplyCondition, Tally, Wakeup};
+use crate::dispatch::{Answer, Dispatch, Plan, ReplyCondition, Tally, Wakeup, uses_database};
 use crate::engine::Rest;
 use crate::limits;
+use crate::metrics::Failure;
 use crate::resp::{Output, Step};
 use crate::worker::Worker;
 use crate::worker::connection::state::ConnectionState;
+use crate::worker::timing::Batches;
 
 /// Memory that all batches of a worker reuse.
 #[derive(Default)]
@@ -166,9 +168,24 @@ pub(super) fn process_resp(
 ) -> Processed {
     let began = clock::monotonic_nanos();
     state.session.client.heard_nanos.set(began);
-    let mut batch_began = began;
+    let mut batches = Batches::new(state.session.database, began);
+    let done = run_batches(worker, tools, state, buffer, out, &mut batches);
+    worker.time_batches(&state.session.client, batches, done.next, tools.held.is_some());
+    done
+}
+
+/// Runs batches until the buffer has no complete command or the connection must pause.
+#[inline]
+fn run_batches(
+    worker: &Worker,
+    tools: &mut Tools,
+    state: &mut ConnectionState,
+    buffer: &[u8],
+    out: &mut Output,
+    batches: &mut Batches,
+) -> Processed {
     let mut at = 0;
-    if let Some(pause) = resume(worker, tools, state, out) {
+    if let Some(pause) = resume(worker, tools, state, out, batches) {
         return Processed::paused(0, pause);
     }
     loop {
@@ -184,8 +201,7 @@ pub(super) fn process_resp(
             (at, end) = limit_rate(worker, tools, state, (buffer, at), out, end);
         }
         if !tools.spans.is_empty() {
-            let done = run_batch(worker, tools, state, (buffer, at), out, batch_began);
-            batch_began = done.ended_nanos;
+            let done = run_batch(worker, tools, state, (buffer, at), out, batches);
             at = done.at;
             if !done.is_complete || done.pause.is_some() {
                 if state.is_limited {
@@ -199,7 +215,7 @@ pub(super) fn process_resp(
         if let Some(end) = end {
             return end;
         }
-        if batch_began - began > limits::TURN_NANOS_MAX {
+        if batches.ended_nanos - batches.began_nanos > limits::TURN_NANOS_MAX {
             return Processed::paused(at, Pause::Yield);
         }
     }
@@ -242,6 +258,7 @@ fn resume(
     tools: &mut Tools,
     state: &mut ConnectionState,
     out: &mut Output,
+    batches: &mut Batches,
 ) -> Option<Pause> {
     let mut postponed = state.postponed.take()?;
     if postponed.rest.is_some() {
@@ -260,7 +277,8 @@ fn resume(
     tools.spans.clear();
     tools.spans.push(CommandSpan { args_from: 0, args_to: args.len(), end: bytes.len() });
     tools.args = args;
-    run_batch(worker, tools, state, (&bytes, 0), out, clock::monotonic_nanos()).pause
+    batches.ended_nanos = clock::monotonic_nanos();
+    run_batch(worker, tools, state, (&bytes, 0), out, batches).pause
 }
 
 /// Decodes commands from `at` on, as many as a batch may contain. `None` means that there may be
@@ -317,7 +335,6 @@ struct BatchEnd {
     /// Whether all decoded commands were executed.
     is_complete: bool,
     pause: Option<Pause>,
-    ended_nanos: u64,
 }
 
 /// Plans the commands that were decoded from `at` on, executes them, and judges what follows.
@@ -328,8 +345,9 @@ fn run_batch(
     state: &mut ConnectionState,
     (buffer, at): (&[u8], usize),
     out: &mut Output,
-    began: u64,
+    batches: &mut Batches,
 ) -> BatchEnd {
+    let (began, database) = (batches.ended_nanos, state.session.database);
     let Tools { args, spans, plans, tally, blocked, .. } = tools;
     let blocked = blocked.take();
     let commands = Commands { buffer, args, at, spans };
@@ -356,24 +374,26 @@ fn run_batch(
     let nanos_max = state.slow_nanos.min(limits::TURN_NANOS_MAX);
     let mut batch =
         Batch { worker, dispatch, answer, patient, nanos_max, last: Progress::default() };
-    let (mut executed, mut pause) = match state.is_checked {
-        true => checked::execute(&mut batch, state, &planned, commands),
-        false if state.node_flags.is_observed() => {
-            monitored::execute(&mut batch, &mut state.session, output_max, &planned, commands)
-        }
-        false => batch.execute(&mut state.session, output_max, &planned, commands),
-    };
+    let (mut executed, mut pause) = execute(&mut batch, state, output_max, &planned, commands);
     tracked.into_iter().for_each(|tracked| tracked.end(&mut state.session, executed));
     let ended_nanos = clock::monotonic_nanos();
     let (begun, slow) = (&planned[..executed.max(1)], (&state.session, state.slow_nanos));
     let outage = batch.answer.outage().filter(|_| state.session.client.closes_in_outage());
+    let timed = timed_commands(&planned[..executed], &batch.last);
     let (condition, Progress { rest, may_be_whole, .. }) =
         batch.finish(ended_nanos, slow, begun, commands);
+    // Once replies are held, the wait belongs to the database that has caused it.
+    let decides_database = (timed > 0 || executed == 0) && tools.held.is_none();
+    batches.add(timed, decides_database.then_some(database), ended_nanos);
 
     if let Some(view) = view {
         if condition.wrote_without_lease(view, ended_nanos) {
             // Another node may already be primary, so it is unknown whether these are valid.
             out.rollback(mark);
+            // Replies that are held are counted when their condition fails.
+            if !condition.must_wait() && tools.held.is_none() {
+                worker.metrics().outcomes(database).fail(Failure::Uncertain, timed);
+            }
             pause = Some(Pause::Close);
         } else if let Some(outage) = outage {
             out.rollback(outage);
@@ -403,7 +423,35 @@ fn run_batch(
     *plans = recycled(planned);
     let (at, is_complete) = (commands.end(executed), executed == commands.spans.len());
     tools.hold(condition);
-    BatchEnd { at, is_complete, pause, ended_nanos }
+    BatchEnd { at, is_complete, pause }
+}
+
+/// Executes plans on the fastest path that the connection allows. Returns their number, and why the
+/// connection pauses.
+#[inline(always)]
+fn execute(
+    batch: &mut Batch<'_>,
+    state: &mut ConnectionState,
+    output_max: usize,
+    plans: &[Plan<'_>],
+    commands: Commands<'_>,
+) -> (usize, Option<Pause>) {
+    match state.is_checked {
+        true => checked::execute(batch, state, plans, commands),
+        false if state.node_flags.is_observed() || batch.worker.shared.hot.recorder.is_on() => {
+            monitored::execute(batch, &mut state.session, output_max, plans, commands)
+        }
+        false => batch.execute(&mut state.session, output_max, plans, commands),
+    }
+}
+
+/// How many of the executed commands count in the latency of their database. Only the last one of a
+/// batch can be blocked, or be about the connection or the node.
+#[inline]
+fn timed_commands(executed: &[Plan<'_>], progress: &Progress) -> u64 {
+    let Some(last) = executed.last() else { return 0 };
+    let is_timed = !progress.is_blocked() && last.spec().is_some_and(uses_database);
+    executed.len() as u64 - u64::from(!is_timed)
 }
 
 /// Keeps what is left of the commands until the connection goes on. Returns how many are done with

@@ -47,6 +47,14 @@ pub(crate) struct Progress {
     pub(crate) has_scripts: bool,
 }
 
+impl Progress {
+    /// Whether the command waits for a key, on this node or on another.
+    #[inline]
+    pub(super) fn is_blocked(&self) -> bool {
+        self.waits_elsewhere || matches!(self.rest, Some(Rest::Waits(_)))
+    }
+}
+
 impl Batch<'_> {
     /// Executes plans in order, until the replies are long or execution must pause. Returns their
     /// number, and why it pauses.
@@ -242,8 +250,7 @@ impl Batch<'_> {
         }
         if nanos > slow_nanos {
             // A blocked command is logged only when it has been served.
-            let is_blocked = last.waits_elsewhere || matches!(last.rest, Some(Rest::Waits(_)));
-            let plans = &plans[..plans.len() - usize::from(is_blocked)];
+            let plans = &plans[..plans.len() - usize::from(last.is_blocked())];
             slow::note(worker, session, now, nanos, plans, |i| commands.args(i));
         }
         (dispatch.commit(ended), last)

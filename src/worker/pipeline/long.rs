@@ -3,11 +3,13 @@
 //! socket.
 
 use super::batch::{Commands, Tools};
+use super::monitored;
 use super::pause::Pause;
 use super::postponed::Postponed;
 use crate::clock;
 use crate::dispatch::{Answer, Dispatch};
 use crate::engine::Rest;
+use crate::metrics::Failure;
 use crate::resp::Output;
 use crate::worker::Worker;
 use crate::worker::connection::state::ConnectionState;
@@ -46,12 +48,14 @@ pub(crate) fn go_on(
         &mut tools.tally,
         began,
     );
+    let length = out.len();
     let mut answer = Answer::new(out, state.session.version, worker.metrics())
         .pausing_at(shared.buffers_left().for_answers());
     let client = &mut worker.client(&mut state.session);
     let done = dispatch.continue_reply(postponed.args(), &mut rest, client, &mut answer);
     let condition = dispatch.commit(began);
     tools.hold(condition);
+    monitored::record_step(worker, postponed.args(), began, out.len().saturating_sub(length));
     let pause = match done.ok() {
         Some(more) => {
             state.patience.renew();
@@ -59,7 +63,10 @@ pub(crate) fn go_on(
         }
         None if state.patience.may_last() => Some(Pause::Primary),
         // A reply that has begun cannot become an error.
-        None => return Some(Pause::Close),
+        None => {
+            worker.metrics().outcomes(state.session.database).fail(Failure::TryAgain, 1);
+            return Some(Pause::Close);
+        }
     };
     if pause.is_some() {
         postponed.rest = Some(rest);

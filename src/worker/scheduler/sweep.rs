@@ -1,5 +1,6 @@
 //! Ends connections that exceed a time limit or whose address is no longer allowed. A check each
-//! second replaces timers for each command. The same timer frees the unused memory of scripts.
+//! second replaces timers for each command. The same timer publishes long waits, and frees the
+//! unused memory of scripts.
 
 use crate::clock;
 use crate::dispatch::Settings;
@@ -27,6 +28,7 @@ pub(crate) async fn sweep(worker: Rc<Worker>) {
         }
         close_denied(&worker);
         lease.check(&worker);
+        worker.publish_waits(now);
         worker.scripts.maintain(&worker.shared.scripting);
     }
 }

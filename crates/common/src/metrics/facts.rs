@@ -1,6 +1,7 @@
 //! Facts about a node that are not counters: plain values, shared by INFO, STATS and HTTP.
 
-use super::{LogFacts, SaveFacts};
+use super::{LogFacts, SaveFacts, WriteAges};
+use crate::insight;
 use cluster::database::{DATABASES, Database, Numbering};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -240,6 +241,10 @@ pub struct NodeFacts {
     pub seen: Option<SeenCluster>,
     /// Findings for operators, as codes and levels.
     pub findings: Vec<(String, &'static str)>,
+    /// Estimated misses and the configured prefixes of each database; empty if that is disabled.
+    pub insight: Vec<insight::Totals>,
+    /// The ages of the oldest writes that are not safe yet.
+    pub write_ages: WriteAges,
     /// By how many milliseconds writers are slowed down.
     pub write_delay_ms: u64,
     /// Number of commands in the slow log.

@@ -6,8 +6,10 @@ mod counter;
 mod disk;
 mod errors;
 mod facts;
+mod failure;
 mod histogram;
 mod metric;
+mod outcomes;
 mod process;
 mod pulse;
 mod rates;
@@ -24,8 +26,10 @@ pub use facts::{
     AccessFacts, FollowerFacts, Groups, KeyspaceFacts, MessageFacts, NodeFacts, ScriptFacts,
     SeenCluster, SyncFacts,
 };
+pub use failure::Failure;
 pub use histogram::{Distribution, Recorder};
 pub use metric::{Metric, Number, Part, Source};
+pub use outcomes::{OutcomeCounters, Outcomes, WriteAges};
 pub use process::{Process, system_memory_bytes, system_name, thread_cpu_seconds};
 pub use pulse::PulseTotals;
 pub use rates::{Rates, Sample};
@@ -36,6 +40,7 @@ pub use snapshot::{CommandTotals, LatencyRow, ShardTotals, Snapshot};
 pub use table::METRICS;
 pub use worker::{Totals, WorkerCounters, WorkerMetrics};
 
+use cluster::database::{DATABASES, Database};
 use parking_lot::Mutex;
 use rates::Sampler;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -64,6 +69,8 @@ pub struct Metrics {
     for_others: Mutex<WorkerMetrics>,
     sampler: Sampler,
     memory_peak_bytes: AtomicU64,
+    /// For each database, when another node last postponed a command because it is paused.
+    paused_nanos: [AtomicU64; DATABASES],
     /// Progress of loading.
     pub load: LoadMeter,
     /// Requests of the REST API.
@@ -81,6 +88,7 @@ impl Metrics {
             for_others: Mutex::new(WorkerMetrics::new(commands.count)),
             sampler: Sampler::default(),
             memory_peak_bytes: AtomicU64::new(0),
+            paused_nanos: Default::default(),
             load: LoadMeter::default(),
             requests: RequestCounts::default(),
             script_calls: Mutex::default(),
@@ -97,6 +105,16 @@ impl Metrics {
     /// this.
     pub fn count_for_peers(&self, count: impl FnOnce(&WorkerMetrics)) {
         count(&self.for_others.lock());
+    }
+
+    /// Records that a primary of the database is paused at this monotonic time.
+    pub fn note_pause(&self, database: Database, nanos: u64) {
+        self.paused_nanos[database.index()].store(nanos, Ordering::Relaxed);
+    }
+
+    /// The time of the last [`Metrics::note_pause`]. Waits before it are not the server's fault.
+    pub fn last_pause_nanos(&self, database: Database) -> u64 {
+        self.paused_nanos[database.index()].load(Ordering::Relaxed)
     }
 
     /// Number of workers.

@@ -4,8 +4,9 @@
 use super::errors::common_codes;
 use super::histogram::Distribution;
 use super::worker::{Totals, WorkerMetrics};
-use super::{CommandIndex, Commands};
+use super::{CommandIndex, Commands, Outcomes};
 use crate::limits::{COMMAND_LATENCY_GROUPING, SHARD_LATENCY_GROUPING};
+use cluster::database::DATABASES;
 use std::collections::BTreeMap;
 
 /// Sums over all workers. The workers continue while the numbers are read one after another.
@@ -32,6 +33,8 @@ pub struct Snapshot {
     pub commands: Vec<CommandTotals>,
     /// Totals of each shard; empty before the first command.
     pub shards: Vec<ShardTotals>,
+    /// The outcomes of each database, by its index.
+    pub databases: Vec<Outcomes>,
     /// Error replies by code.
     pub errors: BTreeMap<Box<str>, u64>,
 }
@@ -112,6 +115,7 @@ impl Snapshot {
             commands_processed: 0,
             commands: vec![CommandTotals::new(); table.count],
             shards: Vec::new(),
+            databases: vec![Outcomes::default(); DATABASES],
             errors: BTreeMap::new(),
         };
         workers.iter().for_each(|worker| sums.add(worker));
@@ -147,6 +151,7 @@ impl Snapshot {
                 latency.add_to(&mut to.latency);
             }
         }
+        self.databases.iter_mut().zip(&worker.by_database).for_each(|(to, from)| to.add(from));
         worker.errors.add_to(&mut self.errors);
     }
 
@@ -167,6 +172,7 @@ impl Snapshot {
             to.operations = to.operations.saturating_sub(from.operations);
             to.latency.subtract(&from.latency);
         }
+        rest.databases.iter_mut().zip(&earlier.databases).for_each(|(to, from)| to.subtract(from));
         for (code, count) in &mut rest.errors {
             *count = count.saturating_sub(earlier.errors.get(code).copied().unwrap_or_default());
         }

@@ -19,6 +19,12 @@ const fn closed(reason: &'static str) -> Metric {
     counter("crabcache_connections_closed_total", HELP).label("reason", reason)
 }
 
+/// The age of the oldest write that waits for this step.
+const fn write_age(step: &'static str) -> Metric {
+    const HELP: &str = "Age of the oldest write that is not yet logged, replicated or committed.";
+    gauge("crabcache_oldest_write_age_seconds", HELP).label("awaiting", step)
+}
+
 /// When the certificate with this purpose expires.
 const fn expiry(purpose: &'static str) -> Metric {
     const HELP: &str = "When a certificate in use expires, in seconds since the Unix epoch.";
@@ -509,6 +515,9 @@ pub static METRICS: &[Metric] = &[
         .shown_if(has_sync),
     gauge("crabcache_write_delay_seconds", "Delay imposed on writes because of replication lag.")
         .real(|r| r.facts.write_delay_ms as f64 / 1000.0),
+    write_age("log").real(|r| r.facts.write_ages.unlogged_ms as f64 / 1000.0),
+    write_age("replication").real(|r| r.facts.write_ages.unreplicated_ms as f64 / 1000.0),
+    write_age("commit").real(|r| r.facts.write_ages.uncommitted_ms as f64 / 1000.0),
     // Constants that dashboards expect.
     gauge("redis_up", "Whether the node is up.").whole(|_| 1),
     gauge("redis_memory_used_startup_bytes", "Memory used at startup.").whole(|_| 0),

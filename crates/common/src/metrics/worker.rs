@@ -5,7 +5,9 @@ use super::CommandIndex;
 use super::counter::Counter;
 use super::errors::ErrorCodes;
 use super::histogram::Recorder;
+use super::outcomes::OutcomeCounters;
 use crate::limits::{COMMAND_LATENCY_GROUPING, SHARD_LATENCY_GROUPING};
+use cluster::database::{DATABASES, Database};
 use std::ops::Deref;
 use std::sync::OnceLock;
 
@@ -109,6 +111,7 @@ pub struct WorkerMetrics {
     beat_nanos: Counter,
     pub(super) by_command: Box<[CommandCell]>,
     pub(super) by_shard: OnceLock<Box<[ShardCell]>>,
+    pub(super) by_database: [OutcomeCounters; DATABASES],
     pub(super) errors: ErrorCodes,
 }
 
@@ -154,8 +157,15 @@ impl WorkerMetrics {
             beat_nanos: Counter::default(),
             by_command: (0..commands).map(|_| CommandCell::default()).collect(),
             by_shard: OnceLock::new(),
+            by_database: Default::default(),
             errors: ErrorCodes::default(),
         }
+    }
+
+    /// The outcomes of its clients' commands on a database.
+    #[inline]
+    pub fn outcomes(&self, database: Database) -> &OutcomeCounters {
+        &self.by_database[database.index()]
     }
 
     /// Counts a batch: how often each command was executed, with the mean duration for each.

@@ -89,6 +89,10 @@ pub struct Log {
     queue: Queue,
     /// Whether the thread has nothing to write, and sleeps for longer than a tick.
     idle: AtomicBool,
+    /// When the last successful round began, by [`clock::boot_millis`]; 0 before the start.
+    logged_until_ms: AtomicU64,
+    /// Whether the thread has unsynced records in a round that has not succeeded yet.
+    writing: AtomicBool,
     calls: CallCounter,
     detector: Mutex<StallDetector>,
     stalled: AtomicBool,
@@ -118,6 +122,8 @@ impl Log {
             became_durable: Condvar::new(),
             queue: Queue::default(),
             idle: AtomicBool::new(false),
+            logged_until_ms: AtomicU64::new(0),
+            writing: AtomicBool::new(false),
             calls: CallCounter::default(),
             detector: Mutex::default(),
             stalled: AtomicBool::new(false),
@@ -199,6 +205,16 @@ impl Log {
         self.engine.log_bytes().saturating_add(self.queue.bytes())
     }
 
+    /// An upper bound for the age of the oldest record that is not written, or whose sync is due
+    /// but not complete. It is 0 if there is none. Never waits for the disk or a shard, and leaves
+    /// out the records of a shard that a long command holds.
+    pub fn unlogged_ms(&self) -> u64 {
+        let is_pending = self.has_records() || self.writing.load(Ordering::Relaxed);
+        let since_ms = self.logged_until_ms.load(Ordering::Relaxed);
+        let is_running = since_ms > 0 && !matches!(*self.state.lock(), LogState::GivenUp(_));
+        if is_pending && is_running { clock::boot_millis().saturating_sub(since_ms) } else { 0 }
+    }
+
     fn has_records(&self) -> bool {
         self.engine.log_waits() || self.queue.bytes() > 0
     }
@@ -274,6 +290,7 @@ impl Log {
             self.durable[usize::from(group.number())].store(seq.0, Ordering::Release);
         });
         self.engine.start_log();
+        self.logged_until_ms.store(clock::boot_millis(), Ordering::Relaxed);
         collector.begin(last_snapshot_ms);
         self.segment.store(lane.number(), Ordering::Release);
         let writer = Writer::new(self.clone(), lane, collector, want_snapshot);

@@ -125,6 +125,7 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         SessionOp::Sentinel
         | SessionOp::Migrate
         | SessionOp::Crabcache(_)
+        | SessionOp::Insight
         | SessionOp::Save(_)
         | SessionOp::Shutdown
         | SessionOp::Debug
@@ -136,6 +137,7 @@ fn may_be_queued(spec: &Spec, op: SessionOp) -> bool {
         | SessionOp::Node(_)
         | SessionOp::Config(_)
         | SessionOp::Slowlog(_)
+        | SessionOp::HotKeys(_)
         | SessionOp::Latency(_)
         | SessionOp::Memory(_)
         | SessionOp::Acl(_)

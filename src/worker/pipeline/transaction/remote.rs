@@ -10,7 +10,7 @@ use crate::command::session::{RunOp, ScriptOp, SessionOp};
 use crate::command::spec::{self, CommandId, Spec};
 use crate::command::{Args, Time};
 use crate::dispatch::{Queue, outcome_of};
-use crate::resp::{Forwarding, Scope, number, value_end, write_command};
+use crate::resp::{Forwarding, Scope, number, outcomes, value_end, write_command};
 use crate::script::Scripting;
 use crate::worker::pipeline::execute::Batch;
 use crate::worker::pipeline::forwarded::{NO_FORWARDER, REQUEST_BYTES_MAX};
@@ -183,6 +183,10 @@ impl Batch<'_> {
         session.forget_caching();
         let (queue, reply) = (queue?, asked?.get().cloned().unwrap_or_default());
         let elements = number(&reply, 0, b'*').filter(|(count, _)| *count >= 0);
+        if let Some((_, from)) = elements {
+            let database = self.worker.metrics().outcomes(session.database);
+            outcomes(&reply[from..]).flatten().for_each(|error| database.error(error));
+        }
         if queue.writes {
             self.audit_flushes(session, &queue, &reply);
         }

@@ -120,12 +120,16 @@ impl Writer {
             return self.log.rounds.end();
         }
         let is_asked = self.log.asked.swap(false, Ordering::AcqRel);
+        let began_ms = clock::boot_millis();
         let done = self.put(ending).and_then(|()| self.write_or_sync(is_asked, ending));
         if is_asked && self.held_shard.is_some() {
             self.log.asked.store(true, Ordering::Release);
         }
         match done {
-            Ok(()) => {}
+            Ok(()) => {
+                self.log.logged_until_ms.store(began_ms, Ordering::Relaxed);
+                self.log.writing.store(false, Ordering::Relaxed);
+            }
             Err(error) => self.failed(&error),
         }
         if !self.failing {
@@ -160,6 +164,7 @@ impl Writer {
         if !self.failing || self.unsynced.is_empty() || ending {
             self.log.queue.take(&mut self.unsynced);
         }
+        self.log.writing.store(!self.unsynced.is_empty(), Ordering::Relaxed);
         if was_full {
             // Writers that wait for space can continue now, before the data is on disk.
             self.log.rounds.end();
