@@ -67,6 +67,8 @@ pub struct RemoteReplies {
     pub(crate) wakeup: Option<Wakeup>,
     /// How long the commands ran.
     pub(crate) nanos: u64,
+    /// Whether the client's node is to add them to its slow log.
+    pub(crate) is_slow: bool,
 }
 
 /// Whether a request runs a script, so that a worker has to execute it.
@@ -160,7 +162,7 @@ impl RemoteRequest<'_> {
         output.move_to(&mut replies);
         let ended = clock::monotonic_nanos();
         let (condition, nanos) = (dispatch.commit(ended), ended.saturating_sub(began));
-        Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take(), nanos })
+        Ok(RemoteReplies { replies, condition, wakeup: Wakeup::take(), nanos, is_slow: false })
     }
 }
 

@@ -186,7 +186,7 @@ impl Exchange {
         let mut outcomes = Vec::with_capacity(units.len());
         for (unit, sent) in units.iter().zip(sent) {
             outcomes.push(match sent {
-                Sent::Away(node, ticket) => self.await_outcome(unit, node, ticket).await,
+                Sent::Away(node, ticket) => self.receive(unit, node, ticket).await,
                 Sent::Here => Err(NotDone::again(LOG_FULL)),
                 Sent::Over(outcome) => outcome,
             });
@@ -247,7 +247,10 @@ impl Exchange {
         let (mut executed, mut budget) = (Vec::new(), WakeupBudget::default());
         for (unit, sent) in units.iter().zip(sent).filter(|(_, sent)| is_here(sent)) {
             match self.server.execute(unit.remote_request(), None, &mut budget).await {
-                Ok(RemoteReplies { replies, condition: its_condition, .. }) => {
+                Ok(RemoteReplies { replies, condition: its_condition, nanos, is_slow, .. }) => {
+                    if is_slow {
+                        self.server.access.note_slow(unit.client, None, &unit.request, nanos);
+                    }
                     condition.merge(its_condition);
                     *sent = Sent::Over(Ok(replies.into()));
                     executed.push(sent);
@@ -268,7 +271,12 @@ impl Exchange {
     /// Waits for the result of a unit. A node that no longer leads any of its groups has a short
     /// time left, since it may be dead. A node that seems dead but has no successor gets as long as
     /// the wait for a primary.
-    async fn await_outcome(&self, unit: &Unit<'_>, node: NodeId, mut ticket: Ticket) -> Outcome {
+    pub(super) async fn await_outcome(
+        &self,
+        unit: &Unit<'_>,
+        node: NodeId,
+        mut ticket: Ticket,
+    ) -> Outcome {
         let step = Duration::from_millis(FORWARD_STEP_MS_MAX);
         let began_ms = match &ticket {
             Ticket::Channel(request) => request.sent_ms,
@@ -443,7 +451,7 @@ impl Exchange {
             let units: Vec<Unit<'_>> = loads.iter().map(|load| commands.unit(load, most)).collect();
             let mut outcomes = match first.take() {
                 Some(sent) => {
-                    vec![self.await_outcome(&units[0], sent.node, Ticket::Channel(sent)).await]
+                    vec![self.receive(&units[0], sent.node, Ticket::Channel(sent)).await]
                 }
                 None => self.round(&units).await,
             };

@@ -8,6 +8,7 @@ mod direct;
 mod held;
 mod keys;
 mod queue;
+mod receive;
 mod reports;
 mod request;
 mod server;
@@ -102,8 +103,16 @@ pub trait ClusterAccess: Send + Sync + 'static {
     ) -> BoxFuture<'_, Executed>;
 
     /// Reports how long forwarded commands, in RESP2, ran on this node, for the slow log.
-    fn note_duration(&self, commands: &[u8], nanos: u64) {
-        let _ = (commands, nanos);
+    /// Returns whether the client's node is to log them.
+    fn note_duration(&self, origin: Origin, commands: &[u8], nanos: u64) -> bool {
+        let _ = (origin, commands, nanos);
+        false
+    }
+
+    /// Reports that forwarded commands of the client with this ID were slow on `node`, or on this
+    /// node if that is `None`.
+    fn note_slow(&self, client: u64, node: Option<NodeId>, commands: &[u8], nanos: u64) {
+        let _ = (client, node, commands, nanos);
     }
 }
 

@@ -8,6 +8,7 @@
 //! before a message             0xFFFFFFFD u32 | limit of its replies u32      from protocol 11 on
 //! before a traced message      0xFFFFFFFE u32 | trace u128 | span u64          from protocol 9 on
 //! before a message of a call   0xFFFFFFFF u32 | client u64 | flags u8: 1 writer, 2 reads, 4 calls
+//! before slow RESP replies     0xFF u8 | execution time in nanoseconds u64 from protocol 12 on
 //! after the last of a reply    a segment of the feed
 //! ```
 
@@ -21,6 +22,8 @@ use cluster::node::NodeId;
 const HEADER: &[u8] = &[0xFF; 4];
 const TRACE_HEADER: &[u8] = &[0xFE, 0xFF, 0xFF, 0xFF];
 const LIMIT_HEADER: &[u8] = &[0xFD, 0xFF, 0xFF, 0xFF];
+/// The start of the replies to slow commands. No RESP value begins with it.
+pub(super) const SLOW_HEADER: &[u8] = &[0xFF];
 
 /// The feeds between this node and the others.
 pub trait Feeds: Send + Sync {
@@ -105,9 +108,32 @@ pub(super) fn take_trace(body: &mut Bytes) -> Option<TraceContext> {
     Some(TraceContext { trace, span, is_sampled: true })
 }
 
+/// Puts the execution time of slow commands before their replies.
+pub(super) fn put_slow(nanos: u64, replies: &mut Vec<u8>) {
+    replies.splice(..0, SLOW_HEADER.iter().copied().chain(nanos.to_le_bytes()));
+}
+
+/// Takes the execution time from the front of replies, if their commands were slow.
+pub(super) fn take_slow(replies: &mut Bytes) -> Option<u64> {
+    let nanos = replies.strip_prefix(SLOW_HEADER)?.try_get_u64_le().ok()?;
+    replies.advance(SLOW_HEADER.len() + size_of_val(&nanos));
+    Some(nanos)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, Reports, put_header, take_header};
+    use super::{Bytes, Reports, put_header, put_slow, take_header, take_slow};
+
+    #[test]
+    fn only_slow_replies_carry_their_duration() {
+        let mut replies = b":1\r\n".to_vec();
+        put_slow(7, &mut replies);
+        assert_eq!(replies, b"\xFF\x07\0\0\0\0\0\0\0:1\r\n");
+        let mut replies = Bytes::from(replies);
+        assert_eq!(take_slow(&mut replies.slice(..8)), None);
+        assert_eq!(take_slow(&mut replies), Some(7));
+        assert_eq!((take_slow(&mut replies), replies.len()), (None, 4));
+    }
 
     #[test]
     fn the_header_is_optional() {

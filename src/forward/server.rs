@@ -8,7 +8,7 @@
 //! See `reports` for what may precede and follow these.
 
 use super::held::HeldBytes;
-use super::reports::{Feeds, take_header, take_reply_limit, take_trace};
+use super::reports::{Feeds, put_slow, take_header, take_reply_limit, take_trace};
 use super::waiters::WaitServer;
 use super::{ClusterAccess, channels};
 use crate::acl::UserId;
@@ -41,7 +41,7 @@ pub type Executed = Result<RemoteReplies, Undone>;
 
 /// Executes forwarded requests, of other nodes and of this one.
 pub struct ForwardServer {
-    access: Arc<dyn ClusterAccess>,
+    pub(super) access: Arc<dyn ClusterAccess>,
     /// Limits the commands on all keys that run at the same time.
     all_keys: Semaphore,
     waiters: Arc<WaitServer>,
@@ -153,13 +153,10 @@ impl ForwardServer {
                 }
             };
             match executed {
-                Ok(RemoteReplies { mut replies, condition: its_condition, .. }) => {
-                    condition.merge(its_condition);
-                    if replies.len() > PEER_DATA_MESSAGE_BYTES_MAX - 2 * FORWARD_REPLY_BYTES_MAX {
-                        replace_last_reply(&mut replies);
-                    }
-                    out.reserve(replies.len() + 16);
-                    put(&Message::Forwarded(Forwarded::Reply(&replies)), &mut out);
+                Ok(done) => {
+                    let slow_nanos = (done.is_slow && from.is_some()).then_some(done.nanos);
+                    condition.merge(done.condition);
+                    put_replies(done.replies, slow_nanos, &mut out);
                 }
                 Err(reason) => put(&Message::Forwarded(Forwarded::Undone(reason)), &mut out),
             }
@@ -243,6 +240,8 @@ impl ForwardServer {
             all.replies.append(&mut part.replies);
             all.condition.merge(part.condition);
             all.wakeup = part.wakeup;
+            all.nanos += part.nanos;
+            all.is_slow |= part.is_slow;
         }
         Ok(all)
     }
@@ -254,12 +253,18 @@ impl ForwardServer {
         }
         let executed =
             self.access.run_script(request.caller, sender, request.commands.to_vec()).await;
-        executed.inspect(|done| self.access.note_duration(request.commands, done.nanos))
+        executed.map(|done| self.note_duration(request, done))
     }
 
     fn execute_on_this_thread(&self, request: RemoteRequest<'_>) -> Executed {
         let executed = request.execute(self.node(), None, &mut NoSession);
-        executed.inspect(|done| self.access.note_duration(request.commands, done.nanos))
+        executed.map(|done| self.note_duration(request, done))
+    }
+
+    fn note_duration(&self, request: RemoteRequest<'_>, done: RemoteReplies) -> RemoteReplies {
+        let is_slow =
+            self.access.note_duration(request.caller.origin, request.commands, done.nanos);
+        RemoteReplies { is_slow, ..done }
     }
 
     /// Executes a command on all keys, which takes long, on a thread of its own.
@@ -334,6 +339,18 @@ pub(super) fn put(message: &Message<'_>, out: &mut Vec<u8>) {
     message.encode(out);
     let len = u32::try_from(out.len() - at - 4).unwrap_or(u32::MAX);
     out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+/// Appends the replies to a request, with its execution time if it was slow.
+fn put_replies(mut replies: Vec<u8>, slow_nanos: Option<u64>, out: &mut Vec<u8>) {
+    if replies.len() > PEER_DATA_MESSAGE_BYTES_MAX - 2 * FORWARD_REPLY_BYTES_MAX {
+        replace_last_reply(&mut replies);
+    }
+    if let Some(nanos) = slow_nanos {
+        put_slow(nanos, &mut replies);
+    }
+    out.reserve(replies.len() + 16);
+    put(&Message::Forwarded(Forwarded::Reply(&replies)), out);
 }
 
 /// Takes the next message from the front.

@@ -1,6 +1,8 @@
 //! Connects the workers with forwarding; neither module depends on the other.
 
-use crate::dispatch::{Caller, DirectReplies, NodeContext, Registration, RemoteWait, RequestTag};
+use crate::dispatch::{
+    Caller, DirectReplies, NodeContext, Origin, Registration, RemoteWait, RequestTag,
+};
 use crate::forward::{ClusterAccess, Course, Exchange, Executed, ForwardServer};
 use crate::peer::Endpoint;
 use crate::resp::Forwarding;
@@ -82,7 +84,11 @@ impl ClusterAccess for Shared {
         Box::pin(self.run_forwarded_script(caller, from, commands))
     }
 
-    fn note_duration(&self, commands: &[u8], nanos: u64) {
-        self.note_forwarded_duration(commands, nanos);
+    fn note_duration(&self, origin: Origin, commands: &[u8], nanos: u64) -> bool {
+        self.note_forwarded_duration(origin, commands, nanos)
+    }
+
+    fn note_slow(&self, client: u64, node: Option<NodeId>, commands: &[u8], nanos: u64) {
+        self.note_slow_request(client, node, commands, nanos);
     }
 }

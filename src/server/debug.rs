@@ -9,6 +9,7 @@ use crate::command::reply::{ReplyWriter, errors};
 use crate::dispatch::{Answer, encoded};
 use crate::limits;
 use crate::worker::{Pause, Session, SlowEntry, Source};
+use std::sync::Arc;
 use std::time::Duration;
 
 const HELP: [&str; 12] = [
@@ -61,21 +62,17 @@ impl Server {
     /// Replies OK after this time, which counts as the command's duration.
     fn sleep(&self, time: Duration, session: &mut Session) {
         let (shared, version) = (self.shared.clone(), session.version);
-        let (peer, name) = (session.client.peer, session.client.names.lock().name.clone());
+        // The client owns this future, so a strong reference would be a cycle.
+        let client = Arc::downgrade(&session.client);
         session.answer_while_there(async move {
             tokio::time::sleep(time).await;
             let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
             shared.latency.note(Source::Command, clock::now().0, nanos);
             if nanos > shared.status.settings().slow_nanos {
                 let seconds = time.as_secs_f64().to_string().into_bytes();
-                shared.slowlog.push(SlowEntry {
-                    id: 0,
-                    unix_seconds: clock::now().0 / 1000,
-                    micros: u64::try_from(time.as_micros()).unwrap_or(u64::MAX),
-                    args: vec![b"DEBUG".to_vec(), b"SLEEP".to_vec(), seconds],
-                    peer: peer.to_string(),
-                    name,
-                });
+                let args = vec![b"DEBUG".to_vec(), b"SLEEP".to_vec(), seconds];
+                let client = client.upgrade();
+                shared.slowlog.push(SlowEntry::new(client.as_deref(), clock::now(), nanos, args));
             }
             encoded(version, |out| out.simple("OK"))
         });

@@ -1,7 +1,10 @@
 //! The log of slow commands: bounded, newest first. Stores the text of commands, and reads no
 //! clock.
 
+use super::Client;
+use crate::command::Time;
 use crate::limits;
+use cluster::node::NodeId;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
@@ -20,6 +23,41 @@ pub struct SlowEntry {
     pub peer: String,
     /// The client's name.
     pub name: Vec<u8>,
+    /// The client's user; empty if it is unknown.
+    pub user: String,
+    /// Where it was executed.
+    pub route: SlowRoute,
+}
+
+/// Where a slow command was executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlowRoute {
+    /// On this node.
+    Local,
+    /// On another node, which has an entry too, but without the client.
+    ForwardedTo(NodeId),
+}
+
+impl SlowEntry {
+    /// An entry for a command that has ended at `now`. `client` is `None` on another node than the
+    /// client's.
+    pub(crate) fn new(
+        client: Option<&Client>,
+        now: Time,
+        nanos: u64,
+        args: Vec<Vec<u8>>,
+    ) -> SlowEntry {
+        SlowEntry {
+            id: 0,
+            unix_seconds: now.0 / 1000,
+            micros: nanos / 1000,
+            args,
+            peer: client.map_or_else(|| "0.0.0.0:0".into(), |it| it.peer.to_string()),
+            name: client.map_or_else(|| b"forwarded".to_vec(), |it| it.names.lock().name.clone()),
+            user: client.and_then(Client::user).map(|it| it.name().to_owned()).unwrap_or_default(),
+            route: SlowRoute::Local,
+        }
+    }
 }
 
 /// The latest slow commands.
@@ -107,11 +145,10 @@ fn shortened_word(word: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::{SlowEntry, Slowlog, shortened};
-    use crate::command::{Arg, Args};
+    use crate::command::{Arg, Args, Time};
 
     fn entry(micros: u64) -> SlowEntry {
-        let (args, peer, name) = (Vec::new(), String::new(), Vec::new());
-        SlowEntry { id: 0, unix_seconds: 1, micros, args, peer, name }
+        SlowEntry::new(None, Time(1000), micros * 1000, Vec::new())
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::{LONG_REPLIES, PRIORITY, REQUESTS};
 use crate::clock;
 use crate::dispatch::{DirectReplies, RequestTag};
 use crate::forward::queue::outcome;
-use crate::forward::reports::receive_reports;
+use crate::forward::reports::{SLOW_HEADER, receive_reports};
 use crate::forward::server::take;
 use crate::forward::{Feeds, NotDone, Outcome};
 use crate::limits::scale::UNUSED_LINK_MS;
@@ -143,6 +143,7 @@ impl ChannelClient {
     pub(in crate::forward) fn receive(&self, tag: RequestTag, count: usize) -> DirectReplies {
         let is_plain = |replies: &Bytes| {
             replies.len() <= FORWARD_FRAME_BYTES_MAX
+                && !replies.starts_with(SLOW_HEADER)
                 && outcomes(replies).try_fold(0, |n, error| error.is_none().then_some(n + 1))
                     == Some(count)
         };

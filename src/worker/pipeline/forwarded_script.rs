@@ -71,7 +71,13 @@ impl ForwardedScript {
             Ok(commands) => commands,
             Err(replies) => {
                 let condition = ReplyCondition::new(clock::monotonic_nanos());
-                return Ok(RemoteReplies { replies, condition, wakeup: None, nanos: 0 });
+                return Ok(RemoteReplies {
+                    replies,
+                    condition,
+                    wakeup: None,
+                    nanos: 0,
+                    is_slow: false,
+                });
             }
         };
         let (caller, commands) = (self.caller, &commands[..]);

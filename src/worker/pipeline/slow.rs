@@ -7,11 +7,13 @@ use crate::command::secrets::redacted;
 use crate::command::session::SessionOp;
 use crate::command::spec::{Flag, Spec};
 use crate::command::{Arg, Args, Time};
-use crate::dispatch::{Plan, is_slow};
+use crate::dispatch::{Origin, Plan, is_slow};
 use crate::worker::latency::Source;
 use crate::worker::session::Session;
-use crate::worker::slowlog::{SlowEntry, shortened};
+use crate::worker::slowlog::{SlowEntry, SlowRoute, shortened};
 use crate::worker::{Later, Shared, Worker};
+use cluster::features::SLOWLOG_PROTOCOL;
+use cluster::node::NodeId;
 use futures_util::StreamExt;
 
 /// Records the command of a batch that probably took longest: one that is known to be slow, or else
@@ -60,35 +62,51 @@ pub(crate) fn note_when_served(
 }
 
 fn entry(session: &Session, now: Time, nanos: u64, spec: &Spec, args: Args<'_>) -> SlowEntry {
-    SlowEntry {
-        id: 0,
-        unix_seconds: now.0 / 1000,
-        micros: nanos / 1000,
-        args: logged_words(spec, args),
-        peer: session.client.peer.to_string(),
-        name: session.client.names.lock().name.clone(),
-    }
+    SlowEntry::new(Some(&session.client), now, nanos, logged_words(spec, args))
 }
 
 impl Shared {
-    /// Records a request that was forwarded to this node, if it was slow.
-    pub(crate) fn note_forwarded_duration(&self, request: &[u8], nanos: u64) {
+    /// Records the duration of a request that was forwarded to this node. Returns whether it was
+    /// slow and the client's node, which may be this one, is to log it.
+    pub(crate) fn note_forwarded_duration(
+        &self,
+        origin: Origin,
+        request: &[u8],
+        nanos: u64,
+    ) -> bool {
         if self.latency.is_long(nanos) {
             self.latency.note(Source::Command, clock::now().0, nanos);
         }
-        if nanos > self.status.settings().slow_nanos
-            && let Some((spec, args)) = slowest_words(request)
+        if nanos <= self.status.settings().slow_nanos {
+            return false;
+        }
+        let Some((spec, args)) = slowest_words(request) else { return false };
+        self.trace_slow(None, spec, nanos);
+        if origin != Origin::Peer {
+            return true;
+        }
+        self.slowlog.push(SlowEntry::new(None, clock::now(), nanos, args));
+        self.views.get().is_some_and(|view| view.protocol() >= SLOWLOG_PROTOCOL)
+    }
+
+    /// Records a forwarded request of the client with this ID, which was slow on `node`, or on this
+    /// node if that is `None`.
+    #[cold]
+    pub(crate) fn note_slow_request(
+        &self,
+        client: u64,
+        node: Option<NodeId>,
+        request: &[u8],
+        nanos: u64,
+    ) {
+        // With a threshold of 0, the request was already logged when it was forwarded.
+        if (1..nanos).contains(&self.status.settings().slow_nanos)
+            && let Some((_, args)) = slowest_words(request)
         {
-            self.trace_slow(None, spec, nanos);
-            self.slowlog.push(SlowEntry {
-                id: 0,
-                unix_seconds: clock::now().0 / 1000,
-                micros: nanos / 1000,
-                args,
-                // The client's address is known only to its own node.
-                peer: "0.0.0.0:0".into(),
-                name: b"forwarded".to_vec(),
-            });
+            let client = self.clients.find(client);
+            let entry = SlowEntry::new(client.as_deref(), clock::now(), nanos, args);
+            let route = node.map_or(SlowRoute::Local, SlowRoute::ForwardedTo);
+            self.slowlog.push(SlowEntry { route, ..entry });
         }
     }
 }
