@@ -145,6 +145,8 @@ pub const PEER_INCOMING_BYTES_MAX: u64 = 16 * 1024;
 pub const PEER_INCOMING_TOTAL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Time limit for establishing a connection.
 pub const PEER_DIAL_MS_MAX: u64 = 2000;
+/// How long a node's host name is tried alone, before the address where it was last seen.
+pub const PEER_DNS_HEAD_START_MS: u64 = 100;
 /// A connection on which nothing comes for this long is dead.
 pub const PEER_IDLE_MS_MAX: u64 = 5000;
 /// Keep-alive interval of the control plane.

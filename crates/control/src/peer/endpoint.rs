@@ -1,8 +1,10 @@
 //! A node's end of all connections of one plane, through which it sends to other nodes. Knows no
 //! message.
 
+use super::dial::{LastSeen, Lookups, dial};
 use super::incoming::Refusals;
-use super::link::{Link, State, dial, say};
+use super::link::{Link, State, say};
+use super::probe::PROBE;
 use super::receiver::Receiver;
 use super::sender::Sender;
 use super::transport::{self, Address, Farewell, Plane};
@@ -10,6 +12,7 @@ use super::{Handler, Lanes, PeerError, incoming};
 use crate::limits;
 use crate::security::{Identity, NodeName, any_node};
 use bytes::Bytes;
+use cluster::time::Millis;
 use cluster::topology::NodeId;
 use parking_lot::Mutex;
 use quinn::{Connection, Runtime, SendDatagramError, TokioRuntime};
@@ -17,7 +20,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -73,6 +76,7 @@ pub(super) struct Core {
     /// Number of incoming connections for single calls.
     pub(super) visits: AtomicUsize,
     pub(super) refusals: Refusals,
+    pub(super) lookups: Lookups,
     lanes: Option<Lanes>,
     closing: watch::Sender<bool>,
     runtime: Handle,
@@ -134,6 +138,7 @@ impl Endpoint {
             handshakes: AtomicUsize::new(0),
             visits: AtomicUsize::new(0),
             refusals: Refusals::default(),
+            lookups: Lookups::default(),
             lanes,
             closing: watch::Sender::new(false),
             runtime: Handle::current(),
@@ -200,6 +205,17 @@ impl Endpoint {
             | SendDatagramError::Disabled
             | SendDatagramError::ConnectionLost(_) => PeerError::Unreachable(error.to_string()),
         })
+    }
+
+    /// Sends a probe, to which the node replies if the connections in both directions work.
+    pub fn probe(&self, node: NodeId) {
+        // A probe that cannot be sent is one without a reply.
+        let _ = self.send_datagram(node, Bytes::from_static(PROBE));
+    }
+
+    /// When a node last replied to a probe, by the clock of leases; 0 if it never has.
+    pub fn last_probe_reply(&self, node: NodeId) -> Millis {
+        Millis(self.core.link(node).map_or(0, |link| link.replied_ms.load(Ordering::Relaxed)))
     }
 
     /// Whether there is a connection to a node. If not, one is started.
@@ -275,7 +291,8 @@ impl Endpoint {
         let asked = async {
             let any = any_node(self.core.name.cluster);
             let unreachable = |error: io::Error| PeerError::Unreachable(error.to_string());
-            let (connection, peer) = dial(&self.core, address, &any).await.map_err(unreachable)?;
+            let (connection, peer) =
+                dial(&self.core, address, &LastSeen::new(None), &any).await.map_err(unreachable)?;
             is_asked = true;
             let answer = ask(&connection, kind, body, self.core.message_bytes_max).await;
             say(&connection, Farewell::Closing);
@@ -337,7 +354,7 @@ impl Endpoint {
     /// Number of incoming handshakes in progress, at most
     /// [`PEER_HANDSHAKES_MAX`](limits::PEER_HANDSHAKES_MAX).
     pub fn handshakes(&self) -> usize {
-        self.core.handshakes.load(std::sync::atomic::Ordering::Relaxed)
+        self.core.handshakes.load(Ordering::Relaxed)
     }
 
     /// Closes all connections and waits briefly until the other nodes know. An endpoint that is

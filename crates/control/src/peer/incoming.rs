@@ -4,7 +4,8 @@
 use super::PeerError;
 use super::endpoint::Core;
 use super::frame::length;
-use super::link::{admitted, say};
+use super::link::{State, admitted, say};
+use super::probe;
 use super::receiver::Receiver;
 use super::transport::Farewell;
 use crate::clock;
@@ -122,6 +123,12 @@ async fn greet(core: &Arc<Core>, connection: Connection, peer: Peer) -> Result<(
     let _counted = is_visit.then(|| Counted::new(&core.visits));
     let mut greeting = connection.open_uni().await.map_err(|error| error.to_string())?;
     greeting.finish().map_err(|error| error.to_string())?;
+    // While the node is connected, a visitor may be a second process with its certificate.
+    if let Ok(link) = core.link(node)
+        && !(is_visit && matches!(link.state(), State::Up(_)))
+    {
+        link.seen_at(connection.remote_address());
+    }
     if !is_visit {
         let before = core.from.lock().insert(node, connection.clone());
         if let Some(before) = before {
@@ -147,7 +154,9 @@ fn asked_for(connection: &Connection) -> Option<String> {
 
 async fn datagrams(core: &Core, connection: &Connection, peer: &Peer) {
     while let Ok(body) = connection.read_datagram().await {
-        core.handler.on_datagram(peer, body);
+        if !probe::receive(core, peer.name.node, &body) {
+            core.handler.on_datagram(peer, body);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The connection to one other node, established when it is needed and closed when it is idle.
 //! Knows no message.
 
+use super::dial::{LastSeen, dial};
 use super::endpoint::Core;
 use super::redial::Redial;
 use super::transport::{Address, Farewell};
@@ -16,7 +17,7 @@ use quinn::{Connection, ConnectionError};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
@@ -26,6 +27,9 @@ use tokio::time::timeout;
 pub(super) struct Link {
     node: NodeId,
     address: Mutex<Address>,
+    last_seen: LastSeen,
+    /// When the node last replied to a probe, by [`clock::boot_millis`].
+    pub(super) replied_ms: AtomicU64,
     state: watch::Sender<State>,
     /// Signals that the connection is needed.
     wanted: Notify,
@@ -64,6 +68,8 @@ impl Link {
         Link {
             node,
             address: Mutex::new(address),
+            last_seen: LastSeen::new(None),
+            replied_ms: AtomicU64::new(0),
             state: watch::Sender::new(State::Down(None)),
             wanted: Notify::new(),
             dropped: Notify::new(),
@@ -88,6 +94,11 @@ impl Link {
     /// Changes the address for the next attempt. An existing connection stays.
     pub(super) fn set_address(&self, address: Address) {
         *self.address.lock() = address;
+    }
+
+    /// Notes an address at which the node has proved its identity.
+    pub(super) fn seen_at(&self, address: SocketAddr) {
+        self.last_seen.send_if_modified(|known| known.replace(address) != Some(address));
     }
 
     /// Closes the link permanently.
@@ -205,7 +216,8 @@ impl Link {
             };
             let pause = redial.failed(clock::random_u64());
             self.state.send_replace(State::Down(Some(why)));
-            tokio::time::sleep(pause).await;
+            // A node that shows up at a new address is dialled at once.
+            let _ = timeout(pause, self.last_seen.subscribe().changed()).await;
         }
     }
 
@@ -230,52 +242,10 @@ impl Link {
     async fn dial(&self, core: &Core) -> io::Result<Connection> {
         let address = self.address.lock().clone();
         let name = NodeName { node: self.node, cluster: core.name.cluster };
-        dial(core, &address, &name.to_string()).await.map(|(connection, _)| connection)
+        let (connection, _) = dial(core, &address, &self.last_seen, &name.to_string()).await?;
+        self.seen_at(connection.remote_address());
+        Ok(connection)
     }
-}
-
-/// Connects to an address where the node proves to have this name, and waits until it has accepted
-/// us.
-pub(super) async fn dial(core: &Core, address: &str, name: &str) -> io::Result<(Connection, Peer)> {
-    let time = Duration::from_millis(limits::PEER_DIAL_MS_MAX);
-    let Ok(done) = timeout(time, greeted(core, address, name)).await else {
-        return Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("timed out connecting to {address}"),
-        ));
-    };
-    done
-}
-
-async fn greeted(core: &Core, address: &str, name: &str) -> io::Result<(Connection, Peer)> {
-    let to = resolve(core, address).await?;
-    let connecting = core.quic.connect_with(core.client.clone(), to, name);
-    let connection = connecting.map_err(io::Error::other)?.await?;
-    let peer = match admitted(&connection, &*core.handler) {
-        Ok(peer) => peer,
-        Err(why) => {
-            connection.close(Farewell::Refused.code(), why.as_bytes());
-            return Err(io::Error::other(why));
-        }
-    };
-    // Our handshake ends before the other side has verified our certificate. Its greeting confirms
-    // that.
-    let mut greeting = connection.accept_uni().await?;
-    greeting.read_to_end(0).await.map_err(io::Error::other)?;
-    Ok((connection, peer))
-}
-
-/// Resolves the host and chooses one of its addresses, another one at the next attempt.
-async fn resolve(core: &Core, address: &str) -> io::Result<SocketAddr> {
-    if let Ok(literal) = address.parse() {
-        return Ok(literal);
-    }
-    let ipv6 = core.local.is_ipv6();
-    let found = tokio::net::lookup_host(address).await?;
-    let found: Vec<SocketAddr> = found.filter(|to| ipv6 || to.is_ipv4()).collect();
-    let turn = usize::try_from(clock::random_u64() >> 1).unwrap_or(0) % found.len().max(1);
-    let none = || io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {address}"));
-    found.get(turn).copied().ok_or_else(none)
 }
 
 /// The verified peer, if the handler admits it.

@@ -6,12 +6,14 @@
 //! itself. Two nodes therefore have up to two connections. No rule for simultaneous dials is
 //! needed, and each side alone decides whether its link is up.
 
+mod dial;
 mod endpoint;
 mod error;
 mod frame;
 mod incoming;
 mod lanes;
 mod link;
+mod probe;
 mod receiver;
 mod redial;
 mod runtime;

@@ -363,3 +363,29 @@ fn a_closed_endpoint_is_closed() {
         assert!(matches!(sender.finish().await, Err(PeerError::Lost(_))));
     });
 }
+
+#[test]
+fn node_with_a_stale_name_is_dialled_where_it_was_last_seen() {
+    run(async {
+        let old = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let stale = format!("localhost:{}", old.local_addr().unwrap().port());
+        for name in [stale.as_str(), "cannot be resolved"] {
+            let (a, b) = pair();
+            a.endpoint.set_peers(vec![(b.id, name.into())]);
+            let (to_moved, from_moved) =
+                tokio::join!(a.call(&b, ECHO, b"x"), b.call(&a, ECHO, b"y"));
+            assert_eq!((to_moved, from_moved), (Ok("x".into()), Ok("y".into())), "{name}");
+        }
+    });
+}
+
+#[test]
+fn last_working_address_is_used_while_names_cannot_be_resolved() {
+    run(async {
+        let (a, b) = pair();
+        a.call(&b, ECHO, b"before").await.unwrap();
+        a.endpoint.set_peers(vec![(b.id, "cannot be resolved".into())]);
+        a.endpoint.disconnect(b.id);
+        assert_eq!(a.call(&b, ECHO, b"after").await.unwrap(), "after");
+    });
+}
