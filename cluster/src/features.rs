@@ -33,9 +33,13 @@ pub const DEPARTURES_PROTOCOL: u16 = 9;
 pub const RECOVERY_PROTOCOL: u16 = 10;
 /// Forwarded commands and records on lanes, and a size limit for forwarded replies.
 pub const LANES_PROTOCOL: u16 = 11;
+/// Probes of data links, and reports of nodes whose log or data port does not work.
+pub const IMPAIRMENTS_PROTOCOL: u16 = 12;
+/// Reports of slow forwarded commands, and the names of their clients.
+pub const SLOWLOG_PROTOCOL: u16 = 12;
 
 /// The versions that this release supports.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: LANES_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: IMPAIRMENTS_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -55,6 +59,8 @@ mod tests {
         assert_eq!(super::DEPARTURES_PROTOCOL, 9);
         assert_eq!(super::RECOVERY_PROTOCOL, 10);
         assert_eq!(super::LANES_PROTOCOL, 11);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 11));
+        assert_eq!(super::IMPAIRMENTS_PROTOCOL, 12);
+        assert_eq!(super::SLOWLOG_PROTOCOL, 12);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 12));
     }
 }

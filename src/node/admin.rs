@@ -5,6 +5,7 @@ use crate::worker::{ClusterAdmin, Ordered, Recovery};
 use cluster::control::ControlCommand;
 use cluster::control::majority::Census;
 use cluster::group_set::GroupSet;
+use cluster::liveness::Impairments;
 use cluster::node::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +20,10 @@ impl ClusterAdmin for Admin {
 
     fn clocks(&self) -> BTreeMap<NodeId, i64> {
         self.0.clocks()
+    }
+
+    fn impairments(&self) -> Impairments {
+        self.0.impairments()
     }
 
     fn propose(&self, command: ControlCommand) -> Ordered {

@@ -1,8 +1,8 @@
 //! A node's part in a cluster, put together: the control plane, replication, and a thread that
 //! hands what one of them says to the others and to the workers. Holds no logic of its own.
 
+mod fitness;
 mod publish;
-mod stalled_disk;
 
 use super::admin::Admin;
 use super::call_thread::CallThread;

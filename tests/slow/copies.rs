@@ -245,12 +245,17 @@ fn metric(nodes: &Nodes, number: u16, name: &str) -> u64 {
     line.expect("a metric").parse().expect("a number")
 }
 
-/// Starts three nodes, of which node 3 has a file system of its own.
-fn start_with_small_disk() -> Option<(Mount, Nodes)> {
+/// Starts three nodes, of which node 3 has a file system of its own. Its Raft store is there too,
+/// unless another directory is given.
+fn start_with_small_disk(raft_store: Option<&Path>) -> Option<(Mount, Nodes)> {
     // Without the ballast, it must hold all the records that the node has missed.
     let mount = Mount::new("size=96m")?;
     let sets = ["wal.policy=async", "wal.segment_bytes=1MiB", "wal.buffer_bytes=1MiB"];
     let folder = format!("data.dir={}", mount.path().join("data").display());
+    if let Some(dir) = raft_store {
+        std::fs::create_dir(mount.path().join("data")).expect("a directory");
+        std::os::unix::fs::symlink(dir, mount.path().join("data/control")).expect("a link");
+    }
     let nodes = Nodes::start_with(3, &sets, (3, &folder));
     Some((mount, nodes))
 }
@@ -268,27 +273,20 @@ fn raft_store_failures(nodes: &Nodes) -> usize {
 }
 
 #[test]
-fn a_full_disk_stops_writes_and_nothing_else() {
+fn a_node_whose_wal_is_full_is_failed_over_until_it_has_space() {
     const MIB: u64 = 1024 * 1024;
-    let Some((mount, nodes)) = start_with_small_disk() else { return };
+    let raft_store = tempfile::tempdir().expect("a directory");
+    let Some((mount, nodes)) = start_with_small_disk(Some(raft_store.path())) else { return };
     let ballast = fill(&mount);
     let (mut client, value) = (nodes.plain(1), "v".repeat(50_000));
-    let mut refused = 0;
     for i in 0..1000 {
-        client.send_command(&["SET", &key(i % 300), &value]);
-        let line = client.line();
-        let is_any_of = |starts: &[&str]| starts.iter().any(|start| line.starts_with(start));
-        if is_any_of(&["-CLUSTERDOWN ", "-UNCERTAIN "]) {
-            // With the long lease of this cluster, a failover takes longer than a command waits.
-            assert!(raft_store_failures(&nodes) > 0, "{line}");
-        } else {
-            // Until the first write has failed, some wait for the disk.
-            assert!(is_any_of(&["+OK", "-MISCONF ", "-TRYAGAIN "]), "{line}");
-        }
-        refused += u32::from(line != "+OK");
+        let line = answered(&mut client, &["SET", &key(i % 300), &value]);
+        assert!(line == "+OK" || line.starts_with("-MISCONF "), "{line}");
     }
-    // Others take over its groups as soon as its Raft log cannot be written either.
-    assert!(refused > 100 || raft_store_failures(&nodes) > 0, "{refused} writes were refused");
+    write(&mut client, 100, "during");
+    let primaries = || nodes.status(1)?["nodes"][2]["primaries"].as_u64();
+    eventually("node 3 leads nothing", || primaries() == Some(0));
+    assert_eq!(raft_store_failures(&nodes), 0);
     let mut there = nodes.client(3);
     there.check(&["PING"], "+PONG\r\n");
     // Others go on to send it records of 30 MB and more.
@@ -297,17 +295,15 @@ fn a_full_disk_stops_writes_and_nothing_else() {
     let errors = metric(&nodes, 3, "crabcache_wal_errors_total");
     assert!(errors < 1000, "it tries again without a pause: {errors}");
     std::fs::remove_file(&ballast).expect("removed");
-    eventually("it takes writes again", || {
-        (0..100).all(|i| {
-            client.send_command(&["SET", &key(i), "after"]);
-            client.line() == "+OK"
-        })
-    });
+    nodes.hurry();
+    eventually("its groups are back", || primaries() > Some(300));
+    read(&mut client, 100, "during");
+    write(&mut client, 100, "after");
 }
 
 #[test]
 fn a_node_that_cannot_write_its_raft_log_is_failed_over_until_it_has_space() {
-    let Some((mount, nodes)) = start_with_small_disk() else { return };
+    let Some((mount, nodes)) = start_with_small_disk(None) else { return };
     let mut client = nodes.plain(1);
     write_copied(&mut client, 100, "before", 1);
     let ballast = fill(&mount);

@@ -6,6 +6,8 @@
 //! Call [`Liveness::handle`], then [`Liveness::poll`] until it returns `None`. Only durations of
 //! one clock are compared: a grant counts from when the heartbeat was sent, by the sender's clock.
 
+mod data_links;
+mod impairment;
 mod lease;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,7 @@ use crate::control::ControlState;
 use crate::message::{Heartbeat, HeartbeatAck};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::time::Millis;
+pub use impairment::{Fault, Fitness, Impairment, ImpairmentReports, Impairments};
 pub(crate) use lease::Grants;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub use withdrawal::Withdrawal;

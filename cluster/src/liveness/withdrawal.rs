@@ -1,85 +1,176 @@
-//! Decides whether a node whose disk is stalled gives up its lease, so that its groups fail over.
-//! A handover would not work, because the node may be unable to write its Raft log.
+//! Decides whether a node whose log or data port does not work gives up its lease, so that its
+//! groups fail over, and when it is fit to get them back. A handover would not work, because it
+//! needs both the data port and the node's Raft log.
 
-use crate::control::GroupConfig;
+use super::data_links::DataLinks;
+use super::impairment::{Fault, Fitness, Impairment, Impairments, heartbeat_ms};
+use crate::control::{CHANGES_MAX, Change, GroupChange, GroupConfig};
+use crate::features::IMPAIRMENTS_PROTOCOL;
 use crate::node::{Member, NodeId};
 use crate::published::Published;
 use crate::slot::Group;
 use crate::time::Millis;
+use std::collections::BTreeMap;
 
-/// How long a node waits for the failover. The other disks may be stalled too, so it then requests
-/// its lease again. It gets none if there was a failover that it could not apply.
+/// How long a node waits before it withdraws, so that the others can report the same fault.
+const CONFIRM_HEARTBEATS: u64 = 10;
+/// How long a node waits for the failover. The others may be unable to decide one, so it then
+/// requests its lease again. It gets none if there was a failover that it could not apply.
 const ATTEMPT_HEARTBEATS: u64 = 50;
 /// The time from one attempt to the next.
 const RETRY_HEARTBEATS: u64 = 600;
+/// How long a node must work before it gets its groups back: after its first withdrawal, its
+/// second, and so on.
+const RECOVERY_HEARTBEATS: [u64; 4] = [10, 50, 200, 600];
+/// Earlier withdrawals no longer count after this long without a fault.
+const FORGET_HEARTBEATS: u64 = 6000;
 
-/// A node's attempts to withdraw during one stall.
-#[derive(Clone, Copy, Debug, Default)]
+/// One node's judgement of itself.
+///
+/// Pass every new view to [`Withdrawal::follow`], and the node's proposals to
+/// [`Withdrawal::hold_back`]. At least once per heartbeat, call [`Withdrawal::probes`],
+/// [`Withdrawal::update`] and [`Withdrawal::release`].
+#[derive(Clone, Debug, Default)]
 pub struct Withdrawal {
-    attempted: Option<Millis>,
+    links: DataLinks,
+    fitness: Fitness,
+    /// Since when the node has had a fault while the others could take over.
+    replaceable_since: Option<Millis>,
+    /// Whether the node has a fault, and has to keep its groups nevertheless.
+    must_stay: bool,
+    last_fault: Millis,
+    recent_withdrawals: usize,
+    /// Proposals that wait for proof that this node's data port works, and since when.
+    held: BTreeMap<Group, (GroupChange, Millis)>,
 }
 
 impl Withdrawal {
-    /// Returns whether the node should be without a lease now.
-    pub fn update(&mut self, is_stalled: bool, cluster: &Published, now: Millis) -> bool {
-        let heartbeat_ms = u64::from(cluster.state.settings.heartbeat_ms);
-        self.attempted
-            .take_if(|at| !is_stalled || now.since(*at) >= RETRY_HEARTBEATS * heartbeat_ms);
-        let Some(me) = cluster.me.filter(|me| is_stalled && is_replaceable(cluster, *me)) else {
-            return false;
+    /// Applies a new view of the cluster.
+    pub fn follow(&mut self, cluster: &Published) {
+        self.links.follow(cluster);
+    }
+
+    /// Takes the time of each node's last reply to a probe, and returns the nodes to probe now.
+    pub fn probes(
+        &mut self,
+        last_reply: impl Fn(NodeId) -> Millis,
+        cluster: &Published,
+        now: Millis,
+    ) -> Vec<NodeId> {
+        let due = self.links.poll(last_reply, heartbeat_ms(&cluster.state), now);
+        if self.is_holding() { self.links.watched() } else { due }
+    }
+
+    /// Returns the node's report, given the state of its log and the reports of the others.
+    pub fn update(
+        &mut self,
+        log_fault: Option<Fault>,
+        reports: &Impairments,
+        cluster: &Published,
+        now: Millis,
+    ) -> Impairment {
+        let fault = log_fault.or(self.links.is_isolated().then_some(Fault::DataPortCut));
+        let fitness = match fault.zip(cluster.me) {
+            Some((fault, me)) => self.with_fault(fault, me, reports, cluster, now),
+            None => self.without_fault(now.since(self.last_fault) / heartbeat_ms(&cluster.state)),
         };
-        now.since(*self.attempted.get_or_insert(now)) < ATTEMPT_HEARTBEATS * heartbeat_ms
-            || cluster.state.groups_with_pinned().all(|(_, config)| config.primary != Some(me))
+        if fitness.is_withdrawn() && !self.fitness.is_withdrawn() {
+            self.recent_withdrawals += 1;
+        }
+        self.fitness = fitness;
+        Impairment { fitness, broken_links: self.links.broken(now) }
+    }
+
+    fn with_fault(
+        &mut self,
+        fault: Fault,
+        me: Member,
+        reports: &Impairments,
+        cluster: &Published,
+        now: Millis,
+    ) -> Fitness {
+        let state = &cluster.state;
+        self.last_fault = now;
+        // Older nodes would hand the groups straight back to a node that can write its Raft log.
+        let is_supported = state.protocol >= IMPAIRMENTS_PROTOCOL || fault == Fault::DiskStalled;
+        if !is_supported || !is_replaceable(me, reports, cluster) {
+            (self.replaceable_since, self.must_stay) = (None, true);
+            return Fitness::Faulty(fault);
+        }
+        let waited = now.since(*self.replaceable_since.get_or_insert(now)) / heartbeat_ms(state);
+        let attempt = waited.checked_sub(CONFIRM_HEARTBEATS);
+        self.must_stay = attempt.is_some_and(|age| age % RETRY_HEARTBEATS >= ATTEMPT_HEARTBEATS)
+            && state.groups_with_pinned().any(|(_, config)| config.primary == Some(me));
+        match attempt.is_some() && !self.must_stay {
+            true => Fitness::Withdrawn(fault),
+            false => Fitness::Faulty(fault),
+        }
+    }
+
+    fn without_fault(&mut self, heartbeats: u64) -> Fitness {
+        (self.replaceable_since, self.must_stay) = (None, false);
+        if heartbeats >= FORGET_HEARTBEATS {
+            self.recent_withdrawals = 0;
+        }
+        let mut waits = RECOVERY_HEARTBEATS.iter().take(self.recent_withdrawals);
+        if waits.any(|wait| heartbeats < *wait) { Fitness::Recovering } else { Fitness::Fit }
+    }
+
+    /// Holds back the proposals that remove a live node from an in-sync set, and returns the rest.
+    /// A primary whose own data port is cut would otherwise remove all its replicas, and then none
+    /// of them could take over.
+    pub fn hold_back(
+        &mut self,
+        mut changes: Vec<GroupChange>,
+        cluster: &Published,
+        now: Millis,
+    ) -> Vec<GroupChange> {
+        for change in changes.extract_if(.., |change| removes_live_replica(change, cluster)) {
+            self.held.insert(change.group, (change, now));
+        }
+        changes
+    }
+
+    /// Whether any proposal is held back.
+    pub fn is_holding(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Returns the held proposals that may be made now, because the data port has worked since, or
+    /// because this node would keep its groups in any case.
+    pub fn release(&mut self, cluster: &Published) -> Vec<GroupChange> {
+        let needs_proof = self.links.can_locate_fault() && !self.must_stay;
+        let mut released = Vec::new();
+        self.held.retain(|group, (change, since)| {
+            let waits = released.len() == CHANGES_MAX
+                || needs_proof
+                    && !self.links.has_reply_since(*since)
+                    && removes_live_replica(change, cluster);
+            let is_current = change.version == cluster.state.group(*group).version;
+            if is_current && !waits {
+                released.push(change.clone());
+            }
+            is_current && waits
+        });
+        released
     }
 }
 
-/// Whether the other nodes have a majority, and enough in-sync replicas of all groups of `me`.
-fn is_replaceable(cluster: &Published, me: Member) -> bool {
+fn removes_live_replica(proposal: &GroupChange, cluster: &Published) -> bool {
+    let Change::Shrink { remove, .. } = proposal.change else { return false };
+    !cluster.down.contains(&remove) && cluster.state.group(proposal.group).in_sync(remove).is_some()
+}
+
+/// Whether the nodes without a fault have a majority, and enough in-sync replicas of all groups of
+/// `me`.
+fn is_replaceable(me: Member, reports: &Impairments, cluster: &Published) -> bool {
     let Published { state, voters, down, .. } = cluster;
-    let remains = |node: NodeId| node != me.node && !down.contains(&node);
+    let has_fault = |node| reports.get(&node).is_some_and(|it| it.fitness.fault().is_some());
+    let remains = |node: NodeId| node != me.node && !down.contains(&node) && !has_fault(node);
     let is_covered = |(group, config): (Group, &GroupConfig)| {
         let others = config.in_sync.iter().filter(|it| remains(it.node) && state.is_current(**it));
         !config.in_sync.contains(&me) || others.count() >= state.settings.floor(group.database())
     };
     2 * voters.iter().filter(|voter| remains(**voter)).count() > voters.len()
         && state.groups_with_pinned().all(is_covered)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Millis, NodeId, Published, Withdrawal};
-    use crate::control::{ControlCommand, ControlState, Settings};
-    use crate::node::{ClusterId, Registration};
-
-    /// A new cluster as node 1 sees it.
-    fn cluster(count: u64, factor: u8) -> Published {
-        let ids = (1..=count).filter_map(NodeId::new);
-        let nodes = ids.clone().map(|id| Registration::new(id, id.number())).collect();
-        let (mut state, settings) =
-            (ControlState::blank(), Settings { factor, ..Settings::default() });
-        state.apply(&ControlCommand::Form { cluster: ClusterId(1), settings, nodes });
-        let me = state.member(NodeId::new(1).unwrap());
-        Published { me, voters: ids.collect(), ..Published::of(state) }
-    }
-
-    #[test]
-    fn node_withdraws_only_if_others_can_take_over() {
-        let withdraws = |cluster| Withdrawal::default().update(true, &cluster, Millis(0));
-        assert!(withdraws(cluster(3, 2)));
-        assert!(!withdraws(cluster(1, 2)));
-        assert!(!withdraws(cluster(3, 1)), "it has the only copies");
-        let one_down = |it| Published { down: NodeId::new(2).into_iter().collect(), ..it };
-        assert!(!withdraws(one_down(cluster(3, 3))), "no majority would remain");
-        assert!(!withdraws(one_down(cluster(5, 2))), "some of its replicas are down");
-        assert!(withdraws(one_down(cluster(5, 3))));
-    }
-
-    #[test]
-    fn node_returns_without_a_failover_and_tries_again_later() {
-        let (cluster, mut withdrawal) = (cluster(3, 2), Withdrawal::default());
-        let times = [0, 4999, 5000, 59_999, 60_000];
-        let withdrawn = times.map(|ms| withdrawal.update(true, &cluster, Millis(ms)));
-        assert_eq!(withdrawn, [true, true, false, false, true]);
-        assert!(!withdrawal.update(false, &cluster, Millis(60_001)));
-    }
 }

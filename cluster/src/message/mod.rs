@@ -12,12 +12,15 @@ mod bytes;
 mod control;
 mod data;
 mod forward;
+mod impairment;
 
 pub use control::{Heartbeat, HeartbeatAck, Hello, Plane, WallClock};
 pub use data::{Acked, Have, ResyncBegin, ResyncChunk, ResyncDone, ResyncEnd};
 pub use forward::{Forward, Forwarded, ForwardedCaller, Undone};
 
 use crate::control::Position;
+use crate::liveness::Impairment;
+use crate::node::Member;
 use crate::record::{Epoch, Salt};
 use crate::slot::Group;
 use crate::time::Millis;
@@ -107,6 +110,8 @@ pub enum Message<'a> {
     },
     /// Follows records that a client or a handover waits for, so that their `Ack` is not delayed.
     AckRequest,
+    /// A node's report about its own faults. Nodes that do not know this message ignore it.
+    Impairment(Member, Impairment),
 }
 
 /// Why bytes are not a message that this version reads.
@@ -142,6 +147,7 @@ const DISCARD_REQUEST: u8 = 19;
 const DISCARD_REPLY: u8 = 20;
 const ATTACH: u8 = 21;
 const ACK_REQUEST: u8 = 22;
+const IMPAIRMENT: u8 = 23;
 
 /// The bytes that precede the frame of a [`Message::Append`], so that selected records can be
 /// written directly after them.
@@ -184,6 +190,10 @@ impl<'a> Message<'a> {
             }
             Message::Attach { token } => to.u64(*token),
             Message::AckRequest => {}
+            Message::Impairment(from, report) => {
+                to.member(*from);
+                impairment::put(&mut to, report);
+            }
         }
     }
 
@@ -228,6 +238,7 @@ impl<'a> Message<'a> {
             },
             ATTACH => Message::Attach { token: from.u64()? },
             ACK_REQUEST => Message::AckRequest,
+            IMPAIRMENT => Message::Impairment(from.member()?, impairment::take(from)?),
             unknown => return Err(MessageError::Kind(unknown)),
         };
         from.end()?;
@@ -256,6 +267,7 @@ impl<'a> Message<'a> {
             Message::DiscardReply { .. } => DISCARD_REPLY,
             Message::Attach { .. } => ATTACH,
             Message::AckRequest => ACK_REQUEST,
+            Message::Impairment(..) => IMPAIRMENT,
         }
     }
 }

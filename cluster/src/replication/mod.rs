@@ -50,6 +50,7 @@ use crate::database::DatabaseSet;
 use crate::discard::{Grounds, may_discard};
 use crate::features::RECOVERY_PROTOCOL;
 use crate::group_set::GroupSet;
+use crate::liveness::Impairments;
 use crate::message::{Have, Message, ResyncDone, ResyncEnd};
 use crate::node::{Incarnation, Member, NodeId};
 use crate::record::{Epoch, Seq};
@@ -207,6 +208,7 @@ pub struct Replication<P> {
     leaving: bool,
     /// Other nodes that have announced their shutdown.
     ending: BTreeSet<NodeId>,
+    impairments: Impairments,
     /// When the groups were last checked for changes to propose.
     planned: Millis,
     backlog: Backlog<P>,
@@ -316,6 +318,7 @@ impl<P: Piece> Replication<P> {
             refusing: BTreeSet::new(),
             leaving: false,
             ending: BTreeSet::new(),
+            impairments: Impairments::new(),
             planned: Millis(0),
             backlog: Backlog::new(backlog_bytes_max),
             acked_bytes_max: backlog_bytes_max,
@@ -351,6 +354,15 @@ impl<P: Piece> Replication<P> {
             self.ending = nodes;
             self.restless = Group::with_pinned().collect();
         }
+    }
+
+    /// Sets the nodes' reports about their faults. A node with a fault joins no in-sync set, and
+    /// one that is recovering becomes a primary only in place of a node that shuts down.
+    pub fn set_impairments(&mut self, impairments: Impairments) {
+        if self.leaving && self.impairments != impairments {
+            self.restless = Group::with_pinned().collect();
+        }
+        self.impairments = impairments;
     }
 
     /// Handles an event.
@@ -472,6 +484,7 @@ impl<P: Piece> Replication<P> {
             Message::Hello(_)
             | Message::Heartbeat(_)
             | Message::HeartbeatAck(_)
+            | Message::Impairment(..)
             | Message::WallClock(_)
             | Message::Append(_)
             | Message::Attach { .. }

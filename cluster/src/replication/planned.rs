@@ -8,6 +8,7 @@ use super::{
     Replication, ReplyState,
 };
 use crate::control::{CHANGES_MAX, Change, GroupChange, GroupConfig, Position};
+use crate::liveness::Fitness;
 use crate::mutant::Mutant;
 use crate::node::{Member, NodeId};
 use crate::record::Seq;
@@ -252,7 +253,9 @@ impl<P: Piece> Replication<P> {
                 able.min_by_key(|member| (Some(member.node) != led.wanted, member.node)).copied()
             }
             true => able.min_by_key(lag).copied(),
-            false => able.copied().find(|member| Some(member.node) == led.wanted),
+            false => able.copied().find(|member| {
+                Some(member.node) == led.wanted && self.fitness(member.node) == Fitness::Fit
+            }),
         }
     }
 
@@ -300,7 +303,12 @@ impl<P: Piece> Replication<P> {
     /// Whether the node is connected and can take a replica.
     fn is_able(&self, node: NodeId) -> bool {
         let serves = !self.refusing.contains(&node) && !self.ending.contains(&node);
-        serves && node != self.me.node && self.current(node).is_some()
+        let works = self.fitness(node).fault().is_none();
+        serves && works && node != self.me.node && self.current(node).is_some()
+    }
+
+    fn fitness(&self, node: NodeId) -> Fitness {
+        self.impairments.get(&node).map_or(Fitness::Fit, |report| report.fitness)
     }
 
     /// Proposes a new learner if this leaving node has the group's only complete replica, and no

@@ -19,3 +19,4 @@ mod record_properties;
 mod replication;
 mod resigning;
 mod scale;
+mod withdrawal;

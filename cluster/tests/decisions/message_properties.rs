@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 use cluster::control::Position;
+use cluster::liveness::{Fault, Fitness, Impairment};
 use cluster::message::{
     Acked, Forward, Forwarded, ForwardedCaller, GROUPS_MAX, Have, Heartbeat, HeartbeatAck, Hello,
     Message, MessageError, Plane, ResyncBegin, ResyncChunk, ResyncDone, ResyncEnd, Undone,
@@ -153,7 +154,17 @@ impl<'a> Deal<'a> {
             Message::Forward(self.forward()),
             Message::Forwarded(self.forwarded()),
             Message::WallClock(WallClock { from: self.member(), unix_ms: self.number() }),
+            Message::Impairment(self.member(), self.impairment()),
         ]
+    }
+
+    fn impairment(&mut self) -> Impairment {
+        let faults = [Fault::DiskStalled, Fault::LogFailing, Fault::DataPortCut];
+        let fault = faults[self.number() as usize % faults.len()];
+        let all =
+            [Fitness::Fit, Fitness::Faulty(fault), Fitness::Withdrawn(fault), Fitness::Recovering];
+        let fitness = all[self.number() as usize % all.len()];
+        Impairment { fitness, broken_links: vec![(self.member().node, self.number())] }
     }
 }
 

@@ -2,18 +2,19 @@
 //! replication, and passes replication's proposals back.
 
 use super::Glue;
-use crate::control::{self, Control, Published};
+use crate::control::{self, Published};
 use crate::dispatch::{ClusterView, Entrance, ViewParts};
 use crate::node::{NodeError, handovers, returned, streams};
 use crate::nonblocking::NonBlocking;
 use crate::replication::World;
 use crate::{clock, limits};
-use cluster::control::{ControlCommand, GroupChange};
+use cluster::control::GroupChange;
 use cluster::features::PATCHES_PROTOCOL;
 use cluster::node::NodeId;
 use cluster::slot::Group;
 use cluster::topology::Topology;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
@@ -61,8 +62,12 @@ impl Glue {
                 _ = ticks.tick() => {
                     let lease = self.control.lease();
                     self.extend_lease(lease);
-                    self.check_disk();
-                    ticks.reset_after(lease_look(lease.until_ms, clock::boot_millis()));
+                    self.check_fitness();
+                    if self.withdrawal.borrow().is_holding() {
+                        ticks.reset();
+                    } else {
+                        ticks.reset_after(lease_look(lease.until_ms, clock::boot_millis()));
+                    }
                 }
                 _ = tells.tick() => {
                     self.copies.tell(self.control.leader().filter(|id| *id != self.me));
@@ -85,7 +90,10 @@ impl Glue {
                     self.confirm_handover(node, version);
                 }
                 Some(changes) = proposals.recv() => {
-                    tokio::spawn(propose(self.control.clone(), changes));
+                    self.propose(changes);
+                    if self.withdrawal.borrow().is_holding() {
+                        ticks.reset_immediately();
+                    }
                 }
             }
         }
@@ -121,6 +129,7 @@ impl Glue {
         }
         // First, so that the node serves no data with outdated users.
         self.server.follow_users(published);
+        self.withdrawal.borrow_mut().follow(published);
         self.spans.borrow_mut().observe(&self.shared.tracer, published);
         let state = &published.state;
         let before = self.worlds.borrow().as_ref().map(|world| world.state.clone());
@@ -171,8 +180,23 @@ impl Glue {
         if now.is_settled && !before.is_settled {
             tracing::info!("settled: all replicas on this node are in sync");
         }
+        if !before.is_settled {
+            self.announce_address(published);
+        }
         self.returned.set(now);
         self.copies.settled.store(now.is_settled, Ordering::Release);
+    }
+
+    /// Connects to all members after a restart, because their DNS caches may still have this node's
+    /// previous address. In a large cluster, most of them would not hear from it otherwise.
+    fn announce_address(&self, published: &Published) {
+        let nodes = &published.state.nodes;
+        let may_have_moved = nodes.get(&self.me).is_some_and(|node| {
+            node.incarnation.0 > 1 && node.addresses.data.parse::<SocketAddr>().is_err()
+        });
+        if may_have_moved {
+            nodes.keys().for_each(|node| drop(self.copies.endpoint.ready(*node)));
+        }
     }
 
     /// Sends clients after what went to a node that knows of it.
@@ -216,10 +240,4 @@ fn moved(before: &Topology, after: &Topology) -> Vec<Group> {
 fn lease_look(until_ms: u64, now_ms: u64) -> Duration {
     let look_ms = until_ms.saturating_sub(now_ms) / limits::LEASE_LOOKS;
     Duration::from_millis(look_ms.clamp(limits::LEASE_LOOK_MS, limits::LEASE_LOOK_MS_MAX))
-}
-
-async fn propose(control: Arc<Control>, changes: Vec<GroupChange>) {
-    if let Err(error) = control.propose(ControlCommand::Change(changes)).await {
-        tracing::debug!(%error, "a cluster change was not committed");
-    }
 }

@@ -58,6 +58,7 @@ use crate::nonblocking::NonBlocking;
 use cluster::control::majority::Census;
 use cluster::control::{ControlCommand, Outcome, Position, Settings, TokenHash};
 use cluster::group_set::GroupSet;
+use cluster::liveness::{Impairment, Impairments};
 use cluster::node::{Addresses, ClusterId, Fingerprint, NodeId, Protocols, Registration};
 use cluster::slot::Group;
 use parking_lot::Mutex;
@@ -315,10 +316,17 @@ impl Control {
         self.requests.try_send(Request::RefusesReplicas(refuses_replicas)).map_err(refused)
     }
 
-    /// Sets whether this node does without its lease, so that its groups fail over. Returns the
-    /// previous value.
-    pub fn set_withdrawn(&self, is_withdrawn: bool) -> bool {
-        self.shared.set_withdrawn(is_withdrawn)
+    /// Sets what this node reports about itself, and returns the previous report. A node that has
+    /// withdrawn does without its lease, so that its groups fail over.
+    pub fn set_impairment(&self, report: Impairment) -> Impairment {
+        std::mem::replace(&mut self.shared.impairments.lock().own, report)
+    }
+
+    /// The nodes that report a fault or a broken data link, including this one.
+    pub fn impairments(&self) -> Impairments {
+        let published = self.shared.get();
+        let Some(me) = published.me else { return Impairments::new() };
+        self.shared.impairments.lock().current(me.node, &published.state, pulse::now())
     }
 
     /// Notes that another node is about to end, or continues to run after all. One that ends does

@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use cluster::control::ControlState;
 use cluster::control::majority::Census;
 use cluster::group_set::GroupSet;
+use cluster::liveness::ImpairmentReports;
 use cluster::node::{Incarnation, NodeId};
 pub use cluster::published::Published;
 use parking_lot::Mutex;
@@ -37,7 +38,7 @@ pub(super) struct Shared {
     ending: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// Whether a majority of the voters is heard.
     majority: AtomicBool,
-    withdrawn: AtomicBool,
+    pub(super) impairments: Mutex<ImpairmentReports>,
     pub(super) empty_groups: Mutex<GroupSet>,
     /// The latest census while this node has no lease.
     pub(super) census: Mutex<Option<Census>>,
@@ -64,7 +65,7 @@ impl Shared {
             empty_groups: Mutex::default(),
             census: Mutex::default(),
             majority: AtomicBool::new(false),
-            withdrawn: AtomicBool::new(false),
+            impairments: Mutex::default(),
         }
     }
 
@@ -113,12 +114,8 @@ impl Shared {
         self.majority.store(is_heard, Ordering::Relaxed);
     }
 
-    pub(super) fn set_withdrawn(&self, is_withdrawn: bool) -> bool {
-        self.withdrawn.swap(is_withdrawn, Ordering::Relaxed)
-    }
-
     pub(super) fn is_withdrawn(&self) -> bool {
-        self.withdrawn.load(Ordering::Relaxed)
+        self.impairments.lock().own.fitness.is_withdrawn()
     }
 
     pub(super) fn hears_majority(&self) -> bool {

@@ -27,6 +27,7 @@ pub(super) fn now() -> Millis {
 pub(super) async fn beat(core: Arc<Core>) {
     let mut clock_told = None;
     loop {
+        core.send_impairment();
         core.live(&Input::Tick);
         core.tell_down();
         if clock_told.is_none_or(|told| now().since(told) >= CLOCK_SENT_MS) {
@@ -63,9 +64,26 @@ impl Core {
             }
             Ok(Message::HeartbeatAck(ack)) if ack.from.node == from => self.live(&Input::Ack(ack)),
             Ok(Message::WallClock(clock)) if clock.from.node == from => self.compare(clock),
+            Ok(Message::Impairment(sender, report)) if sender.node == from => {
+                self.shared.impairments.lock().receive(sender, report, now());
+            }
             Ok(_) | Err(_) => {
                 logging::debug!(%from, "ignoring a datagram that is not a valid heartbeat")
             }
+        }
+    }
+
+    /// Sends this node's report about its faults to the voters and its partners, if one is due.
+    fn send_impairment(&self) {
+        let published = self.shared.get();
+        let (Some(me), Some(transport)) = (published.me, self.transport()) else { return };
+        let Some(report) = self.shared.impairments.lock().poll(&published.state, now()) else {
+            return;
+        };
+        let bytes = Bytes::from(Message::Impairment(me, report).to_bytes());
+        let partners = published.state.partners(me.node);
+        for node in partners.union(&published.voters).filter(|node| **node != me.node) {
+            transport.send_datagram(*node, bytes.clone());
         }
     }
 
