@@ -3,8 +3,9 @@
 use crate::clock::SECOND;
 use crate::failover::{self, Run};
 use crate::figures::{Figure, ms, percentile, table};
+use crate::health::Watch;
 use crate::history::{Event, Op, edn};
-use crate::limits::TOLD_MAX;
+use crate::limits::{CHECKED_FAULT_NS, TOLD_MAX};
 use crate::nodes::{Fault, Nodes, Setup};
 use crate::{Failure, copies, quiet, resize};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -32,6 +33,8 @@ enum Story {
     Copies(CopiesOptions),
     /// All processors busy with large values: whether anybody is taken for dead.
     Quiet(QuietOptions),
+    /// Each fault in turn: whether `cluster status` agrees with what clients experience.
+    Status(Common),
 }
 
 #[derive(Args, Debug)]
@@ -179,6 +182,7 @@ pub fn main() -> ExitCode {
         Story::Resize(options) => resize(&options),
         Story::Copies(options) => copies(&options),
         Story::Quiet(options) => quiet(&options),
+        Story::Status(common) => status(&common),
     };
     match told {
         Ok(true) => ExitCode::SUCCESS,
@@ -518,4 +522,27 @@ fn quiet(options: &QuietOptions) -> Result<bool, Failure> {
     }
     common.print(&json, &text);
     Ok(run.down == 0 && run.changed == 0)
+}
+
+fn status(common: &Common) -> Result<bool, Failure> {
+    let (mut nodes, mut is_correct) = (common.start()?, true);
+    let faults = Fault::value_variants().iter().filter(|it| common.netns || **it != Fault::Cut);
+    for (number, &fault) in (0..).zip(faults) {
+        nodes.well()?;
+        let victim = victim(&nodes, Victim::Any, number)?;
+        let watch = Watch::start(&nodes.forward_ports(), &[0, 16], victim);
+        nodes.break_node(victim, fault)?;
+        crate::clock::wait(CHECKED_FAULT_NS);
+        nodes.mend_node(victim, fault)?;
+        let report = watch.finish_when_healthy(&nodes)?;
+        let json = json!({
+            "fault": fault.name(),
+            "checks": report.checks,
+            "outage_ns": report.outage_ns,
+            "violations": report.violations,
+        });
+        common.print(&json, &format!("{}, node {victim}: {report}\n", fault.name()));
+        is_correct &= report.violations.is_empty();
+    }
+    Ok(is_correct)
 }

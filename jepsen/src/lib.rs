@@ -10,6 +10,7 @@ pub mod clock;
 pub mod copies;
 pub mod failover;
 pub mod figures;
+pub mod health;
 pub mod history;
 pub mod limits;
 pub mod link;

@@ -6,6 +6,14 @@ use crate::clock::{MS, SECOND};
 pub const POLL_NS: u64 = 50 * MS;
 /// Longest time for a cluster to form, or to be well again.
 pub const WELL_NS_MAX: u64 = 180 * SECOND;
+/// Longest time for which a client may fail before the status must report it.
+pub const UNREPORTED_NS_MAX: u64 = 10 * SECOND;
+/// How long a fault lasts when the status is checked.
+pub const CHECKED_FAULT_NS: u64 = 15 * SECOND;
+/// Longest time from the end of a fault until the status is healthy.
+pub const HEALING_NS_MAX: u64 = 60 * SECOND;
+/// The pause between two checks of a node's status.
+pub const STATUS_POLL_NS: u64 = 500 * MS;
 /// Looks in a row at which all is well, until that is believed.
 pub const SETTLED_LOOKS: u32 = 4;
 /// Longest time for a node to be added or removed.

@@ -6,6 +6,7 @@ use crate::clock::{self, now_ns};
 use crate::limits::{SETTLED_LOOKS, STOP_NS_MAX, WELL_NS_MAX};
 use crate::net::Net;
 use crate::status::{Map, Status};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs::{self, File};
 use std::io;
@@ -158,6 +159,11 @@ impl Nodes {
     /// Where plain clients reach it.
     pub fn forward(&self, id: u64) -> SocketAddr {
         (self.net.address(id), PORT_FORWARD).into()
+    }
+
+    /// The forwarding ports of the nodes that run.
+    pub fn forward_ports(&self) -> BTreeMap<u64, SocketAddr> {
+        self.ids().into_iter().map(|id| (id, self.forward(id))).collect()
     }
 
     /// Makes the certificate and the settings of a node, and starts it.

@@ -135,6 +135,28 @@ impl Status {
         Some((node["primaries"].as_u64()?, node["copies"].as_u64()? + node["learners"].as_u64()?))
     }
 
+    /// Whether a critical finding names this database or one of these nodes. A node without a
+    /// majority can name only itself.
+    pub fn blames(&self, database: u8, nodes: &[u64]) -> bool {
+        self.critical().any(|finding| {
+            let title = finding["title"].as_str().unwrap_or_default();
+            let words = title.split(' ').skip_while(|word| !word.starts_with("node")).skip(1);
+            let listed = words.map_while(|word| word.trim_end_matches(',').parse::<u64>().ok());
+            listed.chain(finding["node"].as_u64()).any(|node| nodes.contains(&node))
+                || ["no_majority", "no_cluster"].iter().any(|code| finding["code"] == *code)
+                || finding["databases"].as_array().is_some_and(|it| it.contains(&database.into()))
+        })
+    }
+
+    /// The titles of the findings that make the cluster unhealthy.
+    pub fn critical_titles(&self) -> Vec<String> {
+        self.critical().filter_map(|it| it["title"].as_str().map(str::to_owned)).collect()
+    }
+
+    fn critical(&self) -> impl Iterator<Item = &Value> {
+        self.0["findings"].as_array().into_iter().flatten().filter(|it| it["level"] == "bad")
+    }
+
     fn nodes(&self) -> impl Iterator<Item = &Value> {
         self.0["nodes"].as_array().into_iter().flatten()
     }
@@ -213,8 +235,19 @@ impl Map {
 
 #[cfg(test)]
 mod tests {
-    use super::Map;
+    use super::{Map, Status};
     use crate::reply::parse;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn only_critical_findings_that_name_the_database_or_node_count() {
+        let blames = |finding: Value| Status(json!({ "findings": [finding] })).blames(16, &[3]);
+        assert!(blames(json!({ "level": "bad", "databases": [2, 16] })));
+        assert!(blames(json!({ "level": "bad", "node": 3 })));
+        assert!(blames(json!({ "level": "bad", "title": "nodes 2, 3 are down" })));
+        assert!(!blames(json!({ "level": "attention", "node": 3 })));
+        assert!(!blames(json!({ "level": "bad", "title": "3 of 16 groups wait for node 2" })));
+    }
 
     #[test]
     fn the_map_is_what_cluster_slots_says() {

@@ -32,7 +32,7 @@ fn leads(nodes: &Nodes, node: u16, database: u8) -> bool {
     })
 }
 
-fn move_databases(nodes: &Nodes, to: u16) {
+pub(crate) fn move_databases(nodes: &Nodes, to: u16) {
     nodes.operate(to, &["move", "--db", "16", "--to", &to.to_string()]);
     eventually("the databases have moved", || [1, 2, 16].iter().all(|db| leads(nodes, to, *db)));
     nodes.until_well();

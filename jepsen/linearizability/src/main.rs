@@ -1,5 +1,6 @@
 //! Runs clients against real nodes under faults, and checks each object's history with Porcupine.
 
+mod flood;
 mod large;
 mod machines;
 mod model;
@@ -8,6 +9,7 @@ mod relay;
 mod workload;
 
 use clap::{Parser, ValueEnum};
+use flood::{CACHE, QUEUE};
 use jepsen::clock::{self, SECOND, now_ns};
 use jepsen::figures::{ms, percentile};
 use jepsen::limits::{TOLD_MAX, WELL_NS_MAX};
@@ -38,6 +40,9 @@ struct Options {
     /// Inject all the faults in each round, in their order.
     #[arg(long, requires = "faults")]
     together: bool,
+    /// Inject one fault at a time, for 15 s, and check that `cluster status` reports failures.
+    #[arg(long, conflicts_with_all = ["together", "resize"])]
+    status: bool,
     /// Also add and remove nodes.
     #[arg(long)]
     resize: bool,
@@ -77,6 +82,8 @@ fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
         format!("cluster.replication={replication}"),
         format!("wal.policy={wal}"),
         "wal.segment_bytes=4MiB".into(),
+        format!("databases.policy={CACHE}=allkeys-lru,{QUEUE}=noeviction"),
+        format!("databases.max_memory={CACHE}=4MiB,{QUEUE}=4MiB"),
     ];
     let machines = Arc::new(Machines::new(*nodes, settings)?);
     let (binary, memory) = (binary.clone(), "256MiB".into());
@@ -109,6 +116,9 @@ fn record(options: &Options, nemesis: &mut Nemesis, workload: &Workload) -> Done
             if options.resize {
                 nemesis.resize()?;
                 workload.lock().hosts = hosts(nemesis);
+            }
+            if options.status {
+                return nemesis.status_round(*fault);
             }
             if options.together {
                 return nemesis.round(faults);
@@ -153,7 +163,7 @@ fn check(nemesis: &Nemesis, workload: &Workload) -> Result<bool, Box<dyn Error>>
     }
     println!("{} objects: {illegal} not linearizable, {unknown} undecided", state.objects.len());
     println!("{} large values lost", nemesis.lost_values);
-    let is_correct = illegal == 0 && nemesis.lost_values == 0;
+    let is_correct = illegal == 0 && nemesis.lost_values == 0 && nemesis.status_violations == 0;
     if is_correct && unknown > 0 {
         return Err("the checker ran out of time".into());
     }

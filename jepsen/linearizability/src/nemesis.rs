@@ -1,12 +1,14 @@
 //! Injects faults, and adds and removes nodes meanwhile.
 
+use crate::flood::{self, Flood};
 use crate::large::{self, Value};
 use crate::machines::{Machines, set_disk_full};
 use crate::model::Call;
 use crate::relay::{Conditions, NODES_MAX};
 use crate::workload::{Client, Outcome, PORT_STANDALONE};
-use jepsen::clock::{self, MS, now_ns};
-use jepsen::limits::WELL_NS_MAX;
+use jepsen::clock::{self, MS, SECOND, now_ns};
+use jepsen::health::Watch;
+use jepsen::limits::{CHECKED_FAULT_NS, WELL_NS_MAX};
 use jepsen::nodes::{self, Nodes, PORT_FORWARD};
 use jepsen::status::{Status, stored_keys};
 use std::collections::BTreeMap;
@@ -22,6 +24,8 @@ const PROBED_KEYS: u32 = 16;
 /// With several, one large record is still unsent when the next one needs its space.
 const LARGE_WRITERS: usize = 4;
 const STANDALONE_DATABASE: u8 = 16;
+/// Longest time without writes when the disk or the data port of one node fails.
+const OUTAGE_NS_MAX: u64 = 10 * SECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Fault {
@@ -53,6 +57,14 @@ pub enum Fault {
     LargeValue,
     /// SIGKILL for one node, which returns with an empty data directory.
     LostDisk,
+    /// Nothing reaches the data port of one node.
+    CutDataPort,
+    /// Two nodes cannot reach each other's data ports.
+    CutDataLink,
+    /// The links carry at most 8 Mbit/s, and a client floods a cache.
+    SlowLink,
+    /// A client fills a database that cannot evict.
+    FullDatabase,
 }
 
 impl Fault {
@@ -60,6 +72,7 @@ impl Fault {
         match self {
             // Long enough for the node to give up its groups.
             Fault::HungDisk => 10_000,
+            Fault::CutDataPort => 7000,
             Fault::SlowDisk | Fault::LongScript => 4000,
             _ => 2000,
         }
@@ -80,6 +93,9 @@ pub struct Nemesis {
     large_writes: Vec<JoinHandle<(Value, bool)>>,
     /// How many acknowledged large values were missing or wrong.
     pub lost_values: usize,
+    floods: Vec<Flood>,
+    /// How often the status was wrong, or a failover too slow.
+    pub status_violations: usize,
 }
 
 impl Nemesis {
@@ -96,6 +112,8 @@ impl Nemesis {
             outages_ns,
             large_writes: Vec::new(),
             lost_values: 0,
+            floods: Vec::new(),
+            status_violations: 0,
         }
     }
 
@@ -132,6 +150,33 @@ impl Nemesis {
                 _ => clock::wait_until(until),
             }
         }
+        self.heal()?;
+        self.check_recovery()
+    }
+
+    /// Injects one long fault at the primary of the pinned databases, and checks `cluster status`.
+    pub fn status_round(&mut self, fault: Fault) -> Done {
+        self.nodes.well()?;
+        flood::empty(self.nodes.forward(1), flood::QUEUE)?;
+        let (victim, databases) = (self.large_primary()?, [0, flood::QUEUE, STANDALONE_DATABASE]);
+        let watch = Watch::start(&self.nodes.forward_ports(), &databases, victim);
+        self.inject(fault, Some(victim))?;
+        clock::wait(CHECKED_FAULT_NS);
+        self.heal()?;
+        let healed = now_ns();
+        let mut report = watch.finish_when_healthy(&self.nodes)?;
+        let must_fail_over =
+            [Fault::HungDisk, Fault::FullDisk, Fault::CutDataPort].contains(&fault);
+        if must_fail_over && report.outage_ns > OUTAGE_NS_MAX {
+            report.violations.push("the failover took more than 10 s".into());
+        }
+        println!("{fault:?}: recovery {} s; {report}", (now_ns() - healed) / SECOND);
+        self.status_violations += report.violations.len();
+        self.check_recovery()
+    }
+
+    /// Ends all faults.
+    fn heal(&mut self) -> Done {
         *self.machines.relay.conditions() = Conditions::default();
         for id in self.members.clone() {
             self.machines.shift_clock(id, 0)?;
@@ -144,6 +189,11 @@ impl Nemesis {
                 None => self.nodes.launch(id)?,
             }
         }
+        Ok(self.floods.drain(..).try_for_each(|flood| flood.end(self.nodes.forward(1)))?)
+    }
+
+    /// Waits until all groups have their replicas, and checks the large values of this round.
+    fn check_recovery(&mut self) -> Done {
         self.until_replicated()?;
         for write in std::mem::take(&mut self.large_writes) {
             let (value, is_acknowledged) = write.join().map_err(|_| "a client has panicked")?;
@@ -192,9 +242,9 @@ impl Nemesis {
         if fault == Fault::LostDisk && !self.members.iter().any(|id| [2, 3].contains(id)) {
             running.retain(|id| *id != 1);
         }
-        let Some((&victim, others)) = running.split_first() else { return Ok(()) };
+        let Some(&victim) = running.first() else { return Ok(()) };
         self.count(format!("{fault:?}"), victim);
-        let (relay, host) = (&self.machines.relay, self.nodes.clients(victim).ip());
+        let (port, host) = (self.nodes.forward(victim), self.nodes.clients(victim).ip());
         match fault {
             Fault::Kill => drop(self.nodes.break_node(victim, nodes::Fault::Kill)?),
             Fault::Pause => drop(self.nodes.break_node(victim, nodes::Fault::Stop)?),
@@ -210,27 +260,22 @@ impl Nemesis {
                         .try_for_each(|id| self.nodes.break_node(*id, signal).map(drop))?;
                 }
             }
-            Fault::OneWay => {
-                let (is_deaf, some) = (fastrand::bool(), others.iter().take(fastrand::usize(1..5)));
-                relay
-                    .conditions()
-                    .cuts
-                    .extend(some.map(|it| if is_deaf { (*it, victim) } else { (victim, *it) }));
+            Fault::OneWay | Fault::Partition => {
+                self.machines.relay.conditions().cuts.extend(cut_links(fault, &running))
             }
-            Fault::Partition => {
-                let (minority, majority) = running.split_at((others.len() / 2).max(1));
-                for a in minority {
-                    relay
-                        .conditions()
-                        .cuts
-                        .extend(majority.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
-                }
+            Fault::CutDataPort | Fault::CutDataLink => {
+                self.machines.relay.conditions().data_cuts.extend(cut_links(fault, &running))
             }
             Fault::Delay => {
-                let mut conditions = relay.conditions();
+                let mut conditions = self.machines.relay.conditions();
                 (conditions.delay_ms, conditions.loss_percent) =
                     (fastrand::u64(5..200), fastrand::u8(..30));
             }
+            Fault::SlowLink => {
+                self.machines.relay.conditions().bytes_per_ms = fastrand::u64(20..1000);
+                self.floods.push(Flood::start(port, flood::CACHE));
+            }
+            Fault::FullDatabase => self.floods.push(Flood::start(port, flood::QUEUE)),
             Fault::Clock => drop(self.machines.shift_clock(victim, fastrand::i64(-600..600))?),
             Fault::FullDisk => set_disk_full(self.nodes.pid(victim).ok_or("no process")?, true)?,
             Fault::SlowDisk => drop(self.machines.delay_disk(victim, fastrand::u32(20..500), 0)?),
@@ -309,5 +354,22 @@ impl Nemesis {
             self.leaving = fastrand::choice(&self.members[1..]).copied();
         }
         Ok(())
+    }
+}
+
+/// The pairs of sender and receiver that a fault separates. The first node is the victim.
+fn cut_links(fault: Fault, nodes: &[u64]) -> Vec<(u64, u64)> {
+    let minority = if fault == Fault::Partition { ((nodes.len() - 1) / 2).max(1) } else { 1 };
+    let (victims, others) = nodes.split_at(minority);
+    let inbound = victims.iter().flat_map(|to| others.iter().map(move |from| (*from, *to)));
+    let both_ways = |(from, to)| [(from, to), (to, from)];
+    match fault {
+        Fault::OneWay => {
+            let direction = fastrand::usize(..2);
+            inbound.take(fastrand::usize(1..5)).map(|link| both_ways(link)[direction]).collect()
+        }
+        Fault::CutDataPort => inbound.collect(),
+        Fault::CutDataLink => inbound.take(1).flat_map(both_ways).collect(),
+        _ => inbound.flat_map(both_ways).collect(),
     }
 }

@@ -14,12 +14,18 @@ use std::thread;
 pub const NODES_MAX: u8 = 120;
 /// Most datagrams that are being delayed. Further ones are lost.
 const DELAYED_MAX: usize = 10_000;
+/// The burst that a link with a limited capacity lets through.
+const BURST_NS: u64 = 50 * MS;
 
 /// What happens to datagrams.
 #[derive(Debug, Default)]
 pub struct Conditions {
     /// Pairs of sender and receiver between which nothing passes.
     pub cuts: BTreeSet<(u64, u64)>,
+    /// The same for the data port only.
+    pub data_cuts: BTreeSet<(u64, u64)>,
+    /// The capacity of the link into each port; 0 for no limit.
+    pub bytes_per_ms: u64,
     pub delay_ms: u64,
     pub loss_percent: u8,
 }
@@ -75,11 +81,19 @@ impl Relay {
     }
 
     fn forward(self: Arc<Relay>, inbox: &UdpSocket, to: SocketAddr) {
-        let mut buffer = vec![0; 1 << 16];
+        let (mut buffer, mut busy_until) = (vec![0; 1 << 16], 0);
         while let Ok((length, from)) = inbox.recv_from(&mut buffer) {
             let Ok(socket) = self.socket_of(from) else { continue };
             let conditions = self.conditions();
-            let is_cut = conditions.cuts.contains(&(number_of(from).into(), number_of(to).into()));
+            if let Some(ns) = (length as u64 * MS).checked_div(conditions.bytes_per_ms) {
+                if busy_until > now_ns() + BURST_NS {
+                    continue;
+                }
+                busy_until = now_ns().max(busy_until) + ns;
+            }
+            let link = (number_of(from).into(), number_of(to).into());
+            let is_cut = conditions.cuts.contains(&link)
+                || to.port() == PORT_DATA && conditions.data_cuts.contains(&link);
             let (is_lost, delay_ms) =
                 (fastrand::u8(..100) < conditions.loss_percent, conditions.delay_ms);
             drop(conditions);
