@@ -17,6 +17,7 @@ use crate::limits::board::{BODY_BYTES_MAX, BODY_MS_MAX};
 use crate::vitals::{Question, Refusal, Reply, Request};
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::rejection::QueryRejection;
 use axum::extract::{FromRequestParts, Path, Query, State};
 use axum::http::header::{self, HeaderMap, HeaderName};
 use axum::http::request::Parts;
@@ -32,6 +33,7 @@ const HTML: &str = include_str!("board/index.html");
 const CSS: &str = include_str!("board/board.css");
 const SCRIPT: &str = include_str!("board/board.js");
 const ADMIN_SCRIPT: &str = include_str!("board/admin.js");
+const INSIGHT_SCRIPT: &str = include_str!("board/insight.js");
 /// What to do about each finding.
 const PLAYBOOKS: &str = include_str!("../../docs/operate/playbooks.md");
 
@@ -63,12 +65,14 @@ pub(super) fn routes() -> Router<Pages> {
         .route("/dashboard/board.css", get(file))
         .route("/dashboard/board.js", get(file))
         .route("/dashboard/admin.js", get(file))
+        .route("/dashboard/insight.js", get(file))
         .route("/dashboard/playbooks.md", get(file))
         .route("/v1/vitals", ask(Question::Overview))
         .route("/v1/findings", ask(Question::Findings))
         .route("/v1/clients", ask(Question::Clients))
         .route("/v1/traffic", ask(Question::Traffic))
-        .route("/v1/databases", ask(Question::Databases))
+        .route("/v1/databases", get(databases))
+        .route("/v1/insight", get(insight).post(insight))
         .route("/v1/nodes/{node}", get(node))
         .route("/v1/key", get(key))
         .route("/v1/session", get(|visit: Visit| visit.serve(Request::Session)))
@@ -79,6 +83,7 @@ pub(super) fn routes() -> Router<Pages> {
         .route("/v1/value", with_body(Request::Value))
         .route("/v1/plan", with_body(Request::Plan))
         .route("/v1/actions", with_body(Request::Act))
+        .fallback(unknown_route)
 }
 
 async fn file(State(pages): State<Pages>, headers: HeaderMap, uri: Uri) -> Response {
@@ -90,6 +95,7 @@ async fn file(State(pages): State<Pages>, headers: HeaderMap, uri: Uri) -> Respo
         "/dashboard/playbooks.md" => ("text/plain; charset=utf-8", PLAYBOOKS),
         "/dashboard/board.js" => ("text/javascript; charset=utf-8", SCRIPT),
         "/dashboard/admin.js" => ("text/javascript; charset=utf-8", ADMIN_SCRIPT),
+        "/dashboard/insight.js" => ("text/javascript; charset=utf-8", INSIGHT_SCRIPT),
         _ => ("text/html; charset=utf-8", HTML),
     };
     (HEADERS, [(header::CONTENT_TYPE, kind)], text).into_response()
@@ -97,6 +103,44 @@ async fn file(State(pages): State<Pages>, headers: HeaderMap, uri: Uri) -> Respo
 
 async fn node(visit: Visit, Path(node): Path<u64>) -> Response {
     visit.serve(Request::Ask(Question::Node(node))).await
+}
+
+async fn unknown_route() -> Response {
+    let reason = "no such route on http.port, which serves the dashboard and metrics; \
+                  the REST API for keys, commands and channels is on api.port";
+    error(StatusCode::NOT_FOUND, reason)
+}
+
+#[derive(Deserialize)]
+struct DatabasesQuery {
+    #[serde(default)]
+    all: bool,
+}
+
+async fn databases(visit: Visit, query: Result<Query<DatabasesQuery>, QueryRejection>) -> Response {
+    match query {
+        Ok(query) if query.all => visit.serve(Request::Ask(Question::AllDatabases)).await,
+        Ok(_) => visit.serve(Request::Ask(Question::Databases)).await,
+        Err(rejection) => error(StatusCode::BAD_REQUEST, &rejection.body_text()),
+    }
+}
+
+#[derive(Deserialize)]
+struct InsightQuery {
+    db: Option<u8>,
+}
+
+/// Returns the latest report. POST also starts a new scan.
+async fn insight(
+    visit: Visit,
+    method: Method,
+    query: Result<Query<InsightQuery>, QueryRejection>,
+) -> Response {
+    let refresh = method == Method::POST;
+    match query {
+        Ok(query) => visit.serve(Request::Insight { database: query.db, refresh }).await,
+        Err(rejection) => error(StatusCode::BAD_REQUEST, &rejection.body_text()),
+    }
 }
 
 /// Which key is asked for.
@@ -221,12 +265,12 @@ fn error(status: StatusCode, reason: &str) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use super::{ADMIN_SCRIPT, CSS, HTML, SCRIPT};
+    use super::{ADMIN_SCRIPT, CSS, HTML, INSIGHT_SCRIPT, SCRIPT};
 
     #[test]
     fn the_page_is_small_and_fetches_nothing() {
-        let files = [HTML, CSS, SCRIPT, ADMIN_SCRIPT];
-        assert!(files.concat().len() <= 40 * 1024);
+        let files = [HTML, CSS, SCRIPT, ADMIN_SCRIPT, INSIGHT_SCRIPT];
+        assert!(files.concat().len() <= 56 * 1024);
         for text in files {
             let urls = text.matches("http").count() - text.matches("http://www.w3.org/").count();
             assert_eq!(urls, 0, "an address elsewhere");

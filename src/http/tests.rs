@@ -160,6 +160,7 @@ fn health_follows_the_workers_and_ready_the_node() {
 fn other_paths_and_methods_are_refused() {
     let node = Node::start(false);
     assert_eq!(node.get("/nothing").0, 404);
+    assert!(node.get("/v1/keys/a").1.contains("api.port"));
     assert_eq!(node.ask("POST", "/v1/vitals").0, 405);
     assert_eq!(node.get("/metrics/x").0, 404);
     assert_eq!(node.ask("POST", "/metrics").0, 405);

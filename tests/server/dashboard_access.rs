@@ -109,6 +109,9 @@ fn other_websites_and_machines_cannot_use_an_open_node() {
     let remote = browser.with("X-Forwarded-For", "192.0.2.1");
     assert_eq!(remote.get("/v1/session").json()["allowed"], json!([]));
     value(&remote).assert_refused(403, "own machine");
+    assert_eq!(remote.get("/v1/insight").json()["restricted"], false);
+    remote.get("/v1/insight?db=17").assert_refused(400, "invalid database");
+    remote.post("/v1/insight", &json!({})).assert_refused(403, "own machine");
     let snapshot = json!({ "action": "snapshot", "node": 0 });
     remote.post("/v1/actions", &snapshot).assert_refused(403, "own machine");
     ok(&mut admin, "ACL SETUSER ops on >pw ~* +@all");

@@ -5,13 +5,15 @@ use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpStream};
 
 /// The routes that a user with `@observe` may read.
-pub const VIEWS: [&str; 7] = [
+pub const VIEWS: [&str; 9] = [
     "/v1/vitals",
     "/v1/findings",
     "/v1/clients",
     "/v1/traffic",
     "/v1/events",
     "/v1/databases",
+    "/v1/databases?all=true",
+    "/v1/insight",
     "/v1/session",
 ];
 

@@ -4,7 +4,7 @@ import { ask, bytes, card, clock, draw, first, h, none, patch, plural, row, said
 const dialog = document.querySelector('dialog'), account = document.getElementById('account');
 let allowed = [], loginError = '';
 
-const may = feature => allowed.includes(feature);
+export const may = feature => allowed.includes(feature);
 const button = (text, onclick, title) => h('button', { type: 'button', onclick, title }, text);
 const field = (label, props) => h('input', { 'aria-label': label, placeholder: label, required: true, autocomplete: 'off', ...props });
 const heads = (...names) => names.map(name => th('', name));

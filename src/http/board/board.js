@@ -1,8 +1,9 @@
 // The dashboard of a node. Asks only this node, every two seconds, and not while the page is
 // hidden. Everything it shows is set as text: names and values of users are never markup.
 import * as admin from './admin.js';
-export { ask, bytes, card, clock, draw, first, h, none, patch, plural, row, said, span, table, td, th };
-const PERIOD = 2000, POINTS = 60;
+import { insight } from './insight.js';
+export { ask, badge, bar, bytes, card, clock, draw, first, h, find as keyLink, none, patch, percent, plural, row, said, short, span, svg, table, td, th, view };
+const PERIOD = 2000, POINTS = 60, COMMANDS_SHOWN = 20;
 // A cluster with more than ROWS_MAX nodes has ROWS_FEW rows, the worst first, and a badge for each other node.
 const ROWS_MAX = 30, ROWS_FEW = 12;
 const main = document.getElementById('main'), asked = document.getElementById('asked');
@@ -76,7 +77,8 @@ function span(s) {
   if (s < 7200) return Math.round(s / 60) + ' min';
   return s < 172800 ? Math.round(s / 3600) + ' h' : Math.round(s / 86400) + ' days';
 }
-const percent = part => (part * 100).toFixed(part > 0.995 || part < 0.1 ? 1 : 0) + ' %';
+const percent = part => (part * 100).toFixed(!Number.isInteger(part) && (part > 0.995 || part < 0.1) ? 1 : 0) + ' %';
+const duration = us => us ? micros(us) : '–';
 const clock = ms => new Date(ms).toLocaleTimeString('en-GB');
 const end = list => list.length ? list[list.length - 1] : 0;
 const plural = (n, one, many) => `${short(n)} ${n === 1 ? one : many}`;
@@ -96,6 +98,7 @@ function line(values, what, most = 0, points = POINTS) {
 const SIGN = { bad: '▲', attention: '▲', notice: '⟳', well: '✔' };
 const LEVEL_LABEL = { bad: 'critical', attention: 'warning', notice: 'info' };
 const badge = (level, text) => h('span', { class: 'badge ' + level }, `${SIGN[level] ?? ''} ${text}`);
+const bar = (part, isWarning) => h('span', { class: isWarning ? 'bar attention' : 'bar' }, h('i', { 'width%': Math.min(part * 100, 100) }));
 const first = text => text.charAt(0).toUpperCase() + text.slice(1);
 // Titles of the node that is asked do not name it.
 const title = ({ title, node }) => first(!node && last?.asked ? title.replace(/^the node\b/, 'node ' + last.asked) : title);
@@ -134,7 +137,8 @@ function tiles({ total, nodes }) {
   const reads = end(total.hits) + end(total.misses);
   return h('div', { class: 'tiles' },
     tile('Operations per second', short(end(total.ops)), total.ops),
-    tile('p99 latency', end(total.p99_us) ? micros(end(total.p99_us)) : '–', total.p99_us),
+    tile('p99 latency', duration(end(total.client_p99_us)), total.client_p99_us, 0,
+      nodes.some(node => node.known && node.client_p99_us === null) && 'on some nodes'),
     tile('Hit ratio', reads ? percent(end(ratio)) : '–', ratio, 1),
     tile(nodes.length > 1 ? 'Memory usage (max)' : 'Memory usage', total.memory.length ? end(total.memory).toFixed(0) + ' %' : 'no limit', total.memory, 100),
     tile('Clients', short(Math.round(end(total.clients))), total.clients));
@@ -159,10 +163,12 @@ function nodes(data) {
     return row(
       td('', h('a', { href: '#/node/' + node.id }, cluster ? 'node ' + node.id : 'this node'), zones && h('span', { class: 'quiet wide' }, ' ' + node.zone)),
       td('state', badge(level, text)),
+      known('wide', node.version),
       known('number wide', short(end(node.ops))),
       td('wide', node.known ? line(node.ops, 'operations, last ten minutes', most) : ''),
-      known('number', node.p99_us ? micros(node.p99_us) : '–'),
-      known('', node.memory_max ? h('span', { class: part > 0.95 ? 'bar attention' : 'bar' }, h('i', { 'width%': Math.min(part * 100, 100) })) : null,
+      known('number', duration(node.client_p99_us)),
+      known('number wide', duration(node.p99_us)),
+      known('gap', node.memory_max ? bar(part, part > 0.95 && level !== 'well') : null,
         node.memory_max ? (part * 100).toFixed(0) + ' %' : bytes(node.memory)),
       cluster && td('number wide', node.primaries),
       cluster && td('number wide', node.behind_ms === null ? '–' : node.behind_ms ? micros(node.behind_ms * 1000) : '0 ms'),
@@ -170,8 +176,8 @@ function nodes(data) {
   };
   const others = all.length > ROWS_MAX && !view.all ? all.splice(ROWS_FEW) : [];
   const small = ([{ id }, level, text]) => h('a', { href: '#/node/' + id, class: 'badge ' + level, title: `node ${id}: ${text}` }, `${SIGN[level]} ${id}`);
-  return card(all.length > 1 ? 'Nodes' : 'Node', table([th('', 'node'), th('', 'state'), th('number wide', 'ops/s'), th('wide', '10 min'),
-    th('number', 'p99 latency'), th('', 'memory'), cluster && th('number wide', 'primary groups'),
+  return card(all.length > 1 ? 'Nodes' : 'Node', table([th('', 'node'), th('', 'state'), th('wide', 'version'), th('number wide', 'ops/s'), th('wide', '10 min'),
+    th('number', 'p99 latency'), th('number wide', 'execution time (p99)'), th('gap', 'memory'), cluster && th('number wide', 'primary groups'),
     cluster && th('number wide', 'replication lag'), th('number wide', 'clients')], all.map(cells)),
     others.length > 0 && h('p', { class: 'others' }, others.map(small), h('button', { type: 'button', onclick: () => { view.all = true; draw(); } }, 'Show all in the table')));
 }
@@ -184,22 +190,29 @@ function swaps(all) {
       td('', `${swap.from.join(', ')} → ${swap.to.join(', ')}`), td('wide', swap.cold_slots), td('long', swap.reason)))));
 }
 
-// The databases from 1 to 16 that have keys.
-function databases(all, cluster) {
+// Database 0, and the others that have keys, a quota or failed commands.
+function databases(all, cluster, findings) {
+  const isAffected = database => findings.some(finding => finding.databases?.includes(database));
   const link = id => h('a', { href: '#/node/' + id }, 'node ' + id);
-  const cells = ({ database, keys, bytes: used, max_bytes: max, policy, primary, replicas }) => row(
-    td('', database, database === 16 && h('span', { class: 'quiet wide' }, ' (0 on the standalone port)')), td('number', short(keys)),
-    td('', max && h('span', { class: used / max > 0.95 ? 'bar attention' : 'bar' }, h('i', { 'width%': Math.min(used / max * 100, 100) })),
-      bytes(used), max && h('span', { class: 'quiet wide' }, ' of ' + bytes(max))),
-    td('', policy), cluster && td('', primary ? link(primary) : badge('bad', 'none')),
-    cluster && td('wide', replicas.length ? replicas.map((id, i) => [i > 0 && ', ', link(id)]) : 'none'));
-  return all.length > 0 && card('Databases', table([th('', 'database'), th('number', 'keys'), th('', 'memory'), th('', 'eviction policy'),
-    cluster && th('', 'primary'), cluster && th('wide', 'replicas')], all.map(cells)));
+  const placement = ({ database, primary, replicas }) => database === 0 ? h('td', { class: 'quiet wide', colspan: 2 }, 'spread over the nodes') : [
+    td('wide', primary ? link(primary) : badge('bad', 'none')),
+    td('wide', replicas.length ? replicas.map((id, i) => [i > 0 && ', ', link(id)]) : 'none')];
+  const cells = one => {
+    const { database, keys, bytes: used, max_bytes: max, policy, failures } = one, atLeast = one.partial && '≥ ';
+    return row(td('', h('a', { href: '#/insight/' + database }, 'database ' + database), database === 16 && h('span', { class: 'quiet wide' }, ' (0 on the standalone port)')),
+      td('number', atLeast, short(keys)), td('number', atLeast, bytes(used)),
+      td('gap wide', max ? [bar(used / max, isAffected(database)), bytes(max)] : 'none'), td('wide', policy), cluster && placement(one),
+      td('number', failures ? badge('bad', short(failures)) : 0));
+  };
+  const total = all.reduce((sum, one) => sum + one.keys, 0);
+  return card(['Databases', h('span', { class: 'quiet' }, ` ${all.some(one => one.partial) ? '≥ ' : ''}${plural(total, 'key', 'keys')}`)],
+    table([th('', 'database'), th('number', 'keys'), th('number', 'memory'), th('gap wide', 'quota'), th('wide', 'eviction policy'),
+      cluster && [th('wide', 'primary'), th('wide', 'replicas')], th('number', 'failed, last minute')], all.map(cells)));
 }
 
 // Lines of a node: name, kind of number, and what it is at most.
 const LINES = [['ops', 'Operations per second', short], ['peer_ops', 'Operations per second for other nodes', short],
-  ['p99_us', 'p99 latency', micros],
+  ['client_p99_us', 'p99 latency', micros], ['p99_us', 'Execution time (p99)', micros],
   ['memory', 'Used memory', bytes], ['clients', 'Clients', n => short(Math.round(n))], ['hits', 'Hits per second', short],
   ['misses', 'Misses per second', short], ['evictions', 'Evictions per second', short],
   ['errors', 'Errors per second', short], ['refused', 'Rejected commands per second', short],
@@ -230,14 +243,15 @@ async function node(id) {
 
 // Text of users. What would be invisible or turn the text around is shown by its number.
 const said = text => h('bdi', {}, text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, char => `\\u{${char.codePointAt(0).toString(16)}}`));
-const who = ({ name, address, node }, all) => [name && [said(name), ' '], h('span', { class: name ? 'address quiet' : 'address' }, address),
+const who = ({ name, address, node, user }, all) => [name && [said(name), ' '], h('span', { class: name ? 'address quiet' : 'address' }, address),
+  all && user ? h('span', { class: 'quiet' }, ' as ', said(user)) : null,
   all && node ? h('span', { class: 'quiet' }, ' on node ' + node) : null];
 const none = text => h('p', { class: 'quiet' }, text);
 const stack = (...kids) => h('div', { class: 'stack' }, ...kids);
 // Much of the load comes from one place.
 const busy = (part, ...what) => part > 0.3 && h('p', { class: 'hint' }, ...what, ` ${percent(Math.min(part, 1))} of all commands. `, book({ code: 'busy' }));
 // A name that was cut finds nothing.
-const find = key => /…$|\ufffd/.test(key) ? h('code', {}, said(key)) : h('a', { href: '#/key/' + encodeURIComponent(key) }, h('code', {}, said(key)));
+const find = (key, db) => /…$|\ufffd/.test(key) ? h('code', {}, said(key)) : h('a', { href: '#/key/' + encodeURIComponent(key) + (db ? '/' + db : '') }, h('code', {}, said(key)));
 const hotKeys = (data, most) => card('Hot keys', data.hot.length && data.samples > 50
   ? [table([th('', 'key'), th('number', 'share of commands')], data.hot.slice(0, most).map(([key, share]) => row(td('long', find(key)), td('number', percent(share))))), busy(data.hot[0]?.[1], h('code', {}, said(data.hot[0]?.[0] ?? '')), ' receives')]
   : none(data.samples > 50 ? 'No hot keys: no key stands out in the sampled commands.' : 'Not enough samples yet: one command in 64 is sampled.'));
@@ -245,7 +259,7 @@ const hotKeys = (data, most) => card('Hot keys', data.hot.length && data.samples
 function kinds(slow) {
   const all = new Map();
   for (const one of slow) {
-    const name = `${one.command.split(' ')[0]} ${one.node} ${one.name || one.address}`, kind = all.get(name);
+    const name = `${one.command.split(' ')[0]} ${one.node} ${one.user} ${one.name || one.address}`, kind = all.get(name);
     if (!kind) all.set(name, { ...one, times: 1, sum: one.micros });
     else {
       if (one.micros > kind.micros) Object.assign(kind, { micros: one.micros, command: one.command });
@@ -255,9 +269,11 @@ function kinds(slow) {
   }
   return [...all.values()].sort((a, b) => b.sum - a.sum);
 }
+// The node that executes a forwarded command does not know its client.
+const slowClient = slow => slow.name === 'forwarded' && slow.address.endsWith(':0') ? `forwarded to node ${slow.node}, client not reported` : who(slow, true);
 const slowOnes = (data, most) => card('Slow commands', data.slow.length
   ? table([th('wide', 'last seen'), th('number', 'count'), th('number', 'max'), th('', 'command and client')], kinds(data.slow).slice(0, most).map(slow => row(
-    td('wide', clock(slow.at_s * 1000)), td('number', slow.times), td('number', micros(slow.micros)), td('long', h('code', {}, said(slow.command)), h('br'), h('span', { class: 'quiet' }, who(slow, true))))))
+    td('wide', clock(slow.at_s * 1000)), td('number', slow.times), td('number', micros(slow.micros)), td('long', h('code', {}, said(slow.command)), h('br'), h('span', { class: 'quiet' }, slowClient(slow))))))
   : none('No command took longer than slowlog.threshold.'));
 
 // A square of 32 × 32 groups; the busiest has the full colour.
@@ -273,10 +289,13 @@ async function traffic() {
   const commands = Object.entries(data.rates.commands).sort((a, b) => b[1][1] - a[1][1]);
   const errors = Object.entries(data.rates.errors).sort((a, b) => b[1] - a[1]);
   const busiest = data.groups.indexOf(Math.max(...data.groups));
+  const sum = list => [0, 1].map(i => list.reduce((total, [, rates]) => total + rates[i], 0));
+  const cells = (name, [calls, busy]) => [td('command', name), td('number', short(calls)), td('number', micros(busy * 1e6 / calls)), td('number', busy.toFixed(2))];
+  const rest = commands.slice(COMMANDS_SHOWN);
   return [h('div', { class: 'two' }, stack(
-    card('Commands', commands.length ? table([th('', 'command'), th('number', 'ops/s'), th('number', 'avg latency'), th('number', 'CPU cores')],
-      commands.slice(0, 20).map(([name, [calls, busy]]) => row(td('command', h('code', {}, name.replace('|', ' '))), td('number', short(calls)),
-        td('number', micros(busy * 1e6 / calls)), td('number', busy.toFixed(2))))) : none('No recent commands.')),
+    card('Commands', commands.length ? table([th('', 'command'), th('number', 'ops/s'), th('number', 'avg execution time'), th('number', 'CPU cores')], [
+      commands.slice(0, COMMANDS_SHOWN).map(([name, rates]) => row(cells(h('code', {}, name.replace('|', ' ')), rates))),
+      rest.length > 0 && row(cells(`${rest.length} more`, sum(rest))), h('tr', { class: 'total' }, cells('Total', sum(commands)))]) : none('No recent commands.')),
     card('Errors', errors.length ? table([th('', 'code'), th('number', 'errors/s')], errors.map(([code, rate]) => row(td('', h('code', {}, code)), td('number', short(rate)))))
       : none('No recent errors.')),
     card('Load by group', data.ops && data.groups.length ? h('div', {}, heat(data.groups), h('p', { class: 'quiet' },
@@ -295,10 +314,10 @@ const topClients = (data, ops, most) => card('Top clients', data[0]?.ops ? [tabl
   keysHint(data)] : none('No active clients.'));
 async function clients() {
   const data = await ask('/v1/clients');
-  return [card('Top clients', data.length ? [keysHint(data), table([th('', 'client'), th('wide', 'node'), th('number', 'ops/s'), th('', 'last command'),
+  return [card('Top clients', data.length ? [keysHint(data), table([th('', 'client'), th('wide', 'user'), th('wide', 'node'), th('number', 'ops/s'), th('', 'last command'),
     th('number wide', 'output buffer'), th('number wide', 'age'), th('number wide', 'idle'), admin.killHead()], data.map(client => row(
     td('long', who(client), client.library && h('span', { class: 'quiet wide' }, ' ', said(client.library)),
-      client.unread > 0 && h('span', { class: 'narrow' }, ` ${bytes(client.unread)} unread`)), td('wide', client.node || '–'),
+      client.unread > 0 && h('span', { class: 'narrow' }, ` ${bytes(client.unread)} unread`)), td('wide', said(client.user || '–')), td('wide', client.node || '–'),
     td('number', short(client.ops)), td('command', h('code', {}, client.command.replace('|', ' ') || '–')),
     td('number wide', client.unread ? bytes(client.unread) : '–'), td('number wide', span(client.age_s)), td('number wide', span(client.idle_s)), admin.killCell(client))))]
     : none('No clients are connected.'))];
@@ -308,16 +327,25 @@ const happened = (events, most) => card('Events', events.length ? table([th('', 
   events.slice(0, most).map(event => row(td('', clock(event.at_ms)), td('', event.begun ? badge(event.level, LEVEL_LABEL[event.level]) : badge('well', 'resolved')),
     td('long', title(event), event.begun && event.detail && h('span', { class: 'quiet' }, ' – ' + event.detail))))) : none('No events since this node started.'));
 
-async function key(name) {
+const elsewhere = (name, databases = []) => databases.map((db, i) => [i ? ', ' : ', but it exists in ',
+  h('a', { href: `#/key/${encodeURIComponent(name)}/${db}` }, 'database ' + db)]);
+async function key(name, database) {
   view.key ??= name;
-  const find = event => { event.preventDefault(); view.key = event.target.elements.name.value; view.db = event.target.elements.db.value; draw(); };
+  view.db ??= Number(database) || 0;
+  const find = event => {
+    event.preventDefault();
+    const { name, db } = event.target.elements;
+    Object.assign(view, { key: name.value, db: db.value });
+    history.replaceState(null, '', `#/key/${encodeURIComponent(view.key)}/${view.db}`);
+    draw();
+  };
   const form = h('form', { onsubmit: find }, h('input', { name: 'name', 'aria-label': 'exact key name', placeholder: 'exact key name', autocomplete: 'off', autofocus: true, value: view.key }),
-    h('select', { name: 'db', 'aria-label': 'database' }, Array.from({ length: 17 }, (_, db) => h('option', { value: db }, 'database ' + db))), h('button', {}, 'Look up'));
+    h('select', { name: 'db', 'aria-label': 'database' }, Array.from({ length: 17 }, (_, db) => h('option', { value: db, selected: db === Number(database) }, 'database ' + db))), h('button', {}, 'Look up'));
   const kids = [h('h2', {}, 'Key lookup'), form];
   if (view.key) {
     const found = await ask(`/v1/key?name=${encodeURIComponent(view.key)}&db=${view.db ?? 0}`).catch(error => ({ error: error.message }));
     const facts = found.error ? [['Error', found.error]] : [['Key', h('code', {}, said(view.key))],
-      ['Exists', found.exists ? 'yes' : 'no'], found.slot === null ? ['Database', view.db] : ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this node'],
+      ['Exists', found.exists ? 'yes' : ['no', elsewhere(view.key, found.exists_in)]], found.slot === null ? ['Database', view.db] : ['Slot', `${found.slot}, group ${found.group}`], ['Node', found.node || 'this node'],
       ...(found.exists ? [['Memory', bytes(found.bytes)], ['TTL', found.ttl_ms < 0 ? 'none' : span(found.ttl_ms / 1000)]] : [])];
     kids.push(h('br'), h('dl', {}, ...facts.flatMap(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])), found.exists && admin.revealButton(view.key, view.db));
   }
@@ -335,14 +363,14 @@ async function playbook(code) {
 
 const PAGES = {
   '': async () => {
-    const [data, busy, clients, events, pinned] = await Promise.all(['vitals', 'traffic', 'clients', 'events', 'databases'].map(part => ask('/v1/' + part)));
+    const [data, busy, clients, events, pinned] = await Promise.all(['vitals', 'traffic', 'clients', 'events', 'databases?all=true'].map(part => ask('/v1/' + part)));
     last = data;
     // The two are measured at different times, and shares must not add up to more than all.
     const ops = Math.max(end(data.total.ops), clients.reduce((sum, client) => sum + client.ops, 0));
-    return [banner(data), tiles(data), nodes(data), swaps(data.swaps ?? []), databases(pinned, Boolean(data.cluster)),
+    return [banner(data), tiles(data), nodes(data), swaps(data.swaps ?? []), databases(pinned, Boolean(data.cluster), data.findings),
       h('div', { class: 'two' }, stack(hotKeys(busy, 5), topClients(clients, ops, 5)), stack(slowOnes(busy, 5), happened(events, 5)))];
   },
-  node, traffic, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50), await admin.audit()],
+  node, traffic, insight, clients, key, playbook, events: async () => [happened(await ask('/v1/events'), 50), await admin.audit()],
   login: admin.login, actions: admin.actions, users: admin.users,
 };
 

@@ -8,8 +8,9 @@ use crate::acl::{self, User, UserId, category_members};
 use crate::audit::Kind;
 use crate::command::spec::{self, Spec};
 use crate::command::{Arg, Args};
+use crate::server::insight;
 use crate::vitals::{Board, Later, Question, Refusal, Reply, Request, Visitor};
-use cluster::database::{Database, Numbering};
+use cluster::database::{Database, Numbering, PINNED_DATABASES};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::sync::{Arc, LazyLock};
@@ -17,12 +18,16 @@ use std::sync::{Arc, LazyLock};
 const VIEW_ONLY: &str = "without a password, this is allowed only from the node's own machine \
                          (server.protected): log in as a user that has one";
 
-/// Parts of the page other than actions, and the commands that a user needs for them.
-const FEATURES: [(&str, &str); 3] =
-    [("users", "acl|getuser"), ("audit", "acl|log"), ("value", "get")];
+const INSIGHT: &str = "crabcache|insight";
 
-static OBSERVE: LazyLock<Vec<&'static Spec>> =
-    LazyLock::new(|| category_members(b"observe").unwrap_or_default());
+/// Parts of the page other than actions, and the commands that a user needs for them.
+const FEATURES: [(&str, &str); 4] =
+    [("users", "acl|getuser"), ("audit", "acl|log"), ("value", "get"), ("scan", INSIGHT)];
+
+/// The commands that every user of the dashboard needs. Only the Insight page needs [`INSIGHT`].
+static OBSERVE: LazyLock<Vec<&'static Spec>> = LazyLock::new(|| {
+    category_members(b"observe").into_iter().flatten().filter(|spec| spec.name != INSIGHT).collect()
+});
 
 /// The dashboard of a node.
 #[derive(Clone)]
@@ -65,6 +70,9 @@ async fn serve(server: Arc<Server>, visitor: Visitor, request: Request) -> Resul
             viewer()?;
             Ok(server.cluster_status().await.map_or_else(Reply::Nothing, Reply::Json))
         }
+        Request::Insight { database, refresh } => {
+            server.serve_insight(&viewer()?, insight::Request { database, refresh }).await
+        }
         Request::Users => {
             server.check_command(&viewer()?, Database::SPREAD, &["ACL", "GETUSER", "*"])?;
             Ok(server.user_rows().await)
@@ -96,19 +104,40 @@ fn lacking(user: &User) -> Option<&'static str> {
     OBSERVE.iter().find(|spec| !user.may_run(spec.id)).map(|spec| spec.name)
 }
 
+fn may_run(user: &User, command: &str) -> bool {
+    spec::lookup_full(command.as_bytes()).is_some_and(|spec| user.may_run(spec.id))
+}
+
 /// The user's name, and the buttons and pages to show to it.
 fn session(viewer: &Viewer) -> Reply {
-    let may_run = |command: &str| {
-        spec::lookup_full(command.as_bytes()).is_some_and(|spec| viewer.user.may_run(spec.id))
-    };
     let allowed = ACTIONS.into_iter().chain(FEATURES);
-    let allowed = allowed.filter(|(_, command)| !viewer.is_view_only && may_run(command));
+    let allowed =
+        allowed.filter(|(_, command)| !viewer.is_view_only && may_run(&viewer.user, command));
     let allowed: Vec<&str> = allowed.map(|(name, _)| name).collect();
     let (user, has_cookie) = (viewer.user.name(), viewer.has_cookie);
     Reply::Json(json!({ "user": user, "logged_in": has_cookie, "allowed": allowed }).to_string())
 }
 
 impl Server {
+    async fn serve_insight(
+        &self,
+        viewer: &Viewer,
+        request: insight::Request,
+    ) -> Result<Reply, Reply> {
+        if request.database.is_some_and(|number| number > PINNED_DATABASES) {
+            let reason = format!("invalid database: expected 0 to {PINNED_DATABASES}");
+            return Err(Reply::Refused(Refusal::Invalid, reason));
+        }
+        if !may_run(&viewer.user, INSIGHT) {
+            let reason = format!("User {} may not run '{INSIGHT}'", viewer.user.name());
+            return Err(self.forbid(viewer, "CRABCACHE INSIGHT", reason));
+        }
+        if request.refresh {
+            self.check_command(viewer, Database::SPREAD, &["CRABCACHE", "INSIGHT", "REFRESH"])?;
+        }
+        Ok(Reply::Json(self.insight(request, &viewer.user).await))
+    }
+
     /// Checks that the user may run all commands of `@observe`.
     pub(super) fn check_observes(&self, viewer: &Viewer) -> Result<(), Reply> {
         let Some(command) = lacking(&viewer.user) else { return Ok(()) };

@@ -3,7 +3,7 @@
 use super::super::Server;
 use super::super::admin_cluster::status::Seen;
 use super::remote::Query;
-use super::{clients, databases, traffic};
+use super::{clients, traffic};
 use crate::acl::User;
 use crate::clock;
 use crate::limits::board::ROWS_MAX;
@@ -49,6 +49,7 @@ impl Server {
             Question::Key(name) => serde_json::to_vec(&self.found(0, &name)?),
             Question::KeyIn(database, name) => serde_json::to_vec(&self.found(database, &name)?),
             Question::Databases => serde_json::to_vec(&self.stored_databases()),
+            Question::AllDatabases => serde_json::to_vec(&self.database_counts()),
         };
         answer.ok().map(Bytes::from)
     }
@@ -82,7 +83,7 @@ impl Server {
         }
     }
 
-    fn ask_others<T: DeserializeOwned>(
+    pub(super) fn ask_others<T: DeserializeOwned>(
         &self,
         seen: Option<&Seen>,
         question: Question,
@@ -152,7 +153,7 @@ fn alone() -> Row {
     Row { state: "up".into(), primaries: 1024, copies: 1024, ..Row::default() }
 }
 
-fn reply(value: &impl Serialize) -> Reply {
+pub(super) fn reply(value: &impl Serialize) -> Reply {
     Reply::Json(serde_json::to_string(value).unwrap_or_default())
 }
 
@@ -204,17 +205,10 @@ impl Server {
                 let own = self.traffic(None);
                 reply(&traffic::joined(others.await.into_iter().chain([own])))
             }
-            Question::Key(name) => self.find_key(0, name).await,
-            Question::KeyIn(database, name) => self.find_key(database, name).await,
-            Question::Databases => {
-                let seen = self.seen();
-                let others =
-                    self.ask_others::<Vec<databases::Stored>>(seen.as_ref(), Question::Databases);
-                drop(seen);
-                let mut reports = others.await.concat();
-                reports.extend(self.stored_databases());
-                reply(&self.database_rows(&reports))
-            }
+            Question::Key(name) => self.find_key(0, &name, user).await,
+            Question::KeyIn(database, name) => self.find_key(database, &name, user).await,
+            Question::Databases => reply(&self.pinned_database_rows().await),
+            Question::AllDatabases => reply(&self.all_database_rows().await),
         }
     }
 }

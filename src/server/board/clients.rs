@@ -2,6 +2,7 @@
 
 use super::super::Server;
 use super::brief;
+use crate::acl::DEFAULT_USER;
 use crate::clock;
 use crate::command::spec;
 use crate::limits::board::ROWS_MAX;
@@ -26,6 +27,7 @@ pub(super) struct Row {
     id: u64,
     address: String,
     name: String,
+    user: String,
     library: String,
     /// Its last command.
     command: String,
@@ -76,6 +78,7 @@ fn row(client: &Client, node: u64, now: u64, before: &Counts) -> Row {
         id: client.id,
         address: client.peer.to_string(),
         name: brief(&names.name),
+        user: brief(client.user().as_ref().map_or(DEFAULT_USER, |user| user.name()).as_bytes()),
         library: brief(&names.library),
         command: client.last_command().map_or("", |id| spec::by_id(id).name).to_owned(),
         ops: (commands * 1000).checked_div(passed_ms).unwrap_or(0),

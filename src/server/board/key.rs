@@ -2,21 +2,26 @@
 //! its value.
 
 use super::super::Server;
+use super::answer::reply;
 use super::login::Viewer;
 use super::remote::Query;
+use crate::acl::User;
 use crate::audit::{Kind, OK, command_text};
 use crate::clock;
 use crate::command::KeyOp;
 use crate::dispatch::encoded;
 use crate::engine::{Access, Key, Shard};
 use crate::limits::KEY_BYTES_MAX;
-use crate::limits::board::VALUE_BYTES_MAX;
+use crate::limits::board::{NEIGHBOURS_MS_MAX, VALUE_BYTES_MAX};
 use crate::resp::{Version, number};
 use crate::vitals::{Question, Reply};
 use bytes::Bytes;
 use cluster::database::{Database, PINNED_DATABASES};
 use cluster::slot::Slot;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// A key as its node knows it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -31,6 +36,15 @@ pub(super) struct Found {
     bytes: i64,
     /// Milliseconds until its deadline; negative without one.
     ttl_ms: i64,
+}
+
+/// A key that does not exist in the requested database.
+#[derive(Serialize)]
+struct Missing {
+    #[serde(flatten)]
+    found: Found,
+    /// The other databases that have a key of this name which the user may read.
+    exists_in: Vec<u8>,
 }
 
 /// The body of a request for a value.
@@ -93,10 +107,30 @@ impl Server {
         Some(Excerpt { kind, value, length, truncated: length > VALUE_BYTES_MAX as i64 })
     }
 
-    /// Finds a key on whichever node serves it.
-    pub(super) async fn find_key(&self, number: u8, name: Vec<u8>) -> Reply {
-        let question = Question::key(number, name.clone());
-        self.ask_primary(number, &name, &question, || self.found(number, &name)).await
+    /// Finds a key on whichever node serves it. A missing key is looked up in the other databases
+    /// too, because the ports of a node differ in their default database.
+    pub(super) async fn find_key(&self, number: u8, name: &[u8], user: &User) -> Reply {
+        let result = self.look_up(number, name).await;
+        let Some(found) = parse_found(&result).filter(|found| !found.exists) else { return result };
+        let others = self.other_databases_with(name, number, user);
+        match timeout(Duration::from_millis(NEIGHBOURS_MS_MAX), others).await {
+            Ok(exists_in) => reply(&Missing { found, exists_in }),
+            Err(_) => result,
+        }
+    }
+
+    async fn other_databases_with(&self, name: &[u8], number: u8, user: &User) -> Vec<u8> {
+        let mut others = self.databases_with_keys().await;
+        others.retain(|other| *other != number && user.may_read(Database::new(*other), name));
+        let lookups = others.into_iter().map(|other| async move {
+            parse_found(&self.look_up(other, name).await)?.exists.then_some(other)
+        });
+        join_all(lookups).await.into_iter().flatten().collect()
+    }
+
+    async fn look_up(&self, number: u8, name: &[u8]) -> Reply {
+        let question = Question::key(number, name.to_vec());
+        self.ask_primary(number, name, &question, || self.found(number, name)).await
     }
 
     /// Shows the start of a value to a user who may GET it.
@@ -144,6 +178,11 @@ impl Server {
             },
         }
     }
+}
+
+fn parse_found(reply: &Reply) -> Option<Found> {
+    let Reply::Json(text) = reply else { return None };
+    serde_json::from_str(text).ok()
 }
 
 fn database(number: u8) -> Result<Database, Reply> {

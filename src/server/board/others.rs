@@ -36,6 +36,7 @@ fn name(question: &Question) -> Option<&'static str> {
         Question::Traffic => Some("traffic"),
         Question::Events => Some("events"),
         Question::Databases => Some("databases"),
+        Question::AllDatabases => Some("all_databases"),
         Question::Node(_) | Question::Key(_) | Question::KeyIn(..) => None,
     }
 }

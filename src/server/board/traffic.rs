@@ -1,6 +1,7 @@
 //! What clients ask of the nodes: commands, errors, slow commands, most wanted keys and groups.
 
 use super::super::Server;
+use super::super::insight::may_see_key;
 use super::super::reports::hide_arguments;
 use super::{brief, masked};
 use crate::acl::User;
@@ -8,10 +9,10 @@ use crate::clock;
 use crate::command::{Arg, Args, spec};
 use crate::limits::board::{HOT_KEY_BYTES_MAX, ROWS_MAX};
 use crate::metrics::{CommandIndex, PulseTotals};
-use crate::worker::SlowEntry;
+use crate::worker::{SlowEntry, SlowRoute};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Commands and errors a second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -49,6 +50,8 @@ struct Slow {
     command: String,
     address: String,
     name: String,
+    /// Empty if it is unknown.
+    user: String,
 }
 
 impl Rates {
@@ -63,7 +66,8 @@ impl Rates {
             (now.saturating_sub(before) as f64 / seconds.max(1e-3) * 100.0).round() / 100.0
         };
         let commands = before.calls.iter().zip(&now.calls).enumerate();
-        let commands = commands.filter(|(_, (before, now))| now.0 > before.0);
+        // A forwarded command is a call on the client's node, but takes its time on the primary.
+        let commands = commands.filter(|(_, (before, now))| now != before);
         let commands = commands.map(|(i, (before, now))| {
             let busy = rate(before.1, now.1) / 1e9;
             (name(CommandIndex(i as u16)).to_owned(), (rate(before.0, now.0), busy))
@@ -97,11 +101,11 @@ impl Server {
         let ops: f64 = rates.commands.values().map(|(calls, _)| calls).sum();
         let share = |count: u64| count as f64 / counts.total.max(1) as f64;
         let name = |key: &[u8]| {
-            // Samples have no database, and a key that was cut may match other patterns.
-            let is_whole = key.len() < HOT_KEY_BYTES_MAX;
-            match restricted {
-                Some(user) if !is_whole || !user.may_read(None, key) => masked(key),
-                _ => brief(key) + if is_whole { "" } else { "…" },
+            let is_truncated = key.len() >= HOT_KEY_BYTES_MAX;
+            // Samples have no database.
+            match may_see_key(restricted, None, key, is_truncated) {
+                true => brief(key) + if is_truncated { "…" } else { "" },
+                false => masked(key),
             }
         };
         let mut slow = self.shared.slowlog.latest(ROWS_MAX);
@@ -122,12 +126,17 @@ impl Server {
 impl Slow {
     fn new(entry: &SlowEntry, node: u64) -> Slow {
         Slow {
-            node,
+            node: if let SlowRoute::ForwardedTo(other) = entry.route {
+                other.number()
+            } else {
+                node
+            },
             at_s: entry.unix_seconds,
             micros: entry.micros,
             command: shown(&entry.args),
             address: entry.peer.clone(),
             name: brief(&entry.name),
+            user: brief(entry.user.as_bytes()),
         }
     }
 }
@@ -166,14 +175,26 @@ pub(super) fn joined(nodes: impl Iterator<Item = Traffic>) -> Traffic {
         all.ops += node.ops;
         all.samples += node.samples;
     }
+    // Nodes measure over different intervals, so one may report time for calls that none reports.
+    all.rates.commands.retain(|_, (calls, _)| *calls > 0.0);
     let share = |ops: f64| if all.ops > 0.0 { ops / all.ops } else { 0.0 };
     all.hot = hot.into_iter().map(|(key, ops)| (key, share(ops))).collect();
     all.hot.sort_by(|a, b| b.1.total_cmp(&a.1));
     all.hot.truncate(ROWS_MAX);
+    remove_duplicates(&mut all.slow);
     all.slow.sort_by_key(|slow| Reverse((slow.at_s, slow.micros)));
     all.slow.truncate(ROWS_MAX);
     all.groups.iter_mut().for_each(|ops| *ops = ops.round());
     all
+}
+
+/// A forwarded command is logged by its client's node, and again without the client by the node
+/// that has executed it. Keeps the second entry only if the first is missing.
+fn remove_duplicates(entries: &mut Vec<Slow>) {
+    let execution = |slow: &Slow| (slow.node, slow.micros, slow.command.clone());
+    let named: BTreeSet<_> =
+        entries.iter().filter(|it| !it.user.is_empty()).map(execution).collect();
+    entries.retain(|slow| !slow.user.is_empty() || !named.contains(&execution(slow)));
 }
 
 #[cfg(test)]
@@ -197,6 +218,15 @@ mod tests {
             (shown("KEYS user:*"), shown("DBSIZE")),
             ("KEYS user:*".into(), "DBSIZE".into())
         );
+    }
+
+    #[test]
+    fn a_forwarded_slow_command_is_listed_once() {
+        let slow = |micros, user: &str| Slow { micros, user: user.into(), ..Slow::default() };
+        let logs = [vec![slow(20, ""), slow(10, "")], vec![slow(20, "app")]];
+        let all = joined(logs.into_iter().map(|slow| Traffic { slow, ..Traffic::default() }));
+        let listed: Vec<_> = all.slow.iter().map(|it| (it.micros, it.user.as_str())).collect();
+        assert_eq!(listed, [(20, "app"), (10, "")]);
     }
 
     #[test]

@@ -35,6 +35,13 @@ pub enum Request {
     Session,
     /// The reply to CRABCACHE STATUS.
     Cluster,
+    /// The reply to CRABCACHE INSIGHT.
+    Insight {
+        /// The real number of a database; `None` for all.
+        database: Option<u8>,
+        /// Whether to start a new scan.
+        refresh: bool,
+    },
     /// The users, and when their passwords were last used.
     Users,
     /// The latest entries of the audit log.

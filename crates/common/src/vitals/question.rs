@@ -26,6 +26,8 @@ pub enum Question {
     KeyIn(u8, Vec<u8>),
     /// The pinned databases that have keys.
     Databases,
+    /// Database 0, and the others that have keys, a quota or failed commands.
+    AllDatabases,
 }
 
 impl Question {
