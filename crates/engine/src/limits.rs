@@ -2,6 +2,7 @@
 //! The limits of the crates below this one are re-exported.
 
 pub mod commands;
+pub mod insight;
 pub mod scale;
 
 pub use crabcache_protocol::limits::*;

@@ -35,6 +35,8 @@ mod reclaim;
 mod repeats;
 mod replica;
 mod room;
+#[doc(hidden)]
+pub mod sampling;
 mod served;
 mod share;
 mod space;

@@ -32,6 +32,11 @@ impl Policy {
         matches!(self, TinyLfu | AllKeysLru | AllKeysLfu | AllKeysRandom)
     }
 
+    /// Whether it is one of Redis's LFU policies, whose users expect OBJECT FREQ to work always.
+    pub(super) fn is_lfu(self) -> bool {
+        matches!(self, Policy::AllKeysLfu | Policy::VolatileLfu)
+    }
+
     /// All policies with their names, which are Redis's where it has the policy.
     pub const NAMES: [(&'static str, Policy); 9] = [
         ("noeviction", Policy::NoEviction),

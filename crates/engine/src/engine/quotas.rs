@@ -109,6 +109,14 @@ impl Engine {
         Some(if database.is_pinned() { share.min(self.pool.share(database).cap()) } else { share })
     }
 
+    /// The bytes and the number of a database's keys that its policy cannot evict, as of the last
+    /// [`Engine::rebalance`]. Takes no lock of a shard.
+    pub fn unevictable_size(&self, database: Database) -> (u64, u64) {
+        let shards = self.published[self.shards_of(database)].iter();
+        let demands = shards.map(|shard| *shard.demands.lock());
+        demands.fold((0, 0), |sum, it| (sum.0 + it.bytes.firm, sum.1 + it.items.firm))
+    }
+
     fn uncapped_share(&self, database: Database) -> Option<u64> {
         let (limit, demands) = (self.max_memory()?, self.demands(|demands| demands.bytes));
         // Beside other databases, its replicas must also leave space for the overhead. On its own,

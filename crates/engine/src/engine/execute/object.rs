@@ -91,7 +91,7 @@ pub(super) fn idle_time<W: ReplyWriter>(at: &Target<'_>, out: &mut W) {
     if at.peek().is_none() {
         return out.null();
     }
-    if matches!(at.store.policy(), Policy::AllKeysLfu | Policy::VolatileLfu) {
+    if at.store.policy().is_lfu() {
         return out.error(NO_IDLE_TIME);
     }
     let seconds = at.store.idle_ms(at.key, at.now) / 1000;

@@ -66,7 +66,8 @@ pub(super) fn get_del<W: ReplyWriter>(at: &mut Target<'_>, out: &mut W) {
     match at.get() {
         Some(item) if item.value.elements().is_some() => return out.error(errors::WRONG_TYPE),
         Some(item) => write_value(item.value, out),
-        None => return out.null(),
+        None => out.null(),
     }
+    // Also if the key is absent, because a simulated larger cache may have it.
     at.remove();
 }

@@ -13,8 +13,11 @@ pub(super) fn expire<W: ReplyWriter>(
     condition: ExpireCondition,
     out: &mut W,
 ) {
-    let Some(item) = at.peek() else { return out.integer(0) };
     let deadline = Time(u64::try_from(time).unwrap_or(0));
+    let Some(item) = at.peek() else {
+        at.store.sample_ttl(at.key, Some(deadline), at.now);
+        return out.integer(0);
+    };
     if !wanted(condition, item.deadline, deadline) {
         return out.integer(0);
     }

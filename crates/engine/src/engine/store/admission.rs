@@ -7,6 +7,7 @@
 
 use super::segments::Region;
 use super::sketch::{Ghosts, Sketch};
+use crate::engine::Policy;
 use bytes::Bytes;
 
 const WINDOW_START: f64 = 0.10;
@@ -73,6 +74,15 @@ impl AsRef<[u8]> for Outgrown {
 }
 
 impl Admission {
+    /// The statistics that a policy needs for about `items` items, if it needs any.
+    pub(super) fn of(policy: Policy, items: usize) -> Option<Admission> {
+        match policy {
+            Policy::TinyLfu => Some(Admission::adaptive(items)),
+            Policy::AllKeysLfu => Some(Admission::by_frequency(items)),
+            _ => None,
+        }
+    }
+
     /// For about `items` items, with an adaptive window and half as many ghosts.
     pub(super) fn adaptive(items: usize) -> Admission {
         Admission {

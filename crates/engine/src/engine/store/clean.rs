@@ -280,6 +280,7 @@ impl Store {
     /// Removes all items. Memory is returned in later maintenance steps.
     pub fn clear(&mut self) {
         self.log_flush();
+        self.sample_emptied(None);
         self.drop_all();
     }
 
@@ -313,7 +314,7 @@ impl Store {
         self.limit_open_segments();
         if self.database().is_pinned() {
             self.set_admission(None);
-            self.tracking = false;
+            self.tracking = self.policy.is_lfu();
         }
         self.is_unsettled = true;
     }

@@ -31,6 +31,7 @@ impl Store {
             Draft { key: key.bytes, value: &value, kind, big: outside, edited, deadline, metadata };
         let result = self.rewrite(key, &draft, now);
         if result == Ok(true) {
+            self.sample_ttl(key, deadline, now);
             // Making room may have evicted it.
             let whole = self.may_lack_elsewhere(key, old) && self.find(key).is_some();
             match (big, kind) {

@@ -3,7 +3,7 @@
 
 use super::item::{self, Draft, Outside};
 use super::padding::{pad, run_of};
-use super::{Full, Key, LentLarge, SlotRef, Store};
+use super::{Full, Key, LentLarge, Operation, SlotRef, Store};
 use crate::command::Time;
 use crate::command::effect::Effect;
 use crate::engine::Change;
@@ -120,6 +120,7 @@ impl Store {
         }
         self.note_fields(key, kind, edits);
         self.log_change(key, kind, edits);
+        self.sample(key, Operation::Write, now);
         if grown == 0 {
             self.note_freed(now);
         }
@@ -161,6 +162,7 @@ impl Store {
         }
         self.note_fields(key, kind, edits);
         self.log_change(key, kind, edits);
+        self.sample(key, Operation::Write, now);
         Ok(())
     }
 
@@ -199,6 +201,7 @@ impl Store {
             self.fields.add(key.bytes, Time(first));
         }
         self.log_collection(key, deadline, origin);
+        self.sample(key, Operation::Write, now);
         Ok(())
     }
 

@@ -8,18 +8,18 @@ use super::admission::{Admission, Contender};
 use super::index::SlotRef;
 use super::room::SPARE_BLOCKS;
 use super::segments::{Region, SegmentRef};
-use super::{Change, Key, Policy, Store};
+use super::{Change, Key, Operation, Policy, Store};
 use crate::command::Time;
 use crate::limits::{PINNED_PASSES_MAX, SECOND_CHANCES_MAX};
 
 /// Percentage of the limit on items above which requests are counted.
-const TRACKING_FROM: u64 = 80;
+pub(super) const TRACKING_FROM: u64 = 80;
 /// The statistics allow for this many times the present number of items …
 const EXPECTED_GROWTH: u64 = 4;
 /// … and at least for this many.
 const EXPECTED_ITEMS_MIN: u64 = 4096;
 /// An item counts as large from this many times the mean size.
-const LARGE_FACTOR: u64 = 4;
+pub(super) const LARGE_FACTOR: u64 = 4;
 /// The window's share of the items may exceed its share of the bytes by this much, …
 const WINDOW_ITEMS_EXCESS_MAX: f64 = 0.4;
 /// … up to this share.
@@ -171,11 +171,7 @@ impl Store {
         if self.admission.as_ref().is_some_and(|a| items <= a.capacity() * 2) {
             return;
         }
-        let admission = match self.policy {
-            Policy::AllKeysLfu => Admission::by_frequency(items),
-            _ => Admission::adaptive(items),
-        };
-        self.set_admission(Some(admission));
+        self.set_admission(Admission::of(self.policy, items));
         self.is_unsettled = true;
     }
 
@@ -361,6 +357,7 @@ impl Store {
         self.advance_hand();
         self.evicting.debt -= found.bytes as i64;
         self.tell_at(found.offset, Change::Evicted);
+        self.sample_removal(found.group, found.offset, Operation::Evict);
         self.log_given_up(found.group);
         self.log_delete(found.group, found.offset);
         self.drop_item(found.group, &found.at);

@@ -117,6 +117,7 @@ impl Store {
             for change in [Change::Named("hexpired"), Change::Named("del"), Change::Dropped] {
                 self.tell(key.bytes, change);
             }
+            self.sample(key, super::Operation::Delete, now);
             self.log_delete(local, word.offset());
             self.drop_item(local, &at);
             self.count_expired_fields(len);

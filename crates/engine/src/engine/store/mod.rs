@@ -25,8 +25,10 @@ mod quota;
 mod repay;
 mod roles;
 mod room;
+mod sampler;
 mod segments;
 mod several;
+mod simulation;
 mod sketch;
 mod stats;
 mod strings;
@@ -41,6 +43,7 @@ mod tests;
 
 pub use garbage::Garbage;
 pub use roles::Role;
+pub use simulation::{Outcome, Simulation};
 pub use stats::StoreStats;
 pub use view::{Item, ItemValue};
 
@@ -58,6 +61,7 @@ use super::layout::{Layout, ShardGroups};
 use super::listen::{Listeners, Names};
 use super::pool::{NO_LIMIT, Pool};
 use super::published::Published;
+use super::sampling::Operation;
 use super::{Change, EngineOptions, HashSeed, Key, Policy, Rows};
 use crate::command::Time;
 use crate::limits::VALUE_BYTES_MAX;
@@ -71,6 +75,7 @@ use index::{Index, SlotRef, Word};
 use item::{Draft, Outside};
 use larges::Larges;
 use roles::Roles;
+use sampler::{Sampler, Trigger};
 use segments::{Region, Segments};
 use stats::Counters;
 use std::sync::Arc;
@@ -107,7 +112,7 @@ impl SharedParts {
 pub struct Store {
     counters: Counters,
     pub(in crate::engine) groups: ShardGroups,
-    /// Whether accesses are counted, because a limit is near.
+    /// Whether accesses are counted, because a limit is near or the policy is an LFU one.
     tracking: bool,
     /// The bound is not asked now: room was made for all that is written, or what is written goes
     /// away elsewhere.
@@ -121,6 +126,7 @@ pub struct Store {
     /// Whether any item may have metadata. If not, commands need not look for it.
     has_metadata: bool,
     pub(in crate::engine) unit: Unit,
+    trigger: Trigger,
     index: Index,
     segments: Segments,
     bigs: Bigs,
@@ -152,6 +158,7 @@ pub struct Store {
     /// What is left of a reply that was too long to be written at once.
     pub(in crate::engine) rest: Option<Box<Rows>>,
     journal: Option<Box<Journal>>,
+    sampler: Option<Box<Sampler>>,
     pub(in crate::engine) listeners: Arc<Listeners>,
     /// Names of the events of the change in progress; see [`Store::named`].
     pub(in crate::engine) naming: Names,
@@ -182,7 +189,7 @@ impl Store {
             unlimited: false,
             replaying: false,
             value_bytes_max: VALUE_BYTES_MAX,
-            tracking: false,
+            tracking: options.policy.is_lfu(),
             admission: None,
             evicting: evict::Hands::default(),
             roles: Roles::new(groups.len()),
@@ -198,6 +205,8 @@ impl Store {
             stream_block_entries: BLOCK_ENTRIES_MAX,
             rest: None,
             journal: None,
+            trigger: Trigger::OFF,
+            sampler: None,
             listeners,
             naming: &[],
             published: Arc::default(),
@@ -225,12 +234,12 @@ impl Store {
     pub(super) fn follow_limits(&mut self, old_bytes: u64, items: Option<u64>) {
         let (bytes, items) = (self.account.pool.limit(), items.unwrap_or(u64::MAX));
         let is_halved = |old: u64, new: u64| old != u64::MAX && new < old / 2;
-        let is_unlimited = bytes == NO_LIMIT && items == u64::MAX;
-        if is_unlimited || is_halved(old_bytes, bytes) || is_halved(self.limit_items, items) {
+        let is_unneeded = bytes == NO_LIMIT && items == u64::MAX && !self.policy.is_lfu();
+        if is_unneeded || is_halved(old_bytes, bytes) || is_halved(self.limit_items, items) {
             // The statistics are not needed, or made for many more items than there will be.
             self.set_admission(None);
         }
-        self.tracking &= !is_unlimited;
+        self.tracking &= !is_unneeded;
         self.limit_items = items;
         self.follow_pool_limit();
         self.limit_open_segments();
@@ -241,7 +250,10 @@ impl Store {
         if self.policy != policy {
             self.policy = policy;
             self.set_admission(None);
-            self.tracking = false;
+            self.tracking = policy.is_lfu();
+            if policy.is_lfu() && !self.is_empty() {
+                self.start_tracking();
+            }
             self.is_unsettled = true;
         }
     }
@@ -289,6 +301,7 @@ impl Store {
     fn find_counted(&mut self, key: &Key<'_>, now: Time) -> Option<u64> {
         let Some((at, word)) = self.find_live(key, now) else {
             self.counters.misses += 1;
+            self.sample(key, Operation::Miss, now);
             self.tell(key.bytes, Change::Missed);
             if let Some(admission) = &mut self.admission {
                 admission.missed();
@@ -296,6 +309,7 @@ impl Store {
             return None;
         };
         self.counters.hits += 1;
+        self.sample(key, Operation::Hit, now);
         if self.tracking {
             self.touch(&at, word, key.hash, true);
         }
@@ -310,10 +324,12 @@ impl Store {
         }
         let Some((_, word)) = self.find_live(key, now) else {
             self.counters.misses += 1;
+            self.sample(key, Operation::Miss, now);
             self.tell(key.bytes, Change::Missed);
             return None;
         };
         self.counters.hits += 1;
+        self.sample(key, Operation::Hit, now);
         Some(self.view(word.offset()))
     }
 
@@ -454,6 +470,7 @@ impl Store {
         }
         for offset in expired {
             self.tell_at(offset, Change::Expired);
+            self.sample_removal(group, offset, Operation::Expire);
             self.bury(offset);
             self.counters.expiries += 1;
         }
@@ -470,6 +487,7 @@ impl Store {
 
     /// Removes an item and returns whether it existed.
     pub fn remove(&mut self, key: &Key<'_>, now: Time) -> bool {
+        self.sample(key, Operation::Delete, now);
         let Some((at, word)) = self.find_live(key, now) else { return false };
         self.tell(key.bytes, Change::Deleted);
         self.log_delete(self.local(key.group()), word.offset());
@@ -489,7 +507,9 @@ impl Store {
     }
 
     fn expire_item(&mut self, group: usize, at: &SlotRef) {
-        self.tell_at(self.index.get(at).offset(), Change::Expired);
+        let offset = self.index.get(at).offset();
+        self.tell_at(offset, Change::Expired);
+        self.sample_removal(group, offset, Operation::Expire);
         self.log_expired(group);
         self.drop_item(group, at);
         self.counters.expiries += 1;

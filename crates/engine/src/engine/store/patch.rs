@@ -1,7 +1,7 @@
 //! Changes some bytes of a string, and records only these.
 
 use super::item::{self, Draft};
-use super::{Full, Key, Store};
+use super::{Full, Key, Operation, Store};
 use crate::command::effect::{Effect, Patches};
 use crate::command::{Metadata, Time, Value};
 use crate::engine::extents::Editable;
@@ -51,6 +51,7 @@ impl Store {
         }
         self.touch_key(key);
         self.log_patch(key, patches);
+        self.sample(key, Operation::Write, now);
         Ok(())
     }
 
@@ -82,6 +83,7 @@ impl Store {
             // Making room has evicted the old item, so the log has nothing left to patch.
             None => self.log_set(key, &value, deadline, metadata),
         }
+        self.sample(key, Operation::Write, now);
         Ok(())
     }
 

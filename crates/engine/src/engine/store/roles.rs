@@ -208,6 +208,7 @@ impl Store {
         self.roles.groups[local].role = role;
         if old == Role::Primary {
             self.tell_emptied(group);
+            self.sample_emptied(Some(group));
         }
         self.roles.replicas = self.roles.replicas + usize::from(role == Role::Replica)
             - usize::from(old == Role::Replica);

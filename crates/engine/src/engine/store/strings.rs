@@ -1,7 +1,7 @@
 //! Stores strings: in a segment, or in a buffer of their own if they are large.
 
 use super::item::{self, Draft};
-use super::{Full, Key, Store};
+use super::{Full, Key, Operation, Store};
 use crate::command::{Metadata, Time, Value};
 use crate::engine::extents::BigBuffer;
 use crate::limits::SHARED_VALUE_BYTES_MIN;
@@ -54,6 +54,7 @@ impl Store {
         let draft = Draft { key: key.bytes, value: bytes, kind, big, edited, deadline, metadata };
         self.write(key, &draft, now)?;
         self.log_set(key, bytes, deadline, metadata);
+        self.sample(key, Operation::Write, now);
         Ok(())
     }
 
@@ -94,7 +95,10 @@ impl Store {
         let result = self.adopt_value(self.local(key.group()), counted, now);
         let result = result.and_then(|()| self.write(key, &draft, now));
         match result {
-            Ok(()) => self.log_set_big(key, id, deadline, metadata),
+            Ok(()) => {
+                self.log_set_big(key, id, deadline, metadata);
+                self.sample(key, Operation::Write, now);
+            }
             Err(Full) => self.garbage.extend(self.bigs.remove(id)),
         }
         result

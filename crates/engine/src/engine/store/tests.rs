@@ -22,6 +22,23 @@ pub(super) fn store(policy: Policy, max_memory: Option<u64>, max_items: Option<u
     store
 }
 
+#[test]
+fn lfu_policies_count_accesses_far_from_any_limit() {
+    let [hot, cold] = [&b"hot"[..], b"cold"].map(|name| Key::new(name, &HashSeed::new(7)));
+    for (policy, most) in [(Policy::AllKeysLfu, 15), (Policy::VolatileLfu, 7)] {
+        for (first, limit) in [(policy, None), (policy, Some(1 << 30)), (Policy::TinyLfu, None)] {
+            let mut store = store(first, limit, None);
+            for key in [&hot, &cold] {
+                store.set(key, Value::Slice(b"1"), None, Time(1)).unwrap();
+            }
+            store.set_policy(policy);
+            (0..500).for_each(|_| _ = store.get(&hot, Time(1)));
+            assert_eq!(store.frequency(&hot), most, "{first:?} {limit:?}");
+            assert!(store.frequency(&cold) <= 1);
+        }
+    }
+}
+
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<Time>)>;
 
 /// Runs random commands. Whatever the store still has must be what was last written; with

@@ -149,14 +149,18 @@ impl Store {
 
     /// Memory used by an item: index slot, header, key, value and deadline.
     pub fn item_bytes(&self, key: &Key<'_>, now: Time) -> Option<u64> {
-        let item = self.peek(key, now)?;
-        let at = self.find(key)?;
-        let raw = self.segments.item(self.index.get(&at).offset());
-        let big = match item.value {
+        self.peek(key, now)?;
+        Some(self.bytes_at(self.index.get(&self.find(key)?).offset()))
+    }
+
+    /// Like [`Store::item_bytes`], for the item at an offset.
+    pub(super) fn bytes_at(&self, offset: u64) -> u64 {
+        let raw = self.segments.item(offset);
+        let big = match self.view(offset).value {
             ItemValue::Inline(_) | ItemValue::Elements(_) => raw.big_bytes() as usize,
             ItemValue::Shared(b) => self.bigs.bytes_of(b.len()) as usize + size_of::<Bytes>(),
         };
-        Some((raw.len + big + size_of::<Word>()) as u64)
+        (raw.len + big + size_of::<Word>()) as u64
     }
 }
 

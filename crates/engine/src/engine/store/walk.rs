@@ -18,6 +18,13 @@ struct Bounds {
     most: usize,
 }
 
+impl Bounds {
+    /// Prefers the end of a leaf: to begin in its middle, all of its items must be examined.
+    fn about(want: usize) -> Bounds {
+        Bounds { enough: want.div_ceil(2), most: want }
+    }
+}
+
 impl Store {
     /// Visits live items of a group in hash order from position `from` on, until `want` items were
     /// examined, including dead ones, or half as many at the end of a leaf. Items with the same
@@ -42,11 +49,25 @@ impl Store {
         from: u32,
         want: usize,
         now: Time,
-        visit: impl FnMut(&[u8], Item<'_>, Metadata),
+        mut visit: impl FnMut(&[u8], Item<'_>, Metadata),
     ) -> Option<u32> {
-        // To begin in the middle of a leaf, all of its items must be examined.
-        let bounds = Bounds { enough: want.div_ceil(2), most: want };
-        self.walk_within(group, from, bounds, now, &mut 0, visit)
+        self.walk_within(group, from, Bounds::about(want), now, &mut 0, |key, item, offset| {
+            visit(key, item, self.metadata_at(offset));
+        })
+    }
+
+    /// Like [`Store::walk`], with the memory of each item.
+    pub(in crate::engine) fn walk_with_bytes(
+        &self,
+        group: Group,
+        from: u32,
+        want: usize,
+        now: Time,
+        mut visit: impl FnMut(&[u8], Item<'_>, u64),
+    ) -> Option<u32> {
+        self.walk_within(group, from, Bounds::about(want), now, &mut 0, |key, item, offset| {
+            visit(key, item, self.bytes_at(offset));
+        })
     }
 
     /// Like [`Store::walk`], but continues until `want` items were examined. Adds their number to
@@ -64,6 +85,7 @@ impl Store {
         self.walk_within(group, from, bounds, now, seen, |key, item, _| visit(key, item))
     }
 
+    /// `visit` also receives the offset of each item.
     fn walk_within(
         &self,
         group: Group,
@@ -71,7 +93,7 @@ impl Store {
         Bounds { enough, most }: Bounds,
         now: Time,
         seen: &mut usize,
-        mut visit: impl FnMut(&[u8], Item<'_>, Metadata),
+        mut visit: impl FnMut(&[u8], Item<'_>, u64),
     ) -> Option<u32> {
         let mut position = from;
         let (mut words, mut order) = (Vec::new(), Vec::new());
@@ -101,7 +123,7 @@ impl Store {
                 *seen += 1;
                 let item = self.view(offset);
                 if item.deadline.is_none_or(|d| d > now) {
-                    visit(self.segments.item(offset).key, item, self.metadata_at(offset));
+                    visit(self.segments.item(offset).key, item, offset);
                 }
             }
             position = u32::try_from(next).ok()?;
