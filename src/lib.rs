@@ -34,7 +34,7 @@ pub use crabcache_engine::engine;
 pub use crabcache_protocol::{command, resp};
 
 #[doc(hidden)]
-pub use crabcache_common::{acl, clock, folder, metrics, security, vitals};
+pub use crabcache_common::{acl, clock, folder, insight, metrics, security, vitals};
 #[doc(hidden)]
 pub use crabcache_control::{control, peer};
 use crabcache_engine::nonblocking;

@@ -1,7 +1,8 @@
 //! The thread for periodic work on the whole node that may wait for shards: applying memory
-//! limits, measuring memory overhead, and dropping abandoned backups.
+//! limits, measuring memory overhead, collecting for `insight`, and dropping abandoned backups.
 
 use crate::clock;
+use crate::insight::Collector;
 use crate::limits::{OVERHEAD_SAMPLE_MS, REBALANCE_MS};
 use crate::metrics::Process;
 use crate::server::Server;
@@ -22,28 +23,39 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub(super) fn start(shared: Arc<Shared>, server: Arc<Server>) -> io::Result<Maintenance> {
         let (stop, stopped) = mpsc::channel();
-        let mut meter = OverheadMeter::new(&shared);
-        let thread = thread::Builder::new().name("maintenance".into()).spawn(move || {
-            let mut due_ms = 0;
-            loop {
-                if clock::boot_millis() >= due_ms {
-                    server.apply_data_limit();
-                    if !shared.status.flags().is_loading() {
-                        shared.engine.rebalance();
-                    }
-                    server.sweep();
-                    due_ms = clock::boot_millis() + REBALANCE_MS;
-                }
-                let is_changing = meter.measure(&shared);
-                let wait_ms = if is_changing { OVERHEAD_SAMPLE_MS } else { REBALANCE_MS };
-                let until_due_ms = due_ms.saturating_sub(clock::boot_millis());
-                let wait = Duration::from_millis(wait_ms.min(until_due_ms));
-                if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
-                    break;
-                }
-            }
-        })?;
+        let meter = OverheadMeter::new(&shared);
+        shared.insight.start_sampling(&shared.engine);
+        let thread = thread::Builder::new()
+            .name("maintenance".into())
+            .spawn(move || run(&shared, &server, meter, &stopped))?;
         Ok(Maintenance { stop, thread: Some(thread) })
+    }
+}
+
+fn run(shared: &Shared, server: &Server, mut meter: OverheadMeter, stopped: &mpsc::Receiver<()>) {
+    let mut collector = Collector::new(&shared.insight, &shared.engine, clock::boot_millis());
+    let (mut rebalance_due_ms, mut measure_due_ms) = (0, 0);
+    loop {
+        let now_ms = clock::boot_millis();
+        if now_ms >= rebalance_due_ms {
+            server.apply_data_limit();
+            if !shared.status.flags().is_loading() {
+                shared.engine.rebalance();
+                collector.tick(clock::boot_millis());
+            }
+            server.sweep();
+            rebalance_due_ms = clock::boot_millis() + REBALANCE_MS;
+        }
+        if now_ms >= measure_due_ms {
+            let is_changing = meter.measure(shared, collector.bytes());
+            let pause_ms = if is_changing { OVERHEAD_SAMPLE_MS } else { REBALANCE_MS };
+            measure_due_ms = rebalance_due_ms.min(clock::boot_millis() + pause_ms);
+        }
+        let pause_ms = collector.step(clock::now(), clock::boot_millis()).unwrap_or(REBALANCE_MS);
+        let wait_ms = pause_ms.min(measure_due_ms.saturating_sub(clock::boot_millis()));
+        if stopped.recv_timeout(Duration::from_millis(wait_ms)) != Err(RecvTimeoutError::Timeout) {
+            break;
+        }
     }
 }
 
@@ -61,7 +73,8 @@ impl OverheadMeter {
     }
 
     /// Takes a sample, and returns whether resident memory has changed since the last one.
-    fn measure(&mut self, shared: &Shared) -> bool {
+    /// `simulation_bytes` is known exactly, so it counts in full, like data.
+    fn measure(&mut self, shared: &Shared, simulation_bytes: u64) -> bool {
         let engine = &shared.engine;
         // Loading must not evict for the sake of its own buffers.
         let Some(limit) = engine.max_memory().filter(|_| !shared.status.flags().is_loading())
@@ -72,12 +85,12 @@ impl OverheadMeter {
         let sample = MemorySample {
             limit,
             resident: Process::anonymous_bytes().saturating_sub(self.idle_bytes),
-            data: engine.data_bytes(),
+            data: engine.data_bytes() + simulation_bytes,
             large_collections: engine.large_collection_bytes(),
             known: shared.scripting.runtime_bytes() + shared.buffers.used(),
             evicts: engine.can_evict_for_overhead(),
         };
-        engine.set_overhead_bytes(self.overhead.update(&sample));
+        engine.set_overhead_bytes(self.overhead.update(&sample) + simulation_bytes);
         std::mem::replace(&mut self.last_resident, sample.resident) != sample.resident
     }
 }

@@ -197,6 +197,7 @@ impl Server {
         shared.acl.log.set_len_max(config.server.acl_log_len);
         shared.slowlog.set_len_max(config.slowlog.max_len);
         shared.latency.set_least(config.slowlog.latency);
+        shared.insight.configure(config.insight.enabled, &config.insight.prefixes);
         shared.guard.configure(&config.guard);
         shared.status.set_settings(Settings::of(config));
     }

@@ -6,6 +6,7 @@ use super::api::Origins;
 use super::cluster::{Hosts, Name};
 use super::databases::ByDatabase;
 use super::guard::Networks;
+use super::insight::Prefixes;
 use super::listeners::{Endpoint, Listeners};
 use super::sentinel::Masters;
 use super::tls::Ports;
@@ -231,6 +232,8 @@ pub static KEYS: &[Key] = &[
     key!(slowlog.max_len, Live, Number, 0..=limits::SLOWLOG_LEN_MAX as u64),
     key!(slowlog.latency, Live, Time, ()),
     key!(metrics.redis_compat, Live, Flag, ()),
+    key!(insight.enabled, Live, Flag, ()),
+    key!(insight.prefixes, Live, Prefixes, ()),
 ];
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod cluster;
 mod databases;
 mod error;
 mod guard;
+mod insight;
 mod keys;
 mod layers;
 mod listeners;
@@ -31,6 +32,7 @@ pub use cluster::{Cluster, host_and_port, without_brackets};
 pub use databases::Databases;
 pub use error::{ConfigError, Place};
 pub use guard::Guard;
+pub use insight::Insight;
 pub use keys::{Effective, KEYS, Key};
 pub use layers::Given;
 pub use listeners::{
@@ -100,6 +102,8 @@ pub struct Config {
     pub slowlog: Slowlog,
     /// Section `metrics`.
     pub metrics: Metrics,
+    /// Section `insight`.
+    pub insight: Insight,
     /// Which keys are not merely left at their default.
     pub given: Given,
 }
