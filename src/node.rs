@@ -380,7 +380,7 @@ fn start_http(
 
 /// Lets the node note its numbers for the dashboard, also while it loads.
 async fn note_numbers(server: Arc<Server>) {
-    tokio::spawn(compare_policies(server.clone()));
+    tokio::spawn(poll_other_nodes(server.clone()));
     tokio::spawn(server.clone().balance());
     tokio::spawn(announce_refusals(server.clone()));
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::board::PULSE_MS));
@@ -390,10 +390,10 @@ async fn note_numbers(server: Arc<Server>) {
     }
 }
 
-async fn compare_policies(server: Arc<Server>) {
+async fn poll_other_nodes(server: Arc<Server>) {
     loop {
         tokio::time::sleep(Duration::from_millis(limits::board::POLICIES_COMPARE_MS)).await;
-        server.compare_policies().await;
+        server.poll_other_nodes().await;
     }
 }
 

@@ -1,11 +1,15 @@
-//! Key counts of the whole cluster, for INFO on a connection that sees it as one server.
+//! Key counts of the whole cluster, for INFO on a connection that sees it as one server, and for
+//! CRABCACHE STATUS.
 
+use super::Server;
 use super::peers::{PeerQuery, Peers};
 use crate::clock;
 use crate::engine::{StatsReader, StoreStats};
 use crate::metrics::KeyspaceFacts;
 use cluster::database::{DATABASES, Database};
+use cluster::published::Published;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The key counts of one node. Nodes of older versions know only those of database 0.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,6 +32,54 @@ struct KeyCounts {
     /// Stored keys with a TTL.
     expiring_keys: u64,
     mean_ttl_ms: u64,
+    /// Memory of the stored keys; `None` from earlier versions.
+    stored_bytes: Option<u64>,
+}
+
+impl KeyCounts {
+    /// Estimates the memory of the keys that the node is the primary of.
+    fn primary_bytes(&self) -> Option<u64> {
+        let scaled = u128::from(self.stored_bytes?) * u128::from(self.primary_keys);
+        u64::try_from(scaled / u128::from(self.stored_keys.max(1))).ok()
+    }
+}
+
+/// The size of database 0 without replicas. A number is `None` unless all primaries reported it.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct SpreadSize {
+    pub(super) keys: Option<u64>,
+    bytes: Option<u64>,
+}
+
+impl Server {
+    /// The keys and bytes of database 0 in the groups that this node leads.
+    pub(super) fn database_0_size(&self) -> (u64, u64) {
+        let own = NodeKeys::of(&self.shard_stats).spread;
+        (own.primary_keys, own.primary_bytes().unwrap_or(0))
+    }
+
+    /// The size of database 0 in the whole cluster, for which it waits a little.
+    pub(super) fn spread_size(
+        &self,
+        published: &Published,
+    ) -> impl Future<Output = SpreadSize> + Send + use<> {
+        let primaries: BTreeSet<Option<u64>> = published
+            .state
+            .groups()
+            .map(|(_, config)| Some(config.primary?.node.number()))
+            .collect();
+        let own = published.me.map(|me| (me.node.number(), NodeKeys::of(&self.shard_stats)));
+        let peers = self.peers();
+        async move {
+            let others = peers.ask_all::<NodeKeys>(&PeerQuery::Keyspace).await;
+            let replies: BTreeMap<u64, NodeKeys> = others.into_iter().chain(own).collect();
+            let counts = || primaries.iter().map(|node| Some(replies.get(node.as_ref()?)?.spread));
+            SpreadSize {
+                keys: counts().map(|it| Some(it?.primary_keys)).sum(),
+                bytes: counts().map(|it| it?.primary_bytes()).sum(),
+            }
+        }
+    }
 }
 
 impl NodeKeys {
@@ -40,6 +92,7 @@ impl NodeKeys {
                 stored_keys: shards.iter().map(|shard| shard.items).sum(),
                 expiring_keys: shards.iter().map(|shard| shard.items_with_deadline).sum(),
                 mean_ttl_ms: StoreStats::mean_ttl_ms(shards, clock::now().0),
+                stored_bytes: Some(shards.iter().map(|shard| shard.used_bytes).sum()),
             }
         };
         let pinned = Database::pinned().map(|database| (database.number(), counts(database)));
@@ -100,6 +153,7 @@ mod tests {
             stored_keys: 10,
             expiring_keys: 4,
             mean_ttl_ms,
+            stored_bytes: None,
         };
         let all = total(&[node(3, 1000), node(7, 3000)]);
         assert_eq!((all.keys, all.expiring_keys, all.mean_ttl_ms), (10, 4, 2000));

@@ -178,9 +178,13 @@ impl Wish<'_> {
                 let others = self.heirs()?;
                 let factor = self.state.settings.factor_max();
                 if others < factor && !force {
+                    let (kind, setting) = match factor > usize::from(self.state.settings.factor) {
+                        true => ("synchronous replication", "sync_replication_factor"),
+                        false => ("replication", "replication_factor"),
+                    };
                     return Err(format!(
-                        "ERR only {others} would be left for replication factor {factor}: add a \
-                         node first, lower replication_factor, or use FORCE"
+                        "ERR only {others} would be left for {kind} factor {factor}: add a \
+                         node first, lower {setting}, or use FORCE"
                     ));
                 }
                 let mut note = self.fewer_copies(others);

@@ -5,6 +5,7 @@
 mod asked;
 mod changes;
 pub(super) mod databases;
+mod forecast;
 mod form;
 mod growth;
 mod majority;
@@ -31,7 +32,7 @@ use cluster::control::{ControlState, Outcome, Rejection};
 use cluster::node::NodeId;
 use cluster::published::Published;
 use serde_json::json;
-use status::Seen;
+use status::{Gathered, Seen};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,9 +141,13 @@ impl Server {
     ) -> impl Future<Output = Result<String, String>> + Send + use<> {
         let (sizes, peers) = (self.cluster_memory(published.me.map(|me| me.node)), self.peers());
         async move {
-            memory::check_fit(&asked, &published.state, &sizes.await)?;
+            let sizes = sizes.await;
+            memory::check_fit(&asked, &published.state, &sizes)?;
             let admin = peers.shared.others.admin.get().ok_or(NO_CLUSTER)?;
-            let order = Order::of(admin.as_ref(), &asked, &published.state, &up)?;
+            let mut order = Order::of(admin.as_ref(), &asked, &published.state, &up)?;
+            if let Completed::Ordered(order) = &mut order {
+                order.told.extend(forecast::hit_ratio(&asked, &published.state, &sizes));
+            }
             let reply = order.reply(&peers.shared, &asked).await?;
             if synchronous::names_mode(&asked) {
                 synchronous::until_in_force(&peers).await?;
@@ -159,11 +164,13 @@ impl Server {
         let findings = self.findings(Some(&seen));
         let sizes = self.database_sizes(&seen.published);
         let sync = synchronous::of_cluster(self.peers(), seen.sync());
-        let peers = self.peers();
+        let (own, reports) = (self.vitals(), self.reports(Some(&seen)));
+        let (spread, peers) = (self.spread_size(&seen.published), self.peers());
         async move {
-            let (findings, sizes, sync, ()) =
-                tokio::join!(findings, sizes, sync, peers.add_lags(&mut seen));
-            Ok(status::json(&seen, &findings, &sizes, sync))
+            let (findings, mut reports, spread, sizes, sync, ()) =
+                tokio::join!(findings, reports, spread, sizes, sync, peers.add_lags(&mut seen));
+            reports.push(own);
+            Ok(status::json(&seen, &Gathered { findings, reports, spread, sizes, sync }))
         }
     }
 
@@ -194,7 +201,8 @@ impl Server {
         let lags = copies.map(|copies| copies.all_behind()).unwrap_or_default();
         let leased = view.is_some_and(|view| view.is_leased());
         let commit_lag_ms = self.shared.commits.lag_ms();
-        Seen { published, clocks: admin.clocks(), up, lags, leased, lost_majority, commit_lag_ms }
+        let (clocks, impairments) = (admin.clocks(), admin.impairments());
+        Seen { published, clocks, up, lags, impairments, leased, lost_majority, commit_lag_ms }
     }
 }
 

@@ -5,14 +5,21 @@ use crate::clock;
 use crate::config::{Service, host_and_port};
 use crate::limits::operators::ADMIN_MOVES_TOLD_MAX;
 use crate::metrics::{Groups, SyncFacts};
-use crate::vitals::{ClusterFacts, Finding, Member, Row, tolerance_finding};
+use crate::server::keyspace::SpreadSize;
+use crate::vitals::{
+    ClusterFacts, Finding, Member, NodeUsage, Row, Unavailable, Vitals, impairment_findings,
+    tolerance_finding,
+};
 use cluster::control::{ControlState, GroupConfig};
+use cluster::database::DatabaseSet;
+use cluster::liveness::Impairments;
 use cluster::node::{ClientAddress, Node, NodeId, Phase};
 use cluster::published::Published;
 use cluster::replication::Lag;
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Number of groups on a node.
@@ -37,6 +44,8 @@ pub(in crate::server) struct Seen {
     pub(in crate::server) up: BTreeSet<NodeId>,
     /// How far each node is behind with its replicas.
     pub(in crate::server) lags: BTreeMap<NodeId, Lag>,
+    /// What impaired nodes report about themselves.
+    pub(in crate::server) impairments: Impairments,
     /// Whether this node has a lease.
     pub(in crate::server) leased: bool,
     /// Why there is no majority and what to do, if that is known.
@@ -56,10 +65,12 @@ impl Seen {
             behind_ms: lags.get(id).map_or(0, |lag| lag.ms),
             clock_ahead_ms: clocks.get(id).copied().unwrap_or_default(),
         };
+        let own = published.me.and_then(|me| self.impairments.get(&me.node));
         ClusterFacts {
             is_formed: state.is_formed(),
             asked: published.me.map(|me| me.node.number()),
             leased: *leased,
+            has_withdrawn: own.is_some_and(|own| own.fitness.is_withdrawn()),
             lost_majority: self.lost_majority.clone(),
             has_leader: published.leader.is_some(),
             trouble: published.trouble.clone(),
@@ -70,6 +81,8 @@ impl Seen {
             sync: self.sync(),
             awaited: databases::awaited(state, up),
             awaited_by_slots: awaited_by_slots(state, up),
+            unavailable: unavailable(state, up),
+            impairments: impairment_findings(published, &self.impairments),
             tolerance: tolerance_finding(published, up),
         }
     }
@@ -105,13 +118,38 @@ fn awaited_by_slots(state: &ControlState, up: &BTreeSet<NodeId>) -> BTreeSet<u64
     groups.flat_map(|group| state.awaited_nodes(group, up)).map(NodeId::number).collect()
 }
 
+fn unavailable(state: &ControlState, up: &BTreeSet<NodeId>) -> Unavailable {
+    let databases = |matches: &dyn Fn(Group, &GroupConfig) -> bool| -> DatabaseSet {
+        let groups = state.groups().chain(state.pinned_groups());
+        let matching = groups.filter(|(group, config)| matches(*group, config));
+        matching.map(|(group, _)| group.database()).collect()
+    };
+    let synchronous = |copies: Range<usize>| {
+        databases(&|group, it| state.is_sync(group) && copies.contains(&live_copies(state, it, up)))
+    };
+    Unavailable {
+        without_primary: databases(&|_, config| !has_primary(state, config, up)),
+        offline: synchronous(0..1),
+        below_min_isr: synchronous(1..usize::from(state.settings.extended.min_isr)),
+    }
+}
+
+fn has_primary(state: &ControlState, config: &GroupConfig, up: &BTreeSet<NodeId>) -> bool {
+    config.primary.is_some_and(|member| state.is_current(member) && up.contains(&member.node))
+}
+
+/// The parts of the status that come from all nodes.
+pub(super) struct Gathered {
+    pub(super) findings: Vec<Finding>,
+    pub(super) reports: Vec<Vitals>,
+    pub(super) spread: SpreadSize,
+    pub(super) sizes: Reports,
+    pub(super) sync: Option<SyncFacts>,
+}
+
 /// The whole status.
-pub(super) fn json(
-    seen: &Seen,
-    findings: &[Finding],
-    sizes: &Reports,
-    sync: Option<SyncFacts>,
-) -> String {
+pub(super) fn json(seen: &Seen, gathered: &Gathered) -> String {
+    let Gathered { findings, reports, spread, sizes, sync } = gathered;
     let Seen { published, up, lags, leased, clocks: seen_clocks, .. } = seen;
     let state = &published.state;
     let (kept, ranges) = (kept(state), state.topology().ranges());
@@ -131,6 +169,10 @@ pub(super) fn json(
             told["primary_of_databases"] = json!(databases::matching(state, leads));
             told["databases"] = json!(databases::matching(state, |config| config.is_holder(*id)));
             told["clock_ahead_ms"] = json!(clocks.get(id).filter(|_| up.contains(id)));
+            let report = reports.iter().find(|vitals| vitals.id == id.number());
+            if let Value::Object(usage) = json!(report.map(NodeUsage::of).unwrap_or_default()) {
+                usage.into_iter().for_each(|(name, value)| told[name] = value);
+            }
             told
         })
         .collect();
@@ -139,6 +181,8 @@ pub(super) fn json(
     // Nodes that may still join with their tokens.
     let unused = state.tokens.values().filter(|token| token.expires_at_ms > clock::now().0);
     let expected: BTreeSet<u64> = unused.filter_map(|token| Some(token.node?.number())).collect();
+    let pinned = databases::json(state, up, sizes);
+    let keys: Option<u64> = pinned.iter().map(|it| it["keys"].as_u64()).chain([spread.keys]).sum();
     json!({
         "cluster": state.is_formed().then(|| state.cluster.to_string()),
         "history": state.history().map(|history| format!("{:016x}", history.id.number())),
@@ -157,7 +201,9 @@ pub(super) fn json(
         "expected": expected,
         "groups": slot_groups(state, up),
         "pinned_groups": groups(state, state.pinned_groups(), up),
-        "databases": databases::json(state, up, sizes),
+        "keys": keys,
+        "database_0": spread,
+        "databases": pinned,
         "moves": moves(state, state.groups()),
         "database_moves": moves(state, state.pinned_groups()),
         "findings": findings,
@@ -262,9 +308,8 @@ fn groups<'a>(
     for (group, config) in groups {
         let factor = state.settings.factor_of(group.database());
         seen.total += 1;
-        let primary = config.primary.filter(|m| state.is_current(*m) && up.contains(&m.node));
         let copies = live_copies(state, config, up);
-        seen.without_primary += u32::from(primary.is_none());
+        seen.without_primary += u32::from(!has_primary(state, config, up));
         seen.under_replicated += u32::from(copies < factor.min(active.max(1)));
         seen.one_copy += u32::from(copies == 1 && factor > 1);
         seen.moving += u32::from(is_moving(state, config));

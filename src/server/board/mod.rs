@@ -8,6 +8,7 @@ mod audit;
 mod clients;
 mod cookie;
 mod databases;
+mod fullness;
 mod key;
 mod login;
 mod others;
@@ -26,10 +27,11 @@ use crate::config::Port;
 use crate::limits::board::NAME_CHARS_MAX;
 use crate::metrics::{Groups, SeenCluster};
 use crate::vitals::{
-    DataLimit, Finding, History, Lines, Since, Vitals, headline, policies_differ,
-    replicas_do_not_fit,
+    DataLimit, Finding, History, Incidents, Lines, Series, Silence, Since, Startup, Vitals,
+    headline, policies_differ, replicas_do_not_fit,
 };
 use cluster::control::LoginKey;
+use cluster::database::Database;
 use others::Others;
 use parking_lot::Mutex;
 use pulse::Counted;
@@ -52,6 +54,9 @@ pub(super) struct Notes {
 #[derive(Default)]
 struct Inner {
     history: History,
+    incidents: Incidents,
+    silence: Silence,
+    startup: Startup,
     counted: Option<Counted>,
     /// Findings of this node about itself.
     own: Vec<Finding>,
@@ -73,6 +78,17 @@ impl Server {
     /// This node's number; `None` without a cluster.
     fn number(&self) -> Option<u64> {
         self.shared.views.get().map(|view| view.me().number())
+    }
+
+    /// The number of a pinned database's primary; `None` without one, or without a cluster.
+    fn primary_number(&self, database: Database) -> Option<u64> {
+        let view = self.shared.views.get()?;
+        view.topology().owner(database.group()?).map(|node| node.number())
+    }
+
+    /// The number of commands of this node's clients that failed in the last minute.
+    fn recent_failures(&self, database: Database) -> u64 {
+        self.board.inner.lock().incidents.recent_failures(database)
     }
 
     fn is_large(&self) -> bool {
@@ -103,13 +119,32 @@ impl Server {
         let mut findings = seen.facts().findings();
         let inner = self.board.inner.lock();
         findings.extend(inner.policies.clone());
+        findings.extend(inner.silence.findings());
         inner.cluster_since.date(&mut findings, clock::now().0);
         findings
     }
 
+    /// Requests the reports of the other nodes ahead of time. On a congested link they take longer
+    /// than a status request waits, and their findings would be missing when they matter most.
+    async fn prefetch_reports(&self) {
+        let is_wanted = self.queries.is_open() && !self.is_large();
+        let seen = self.seen().filter(|seen| is_wanted && seen.leased);
+        let (polled, reports) = match seen {
+            Some(seen) => (self.peers().up(), self.reports(Some(&seen)).await),
+            None => Default::default(),
+        };
+        self.board.inner.lock().silence.update(polled.into_iter(), &reports);
+    }
+
+    /// Prefetches reports and compares policies. Call it every
+    /// `limits::board::POLICIES_COMPARE_MS`.
+    pub async fn poll_other_nodes(&self) {
+        tokio::join!(self.prefetch_reports(), self.compare_policies());
+    }
+
     /// Compares the eviction policies and database quotas of all nodes, since CONFIG SET changes
-    /// only one. Call it every `limits::board::POLICIES_COMPARE_MS`.
-    pub async fn compare_policies(&self) {
+    /// only one.
+    async fn compare_policies(&self) {
         let Some(me) = self.number() else { return };
         if self.is_large() && !self.is_leader() {
             self.board.inner.lock().policies = None;
@@ -144,7 +179,7 @@ impl Server {
     }
 
     /// What this node reports about itself.
-    fn vitals(&self) -> Vitals {
+    pub(super) fn vitals(&self) -> Vitals {
         let facts = self.facts();
         let page = page(&self.config.lock());
         let view = self.shared.views.get();
@@ -166,6 +201,8 @@ impl Server {
             version: facts.version.to_owned(),
             uptime_s: facts.uptime_seconds(),
             items: inner.counted.as_ref().map_or(0, |counted| counted.items),
+            memory: inner.counted.as_ref().map(|counted| counted.used_bytes),
+            cpu: Some(inner.history.now().get(Series::Cpu)),
             memory_max: facts.max_memory_bytes,
             clients_max: facts.max_clients,
             lines: Lines::of(&inner.history),
@@ -208,7 +245,7 @@ pub(super) fn masked(key: &[u8]) -> String {
 const OF_LEADER: [&str; 3] = ["clocks_differ", "copies_behind", "policies_differ"];
 
 /// Findings about the cluster of which a node without a majority can be sure.
-const UNLEASED: [&str; 4] = ["no_cluster", "no_majority", "no_leader", "trouble"];
+const UNLEASED: [&str; 5] = ["no_cluster", "node_impaired", "no_majority", "no_leader", "trouble"];
 
 /// Address of this node's dashboard for other machines, or for this one if it listens on loopback.
 fn page(config: &crate::config::Config) -> String {

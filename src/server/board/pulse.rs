@@ -11,7 +11,11 @@ use crate::config::{Config, WalPolicy, machine};
 use crate::limits::board::{DISK_RATE_NANOS, DISK_SEGMENTS_MIN, EVENTS_MAX};
 use crate::limits::{MAX_MEMORY_BYTES_MIN, WORKER_STALL_MS_MAX, board};
 use crate::metrics::{Distribution, Process, PulseTotals};
-use crate::vitals::{CgroupMemory, ClusterFacts, Disk, Finding, Pulse, Series, Signs, Totals};
+use crate::vitals::{
+    CgroupMemory, ClusterFacts, DatabaseSample, Disk, Finding, Pulse, Series, Signs, Startup,
+    Totals, headline,
+};
+use cluster::database::Database;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -33,6 +37,7 @@ pub(super) struct Counted {
     looks: u64,
     /// Number of items.
     pub(super) items: u64,
+    pub(super) used_bytes: u64,
 }
 
 /// What the system says about the process, its disk and its control group.
@@ -107,7 +112,10 @@ impl Server {
         let sum = |number: fn(&crate::engine::StoreStats) -> u64| -> u64 {
             shards.iter().map(number).sum()
         };
-        let lowered_bytes = self.limit_data(cgroup, sum(|shard| shard.used_bytes));
+        let used_bytes = sum(|shard| shard.used_bytes);
+        let lowered_bytes = self.limit_data(cgroup, used_bytes);
+        let mut own = self.judge_outcomes(&counted, facts.monotonic_nanos / 1_000_000);
+        own.extend(self.fullness(&facts, &shards));
         let mut inner = self.board.inner.lock();
         let before = inner.counted.take();
         let looks = before.as_ref().map_or(0, |before| before.looks + 1);
@@ -127,9 +135,11 @@ impl Server {
             pulse.set_rates(&before.totals, &totals);
             let micros = quantile(&counted.latency, &before.traffic.latency) / 1e3;
             pulse.set(Series::P99, micros);
+            let nanos = quantile(&counted.client_latency, &before.traffic.client_latency);
+            pulse.set(Series::ClientP99, nanos / 1e3);
             pulse.set(Series::Sync, quantile(&facts.log.sync_latency, &before.syncs) / 1e6);
         }
-        pulse.set(Series::Memory, sum(|shard| shard.used_bytes) as f64);
+        pulse.set(Series::Memory, used_bytes as f64);
         pulse.set(Series::Clients, counted.connections as f64);
         inner.note(pulse, before.is_some());
         if let Some(before) = &before {
@@ -153,16 +163,30 @@ impl Server {
             cgroup,
             lowered_bytes,
         };
-        let mut own = signs.findings();
+        own.extend(signs.findings());
         own.extend(self.shortage_finding());
         own.extend(self.balance.lock().findings.clone());
         own.extend(self.noisy_client(signs.node, &inner.history));
         let syncs = facts.log.sync_latency.clone();
         let (items, traffic) = (sum(|shard| shard.items), counted);
-        inner.counted = Some(Counted { totals, traffic, syncs, around, looks, items });
+        inner.counted = Some(Counted { totals, traffic, syncs, around, looks, items, used_bytes });
         let cluster = seen.as_ref().map(Seen::facts);
-        inner.find(own, cluster.as_ref().map(ClusterFacts::findings));
+        inner.find(headline(own), cluster.as_ref().map(ClusterFacts::findings));
         inner.seen = seen.zip(cluster).map(|(seen, facts)| seen_cluster(&seen, facts.groups));
+    }
+
+    /// Returns the findings about the commands that have failed or waited recently.
+    fn judge_outcomes(&self, counted: &PulseTotals, now_ms: u64) -> Vec<Finding> {
+        for (database, outcomes) in Database::all().zip(&counted.databases) {
+            let evicts_all = self.config.lock().policy_of(database).evicts_all();
+            let sample =
+                DatabaseSample { outcomes, evicts_all, primary: self.primary_number(database) };
+            self.board.inner.lock().incidents.update(database, sample, now_ms);
+        }
+        let node = self.number();
+        let incidents = &mut self.board.inner.lock().incidents;
+        incidents.update_connections(counted.totals.connections_rejected, now_ms);
+        incidents.findings(node, now_ms)
     }
 
     /// Decides on a lower memory limit for the data while the control group is nearly full, and
@@ -216,9 +240,13 @@ impl Inner {
         self.own = own;
         if let Some(mut cluster) = cluster {
             cluster.extend(self.policies.clone());
-            let (begun, ended) = self.cluster_since.update(&mut cluster, now_ms);
-            changes.0.extend(begun);
-            changes.1.extend(ended);
+            cluster.extend(self.silence.findings());
+            self.startup.update(&cluster, clock::monotonic_nanos() / 1_000_000);
+            if self.startup == Startup::Finished {
+                let (begun, ended) = self.cluster_since.update(&mut cluster, now_ms);
+                changes.0.extend(begun);
+                changes.1.extend(ended);
+            }
             self.of_cluster = cluster;
         }
         let begun = changes.0.into_iter().map(|one| Event::begun(one, now_ms));

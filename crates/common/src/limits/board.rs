@@ -28,12 +28,41 @@ pub const COPIES_BEHIND_MS_MAX: u64 = 5000;
 pub const DISK_SLOW_MS: f32 = 500.0;
 /// Reads and writes whose 99th percentile is longer, for five minutes.
 pub const SLOW_P99_US: f32 = 5000.0;
-/// Clients and files beyond this part of their limit.
+/// Such latency no longer counts once it has been absent from this many points.
+pub const RECOVERY_POINTS: usize = 4;
+/// An incident is reported once it has lasted this long. An ordinary failover is shorter.
+pub const INCIDENT_MS_MIN: u64 = 5500;
+/// It must also show in this many samples, so that two isolated errors are not an outage.
+pub const INCIDENT_SAMPLES_MIN: u64 = 3;
+/// Failed commands at most this far apart belong to one incident, since clients back off.
+pub const FAILURE_GAP_MS_MAX: u64 = 21_000;
+/// An incident ends when nothing has happened for its longest gap plus this time.
+pub const INCIDENT_QUIET_MS: u64 = 5000;
+/// How long an `OOM` reply is reported.
+pub const OUT_OF_MEMORY_MS: u64 = 45_000;
+/// The period for which the dashboard counts failed commands.
+pub const RECENT_FAILURES_MS: u64 = 60_000;
+/// Writes that are not logged or committed after this time.
+pub const WRITE_AGE_MS_MAX: u64 = 6000;
+/// Writes that are not replicated after this time. A shorter lag is only a warning.
+pub const UNREPLICATED_MS_MAX: u64 = 15_000;
+/// A node that is up, but whose report was missing in this many consecutive polls.
+pub const MISSED_REPORTS_MIN: u64 = 2;
+/// Broken data links that a finding names.
+pub const NAMED_LINKS_MAX: usize = 4;
+/// Time for a starting node to reach the others, before problems of its cluster become events.
+pub const STARTUP_MS_MAX: u64 = 10_000;
+/// Clients, files and data that cannot be evicted beyond this part of their limit.
 pub const NEARLY_FULL_PERCENT: u64 = 85;
 /// Memory of the control group beyond this part of its limit.
 pub const MEMORY_GROUP_PERCENT_MAX: u64 = 95;
 /// Time in which something waits for memory.
 pub const MEMORY_STALL_PERCENT_MAX: f32 = 10.0;
+
+// An outage is reported within ten seconds, and for less than a minute after it has ended.
+const _: () = assert!(INCIDENT_MS_MIN.next_multiple_of(PULSE_MS) + PULSE_MS < 10_000);
+const _: () = assert!(FAILURE_GAP_MS_MAX + INCIDENT_QUIET_MS + 2 * PULSE_MS < 60_000);
+const _: () = assert!(OUT_OF_MEMORY_MS + 2 * PULSE_MS < 60_000);
 
 // What the data may take while memory is short.
 

@@ -4,7 +4,7 @@ use super::{Finding, REPLICAS_DO_NOT_FIT};
 use crate::limits::CLOCKS_APART_MS_MAX;
 use crate::limits::board::COPIES_BEHIND_MS_MAX;
 use crate::metrics::{Groups, SyncFacts};
-use cluster::database::{Database, name_databases};
+use cluster::database::{Database, DatabaseSet, name_databases};
 use cluster::replication::Shortage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,9 @@ pub struct ClusterFacts {
     pub asked: Option<u64>,
     /// Whether it reaches a majority.
     pub leased: bool,
-    /// Why it does not and what to do, once it has asked the other nodes.
+    /// Whether it has given up its lease because of a fault of its own.
+    pub has_withdrawn: bool,
+    /// Why it reaches no majority and what to do, once it has asked the other nodes.
     pub lost_majority: Option<String>,
     /// Whether it knows the leader.
     pub has_leader: bool,
@@ -35,10 +37,25 @@ pub struct ClusterFacts {
     pub awaited: BTreeMap<Vec<u64>, Vec<Database>>,
     /// The nodes that are down and for which slot groups wait.
     pub awaited_by_slots: BTreeSet<u64>,
+    /// The databases with groups that cannot serve.
+    pub unavailable: Unavailable,
+    /// Findings about impaired nodes and broken data links.
+    pub impairments: Vec<Finding>,
     /// A failure that it would not survive.
     pub tolerance: Option<Finding>,
     /// Its synchronous groups, if there are any.
     pub sync: Option<SyncFacts>,
+}
+
+/// The databases with groups that cannot serve, by reason.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Unavailable {
+    /// A group has no primary that is up.
+    pub without_primary: DatabaseSet,
+    /// A synchronous group has no in-sync replica.
+    pub offline: DatabaseSet,
+    /// A synchronous group has some in-sync replicas, but too few.
+    pub below_min_isr: DatabaseSet,
 }
 
 /// A node of a cluster.
@@ -62,6 +79,7 @@ impl ClusterFacts {
             return vec![Finding::new("no_cluster", None, "no cluster yet".into()).detail(why)];
         }
         let mut found = self.served();
+        found.extend(self.impairments.iter().cloned());
         let name = self.asked.map_or("this node".into(), |id| format!("node {id}"));
         let trouble = self.trouble.as_deref().map(|why| {
             Finding::new("trouble", self.asked, format!("{name} is not in sync with its cluster"))
@@ -104,7 +122,9 @@ impl ClusterFacts {
     fn served(&self) -> Vec<Finding> {
         // A node without a majority takes the others for dead, and must not advise a recovery.
         let sync = self.sync.filter(|_| self.leased);
-        let mut found = sync.map(|it| sync_findings(it, self.are_all_up())).unwrap_or_default();
+        let mut found = sync
+            .map(|it| sync_findings(it, self.unavailable, self.are_all_up()))
+            .unwrap_or_default();
         let affected = |count: fn(&Groups) -> u32| {
             let kinds = [(&self.groups, "groups"), (&self.pinned_groups, "pinned databases")];
             let (groups, name) = kinds.into_iter().find(|(groups, _)| count(groups) > 0)?;
@@ -112,7 +132,8 @@ impl ClusterFacts {
         };
         if let Some(affected) = affected(|groups| groups.without_primary) {
             let title = format!("{affected} have no primary");
-            found.push(Finding::new("groups_unserved", None, title).detail(self.waits()));
+            let databases = self.unavailable.without_primary;
+            found.push(outage("groups_unserved", title, databases).detail(self.waits()));
         }
         let mut add = |code, title| found.push(Finding::new(code, None, title));
         if let Some(affected) = affected(|groups| groups.under_replicated) {
@@ -125,7 +146,7 @@ impl ClusterFacts {
             [one] => add("node_down", format!("node {one} is down")),
             _ => add("node_down", format!("nodes {} are down", down.join(", "))),
         }
-        if !self.leased {
+        if !self.leased && !self.has_withdrawn {
             let asked = self.asked.map_or("this node".into(), |id| format!("node {id}"));
             let title = format!("{asked} cannot reach a quorum of voters");
             let cause = self.lost_majority.as_deref().unwrap_or_default();
@@ -167,10 +188,17 @@ impl ClusterFacts {
     }
 }
 
-fn sync_findings(sync: SyncFacts, are_all_up: bool) -> Vec<Finding> {
-    let finding = |code, count: u32, state: &str| {
+/// A finding whose title ends with the affected databases, if they are known.
+fn outage(code: &'static str, title: String, databases: DatabaseSet) -> Finding {
+    let names = name_databases(&databases.iter().collect::<Vec<_>>());
+    let title = if databases.is_empty() { title } else { format!("{title} ({names})") };
+    Finding::new(code, None, title).databases(databases.iter())
+}
+
+fn sync_findings(sync: SyncFacts, unavailable: Unavailable, are_all_up: bool) -> Vec<Finding> {
+    let finding = |code, count: u32, databases, state: &str| {
         let title = format!("{count} of {} synchronous groups have {state}", sync.groups);
-        (count > 0).then(|| Finding::new(code, None, title))
+        (count > 0).then(|| outage(code, title, databases))
     };
     let advice = match are_all_up {
         true => {
@@ -179,10 +207,10 @@ fn sync_findings(sync: SyncFacts, are_all_up: bool) -> Vec<Finding> {
         }
         false => "start the nodes that are down, or see `crabcache cluster recover`",
     };
-    let offline =
-        finding("sync_offline", sync.offline, "no in-sync replica").map(|it| it.detail(advice));
+    let offline = finding("sync_offline", sync.offline, unavailable.offline, "no in-sync replica")
+        .map(|it| it.detail(advice));
     let state = format!("fewer than {} in-sync copies", sync.min_isr);
-    let below = finding("below_min_isr", sync.below_min_isr, &state)
+    let below = finding("below_min_isr", sync.below_min_isr, unavailable.below_min_isr, &state)
         .map(|it| it.detail("they refuse commands until another replica has caught up"));
     offline.into_iter().chain(below).collect()
 }

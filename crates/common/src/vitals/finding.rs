@@ -1,6 +1,7 @@
 //! A finding: something that operators should know, with its urgency. The codes are the headings
 //! of docs/operate/playbooks.md.
 
+use cluster::database::Database;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -31,10 +32,12 @@ impl Level {
 /// The code of a node that has no memory for the replicas that it should receive.
 pub const REPLICAS_DO_NOT_FIT: &str = "replicas_do_not_fit";
 
-/// All codes, each with its level.
-pub const CODES: [(&str, Level); 33] = [
+/// All codes, each with its level. Causes come before the symptoms that they explain.
+pub const CODES: [(&str, Level); 42] = [
     ("no_cluster", Level::Bad),
     ("no_majority", Level::Bad),
+    ("node_impaired", Level::Bad),
+    ("data_link_down", Level::Bad),
     ("sync_offline", Level::Bad),
     ("groups_unserved", Level::Bad),
     ("below_min_isr", Level::Bad),
@@ -44,7 +47,13 @@ pub const CODES: [(&str, Level); 33] = [
     ("trouble", Level::Bad),
     ("stalled", Level::Bad),
     ("log_failing", Level::Bad),
+    ("node_silent", Level::Bad),
+    ("connections_refused", Level::Bad),
+    ("out_of_memory", Level::Bad),
+    ("writes_stalled", Level::Bad),
     ("writes_refused", Level::Bad),
+    ("commands_waiting", Level::Bad),
+    ("memory_nearly_full", Level::Attention),
     ("disk_full", Level::Attention),
     ("memory_pressure", Level::Attention),
     (REPLICAS_DO_NOT_FIT, Level::Attention),
@@ -64,6 +73,7 @@ pub const CODES: [(&str, Level); 33] = [
     ("zone_risk", Level::Notice),
     ("imbalanced", Level::Notice),
     ("noisy_client", Level::Notice),
+    ("node_recovering", Level::Notice),
     ("moving", Level::Notice),
     ("loading", Level::Notice),
 ];
@@ -77,6 +87,9 @@ pub struct Finding {
     pub level: Level,
     /// The node that it is about, by its number; `None` if it is about all, or there is only one.
     pub node: Option<u64>,
+    /// The databases that it affects, where that is known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub databases: Vec<u8>,
     /// What it is, in a few words.
     pub title: String,
     /// What it means or why it is so; may be empty.
@@ -92,7 +105,14 @@ impl Finding {
     pub(super) fn new(code: &'static str, node: Option<u64>, title: String) -> Finding {
         let known = CODES.iter().find(|(known, _)| *known == code);
         let level = known.map_or(Level::Attention, |(_, level)| *level);
-        Finding { code: code.into(), level, node, title, detail: String::new(), since_ms: 0 }
+        let (databases, detail) = Default::default();
+        Finding { code: code.into(), level, node, databases, title, detail, since_ms: 0 }
+    }
+
+    /// Adds the databases that it affects.
+    pub(super) fn databases(mut self, databases: impl IntoIterator<Item = Database>) -> Finding {
+        self.databases = databases.into_iter().map(Database::number).collect();
+        self
     }
 
     /// Adds what it means.
@@ -108,6 +128,11 @@ impl Finding {
             detail => format!("{}: {detail}", self.title),
         }
     }
+}
+
+/// Names a node in a finding. A node without a cluster has no number.
+pub(super) fn node_name(node: Option<u64>) -> String {
+    node.map_or("the node".into(), |node| format!("node {node}"))
 }
 
 /// The findings in the order of their urgency.

@@ -1,7 +1,7 @@
 //! A node's numbers over the last ten minutes and the last day, in rings of fixed size.
 
 use crate::limits::board::{
-    DAY_POINTS_MAX, POINTS_MAX, POINTS_PER_DAY_POINT, PULSE_MS, PULSES_PER_POINT,
+    DAY_POINTS_MAX, POINTS_MAX, POINTS_PER_DAY_POINT, PULSE_MS, PULSES_PER_POINT, RECOVERY_POINTS,
 };
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,8 +12,10 @@ pub enum Series {
     Ops,
     /// Commands a second that other nodes have forwarded.
     PeerOps,
-    /// 99th percentile of the duration of reads and writes, in microseconds.
+    /// 99th percentile of the execution time of reads and writes, in microseconds.
     P99,
+    /// 99th percentile of the time from a request to its reply, in microseconds.
+    ClientP99,
     /// Reads a second that found an item.
     Hits,
     /// Reads a second that found none.
@@ -38,7 +40,7 @@ pub enum Series {
     Cpu,
 }
 
-const COUNT: usize = 14;
+const COUNT: usize = 15;
 
 impl Series {
     /// All of them, with their names in JSON.
@@ -46,6 +48,7 @@ impl Series {
         (Series::Ops, "ops"),
         (Series::PeerOps, "peer_ops"),
         (Series::P99, "p99_us"),
+        (Series::ClientP99, "client_p99_us"),
         (Series::Hits, "hits"),
         (Series::Misses, "misses"),
         (Series::Memory, "memory"),
@@ -61,7 +64,7 @@ impl Series {
 
     /// Whether the highest value stands for several, not their mean.
     fn is_peak(self) -> bool {
-        matches!(self, Series::P99 | Series::Sync)
+        matches!(self, Series::P99 | Series::ClientP99 | Series::Sync)
     }
 }
 
@@ -167,13 +170,18 @@ impl History {
         Series::ALL.iter().map(|(series, name)| (*name, self.line(*series))).collect()
     }
 
-    /// The lowest value of a series in the last so many seconds; `None` if the node has not been
-    /// running for that long.
-    pub fn least(&self, series: Series, seconds: u64) -> Option<f32> {
+    /// The lower quartile of a latency over the last `seconds`, ignoring idle points. It is capped
+    /// by the highest of the latest [`RECOVERY_POINTS`], so that it falls soon after a recovery.
+    /// `None` if over two thirds of the points are idle, or the node has not run for that long.
+    pub fn sustained(&self, series: Series, seconds: u64) -> Option<f32> {
         let count = (seconds * 1000 / (PULSE_MS * PULSES_PER_POINT as u64)) as usize;
         let from = self.points.len().checked_sub(count)?;
-        let values = self.points.iter().skip(from).map(|pulse| pulse.get(series));
-        values.reduce(f32::min)
+        let values = self.points.range(from..).map(|pulse| pulse.get(series));
+        let recent = values.clone().rev().take(RECOVERY_POINTS).fold(0.0, f32::max);
+        let mut active: Vec<f32> = values.filter(|value| *value > 0.0).collect();
+        active.sort_by(f32::total_cmp);
+        let quartile = active.get(active.len() / 4)?;
+        (active.len() * 3 >= count).then_some(quartile.min(recent))
     }
 }
 
@@ -216,8 +224,24 @@ mod tests {
         (0..500_000).for_each(|i| history.push(pulse(f64::from(i), 1.0)));
         assert_eq!(history.line(Series::Ops).len(), POINTS_MAX);
         assert_eq!(history.day()["ops"].len(), DAY_POINTS_MAX);
-        assert!(history.least(Series::Ops, 60) > Some(499_000.0));
-        assert_eq!(History::default().least(Series::Ops, 60), None);
+        assert!(history.sustained(Series::Ops, 60) > Some(499_000.0));
+        assert_eq!(History::default().sustained(Series::Ops, 60), None);
+    }
+
+    #[test]
+    fn idle_or_single_good_points_do_not_hide_lasting_latency() {
+        let sustained = |points: &[f64]| {
+            let mut history = History::default();
+            for p99 in points {
+                (0..PULSES_PER_POINT).for_each(|_| history.push(pulse(1.0, *p99)));
+            }
+            history.sustained(Series::P99, 10 * points.len() as u64)
+        };
+        assert_eq!(sustained(&[9.0, 0.0, 9.0, 0.0, 9.0, 0.0]), Some(9.0));
+        assert_eq!(sustained(&[9.0, 9.0, 1.0, 9.0, 9.0, 9.0]), Some(9.0));
+        assert_eq!(sustained(&[1.0, 1.0, 1.0, 1.0, 9.0, 9.0]), Some(1.0));
+        assert_eq!(sustained(&[0.0, 0.0, 0.0, 0.0, 0.0, 9.0]), None);
+        assert_eq!(sustained(&[&[9.0; 26][..], &[1.0; 4]].concat()), Some(1.0), "it has recovered");
     }
 
     #[test]

@@ -24,10 +24,14 @@ pub struct Vitals {
     /// The swaps that it has advised or started as the leader.
     #[serde(default)]
     pub swaps: Vec<super::SwapReport>,
+    /// Current memory of the data in bytes; `None` from earlier versions.
+    pub memory: Option<u64>,
     /// Memory limit of the data in bytes; 0: none.
     pub memory_max: u64,
     /// Most connections allowed.
     pub clients_max: u64,
+    /// Processor cores in use; `None` from earlier versions.
+    pub cpu: Option<f32>,
     /// Lines of the last ten minutes.
     pub lines: Lines,
     /// What it found out about itself.
@@ -42,8 +46,10 @@ pub struct Lines {
     pub ops: Vec<f32>,
     /// Commands a second that other nodes have forwarded.
     pub peer_ops: Vec<f32>,
-    /// 99th percentile of reads and writes in microseconds.
+    /// 99th percentile of the execution time of reads and writes in microseconds.
     pub p99_us: Vec<f32>,
+    /// 99th percentile of the time from a request to its reply in microseconds.
+    pub client_p99_us: Vec<f32>,
     /// Reads a second that found an item.
     pub hits: Vec<f32>,
     /// Reads a second that found none.
@@ -103,8 +109,12 @@ pub struct Row {
     pub behind_ms: Option<u64>,
     /// Commands a second over the last ten minutes.
     pub ops: Vec<f32>,
-    /// 99th percentile of reads and writes in microseconds.
+    /// 99th percentile of the execution time of reads and writes in microseconds.
     pub p99_us: f32,
+    /// 99th percentile of the time from a request to its reply in microseconds, if it is known.
+    pub client_p99_us: Option<f32>,
+    /// Processor cores in use, if that is known.
+    pub cpu: Option<f32>,
     /// Share of reads that found an item; `None` if there were none.
     pub hit_ratio: Option<f32>,
     /// Memory of the data in bytes.
@@ -128,6 +138,42 @@ pub struct Still {
     clients_max: u64,
 }
 
+/// A node's version, memory and load in CRABCACHE STATUS. What it has not reported is `None`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeUsage {
+    /// Version of CrabCache.
+    pub version: Option<String>,
+    /// Keys that it stores, including replicas.
+    pub keys: Option<u64>,
+    /// Memory of the data.
+    pub memory_bytes: Option<u64>,
+    /// Its limit; 0: none.
+    pub memory_max_bytes: Option<u64>,
+    /// Commands a second, including those that other nodes have forwarded.
+    pub ops: Option<f64>,
+    /// Processor cores in use.
+    pub cpu: Option<f64>,
+    /// 99th percentile of the time from a request to its reply; 0 without requests.
+    pub client_p99_us: Option<f64>,
+}
+
+impl NodeUsage {
+    /// The latest numbers of a report.
+    pub fn of(vitals: &Vitals) -> NodeUsage {
+        let row = Row::default().with(vitals);
+        let decimal = |number: f32| (f64::from(number) * 100.0).round() / 100.0;
+        NodeUsage {
+            version: Some(vitals.version.clone()),
+            keys: Some(vitals.items),
+            memory_bytes: Some(vitals.memory.unwrap_or(row.memory as u64)),
+            memory_max_bytes: Some(vitals.memory_max),
+            ops: row.ops.last().copied().map(decimal),
+            cpu: row.cpu.map(decimal),
+            client_p99_us: row.client_p99_us.map(decimal),
+        }
+    }
+}
+
 impl Lines {
     /// The lines of a node.
     pub fn of(history: &History) -> Lines {
@@ -135,6 +181,7 @@ impl Lines {
             ops: history.line(Series::Ops),
             peer_ops: history.line(Series::PeerOps),
             p99_us: history.line(Series::P99),
+            client_p99_us: history.line(Series::ClientP99),
             hits: history.line(Series::Hits),
             misses: history.line(Series::Misses),
             memory: history.line(Series::Memory),
@@ -153,6 +200,8 @@ impl Row {
         // The total counts a forwarded command once, but it is work for both nodes.
         self.ops = joined(&[&lines.ops, &lines.peer_ops], |a, b| a + b);
         self.p99_us = last(&lines.p99_us);
+        self.client_p99_us = lines.client_p99_us.last().copied();
+        self.cpu = vitals.cpu.map(rounded);
         self.hit_ratio = (reads > 0.0).then(|| rounded(last(&lines.hits) / reads));
         self.memory = last(&lines.memory);
         self.clients = last(&lines.clients);
@@ -199,6 +248,7 @@ fn total(reports: &[Vitals]) -> Lines {
         ops: join(|lines| &lines.ops, |a, b| a + b),
         peer_ops: join(|lines| &lines.peer_ops, |a, b| a + b),
         p99_us: join(|lines| &lines.p99_us, f32::max),
+        client_p99_us: join(|lines| &lines.client_p99_us, f32::max),
         hits: join(|lines| &lines.hits, |a, b| a + b),
         misses: join(|lines| &lines.misses, |a, b| a + b),
         memory: joined(&fullest.iter().collect::<Vec<_>>(), f32::max),
@@ -235,6 +285,7 @@ mod tests {
             ops: ops.to_vec(),
             peer_ops: vec![4.0],
             p99_us: vec![id as f32],
+            client_p99_us: vec![7000.0],
             hits: vec![9.0],
             misses: vec![1.0],
             memory: vec![memory],

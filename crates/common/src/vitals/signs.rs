@@ -1,8 +1,10 @@
 //! Findings of a node about itself.
 
+use super::finding::node_name;
 use super::{Finding, History, Series};
 use crate::limits::board::{
-    DISK_SLOW_MS, MEMORY_GROUP_PERCENT_MAX, NEARLY_FULL_PERCENT, SLOW_P99_US,
+    DISK_SLOW_MS, MEMORY_GROUP_PERCENT_MAX, NEARLY_FULL_PERCENT, SLOW_P99_US, UNREPLICATED_MS_MAX,
+    WRITE_AGE_MS_MAX,
 };
 use crate::metrics::NodeFacts;
 
@@ -65,7 +67,7 @@ impl Signs<'_> {
             self.snapshot_failed(),
             self.certificate_invalid(),
             self.password_ignored(),
-            self.writes_refused(),
+            self.writes_stalled(),
             self.disk_slow(),
             self.disk_full(),
             self.memory_pressure(),
@@ -81,12 +83,8 @@ impl Signs<'_> {
         all.into_iter().flatten().collect()
     }
 
-    fn name(&self) -> String {
-        self.node.map_or("the node".into(), |node| format!("node {node}"))
-    }
-
     fn finding(&self, code: &'static str, what: &str) -> Finding {
-        Finding::new(code, self.node, format!("{} {what}", self.name()))
+        Finding::new(code, self.node, format!("{} {what}", node_name(self.node)))
     }
 
     fn loading(&self) -> Option<Finding> {
@@ -128,23 +126,29 @@ impl Signs<'_> {
         self.facts.access.ignores_password.then(found)
     }
 
-    /// Commands that could not be served for a whole minute. Shorter times belong to failovers.
-    fn writes_refused(&self) -> Option<Finding> {
-        let rate = self.history.least(Series::Refused, 60).filter(|rate| *rate > 0.0)?;
-        let what =
-            format!("at least {rate:.1} per second: out of memory, disk failure or no primary");
-        Some(self.finding("writes_refused", "is rejecting commands").detail(what))
+    fn writes_stalled(&self) -> Option<Finding> {
+        let ages = self.facts.write_ages;
+        let steps = [
+            ("logged", ages.unlogged_ms, WRITE_AGE_MS_MAX),
+            ("replicated", ages.unreplicated_ms, UNREPLICATED_MS_MAX),
+            ("committed", ages.uncommitted_ms, WRITE_AGE_MS_MAX),
+        ];
+        let late = steps.into_iter().filter(|(_, ms, limit)| ms > limit);
+        let late: Vec<String> =
+            late.map(|(step, ms, _)| format!("not {step} for {}", span(ms / 1000))).collect();
+        let found = || self.finding("writes_stalled", "has stalled writes").detail(late.join(", "));
+        (!late.is_empty()).then(found)
     }
 
     fn disk_slow(&self) -> Option<Finding> {
-        let ms = self.history.least(Series::Sync, 60).filter(|ms| *ms > DISK_SLOW_MS)?;
+        let ms = self.history.sustained(Series::Sync, 60).filter(|ms| *ms > DISK_SLOW_MS)?;
         let what = format!("WAL fsync latency has been {ms:.0} ms or more for a minute");
         Some(self.finding("disk_slow", "has a slow disk").detail(what))
     }
 
     fn slow(&self) -> Option<Finding> {
-        let us = self.history.least(Series::P99, 300).filter(|us| *us > SLOW_P99_US)?;
-        let what = format!("p99 latency of reads and writes is {:.1} ms", us / 1000.0);
+        let us = self.history.sustained(Series::P99, 300).filter(|us| *us > SLOW_P99_US)?;
+        let what = format!("p99 execution time of reads and writes is {:.1} ms", us / 1000.0);
         Some(self.finding("slow", "has high latency").detail(what))
     }
 
@@ -190,14 +194,17 @@ impl Signs<'_> {
     }
 
     fn nearly_full(&self, code: &'static str, what: &str, used: u64, most: u64) -> Option<Finding> {
-        let is_near =
-            most > 0 && used.saturating_mul(100) > most.saturating_mul(NEARLY_FULL_PERCENT);
         let found = || {
             self.finding(code, &format!("is near its limit of {what}"))
                 .detail(format!("{used} of {most}"))
         };
-        is_near.then(found)
+        is_nearly_full(used, most).then(found)
     }
+}
+
+/// Whether an amount is near its limit. A limit of 0 means none.
+pub(super) fn is_nearly_full(used: u64, limit: u64) -> bool {
+    limit > 0 && used.saturating_mul(100) > limit.saturating_mul(NEARLY_FULL_PERCENT)
 }
 
 fn mib(bytes: u64) -> u64 {
@@ -260,6 +267,7 @@ mod tests {
     fn each_sign_has_its_finding() {
         let mut facts = facts();
         facts.log.health = LogHealth::Failing("No space left on device".into());
+        (facts.write_ages.unlogged_ms, facts.write_ages.uncommitted_ms) = (12_000, 900);
         let disk = Some(Disk {
             free_bytes: 5 << 20,
             snapshot_bytes: 16 << 20,
@@ -268,7 +276,7 @@ mod tests {
             ..Disk::default()
         });
         let cgroup = Some(CgroupMemory { used_bytes: 96, max_bytes: 100, stall_percent: 0.0 });
-        let told = lines(&facts, &minutes(Series::Refused, 12.0), |signs| {
+        let told = lines(&facts, &History::default(), |signs| {
             (signs.stalled, signs.clients) = (1, 86);
             (signs.disk, signs.cgroup) = (disk, cgroup);
         });
@@ -277,8 +285,7 @@ mod tests {
             [
                 "stalled: node 3 is stalled: 1 workers are not responding",
                 "log_failing: node 3 cannot write its WAL: No space left on device",
-                "writes_refused: node 3 is rejecting commands: at least 12.0 per second: out of \
-                 memory, disk failure or no primary",
+                "writes_stalled: node 3 has stalled writes: not logged for 12 s",
                 "disk_full: node 3 is low on disk space: 5 MiB free; a snapshot and two WAL \
                  segments need 80 MiB; full in 2 h",
                 "memory_pressure: node 3 is at risk of an OOM kill: memory usage is 96 % of the \

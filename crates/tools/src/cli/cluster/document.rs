@@ -2,7 +2,9 @@
 //! terminal.
 
 use crate::cli::client::{CallError, Target};
-use crate::vitals::{ClusterFacts, Finding, Groups, Member, SwapReport, SyncFacts, headline};
+use crate::vitals::{
+    ClusterFacts, Finding, Groups, Member, NodeUsage, SwapReport, SyncFacts, headline,
+};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -38,6 +40,10 @@ pub(in crate::cli) struct Status {
     #[serde(default)]
     pub(in crate::cli) sync_databases: Vec<u8>,
     pub(in crate::cli) sync: Option<SyncFacts>,
+    /// `None` from earlier versions.
+    pub(in crate::cli) database_0: Option<Size>,
+    /// The keys of all databases, if that is known.
+    pub(in crate::cli) keys: Option<u64>,
     /// What operators should know; `None` from earlier versions.
     findings: Option<Vec<Finding>>,
 }
@@ -71,6 +77,15 @@ pub(in crate::cli) struct Node {
     /// How far the node's clock is ahead of most others; `None` if unknown or from earlier
     /// versions.
     pub(in crate::cli) clock_ahead_ms: Option<i64>,
+    #[serde(flatten)]
+    pub(in crate::cli) usage: NodeUsage,
+}
+
+/// The size of a database without its replicas, as far as it is known.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(in crate::cli) struct Size {
+    pub(in crate::cli) keys: Option<u64>,
+    pub(in crate::cli) bytes: Option<u64>,
 }
 
 /// A pinned database that is in use.

@@ -1,8 +1,8 @@
 //! Formats a cluster's status for people: a summary, a table of nodes, and moves. Pure, except for
 //! the query itself.
 
-use super::document::{Move, Node, PinnedDatabase, Plan, Settings, Status, read};
-use super::print;
+use super::document::{Move, Node, Plan, Settings, Status, read};
+use super::{print, usage};
 use crate::cli::client::{CallError, Target};
 use crate::config::plural;
 use crate::limits::CLOCKS_APART_MS_MAX;
@@ -40,7 +40,8 @@ pub(in crate::cli) fn text(status: &Status) -> String {
     text.push('\n');
     let rows: Vec<Vec<String>> = status.nodes.iter().map(|node| row(node, status)).collect();
     table(&HEAD, &rows, &mut text);
-    databases(status, &mut text);
+    usage::nodes(status, &mut text);
+    usage::databases(status, &mut text);
     moves(status, &mut text);
     text
 }
@@ -60,39 +61,6 @@ fn synchronous(status: &Status, text: &mut String) {
     );
 }
 
-/// Appends a table of the pinned databases that are in use.
-fn databases(status: &Status, text: &mut String) {
-    if status.databases.is_empty() {
-        return;
-    }
-    let replica = |id: &u64| match status.node(*id).is_some_and(|node| node.up) {
-        true => id.to_string(),
-        false => format!("{id} (DOWN)"),
-    };
-    let row = |one: &PinnedDatabase| {
-        let replicas: Vec<String> = one.replicas.iter().map(replica).collect();
-        let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
-        vec![
-            one.database.to_string(),
-            one.keys.map_or("?".into(), |keys| keys.to_string()),
-            one.bytes.map_or("?".into(), mib),
-            one.primary.map_or("NONE".into(), |node| node.to_string()),
-            if replicas.is_empty() { "-".into() } else { replicas.join(", ") },
-            if one.separate { "placed separately" } else { "" }.to_owned(),
-        ]
-    };
-    let head = [
-        ("database", Side::Right),
-        ("keys", Side::Right),
-        ("size", Side::Right),
-        ("primary", Side::Right),
-        ("replicas", Side::Left),
-        ("", Side::Left),
-    ];
-    text.push('\n');
-    table(&head, &status.databases.iter().map(row).collect::<Vec<_>>(), text);
-}
-
 const HEAD: [(&str, Side); 8] = [
     ("node", Side::Right),
     ("state", Side::Left),
@@ -106,7 +74,7 @@ const HEAD: [(&str, Side); 8] = [
 
 /// Alignment of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(in crate::cli) enum Side {
     Left,
     Right,
 }
@@ -175,8 +143,9 @@ fn attention(status: &Status, text: &mut String) {
     attention.for_each(|one| {
         let _ = writeln!(text, "warning: {}", one.line());
     });
-    let risks = findings.iter().filter(|one| ["quorum_risk", "zone_risk"].contains(&&*one.code));
-    for line in risks.map(Finding::line).chain(status.imbalance()) {
+    let shown = ["quorum_risk", "zone_risk", "node_recovering"];
+    let notices = findings.iter().filter(|one| shown.contains(&&*one.code));
+    for line in notices.map(Finding::line).chain(status.imbalance()) {
         let _ = writeln!(text, "notice: {line}");
     }
 }
@@ -278,7 +247,7 @@ pub(super) fn waits(status: &Status) -> String {
     };
     format!(
         "; waiting for node {node}, which is down: `crabcache cluster remove {node}` continues \
-         without it"
+         without it, if it cannot be started again"
     )
 }
 
@@ -382,7 +351,7 @@ pub(super) fn settings(settings: &Settings) -> String {
 }
 
 /// Appends a table whose columns fit their content, two spaces apart.
-fn table(head: &[(&str, Side)], rows: &[Vec<String>], text: &mut String) {
+pub(in crate::cli) fn table(head: &[(&str, Side)], rows: &[Vec<String>], text: &mut String) {
     let widest = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
         cells.max().unwrap_or(0).max(head[column].0.chars().count())

@@ -1,0 +1,85 @@
+//! `cluster status` reports what clients experience, and shows every node and database.
+
+use serde_json::Value;
+use testkit::disk::Disk;
+use testkit::nodes::{Nodes, answered};
+use testkit::{Client, eventually};
+
+fn select(nodes: &Nodes, node: u16, database: &str) -> Client {
+    let mut client = nodes.plain(node);
+    client.check(&["SELECT", database], "+OK\r\n");
+    client
+}
+
+/// The first finding with this code in the status of node 1, or null.
+fn finding(nodes: &Nodes, code: &str) -> Value {
+    let status = nodes.status(1).unwrap_or_default();
+    let mut findings = status["findings"].as_array().into_iter().flatten();
+    findings.find(|finding| finding["code"] == code).cloned().unwrap_or_default()
+}
+
+/// Waits until `cluster status` has this exit code and these parts, ignoring the width of columns.
+fn until_status(nodes: &Nodes, exit_code: i32, parts: &[&str]) {
+    eventually(&format!("a status with {parts:?}"), || {
+        let done = nodes.try_operate(1, &["status"]);
+        let text = String::from_utf8_lossy(&done.stdout);
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        done.status.code() == Some(exit_code) && parts.iter().all(|part| text.contains(part))
+    });
+}
+
+#[test]
+fn status_shows_versions_memory_and_all_keys() {
+    let nodes = Nodes::start(3, &["memory.max_memory=64MiB"]);
+    let mut client = nodes.plain(2);
+    for key in 0..50 {
+        assert_eq!(answered(&mut client, &["SET", &key.to_string(), "v"]), "+OK");
+    }
+    assert_eq!(answered(&mut select(&nodes, 2, "16"), &["SET", "job", "v"]), "+OK");
+    let row = format!(" 3 {} ", env!("CARGO_PKG_VERSION"));
+    until_status(&nodes, 0, &[&row, " 64.0 MiB ", "replicas 0 50 ", " 16 1 ", " total 51 "]);
+    eventually("the load of node 2", || {
+        answered(&mut client, &["EXISTS", "1"]);
+        let status = nodes.status(1).unwrap_or_default();
+        let is_positive = |field: &str| status["nodes"][1][field].as_f64() > Some(0.0);
+        status["keys"] == 51
+            && ["memory_bytes", "ops", "client_p99_us"].into_iter().all(is_positive)
+    });
+}
+
+#[test]
+fn full_queue_is_reported_and_full_cache_is_not() {
+    let nodes =
+        Nodes::start(3, &["memory.max_memory=64MiB", "databases.max_memory=1=4MiB,16=8MiB"]);
+    let (mut cache, mut queue) = (select(&nodes, 2, "1"), select(&nodes, 2, "16"));
+    let value = "v".repeat(10_000);
+    for key in 0..600 {
+        assert_eq!(answered(&mut cache, &["SET", &key.to_string(), &value, "EX", "3600"]), "+OK");
+    }
+    let mut push = || answered(&mut queue, &["RPUSH", "jobs", &value]);
+    (0..730).for_each(|_| assert!(push().starts_with(':')));
+    until_status(&nodes, 0, &["warning: database 16 is nearly full"]);
+
+    assert!((0..1000).any(|_| push().starts_with("-OOM")));
+    until_status(&nodes, 1, &["database 16 ran out of memory: a client of node 2 received OOM"]);
+    assert_eq!(answered(&mut queue, &["DEL", "jobs"]), ":1");
+    eventually("the end of the warning", || finding(&nodes, "memory_nearly_full").is_null());
+}
+
+#[test]
+fn waiting_client_is_reported_although_no_cause_is_detected() {
+    let mut nodes = Nodes::prepare(1, &["wal.policy=sync", "wal.stall_timeout=0s"], (0, ""));
+    let disk = Disk::prepare();
+    nodes.set_environment(1, disk.environment());
+    nodes.start_one(1);
+    nodes.until_well();
+    nodes.steady_from_now();
+    let mut client = select(&nodes, 1, "3");
+    assert_eq!(answered(&mut client, &["SET", "key", "1"]), "+OK");
+    disk.hang();
+    client.send_command(&["SET", "key", "2"]);
+    until_status(&nodes, 1, &["commands on database 3 are", "has stalled writes: not logged"]);
+    assert_eq!(finding(&nodes, "writes_stalled")["node"], 1);
+    disk.heal();
+    until_status(&nodes, 0, &[]);
+}
