@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Makes the trouble of every alert with real nodes and waits for the alert, and sends every query
-of the Grafana dashboard to Prometheus. Takes six minutes. Needs root and Debian's packages
+of the Grafana dashboard to Prometheus. Takes ten minutes. Needs root and Debian's packages
 `prometheus`, `prometheus-alertmanager`, `strace`, `faketime` and `openssl`.
 
     docker/monitoring/check.py [target/release/crabcache]
@@ -243,7 +243,13 @@ def story(folder, disk, group):
     logs = single(folder, 21060, **small, **log)
     single(folder, 21070, group and group[0], **{"memory.max_memory": "96MiB"})
     single(folder, 21080, **small, **{"server.requirepass": "old"})
-    monitor(folder, [23090, 23091, 23092, 21051, 21061, 21081], 21071)
+    queue = single(folder, 21090, **{"data.dir": folder / "queue", "wal.policy": "sync",
+                                     "wal.stall_timeout": "0s", "databases.max_memory": "1=8MiB"})
+    cluster.admin("config", "set", "sync_databases=1", "resync_rate=0", "moves_max=256")
+    within(120, "database 1 has its third copy", cluster.is_well)
+    monitor(folder, [23090, 23091, 23092, 21051, 21061, 21081, 21091], 21071)
+    for port in (21090, 21201):
+        load(port, lambda i: command("SELECT", 1) + command("SET", "job", i))
 
     value, long, missing = b"v" * 1000, b"v" * 100_000, threading.Event()
     for port in (21201, 21202, 21203):
@@ -260,6 +266,8 @@ def story(folder, disk, group):
         sys.exit(f"FAILED: without any trouble {early} fire")
 
     backups_stop(cluster, folder)
+    clients_wait(queue, 21090)
+    replicas_do_not_fit(cluster)
     certify(folder, 1)
     os.kill(secure, signal.SIGHUP)
     fires("CrabCertificateExpires")
@@ -287,6 +295,7 @@ def story(folder, disk, group):
     settings = cluster.dir / "node-3/crabcache.toml"
     run("faketime", "--exclude-monotonic", "-f", "+100s", PROGRAM, "--config", settings)
     fires("CrabClientsNearlyFull", "CrabDiskFull", "CrabLogFailing", "CrabClocksDiffer")
+    fires("CrabMemoryNearlyFull", "CrabOutOfMemory", "CrabWritesRefused")
     if group:
         # The limit of its control group comes close to a node that is full.
         part = 'crabcache_memory_used_bytes{job="reads"} / crabcache_memory_max_bytes > 0.97'
@@ -294,10 +303,11 @@ def story(folder, disk, group):
         tighten(*group)
         fires("CrabMemoryPressure")
     delay(logs, "worker-0", "epoll_wait", 60)
-    fires("CrabStalled", "CrabWritesRefused", "CrabDiskSlow")
+    fires("CrabStalled", "CrabDiskSlow")
     end(slow)
     missing.set()
     fires("CrabHitsFell")
+    disk_hangs(cluster)
     lost(cluster)
     fires("CrabSlow")
     del clients
@@ -317,20 +327,66 @@ def backups_stop(cluster: Cluster, folder: Path) -> None:
     within(30, "a backup ends CrabBackupOld", lambda: "CrabBackupOld" not in firing())
 
 
+def clients_wait(process: int, port: int) -> None:
+    """A node's replies wait for syncs that take 15 seconds."""
+    slow = delay(process, "log", "fdatasync", 15)
+    # No other node has clients of database 2, whose fast replies would outnumber these.
+    load(port, lambda i: command("SELECT", 2) + command("SET", "job", i), pause=1)
+    fires("CrabCommandsWaiting", "CrabWritesStalled", "CrabClientLatencyHigh")
+    end(slow)
+
+
+def replicas_do_not_fit(cluster: Cluster) -> None:
+    """Node 3 returns from a drain with little memory, and is the only node that may not evict."""
+    def configure(limit: str, policy: str) -> None:
+        reply = ask(cluster.base + 3, "CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy)
+        if not reply.startswith("+OK"):
+            sys.exit(f"FAILED: CONFIG SET: {reply}")
+
+    cluster.admin("drain", "3")
+    for i in range(1500):
+        ask(cluster.base + 201, "SET", f"filler{i}", b"v" * 20_000)
+    configure("16mb", "noeviction")
+    cluster.admin("undrain", "3", "--no-wait")
+    fires("CrabPoliciesDiffer", "CrabReplicasDoNotFit")
+    configure("64mb", "allkeys-tinylfu")
+    ask(cluster.base + 201, "FLUSHDB")
+    within(300, "node 3 has its replicas again", cluster.is_well)
+
+
+def disk_hangs(cluster: Cluster) -> None:
+    """Node 2 gives up its groups while its disk does not respond."""
+    hung = delay(cluster.process(2), "log", "fdatasync", 60)
+    fires("CrabNodeImpaired")
+    end(hung)
+    within(300, "node 2 has its groups again", cluster.is_well)
+
+
+def replicas_lag(cluster: Cluster) -> None:
+    """A script holds a shard of node 2, so that the replicas in it cannot apply writes."""
+    port = cluster.base + 2
+    key = next(i for i in range(1000) if "MOVED" not in ask(port, "GET", i))
+    ask(port, "CONFIG", "SET", "busy-reply-threshold", 15_000)
+    with socket.create_connection(("127.0.0.1", port)) as link:
+        # The node stops it after twice that threshold.
+        link.sendall(command("EVAL", "redis.call('GET', KEYS[1]) while true do end", 1, key))
+        fires("CrabCopiesBehind")
+        link.recv(1000)
+
+
 def lost(cluster):
     """A cluster loses its nodes one by one."""
     cluster.admin("config", "set", "balance=advise", "balance_interval=1s", "balance_min_cpu=0")
     hot = run(PROGRAM, "bench", "-p", cluster.base + 201, "-k", 1, "-P", 16, "-s", 300)
     fires("CrabHotGroup")
     end(hot)
-    slow = delay(cluster.process(2), "data", "epoll_wait", 30)
-    fires("CrabCopiesBehind")
-    end(slow)
+    replicas_lag(cluster)
     within(300, "all copies are complete again", cluster.is_well)
     cluster.admin("config", "set", "replication_factor=1", "sync_databases=1", "min_isr=3")
     within(300, "there is one copy of each item", cluster.is_well)
+    cluster.admin("move", "--db", "16", "--to", "1")
     os.kill(cluster.process(3), signal.SIGKILL)
-    fires("CrabGroupsUnserved", "CrabNodeDown", "CrabSyncUnavailable")
+    fires("CrabGroupsUnserved", "CrabNodeDown", "CrabSyncUnavailable", "CrabCommitLagHigh")
     cluster.admin("config", "set", "sync_databases=")
     cluster.admin("config", "set", "replication_factor=3")
     fires("CrabOneCopyLeft")

@@ -55,7 +55,7 @@ fn each_alert_names_a_playbook_and_findings_that_exist() {
         let code = playbook.expect("an annotation");
         let is_known = |line: &str| line.split(['`', ' ']).any(|word| word == code);
         assert!(headings().any(is_known), "{code}");
-        for codes in alert.split("code=").skip(1) {
+        for codes in alert.split("crabcache_finding{code=").skip(1) {
             for code in codes.split('"').nth(1).into_iter().flat_map(|codes| codes.split('|')) {
                 assert!(CODES.iter().any(|(known, _)| *known == code), "{code}");
             }

@@ -5,15 +5,20 @@ groups:
   - name: crabcache
     rules:
       - alert: CrabNodeDown
-        expr: up{job="crabcache"} == 0 or max by (job) (crabcache_finding{code="node_down"}) > 0
+        expr: up{job="crabcache"} == 0 or on (job) max by (job) (crabcache_finding{code="node_down"}) > 0
         for: 15s
         labels: {severity: page}
-        annotations: {summary: "A node is down", playbook: "node_down"}
+        annotations: {summary: "{{ or $labels.instance `A node` }} is down", playbook: "node_down"}
       - alert: CrabNotReady
         expr: crabcache_ready == 0 and crabcache_loading == 0 or max by (instance) (crabcache_finding{code=~"no_majority|no_leader|trouble|no_cluster"}) > 0
         for: 1m
         labels: {severity: page}
         annotations: {summary: "{{ $labels.instance }} is not ready", playbook: "no_majority"}
+      - alert: CrabNodeImpaired
+        expr: max by (job, code) (crabcache_finding{code=~"node_impaired|data_link_down|node_silent"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "A node's disk or data link does not work", playbook: "node_impaired"}
       - alert: CrabGroupsUnserved
         expr: max by (job) (crabcache_finding{code="groups_unserved"}) > 0
         for: 10s
@@ -50,9 +55,39 @@ groups:
         labels: {severity: page}
         annotations: {summary: "{{ $labels.instance }} is stalled", playbook: "stalled"}
       - alert: CrabWritesRefused
-        expr: max by (instance) (crabcache_finding{code="writes_refused"}) > 0
+        expr: max by (instance) (crabcache_finding{code=~"writes_refused|connections_refused"}) > 0
+        for: 30s
         labels: {severity: page}
-        annotations: {summary: "{{ $labels.instance }} is rejecting commands", playbook: "writes_refused"}
+        annotations: {summary: "{{ $labels.instance }} is rejecting commands or connections", playbook: "writes_refused"}
+      - alert: CrabCommandsWaiting
+        expr: max by (instance) (crabcache_finding{code="commands_waiting"}) > 0
+        for: 30s
+        labels: {severity: page}
+        annotations: {summary: "Clients of {{ $labels.instance }} are waiting for replies", playbook: "commands_waiting"}
+      - alert: CrabWritesStalled
+        expr: max by (instance) (crabcache_finding{code="writes_stalled"}) > 0
+        for: 10s
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} cannot log, replicate or commit its writes", playbook: "writes_stalled"}
+      - alert: CrabOutOfMemory
+        expr: (sum by (job, db) (increase(crabcache_db_failed_commands_total{code="OOM"}[1m])) > 0 and on (job) max by (job) (crabcache_finding{code="out_of_memory"}) > 0) or on (job) max by (job) (crabcache_finding{code="out_of_memory"}) > 0
+        labels: {severity: page}
+        annotations: {summary: "{{ with $labels.db }}Database {{ . }}{{ else }}A database{{ end }} has run out of memory", playbook: "out_of_memory"}
+      - alert: CrabMemoryNearlyFull
+        expr: max by (instance) (crabcache_finding{code="memory_nearly_full"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations: {summary: "Data that cannot be evicted is near a limit on {{ $labels.instance }}", playbook: "memory_nearly_full"}
+      - alert: CrabClientLatencyHigh
+        expr: histogram_quantile(0.99, sum by (job, db, le) (rate(crabcache_db_request_duration_seconds_bucket[2m]))) > 0.25
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "Clients of database {{ $labels.db }} see high p99 latency", playbook: "CrabClientLatencyHigh"}
+      - alert: CrabCommitLagHigh
+        expr: avg_over_time(crabcache_sync_commit_lag_seconds[1m]) > 0.25
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "Synchronous writes on {{ $labels.instance }} wait long for their replicas", playbook: "CrabCommitLagHigh"}
       - alert: CrabDiskFull
         expr: max by (instance) (crabcache_finding{code="disk_full"}) > 0
         for: 1m
@@ -77,7 +112,7 @@ groups:
         expr: max by (instance) (crabcache_finding{code="slow"}) > 0
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.instance }} has high p99 latency", playbook: "slow"}
+        annotations: {summary: "{{ $labels.instance }} executes commands slowly", playbook: "slow"}
       - alert: CrabCopiesBehind
         expr: max by (job) (crabcache_finding{code="copies_behind"}) > 0
         for: 2m
