@@ -20,8 +20,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("command", &["limits"]),
     ("clock", &["command"]),
     ("engine", &["command", "nonblocking", "limits"]),
+    ("insight", &["engine", "command", "clock", "limits"]),
     ("acl", &["engine", "command", "limits"]),
-    ("metrics", &["engine", "command", "limits"]),
+    ("metrics", &["insight", "engine", "command", "limits"]),
     ("vitals", &["metrics", "limits"]),
     ("resp", &["command", "limits"]),
     ("memcached", &["resp", "command", "limits"]),
@@ -75,6 +76,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "worker",
         &[
+            "insight",
             "trace",
             "acl",
             "audit",
@@ -99,13 +101,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "server",
         &[
-            "trace", "acl", "audit", "worker", "dispatch", "wal", "security", "config", "messages",
-            "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
+            "insight", "trace", "acl", "audit", "worker", "dispatch", "wal", "security", "config",
+            "messages", "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
         ],
     ),
     (
         "http",
         &[
+            "insight",
             "guard",
             "security",
             "wal",
@@ -127,6 +130,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "insight",
             "trace",
             "acl",
             "api",
@@ -158,8 +162,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "node", "engine", "command", "wal", "security", "config", "resp", "vitals", "clock",
-            "folder", "limits",
+            "insight", "node", "engine", "command", "wal", "security", "config", "resp", "vitals",
+            "clock", "folder", "limits",
         ],
     ),
     ("main", &["cli"]),

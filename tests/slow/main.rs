@@ -18,6 +18,7 @@ mod existing_data;
 mod follow;
 mod follow_source;
 mod full_cluster;
+mod half_dead;
 mod half_sent;
 mod http_clients;
 mod jepsen;
