@@ -3,6 +3,7 @@
 use super::Finding;
 use super::finding::node_name;
 use super::signs::is_nearly_full;
+use crate::limits::board::NEARLY_FULL_PERCENT;
 use crate::metrics::NodeFacts;
 use cluster::database::{Database, name_databases};
 
@@ -41,13 +42,13 @@ pub fn memory_nearly_full(
             };
             used().filter_map(full).unzip()
         };
-    let verb = match databases.len() {
-        0 => return None,
-        1 => "is",
-        _ => "are",
-    };
+    let verb = if databases.len() == 1 { "is" } else { "are" };
     let title = format!("{} {verb} nearly full on {}", name_databases(&databases), node_name(node));
-    let detail = format!("{} cannot be evicted", amounts.join(" and "));
+    let detail = match &amounts[..] {
+        [] => return None,
+        [only] => format!("{only} cannot be evicted"),
+        _ => format!("over {NEARLY_FULL_PERCENT} % of each one's limit cannot be evicted"),
+    };
     Some(Finding::new("memory_nearly_full", node, title).detail(detail).databases(databases))
 }
 

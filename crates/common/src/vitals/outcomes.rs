@@ -179,7 +179,11 @@ impl Incidents {
         let databases: Vec<Database> = Database::all().filter(is_recent).collect();
         let seconds = databases.iter().filter_map(age_ms).min()? / 1000;
         let title = format!("{} ran out of memory", name_databases(&databases));
-        let detail = format!("a client of {} received OOM {seconds} s ago", node_name(node));
+        let detail = format!(
+            "a client of {} received OOM {seconds} s ago; this clears after {} s without one",
+            node_name(node),
+            OUT_OF_MEMORY_MS / 1000
+        );
         Some(Finding::new("out_of_memory", node, title).detail(detail).databases(databases))
     }
 
