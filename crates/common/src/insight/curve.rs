@@ -83,7 +83,7 @@ pub enum Advice {
     },
     /// More memory would not help.
     Keep,
-    /// More memory would not help, and half of it would do as well.
+    /// More memory would not help, and half of it would do as well. Needs an hour of reads.
     Shrink,
 }
 
@@ -125,7 +125,13 @@ impl Curve {
             }
         }
         let added = estimated_misses[HALF].saturating_sub(misses);
-        if share(added, reads) < DIFFERENCE_OF_READS { Advice::Shrink } else { Advice::Keep }
+        // A new cache is small only because it has not filled yet.
+        let is_over_an_hour_old = self.day.reads > reads;
+        if is_over_an_hour_old && share(added, reads) < DIFFERENCE_OF_READS {
+            Advice::Shrink
+        } else {
+            Advice::Keep
+        }
     }
 
     /// The last hour's hit ratio at `scale` times the memory, interpolated between the simulated

@@ -124,6 +124,12 @@ impl Insight {
                 .map(|it| clock::boot_millis().saturating_sub(it.began_ms)),
             databases: wanted.filter_map(|(db, own)| state.database_report(*db, own)).collect(),
         };
+        // In a sum, the age of a pinned database's figures is that of its primary's walk.
+        let leads = |db| state.databases.get(&db).is_some_and(|it| it.usage.primary_groups > 0);
+        let has_keys = report.databases.iter().any(|it| it.total().keys > 0);
+        if !has_keys && only.is_some_and(|db| db.is_pinned() && !leads(db)) {
+            report.walk_age_ms = report.walk_age_ms.and(Some(0));
+        }
         drop(state);
         report.limit_rows();
         report

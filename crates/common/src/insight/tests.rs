@@ -198,7 +198,7 @@ fn expired_absent_and_deleted_keys_are_no_reason_to_grow() {
             assert_eq!(node.curve().hour.avoidable_misses, [0; 4]);
         }
     }
-    assert_eq!(node.curve().advice(), Advice::Shrink);
+    assert_eq!(node.curve().advice(), Advice::Keep);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn a_flush_empties_the_miniatures() {
 fn memory_is_allocated_late_bounded_and_freed() {
     let mut node = Node::new(Policy::TinyLfu, Some(32 * MIB), None);
     node.cache_aside(5000, 100, None);
-    assert_eq!((node.curve().advice(), node.collector.bytes()), (Advice::Shrink, 0));
+    assert_eq!((node.curve().advice(), node.collector.bytes()), (Advice::Keep, 0));
     assert_eq!(node.collector.step(node.now(), node.now().0), None, "no extra wake-ups");
     for i in 0..400_000 {
         node.set(&format!("key:{i}"), if i < 40_000 { 1000 } else { 500 }, None);
@@ -279,6 +279,9 @@ fn advice_needs_a_trustworthy_curve() {
     assert!((curve(hour).hit_ratio_at(0.5_f64.sqrt()).unwrap() - 0.7).abs() < 1e-9);
     assert_eq!(curve(hour).hit_ratio_at(0.4), None);
     assert_eq!(curve(Tally { avoidable_misses: [0; 4], ..hour }).advice(), Advice::Keep);
+    let flat = Tally { estimated_misses: [200; 4], ..hour };
+    let advice = |reads| Curve { day: Tally { reads, ..flat }, ..curve(flat) }.advice();
+    assert_eq!([1000, 2000].map(advice), [Advice::Keep, Advice::Shrink]);
     for (curve, advice) in [
         (curve(Tally { sampled_reads: 399, ..hour }), Advice::TooFewReads),
         (curve(Tally { misses: 240, ..hour }), Advice::Inaccurate),
