@@ -64,8 +64,8 @@ fn values_of_all_sizes_pass_in_both_versions() {
 fn client_that_writes_everything_before_it_reads_gets_all_replies() {
     let pki = Pki::new();
     let (_node, port) = start(&pki, &[]);
-    let mut client = pki.connect(port, None);
     let values: Vec<String> = (0..3000).map(|i| pattern(3000 + i)).collect();
+    let mut client = pki.connect(port, None);
     values.iter().for_each(|value| client.send(resp(&["ECHO", value])));
     // The node must also finish the commands that came before the end of the stream.
     client.0.conn.send_close_notify();
