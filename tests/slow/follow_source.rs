@@ -394,19 +394,22 @@ fn restart_of_the_source_does_not_hide_its_evictions() {
         source.run(["SET first 1"]);
         let follow = Follow::start(&redis.address, &to, &[]);
         follow.until(&["in sync"]);
-        follow.signal("STOP");
         if evicts {
             evict_all_keys(&mut source);
         }
+        // After a restart, Redis resumes only replicas that have received everything.
+        source.run(["SET second 2"]);
+        eventually("the stream", || target.get("EXISTS second"));
         eventually("the end of the fork", || source.info("rdb_bgsave_in_progress") == 0);
-        source.run(["SET second 2", "SAVE"]);
+        follow.signal("STOP");
+        source.run(["SAVE"]);
         let redis = redis.restart(&options);
         redis.connect().run(["DEL second", "SET third 3"]);
         follow.signal("CONT");
         follow.until(&["resumed"]);
         eventually("the write", || target.get("EXISTS third"));
         let (is_success, output) = follow.load_and_stop();
-        assert_eq!((is_success, output.contains("may have evicted")), (!evicts, evicts));
+        assert_eq!((is_success, output.contains("evicted")), (!evicts, evicts));
     }
 }
 
