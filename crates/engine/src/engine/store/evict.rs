@@ -159,11 +159,16 @@ impl Store {
 
     /// Starts to count requests when a limit is near.
     pub(super) fn start_tracking(&mut self) {
-        if !self.tracking && self.limit_items != u64::MAX {
-            self.tracking =
-                self.len().saturating_mul(100) >= self.limit_items.saturating_mul(TRACKING_FROM);
-        }
-        let learns = matches!(self.policy, Policy::TinyLfu | Policy::AllKeysLfu);
+        self.tracking = self.tracking || self.is_near_item_limit();
+        let learns = match self.policy {
+            // Until then, the reference counts in the index serve OBJECT FREQ.
+            Policy::AllKeysLfu => {
+                self.admission.is_some()
+                    || self.is_near_item_limit()
+                    || self.has_memory_limit() && self.is_near_memory_limit()
+            }
+            policy => policy == Policy::TinyLfu,
+        };
         if !self.tracking || !learns {
             return;
         }
@@ -173,6 +178,11 @@ impl Store {
         }
         self.set_admission(Admission::of(self.policy, items));
         self.is_unsettled = true;
+    }
+
+    fn is_near_item_limit(&self) -> bool {
+        self.limit_items != u64::MAX
+            && self.len().saturating_mul(100) >= self.limit_items.saturating_mul(TRACKING_FROM)
     }
 
     /// Expected number of items at the limit, or somewhat more than now if the limit is far away.

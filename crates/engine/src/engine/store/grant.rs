@@ -166,7 +166,11 @@ impl Store {
 
     /// Starts to count accesses when the node is nearly full.
     pub(super) fn note_memory_pressure(&mut self) {
-        self.tracking = self.tracking || self.share().has_less_than(TRACKING_FREE_PART);
+        self.tracking = self.tracking || self.is_near_memory_limit();
+    }
+
+    pub(super) fn is_near_memory_limit(&self) -> bool {
+        self.share().has_less_than(TRACKING_FREE_PART)
     }
 
     /// Adds to the granted bytes, whether or not the pool has them.

@@ -251,9 +251,6 @@ impl Store {
             self.policy = policy;
             self.set_admission(None);
             self.tracking = policy.is_lfu();
-            if policy.is_lfu() && !self.is_empty() {
-                self.start_tracking();
-            }
             self.is_unsettled = true;
         }
     }

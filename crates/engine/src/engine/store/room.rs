@@ -57,7 +57,7 @@ impl Store {
         now: Time,
     ) -> Result<bool, Full> {
         let bounded = self.has_memory_limit() || self.limit_items != u64::MAX;
-        if !bounded && !self.tracking && self.index.is_ready() {
+        if !bounded && self.index.is_ready() {
             return Ok(false);
         }
         if self.roles.is_replica(local) {

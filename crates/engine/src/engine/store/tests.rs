@@ -25,7 +25,7 @@ pub(super) fn store(policy: Policy, max_memory: Option<u64>, max_items: Option<u
 #[test]
 fn lfu_policies_count_accesses_far_from_any_limit() {
     let [hot, cold] = [&b"hot"[..], b"cold"].map(|name| Key::new(name, &HashSeed::new(7)));
-    for (policy, most) in [(Policy::AllKeysLfu, 15), (Policy::VolatileLfu, 7)] {
+    for policy in [Policy::AllKeysLfu, Policy::VolatileLfu] {
         for (first, limit) in [(policy, None), (policy, Some(1 << 30)), (Policy::TinyLfu, None)] {
             let mut store = store(first, limit, None);
             for key in [&hot, &cold] {
@@ -33,7 +33,7 @@ fn lfu_policies_count_accesses_far_from_any_limit() {
             }
             store.set_policy(policy);
             (0..500).for_each(|_| _ = store.get(&hot, Time(1)));
-            assert_eq!(store.frequency(&hot), most, "{first:?} {limit:?}");
+            assert_eq!(store.frequency(&hot), 7, "{first:?} {limit:?}");
             assert!(store.frequency(&cold) <= 1);
         }
     }

@@ -44,7 +44,7 @@ impl Miniature {
             policy,
             capacity: 0,
             queues: [Queue { first: NONE, last: NONE, len: 0, size: 0 }; 2],
-            is_tracking: policy.is_lfu(),
+            is_tracking: false,
             admission: None,
             has_evicted: false,
             is_growing: true,
