@@ -46,8 +46,7 @@ use crate::http::{self, HttpAccess, HttpServer, HttpState};
 use crate::limits;
 use crate::nonblocking::NonBlocking;
 use crate::security::{self, requires_password};
-use crate::server::stored_users;
-use crate::server::{Dashboard, Identity, Server};
+use crate::server::{Dashboard, Identity, Server, restore_shared_settings, stored_users};
 use crate::wal::files::{Files, SystemFiles};
 use crate::wal::snapshotter::Snapshotter;
 use crate::worker::{self, DemandMeter, Elastic, Handshakes, Shared, WorkerOptions};
@@ -127,6 +126,8 @@ pub fn run_with(
     prepared: impl FnOnce(&Arc<Shared>, &[SocketAddr]),
 ) -> Result<(), NodeError> {
     let Environment { files, clustered, protocols } = environment;
+    let copy = restore_shared_settings(&mut config)
+        .map_err(|reason| NodeError::Data(config.data.dir.clone(), reason))?;
     let workers = config.server.worker_count();
     let budget = files::divide(&mut config, clustered, workers)?;
     let Doors { by_worker, addresses, mut ports, announced } =
@@ -166,6 +167,7 @@ pub fn run_with(
     let _preparer = Preparer::start(&shared.engine)?;
     let http = start_http(&config, &shared, &server, &ready, budget.http_connections())?;
     spawn_tasks(&runtime, &server, &shared, membership.is_some());
+    runtime.spawn(server.clone().maintain_shared_settings(copy));
     let maintenance = Maintenance::start(shared.clone(), server.clone())?;
     let (thread, numbers) = mpsc::channel();
     let threads = start_workers(by_worker, &shared, &server, &ending, thread)?;
@@ -363,13 +365,13 @@ fn start_http(
 ) -> Result<Option<HttpServer>, NodeError> {
     let Some(listener) = listen::http(config)? else { return Ok(None) };
     let board = Arc::new(Dashboard(server.clone()));
-    let server = server.clone();
+    let (server, configured) = (server.clone(), server.clone());
     let state = HttpState {
         stats: StatsReader::new(shared.engine.clone()),
         metrics: shared.metrics.clone(),
         facts: Arc::new(move || server.facts()),
         ready: ready.clone(),
-        redis_compat: config.metrics.redis_compat,
+        redis_compat: Arc::new(move || configured.has_redis_metrics()),
         board,
         openapi: crate::api::openapi,
     };

@@ -103,6 +103,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "insight", "trace", "acl", "audit", "worker", "dispatch", "wal", "security", "config",
             "messages", "engine", "resp", "command", "vitals", "metrics", "clock", "limits",
+            "guard",
         ],
     ),
     (

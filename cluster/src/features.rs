@@ -37,9 +37,11 @@ pub const LANES_PROTOCOL: u16 = 11;
 pub const IMPAIRMENTS_PROTOCOL: u16 = 12;
 /// Reports of slow forwarded commands, and the names of their clients.
 pub const SLOWLOG_PROTOCOL: u16 = 12;
+/// Node settings that the cluster stores by name.
+pub const SHARED_SETTINGS_PROTOCOL: u16 = 13;
 
 /// The versions that this release supports.
-pub const PROTOCOLS: Protocols = Protocols { min: 1, max: IMPAIRMENTS_PROTOCOL };
+pub const PROTOCOLS: Protocols = Protocols { min: 1, max: SHARED_SETTINGS_PROTOCOL };
 
 #[cfg(test)]
 mod tests {
@@ -61,6 +63,7 @@ mod tests {
         assert_eq!(super::LANES_PROTOCOL, 11);
         assert_eq!(super::IMPAIRMENTS_PROTOCOL, 12);
         assert_eq!(super::SLOWLOG_PROTOCOL, 12);
-        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 12));
+        assert_eq!(super::SHARED_SETTINGS_PROTOCOL, 13);
+        assert_eq!((super::PROTOCOLS.min, super::PROTOCOLS.max), (1, 13));
     }
 }

@@ -39,7 +39,7 @@ impl Collector for NodeCollector {
     fn collect(&self) -> Vec<MetricFamily> {
         let HttpState { stats, metrics, facts, ready, redis_compat, .. } = &self.state;
         let reading = Reading::now(stats, metrics, facts());
-        let mut all = families(&reading, ready.load(Ordering::Acquire), *redis_compat);
+        let mut all = families(&reading, ready.load(Ordering::Acquire), redis_compat());
         all.extend(requests(&metrics.requests));
         all
     }

@@ -44,7 +44,7 @@ pub struct HttpState {
     /// Whether the node accepts clients: it is listening and not about to stop.
     pub ready: Arc<AtomicBool>,
     /// Whether `/metrics` includes the names of redis_exporter.
-    pub redis_compat: bool,
+    pub redis_compat: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Answers the dashboard.
     pub board: Arc<dyn Board>,
     /// Returns the OpenAPI document.

@@ -95,7 +95,7 @@ impl Node {
             metrics: Arc::clone(&metrics),
             facts: Arc::new(facts),
             ready: Arc::clone(&ready),
-            redis_compat,
+            redis_compat: Arc::new(move || redis_compat),
             openapi: || "{}",
             board: Arc::new(desk),
         };

@@ -21,3 +21,12 @@ const _: () = assert!(super::CONTROL_PROPOSAL_MS_MAX < ADMIN_CALL_MS_MAX);
 
 /// How long a change of the settings waits until synchronous databases serve on all nodes.
 pub const ADMIN_SYNC_MS_MAX: u64 = 5000;
+
+/// How long a change of shared settings waits until all nodes that are up obey it.
+pub const SHARED_SETTINGS_MS_MAX: u64 = 3000;
+/// Pause before a node tries again to store or import shared settings.
+pub const SHARED_SETTINGS_RETRY_MS: u64 = 1000;
+/// A shorter idle or authentication timeout counts as locking the operator out.
+pub const LOCKOUT_TIMEOUT_MS_MIN: u64 = 100;
+/// So does a limit of fewer commands per second.
+pub const LOCKOUT_RATE_MIN: usize = 10;

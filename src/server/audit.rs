@@ -51,7 +51,7 @@ pub(super) fn kind_of(call: &Call<'_>) -> Option<Kind> {
         | SessionOp::Slowlog(SlowlogOp::Reset) => true,
         SessionOp::Acl(AclOp::Log) => call.args.get(2).eq_ignore_ascii_case(b"reset"),
         SessionOp::Crabcache(CrabcacheOp::Status | CrabcacheOp::Plan) => false,
-        SessionOp::Crabcache(CrabcacheOp::Settings) => call.args.len() > 2,
+        SessionOp::Crabcache(CrabcacheOp::Settings) => call.args.len() > 3,
         SessionOp::Crabcache(_) => true,
         SessionOp::Debug => is_sub("workers") && call.args.len() > 2,
         SessionOp::Message(MessageOp::Monitor) | SessionOp::Migrate => false,

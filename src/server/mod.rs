@@ -31,6 +31,7 @@ mod reports;
 mod saving;
 mod sentinel;
 mod settings;
+mod shared_settings;
 pub mod stats;
 mod tracking;
 
@@ -39,13 +40,14 @@ pub use board::Dashboard;
 pub use facts::Identity;
 pub use open_files::{FileBudget, FileUse, raise_open_files};
 pub(crate) use queries::QueryQueue;
+pub use shared_settings::restore_shared_settings;
 
 use crate::audit::Kind;
 use crate::command::introspect;
 use crate::command::reply::ReplyWriter;
 use crate::command::session::{ConfigOp, SessionOp};
 use crate::command::spec::Spec;
-use crate::config::{Config, Key};
+use crate::config::Config;
 use crate::dispatch::Answer;
 use crate::engine::{StatsReader, glob_match};
 use crate::limits::commands::INSIGHT_REQUESTS_MAX;
@@ -73,9 +75,9 @@ pub struct Server {
     is_cluster_enabled: bool,
     /// Locked only briefly, since threads that must not block read it.
     config: Mutex<Config>,
-    /// Settings changed by CONFIG SET since the start or the last CONFIG REWRITE. The lock also
-    /// serialises changes of the settings, which may wait for shards or the disk.
-    changed_settings: Mutex<Vec<&'static Key>>,
+    /// Serialises changes of the settings, which may wait for shards or the disk.
+    changing_config: Mutex<()>,
+    shared_settings: shared_settings::SharedState,
     /// Whether a single node's users were changed since the start or the last CONFIG REWRITE.
     has_changed_users: AtomicBool,
     cluster_users: acl::ClusterUsers,
@@ -145,7 +147,8 @@ impl Server {
             sentinels: sentinel::Sentinels::new(&config, &shared.entrances),
             backups: Backups::new(&config.data.dir),
             config: Mutex::new(config),
-            changed_settings: Mutex::default(),
+            changing_config: Mutex::default(),
+            shared_settings: shared_settings::SharedState::default(),
             attempts: Attempts::default(),
             ending: Ending { shared: shared.clone(), told: ending, save_error: Arc::default() },
             shared,

@@ -9,6 +9,7 @@ use super::cluster::wait_aof::{self, LastRecord};
 use super::primary::PeerCommand;
 use super::queries::QueryChannel;
 use super::{Server, insight, keyspace};
+use crate::config::shared::Values;
 use crate::worker::{Shared, Source};
 use bytes::Bytes;
 use cluster::node::NodeId;
@@ -58,6 +59,10 @@ pub(super) enum PeerQuery {
     Refusal(String),
     /// The version of the cluster's users that is in force on it.
     UsersVersion,
+    /// Its values of the shared settings.
+    Settings,
+    /// Why it could not obey these shared settings, of which the named ones change, if at all.
+    CheckSettings { values: Values, names: Vec<String> },
     /// Its latency events, before it deletes those of these sources.
     Latency { reset: Vec<Source> },
     /// What it has counted for forwarded scripts.
@@ -104,6 +109,10 @@ impl Server {
             PeerQuery::Save(number) => serde_json::to_vec(&self.save_for_peer(*number)),
             PeerQuery::Refusal(name) => serde_json::to_vec(&self.refusal_for_peer(name)),
             PeerQuery::UsersVersion => serde_json::to_vec(&self.cluster_users.version()),
+            PeerQuery::Settings => serde_json::to_vec(&self.node_settings()),
+            PeerQuery::CheckSettings { values, names } => {
+                serde_json::to_vec(&self.refusal_of_shared(values, names))
+            }
             PeerQuery::Latency { reset } => {
                 serde_json::to_vec(&self.shared.latency.read_and_reset(reset))
             }

@@ -4,7 +4,7 @@ use super::Server;
 use crate::command::Args;
 use crate::command::reply::{ReplyWriter, errors};
 use crate::command::session::ConfigOp;
-use crate::config::{self, Config, KEYS, redis};
+use crate::config::{self, Config, redis, shared};
 use crate::dispatch::{Answer, Settings};
 use crate::limits::MAX_MEMORY_BYTES_MIN;
 use cluster::database::Database;
@@ -70,22 +70,19 @@ impl Server {
         if pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(POLICY.as_bytes())) {
             next.confine_policy(database, config.memory.policy);
         }
-        self.check(config, &next).map(|()| next)
+        self.check(config, &next).map(|()| next).map_err(|(name, reason)| {
+            format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
+        })
     }
 
     fn config_set(&self, args: Args<'_>, database: Database, out: &mut Answer<'_>) {
-        let mut changed = self.changed_settings.lock();
+        let _turn = self.changing_config.lock();
         let config = &self.config.lock().clone();
         let next = self.changed_config(config, args, database);
         match next.and_then(|next| self.configure_audit(config, &next).map(|()| next)) {
-            Ok(next) => {
-                for key in KEYS.iter().filter(|key| key.get(config) != key.get(&next)) {
-                    if !changed.iter().any(|known| known.name == key.name) {
-                        changed.push(key);
-                    }
-                }
-                self.config.lock().clone_from(&next);
-                self.apply(&next);
+            Ok(mut next) => {
+                shared::note_changes(config, &mut next);
+                self.install(&next);
                 out.simple("OK");
             }
             Err(text) => out.error(&text),
@@ -98,12 +95,12 @@ impl Server {
         let Some(path) = self.config_file() else {
             return out.error("ERR The server is running without a config file");
         };
-        let mut changed = self.changed_settings.lock();
+        let _turn = self.changing_config.lock();
         let current = self.config.lock().clone();
-        let written = config::rewrite(path, &current, &changed);
+        let written = config::rewrite(path, &current, &shared::changed_keys(&current));
         match written.and_then(|()| self.rewrite_users(path, &current)) {
             Ok(()) => {
-                changed.clear();
+                shared::note_rewrite(&mut self.config.lock());
                 tracing::info!(path = %path.display(), "CONFIG REWRITE executed with success");
                 out.simple("OK");
             }
@@ -114,26 +111,28 @@ impl Server {
         }
     }
 
-    /// Whether the node as it runs can hold to these settings, which follow those of `now`.
-    fn check(&self, now: &Config, config: &Config) -> Result<(), String> {
+    /// Checks that the running node can obey `config`, which follows `now`. An error has the name
+    /// of a setting and the reason.
+    pub(super) fn check(&self, now: &Config, config: &Config) -> Result<(), (&str, String)> {
         let (least, shards) =
             (self.shared.engine.max_memory_min(), self.shared.engine.shard_count());
+        let too_small = |least: String, key: &str| {
+            format!(
+                "must be at least {least}, since this node has {shards} shards; to get fewer \
+                 shards, restart it with this {key}"
+            )
+        };
         if config.memory.items_bound().is_some_and(|items| items < shards as u64) {
-            return Err(format!(
-                "ERR CONFIG SET failed (possibly related to argument 'memory.max_items') - must be \
-                 at least {shards}, since this node has {shards} shards; to get fewer shards, \
-                 restart it with this memory.max_items"
-            ));
+            return Err(("memory.max_items", too_small(shards.to_string(), "memory.max_items")));
         }
         match config.memory.max_bytes() {
             // The node then refuses what needs memory, so that clients can be tested.
             Some(bytes @ 0..MAX_MEMORY_BYTES_MIN)
                 if now.memory.max_bytes() == Some(bytes) || !self.is_above_stored_data(bytes) => {}
-            Some(bytes) if bytes < least => {
-                return Err(format!(
-                    "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - must be at \
-                     least {least} bytes, since this node has {shards} shards; to get fewer \
-                     shards, restart it with this memory.max_memory"
+            Some(bytes) if bytes < least && now.memory.max_bytes() != Some(bytes) => {
+                return Err((
+                    "maxmemory",
+                    too_small(format!("{least} bytes"), "memory.max_memory"),
                 ));
             }
             _ => {}
@@ -142,21 +141,30 @@ impl Server {
         if config.databases.max_memory != now.databases.max_memory
             && let Some(reason) = config.databases.oversized_quota(&config.memory)
         {
-            return Err(format!(
-                "ERR CONFIG SET failed (possibly related to argument 'databases.max_memory') - \
-                 {reason}"
-            ));
+            return Err(("databases.max_memory", reason));
         }
-        let clients = config.server.max_clients;
-        match self.files.filter(|_| clients > now.server.max_clients) {
-            Some(files) => files.allow_clients(clients).map_err(|most| {
-                format!(
-                    "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The \
-                     operating system is not able to handle the specified number of clients, try \
-                     with {most}"
-                )
-            }),
-            None => Ok(()),
+        self.allow_clients(now, config).map_err(|most| {
+            let reason =
+                "The operating system is not able to handle the specified number of clients";
+            ("maxclients", format!("{reason}, try with {most}"))
+        })
+    }
+
+    /// Raises the open file limit for more clients, or returns how many are possible.
+    fn allow_clients(&self, now: &Config, next: &Config) -> Result<(), usize> {
+        let clients = next.server.max_clients;
+        let files = self.files.filter(|_| clients > now.server.max_clients);
+        files.map_or(Ok(()), |files| files.allow_clients(clients))
+    }
+
+    /// Replaces the values that [`Server::check`] refuses by the nearest possible ones. A node that
+    /// was down or has joined later could not refuse them when the cluster changed them.
+    pub(super) fn limit_to_node(&self, now: &Config, next: &mut Config) {
+        if let Some(items) = next.memory.items_bound() {
+            next.memory.max_items = items.max(self.shared.engine.shard_count() as u64);
+        }
+        if let Err(most) = self.allow_clients(now, next) {
+            next.server.max_clients = most;
         }
     }
 
@@ -169,6 +177,7 @@ impl Server {
 
     /// Sets the databases that are synchronous, and so do not evict by default. Locks all shards.
     pub fn set_synchronous(&self, databases: cluster::database::DatabaseSet) {
+        let _turn = self.changing_config.lock();
         // Threads that must not wait for a shard need the configuration meanwhile.
         let config = {
             let mut config = self.config.lock();
@@ -178,8 +187,14 @@ impl Server {
         config.apply_databases(&self.shared.engine);
     }
 
-    /// Applies the settings that can change while the node runs.
-    fn apply(&self, config: &Config) {
+    /// Whether `/metrics` includes the names of redis_exporter.
+    pub fn has_redis_metrics(&self) -> bool {
+        self.config.lock().metrics.redis_compat
+    }
+
+    /// Puts changed settings into force. The caller holds `changing_config`.
+    pub(super) fn install(&self, config: &Config) {
+        self.config.lock().clone_from(config);
         let Server { shared, .. } = self;
         let max_bytes = config.memory.max_bytes();
         shared.status.set_full(max_bytes.is_some_and(|bytes| bytes < MAX_MEMORY_BYTES_MIN));

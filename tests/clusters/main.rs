@@ -39,6 +39,7 @@ mod parts;
 mod rest_api;
 mod sentinel;
 mod server_sent_events;
+mod shared_settings;
 mod standalone;
 mod standalone_reports;
 mod tls;

@@ -5,12 +5,15 @@ use super::command::{ControlCommand, Credential, Outcome, Rejection, Token, Toke
 use super::functions::FunctionsChange;
 use super::pinned_moves::first_target;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
+use super::shared::SharedChange;
 use super::state::{ControlState, GroupConfig};
 use super::successors::{Tolerance, spread};
 use super::users::UsersChange;
 use super::voters::wanted_voters;
 use super::{Health, NODES_MAX, TOKENS_MAX, VOTERS_MAX};
-use crate::features::{DATABASES_PROTOCOL, FUNCTIONS_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL};
+use crate::features::{
+    DATABASES_PROTOCOL, FUNCTIONS_PROTOCOL, SHARED_SETTINGS_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL,
+};
 use crate::mutant::Mutant;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId, Phase, Protocols, Registration};
 use crate::record::Epoch;
@@ -67,6 +70,10 @@ impl ControlState {
             }
             ControlCommand::SettingsExtended(settings, extended, at) => {
                 self.set_settings(with(settings, *extended), *at)
+            }
+            ControlCommand::Configure { shared, settings, at } => {
+                let settings = settings.as_ref().map(|(it, extended)| with(it, *extended));
+                self.configure(shared, settings, *at)
             }
             ControlCommand::AddToken { hash, token } => self.add_token(*hash, *token),
             ControlCommand::RemoveToken(hash) => {
@@ -321,6 +328,24 @@ impl ControlState {
         let changed = self.settings != settings;
         self.settings = settings;
         self.revise(changed)
+    }
+
+    fn configure(
+        &mut self,
+        change: &SharedChange,
+        settings: Option<Settings>,
+        at: Option<u64>,
+    ) -> Decision {
+        if self.protocol < SHARED_SETTINGS_PROTOCOL {
+            return Err(Rejection::Protocol);
+        }
+        self.check_revision(at)?;
+        let shared = self.shared.with(change).ok_or(Rejection::SharedSettings)?;
+        if let Some(settings) = settings {
+            self.set_settings(settings, at)?;
+        }
+        self.shared = Arc::new(shared);
+        self.revise(true)
     }
 
     fn add_token(&mut self, hash: TokenHash, token: Token) -> Decision {

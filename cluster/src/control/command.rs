@@ -3,6 +3,7 @@
 use super::founding::Founding;
 use super::functions::FunctionsChange;
 use super::settings::{ExtendedSettings, Settings, SettingsError};
+use super::shared::SharedChange;
 use super::users::UsersChange;
 use crate::node::{ClusterId, Incarnation, Member, NodeId, Phase, Registration};
 use crate::slot::Group;
@@ -96,6 +97,15 @@ pub enum ControlCommand {
     Weight(NodeId, u8),
     /// [`ControlCommand::Form`] with a history, and with the data that the nodes already have.
     Found(Box<Founding>),
+    /// Changes shared settings, and the cluster's own in the same step.
+    Configure {
+        /// The shared settings to set or reset.
+        shared: SharedChange,
+        /// The complete new settings of the cluster, if they change.
+        settings: Option<(Settings, ExtendedSettings)>,
+        /// The expected revision, if any.
+        at: Option<u64>,
+    },
 }
 
 impl ControlCommand {
@@ -314,4 +324,6 @@ pub enum Rejection {
     Functions,
     /// The users would be too large.
     Users,
+    /// The shared settings would be too large.
+    SharedSettings,
 }

@@ -24,6 +24,7 @@ mod restarted;
 mod risks;
 mod scale;
 mod settings;
+mod shared;
 mod state;
 mod successors;
 mod swaps;
@@ -61,6 +62,7 @@ pub use settings::{
     Balance, ExtendedSettings, FACTOR_MAX, Join, Kind, MOVES_MAX, Replication, SETTINGS, Setting,
     Settings, SettingsError, VIRTUAL_NODES_MAX,
 };
+pub use shared::{SHARED_BYTES_MAX, SharedChange, SharedSettings, shared_change_bytes};
 pub use state::{ControlState, GroupConfig};
 pub use swaps::{Resource, Swap};
 pub use users::{LoginKey, Rules, USERS_BYTES_MAX, Users, UsersChange};

@@ -1,8 +1,9 @@
 //! Settings of the whole cluster: taken from the configuration when it is formed, then changed only
 //! through Raft. Knows no file and no text format.
 //!
-//! To add one, add a field to [`ExtendedSettings`] and a row to [`SETTINGS`]. As settings are
-//! stored, this changes the format of the Raft store.
+//! These are the settings on which the cluster's own decisions depend, and adding one changes the
+//! format of the Raft store. A setting that only nodes interpret is stored by name, in
+//! [`SharedSettings`](super::SharedSettings).
 
 use crate::database::{Database, DatabaseSet};
 use serde::{Deserialize, Serialize};

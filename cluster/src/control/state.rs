@@ -6,6 +6,7 @@ use super::functions::Functions;
 use super::history::History;
 use super::restarted::Restarted;
 use super::settings::Settings;
+use super::shared::SharedSettings;
 use super::users::Users;
 use crate::node::{ClusterId, Incarnation, Member, Node, NodeId};
 use crate::record::Epoch;
@@ -42,6 +43,9 @@ pub struct ControlState {
     /// The users. Encoded apart from the state, like the libraries.
     #[serde(skip)]
     pub users: Arc<Users>,
+    /// The settings that all nodes share. Encoded apart from the state.
+    #[serde(skip)]
+    pub shared: Arc<SharedSettings>,
     /// `None` if an older release formed the cluster; see [`ControlState::history`]. Encoded apart
     /// from the state.
     #[serde(skip)]
@@ -131,6 +135,7 @@ impl ControlState {
             groups_lost: 0,
             functions: Arc::default(),
             users: Arc::default(),
+            shared: Arc::default(),
             stored_history: None,
             stopped: BTreeMap::new(),
             weights: BTreeMap::new(),

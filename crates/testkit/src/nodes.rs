@@ -181,6 +181,11 @@ impl Nodes {
         self.dir.path().join(format!("node-{number}"))
     }
 
+    /// Adds a setting for the next starts of all nodes.
+    pub fn set_for_all(&mut self, set: &str) {
+        self.sets.push(set.to_owned());
+    }
+
     /// Sets variables for the next starts of a node, such as those of a [`crate::disk::Disk`].
     pub fn set_environment(&mut self, number: u16, variables: Vec<(&'static str, String)>) {
         self.environments.insert(number, variables);

@@ -52,6 +52,7 @@ impl Glue {
         let mut changes = self.control.changes();
         // Something may have been published before anyone listened.
         changes.mark_changed();
+        let mut settings = self.server.applied_shared_settings();
         let mut ticks = tokio::time::interval(Duration::from_millis(limits::LEASE_LOOK_MS));
         let mut tells = tokio::time::interval(Duration::from_millis(limits::LAG_TELL_MS));
         let mut asked = JoinSet::new();
@@ -86,6 +87,8 @@ impl Glue {
                     }
                     self.extend_lease(lease);
                 }
+                // The state that had to wait for these settings can be followed now.
+                Ok(()) = settings.changed() => changes.mark_changed(),
                 Some(Ok((node, version))) = asked.join_next() => {
                     self.confirm_handover(node, version);
                 }
@@ -127,8 +130,11 @@ impl Glue {
             self.end(&reason);
             return BTreeSet::new();
         }
-        // First, so that the node serves no data with outdated users.
+        // First, so that the node serves no data with outdated users or settings.
         self.server.follow_users(published);
+        if !self.server.follow_shared_settings(published) {
+            return BTreeSet::new();
+        }
         self.withdrawal.borrow_mut().follow(published);
         self.spans.borrow_mut().observe(&self.shared.tracer, published);
         let state = &published.state;

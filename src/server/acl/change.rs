@@ -55,7 +55,7 @@ impl Server {
 
     /// Changes the users of a single node, and returns how many were deleted.
     fn change_own_users(&self, edit: &Edit) -> Result<usize, String> {
-        let _turn = self.changed_settings.lock();
+        let _turn = self.changing_config.lock();
         let users = self.shared.acl.users();
         let (next, deleted) = self.plan_users(users.definitions(), edit)?;
         if next != *users.definitions() {

@@ -16,7 +16,7 @@ const USERS_OVERRIDDEN: &str = "the settings were stored, but not the users, sin
 impl Server {
     /// ACL SAVE.
     pub(super) fn save_users(&self, config: &Config) -> Result<(), String> {
-        let _turn = self.changed_settings.lock();
+        let _turn = self.changing_config.lock();
         let (path, users) = (&config.server.acl_file, self.shared.acl.users());
         config::replace_file(path, users.definitions().file().as_bytes())
             .map_err(|reason| format!("cannot write {}: {reason}", path.display()))?;
@@ -24,7 +24,7 @@ impl Server {
         self.check_password_stays_removed()
     }
 
-    /// The part of CONFIG REWRITE that concerns users. The caller holds `changed_settings`.
+    /// The part of CONFIG REWRITE that concerns users. The caller holds `changing_config`.
     pub(in crate::server) fn rewrite_users(
         &self,
         path: &Path,

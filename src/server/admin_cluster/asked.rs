@@ -14,7 +14,12 @@ pub(super) enum Asked {
     Status,
     Plan,
     /// Change settings, given as names and values; without any, show them.
-    Settings(Vec<(String, String)>),
+    Settings {
+        pairs: Vec<(String, String)>,
+        force: bool,
+    },
+    /// Show the settings with their sources, and the nodes that have other values.
+    SettingsOfNodes,
     /// Change the state of a node.
     Node {
         node: NodeId,
@@ -70,7 +75,7 @@ impl Asked {
         let verb = match op {
             CrabcacheOp::Status => return Ok(Asked::Status),
             CrabcacheOp::Plan => return Ok(Asked::Plan),
-            CrabcacheOp::Settings => return pairs(args).map(Asked::Settings),
+            CrabcacheOp::Settings => return settings(args),
             CrabcacheOp::Recover => {
                 let is_valid = args.iter().all(|it| is_consent(it));
                 let asked = Asked::Recover { accepts_loss: !args.is_empty() };
@@ -127,11 +132,18 @@ fn text(word: &[u8]) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
-fn pairs(args: &[&[u8]]) -> Result<Vec<(String, String)>, String> {
-    if !args.len().is_multiple_of(2) {
-        return Err("ERR expected name-value pairs".into());
-    }
-    Ok(args.chunks_exact(2).map(|pair| (text(pair[0]), text(pair[1]))).collect())
+fn settings(args: &[&[u8]]) -> Result<Asked, String> {
+    let (pairs, rest) = args.as_chunks::<2>();
+    let force = match rest {
+        [] => false,
+        [word] if pairs.is_empty() && word.eq_ignore_ascii_case(b"nodes") => {
+            return Ok(Asked::SettingsOfNodes);
+        }
+        [word] if word.eq_ignore_ascii_case(b"force") => true,
+        _ => return Err("ERR expected name-value pairs".into()),
+    };
+    let pairs = pairs.iter().map(|[name, value]| (text(name), text(value))).collect();
+    Ok(Asked::Settings { pairs, force })
 }
 
 /// Parses a node, given by its number as in certificates, or by the forty digits that clients see.
@@ -210,7 +222,8 @@ mod tests {
         let (hash, ttl_ms) = ([0xAB; 32], 60_000);
         let token = Asked::Token { hash, node, ttl_ms };
         assert_eq!(read(&format!("token {} 3 60", "aB".repeat(32))), Ok(token));
-        assert_eq!(read("settings a 1"), Ok(Asked::Settings(vec![("a".into(), "1".into())])));
+        let set = |force| Ok(Asked::Settings { pairs: vec![("a".into(), "1".into())], force });
+        assert_eq!([read("settings a 1"), read("settings a 1 force")], [set(false), set(true)]);
     }
 
     #[test]

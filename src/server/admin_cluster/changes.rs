@@ -10,9 +10,10 @@ use crate::config::plural;
 use crate::dispatch::NOT_UPGRADED;
 use cluster::control::{
     Change as OfGroup, ControlCommand, ControlState, GroupChange, GroupConfig, Rejection,
-    TOLERANT_NODES_MIN, Token, TokenHash,
+    SettingsError, TOLERANT_NODES_MIN, Token, TokenHash,
 };
 use cluster::database::Database;
+use cluster::features::SHARED_SETTINGS_PROTOCOL;
 use cluster::node::{Member, Node, NodeId, Phase};
 use cluster::slot::{Group, SLOTS_PER_GROUP};
 use std::borrow::Cow;
@@ -34,25 +35,7 @@ type Changed = Result<Change, String>;
 /// Translates a request, given the nodes that seem to be up.
 pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>) -> Changed {
     match asked {
-        Asked::Settings(pairs) => {
-            let settings = settings::changed(state, pairs)?;
-            if settings == state.settings {
-                return Ok(Change::Nothing("already set".into()));
-            }
-            synchronous::check_switch(state, &settings, up)?;
-            let mut told = "changed".to_owned();
-            let nodes = state.nodes.values().filter(|node| node.takes_copies()).count();
-            if settings.factor != state.settings.factor && usize::from(settings.factor) > nodes {
-                told = format!(
-                    "{told}; the effective replication factor is {nodes} until more nodes are added"
-                );
-            }
-            if let Some(warning) = synchronous::min_isr_warning(state, &settings, up) {
-                told = format!("{told}; {warning}");
-            }
-            let at = Some(state.revision);
-            Ok(Change::Order(Box::new(ControlCommand::settings(settings, at)), told))
-        }
+        Asked::Settings { pairs, .. } => configure(state, up, pairs),
         Asked::Node { node, verb, force } => Wish { state, up, id: *node }.wish(*verb, *force),
         Asked::Move { first, last, to } => {
             let moving = first.group().number()..=last.group().number();
@@ -62,10 +45,42 @@ pub(super) fn change(asked: &Asked, state: &ControlState, up: &BTreeSet<NodeId>)
         Asked::MoveDatabase { group, to } => move_database(state, up, *group, *to),
         Asked::Token { hash, node, ttl_ms } => Wish { state, up, id: *node }.admit(*hash, *ttl_ms),
         Asked::Recover { accepts_loss } => synchronous::recover(state, up, *accepts_loss),
-        Asked::Status | Asked::Plan | Asked::Form { .. } | Asked::RecoverMajority { .. } => {
-            Ok(Change::Nothing("no change was requested".into()))
-        }
+        Asked::Status
+        | Asked::Plan
+        | Asked::SettingsOfNodes
+        | Asked::Form { .. }
+        | Asked::RecoverMajority { .. } => Ok(Change::Nothing("no change was requested".into())),
     }
+}
+
+fn configure(state: &ControlState, up: &BTreeSet<NodeId>, pairs: &[(String, String)]) -> Changed {
+    let (settings, shared) = (settings::changed(state, pairs)?, settings::shared_change(pairs)?);
+    // Setting a shared value again replaces the values that CONFIG SET has given to single nodes.
+    if settings == state.settings && shared.is_empty() {
+        return Ok(Change::Nothing("already set".into()));
+    }
+    if !shared.is_empty() && state.protocol < SHARED_SETTINGS_PROTOCOL {
+        return Err(format!("ERR {}", settings::explain(SettingsError::NotUpgraded)));
+    }
+    synchronous::check_switch(state, &settings, up)?;
+    let mut told = "changed".to_owned();
+    let nodes = state.nodes.values().filter(|node| node.takes_copies()).count();
+    if settings.factor != state.settings.factor && usize::from(settings.factor) > nodes {
+        told = format!(
+            "{told}; the effective replication factor is {nodes} until more nodes are added"
+        );
+    }
+    if let Some(warning) = synchronous::min_isr_warning(state, &settings, up) {
+        told = format!("{told}; {warning}");
+    }
+    let at = Some(state.revision);
+    let command = if shared.is_empty() {
+        ControlCommand::settings(settings, at)
+    } else {
+        let settings = (settings != state.settings).then(|| (settings.clone(), settings.extended));
+        ControlCommand::Configure { shared, settings, at }
+    };
+    Ok(Change::Order(Box::new(command), told))
 }
 
 /// Makes a node the primary of a pinned database, or lets the database follow database 16.
@@ -489,6 +504,7 @@ pub(super) fn explain(rejection: Rejection) -> Cow<'static, str> {
         Rejection::Mode => "the replication mode does not allow this change",
         Rejection::Functions => "the function libraries would exceed the size limit",
         Rejection::Users => "the users would exceed the size limit",
+        Rejection::SharedSettings => settings::TOO_LARGE,
     };
     text.into()
 }

@@ -92,7 +92,7 @@ impl Server {
 
 /// The settings that a request would put in force, if they may need more memory.
 fn growing_settings(asked: &Asked, state: &ControlState) -> Option<Settings> {
-    let Asked::Settings(pairs) = asked else { return None };
+    let Asked::Settings { pairs, .. } = asked else { return None };
     settings::changed(state, pairs).ok().filter(|new| growth::may_need_memory(&state.settings, new))
 }
 

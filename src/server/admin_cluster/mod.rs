@@ -8,11 +8,13 @@ pub(super) mod databases;
 mod forecast;
 mod form;
 mod growth;
+mod lockout;
 mod majority;
 pub(super) mod memory;
 mod plan;
 mod preview;
 mod settings;
+mod sharing;
 pub(super) mod status;
 pub(super) mod synchronous;
 
@@ -24,17 +26,17 @@ use crate::config::plural;
 use crate::dispatch::{Answer, encoded};
 use crate::limits::operators::{ADMIN_DECISIONS_MAX, ADMIN_NEWS_LOOK_MS, ADMIN_NEWS_MS_MAX};
 use crate::vitals::Later;
-use crate::worker::{ClusterAdmin, Ordered, Pause, Session, Shared};
+use crate::worker::{Client, ClusterAdmin, Ordered, Pause, Session, Shared};
 use asked::Asked;
 use changes::Change;
 use cluster::control::majority::Presence;
-use cluster::control::{ControlState, Outcome, Rejection};
+use cluster::control::{ControlState, Outcome, Rejection, SharedChange};
 use cluster::node::NodeId;
 use cluster::published::Published;
-use serde_json::json;
+use serde_json::{Value, json};
 use status::{Gathered, Seen};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -61,7 +63,7 @@ impl Server {
                 return None;
             }
         };
-        let completed = match self.do_asked(admin.as_ref(), &asked) {
+        let completed = match self.do_asked(admin.as_ref(), &asked, &session.client) {
             Ok(completed) => completed,
             Err(error) => {
                 out.error(&error);
@@ -90,7 +92,12 @@ impl Server {
         Some(Pause::Reply)
     }
 
-    fn do_asked(&self, admin: &dyn ClusterAdmin, asked: &Asked) -> Result<Completed, String> {
+    fn do_asked(
+        &self,
+        admin: &dyn ClusterAdmin,
+        asked: &Asked,
+        client: &Client,
+    ) -> Result<Completed, String> {
         if let Asked::Form { without, accepts_loss } = asked {
             let seeds = self.config.lock().cluster.seeds.clone();
             let told = form::form(admin, &seeds, without, *accepts_loss)
@@ -114,10 +121,15 @@ impl Server {
                 return Err(format!("ERR there is no cluster yet: {reason}"));
             }
             Asked::Plan => return Ok(Completed::Later(Box::pin(self.plan(seen)))),
-            Asked::Settings(pairs) if pairs.is_empty() => {
-                return Ok(Completed::Now(settings::json(&published.state)));
+            Asked::Settings { pairs, .. } if pairs.is_empty() => {
+                return Ok(Completed::Now(settings::json(&published.state).to_string()));
             }
-            Asked::Settings(_)
+            Asked::SettingsOfNodes => {
+                let (server, state) = (self.owned()?, published.state.clone());
+                let reply = async move { Ok(server.settings_with_nodes(&state).await) };
+                return Ok(Completed::Later(Box::pin(reply)));
+            }
+            Asked::Settings { .. }
             | Asked::Recover { .. }
             | Asked::Node { .. }
             | Asked::Move { .. }
@@ -125,35 +137,57 @@ impl Server {
             | Asked::Token { .. }
             | Asked::Form { .. } => {}
         }
-        if !memory::needs_check(asked, &published.state) && !synchronous::names_mode(asked) {
+        let shared = match asked {
+            Asked::Settings { pairs, .. } => settings::shared_change(pairs)?,
+            _ => SharedChange::new(),
+        };
+        let involves_nodes = memory::needs_check(asked, &published.state)
+            || synchronous::names_mode(asked)
+            || !shared.is_empty();
+        if !involves_nodes {
             return Order::of(admin, asked, &published.state, up);
         }
         // Other objections come first, and need no reply from other nodes.
         changes::change(asked, &published.state, up)?;
-        Ok(Completed::Later(Box::pin(self.change_if_it_fits(asked.clone(), seen))))
+        if matches!(asked, Asked::Settings { force: false, .. }) {
+            self.check_lockout(&published.state, &shared, client)?;
+        }
+        let change = self.owned()?.change_with_nodes(asked.clone(), shared, seen);
+        Ok(Completed::Later(Box::pin(change)))
     }
 
-    /// Makes a change unless nodes lack the memory for it, and waits for a new mode to take effect.
-    fn change_if_it_fits(
-        &self,
+    /// This server, for a command that continues after other nodes have replied.
+    fn owned(&self) -> Result<Arc<Server>, String> {
+        self.itself.get().and_then(Weak::upgrade).ok_or_else(|| super::cluster::STARTING.into())
+    }
+
+    /// Makes a change unless nodes lack the memory for it or cannot obey it, and waits for a new
+    /// mode or new shared settings to take effect.
+    async fn change_with_nodes(
+        self: Arc<Server>,
         asked: Asked,
+        shared: SharedChange,
         Seen { published, up, .. }: Seen,
-    ) -> impl Future<Output = Result<String, String>> + Send + use<> {
-        let (sizes, peers) = (self.cluster_memory(published.me.map(|me| me.node)), self.peers());
-        async move {
-            let sizes = sizes.await;
-            memory::check_fit(&asked, &published.state, &sizes)?;
-            let admin = peers.shared.others.admin.get().ok_or(NO_CLUSTER)?;
-            let mut order = Order::of(admin.as_ref(), &asked, &published.state, &up)?;
-            if let Completed::Ordered(order) = &mut order {
-                order.told.extend(forecast::hit_ratio(&asked, &published.state, &sizes));
-            }
-            let reply = order.reply(&peers.shared, &asked).await?;
-            if synchronous::names_mode(&asked) {
-                synchronous::until_in_force(&peers).await?;
-            }
-            Ok(reply)
+    ) -> Result<String, String> {
+        let state = &published.state;
+        let sizes = self.cluster_memory(published.me.map(|me| me.node)).await;
+        memory::check_fit(&asked, state, &sizes)?;
+        if !shared.is_empty() {
+            self.check_on_nodes(state, &shared).await?;
         }
+        let admin = self.shared.others.admin.get().ok_or(NO_CLUSTER)?;
+        let mut order = Order::of(admin.as_ref(), &asked, state, &up)?;
+        if let Completed::Ordered(order) = &mut order {
+            order.told.extend(forecast::hit_ratio(&asked, state, &sizes));
+        }
+        let mut reply = order.reply(&self.shared, &asked).await?;
+        if !shared.is_empty() {
+            reply = with_note(&reply, &self.until_shared(state, &shared).await);
+        }
+        if synchronous::names_mode(&asked) {
+            synchronous::until_in_force(&self.peers()).await?;
+        }
+        Ok(reply)
     }
 
     /// The status with the findings of all nodes, for which it waits a little.
@@ -323,4 +357,11 @@ fn outcome_of(outcome: Outcome, told: &str, left: usize) -> Result<String, Strin
 /// failed.
 fn message(changed: bool, told: &str, failed: usize) -> String {
     json!({ "changed": changed, "message": told, "failed": failed }).to_string()
+}
+
+/// Appends to the text of a [`message`].
+fn with_note(reply: &str, note: &str) -> String {
+    let mut reply: Value = serde_json::from_str(reply).unwrap_or_default();
+    reply["message"] = format!("{}{note}", reply["message"].as_str().unwrap_or_default()).into();
+    reply.to_string()
 }

@@ -1,11 +1,18 @@
 //! CRABCACHE SETTINGS: the cluster's settings by name, in readable units. Pure.
 
-use crate::config::{Key, format_duration, format_size, parse_duration, parse_size};
-use cluster::control::{ControlState, Kind, SETTINGS, Setting, Settings, SettingsError};
+use crate::config::shared;
+use crate::config::{Config, Key, Scope, format_duration, format_size, parse_duration, parse_size};
+use cluster::control::{
+    ControlState, Kind, SETTINGS, Setting, Settings, SettingsError, SharedChange,
+};
 use cluster::database::DatabaseSet;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::time::Duration;
+
+/// Why a change of shared settings is refused for its size.
+pub(super) const TOO_LARGE: &str = "the shared settings would exceed 256 KiB";
+const _: () = assert!(cluster::control::SHARED_BYTES_MAX == 256 * 1024);
 
 /// The settings that may be shown. Anyone who knew how keys are hashed could make them collide.
 fn shown() -> impl Iterator<Item = &'static Setting> {
@@ -55,47 +62,114 @@ fn expected(row: &Setting) -> String {
     }
 }
 
-/// All settings as text, with their revision.
-pub(super) fn json(state: &ControlState) -> String {
-    let row = |row: &Setting| (row.name.to_owned(), Value::from(text(row, &state.settings)));
-    let all: Map<String, Value> = shown().map(row).collect();
+/// The cluster's own settings and the shared ones that are set, as text, with their revision.
+pub(super) fn json(state: &ControlState) -> Value {
+    let mut all = state.shared.values();
+    all.extend(shown().map(|row| (row.name.to_owned(), text(row, &state.settings))));
     let fixed: Vec<&str> = shown().filter(|row| row.is_fixed).map(|row| row.name).collect();
-    json!({ "revision": state.revision, "settings": all, "fixed": fixed }).to_string()
+    json!({ "revision": state.revision, "settings": all, "fixed": fixed })
 }
 
-/// The settings after changing these names and values. `revision` is not a setting: it names the
-/// revision that the request is based on.
+/// The name, value and source of every setting of the cluster, including unset shared ones.
+pub(super) fn with_sources(state: &ControlState) -> Vec<(String, String, &'static str)> {
+    let own = shown().map(|row| {
+        let is_default = (row.get)(&state.settings) == (row.get)(&Settings::default());
+        let source = match (row.is_fixed, is_default) {
+            (true, _) => "fixed",
+            (false, true) => "default",
+            (false, false) => "cluster",
+        };
+        (row.name.to_owned(), text(row, &state.settings), source)
+    });
+    let (mut values, defaults) = (state.shared.values(), Config::default());
+    let mut all: Vec<_> = own.collect();
+    all.extend(shared::keys().map(|key| match values.remove(key.name) {
+        Some(value) => (key.name.to_owned(), value, "cluster"),
+        None => (key.name.to_owned(), shared::text(key, &defaults), "default"),
+    }));
+    // A later release has set these.
+    all.extend(values.into_iter().map(|(name, value)| (name, value, "cluster")));
+    all
+}
+
+/// What a name in a request stands for.
+enum Named {
+    /// Not a setting: the revision that the request is based on.
+    Revision,
+    Own(&'static Setting),
+    Shared(&'static Key),
+}
+
+/// The name and the value in a pair. The pair `unset NAME` has no value, and stands for the
+/// default.
+pub(super) fn name_and_value((name, value): &(String, String)) -> (&str, Option<&str>) {
+    if name.eq_ignore_ascii_case("unset") { (value, None) } else { (name, Some(value)) }
+}
+
+fn find(name: &str) -> Result<Named, String> {
+    let short = name.strip_prefix("cluster.").unwrap_or(name);
+    if short == "revision" {
+        return Ok(Named::Revision);
+    }
+    if let Some(row) = SETTINGS.iter().find(|row| row.name == short) {
+        return Ok(Named::Own(row));
+    }
+    match shared::find(name) {
+        Some(key) if key.scope == Scope::Cluster => Ok(Named::Shared(key)),
+        Some(key) if ["server.requirepass", "server.users"].contains(&key.name) => {
+            Err("ERR change the users of a cluster with ACL SETUSER on any node".into())
+        }
+        Some(key) => Err(format!(
+            "ERR {} is a setting of each node: put it in the node's configuration file",
+            key.name
+        )),
+        None => Err(match shared::nearest(name) {
+            Some(nearest) => format!("ERR unknown setting {short}; did you mean {nearest}?"),
+            None => {
+                let names = shown().map(|row| row.name).chain(shared::keys().map(|key| key.name));
+                let names = names.collect::<Vec<_>>().join(", ");
+                format!("ERR unknown setting {short}; available settings: {names}")
+            }
+        }),
+    }
+}
+
+/// The shared settings among these names and values.
+pub(super) fn shared_change(pairs: &[(String, String)]) -> Result<SharedChange, String> {
+    let mut change = SharedChange::new();
+    for (name, value) in pairs.iter().map(name_and_value) {
+        if let Named::Shared(key) = find(name)? {
+            let value = value.map(|value| shared::parse(key, name, value)).transpose();
+            change.insert(key.name.to_owned(), value.map_err(|error| format!("ERR {error}"))?);
+        }
+    }
+    Ok(change)
+}
+
+/// The cluster's own settings after changing these names and values.
 pub(super) fn changed(
     state: &ControlState,
     pairs: &[(String, String)],
 ) -> Result<Settings, String> {
     let mut settings = state.settings.clone();
-    for (name, value) in pairs {
-        let name = name.strip_prefix("cluster.").unwrap_or(name);
-        if name == "revision" {
-            if value.parse() == Ok(state.revision) {
-                continue;
+    for (name, value) in pairs.iter().map(name_and_value) {
+        let row = match find(name)? {
+            Named::Own(row) => row,
+            Named::Shared(_) => continue,
+            Named::Revision => {
+                let (now, value) = (state.revision, value.unwrap_or_default());
+                if value.parse() == Ok(now) {
+                    continue;
+                }
+                return Err(format!("ERR the cluster is at revision {now}, not {value}"));
             }
-            let now = state.revision;
-            return Err(format!("ERR the cluster is at revision {now}, not {value}"));
-        }
-        let Some(row) = SETTINGS.iter().find(|row| row.name == name) else {
-            if let Some(key) = Key::find(name).or_else(|| Key::find(&format!("cluster.{name}"))) {
-                return Err(format!(
-                    "ERR {} is a setting of each node: put it in the node's configuration file",
-                    key.name
-                ));
-            }
-            let names: Vec<&str> = shown().map(|row| row.name).collect();
-            return Err(format!(
-                "ERR unknown setting {name}; available settings: {}",
-                names.join(", ")
-            ));
         };
+        let name = row.name;
         if row.is_fixed {
             return Err(format!("ERR {name} cannot be changed after the cluster is formed"));
         }
-        self::value(row, value)
+        let value = value.map_or_else(|| text(row, &Settings::default()), str::to_owned);
+        self::value(row, &value)
             .and_then(|value| row.set(&mut settings, value))
             .filter(|()| row.kind != Kind::Ratio || row.is_valid(&settings))
             .ok_or_else(|| format!("ERR {name} is {value:?}, expected {}", expected(row)))?;
@@ -147,7 +221,7 @@ mod tests {
     fn what_is_told_is_taken_again() {
         let state = ControlState::blank();
         let settings = &state.settings;
-        let told: serde_json::Value = serde_json::from_str(&json(&state)).unwrap();
+        let told = json(&state);
         let fixed: Vec<&str> =
             told["fixed"].as_array().unwrap().iter().filter_map(|name| name.as_str()).collect();
         let is_told = |name| told["settings"].get(name).is_some();

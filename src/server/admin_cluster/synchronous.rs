@@ -2,6 +2,7 @@
 
 use super::asked::Asked;
 use super::changes::Change;
+use super::settings::name_and_value;
 use super::status::{Seen, live_copies};
 use crate::clock;
 use crate::limits::operators::{ADMIN_NEWS_LOOK_MS, ADMIN_SYNC_MS_MAX};
@@ -77,8 +78,8 @@ pub(in crate::server) async fn of_cluster(
 
 /// Whether a request sets the replication mode.
 pub(super) fn names_mode(asked: &Asked) -> bool {
-    let Asked::Settings(pairs) = asked else { return false };
-    let mut names = pairs.iter().map(|(name, _)| name.trim_start_matches("cluster."));
+    let Asked::Settings { pairs, .. } = asked else { return false };
+    let mut names = pairs.iter().map(|it| name_and_value(it).0.trim_start_matches("cluster."));
     names.any(|name| ["replication", "sync_databases"].contains(&name))
 }
 

@@ -212,7 +212,7 @@ impl Server {
         if !self.board.is_data_limit_due.swap(false, Ordering::Relaxed) {
             return;
         }
-        let _no_config_set = self.changed_settings.lock();
+        let _no_config_set = self.changing_config.lock();
         let Some(max_bytes) = self.configured_memory_limit() else { return };
         let lowered_bytes = self.board.data_limit.lock().lowered_bytes();
         let bytes = lowered_bytes.map_or(max_bytes, |bytes| bytes.min(max_bytes));

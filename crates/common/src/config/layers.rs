@@ -12,6 +12,9 @@ use toml::de::{DeTable, DeValue};
 
 /// Prefix of environment variables.
 const PREFIX: &str = "CRABCACHE_";
+/// Stands for the directory of the configuration file, so that a node's directory can be moved.
+/// Other relative paths start at the working directory.
+const CONFIG_DIR: &str = "${config_dir}/";
 
 /// Applies the defaults, then `file`, then `env`, then `sets`. Later values override earlier ones.
 pub(super) fn load(
@@ -74,6 +77,14 @@ impl Source<'_> {
         Place::File(self.path.to_owned(), line)
     }
 
+    /// Replaces [`CONFIG_DIR`] at the start of a path.
+    fn with_directory(&self, raw: Raw) -> Raw {
+        let Raw::Text(text) = &raw else { return raw };
+        let Some(rest) = text.strip_prefix(CONFIG_DIR) else { return raw };
+        let file = std::path::absolute(self.path).unwrap_or_else(|_| self.path.to_owned());
+        Raw::Text(file.with_file_name(rest).display().to_string())
+    }
+
     /// The line that has this byte.
     fn line(&self, offset: usize) -> &str {
         let offset = self.text.floor_char_boundary(offset);
@@ -124,7 +135,8 @@ fn read_section(
         let name = format!("{}.{}", section.get_ref().as_ref(), key.get_ref());
         let place = || source.place(key.span().start);
         let found = Key::find(&name).ok_or_else(|| unknown(place(), &name))?;
-        put(config, found, &raw(value.get_ref(), &source.text[value.span()]), place)?;
+        let raw = raw(value.get_ref(), &source.text[value.span()]);
+        put(config, found, &source.with_directory(raw), place)?;
     }
     Ok(())
 }
@@ -209,8 +221,12 @@ fn put(
 /// values are equal, wherever the values come from.
 #[derive(Clone, Debug, Default)]
 pub struct Given {
-    keys: BTreeSet<&'static str>,
+    pub(super) keys: BTreeSet<&'static str>,
     outside_file: BTreeSet<&'static str>,
+    /// The keys for which the cluster has a value, whether or not this node overrides it.
+    pub(super) in_cluster: BTreeSet<&'static str>,
+    /// The keys that CONFIG SET has changed since the start or the last CONFIG REWRITE, in order.
+    pub(super) changed: Vec<&'static str>,
 }
 
 impl Given {

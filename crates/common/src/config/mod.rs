@@ -18,6 +18,8 @@ pub mod redis;
 mod rewrite;
 mod secret;
 mod sentinel;
+#[doc(hidden)]
+pub mod shared;
 mod text;
 mod tls;
 mod trace;
@@ -33,7 +35,7 @@ pub use databases::Databases;
 pub use error::{ConfigError, Place};
 pub use guard::Guard;
 pub use insight::Insight;
-pub use keys::{Effective, KEYS, Key};
+pub use keys::{Effective, KEYS, Key, Scope};
 pub use layers::Given;
 pub use listeners::{
     Advertised, Clients, Listener, Routing, Service, is_proxy_listener, is_tls_listener,

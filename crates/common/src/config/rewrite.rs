@@ -95,7 +95,8 @@ fn with_value(path: &Path, text: &str, key: &Key, config: &Config) -> Result<Str
     let mut before = Config::default();
     read_file(&mut before, path, text).map_err(|error| error.to_string())?;
     let value = key.get(config);
-    if key.get(&before) == value {
+    let overrides_cluster = config.given.in_cluster.contains(key.name);
+    if key.get(&before) == value && (before.given.has(key.name) || !overrides_cluster) {
         return Ok(text.to_owned());
     }
     let is_right = |changed: &String| {

@@ -18,7 +18,10 @@ pub(super) const FORMAT_USERS: u8 = 6;
 /// Format version of what needs protocol 9.
 pub(super) const FORMAT_EXTENDED: u8 = 7;
 /// Format version of what contains a history.
-pub(super) const FORMAT_LATEST: u8 = 8;
+pub(super) const FORMAT_HISTORY: u8 = 8;
+/// Format version of what contains shared settings.
+pub(super) const FORMAT_SHARED: u8 = 9;
+const FORMAT_LATEST: u8 = FORMAT_SHARED;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

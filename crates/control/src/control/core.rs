@@ -342,6 +342,7 @@ fn may_propose(state: &ControlState, from: &Caller, command: &ControlCommand) ->
         | ControlCommand::Change(_)
         | ControlCommand::Settings { .. }
         | ControlCommand::SettingsExtended(..)
+        | ControlCommand::Configure { .. }
         | ControlCommand::AddToken { .. }
         | ControlCommand::RemoveToken(_)
         | ControlCommand::Voters(_)

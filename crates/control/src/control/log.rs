@@ -5,7 +5,9 @@ use super::codec::{self, CodecError};
 use super::disk::{Disk, Row, StoredState, Write};
 use super::types::{Entry, Group, LogId, StorageError, Vote};
 use crate::limits::RAFT_PAYLOAD_ENTRIES_MAX;
-use cluster::control::{ControlCommand, FUNCTIONS_CHANGE_BYTES_MAX, change_bytes};
+use cluster::control::{
+    ControlCommand, FUNCTIONS_CHANGE_BYTES_MAX, change_bytes, shared_change_bytes,
+};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{
     EntryPayload, ErrorSubject, ErrorVerb, LogIdOptionExt, LogState, OptionalSend, RaftLogReader,
@@ -266,6 +268,9 @@ fn text_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(ControlCommand::Functions { change, .. }) => change_bytes(change),
         EntryPayload::Normal(ControlCommand::Users { change, .. }) => change.bytes(),
+        EntryPayload::Normal(ControlCommand::Configure { shared, .. }) => {
+            shared_change_bytes(shared)
+        }
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
@@ -274,7 +279,8 @@ fn format_of(entry: &Entry) -> u8 {
     match &entry.payload {
         EntryPayload::Normal(ControlCommand::Functions { .. }) => codec::FORMAT_FUNCTIONS,
         EntryPayload::Normal(ControlCommand::Users { .. }) => codec::FORMAT_USERS,
-        EntryPayload::Normal(ControlCommand::Found(_)) => codec::FORMAT_LATEST,
+        EntryPayload::Normal(ControlCommand::Found(_)) => codec::FORMAT_HISTORY,
+        EntryPayload::Normal(ControlCommand::Configure { .. }) => codec::FORMAT_SHARED,
         EntryPayload::Normal(command) if command.is_extended() => codec::FORMAT_EXTENDED,
         EntryPayload::Normal(command) if command.mentions_databases() => codec::FORMAT_DATABASES,
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {

@@ -7,7 +7,7 @@ use super::log::{Log, bytes, failed};
 use super::types::{
     Answer, Entry, Group, LogId, Membership, Snapshot, SnapshotMeta, StorageError, node,
 };
-use cluster::control::{ControlState, Functions};
+use cluster::control::{ControlState, Functions, SharedSettings};
 use cluster::node::NodeId;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, ErrorSubject, OptionalSend, RaftSnapshotBuilder};
@@ -185,10 +185,17 @@ impl RaftSnapshotBuilder<Group> for Builder {
 /// users follow the rest.
 pub(super) fn encoded(state: &ControlState) -> Result<Vec<u8>, CodecError> {
     match (&*state.functions, state.pinned_state()) {
-        (functions, pinned) if state.is_extended() || state.stored_history.is_some() => {
+        (functions, pinned)
+            if state.is_extended()
+                || state.stored_history.is_some()
+                || state.shared.version > 0 =>
+        {
             let parts = (state, functions, pinned, &*state.users, state.extension());
             match &state.stored_history {
-                Some(history) => codec::encode_as(codec::FORMAT_LATEST, &(parts, history)),
+                history if state.shared.version > 0 => {
+                    codec::encode_as(codec::FORMAT_SHARED, &(parts, history, &*state.shared))
+                }
+                Some(history) => codec::encode_as(codec::FORMAT_HISTORY, &(parts, history)),
                 None => codec::encode_as(codec::FORMAT_EXTENDED, &parts),
             }
         }
@@ -220,10 +227,14 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
             state.users = Arc::new(users);
             (state, functions)
         }
-        Some(&format @ (codec::FORMAT_EXTENDED | codec::FORMAT_LATEST)) => {
-            let (parts, history) = match format {
-                codec::FORMAT_EXTENDED => (codec::decode(bytes)?, None),
-                _ => codec::decode(bytes).map(|(parts, history)| (parts, Some(history)))?,
+        Some(&format @ codec::FORMAT_EXTENDED..=codec::FORMAT_SHARED) => {
+            let none = SharedSettings::default();
+            let (parts, history, shared) = match format {
+                codec::FORMAT_EXTENDED => (codec::decode(bytes)?, None, none),
+                codec::FORMAT_HISTORY => {
+                    codec::decode(bytes).map(|(parts, history)| (parts, Some(history), none))?
+                }
+                _ => codec::decode(bytes)?,
             };
             let (mut state, functions, pinned, users, extension): (
                 ControlState,
@@ -233,6 +244,7 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<ControlState, CodecError> {
                 _,
             ) = parts;
             state.stored_history = history;
+            state.shared = Arc::new(shared);
             pinned.into_iter().for_each(|pinned| state.restore_pinned(pinned));
             state.users = Arc::new(users);
             state.restore_extension(extension);

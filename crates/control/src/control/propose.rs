@@ -13,7 +13,7 @@ use crate::limits::{
     RAFT_FUNCTIONS_BYTES_MAX, RAFT_SILENCE_MS,
 };
 use cluster::control::{ControlCommand, Outcome};
-use cluster::features::{SYNC_PROTOCOL, USERS_PROTOCOL};
+use cluster::features::{SHARED_SETTINGS_PROTOCOL, SYNC_PROTOCOL, USERS_PROTOCOL};
 use cluster::node::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;
@@ -98,9 +98,16 @@ impl Core {
         if changes_users && self.state().protocol < USERS_PROTOCOL {
             return Proposed::Refused("not all nodes support users yet".into());
         }
-        let is_large = changes_users || matches!(command, ControlCommand::Functions { .. });
+        let configures = matches!(command, ControlCommand::Configure { .. });
+        if configures && self.state().protocol < SHARED_SETTINGS_PROTOCOL {
+            return Proposed::Refused("not all nodes support shared settings yet".into());
+        }
+        let is_large =
+            changes_users || configures || matches!(command, ControlCommand::Functions { .. });
         if is_large && self.log.text_bytes() >= RAFT_FUNCTIONS_BYTES_MAX {
-            return Proposed::Refused("function libraries or users are changed too often".into());
+            return Proposed::Refused(
+                "function libraries, users or settings are changed too often".into(),
+            );
         }
         // Each command takes two syncs, so a new leader's failovers must not queue behind other
         // changes of groups.

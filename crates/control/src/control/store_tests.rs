@@ -357,6 +357,21 @@ fn history_has_a_format_of_its_own() {
 }
 
 #[test]
+fn shared_settings_have_a_format_of_their_own() {
+    let older = decoded(include_bytes!("../../tests/data/control_state_8.bin")).unwrap();
+    let stored = include_bytes!("../../tests/data/control_state_9.bin");
+    let mut state = decoded(stored).unwrap();
+    let values = BTreeMap::from([("memory.policy".to_owned(), "noeviction".to_owned())]);
+    assert_eq!((stored[0], state.shared.values()), (9, values));
+    assert!(state.shared.is_set_since("slowlog.max_len", 1));
+    assert_eq!(encoded(&state).unwrap(), stored);
+    state.stored_history = None;
+    assert_eq!(decoded(&encoded(&state).unwrap()).unwrap(), state);
+    (state.stored_history, state.shared) = (older.stored_history.clone(), older.shared.clone());
+    assert_eq!(state, older);
+}
+
+#[test]
 fn a_message_to_a_follower_has_libraries_of_bounded_size() {
     let change = |bytes: usize| {
         FunctionsChange::from([("a".into(), Some(Source(vec![b'x'; bytes].into())))])

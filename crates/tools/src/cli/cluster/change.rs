@@ -11,7 +11,7 @@ use crate::clock;
 use crate::config::{parse_duration, plural};
 use crate::limits::operators::{ADMIN_ASKS_MAX, ADMIN_POLL_MS};
 use ::cluster::control::Settings as ClusterSettings;
-use clap::{Args, Subcommand};
+use clap::Args;
 use cluster::database::PINNED_DATABASES;
 use std::time::Duration;
 
@@ -85,26 +85,6 @@ pub(in crate::cli) struct Move {
     target: Target,
 }
 
-/// Options of `config`.
-#[derive(Clone, Debug, Subcommand)]
-pub(in crate::cli) enum Config {
-    /// Show the cluster's settings.
-    Get {
-        /// Names of settings [default: all].
-        names: Vec<String>,
-        #[command(flatten)]
-        target: Target,
-    },
-    /// Change the cluster's settings.
-    Set {
-        /// Settings such as moves_max=32.
-        #[arg(required = true, value_name = "NAME=VALUE")]
-        pairs: Vec<String>,
-        #[command(flatten)]
-        target: Target,
-    },
-}
-
 /// Options of `recover`.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct Recover {
@@ -144,7 +124,7 @@ pub(in crate::cli) struct Form {
 }
 
 /// Requests a change and prints the node's answer.
-fn wish(target: &Target, words: &[&str]) -> CallResult {
+pub(super) fn wish(target: &Target, words: &[&str]) -> CallResult {
     tell(target, &target.ask(words)?)
 }
 
@@ -477,38 +457,6 @@ pub(super) fn recover_majority(options: &RecoverMajority) -> CallResult {
     words.extend(nodes.iter().map(String::as_str));
     words.extend(options.accept_data_loss.then_some("ACCEPT-DATA-LOSS"));
     wish(&options.target, &words)
-}
-
-pub(super) fn config(options: &Config) -> CallResult {
-    match options {
-        Config::Get { names, target } => {
-            let answer = target.ask(&["SETTINGS"])?;
-            let mut settings: Settings = read(&answer)?;
-            if let Some(name) = names.iter().find(|name| !settings.settings.contains_key(*name)) {
-                let known: Vec<&str> = settings.settings.keys().map(String::as_str).collect();
-                let known = known.join(", ");
-                return Err(CallError::Other(format!(
-                    "unknown setting {name}; available settings: {known}"
-                )));
-            }
-            if target.json {
-                print(&format!("{answer}\n"));
-                return Ok(());
-            }
-            settings.settings.retain(|name, _| names.is_empty() || names.contains(name));
-            print(&show::settings(&settings));
-            Ok(())
-        }
-        Config::Set { pairs, target } => {
-            let mut words = vec!["SETTINGS"];
-            for pair in pairs {
-                let wrong = || CallError::Other(format!("{pair}: expected NAME=VALUE"));
-                let (name, value) = pair.split_once('=').ok_or_else(wrong)?;
-                words.extend([name, value]);
-            }
-            wish(target, &words)
-        }
-    }
 }
 
 pub(super) fn form(options: &Form) -> CallResult {

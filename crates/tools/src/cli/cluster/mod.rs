@@ -5,6 +5,7 @@ pub(super) mod add;
 mod blocked;
 mod ca;
 mod change;
+mod config;
 pub(super) mod document;
 pub(super) mod node_file;
 mod ports;
@@ -44,9 +45,8 @@ pub(super) enum ClusterCommand {
     Recover(change::Recover),
     /// Continue with the surviving nodes after most voters were permanently lost.
     RecoverMajority(change::RecoverMajority),
-    /// Show or change the cluster's settings.
-    #[command(subcommand)]
-    Config(change::Config),
+    /// Show or change the settings of all nodes.
+    Config(config::ConfigOptions),
     /// Form a cluster without waiting for unreachable seeds.
     Form(change::Form),
     /// Create the cluster's certificate authority and certificates for its nodes.
@@ -84,7 +84,7 @@ pub(super) fn run(options: &ClusterCommand) -> ExitCode {
         ClusterCommand::Forget(options) => change::forced("FORGET", options),
         ClusterCommand::Recover(options) => change::recover(options),
         ClusterCommand::RecoverMajority(options) => change::recover_majority(options),
-        ClusterCommand::Config(options) => change::config(options),
+        ClusterCommand::Config(options) => config::run(options),
         ClusterCommand::Form(options) => change::form(options),
     };
     match done {

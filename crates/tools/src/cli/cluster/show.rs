@@ -1,7 +1,7 @@
 //! Formats a cluster's status for people: a summary, a table of nodes, and moves. Pure, except for
 //! the query itself.
 
-use super::document::{Move, Node, Plan, Settings, Status, read};
+use super::document::{Move, Node, Plan, Status, read};
 use super::{print, usage};
 use crate::cli::client::{CallError, Target};
 use crate::config::plural;
@@ -336,17 +336,6 @@ fn swaps(plan: &Plan) -> String {
         text.push('\n');
         table(&head.map(|name| (name, Side::Left)), &rows.collect::<Vec<_>>(), &mut text);
     }
-    text
-}
-
-/// The cluster's settings as a table.
-pub(super) fn settings(settings: &Settings) -> String {
-    let fixed = |name: &String| if settings.fixed.contains(name) { "fixed" } else { "" };
-    let row =
-        |(name, value): (&String, &String)| vec![name.clone(), value.clone(), fixed(name).into()];
-    let rows: Vec<Vec<String>> = settings.settings.iter().map(row).collect();
-    let mut text = String::new();
-    table(&[("setting", Side::Left), ("value", Side::Left), ("", Side::Left)], &rows, &mut text);
     text
 }
 

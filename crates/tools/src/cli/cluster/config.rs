@@ -1,0 +1,176 @@
+//! `cluster config`: shows and changes the settings of a whole cluster.
+
+use super::change::wish;
+use super::document::read;
+use super::show::{Side, table};
+use super::{CallResult, print};
+use crate::cli::client::{CallError, Target};
+use crate::config::shared;
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+/// Options of `config`. Without a subcommand, it shows all settings.
+#[derive(Args, Clone, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(in crate::cli) struct ConfigOptions {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Command {
+    /// Show settings, their sources, and the nodes that have other values (the default).
+    Get {
+        /// Names of settings [default: all].
+        names: Vec<String>,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Change settings on all present and future nodes.
+    Set {
+        /// Settings such as memory.policy=noeviction or moves_max=32. Redis's names work too.
+        #[arg(required = true, value_name = "NAME=VALUE")]
+        pairs: Vec<String>,
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Return settings to their defaults.
+    Unset {
+        /// Names of settings.
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        change: Change,
+    },
+}
+
+#[derive(Args, Clone, Debug)]
+struct Change {
+    /// Make the change even if you could not connect afterwards.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// The reply to CRABCACHE SETTINGS NODES. Older nodes report only `settings` and `fixed`.
+#[derive(Deserialize)]
+struct Report {
+    settings: BTreeMap<String, String>,
+    fixed: Vec<String>,
+    #[serde(default)]
+    sources: Vec<Row>,
+    #[serde(default)]
+    no_reply: Vec<u64>,
+}
+
+#[derive(Deserialize)]
+struct Row {
+    name: String,
+    value: String,
+    source: String,
+    nodes: Vec<NodeValue>,
+}
+
+#[derive(Deserialize)]
+struct NodeValue {
+    node: u64,
+    value: String,
+    source: String,
+}
+
+pub(super) fn run(options: &ConfigOptions) -> CallResult {
+    match &options.command {
+        None => get(&[], &options.target),
+        Some(Command::Get { names, target }) => get(names, target),
+        Some(Command::Set { pairs, change }) => {
+            let wrong = |pair| CallError::Other(format!("{pair}: expected NAME=VALUE"));
+            let pairs = pairs.iter().map(|pair| pair.split_once('=').ok_or_else(|| wrong(pair)));
+            change.send(&pairs.collect::<Result<Vec<_>, _>>()?)
+        }
+        Some(Command::Unset { names, change }) => {
+            change.send(&Vec::from_iter(names.iter().map(|name| ("unset", name.as_str()))))
+        }
+    }
+}
+
+impl Change {
+    fn send(&self, pairs: &[(&str, &str)]) -> CallResult {
+        let mut words = vec!["SETTINGS"];
+        words.extend(pairs.iter().flat_map(|(name, value)| [*name, *value]));
+        words.extend(self.force.then_some("FORCE"));
+        wish(&self.target, &words)
+    }
+}
+
+fn get(names: &[String], target: &Target) -> CallResult {
+    let answer = match target.ask(&["SETTINGS", "NODES"]) {
+        Err(CallError::Refused(why)) if why.contains("name-value pairs") => {
+            target.ask(&["SETTINGS"])
+        }
+        answer => answer,
+    }?;
+    let Report { settings, fixed, sources: mut rows, no_reply } = read(&answer)?;
+    if rows.is_empty() {
+        rows.extend(settings.into_iter().map(|(name, value)| {
+            let source = if fixed.contains(&name) { "fixed" } else { "cluster" }.into();
+            Row { name, value, source, nodes: Vec::new() }
+        }));
+    }
+    let selected: Vec<&Row> = match names {
+        [] => rows.iter().collect(),
+        names => names.iter().map(|name| find(&rows, name)).collect::<Result<_, _>>()?,
+    };
+    print(&if target.json { format!("{answer}\n") } else { text(&selected, &no_reply) });
+    Ok(())
+}
+
+fn find<'r>(rows: &'r [Row], name: &str) -> Result<&'r Row, CallError> {
+    let key = shared::find(name).map(|key| key.name);
+    let names = [Some(name), name.strip_prefix("cluster."), key];
+    rows.iter().find(|row| names.contains(&Some(row.name.as_str()))).ok_or_else(|| {
+        let known: Vec<&str> = rows.iter().map(|row| row.name.as_str()).collect();
+        CallError::Other(match key {
+            Some(key) => format!("{key} is a setting of each node: read it with CONFIG GET"),
+            None => format!("unknown setting {name}; available settings: {}", known.join(", ")),
+        })
+    })
+}
+
+fn text(rows: &[&Row], no_reply: &[u64]) -> String {
+    let cells = |row: &&Row| {
+        vec![printable(&row.name), printable(&row.value), printable(&row.source), differences(row)]
+    };
+    let has_differences = rows.iter().any(|row| !row.nodes.is_empty());
+    let head = ["setting", "value", "source", if has_differences { "on some nodes" } else { "" }];
+    let mut text = String::new();
+    table(&head.map(|name| (name, Side::Left)), &Vec::from_iter(rows.iter().map(cells)), &mut text);
+    for node in no_reply {
+        let _ = writeln!(text, "  node {node} did not reply, so its own values are missing");
+    }
+    text
+}
+
+/// For example `nodes 1, 2: 5ms (file); node 3: 1s (CONFIG SET)`.
+fn differences(row: &Row) -> String {
+    let mut groups: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for NodeValue { node, value, source } in &row.nodes {
+        groups.entry((value, source)).or_default().push(node.to_string());
+    }
+    let describe = |((value, source), nodes): ((&String, &String), Vec<String>)| {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        format!("{noun} {}: {} ({})", nodes.join(", "), printable(value), printable(source))
+    };
+    groups.into_iter().map(describe).collect::<Vec<_>>().join("; ")
+}
+
+fn printable(text: &str) -> String {
+    match text.is_empty() || text.contains(char::is_control) {
+        true => format!("{text:?}"),
+        false => text.to_owned(),
+    }
+}

@@ -1,0 +1,218 @@
+//! Puts the cluster's shared settings into force on this node, and keeps its copy of them current.
+
+use super::Server;
+use crate::config::Config;
+use crate::config::shared::{self, StoredCopy, Values};
+use crate::limits::operators::SHARED_SETTINGS_RETRY_MS;
+use cluster::control::{ControlCommand, Outcome, Rejection, SharedChange, SharedSettings};
+use cluster::published::Published;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+/// What a node knows of its cluster's shared settings.
+#[derive(Default)]
+pub(super) struct SharedState {
+    /// The latest ones, with the cluster's ID; `None` before the node has joined.
+    decided: watch::Sender<Option<(String, Arc<SharedSettings>)>>,
+    /// The version that is in force.
+    applied: watch::Sender<Option<u64>>,
+}
+
+/// A node's reply to [`PeerQuery::Settings`](super::peers::PeerQuery::Settings).
+#[derive(Serialize, Deserialize)]
+pub(super) struct NodeSettings {
+    /// The version of the shared settings that is in force.
+    pub(super) version: u64,
+    /// The node's value of each shared setting.
+    pub(super) values: BTreeMap<String, NodeValue>,
+}
+
+/// One setting on one node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct NodeValue {
+    pub(super) value: String,
+    pub(super) source: String,
+    /// Whether the value overrides the cluster's.
+    pub(super) is_local: bool,
+}
+
+/// Applies the node's copy of the shared settings to the configuration with which it starts.
+///
+/// # Errors
+/// The file and the reason, if the copy cannot be read.
+pub fn restore_shared_settings(config: &mut Config) -> Result<StoredCopy, String> {
+    if !config.cluster.enabled || config.data.dir.as_os_str().is_empty() {
+        return Ok(StoredCopy::default());
+    }
+    let copy = StoredCopy::read(&config.data.dir)?;
+    shared::apply(config, &copy.values, |_| false);
+    Ok(copy)
+}
+
+impl Server {
+    /// Passes the cluster's settings on to [`Server::maintain_shared_settings`], since applying
+    /// them waits for shards. Returns false while a node that has just started does not obey them.
+    pub fn follow_shared_settings(&self, published: &Published) -> bool {
+        let (own, state) = (&self.shared_settings, &published.state);
+        // Before the node is registered, its state may be older than its copy.
+        if published.me.is_none() {
+            return true;
+        }
+        own.decided.send_if_modified(|decided| {
+            let is_new = decided.as_ref().is_none_or(|(_, it)| it.version != state.shared.version);
+            if is_new {
+                *decided = Some((state.cluster.0.to_string(), state.shared.clone()));
+            }
+            is_new
+        });
+        state.shared.version == 0 || own.applied.borrow().is_some()
+    }
+
+    /// Changes whenever another version of the shared settings has come into force.
+    pub fn applied_shared_settings(&self) -> watch::Receiver<Option<u64>> {
+        self.shared_settings.applied.subscribe()
+    }
+
+    /// Follows the cluster's settings forever. `copy` is what the node has started with. A slow disk
+    /// delays only the copy.
+    pub async fn maintain_shared_settings(self: Arc<Server>, copy: StoredCopy) {
+        tokio::join!(self.keep_applied(&copy), self.keep_stored(&copy));
+    }
+
+    async fn keep_applied(self: &Arc<Server>, copy: &StoredCopy) {
+        let own = &self.shared_settings;
+        let mut decided = own.decided.subscribe();
+        decided.mark_changed();
+        while decided.changed().await.is_ok() {
+            let Some((cluster, settings)) = decided.borrow_and_update().clone() else { continue };
+            let values = match is_to_import(copy, &cluster, &settings) {
+                true => copy.values.clone(),
+                false => settings.values(),
+            };
+            let (server, version, before) = (self.clone(), settings.version, *own.applied.borrow());
+            let is_newer =
+                move |name: &str| before.is_some_and(|it| settings.is_set_since(name, it));
+            if spawn_blocking(move || server.apply_shared(&values, is_newer)).await.is_ok() {
+                own.applied.send_replace(Some(version));
+            }
+        }
+    }
+
+    fn apply_shared(&self, values: &Values, is_newer: impl Fn(&str) -> bool) {
+        let _turn = self.changing_config.lock();
+        let now = self.config.lock().clone();
+        let mut next = now.clone();
+        for name in shared::apply(&mut next, values, is_newer) {
+            tracing::warn!(name, "ignoring a cluster setting that this release cannot read");
+        }
+        if next == now {
+            self.config.lock().given = next.given;
+            return;
+        }
+        self.limit_to_node(&now, &mut next);
+        for key in shared::keys().filter(|key| key.get(&now) != key.get(&next)) {
+            let value = shared::text(key, &next);
+            tracing::info!(name = key.name, value, "applying a cluster setting");
+        }
+        if let Err(reason) = self.configure_audit(&now, &next) {
+            tracing::warn!(reason, "cannot apply the cluster's audit level");
+            next.audit = now.audit.clone();
+        }
+        self.install(&next);
+    }
+
+    async fn keep_stored(&self, first: &StoredCopy) {
+        let mut decided = self.shared_settings.decided.subscribe();
+        let (mut stored, mut last_error) = (first.clone(), None);
+        decided.mark_changed();
+        while decided.changed().await.is_ok() {
+            let Some((cluster, settings)) = decided.borrow_and_update().clone() else { continue };
+            let done = match is_to_import(first, &cluster, &settings) {
+                true => self.import_shared(&first.values).await,
+                false => {
+                    let copy = StoredCopy { cluster: Some(cluster), values: settings.values() };
+                    self.store_shared(copy, &mut stored).await
+                }
+            };
+            if let Err(reason) = done {
+                if last_error.replace(reason.clone()).as_ref() != Some(&reason) {
+                    tracing::warn!(reason, "cannot store the cluster's settings; retrying");
+                }
+                tokio::time::sleep(Duration::from_millis(SHARED_SETTINGS_RETRY_MS)).await;
+                decided.mark_changed();
+            }
+        }
+    }
+
+    async fn store_shared(&self, copy: StoredCopy, stored: &mut StoredCopy) -> Result<(), String> {
+        let directory = self.config.lock().data.dir.clone();
+        let is_unused = copy.values.is_empty() && stored.values.is_empty();
+        if directory.as_os_str().is_empty() || is_unused || copy == *stored {
+            return Ok(());
+        }
+        let write = move || copy.write(&directory).map(|()| copy);
+        *stored = spawn_blocking(write).await.map_err(|error| error.to_string())??;
+        Ok(())
+    }
+
+    /// Proposes the values until the cluster has shared settings, from this node or another.
+    async fn import_shared(&self, values: &Values) -> Result<(), String> {
+        let admin = self.shared.others.admin.get().ok_or("the node is still starting")?;
+        let shared: SharedChange =
+            values.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+        loop {
+            let state = admin.published().state.clone();
+            if state.shared.version > 0 {
+                return Ok(());
+            }
+            let (shared, at) = (shared.clone(), Some(state.revision));
+            match admin.propose(ControlCommand::Configure { shared, settings: None, at }).await? {
+                Outcome::Done => return Ok(()),
+                Outcome::Rejected(Rejection::Revision) => {
+                    tokio::time::sleep(Duration::from_millis(SHARED_SETTINGS_RETRY_MS)).await;
+                }
+                outcome => return Err(format!("the cluster refused them: {outcome:?}")),
+            }
+        }
+    }
+
+    /// The values in force on this node.
+    pub(super) fn node_settings(&self) -> NodeSettings {
+        let version = self.shared_settings.applied.borrow().unwrap_or(0);
+        let config = self.config.lock();
+        let entry = |key| {
+            let (value, source) = (shared::text(key, &config), shared::source(key, &config));
+            NodeValue { value, source: source.name().into(), is_local: source.is_local() }
+        };
+        let values = shared::keys().map(|key| (key.name.to_owned(), entry(key))).collect();
+        NodeSettings { version, values }
+    }
+
+    /// Why this node could not obey a change. `values` are all shared settings after that change.
+    pub(super) fn refusal_of_shared(&self, values: &Values, names: &[String]) -> Option<String> {
+        let now = self.config.lock().clone();
+        let is_named = |name: &str| names.iter().any(|named| named == name);
+        let mut next = now.clone();
+        shared::apply(&mut next, values, is_named);
+        // The default is lowered to what the node can serve, as at its start.
+        if !(is_named(MAX_CLIENTS) && values.contains_key(MAX_CLIENTS)) {
+            next.server.max_clients = now.server.max_clients;
+        }
+        match self.check(&now, &next) {
+            Err((name, reason)) => Some(format!("{name}: {reason}")),
+            Ok(()) => next.check_guard().err().map(|error| error.to_string()),
+        }
+    }
+}
+
+const MAX_CLIENTS: &str = "server.max_clients";
+
+/// Whether the cluster is new, and is to continue with the settings in the node's copy.
+fn is_to_import(copy: &StoredCopy, cluster: &str, settings: &SharedSettings) -> bool {
+    let is_foreign = copy.cluster.as_ref().is_some_and(|id| id != cluster);
+    settings.version == 0 && !copy.values.is_empty() && !is_foreign
+}
