@@ -1,6 +1,7 @@
 //! `cluster status` reports what clients experience, and shows every node and database.
 
 use serde_json::Value;
+use testkit::dashboard::Browser;
 use testkit::disk::Disk;
 use testkit::nodes::{Nodes, answered};
 use testkit::{Client, eventually};
@@ -26,6 +27,31 @@ fn until_status(nodes: &Nodes, exit_code: i32, parts: &[&str]) {
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         done.status.code() == Some(exit_code) && parts.iter().all(|part| text.contains(part))
     });
+}
+
+#[test]
+fn first_start_warns_of_nothing_but_a_node_that_loses_its_cluster_does() {
+    let mut nodes = Nodes::prepare(3, &[], (0, ""));
+    for number in 1..=2 {
+        nodes.start_one(number);
+        eventually("a node that waits for seeds", || {
+            nodes.said(number).contains("waiting for seed")
+        });
+    }
+    nodes.start_one(3);
+    nodes.until_well();
+    for number in 1..=3 {
+        let log = nodes.said(number);
+        // That limit depends on the machine.
+        let mut lines = log.lines().filter(|line| !line.contains("the open file limit"));
+        assert!(!lines.any(|line| line.contains("WARN") || line.contains("ERROR")), "{log}");
+        let events = Browser::new(nodes.http_port(number)).get("/v1/events").json();
+        let is_notice = |event: &Value| event["level"] == "notice";
+        assert!(events.as_array().expect("events").iter().all(is_notice), "{events}");
+    }
+    (2..=3).for_each(|number| nodes.kill(number));
+    let is_warning = |line: &str| line.contains("WARN") && line.contains("is not in sync");
+    eventually("a warning", || nodes.said(1).lines().any(is_warning));
 }
 
 #[test]

@@ -96,6 +96,8 @@ pub const CONTROL_SEEK_MS: u64 = 200;
 pub const CONTROL_LOST_MS: u64 = 1000;
 /// Time without a lease, although a leader is known, after which a node reports it.
 pub const CONTROL_UNLED_MS: u64 = 3000;
+/// Time for a starting node to find its cluster, before it warns that it has not.
+pub const CONTROL_START_MS_MAX: u64 = 20_000;
 /// How long the first leader waits for all seeds to say who they are before it begins without.
 pub const CONTROL_FORM_MS_MAX: u64 = 5000;
 /// Longest wait for a node to report its history, or its groups, users and function libraries.
@@ -179,6 +181,8 @@ pub const PEER_CALLS_MAX: u32 = 1024;
 pub const PEER_STREAMS_MAX: u32 = 64;
 /// Most connections for single calls from nodes that know only an address.
 pub const PEER_VISITS_MAX: usize = 64;
+/// Attempts to get a node's new certificate before its connections with an old one are closed.
+pub const PEER_RECHECK_DIALS_MAX: u32 = 3;
 /// Datagrams that wait to be sent or handled; the oldest are dropped first.
 pub const PEER_DATAGRAM_BYTES_MAX: usize = 256 * 1024;
 /// Requested buffer size of a socket, for each direction.

@@ -11,7 +11,10 @@ use super::types::MemberStore;
 use super::{ControlError, codec};
 use crate::clock;
 use crate::limits::scale::{DISCOVERY_ALL_MAX, DISCOVERY_SAMPLE, DISCOVERY_SLOWDOWN};
-use crate::limits::{CONTROL_LOST_MS, CONTROL_PROPOSAL_MS_MAX, CONTROL_SEEK_MS, CONTROL_UNLED_MS};
+use crate::limits::{
+    CONTROL_LOST_MS, CONTROL_PROPOSAL_MS_MAX, CONTROL_SEEK_MS, CONTROL_START_MS_MAX,
+    CONTROL_UNLED_MS,
+};
 use crate::logging;
 use cluster::control::{ControlCommand, Outcome, Rejection};
 use cluster::features::SCALE_PROTOCOL;
@@ -39,8 +42,8 @@ const UNLED: &str = "a leader is known, but this node cannot get a lease: a quor
 /// Keeps this node in its cluster, for ever.
 pub(super) async fn keep(core: Arc<Core>) {
     let mut changes = core.shared.changes();
-    let mut warned = false;
-    let mut led = now();
+    let (began, mut has_joined) = (now(), false);
+    let mut led = began;
     loop {
         let published = core.shared.get();
         if core.shared.lease_ok() || core.shared.is_withdrawn() || published.leader.is_none() {
@@ -59,7 +62,7 @@ pub(super) async fn keep(core: Arc<Core>) {
                 core.learn_of_removal().await;
             }
             core.shared.trouble(unled);
-            if !std::mem::replace(&mut warned, true) {
+            if !std::mem::replace(&mut has_joined, true) {
                 core.warn_of_ignored();
             }
             core.register_weight().await;
@@ -79,7 +82,11 @@ pub(super) async fn keep(core: Arc<Core>) {
         };
         let published = core.shared.get();
         if published.me.is_none() || published.leader.is_none() {
-            core.shared.trouble(trouble.or(unled));
+            let is_starting = !has_joined && now().since(began) < CONTROL_START_MS_MAX;
+            match trouble.or(unled) {
+                Some(reason) if is_starting => core.shared.waiting(reason),
+                trouble => core.shared.trouble(trouble),
+            }
         }
         // Not all at once.
         let wait_ms = CONTROL_SEEK_MS / 2 + clock::random_u64() % CONTROL_SEEK_MS;

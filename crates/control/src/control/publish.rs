@@ -38,6 +38,8 @@ pub(super) struct Shared {
     ending: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// Whether a majority of the voters is heard.
     majority: AtomicBool,
+    /// Whether the published problem came from [`Shared::waiting`], and so has caused no warning.
+    is_waiting: AtomicBool,
     pub(super) impairments: Mutex<ImpairmentReports>,
     pub(super) empty_groups: Mutex<GroupSet>,
     /// The latest census while this node has no lease.
@@ -65,6 +67,7 @@ impl Shared {
             empty_groups: Mutex::default(),
             census: Mutex::default(),
             majority: AtomicBool::new(false),
+            is_waiting: AtomicBool::new(false),
             impairments: Mutex::default(),
         }
     }
@@ -83,11 +86,21 @@ impl Shared {
 
     /// Sets the current problem, or none. It is published and logged only if it changes.
     pub(super) fn trouble(&self, trouble: Option<String>) {
-        if self.published.load().trouble != trouble {
+        let was_waiting = self.is_waiting.swap(false, Ordering::Relaxed);
+        if was_waiting || self.published.load().trouble != trouble {
             if let Some(reason) = &trouble {
                 logging::warn!(reason, "this node is not in sync with the cluster");
             }
             self.update(|published| published.trouble = trouble);
+        }
+    }
+
+    /// Like [`Shared::trouble`] without a warning, for a node that has only just started.
+    pub(super) fn waiting(&self, reason: String) {
+        if self.published.load().trouble.as_ref() != Some(&reason) {
+            logging::info!(reason, "this node has not joined its cluster yet");
+            self.is_waiting.store(true, Ordering::Relaxed);
+            self.update(|published| published.trouble = Some(reason));
         }
     }
 
