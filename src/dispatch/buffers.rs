@@ -3,7 +3,7 @@
 //! left, so that the memory never runs out and the last connection still gets some. Knows no
 //! connection.
 
-use super::NodeContext;
+use super::{HeldBytes, NodeContext};
 use crate::command::Arg;
 use crate::limits::{
     BUFFERS_ANSWER_BYTES_MIN, BUFFERS_ANSWER_PART, BUFFERS_BYTES_MIN, BUFFERS_BYTES_UNBOUNDED,
@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Default)]
 pub struct Buffers {
     used: AtomicU64,
+    /// What the node holds for the clients of other nodes, which has a limit of its own.
+    pub(crate) for_peers: HeldBytes,
 }
 
 /// Memory that commands and replies do not use yet.

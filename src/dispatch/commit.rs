@@ -1,7 +1,7 @@
 //! Decides when the replies of a batch may be sent: after the log and, in synchronous groups, the
 //! replicas have what they depend on, and only if the node has kept its lease.
 
-use super::{ClientSession, ClusterView, Dispatch, NodeContext, ReplyState};
+use super::{ClientSession, ClusterView, Dispatch, Held, NodeContext, ReplyState};
 use crate::clock;
 use crate::limits::{COMMIT_WAIT_MS_MAX, FORWARD_CALL_MS_MAX};
 use crate::wal::log::Log;
@@ -22,6 +22,8 @@ pub struct ReplyCondition {
     wrote: bool,
     /// When the first batch began, in monotonic nanoseconds.
     began_nanos: u64,
+    /// Counts the reply of another node's script, until this condition is merged or dropped.
+    pub(super) held: Option<Box<Held>>,
 }
 
 #[derive(Debug, Default)]
@@ -176,7 +178,7 @@ impl ReplyCondition {
     /// The condition of a batch that begins at this monotonic time and has done nothing yet.
     #[inline]
     pub(crate) fn new(began_nanos: u64) -> ReplyCondition {
-        ReplyCondition { waits: None, wrote: false, began_nanos }
+        ReplyCondition { waits: None, wrote: false, began_nanos, held: None }
     }
 
     /// Adds the condition of a later batch.

@@ -11,9 +11,9 @@
 
 use super::caller::NOT_FORWARDED;
 use super::{
-    Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, NodeContext,
-    NotExecuted, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup, WorkerParts,
-    exec_aborted, has_woken_clients,
+    Admission, Answer, Caller, ClientSession, Dispatch, Elsewhere, ExecutedAt, HeldBytes,
+    NodeContext, NotExecuted, Origin, Plan, Queue, ReplyCondition, Retry, Rules, Tally, Wakeup,
+    WorkerParts, exec_aborted, has_woken_clients,
 };
 use crate::clock;
 use crate::command::parse::parse;
@@ -104,8 +104,16 @@ impl RemoteRequest<'_> {
         worker: Option<WorkerParts<'_>>,
         client: &mut dyn ClientSession,
     ) -> Result<RemoteReplies, Undone> {
+        // Many scripts may have been admitted before the first one has a reply, which then waits
+        // for another thread. So their replies are limited and counted here, on the worker.
+        let is_script_of_peer = worker.is_some() && self.caller.origin == Origin::Peer;
+        let held = is_script_of_peer.then_some(&node.buffers.for_peers);
+        if held.is_some_and(HeldBytes::is_full) {
+            return Err(Undone::Paused);
+        }
         let mut scratch = SCRATCH.take().unwrap_or_default();
-        let executed = self.execute_with(&mut scratch, node, worker, client)?;
+        let mut executed = self.execute_with(&mut scratch, node, worker, client)?;
+        executed.condition.held = held.map(|held| Box::new(held.add(executed.replies.len())));
         if self.commands.len().max(executed.replies.len()) <= FORWARD_SPARE_BYTES_MAX {
             scratch.args.clear();
             scratch.ends.clear();

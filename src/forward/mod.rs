@@ -5,7 +5,6 @@
 mod channels;
 mod client;
 mod direct;
-mod held;
 mod keys;
 mod queue;
 mod receive;

@@ -7,14 +7,13 @@
 //!
 //! See `reports` for what may precede and follow these.
 
-use super::held::HeldBytes;
 use super::reports::{Feeds, put_slow, take_header, take_reply_limit, take_trace};
 use super::waiters::WaitServer;
 use super::{ClusterAccess, channels};
 use crate::acl::UserId;
 use crate::dispatch::{
-    Caller, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest, ReplyCondition,
-    WakeupBudget, needs_worker, primary_wait_ms,
+    Caller, HeldBytes, NoSession, NodeContext, Origin, RemoteReplies, RemoteRequest,
+    ReplyCondition, WakeupBudget, needs_worker, primary_wait_ms,
 };
 use crate::engine::Prefetcher;
 use crate::limits::{
@@ -54,13 +53,8 @@ impl ForwardServer {
     pub fn new(access: Arc<dyn ClusterAccess>) -> ForwardServer {
         let waiters = Arc::new(WaitServer::new(access.clone()));
         let all_keys = Semaphore::new(FORWARD_SPACES_MAX);
-        ForwardServer {
-            access,
-            all_keys,
-            waiters,
-            held: HeldBytes::default(),
-            feeds: OnceLock::new(),
-        }
+        let held = access.node().buffers.for_peers.clone();
+        ForwardServer { access, all_keys, waiters, held, feeds: OnceLock::new() }
     }
 
     /// Lets requests and replies carry reports. Call it before commands are forwarded.

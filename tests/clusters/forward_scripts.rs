@@ -1,9 +1,15 @@
 //! Scripts on keys of another node, over real links: the node that leads the slot runs them.
 
+use crate::cluster_world::World;
 use crate::forward::{HIGH, LOW, linked};
+use bytes::Bytes;
 use cluster::database::DATABASES_PROTOCOL;
+use cluster::message::{Forward, Forwarded, ForwardedCaller, Message, Undone};
+use crabcache::limits::FORWARD_HELD_BYTES_MAX;
+use futures_util::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use testkit::resp;
 
 const ADD: &str = "return redis.call('INCRBY', KEYS[1], ARGV[1])";
 /// SHA1 of [`ADD`].
@@ -100,4 +106,58 @@ fn a_pause_of_writes_lets_read_only_scripts_pass() {
     client.check(&["CLIENT", "PAUSE", "600000", "WRITE"], "+OK\r\n");
     client.check(&["EVAL", "#!lua flags=no-writes\nreturn 7", "1", HIGH], ":7\r\n");
     client.check(&["CLIENT", "UNPAUSE"], "+OK\r\n");
+}
+
+/// The body of a call that forwards a script.
+fn call_of(words: &[&str]) -> Bytes {
+    let forward = Forward {
+        resp3: false,
+        readonly: false,
+        caller: ForwardedCaller::default(),
+        groups: None,
+        transaction: true,
+        request: &resp(words),
+    };
+    let mut message = Vec::new();
+    Message::Forward(forward).encode(&mut message);
+    [&(message.len() as u32).to_le_bytes()[..], &message].concat().into()
+}
+
+#[test]
+fn no_script_runs_while_unsent_replies_fill_the_budget() {
+    const COUNT: usize = 64;
+    let world = World::start(1, &[]);
+    let (shared, mut client) = (&world.nodes[0].shared, world.connect(0));
+    let value = "v".repeat(FORWARD_HELD_BYTES_MAX / COUNT);
+    client.check(&["SET", "{a}value", &value], "+OK\r\n");
+    let source = "redis.call('INCR', KEYS[1]) return redis.call('GET', KEYS[2])";
+    let call = call_of(&["EVAL", source, "2", "{a}runs", "{a}value"]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(async {
+        let (server, mut unsent) = (crabcache::node::forward::server(shared), Vec::new());
+        for attempt in 0.. {
+            assert!(attempt < 10 * COUNT, "only {} replies are unsent", unsent.len());
+            let mut answer = server.answer(call.clone());
+            // The worker is rarely so fast that the reply is there at once.
+            if (&mut answer).now_or_never().is_none() {
+                unsent.push(answer);
+            }
+            shared.inboxes.all_have_turned().await;
+            if unsent.len() == COUNT {
+                break;
+            }
+        }
+        let runs = client.number(&["INCRBY", "{a}runs", "0"]);
+        let reply = server.answer(call.clone()).await.expect("a reply");
+        assert!(reply.len() < value.len(), "the script has run");
+        let paused = Message::Forwarded(Forwarded::Undone(Undone::Paused));
+        assert_eq!(Message::decode(&reply[4..]), Ok(paused));
+        assert_eq!(client.number(&["INCRBY", "{a}runs", "0"]), runs);
+
+        for answer in unsent.split_off(COUNT - 1).into_iter().chain([server.answer(call)]) {
+            assert!(answer.await.expect("a reply").len() > value.len());
+        }
+        drop(unsent);
+        assert!(server.is_idle());
+    });
 }

@@ -4,8 +4,8 @@
 
 use super::{LONG_REPLIES, PRIORITY, REQUESTS};
 use crate::clock;
+use crate::dispatch::Held;
 use crate::forward::ForwardServer;
-use crate::forward::held::Held;
 use crate::forward::server::put;
 use crate::limits::{
     AHEAD_CONNECTIONS_MAX, FORWARD_CHANNEL_QUEUE_BYTES_MAX, FORWARD_FRAME_BYTES_MAX,

@@ -1,17 +1,18 @@
 //! Counts the memory that a node holds for the requests of other nodes: waiting requests, held
-//! replies, and long replies until they are delivered.
+//! replies, those of scripts from when they end, and long replies until they are delivered.
 
 use crate::limits::{FORWARD_HELD_BYTES_MAX, FORWARD_REPLY_BYTES_MAX};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The total of a node, however many lanes it has.
-#[derive(Default)]
-pub(super) struct HeldBytes(Arc<AtomicUsize>);
+/// The total of a node, however many lanes it has. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HeldBytes(Arc<AtomicUsize>);
 
 /// Counts some bytes until it is dropped.
-pub(super) struct Held(Arc<AtomicUsize>, usize);
+#[derive(Debug)]
+pub(crate) struct Held(Arc<AtomicUsize>, usize);
 
 struct HeldReply {
     reply: Vec<u8>,
@@ -20,23 +21,23 @@ struct HeldReply {
 
 impl HeldBytes {
     /// A huge value counts only in part, so that it alone does not stop all other requests.
-    pub(super) fn add(&self, bytes: usize) -> Held {
+    pub(crate) fn add(&self, bytes: usize) -> Held {
         let bytes = bytes.min(FORWARD_REPLY_BYTES_MAX);
         self.0.fetch_add(bytes, Relaxed);
         Held(self.0.clone(), bytes)
     }
 
     /// Counts a reply until its last part is dropped. QUIC keeps a part until it is acknowledged.
-    pub(super) fn until_dropped(&self, reply: Vec<u8>) -> Bytes {
+    pub(crate) fn until_dropped(&self, reply: Vec<u8>) -> Bytes {
         Bytes::from_owner(HeldReply { _held: self.add(reply.len()), reply })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.load(Relaxed) == 0
     }
 
     /// Whether further requests are refused.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.0.load(Relaxed) >= FORWARD_HELD_BYTES_MAX
     }
 }
