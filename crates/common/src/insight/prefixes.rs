@@ -272,6 +272,23 @@ mod tests {
         }
     }
 
+    /// The bound that the documentation states, for the longest names with the most segments.
+    #[test]
+    fn a_full_table_takes_less_than_190_kb() {
+        fn bytes(node: &Node) -> usize {
+            let own = node.text.len() + node.counts.as_ref().map_or(0, |_| size_of::<Counts>());
+            let children: usize = node.children.iter().map(bytes).sum();
+            own + node.children.capacity() * size_of::<Node>() + children
+        }
+        let key = |i: u64| {
+            let delimiter = [':', '/', '|'][i as usize % 3];
+            format!("{}{delimiter}{}:{}:rest", word(i / 3 % 128), word(i), "x".repeat(54))
+        };
+        let table = table((0..2000).map(key));
+        assert_eq!(table.rows, TABLE_ROWS_MAX);
+        assert!((170_000..190_000).contains(&bytes(&table.root)), "{}", bytes(&table.root));
+    }
+
     #[test]
     fn a_million_binary_prefixes_stay_within_the_bounds() {
         fn nodes(node: &Node) -> usize {
