@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{self, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 use testkit::import::Run;
 use testkit::nodes::{Nodes, check_answered};
 use testkit::replies::Reply;
-use testkit::{Client, Node, Redis, binary, dataset, eventually, require_program, variable};
+use testkit::{Client, Node, Redis, binary, dataset, eventually, ports, require_program, variable};
 
 const KEYS: usize = 1000;
 const DATABASES: &[u8] = &[0, 3, 16];
@@ -139,6 +142,8 @@ fn cluster_is_rebuilt_from_a_backup() {
     // This gives the pinned databases a later epoch than a new cluster's first.
     old.operate(1, &["move", "--db", "16", "--to", "2"]);
     old.operate(1, &["config", "set", "linger=7s", "balance=advise"]);
+    old.operate(1, &["config", "set", "memory.max_items=3800", "memory.max_memory=128MiB"]);
+    old.operate(1, &["config", "set", "guard.allow=192.0.2.0/24", "guard.rate_per_address=90000"]);
     let settings = |nodes: &Nodes| nodes.try_operate(1, &["config", "get"]).stdout;
     let old_settings = settings(&old);
     check_answered(&mut old.plain(1), &["ACL", "SETUSER", dataset::USER, "+fcall"], "+OK\r\n");
@@ -172,13 +177,53 @@ fn cluster_is_rebuilt_from_a_backup() {
         check_answered(&mut client, &["FCALL", "dataset_answer", "0"], ":42\r\n");
     }
 
-    // One node is too few for a synchronous database, but takes everything else.
-    let (small, file) = (Nodes::start(1, &[]), saved.path().join("monday.crab"));
-    let (file, port) = (file.to_string_lossy(), small.port(1).to_string());
-    Run::of(&["import", &file, "--users", "--settings", "-a", &port])
-        .expect(1, &["setting 'sync_databases=16'", "fewer active nodes"]);
-    assert!(String::from_utf8_lossy(&settings(&small)).contains("advise"));
+    one_node_takes_the_settings_that_it_can(&saved.path().join("monday.crab").to_string_lossy());
+}
+
+/// One node is too few for a synchronous database, and `guard.allow` excludes the caller.
+fn one_node_takes_the_settings_that_it_can(file: &str) {
+    let port = ports::free_port();
+    let listener = format!("server.listeners=outer 127.0.0.1:{port} proxy");
+    let sets = [&listener, "guard.trusted_proxies=127.0.0.1", "server.protected=false"];
+    let small = Nodes::start(1, &sets);
+    small.operate(1, &["config", "set", "memory.max_items=100", "slowlog.max_len=7"]);
+    let address = proxy_for_remote_client(port);
+    let import =
+        |more: &[&str]| Run::of(&[&["import", file, "--settings", "-a", &address], more].concat());
+    import(&["--users"])
+        .expect(1, &["setting 'sync_databases=16'", "fewer active nodes"])
+        .expect(1, &["setting 'guard.allow=", "lock you out", "config set --force"])
+        .expect(1, &["memory.max_memory is unchanged on node 1", "does not set slowlog.max_len"])
+        .expect_no("evicted");
+    let settings = small.try_operate(1, &["config", "get"]).stdout;
+    let settings = String::from_utf8_lossy(&settings);
+    assert!(["advise", "3800", "90000"].iter().all(|it| settings.contains(it)), "{settings}");
+    assert!(!settings.contains("192.0.2.0"), "{settings}");
     dataset::verify(&mut small.plain(1), DATABASES, KEYS);
+
+    // The restored limit leaves no room for another database.
+    small.operate(1, &["config", "unset", "memory.max_items"]);
+    import(&["--db=3", "--map=3=4"]).expect(1, &["evicted"]);
+}
+
+/// Starts a proxy that reports another client address than loopback, which is always allowed.
+fn proxy_for_remote_client(port: u16) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let forward = |from: &TcpStream, to: &TcpStream| {
+        let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket"));
+        thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let mut node = TcpStream::connect(("127.0.0.1", port)).expect("the node");
+            client.set_nodelay(true).and(node.set_nodelay(true)).expect("open sockets");
+            node.write_all(b"PROXY TCP4 198.51.100.7 127.0.0.1 40000 7001\r\n").expect("the node");
+            forward(&client, &node);
+            forward(&node, &client);
+        }
+    });
+    address
 }
 
 #[test]

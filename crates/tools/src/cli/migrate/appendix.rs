@@ -4,8 +4,9 @@
 use super::MigrateError;
 use super::report::Report;
 use super::server::Server;
+use super::target::Target;
 use crate::cli::client::{ClientError, Reply};
-use crate::cli::cluster::document::{self, Settings};
+use crate::cli::cluster::document::{self, Settings, Wished};
 use crate::wal::backup::{Appendix, quoted};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -58,7 +59,12 @@ impl<'a> Changes<'a> {
         }
         if let Some(settings) = &mut settings {
             let now = document::read::<Settings>(&query(target, ["CRABCACHE", "SETTINGS"])?);
-            let now = now.map_err(|_| target.lost(ClientError::Protocol))?.settings;
+            let Settings { settings: now, fixed } =
+                now.map_err(|_| target.lost(ClientError::Protocol))?;
+            let is_saved = |name: &String| settings.iter().any(|(saved, _)| *saved == name);
+            for name in now.keys().filter(|name| !is_saved(name) && !fixed.contains(name)) {
+                report.note(format!("the backup does not set {name}, which keeps its value"));
+            }
             settings.retain(|(name, value)| now.get(*name) != Some(*value));
         }
         Ok(Changes { users, settings })
@@ -71,13 +77,34 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Applies them, and reports each one that the target refuses.
+    /// Applies the settings that belong before the keys.
+    pub(super) fn apply_storage_settings(
+        &mut self,
+        target: &mut Target,
+        report: &mut Report,
+    ) -> Result<(), MigrateError> {
+        let Some(settings) = &mut self.settings else { return Ok(()) };
+        let storage = Vec::from_iter(settings.extract_if(.., |entry| is_about_storage(*entry)));
+        if !storage.is_empty() {
+            let changed = apply_settings(storage, &mut target.server, report)?;
+            report.note(format!("cluster settings changed before the keys: {changed}"));
+            // The longest value that it accepts may have changed.
+            *target = Target::connect(target.server.endpoint.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Applies the rest, and reports each one that the target refuses. The target refuses a setting
+    /// that would lock this command out, so the users can still follow.
     pub(super) fn apply(
         self,
         target: &mut Server,
         report: &mut Report,
     ) -> Result<(), MigrateError> {
-        self.settings.map_or(Ok(()), |settings| apply_settings(settings, target, report))?;
+        if let Some(settings) = self.settings {
+            let changed = apply_settings(settings, target, report)?;
+            report.note(format!("cluster settings changed: {changed}"));
+        }
         let Some(users) = self.users else { return Ok(()) };
         // Asked first, since the caller may lose its rights. A cluster stores its users by itself.
         let advice = match target.cluster_status()? {
@@ -97,22 +124,27 @@ impl<'a> Changes<'a> {
     }
 }
 
+/// Whether a setting decides which keys the cluster can hold. Applied after the keys, a higher
+/// limit would come too late, and a lower one would evict them unnoticed. All other settings wait,
+/// since they could slow the import down or refuse it.
+fn is_about_storage((name, value): Entry<'_>) -> bool {
+    name.starts_with("memory.")
+        || name.starts_with("databases.")
+        || (name == "server.validation" && value == "relaxed")
+}
+
 /// Settings limit each other, so they are sent together. If the target refuses that, as a smaller
-/// cluster may, they are sent one by one until it accepts no more.
+/// cluster may, they are sent one by one until it accepts no more. Returns how many it took.
 fn apply_settings(
     mut pending: Vec<Entry<'_>>,
     target: &mut Server,
     report: &mut Report,
-) -> Result<(), MigrateError> {
-    let mut set = |entries: &[Entry<'_>]| {
-        let pairs = entries.iter().flat_map(|(name, value)| [name.as_str(), value.as_str()]);
-        send(target, ["CRABCACHE", "SETTINGS"].into_iter().chain(pairs))
-    };
+) -> Result<usize, MigrateError> {
     let (mut changed, mut refusals) = (pending.len(), Vec::new());
-    while !pending.is_empty() && matches!(set(&pending)?, Reply::Error(_)) {
+    while !pending.is_empty() && set(&pending, target, report)?.is_some() {
         let before = std::mem::take(&mut pending);
         for &entry in &before {
-            if let Reply::Error(text) = set(&[entry])? {
+            if let Some(text) = set(&[entry], target, report)? {
                 refusals.push(refusal("setting", &format!("{}={}", entry.0, entry.1), &text));
                 pending.push(entry);
             }
@@ -124,8 +156,25 @@ fn apply_settings(
         }
         refusals.clear();
     }
-    report.note(format!("cluster settings changed: {changed}"));
-    Ok(())
+    Ok(changed)
+}
+
+/// Changes settings together, and passes the target's warnings on. Returns its refusal, if any.
+fn set(
+    entries: &[Entry<'_>],
+    target: &mut Server,
+    report: &mut Report,
+) -> Result<Option<String>, MigrateError> {
+    let pairs = entries.iter().flat_map(|(name, value)| [name.as_str(), value.as_str()]);
+    let reply = send(target, ["CRABCACHE", "SETTINGS"].into_iter().chain(pairs))?;
+    if let Reply::Error(text) = reply {
+        return Ok(Some(text.replace("use FORCE", "use `crabcache cluster config set --force`")));
+    }
+    let done = reply.into_text().ok().and_then(|text| document::read::<Wished>(&text).ok());
+    for warning in done.iter().flat_map(|done| done.message.split("; ").skip(1)) {
+        report.note(warning.replace(char::is_control, " "));
+    }
+    Ok(None)
 }
 
 fn refusal(kind: &str, name: &str, reply: &str) -> String {

@@ -73,10 +73,13 @@ fn import(options: &ImportOptions, path: &Path) -> Result<bool, MigrateError> {
     let write = WriteOptions { replace, is_dry_run, ..WriteOptions::default() };
     let mut loader = Loader::new(Target::connect(to)?, write);
     let (appendix, server) = (&file.contents.appendix, &mut loader.writer.target.server);
-    let changes = Changes::plan(&options.appendix, appendix, server, &mut loader.report)?;
+    let mut changes = Changes::plan(&options.appendix, appendix, server, &mut loader.report)?;
     let mut written = Ok(());
     if !options.no_keys {
         let (routes, pattern) = (routes(options, &file, &mut loader)?, options.pattern.as_deref());
+        if !is_dry_run {
+            changes.apply_storage_settings(&mut loader.writer.target, &mut loader.report)?;
+        }
         written = send(&FileSource { file: &file, routes, pattern, rate, quiet }, &mut loader);
     }
     let report = &mut loader.report;
