@@ -99,6 +99,11 @@ fn commands_recognise_the_ports_of_a_cluster() {
         backup(port).expect(1, &["--address must be a client port"]);
     }
     backup(nodes.port(1)).expect(0, &[]);
+    for (port, code) in [(nodes.http_port(1), 1), (nodes.sentinel_port(1), 2)] {
+        let (wrong, advice) = (format!("127.0.0.1:{port}"), "name a client port");
+        Run::of(&["import", &file, "-a", &wrong]).expect(code, &["the target", advice]);
+        migrate(&wrong, &to, &[]).expect(code, &["the source", advice]);
+    }
     Run::of(&["import", &file, "--no-keys", "--users", "-a", &to])
         .expect(0, &["users restored"])
         .expect_no("ACL SAVE");

@@ -323,7 +323,8 @@ impl Server {
             }
             Err(ClientError::Protocol) => {
                 return Err(MigrateError::Fatal(format!(
-                    "{self} does not speak the Redis protocol"
+                    "{self} does not speak the Redis protocol, and may be an HTTP or memcached \
+                     port: name a client port, such as 6379 or 7001"
                 )));
             }
         }

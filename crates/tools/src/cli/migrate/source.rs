@@ -237,6 +237,7 @@ pub(super) fn scan_page(reply: Reply) -> Result<(Vec<u8>, Vec<Vec<u8>>), ClientE
 }
 
 /// The server's INFO. A read-only user may not run that, but HELLO also reports mode and role.
+/// Fails for a Sentinel, which has no keys.
 pub(super) fn describe(server: &mut Server) -> Result<Info, MigrateError> {
     let mut info = server.info(&[])?;
     if info.0.is_empty() {
@@ -250,6 +251,11 @@ pub(super) fn describe(server: &mut Server) -> Result<Info, MigrateError> {
             let value = hello.field(name).and_then(|value| value.into_text().ok());
             info.0.extend(value.map(|value| (field.to_owned(), value)));
         }
+    }
+    if info.text("redis_mode").or(info.text("server_mode")) == Some("sentinel") {
+        let advice =
+            if server.is_crabcache { "a client port, such as 7001" } else { "the primary" };
+        return Err(MigrateError::Usage(format!("{server} is a Sentinel: name {advice}")));
     }
     Ok(info)
 }
@@ -268,9 +274,6 @@ pub(super) fn slot_map(seed: &mut Server, info: &Info) -> Result<Option<SlotMap>
     let problem = match info.text("redis_mode").or(info.text("server_mode")) {
         _ if text.contains("cluster support disabled") => return Ok(None),
         Some("standalone") => return Ok(None),
-        Some("sentinel") => {
-            return Err(MigrateError::Usage(format!("{seed} is a Sentinel: name the primary")));
-        }
         Some(_) => "is part of a cluster",
         // A proxy, which has no CLUSTER command.
         None if !info.0.is_empty() && text.starts_with("ERR") => return Ok(None),

@@ -57,7 +57,7 @@ impl Target {
         let mut server = Server::new(Side::Target, endpoint);
         let info = describe(&mut server)?;
         let mode = info.text("redis_mode").or(info.text("server_mode"));
-        if !server.is_crabcache && matches!(mode, Some("cluster" | "sentinel")) {
+        if !server.is_crabcache && mode == Some("cluster") {
             let slots = slot_map(&mut server, &info)?.filter(|slots| !slots.is_empty());
             server.router = slots.map(|slots| Router::new(slots, &server.endpoint));
         }
